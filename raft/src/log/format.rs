@@ -226,7 +226,8 @@ impl Header {
     fn decode_body(mut body: &[u8]) -> Option<Self> {
         let segment = body.try_get_u32_le().ok()?;
         let previous_end = body.try_get_u64_le().ok()?;
-        let base = body.try_get_u64_le().ok()?;
+        // No log is longer. So positions in it can be added without an overflow.
+        let base = body.try_get_u64_le().ok().filter(|base| *base <= u64::MAX / 2)?;
         let first = body.try_get_u64_le().ok()?;
         let next = body.try_get_u64_le().ok()?;
         let purged_index = body.try_get_u64_le().ok()?;
