@@ -1,0 +1,96 @@
+// Actions on many jobs.
+import { call } from "../api/client";
+import { filterOf } from "../api/jobs";
+import type { BulkRequest, ErrorGroup, Job, JobFilter } from "../api/types.gen";
+import { command, filterFlags } from "../text/command";
+import { capitalize, firstLine, number, plural } from "../text/format";
+import type { Action, Form, Progress } from "./action";
+
+export const VERBS = {
+  retry: { tone: "primary", done: "retried", effect: "Retried jobs go back to their queue, with a fresh count of attempts." },
+  cancel: { tone: "danger", done: "cancelled", effect: "Running jobs are stopped. You can retry cancelled jobs for up to an hour." },
+  discard: { tone: "danger", done: "discarded", effect: "Discarded jobs are deleted. You can't undo this." },
+} as const;
+export type Verb = keyof typeof VERBS;
+
+/** The jobs that an action applies to. */
+export interface Target {
+  where: JobFilter;
+  /** `41 jobs` */
+  title: string;
+  command: (...words: string[]) => string;
+}
+
+export function matching(query: URLSearchParams, count: number | undefined): Target {
+  return {
+    where: filterOf(query),
+    title: count === undefined ? "all matching jobs" : plural(count, "job"),
+    command: (...words) => command(...words, ...filterFlags(query), "--all"),
+  };
+}
+
+export function selected(jobs: Job[]): Target {
+  const ids = jobs.map(({ work_id }) => work_id);
+  return {
+    where: { work_ids: ids, state: [...new Set(jobs.map(({ state }) => state))] },
+    title: plural(ids.length, "job"),
+    command: (...words) => (ids.length === 1 ? command(...words, ...ids) : `for id in ${ids.join(" ")}; do ${command(...words)} $id; done`),
+  };
+}
+
+/** Repeats the call until the server has seen all jobs, or the user stops it. */
+async function runBulk(request: BulkRequest, done: string, progress?: Progress): Promise<string> {
+  let count = 0;
+  let after: string | undefined;
+  try {
+    do {
+      const answer = await call("POST /work/bulk", {}, { ...request, after, by: "dashboard" }, 60_000);
+      count += answer.count;
+      progress?.onDone(count);
+      if (answer.stopped) throw new Error(answer.stopped);
+      after = answer.next ?? undefined;
+    } while (after && !progress?.signal.aborted);
+  } catch (error) {
+    throw count ? new Error(`${plural(count, "job")} ${done}, then it stopped: ${(error as Error).message}`) : error;
+  }
+  return `${after ? "Stopped: " : ""}${plural(count, "job")} ${done}`;
+}
+
+export function bulkAction(verb: Verb, target: Target) {
+  const { tone, done, effect } = VERBS[verb];
+  const button = `${capitalize(verb)} ${target.title}`;
+  return {
+    label: `${capitalize(verb)}…`,
+    tone,
+    requires: "POST /work/bulk",
+    command: target.command(verb),
+    confirm: { title: `${button}?`, text: effect, button },
+    run: (progress?: Progress) => runBulk({ do: verb, where: target.where }, done, progress),
+  } satisfies Action;
+}
+
+/** Retries or discards the failed jobs of an error group that meet the conditions in `query`. */
+export function groupAction(verb: "retry" | "discard", { count, example, work_id }: ErrorGroup, query: URLSearchParams): Action {
+  const action = bulkAction(verb, matching(query, count));
+  const hasTrial = verb === "retry" && count > 1;
+  const trial = hasTrial ? { workId: work_id, button: `Retry the other ${number(count - 1)}` } : undefined;
+  return {
+    ...action,
+    label: hasTrial ? `Retry ${number(count)}…` : action.label,
+    confirm: { ...action.confirm, error: firstLine(example), trial },
+  };
+}
+
+export function moveJobs(target: Target): Form<"queue"> {
+  return {
+    label: "Move…",
+    requires: "POST /work/bulk",
+    title: `Move ${target.title} to another queue`,
+    button: `Move ${target.title}`,
+    fields: { queue: { label: "New queue", kind: "queue", isRequired: true } },
+    toAction: ({ queue }) => ({
+      command: target.command("move", "--to", queue),
+      run: (progress) => runBulk({ do: "change", where: target.where, change: { queue } }, `moved to ${queue}`, progress),
+    }),
+  };
+}

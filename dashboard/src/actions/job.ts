@@ -1,0 +1,109 @@
+// Actions on a single job.
+import { call } from "../api/client";
+import { parseExactly, pretty } from "../api/json";
+import type { Job } from "../api/types.gen";
+import { command, flags } from "../text/command";
+import { capitalize } from "../text/format";
+import type { Action, Form } from "./action";
+import { VERBS, type Verb } from "./bulk";
+
+const CALLS = { retry: "POST /work/retry", cancel: "POST /work/cancel", discard: "POST /work/discard" } as const;
+
+export function parsePayload(text: string): unknown {
+  try {
+    return parseExactly(text);
+  } catch (error) {
+    throw new Error(`The payload isn't valid JSON: ${(error as Error).message}`);
+  }
+}
+
+export const optionalNumber = (text: string) => (text === "" ? undefined : Number(text));
+
+export function jobAction(verb: Verb, work_id: string): Action {
+  const { tone, done, effect } = VERBS[verb];
+  const label = capitalize(verb);
+  return {
+    label: verb === "retry" ? label : `${label}…`,
+    tone,
+    requires: CALLS[verb],
+    command: command(verb, work_id),
+    confirm: verb === "retry" ? undefined : { title: `${label} ${work_id}?`, text: effect, button: `${label} the job` },
+    run: () => call(CALLS[verb], {}, { work_id }).then(() => `${work_id} ${done}`),
+  };
+}
+
+export function runJobNow(work_id: string): Action {
+  return {
+    label: "Run now",
+    requires: "POST /work/change",
+    command: command("change", work_id, "--delay", "0s"),
+    run: () => call("POST /work/change", {}, { work_id, delay_ms: 0, by: "dashboard" }).then(() => `${work_id} is ready to run`),
+  };
+}
+
+export function addJob(queue?: string): Form<"queue" | "type" | "payload" | "priority" | "delay"> {
+  // With one id per dialog, a second try after a lost answer doesn't add a second job.
+  const work_id = [...crypto.getRandomValues(new Uint32Array(3))].map((part) => part.toString(36)).join("");
+  return {
+    label: "Add a job…",
+    requires: "POST /work/add",
+    title: "Add a job",
+    button: "Add the job",
+    fields: {
+      queue: { label: "Queue", kind: "queue", value: queue, placeholder: "default" },
+      type: { label: "Type", placeholder: "default" },
+      payload: { label: "Payload (JSON)", kind: "json", value: "{}" },
+      priority: { label: "Priority (0 to 100)", kind: "number", placeholder: "50" },
+      delay: { label: "Delay", placeholder: "none, or 10m" },
+    },
+    toAction({ queue, type, priority, delay, ...values }) {
+      const payload = parsePayload(values.payload);
+      const job = {
+        work_id,
+        payload,
+        queue: queue || undefined,
+        work_type: type || undefined,
+        priority: optionalNumber(priority),
+        delay_ms: delay || undefined,
+      };
+      return {
+        command: command("add", queue || "default", ...flags({ type, priority, delay, payload: JSON.stringify(payload) })),
+        run: () => call("POST /work/add", {}, job).then((added) => `Job ${work_id} added to ${added.queue}`),
+      };
+    },
+  };
+}
+
+/** Changes a waiting job, or changes a failed job and then retries it. */
+export function editJob(job: Job): Form<"queue" | "priority" | "payload"> {
+  const { work_id } = job;
+  const isRetry = job.state === "failed";
+  return {
+    label: isRetry ? "Edit and retry…" : "Edit…",
+    requires: "POST /work/change",
+    title: `Edit ${work_id}`,
+    button: isRetry ? "Save and retry" : "Save",
+    fields: {
+      queue: { label: "Queue", kind: "queue", value: job.queue, isRequired: true },
+      priority: { label: "Priority (0 to 100)", kind: "number", value: job.priority, isRequired: true },
+      payload: { label: "Payload (JSON)", kind: "json", value: pretty(job.payload) },
+    },
+    toAction(values) {
+      const edited = parsePayload(values.payload);
+      const payload = pretty(edited) === pretty(job.payload) ? undefined : edited;
+      const queue = values.queue === job.queue ? undefined : values.queue;
+      const priority = Number(values.priority) === job.priority ? undefined : Number(values.priority);
+      const changes = flags({ to: queue, priority, payload: JSON.stringify(payload) });
+      return {
+        command: [changes.length && command("change", work_id, ...changes), isRetry && command("retry", work_id)]
+          .filter(Boolean)
+          .join(" && "),
+        async run() {
+          if (changes.length) await call("POST /work/change", {}, { work_id, payload, queue, priority, by: "dashboard" });
+          if (isRetry) await call("POST /work/retry", {}, { work_id });
+          return `${work_id} ${changes.length ? "changed" : "unchanged"}${isRetry ? " and retried" : ""}`;
+        },
+      };
+    },
+  };
+}

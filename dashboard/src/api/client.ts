@@ -1,0 +1,78 @@
+// Typed calls to the server that served this page.
+import { signal } from "@preact/signals";
+import { adjustClock } from "./clock";
+import { parseExactly } from "./json";
+import type { ApiError, Calls, Code } from "./types.gen";
+
+export type CallName = keyof Calls;
+
+/** The answers of these calls have payloads that the page shows or edits. */
+const WITH_PAYLOADS: CallName[] = ["GET /work/get/{work_id}", "GET /schedules/{name}"];
+
+/** The access token. The tab keeps it until it is closed. */
+export const token = signal(sessionStorage.getItem("token") ?? "");
+token.subscribe((value) => sessionStorage.setItem("token", value));
+
+/** A failed call. It has no code if the server didn't answer. */
+export class CallError extends Error {
+  constructor(
+    message: string,
+    readonly code?: Code,
+  ) {
+    super(message);
+  }
+}
+
+interface Options {
+  signal?: AbortSignal;
+  headers?: Record<string, string>;
+}
+
+/** Makes a call and returns its JSON answer. */
+export async function call<Name extends CallName>(
+  name: Name,
+  parameters: Calls[Name]["parameters"],
+  body?: Calls[Name]["body"],
+  timeoutMs = 15_000,
+): Promise<Calls[Name]["answer"]> {
+  const text = await (await send(name, parameters, body, { signal: AbortSignal.timeout(timeoutMs) })).text();
+  return (WITH_PAYLOADS.includes(name) ? parseExactly(text) : JSON.parse(text)) as Calls[Name]["answer"];
+}
+
+/** Makes a call and returns its successful response unread, for streams and downloads. */
+export async function send<Name extends CallName>(
+  name: Name,
+  parameters: Calls[Name]["parameters"],
+  body?: Calls[Name]["body"],
+  { signal, headers }: Options = {},
+): Promise<Response> {
+  const [method = "", path = ""] = name.split(" ");
+  const noAnswer = method === "GET" ? "The server doesn't answer." : "The server didn't answer. This may or may not have been applied.";
+  const response = await fetch(urlOf(path, parameters), {
+    method,
+    signal,
+    body: JSON.stringify(body),
+    headers: {
+      ...headers,
+      ...(token.value && { authorization: `Bearer ${token.value}` }),
+      ...(method !== "GET" && { "content-type": "application/json" }),
+    },
+  }).catch(() => {
+    throw new CallError(noAnswer);
+  });
+  adjustClock(response.headers.get("date"));
+  if (response.ok) return response;
+  // A proxy may answer with HTML.
+  const refusal = (await response.json().catch(() => ({}))) as Partial<ApiError>;
+  throw new CallError(refusal.error ?? `${noAnswer} (HTTP ${response.status})`, refusal.code);
+}
+
+function urlOf(path: string, parameters: object): string {
+  const query = new URLSearchParams();
+  for (const [key, value] of Object.entries(parameters) as [string, string | string[] | undefined][]) {
+    if (value === undefined) continue;
+    if (path.includes(`{${key}}`)) path = path.replace(`{${key}}`, encodeURIComponent(String(value)));
+    else for (const item of [value].flat()) query.append(key, item);
+  }
+  return query.size ? `${path}?${query}` : path;
+}

@@ -1,0 +1,47 @@
+// Job states, and conditions on jobs. A page's URL has the conditions in the form that `GET /work/list` takes.
+import type { Calls, JobFilter, JobState } from "./types.gen";
+
+export const WAITING: JobState[] = ["scheduled", "blocked", "pending"];
+export const HELD: JobState[] = ["claimed", "running"];
+export const ENDED: JobState[] = ["completed", "failed", "cancelled", "expired"];
+
+export type Counts = Partial<Record<JobState, number>>;
+
+export const sumOf = (counts: Counts, states: JobState[]) => states.reduce((sum, state) => sum + (counts[state] ?? 0), 0);
+
+export const statesOf = (query: URLSearchParams) =>
+  query
+    .getAll("state")
+    .flatMap((value) => value.split(","))
+    .filter(Boolean) as JobState[];
+
+/** Splits `key:value` at its first colon. */
+export const splitPair = (text: string) => text.split(/:(.*)/s, 2) as [string, string?];
+
+/** Returns the conditions as parameters of a list or a count. */
+export function parametersOf(query: URLSearchParams): Omit<Calls["GET /work/errors"]["parameters"], "limit"> {
+  return { ...Object.fromEntries(query), state: statesOf(query), tag: query.getAll("tag") };
+}
+
+/** Returns the same conditions for `POST /work/bulk`. The server refuses unknown ones, so none is silently dropped. */
+export function filterOf(query: URLSearchParams): JobFilter {
+  const others = [...query]
+    .filter(([key]) => key !== "tag")
+    .map(([key, value]) => [key, key.endsWith("_ms") ? Number(value) : value] as const);
+  const tags = Object.fromEntries(
+    query
+      .getAll("tag")
+      .map(splitPair)
+      .map(([key, value = ""]) => [key, value]),
+  );
+  return { ...Object.fromEntries(others), state: statesOf(query), ...(query.has("tag") && { tags }) };
+}
+
+/** Returns a job's progress from 0 to 1, if it has the form `{percent: 40}` or `{rows: 4, of: 10}`. */
+export function fractionOf(progress: unknown): number | undefined {
+  if (typeof progress !== "object" || progress === null) return undefined;
+  const { percent, of, ...others } = progress as Record<string, unknown>;
+  if (typeof percent === "number") return percent / 100;
+  const done = Object.values(others).find((value) => typeof value === "number");
+  return typeof of === "number" && of > 0 && done !== undefined ? done / of : undefined;
+}

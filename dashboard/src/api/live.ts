@@ -1,0 +1,125 @@
+// Keeps the answers on the page current. The status is polled every two seconds, and most other calls are repeated only
+// after the queue's revision has changed. A hidden tab makes no calls.
+import { batch, signal, type Signal } from "@preact/signals";
+import { useEffect } from "preact/hooks";
+import { call, type CallError, type CallName } from "./client";
+import { refreshStatus, status, statusError } from "./status";
+import type { Calls } from "./types.gen";
+
+const POLL_MS = 2_000;
+/** A page without input for this long is probably a wall display, and polls less often. */
+const IDLE_AFTER_MS = 600_000;
+const IDLE_POLL_MS = 10_000;
+/** The most answers to keep, so that going back to a page shows it at once. */
+const CACHE_MAX = 60;
+
+/** Lets the server answer from its own copy, which also works without a leader. */
+export const STALE = { consistency: "stale" } as const;
+
+interface Options {
+  /** The shortest time between two calls. */
+  everyMs?: number;
+  /** Repeats the call when this value has changed; by default that is the revision. `"time"` always repeats it. */
+  changesWith?: "time" | number;
+  isEnabled?: boolean;
+}
+
+interface Query {
+  load: (consistency: "as given" | "latest") => Promise<unknown>;
+  data: Signal<unknown>;
+  error: Signal<CallError | undefined>;
+  options: Options;
+  /** How many components show the answer. */
+  users: number;
+  /** The newest call. Answers to older calls are dropped. */
+  last?: { at: number; version: unknown; isRunning: boolean };
+}
+
+const queries = new Map<string, Query>();
+
+/** Returns the answer to a call, and keeps it current while the component is shown. */
+export function useLive<Name extends Extract<CallName, `GET ${string}`>>(
+  name: Name,
+  parameters: Calls[Name]["parameters"],
+  options: Options = {},
+) {
+  const key = JSON.stringify([name, parameters]);
+  const query: Query = queries.get(key) ?? {
+    load: (consistency) => call(name, consistency === "latest" ? { ...parameters, consistency: undefined } : parameters),
+    data: signal(),
+    error: signal(),
+    options,
+    users: 0,
+  };
+  queries.set(key, query);
+  query.options = options;
+  const { isEnabled = true } = options;
+  useEffect(() => {
+    if (!isEnabled) return;
+    query.users += 1;
+    if (!document.hidden && isDue(query)) void refresh(query, "as given");
+    return () => {
+      query.users -= 1;
+    };
+  }, [query, isEnabled]);
+  return { data: isEnabled ? (query.data.value as Calls[Name]["answer"] | undefined) : undefined, error: query.error.value };
+}
+
+const versionOf = ({ options }: Query) => options.changesWith ?? status.peek()?.rev;
+const shownQueries = () => [...queries.values()].filter(({ users }) => users > 0);
+
+function isDue(query: Query): boolean {
+  const {
+    last,
+    error,
+    options: { everyMs = POLL_MS },
+  } = query;
+  if (!last) return true;
+  const mayHaveChanged = last.version === "time" || last.version !== versionOf(query) || error.peek() !== undefined;
+  return mayHaveChanged && !last.isRunning && performance.now() - last.at >= everyMs - POLL_MS / 4;
+}
+
+async function refresh(query: Query, consistency: "as given" | "latest") {
+  const own = (query.last = { at: performance.now(), version: versionOf(query), isRunning: true as boolean });
+  let data = query.data.peek();
+  let error: CallError | undefined;
+  try {
+    data = await query.load(consistency);
+  } catch (caught) {
+    error = caught as CallError;
+    if (error.code === "not_found") data = undefined;
+  }
+  own.isRunning = false;
+  if (query.last !== own) return;
+  batch(() => {
+    query.data.value = data;
+    query.error.value = error;
+  });
+}
+
+/** Loads everything on the page again, so that it shows a change that the user just made. */
+export async function refreshAll() {
+  for (const query of queries.values()) if (query.users === 0) query.last = undefined;
+  await Promise.all([refreshStatus(), ...shownQueries().map((query) => refresh(query, "latest"))]);
+}
+
+export async function pollForever() {
+  let inputAt = performance.now();
+  let wake = () => {};
+  const isIdle = () => performance.now() - inputAt > IDLE_AFTER_MS;
+  for (const type of ["pointermove", "keydown", "visibilitychange"]) {
+    document.addEventListener(type, () => {
+      if (isIdle() || type === "visibilitychange") wake();
+      inputAt = performance.now();
+    });
+  }
+  for (;;) {
+    if (!document.hidden) await refreshStatus();
+    if (!document.hidden && !statusError.value) for (const query of shownQueries().filter(isDue)) void refresh(query, "as given");
+    for (const [key, { users }] of queries) if (users === 0 && queries.size > CACHE_MAX) queries.delete(key);
+    await new Promise<void>((resolve) => {
+      wake = resolve;
+      setTimeout(resolve, isIdle() ? IDLE_POLL_MS : POLL_MS);
+    });
+  }
+}

@@ -1,0 +1,29 @@
+// The last answer of `GET /status`, and whether the server still answers.
+import { batch, computed, signal } from "@preact/signals";
+import { call, type CallError, type CallName } from "./client";
+import { now } from "./clock";
+import { SCOPES, type NodeStatus } from "./types.gen";
+
+export const status = signal<NodeStatus | undefined>();
+/** Why the last call for the status failed; `undefined` if it succeeded. */
+export const statusError = signal<CallError | undefined>();
+/** When the server last answered. */
+export const statusAt = signal(0);
+export const failedCount = computed(() => status.value?.work.by_status.failed ?? 0);
+const scopes = computed(() => status.value?.scopes?.join() ?? "");
+
+/** Tells whether the caller may make a call. It only decides which buttons show: the server checks every call. */
+export const isAllowed = (name: CallName) => SCOPES[name].some((scope) => scopes.value.split(",").includes(scope));
+
+export async function refreshStatus() {
+  try {
+    const answer = await call("GET /status", { queues: 20 }, undefined, 5_000);
+    batch(() => {
+      status.value = answer;
+      statusError.value = undefined;
+      statusAt.value = now();
+    });
+  } catch (error) {
+    statusError.value = error as CallError;
+  }
+}

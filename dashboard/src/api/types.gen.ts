@@ -1,0 +1,1245 @@
+// Generated from docs/openapi.json by `npm run build`. Don't edit.
+
+export type AddRequest = {
+  backoff?: Backoff;
+  delay_ms?: DurationMs;
+  depends_min?: number;
+  depends_on?: Array<JobId>;
+  expires_in_ms?: DurationMs;
+  group?: GroupName;
+  lease_ms?: DurationMs;
+  max_attempts?: number;
+  needs?: Record<string, Need>;
+  on_dependency_failure?: OnDependencyFailure;
+  payload?: unknown;
+  priority?: number;
+  private?: boolean;
+  queue?: QueueName;
+  run_at_ms?: number;
+  run_max_ms?: DurationMs;
+  share?: ShareName;
+  tags?: Record<string, string>;
+  work_id?: JobId;
+  work_type?: WorkType;
+};
+
+export type AddResponse = {
+  duplicate: boolean;
+  hint?: string;
+  priority: number;
+  queue: QueueName;
+  rev: Rev;
+  state: JobState;
+  status: Done;
+  work_id: JobId;
+  work_type: WorkType;
+};
+
+export type AddedItem = {
+  duplicate: boolean;
+  hint?: string;
+  work_id: JobId;
+};
+
+export type ApiError = {
+  applied: Applied;
+  code: Code;
+  details: Record<string, unknown>;
+  error: string;
+  retryable: boolean;
+};
+
+export type Applied = ("no" | "unknown");
+
+export type ArchiveStatus = {
+  available: boolean;
+  bytes: number;
+  detail: string;
+  dropped: number;
+  jobs: number;
+  unreadable: number;
+  written: number;
+};
+
+export type Attempt = {
+  attempt: number;
+  claimed_at_ms: number;
+  end?: AttemptEnd;
+  ended_at_ms?: number;
+  error?: string;
+  node_id: WorkerId;
+  token: Token;
+};
+
+export type AttemptEnd = "completed" | "failed" | "released" | "expired" | "worker_down" | "cancelled";
+
+export type AuditResponse = {
+  calls: Array<AuditedCall>;
+  count: number;
+  next: number | null;
+  rev: Rev;
+};
+
+export type AuditedCall = {
+  at_ms: number;
+  caller: string | null;
+  code?: string;
+  details?: Record<string, unknown>;
+  forwarded_for?: string;
+  from: string;
+  left_out?: number;
+  method: string;
+  node_id: string;
+  number: number;
+  path: string;
+  rev?: Rev;
+  status: number | null;
+};
+
+export type Backoff = {
+  factor?: number;
+  initial_ms?: DurationMs;
+  jitter?: number;
+  max_ms?: DurationMs;
+};
+
+export type BulkDeed = ("retry" | "cancel" | "discard" | "change");
+
+export type BulkDone = ("retried" | "cancelled" | "discarded" | "changed");
+
+export type BulkRequest = {
+  after?: string;
+  by?: string;
+  change?: JobChanges;
+  do: BulkDeed;
+  dry_run?: boolean;
+  limit?: number;
+  request_id?: RequestId;
+  where: JobFilter;
+};
+
+export type BulkResponse = {
+  count: number;
+  dry_run?: boolean;
+  duplicate?: boolean;
+  next: string | null;
+  rev: Rev;
+  status: BulkDone;
+  stopped?: string;
+  work_ids?: Array<JobId>;
+};
+
+export type CancelRequest = {
+  work_id: JobId;
+};
+
+export type ChangeRequest = {
+  by?: string;
+  delay_ms?: DurationMs;
+  payload?: unknown;
+  priority?: number;
+  queue?: QueueName;
+  request_id?: RequestId;
+  run_at_ms?: number;
+  tags?: Record<string, string | null>;
+  work_id: JobId;
+} & (unknown | unknown | unknown | unknown | unknown | unknown);
+
+export type ChangeResponse = {
+  duplicate?: boolean;
+  rev: Rev;
+  status: BulkDone;
+  work_id: JobId;
+};
+
+export type Code = ("invalid_json" | "invalid_argument" | "unauthorized" | "forbidden" | "not_found" | "method_not_allowed" | "stale_token" | "stale_session" | "wrong_state" | "id_conflict" | "dependency_cycle" | "payload_too_large" | "queue_full" | "rate_limited" | "too_many_waiters" | "no_leader" | "not_ready" | "shutting_down" | "disk_full" | "memory_full" | "outcome_unknown");
+
+export type CountResponse = {
+  count: number;
+  rev: Rev;
+  states?: Record<string, number>;
+};
+
+export type DiscardRequest = {
+  request_id?: RequestId;
+} & ({
+  work_id: JobId;
+} | DiscardedJobs);
+
+export type DiscardResponse = {
+  count: number;
+  duplicate?: boolean;
+  more?: boolean;
+  rev: Rev;
+  status: string;
+};
+
+export type DiscardedJobs = {
+  limit?: number;
+  queue: QueueName;
+};
+
+export type Done = ("added" | "claimed" | "no_work_available" | "started" | "completed" | "retrying" | "failed" | "released" | "cancelled" | "retried" | "created" | "updated" | "paused" | "resumed" | "purged" | "deleted" | "draining");
+
+export type DurationMs = number | string;
+
+export type ElectionStatus = {
+  changes: Array<LeaderChange>;
+  is_leader: boolean;
+  last_change: (LeaderChange | null);
+  leader_id: string | null;
+  node_id: string;
+  role: string;
+  term: number;
+};
+
+export type ErrorGroup = {
+  count: number;
+  error: string;
+  example: string;
+  first_at_ms: number;
+  id: ErrorGroupId;
+  last_at_ms: number;
+  work_id: JobId;
+  queues: Record<string, number>;
+};
+
+export type ErrorGroupId = string;
+
+export type ErrorsResponse = {
+  count: number;
+  errors: Array<ErrorGroup>;
+  rev: Rev;
+};
+
+export type Event = {
+  after?: string;
+  at_ms: number;
+  attempt?: number;
+  call?: AuditedCall;
+  cause?: string;
+  end?: AttemptEnd;
+  gap_ms?: number;
+  id: string;
+  incarnation?: number;
+  kind?: MemberKind;
+  leader_id?: string;
+  missed?: number;
+  node_id?: string;
+  queue?: QueueName;
+  reason?: string;
+  rev?: Rev;
+  state?: JobState;
+  term?: number;
+  token?: Token;
+  type: EventType;
+  work_id?: JobId;
+  work_type?: WorkType;
+};
+
+export type EventType = ("leader_elected" | "host_online" | "host_suspect" | "host_offline" | "job_added" | "job_scheduled" | "job_pending" | "job_claimed" | "job_started" | "job_completed" | "job_retrying" | "job_released" | "job_lease_expired" | "job_worker_down" | "job_failed" | "job_cancelled" | "job_expired" | "job_retried" | "audit" | "gap");
+
+export type Follower = {
+  acknowledged_ms_ago: number | null;
+  is_voter: boolean;
+  match_index: number;
+  node_id: string;
+};
+
+export type Freshness = ("linearizable" | "stale");
+
+export type GetResponse = {
+  added_at_ms?: number;
+  archived?: boolean;
+  attempt?: number;
+  attempts: Array<Attempt>;
+  attempts_lost?: number;
+  changes?: Array<JobEdit>;
+  depends_min?: number;
+  depends_on?: Array<JobId>;
+  ended_at_ms?: number;
+  error?: string;
+  group?: GroupName;
+  lease_expires_in_ms?: number;
+  lease_ms?: number;
+  max_attempts?: number;
+  needs?: Record<string, Need>;
+  node_id?: WorkerId;
+  payload?: unknown;
+  priority?: number;
+  progress?: unknown;
+  queue?: QueueName;
+  ready_in_ms?: number;
+  result?: unknown;
+  rev: Rev;
+  run_at_ms?: number;
+  run_max_ms?: number;
+  share?: ShareName;
+  state: JobState;
+  tags: Record<string, string>;
+  token?: Token;
+  tombstone?: boolean;
+  work_id: JobId;
+  work_type?: WorkType;
+  error_group?: string;
+  dependencies?: Array<{
+  work_id: string;
+  state: JobState;
+}>;
+  dependents?: Array<{
+  work_id: string;
+  state: JobState;
+}>;
+};
+
+export type GroupName = string;
+
+export type Has = (number | string | Array<string>);
+
+export type Job = {
+  added_at_ms?: number;
+  archived?: boolean;
+  attempt?: number;
+  attempts: Array<Attempt>;
+  attempts_lost?: number;
+  changes?: Array<JobEdit>;
+  depends_min?: number;
+  depends_on?: Array<JobId>;
+  ended_at_ms?: number;
+  error?: string;
+  group?: GroupName;
+  lease_expires_in_ms?: number;
+  lease_ms?: number;
+  max_attempts?: number;
+  needs?: Record<string, Need>;
+  node_id?: WorkerId;
+  payload?: unknown;
+  priority?: number;
+  progress?: unknown;
+  queue?: QueueName;
+  ready_in_ms?: number;
+  result?: unknown;
+  run_at_ms?: number;
+  run_max_ms?: number;
+  share?: ShareName;
+  state: JobState;
+  tags: Record<string, string>;
+  token?: Token;
+  tombstone?: boolean;
+  work_id: JobId;
+  work_type?: WorkType;
+  error_group?: string;
+};
+
+export type JobChanges = {
+  delay_ms?: DurationMs;
+  payload?: unknown;
+  priority?: number;
+  queue?: QueueName;
+  run_at_ms?: number;
+  tags?: Record<string, string | null>;
+};
+
+export type JobEdit = {
+  at_ms: number;
+  by?: string;
+  fields: Array<string>;
+  priority?: number;
+  queue?: QueueName;
+};
+
+export type JobFilter = {
+  added_before_ms?: number;
+  added_since_ms?: number;
+  ended_since_ms?: number;
+  error?: string;
+  error_group?: ErrorGroupId;
+  node_id?: WorkerId;
+  queue?: QueueName;
+  state?: Array<JobState>;
+  tags?: Record<string, string>;
+  text?: string;
+  work_type?: WorkType;
+  work_ids?: Array<string>;
+};
+
+export type JobId = string;
+
+export type JobState = "scheduled" | "blocked" | "pending" | "claimed" | "running" | "completed" | "failed" | "cancelled" | "expired";
+
+export type LeaderChange = {
+  at_ms: number;
+  cause: string;
+  gap_ms: number;
+  leader_id: string;
+  term: number;
+};
+
+export type LeaseStatus = {
+  commit_index: number;
+  followers: Array<Follower>;
+  is_leader: boolean;
+  leader_id: string | null;
+  node_id: string;
+  quorum_acknowledged_ms_ago: number | null;
+  reads: Reads;
+  term: number;
+};
+
+export type ListResponse = {
+  items: Array<Job>;
+  next: string | null;
+  rev: Rev;
+};
+
+export type LogVersion = {
+  in_force: number;
+  known: number;
+  waits_for?: string;
+};
+
+export type MemberKind = ("voter" | "learner" | "worker" | "fresh");
+
+export type MemberState = ("alive" | "suspect" | "down");
+
+export type MissedTimes = ("none" | "last" | "all");
+
+export type Need = (number | string);
+
+export type NodeStatus = {
+  alive_peers: number;
+  applied_index: number;
+  archive?: ArchiveStatus;
+  commit_index: number;
+  leader_id: string | null;
+  learners: Array<string>;
+  log_version?: LogVersion;
+  node_id: string;
+  open_to?: string;
+  rev: Rev;
+  role: string;
+  state_hash: string;
+  swim?: Swim;
+  term: number;
+  troubles?: Array<Trouble>;
+  uptime_ms: number;
+  version: string;
+  voters: Array<string>;
+  work: WorkStatus;
+  headline?: string;
+  summary?: string;
+  scopes?: Array<Scope>;
+};
+
+export type OnDependencyFailure = "fail" | "run";
+
+export type OperationRequest = {
+  request_id?: RequestId;
+};
+
+export type Overlapping = ("add" | "skip");
+
+export type PeerMember = {
+  gossip_addr: string;
+  http_addr?: string;
+  incarnation: number;
+  kind: (MemberKind | null);
+  labels?: Record<string, string>;
+  node_id: string;
+  peer_addr?: string;
+  rtt_us: number | null;
+  self?: boolean;
+  session?: number;
+  since_at_ms: number;
+  since_ms_ago: number;
+  state: MemberState;
+  version?: string;
+  free_bytes?: number;
+};
+
+export type PeersResponse = {
+  cluster?: string;
+  count: number;
+  gossip: boolean;
+  node_id: string;
+  peers: Array<PeerMember>;
+  profile?: string;
+};
+
+export type Queue = {
+  by_status: {
+  blocked?: number;
+  cancelled?: number;
+  claimed?: number;
+  completed?: number;
+  expired?: number;
+  failed?: number;
+  pending?: number;
+  running?: number;
+  scheduled?: number;
+};
+  bytes: number;
+  default_lease_ms: number | null;
+  jobs: number;
+  leased: number;
+  max_attempts: number | null;
+  max_bytes: number | null;
+  max_jobs: number | null;
+  max_leased: number | null;
+  oldest_pending_ms: number | null;
+  paused: boolean;
+  private?: boolean;
+  queue: QueueName;
+  rate_per_second: number | null;
+  reserve_after_ms?: number;
+};
+
+export type QueueName = string;
+
+export type QueueOperated = {
+  count?: number;
+  duplicate?: boolean;
+  queue: QueueName;
+  rev: Rev;
+  status: Done;
+};
+
+export type QueueResponse = {
+  by_status: {
+  blocked?: number;
+  cancelled?: number;
+  claimed?: number;
+  completed?: number;
+  expired?: number;
+  failed?: number;
+  pending?: number;
+  running?: number;
+  scheduled?: number;
+};
+  bytes: number;
+  default_lease_ms: number | null;
+  jobs: number;
+  leased: number;
+  max_attempts: number | null;
+  max_bytes: number | null;
+  max_jobs: number | null;
+  max_leased: number | null;
+  oldest_pending_ms: number | null;
+  paused: boolean;
+  private?: boolean;
+  queue: QueueName;
+  rate_per_second: number | null;
+  reserve_after_ms?: number;
+  rev: Rev;
+};
+
+export type QueueStatus = {
+  blocked?: number;
+  cancelled?: number;
+  claimed?: number;
+  completed?: number;
+  expired?: number;
+  failed?: number;
+  oldest_pending_ms: number | null;
+  paused: boolean;
+  pending?: number;
+  running?: number;
+  scheduled?: number;
+};
+
+export type QueuesResponse = {
+  count: number;
+  next: (QueueName | null);
+  queues: Array<Queue>;
+  rev: Rev;
+};
+
+export type RatesResponse = {
+  from_ms: number;
+  step_ms: number;
+  total: {
+  added: Array<number>;
+  completed: Array<number>;
+  retried: Array<number>;
+  failed: Array<number>;
+  wait_ms: ({
+  p50: number;
+  p95: number;
+} | null);
+  run_ms: ({
+  p50: number;
+  p95: number;
+} | null);
+};
+  queues: Record<string, {
+  added: Array<number>;
+  completed: Array<number>;
+  retried: Array<number>;
+  failed: Array<number>;
+  wait_ms: ({
+  p50: number;
+  p95: number;
+} | null);
+  run_ms: ({
+  p50: number;
+  p95: number;
+} | null);
+}>;
+  gaps: Array<{
+  from_ms: number;
+  to_ms: number;
+}>;
+  since_ms: number;
+};
+
+export type Reads = ("read_index");
+
+export type Reason = {
+  code: WhyCode;
+  text: string;
+};
+
+export type RequestId = string;
+
+export type RetriedJobs = {
+  limit?: number;
+  queue: QueueName;
+  state?: JobState;
+};
+
+export type RetryRequest = {
+  dry_run?: boolean;
+  request_id?: RequestId;
+} & ({
+  work_id: JobId;
+} | RetriedJobs);
+
+export type RetryResponse = {
+  count: number;
+  dry_run: boolean;
+  duplicate?: boolean;
+  more?: boolean;
+  rev: Rev;
+  status: Done;
+  work_ids: Array<JobId>;
+};
+
+export type Rev = number;
+
+export type Schedule = {
+  added: number;
+  cron?: string;
+  every_ms?: number;
+  job: unknown;
+  last_work_id: (JobId | null);
+  missed: MissedTimes;
+  missed_max?: number;
+  overlap: Overlapping;
+  paused: boolean;
+  schedule: ScheduleName;
+  skipped: number;
+  time_zone?: string;
+  times_ms: Array<number>;
+  last?: {
+  work_id: string;
+  state: JobState;
+  ended_at_ms: number;
+};
+};
+
+export type ScheduleName = string;
+
+export type ScheduleOperated = {
+  duplicate?: boolean;
+  rev: Rev;
+  schedule: ScheduleName;
+  status: Done;
+  work_id?: JobId;
+};
+
+export type ScheduleResponse = {
+  duplicate?: boolean;
+  hint?: string;
+  rev: Rev;
+  schedule: Schedule;
+  status?: Done;
+};
+
+export type SchedulesResponse = {
+  count: number;
+  next: (ScheduleName | null);
+  rev: Rev;
+  schedules: Array<Schedule>;
+};
+
+export type Scope = "read" | "add" | "claim" | "manage" | "work" | "admin";
+
+export type SetQueueRequest = {
+  default_lease_ms?: (DurationMs | null);
+  max_attempts?: (number | null);
+  max_bytes?: (number | null);
+  max_jobs?: (number | null);
+  max_leased?: (number | null);
+  paused?: (boolean | null);
+  private?: (boolean | null);
+  rate_per_second?: (number | null);
+  request_id?: RequestId;
+  reserve_after_ms?: (DurationMs | null);
+};
+
+export type SetQueueResponse = {
+  by_status: {
+  blocked?: number;
+  cancelled?: number;
+  claimed?: number;
+  completed?: number;
+  expired?: number;
+  failed?: number;
+  pending?: number;
+  running?: number;
+  scheduled?: number;
+};
+  bytes: number;
+  default_lease_ms: number | null;
+  duplicate?: boolean;
+  jobs: number;
+  leased: number;
+  max_attempts: number | null;
+  max_bytes: number | null;
+  max_jobs: number | null;
+  max_leased: number | null;
+  oldest_pending_ms: number | null;
+  paused: boolean;
+  private?: boolean;
+  queue: QueueName;
+  rate_per_second: number | null;
+  reserve_after_ms?: number;
+  rev: Rev;
+  status: Done;
+};
+
+export type SetScheduleRequest = {
+  cron?: string;
+  every_ms?: DurationMs;
+  job?: AddRequest;
+  missed?: MissedTimes;
+  missed_max?: number;
+  overlap?: Overlapping;
+  paused?: boolean;
+  request_id?: RequestId;
+  time_zone?: string;
+} & (unknown | unknown);
+
+export type SettleResponse = {
+  duplicate?: boolean;
+  next?: Record<string, unknown>;
+  rev: Rev;
+  run_at_ms?: number;
+  status: Done;
+  then?: Array<AddedItem>;
+  work_id: JobId;
+};
+
+export type ShareName = string;
+
+export type Swim = {
+  down: number;
+  members: number;
+  suspect: number;
+};
+
+export type Token = number;
+
+export type TransferRequest = {
+  to: string;
+};
+
+export type TransferResponse = {
+  duplicate?: boolean;
+  leader_id: string;
+  status: string;
+  term: number;
+};
+
+export type Trouble = {
+  code: string;
+  mend: string;
+  severity: string;
+  subject: string;
+  text: string;
+  headline: string;
+  since_at_ms?: number;
+};
+
+export type UsageResponse = {
+  from_ms: number;
+  step_ms: number;
+  rows: Array<{
+  name: string;
+  jobs: number;
+  failed: number;
+  run_ms: number;
+}>;
+  other: {
+  jobs: number;
+  failed: number;
+  run_ms: number;
+};
+  periods: Array<{
+  jobs: number;
+  failed: number;
+  run_ms: number;
+}>;
+  gaps: Array<{
+  from_ms: number;
+  to_ms: number;
+}>;
+  since_ms: number;
+};
+
+export type WhyCode = ("ended" | "leased" | "delayed" | "blocked" | "group" | "paused" | "max_leased" | "rate" | "turn" | "reserved" | "no_fit" | "nobody_asks" | "next" | "empty" | "other");
+
+export type WhyResponse = {
+  queue: (QueueName | null);
+  reasons: Array<Reason>;
+  rev: Rev;
+  state: (JobState | null);
+  work_id: (JobId | null);
+};
+
+export type WorkStatus = {
+  by_status: {
+  blocked?: number;
+  cancelled?: number;
+  claimed?: number;
+  completed?: number;
+  expired?: number;
+  failed?: number;
+  pending?: number;
+  running?: number;
+  scheduled?: number;
+};
+  by_type: Record<string, number>;
+  is_leader: boolean;
+  leader_id: string | null;
+  queues: Record<string, QueueStatus>;
+  rev: Rev;
+  total_items: number;
+  queue_count?: number;
+};
+
+export type WorkType = string;
+
+export type Worker = {
+  capacity?: Record<string, Has>;
+  down?: boolean;
+  draining: boolean;
+  held: number;
+  labels: Record<string, string>;
+  last_seen_at_ms: number;
+  last_seen_ms_ago: number;
+  node_id: WorkerId;
+  queues?: Array<QueueName>;
+  session: number | null;
+  waiting?: boolean;
+};
+
+export type WorkerId = string;
+
+export type WorkerOperated = {
+  duplicate?: boolean;
+  node_id: WorkerId;
+  rev: Rev;
+  status: Done;
+};
+
+export type WorkerResponse = {
+  capacity?: Record<string, Has>;
+  down?: boolean;
+  draining: boolean;
+  held: number;
+  labels: Record<string, string>;
+  last_seen_at_ms: number;
+  last_seen_ms_ago: number;
+  node_id: WorkerId;
+  queues?: Array<QueueName>;
+  rev: Rev;
+  session: number | null;
+  waiting?: boolean;
+};
+
+export type WorkersResponse = {
+  count: number;
+  next: (WorkerId | null);
+  rev: Rev;
+  workers: Array<Worker>;
+};
+
+export interface Calls {
+  "GET /audit": {
+    parameters: {
+      since_ms?: number;
+      limit?: number;
+      after?: number;
+      consistency?: Freshness;
+    };
+    body: undefined;
+    answer: AuditResponse;
+  };
+  "GET /election/status": {
+    parameters: {
+    };
+    body: undefined;
+    answer: ElectionStatus;
+  };
+  "POST /election/transfer": {
+    parameters: {
+    };
+    body: TransferRequest;
+    answer: TransferResponse;
+  };
+  "GET /events": {
+    parameters: {
+      types?: Array<string>;
+      queue?: Array<QueueName>;
+      after?: string;
+    };
+    body: undefined;
+    answer: unknown;
+  };
+  "GET /lease/status": {
+    parameters: {
+      of?: string;
+    };
+    body: undefined;
+    answer: LeaseStatus;
+  };
+  "GET /peers": {
+    parameters: {
+    };
+    body: undefined;
+    answer: PeersResponse;
+  };
+  "GET /queues": {
+    parameters: {
+      limit?: number;
+      after?: QueueName;
+      consistency?: Freshness;
+    };
+    body: undefined;
+    answer: QueuesResponse;
+  };
+  "GET /queues/{name}": {
+    parameters: {
+      name: QueueName;
+      consistency?: Freshness;
+    };
+    body: undefined;
+    answer: QueueResponse;
+  };
+  "PUT /queues/{name}": {
+    parameters: {
+      name: QueueName;
+    };
+    body: SetQueueRequest;
+    answer: SetQueueResponse;
+  };
+  "POST /queues/{name}/pause": {
+    parameters: {
+      name: QueueName;
+    };
+    body: OperationRequest;
+    answer: QueueOperated;
+  };
+  "POST /queues/{name}/purge": {
+    parameters: {
+      name: QueueName;
+    };
+    body: OperationRequest;
+    answer: QueueOperated;
+  };
+  "POST /queues/{name}/resume": {
+    parameters: {
+      name: QueueName;
+    };
+    body: OperationRequest;
+    answer: QueueOperated;
+  };
+  "GET /queues/{name}/why": {
+    parameters: {
+      name: QueueName;
+      consistency?: Freshness;
+    };
+    body: undefined;
+    answer: WhyResponse;
+  };
+  "GET /schedules": {
+    parameters: {
+      limit?: number;
+      after?: ScheduleName;
+      consistency?: Freshness;
+      times?: number;
+    };
+    body: undefined;
+    answer: SchedulesResponse;
+  };
+  "DELETE /schedules/{name}": {
+    parameters: {
+      name: ScheduleName;
+    };
+    body: OperationRequest;
+    answer: ScheduleOperated;
+  };
+  "GET /schedules/{name}": {
+    parameters: {
+      name: ScheduleName;
+      times?: number;
+      consistency?: Freshness;
+    };
+    body: undefined;
+    answer: ScheduleResponse;
+  };
+  "PUT /schedules/{name}": {
+    parameters: {
+      name: ScheduleName;
+    };
+    body: SetScheduleRequest;
+    answer: ScheduleResponse;
+  };
+  "POST /schedules/{name}/pause": {
+    parameters: {
+      name: ScheduleName;
+    };
+    body: OperationRequest;
+    answer: ScheduleOperated;
+  };
+  "POST /schedules/{name}/resume": {
+    parameters: {
+      name: ScheduleName;
+    };
+    body: OperationRequest;
+    answer: ScheduleOperated;
+  };
+  "POST /schedules/{name}/run": {
+    parameters: {
+      name: ScheduleName;
+    };
+    body: OperationRequest;
+    answer: ScheduleOperated;
+  };
+  "GET /status": {
+    parameters: {
+      queues?: number;
+    };
+    body: undefined;
+    answer: NodeStatus;
+  };
+  "POST /work/add": {
+    parameters: {
+    };
+    body: AddRequest;
+    answer: AddResponse;
+  };
+  "POST /work/bulk": {
+    parameters: {
+    };
+    body: BulkRequest;
+    answer: BulkResponse;
+  };
+  "POST /work/cancel": {
+    parameters: {
+    };
+    body: CancelRequest;
+    answer: SettleResponse;
+  };
+  "POST /work/change": {
+    parameters: {
+    };
+    body: ChangeRequest;
+    answer: ChangeResponse;
+  };
+  "GET /work/count": {
+    parameters: {
+      queue?: QueueName;
+      state?: Array<JobState>;
+      work_type?: WorkType;
+      tag?: Array<string>;
+      node_id?: WorkerId;
+      error?: string;
+      error_group?: ErrorGroupId;
+      text?: string;
+      added_before_ms?: number;
+      added_since_ms?: number;
+      ended_since_ms?: number;
+      limit?: number;
+      consistency?: Freshness;
+      by?: string;
+    };
+    body: undefined;
+    answer: CountResponse;
+  };
+  "POST /work/discard": {
+    parameters: {
+    };
+    body: DiscardRequest;
+    answer: DiscardResponse;
+  };
+  "GET /work/errors": {
+    parameters: {
+      queue?: QueueName;
+      state?: Array<JobState>;
+      work_type?: WorkType;
+      tag?: Array<string>;
+      node_id?: WorkerId;
+      error?: string;
+      error_group?: ErrorGroupId;
+      text?: string;
+      added_before_ms?: number;
+      added_since_ms?: number;
+      ended_since_ms?: number;
+      limit?: number;
+      consistency?: Freshness;
+    };
+    body: undefined;
+    answer: ErrorsResponse;
+  };
+  "GET /work/get/{work_id}": {
+    parameters: {
+      work_id: JobId;
+      wait_ms?: DurationMs;
+      consistency?: Freshness;
+      related?: boolean;
+    };
+    body: undefined;
+    answer: GetResponse;
+  };
+  "GET /work/list": {
+    parameters: {
+      queue?: QueueName;
+      state?: Array<JobState>;
+      work_type?: WorkType;
+      tag?: Array<string>;
+      node_id?: WorkerId;
+      error?: string;
+      error_group?: ErrorGroupId;
+      text?: string;
+      added_before_ms?: number;
+      added_since_ms?: number;
+      ended_since_ms?: number;
+      limit?: number;
+      after?: string;
+      consistency?: Freshness;
+      order?: string;
+      brief?: boolean;
+    };
+    body: undefined;
+    answer: ListResponse;
+  };
+  "POST /work/retry": {
+    parameters: {
+    };
+    body: RetryRequest;
+    answer: RetryResponse;
+  };
+  "GET /work/why/{work_id}": {
+    parameters: {
+      work_id: JobId;
+      consistency?: Freshness;
+    };
+    body: undefined;
+    answer: WhyResponse;
+  };
+  "GET /workers": {
+    parameters: {
+      limit?: number;
+      after?: WorkerId;
+      consistency?: Freshness;
+    };
+    body: undefined;
+    answer: WorkersResponse;
+  };
+  "GET /workers/{node_id}": {
+    parameters: {
+      node_id: WorkerId;
+      consistency?: Freshness;
+    };
+    body: undefined;
+    answer: WorkerResponse;
+  };
+  "POST /workers/{node_id}/drain": {
+    parameters: {
+      node_id: WorkerId;
+    };
+    body: OperationRequest;
+    answer: WorkerOperated;
+  };
+  "POST /workers/{node_id}/resume": {
+    parameters: {
+      node_id: WorkerId;
+    };
+    body: OperationRequest;
+    answer: WorkerOperated;
+  };
+  "GET /rates": {
+    parameters: {
+      steps?: number;
+      step_ms?: number;
+      queue?: Array<string>;
+    };
+    body: undefined;
+    answer: RatesResponse;
+  };
+  "GET /usage": {
+    parameters: {
+      by?: string;
+      step?: string;
+      steps?: number;
+      name?: string;
+      format?: string;
+    };
+    body: undefined;
+    answer: UsageResponse;
+  };
+}
+
+/** Each of these scopes allows the call. */
+export const SCOPES: Record<keyof Calls, Scope[]> = {
+  "GET /audit": ["admin"],
+  "GET /election/status": ["read"],
+  "POST /election/transfer": ["admin"],
+  "GET /events": ["read"],
+  "GET /lease/status": ["read"],
+  "GET /peers": ["read"],
+  "GET /queues": ["read"],
+  "GET /queues/{name}": ["read"],
+  "PUT /queues/{name}": ["admin","manage"],
+  "POST /queues/{name}/pause": ["admin","manage"],
+  "POST /queues/{name}/purge": ["admin","manage"],
+  "POST /queues/{name}/resume": ["admin","manage"],
+  "GET /queues/{name}/why": ["read"],
+  "GET /schedules": ["read"],
+  "DELETE /schedules/{name}": ["admin","manage"],
+  "GET /schedules/{name}": ["read"],
+  "PUT /schedules/{name}": ["admin","manage"],
+  "POST /schedules/{name}/pause": ["admin","manage"],
+  "POST /schedules/{name}/resume": ["admin","manage"],
+  "POST /schedules/{name}/run": ["admin","manage"],
+  "GET /status": ["read"],
+  "POST /work/add": ["work","add"],
+  "POST /work/bulk": ["admin","manage"],
+  "POST /work/cancel": ["work","manage"],
+  "POST /work/change": ["work","manage"],
+  "GET /work/count": ["read"],
+  "POST /work/discard": ["work","manage"],
+  "GET /work/errors": ["read"],
+  "GET /work/get/{work_id}": ["read"],
+  "GET /work/list": ["read"],
+  "POST /work/retry": ["work","manage"],
+  "GET /work/why/{work_id}": ["read"],
+  "GET /workers": ["read"],
+  "GET /workers/{node_id}": ["read"],
+  "POST /workers/{node_id}/drain": ["admin","manage"],
+  "POST /workers/{node_id}/resume": ["admin","manage"],
+  "GET /rates": ["read"],
+  "GET /usage": ["read"],
+};

@@ -1,0 +1,300 @@
+// One job: its timeline, error, output, payload and attempts.
+import { useLayoutEffect, useRef } from "preact/hooks";
+import { groupAction } from "../actions/bulk";
+import { editJob, jobAction, runJobNow } from "../actions/job";
+import { ENDED, fractionOf, HELD, WAITING } from "../api/jobs";
+import { pretty } from "../api/json";
+import { STALE, useLive } from "../api/live";
+import type { Attempt, AttemptEnd, Job, JobState } from "../api/types.gen";
+import { groupQuery, useErrorGroups } from "../parts/error-groups";
+import { Timeline } from "../parts/timeline";
+import { href } from "../router";
+import { command } from "../text/command";
+import { capitalize, duration, firstLine, number, percent, plural } from "../text/format";
+import { ActionButton } from "../ui/action-button";
+import { Bar, Empty, ErrorBox, Fact, Header, Panel } from "../ui/layout";
+import { StateIcon, StateLabel } from "../ui/state";
+import { Command, CopyButton, Reasons, Time } from "../ui/text";
+import { Value } from "../ui/value";
+
+export function JobPage({ name: id }: { name: string }) {
+  const { data: job, error } = useLive("GET /work/get/{work_id}", { work_id: id, related: true, ...STALE }, { changesWith: "time" });
+  const isWaiting = job !== undefined && WAITING.includes(job.state);
+  const why = useLive(
+    "GET /work/why/{work_id}",
+    { work_id: id, ...STALE },
+    { everyMs: 4_000, changesWith: "time", isEnabled: isWaiting },
+  ).data;
+  if (!job) {
+    return (
+      <>
+        <Header title={id} parent="jobs" />
+        {error?.code === "not_found" ? (
+          <Empty title="No job has this id.">
+            <a class="button" href={href("jobs", "", { text: id })}>
+              Search payloads for it
+            </a>
+          </Empty>
+        ) : (
+          <ErrorBox error={error} />
+        )}
+      </>
+    );
+  }
+  const { state, attempts, depends_min } = job;
+  return (
+    <>
+      <Header
+        parent="jobs"
+        title={
+          <>
+            <StateIcon state={state} /> <span class="id">{id}</span> <CopyButton text={id} label="Copy the id" />
+          </>
+        }
+      >
+        {ENDED.includes(state) && !job.tombstone && <ActionButton action={jobAction("retry", id)} />}
+        {state === "scheduled" && <ActionButton action={runJobNow(id)} />}
+        {(isWaiting || state === "failed") && <ActionButton action={editJob(job)} />}
+        {!ENDED.includes(state) && <ActionButton action={jobAction("cancel", id)} />}
+        {state === "failed" && <ActionButton action={jobAction("discard", id)} />}
+      </Header>
+      <p class="lead">
+        <Summary job={job} />
+      </p>
+      {why && (
+        <p class="callout">
+          <Reasons reasons={why.reasons} />
+        </p>
+      )}
+      <Timeline job={job} />
+      {job.error && (
+        <pre class="error-text" tabIndex={0}>
+          {job.error}
+        </pre>
+      )}
+      {state === "failed" && job.error_group && <SameError groupId={job.error_group} />}
+      <div class="with-aside">
+        <div>
+          <Progress job={job} />
+          <ValuePanel title="Result" value={job.result} />
+          <ValuePanel title="Payload" value={job.payload} />
+          <RelatedJobs title="Depends on" note={depends_min ? `${depends_min} must complete` : undefined} jobs={job.dependencies} />
+          <RelatedJobs title="Needed by" jobs={job.dependents} />
+          {attempts.length > 0 && (
+            <Panel title="Attempts">
+              <Attempts attempts={attempts} />
+            </Panel>
+          )}
+        </div>
+        <div>
+          <Panel title="Details">
+            <Details job={job} />
+          </Panel>
+          <Panel title="Command line">
+            <Command text={command("get", id)} />
+            {HELD.includes(state) && <Command text={command("logs", "-f", id)} />}
+            {isWaiting && <Command text={command("why", id)} />}
+          </Panel>
+        </div>
+      </div>
+    </>
+  );
+}
+
+function Summary({ job: { state, attempts, ended_at_ms, added_at_ms, run_at_ms } }: { job: Job }) {
+  const last = attempts.at(-1);
+  if (ENDED.includes(state))
+    return (
+      <>
+        {capitalize(state)} <Time at={ended_at_ms} />
+        {last && `, after ${plural(attempts.length, "attempt")}`}.
+      </>
+    );
+  if (HELD.includes(state) && last)
+    return (
+      <>
+        {capitalize(state)} on {last.node_id}, which claimed it <Time at={last.claimed_at_ms} />.
+      </>
+    );
+  if (state === "scheduled")
+    return (
+      <>
+        Scheduled for <Time at={run_at_ms} as="minutes" />, <Time at={run_at_ms} />.
+      </>
+    );
+  return (
+    <>
+      {capitalize(state)}, added <Time at={added_at_ms} />.
+    </>
+  );
+}
+
+/** Links to the other jobs with the same error, so that one diagnosis fixes all of them. */
+function SameError({ groupId }: { groupId: string }) {
+  const [group] = useErrorGroups({ error_group: groupId }, 1).groups;
+  if (!group || group.count < 2) return null;
+  const query = groupQuery(group);
+  return (
+    <div class="buttons same-error">
+      <p class="left">
+        <a class="link" href={href("jobs", "", query)}>
+          {plural(group.count - 1, "other job")}
+        </a>{" "}
+        failed with the same error since <Time at={group.first_at_ms} as="minutes" />.
+      </p>
+      <ActionButton action={{ ...groupAction("retry", group, query), tone: undefined }} label={`Retry all ${number(group.count)}…`} />
+    </div>
+  );
+}
+
+function ValuePanel({ title, value }: { title: string; value: unknown }) {
+  if (value === undefined) return null;
+  return (
+    <Panel title={title} side={<CopyButton text={pretty(value)} label={`Copy the ${title.toLowerCase()}`} />}>
+      <Value value={value} />
+    </Panel>
+  );
+}
+
+function Progress({ job: { progress, state } }: { job: Job }) {
+  const fraction = HELD.includes(state) ? fractionOf(progress) : undefined;
+  const log = (progress as { log?: unknown } | null | undefined)?.log;
+  return (
+    <>
+      {fraction !== undefined && (
+        <Panel title="Progress" side={percent(fraction)}>
+          <Bar fraction={fraction} />
+        </Panel>
+      )}
+      {typeof log === "string" ? <Output text={log} /> : fraction === undefined && <ValuePanel title="Progress" value={progress} />}
+    </>
+  );
+}
+
+/** Follows the end of the output, unless the user has scrolled up. */
+function Output({ text }: { text: string }) {
+  const element = useRef<HTMLPreElement>(null);
+  const isAtEnd = useRef(true);
+  useLayoutEffect(() => {
+    if (isAtEnd.current) element.current?.scrollTo(0, element.current.scrollHeight);
+  }, [text]);
+  const onScroll = ({ currentTarget: { scrollTop, scrollHeight, clientHeight } }: { currentTarget: HTMLElement }) => {
+    isAtEnd.current = scrollHeight - scrollTop - clientHeight < 20;
+  };
+  return (
+    <Panel title="Output" side={<CopyButton text={text} label="Copy the output" />}>
+      <pre ref={element} class="log" tabIndex={0} onScroll={onScroll}>
+        {text}
+      </pre>
+    </Panel>
+  );
+}
+
+function RelatedJobs({ title, note, jobs }: { title: string; note?: string; jobs?: { work_id: string; state?: JobState | null }[] }) {
+  if (!jobs?.length) return null;
+  return (
+    <Panel title={title} note={note}>
+      <ul class="list pairs">
+        {jobs.slice(0, 100).map(({ work_id, state }) => (
+          <li key={work_id}>
+            <a href={href("jobs", work_id)}>{work_id}</a>
+            {state ? <StateLabel state={state} /> : <span class="soft">unknown</span>}
+          </li>
+        ))}
+      </ul>
+    </Panel>
+  );
+}
+
+const OUTCOMES: Record<AttemptEnd, string> = {
+  completed: "completed",
+  failed: "failed",
+  released: "released by the worker",
+  expired: "the lease expired",
+  worker_down: "the worker went down",
+  cancelled: "cancelled",
+};
+
+function Attempts({ attempts }: { attempts: Attempt[] }) {
+  return (
+    <table class="rows attempts">
+      <thead>
+        <tr>
+          <th>No.</th>
+          <th class="wide">Worker</th>
+          <th class="wide">Started</th>
+          <th class="n">Took</th>
+          <th>Outcome</th>
+        </tr>
+      </thead>
+      <tbody>
+        {attempts.toReversed().map(({ token, attempt, node_id, claimed_at_ms, ended_at_ms, end, error }) => (
+          <tr key={token}>
+            <td>{attempt}</td>
+            <td class="wide">
+              <a href={href("workers", node_id)}>{node_id}</a>
+            </td>
+            <td class="wide">
+              <Time at={claimed_at_ms} as="seconds" />
+            </td>
+            <td class="n">{ended_at_ms === undefined ? "–" : duration(ended_at_ms - claimed_at_ms)}</td>
+            <td class={!end ? "busy" : end === "completed" ? "good" : "bad"}>
+              {error ? <span class="error-line">{firstLine(error)}</span> : end ? OUTCOMES[end] : "running"}
+            </td>
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  );
+}
+
+function Details({ job }: { job: Job }) {
+  const { queue, node_id, lease_ms, needs = {}, changes = [] } = job;
+  const tags = Object.entries(job.tags);
+  return (
+    <dl class="facts">
+      <Fact name="Queue">
+        {queue && (
+          <a class="link" href={href("queues", queue)}>
+            {queue}
+          </a>
+        )}
+      </Fact>
+      <Fact name="Type">{job.work_type}</Fact>
+      <Fact name="Priority">{job.priority}</Fact>
+      <Fact name="Worker">
+        {node_id && (
+          <a class="link" href={href("workers", node_id)}>
+            {node_id}
+          </a>
+        )}
+      </Fact>
+      <Fact name="Max. attempts">{job.max_attempts}</Fact>
+      <Fact name="Lease">{lease_ms && duration(lease_ms)}</Fact>
+      <Fact name="Needs">
+        {Object.entries(needs)
+          .map(([name, amount]) => `${name}: ${JSON.stringify(amount)}`)
+          .join(", ")}
+      </Fact>
+      <Fact name="Group">{job.group}</Fact>
+      <Fact name="Share">{job.share}</Fact>
+      <Fact name="Tags">
+        {tags.length > 0 &&
+          tags.map(([key, value]) => (
+            <a key={key} class="chip" href={href("jobs", "", { tag: `${key}:${value}` })}>
+              {key}: {value}
+            </a>
+          ))}
+      </Fact>
+      {changes.map(({ at_ms, by, fields }, index) => (
+        <Fact key={index} name="Changed">
+          {fields.join(", ")}{" "}
+          <span class="soft">
+            {by && `by ${by}, `}
+            <Time at={at_ms} />
+          </span>
+        </Fact>
+      ))}
+    </dl>
+  );
+}

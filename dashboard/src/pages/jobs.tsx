@@ -1,0 +1,214 @@
+// The jobs that meet the conditions in the URL, newest first.
+import { useEffect, useState } from "preact/hooks";
+import { bulkAction, matching, moveJobs, selected, type Target } from "../actions/bulk";
+import { addJob } from "../actions/job";
+import { ENDED, fractionOf, HELD, parametersOf, statesOf, sumOf, WAITING, type Counts } from "../api/jobs";
+import { STALE, useLive } from "../api/live";
+import { isAllowed, status } from "../api/status";
+import type { Job, JobState } from "../api/types.gen";
+import { FilterBar } from "../parts/filter-bar";
+import { STATE_GROUPS } from "../parts/totals";
+import { href, route, withParameter } from "../router";
+import { command, filterFlags } from "../text/command";
+import { firstLine, number, percent, plural } from "../text/format";
+import { ActionButton } from "../ui/action-button";
+import { Empty, ErrorBox, Header } from "../ui/layout";
+import { StateIcon } from "../ui/state";
+import { Command, Time } from "../ui/text";
+
+const PAGE_SIZE = 50;
+const ALL_STATES = [...WAITING, ...HELD, ...ENDED];
+
+/** Counts the matching jobs in each state. Counting reads all jobs, so the status is used where it has the numbers. */
+function useCounts(query: URLSearchParams): Counts | undefined {
+  const conditions = withParameter(query, "state");
+  const work = status.value?.work;
+  const known = conditions.size === 0 ? work?.by_status : conditions.size === 1 ? work?.queues[conditions.get("queue") ?? ""] : undefined;
+  const { data } = useLive(
+    "GET /work/count",
+    { ...parametersOf(conditions), by: "state", ...STALE },
+    { everyMs: 10_000, isEnabled: !known },
+  );
+  return known ?? data?.states;
+}
+
+export function JobsPage() {
+  const after = route.value.query.get("after") ?? undefined;
+  const query = withParameter(route.value.query, "after");
+  /** The selected jobs. The list stands still while there are any, so that rows don't move under the pointer. */
+  const [selection, setSelection] = useState<Job[]>([]);
+  const parameters = { ...parametersOf(query), limit: PAGE_SIZE, after, order: "newest", brief: true, ...STALE } as const;
+  const { data, error } = useLive("GET /work/list", parameters, { everyMs: selection.length ? Infinity : 4_000 });
+  useEffect(() => setSelection([]), [String(route.value.query)]);
+  // An action reloads the list, and ends the selection of the jobs that it changed.
+  useEffect(() => setSelection((old) => old.filter((job) => data?.items.some((other) => isSame(job, other)))), [data]);
+  const counts = useCounts(query);
+  const states = statesOf(query);
+  const total = counts && sumOf(counts, states.length ? states : ALL_STATES);
+  const jobs = data?.items ?? [];
+  return (
+    <>
+      <Header title="Jobs">
+        <ActionButton action={addJob(query.get("queue") ?? undefined)} />
+      </Header>
+      <div class="job-list">
+        <FilterBar query={query} groupExample={firstLine(jobs[0]?.error ?? "")} />
+        <nav class="tabs" aria-label="States">
+          {[{ title: "All", states: [] }, ...STATE_GROUPS].map((tab) => (
+            <a
+              key={tab.title}
+              href={href("jobs", "", withParameter(query, "state", tab.states.join() || undefined))}
+              aria-current={tab.states.join() === states.join()}
+            >
+              {tab.title} {counts && <b>{number(sumOf(counts, tab.states.length ? tab.states : ALL_STATES))}</b>}
+            </a>
+          ))}
+        </nav>
+        <ErrorBox error={error} />
+        {data && !jobs.length && !data.next && <NoJobs query={query} />}
+        {jobs.length > 0 &&
+          isAllowed("POST /work/bulk") &&
+          (selection.length ? (
+            <BulkBar
+              title={`${number(selection.length)} selected`}
+              states={selection.map(({ state }) => state)}
+              target={selected(selection)}
+            />
+          ) : (
+            <BulkBar
+              title={total === undefined ? "All matching" : `${number(total)} matching`}
+              states={states}
+              target={matching(query, total)}
+            />
+          ))}
+        {jobs.length > 0 && <JobTable jobs={jobs} selection={selection} onSelect={setSelection} />}
+        <footer class="buttons">
+          <span class="soft left">{jobs.length > 0 && `${plural(jobs.length, "job")}, newest first`}</span>
+          {after && (
+            <a class="button" href={href("jobs", "", query)}>
+              First page
+            </a>
+          )}
+          {data?.next && (
+            <a class="button" href={href("jobs", "", withParameter(query, "after", data.next))}>
+              Next page
+            </a>
+          )}
+        </footer>
+      </div>
+    </>
+  );
+}
+
+const isSame = (one: Job, other: Job) => one.work_id === other.work_id && one.state === other.state && one.queue === other.queue;
+
+/** Offers the actions that are possible in all of `states`. */
+function BulkBar({ title, states, target }: { title: string; states: JobState[]; target: Target }) {
+  const areAll = (allowed: JobState[]) => states.length > 0 && states.every((state) => allowed.includes(state));
+  const actions = [
+    areAll(ENDED) && bulkAction("retry", target),
+    areAll([...WAITING, "failed"]) && moveJobs(target),
+    areAll([...WAITING, ...HELD]) && bulkAction("cancel", target),
+    areAll(["failed"]) && bulkAction("discard", target),
+  ].filter((action) => action !== false);
+  return (
+    <div class="buttons bulk" role="group" aria-label="Bulk actions">
+      <b>{title}</b>
+      {actions.map((action) => (
+        <ActionButton key={action.label} action={action} />
+      ))}
+      {!actions.length && <span class="soft">Choose jobs of one state to retry, move or cancel them.</span>}
+    </div>
+  );
+}
+
+function JobTable({ jobs, selection, onSelect }: { jobs: Job[]; selection: Job[]; onSelect: (jobs: Job[]) => void }) {
+  const canSelect = isAllowed("POST /work/bulk");
+  const isAllSelected = selection.length === jobs.length;
+  return (
+    <table class="rows jobs">
+      <thead>
+        <tr>
+          {canSelect && (
+            <td class="select">
+              <input
+                type="checkbox"
+                aria-label="Select all on this page"
+                checked={isAllSelected}
+                onChange={() => onSelect(isAllSelected ? [] : jobs)}
+              />
+            </td>
+          )}
+          <th class="job">Job</th>
+          <th class="wide short">Queue</th>
+          <th class="wide short">Type</th>
+          <th class="wide">Error or worker</th>
+          <th class="n">When</th>
+        </tr>
+      </thead>
+      <tbody>
+        {jobs.map((job) => {
+          const { work_id, state, queue, error, attempt = 0, node_id } = job;
+          const others = selection.filter((other) => other.work_id !== work_id);
+          const isSelected = others.length < selection.length;
+          const fraction = HELD.includes(state) ? fractionOf(job.progress) : undefined;
+          const detail =
+            error && state !== "completed" ? (
+              <span class="error-line bad">{firstLine(error)}</span>
+            ) : (
+              node_id && `${node_id}${fraction === undefined ? "" : `, ${percent(fraction)}`}`
+            );
+          return (
+            <tr key={work_id} class={isSelected ? "selected" : undefined}>
+              {canSelect && (
+                <td class="select">
+                  <input
+                    type="checkbox"
+                    aria-label={`Select ${work_id}`}
+                    checked={isSelected}
+                    onChange={() => onSelect(isSelected ? others : [...others, job])}
+                  />
+                </td>
+              )}
+              <th scope="row">
+                <StateIcon state={state} />{" "}
+                <a class="row-link" href={href("jobs", work_id)}>
+                  {work_id}
+                </a>{" "}
+                {attempt > 1 && (
+                  <span class="remark" title={plural(attempt, "attempt")}>
+                    ×{attempt}
+                  </span>
+                )}
+                <p class="narrow remark">
+                  {queue}
+                  {detail && <> · {detail}</>}
+                </p>
+              </th>
+              <td class="wide">{queue}</td>
+              <td class="wide soft">{job.work_type}</td>
+              <td class="wide soft">{detail}</td>
+              <td class="n soft">
+                <Time at={job.ended_at_ms ?? job.run_at_ms ?? job.attempts.at(-1)?.claimed_at_ms ?? job.added_at_ms} />
+              </td>
+            </tr>
+          );
+        })}
+      </tbody>
+    </table>
+  );
+}
+
+function NoJobs({ query }: { query: URLSearchParams }) {
+  if (!query.size)
+    return (
+      <Empty title="No jobs yet.">
+        <Command text={`queue add --payload '{"n": 1}'`} />
+      </Empty>
+    );
+  return (
+    <Empty title="No job matches. Finished jobs leave this list after an hour; failed jobs stay until you retry or discard them.">
+      <Command text={command("list", ...filterFlags(query))} />
+    </Empty>
+  );
+}

@@ -1,0 +1,106 @@
+// One queue: why it waits, what fails, who works on it, and its limits.
+import { addJob } from "../actions/job";
+import { editLimits, LIMIT_NAMES, LIMITS, purgeQueue, toggleQueue } from "../actions/queue";
+import { STALE, useLive } from "../api/live";
+import type { Job } from "../api/types.gen";
+import { ErrorGroups } from "../parts/error-groups";
+import { RunningJobs, useRunningJobs } from "../parts/running-jobs";
+import { Throughput, useHistory } from "../parts/throughput";
+import { Totals } from "../parts/totals";
+import { href } from "../router";
+import { command } from "../text/command";
+import { number, plural } from "../text/format";
+import { ActionButton } from "../ui/action-button";
+import { Empty, ErrorBox, Fact, Header, Panel } from "../ui/layout";
+import { Command, Reasons } from "../ui/text";
+
+export function QueuePage({ name }: { name: string }) {
+  const { data: queue, error } = useLive("GET /queues/{name}", { name, ...STALE });
+  const why = useLive("GET /queues/{name}/why", { name, ...STALE }, { everyMs: 4_000, changesWith: "time" }).data;
+  const running = useRunningJobs({ queue: name }, 20);
+  const history = useHistory([name]);
+  if (!queue)
+    return (
+      <>
+        <Header title={name} parent="queues" />
+        <ErrorBox error={error} />
+      </>
+    );
+  const isWaiting = why?.reasons.some(({ code }) => !["empty", "leased", "next"].includes(code));
+  return (
+    <>
+      <Header
+        title={
+          <>
+            {name} {queue.paused && <span class="badge">paused</span>}
+          </>
+        }
+        parent="queues"
+      >
+        <ActionButton action={addJob(name)} />
+        <ActionButton action={toggleQueue(name, queue)} />
+        {queue.jobs > 0 && <ActionButton action={purgeQueue(queue)} />}
+      </Header>
+      {why?.work_id && isWaiting && (
+        <p class="callout">
+          <b>
+            The next job is{" "}
+            <a class="link" href={href("jobs", why.work_id)}>
+              {why.work_id}
+            </a>
+            .
+          </b>{" "}
+          <Reasons reasons={why.reasons} />
+        </p>
+      )}
+      <Totals counts={queue.by_status} queue={name} />
+      {Boolean(queue.by_status.failed) && (
+        <Panel title="Errors">
+          <ErrorGroups conditions={{ queue: name }} limit={10} />
+        </Panel>
+      )}
+      <Throughput history={history} queue={name} />
+      <div class="two">
+        <Panel title="Running" note={queue.leased > 0 && plural(queue.leased, "job")}>
+          {running.length ? <RunningJobs jobs={running} beside="node_id" /> : <Empty title="No job of this queue is running." />}
+        </Panel>
+        <Panel title="Workers">
+          <QueueWorkers name={name} running={running} />
+        </Panel>
+      </div>
+      <Panel title="Limits" side={<ActionButton action={editLimits(queue)} />}>
+        <dl class="facts columns">
+          {LIMIT_NAMES.map((limit) => (
+            <Fact key={limit} name={LIMITS[limit].label}>
+              {queue[limit] === null ? LIMITS[limit].unset : number(queue[limit])}
+            </Fact>
+          ))}
+        </dl>
+      </Panel>
+    </>
+  );
+}
+
+/** The workers that wait for the queue's jobs or hold some. */
+function QueueWorkers({ name, running }: { name: string; running: Job[] }) {
+  const { data } = useLive("GET /workers", { limit: 1_000, ...STALE }, { everyMs: 4_000, changesWith: "time" });
+  if (!data) return null;
+  const busy = new Set(running.map(({ node_id }) => node_id));
+  const workers = data.workers.filter(({ node_id, queues, waiting }) => busy.has(node_id) || (queues ? queues.includes(name) : waiting));
+  if (!workers.length)
+    return (
+      <Empty title="No worker is asking for jobs of this queue.">
+        <Command text={command("worker", name, "--", "COMMAND")} />
+      </Empty>
+    );
+  return (
+    <ul class="list pairs">
+      {workers.slice(0, 20).map(({ node_id, draining, down }) => (
+        <li key={node_id}>
+          <a href={href("workers", node_id)}>{node_id}</a>
+          <span class="soft">{down ? "down" : draining ? "draining" : busy.has(node_id) ? "working" : "waiting"}</span>
+        </li>
+      ))}
+    </ul>
+  );
+}

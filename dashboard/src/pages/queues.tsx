@@ -1,0 +1,56 @@
+// All queues.
+import { addJob } from "../actions/job";
+import { STALE, useLive } from "../api/live";
+import type { Queue } from "../api/types.gen";
+import { byAttention, NoQueues, QueueTable } from "../parts/queue-table";
+import { useHistory } from "../parts/throughput";
+import { route, setParameter } from "../router";
+import { bytes, number, plural } from "../text/format";
+import { ActionButton } from "../ui/action-button";
+import { Empty, ErrorBox, Header } from "../ui/layout";
+
+/** `GET /rates` takes at most this many queues. */
+const ROWS_MAX = 100;
+
+function limitsOf({ max_leased, rate_per_second, max_jobs, max_bytes }: Queue): string {
+  const limits = [
+    max_leased !== null && `${number(max_leased)} at a time`,
+    rate_per_second !== null && `${number(rate_per_second)} per second`,
+    max_jobs !== null && plural(max_jobs, "job"),
+    max_bytes !== null && bytes(max_bytes),
+  ].filter(Boolean);
+  return limits.length ? `At most ${limits.join(", ")}` : "";
+}
+
+export function QueuesPage() {
+  const { data, error } = useLive("GET /queues", { limit: 1_000, ...STALE }, { everyMs: 4_000, changesWith: "time" });
+  const search = route.value.query.get("name") ?? "";
+  const all = data?.queues ?? [];
+  const found = all.filter(({ queue }) => queue.toLowerCase().includes(search.trim().toLowerCase()));
+  const rows = byAttention(found.map((queue) => ({ ...queue, limits: limitsOf(queue) }))).slice(0, ROWS_MAX);
+  const history = useHistory(rows.map(({ queue }) => queue));
+  return (
+    <>
+      <Header title="Queues">
+        {(all.length > 8 || search) && (
+          <input
+            type="search"
+            aria-label="Find a queue"
+            placeholder="Find a queue"
+            value={search}
+            onInput={({ currentTarget }) => setParameter("name", currentTarget.value || undefined)}
+          />
+        )}
+        <ActionButton action={addJob()} />
+      </Header>
+      <ErrorBox error={error} />
+      {rows.length > 0 && <QueueTable rows={rows} history={history} />}
+      {data && !rows.length && (all.length ? <Empty title="No queue has this in its name." /> : <NoQueues />)}
+      {(found.length > rows.length || data?.next) && (
+        <p class="soft">
+          There are more queues. Search by name, or list all with <code>queue queues</code>.
+        </p>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,128 @@
+// Jobs, failures and run time by queue, type or share.
+import { notify } from "../actions/action";
+import { send } from "../api/client";
+import { useLive } from "../api/live";
+import type { Calls, UsageResponse } from "../api/types.gen";
+import { chosen, href, route, setParameter, withParameter } from "../router";
+import { duration, number, percent } from "../text/format";
+import { Chart } from "../ui/chart";
+import { Bar, Empty, ErrorBox, Header, Panel, Switch } from "../ui/layout";
+
+const GROUPINGS = { queue: { label: "Queue" }, type: { label: "Type" }, share: { label: "Share" } };
+const SPANS = {
+  "48h": { label: "48 hours", step: "hour", steps: 48 },
+  "30d": { label: "30 days", step: "day", steps: 30 },
+  "90d": { label: "90 days", step: "day", steps: 90 },
+  "400d": { label: "400 days", step: "day", steps: 400 },
+} as const;
+
+/** Downloads through `fetch`, because a plain link can't send the access token. */
+async function downloadCsv(parameters: Calls["GET /usage"]["parameters"]) {
+  try {
+    const url = URL.createObjectURL(await (await send("GET /usage", { ...parameters, format: "csv" })).blob());
+    Object.assign(document.createElement("a"), { href: url, download: `usage-by-${parameters.by}.csv` }).click();
+    setTimeout(() => URL.revokeObjectURL(url), 60_000);
+  } catch (error) {
+    notify({ text: (error as Error).message, isError: true });
+  }
+}
+
+export function UsagePage() {
+  const by = chosen("by", GROUPINGS) ?? "queue";
+  const span = chosen("span", SPANS) ?? "48h";
+  const name = route.value.query.get("name") ?? undefined;
+  const parameters = { by, step: SPANS[span].step, steps: SPANS[span].steps, name };
+  const { data, error } = useLive("GET /usage", parameters, { everyMs: 10_000 });
+  const groupBy = (next: string) => {
+    setParameter("name");
+    setParameter("by", next);
+  };
+  return (
+    <>
+      <Header title="Usage">
+        <Switch label="Group by" options={GROUPINGS} value={by} onChange={groupBy} />
+        <Switch label="Time span" options={SPANS} value={span} onChange={(next) => setParameter("span", next)} />
+        <button type="button" class="button" onClick={() => downloadCsv(parameters)}>
+          Download CSV
+        </button>
+      </Header>
+      <ErrorBox error={error} />
+      {data && (
+        <>
+          <Panel
+            title={name === undefined ? "All finished jobs" : `Finished jobs of ${name || "no share"}`}
+            side={
+              name !== undefined && (
+                <button type="button" class="link" onClick={() => setParameter("name")}>
+                  Show all
+                </button>
+              )
+            }
+          >
+            <Chart
+              series={{
+                ...data,
+                completed: data.periods.map(({ jobs, failed }) => jobs - failed),
+                failed: data.periods.map(({ failed }) => failed),
+              }}
+            />
+          </Panel>
+          {data.rows.length ? (
+            <UsageTable usage={data} title={GROUPINGS[by].label} selected={name} />
+          ) : (
+            <Empty title="No job has ended in this time." />
+          )}
+        </>
+      )}
+    </>
+  );
+}
+
+function UsageTable({ usage: { rows, other }, title, selected }: { usage: UsageResponse; title: string; selected: string | undefined }) {
+  const totalRunMs = rows.reduce((sum, { run_ms }) => sum + run_ms, other.run_ms) || 1;
+  const cells = ({ jobs, failed, run_ms }: typeof other) => (
+    <>
+      <td class="n">{number(jobs)}</td>
+      <td class={`n ${failed ? "bad" : "faint"}`}>{number(failed)}</td>
+      <td class="n wide">{jobs ? duration(run_ms / jobs) : "–"}</td>
+      <td class="n">{duration(run_ms)}</td>
+      <td class="n wide share">
+        <Bar fraction={run_ms / totalRunMs} /> <span class="soft">{percent(run_ms / totalRunMs)}</span>
+      </td>
+    </>
+  );
+  return (
+    <table class="rows">
+      <thead>
+        <tr>
+          <th>{title}</th>
+          <th class="n">Jobs</th>
+          <th class="n">Failed</th>
+          <th class="n wide">Per job</th>
+          <th class="n">Run time</th>
+          <th class="n wide">Of all run time</th>
+        </tr>
+      </thead>
+      <tbody>
+        {rows.map((row) => (
+          <tr key={row.name} class={row.name === selected ? "selected" : undefined}>
+            <th scope="row">
+              <a class="row-link" href={href("usage", "", withParameter(route.value.query, "name", row.name))}>
+                {row.name || <span class="soft">No share</span>}
+              </a>
+            </th>
+            {cells(row)}
+          </tr>
+        ))}
+        {other.jobs > 0 && (
+          <tr>
+            <th scope="row" class="soft">
+              All others
+            </th>
+            {cells(other)}
+          </tr>
+        )}
+      </tbody>
+    </table>
+  );
+}

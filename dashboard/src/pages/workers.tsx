@@ -1,0 +1,136 @@
+// All workers, and one worker: what they run, and how much of their capacity that takes.
+import { toggleWorker } from "../actions/member";
+import { HELD } from "../api/jobs";
+import { STALE, useLive } from "../api/live";
+import type { Job, Worker } from "../api/types.gen";
+import { ErrorGroups, useErrorGroups } from "../parts/error-groups";
+import { RunningJobs, useRunningJobs } from "../parts/running-jobs";
+import { href } from "../router";
+import { elapsed, number, plural } from "../text/format";
+import { ActionButton } from "../ui/action-button";
+import { Bar, Empty, ErrorBox, Fact, Header, Panel } from "../ui/layout";
+import { Command, Time } from "../ui/text";
+
+const WORKERS_MAX = 200;
+const JOBS_PER_WORKER = 4;
+const ERRORS_MAX = 5;
+const SILENT_MS = 60_000;
+const POLLING = { everyMs: 4_000, changesWith: "time" } as const;
+
+export function WorkersPage() {
+  const { data, error } = useLive("GET /workers", { limit: WORKERS_MAX, ...STALE }, POLLING);
+  const jobsByWorker = Map.groupBy(useRunningJobs({}, 500), ({ node_id }) => node_id);
+  return (
+    <>
+      <Header title="Workers" />
+      <ErrorBox error={error} />
+      {data?.workers.length === 0 && (
+        <Empty title="No worker has asked for jobs in the last hour.">
+          <Command text="queue worker mail -- COMMAND" />
+        </Empty>
+      )}
+      <ul>
+        {data?.workers.map((worker) => (
+          <WorkerRow key={worker.node_id} worker={worker} jobs={jobsByWorker.get(worker.node_id) ?? []} />
+        ))}
+      </ul>
+      {data?.next && (
+        <p class="soft">
+          These are the first {WORKERS_MAX} by name. <code>queue workers</code> lists all.
+        </p>
+      )}
+    </>
+  );
+}
+
+function WorkerRow({ worker, jobs }: { worker: Worker; jobs: Job[] }) {
+  const { node_id, held, labels } = worker;
+  return (
+    <li class="worker">
+      <div>
+        <a href={href("workers", node_id)}>
+          <b>{node_id}</b>
+        </a>
+        <p class="remark">{Object.values(labels).join(" · ")}</p>
+        <Capacity worker={worker} jobs={jobs} />
+      </div>
+      <div>
+        <p class="soft">
+          <WorkerState worker={worker} /> · seen <Time at={worker.last_seen_at_ms} />
+        </p>
+        <RunningJobs jobs={jobs.slice(0, JOBS_PER_WORKER)} beside="queue" />
+        {held > JOBS_PER_WORKER && (
+          <a class="link more" href={href("jobs", "", { node_id, state: HELD.join() })}>
+            Show all {number(held)}
+          </a>
+        )}
+      </div>
+      <ActionButton action={toggleWorker(node_id, worker)} />
+    </li>
+  );
+}
+
+function WorkerState({ worker: { held, waiting, draining, down, queues, last_seen_ms_ago } }: { worker: Worker }) {
+  if (down) return <span class="bad">Down</span>;
+  if (draining) return <span class="warn">{held ? `Draining, ${plural(held, "job")} left` : "Drained, safe to stop"}</span>;
+  if (held) return <span class="busy">Running {plural(held, "job")}</span>;
+  if (waiting) return <>Waiting for jobs{queues && ` of ${queues.join(", ")}`}</>;
+  return last_seen_ms_ago > SILENT_MS ? <span class="warn">Silent for {elapsed(last_seen_ms_ago)}</span> : <>Idle</>;
+}
+
+function Capacity({ worker: { capacity = {} }, jobs }: { worker: Worker; jobs: Job[] }) {
+  return (
+    <>
+      {Object.entries(capacity).map(([name, total]) => {
+        if (typeof total !== "number") return null;
+        const used = jobs.reduce((sum, { needs }) => sum + (Number(needs?.[name]) || 0), 0);
+        return (
+          <p key={name} class="capacity soft">
+            <Bar fraction={used / (total || 1)} /> {number(used)} of {number(total)} {name}
+          </p>
+        );
+      })}
+    </>
+  );
+}
+
+export function WorkerPage({ name: node_id }: { name: string }) {
+  const { data: worker, error } = useLive("GET /workers/{node_id}", { node_id, ...STALE }, POLLING);
+  const jobs = useRunningJobs({ node_id }, 500);
+  const hasErrors = useErrorGroups({ node_id }, ERRORS_MAX + 1).groups.length > 0;
+  if (!worker)
+    return (
+      <>
+        <Header title={node_id} parent="workers" />
+        <ErrorBox error={error} />
+      </>
+    );
+  const properties = Object.entries({ ...worker.labels, ...worker.capacity });
+  return (
+    <>
+      <Header title={node_id} parent="workers">
+        <ActionButton action={toggleWorker(node_id, worker)} />
+      </Header>
+      <p class="lead">
+        <WorkerState worker={worker} /> · seen <Time at={worker.last_seen_at_ms} />
+      </p>
+      {properties.length > 0 && (
+        <dl class="facts columns">
+          {properties.map(([name, value]) => (
+            <Fact key={name} name={name}>
+              {String(value)}
+            </Fact>
+          ))}
+        </dl>
+      )}
+      <Panel title="Running" side={<Capacity worker={worker} jobs={jobs} />}>
+        {jobs.length ? <RunningJobs jobs={jobs} beside="queue" /> : <Empty title="This worker holds no job." />}
+      </Panel>
+      {hasErrors && (
+        <Panel title="Jobs that failed on this worker">
+          <ErrorGroups conditions={{ node_id }} limit={ERRORS_MAX} />
+        </Panel>
+      )}
+    </>
+  );
+}

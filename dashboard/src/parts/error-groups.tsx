@@ -1,0 +1,83 @@
+// Failed jobs, grouped by their error, with the buttons that retry or discard each group.
+import { groupAction } from "../actions/bulk";
+import { STALE, useLive } from "../api/live";
+import { failedCount } from "../api/status";
+import type { ErrorGroup } from "../api/types.gen";
+import { href } from "../router";
+import { firstLine, number } from "../text/format";
+import { ActionButton } from "../ui/action-button";
+import { ErrorBox } from "../ui/layout";
+import { Time } from "../ui/text";
+
+type Conditions = { queue?: string; node_id?: string; error_group?: string };
+
+export function useErrorGroups(conditions: Conditions, limit: number) {
+  const { data, error } = useLive(
+    "GET /work/errors",
+    { ...conditions, limit, ...STALE },
+    { everyMs: 4_000, changesWith: failedCount.value, isEnabled: failedCount.value > 0 },
+  );
+  return { groups: data?.errors ?? [], error };
+}
+
+/** Returns the conditions that select the failed jobs of a group. */
+export const groupQuery = ({ id }: ErrorGroup, conditions: Conditions = {}) =>
+  new URLSearchParams({ state: "failed", ...conditions, error_group: id });
+
+export function ErrorGroups({ conditions = {}, limit }: { conditions?: Conditions; limit: number }) {
+  const { groups, error } = useErrorGroups(conditions, limit + 1);
+  if (!groups.length) return <ErrorBox error={error} />;
+  return (
+    <div>
+      <ul class="errors">
+        {groups.slice(0, limit).map((group) => (
+          <Group key={group.id} group={group} conditions={conditions} />
+        ))}
+      </ul>
+      {groups.length > limit && (
+        <a class="link more" href={href("jobs", "", { state: "failed", ...conditions })}>
+          Show all failed jobs
+        </a>
+      )}
+    </div>
+  );
+}
+
+function Group({ group, conditions }: { group: ErrorGroup; conditions: Conditions }) {
+  const { count, example, work_id, first_at_ms, last_at_ms } = group;
+  const query = groupQuery(group, conditions);
+  const queues = conditions.queue ? [] : Object.keys(group.queues);
+  return (
+    <li>
+      <a class="error-count" href={href("jobs", "", query)}>
+        {number(count)}
+      </a>
+      <div>
+        <a class="error-line" href={href("jobs", "", query)}>
+          {firstLine(example) || "No error message"}
+        </a>
+        <p class="soft">
+          {queues.slice(0, 3).map((queue) => (
+            <span key={queue}>
+              <a href={href("queues", queue)}>{queue}</a> ·{" "}
+            </span>
+          ))}
+          {queues.length > 3 && `${queues.length - 3} more · `}
+          since{" "}
+          <b>
+            <Time at={first_at_ms} as="minutes" />
+          </b>{" "}
+          ·{" "}
+          <a class="link" href={href("jobs", work_id)}>
+            latest
+          </a>{" "}
+          <Time at={last_at_ms} />
+        </p>
+      </div>
+      <div class="buttons">
+        <ActionButton action={groupAction("retry", group, query)} />
+        <ActionButton action={groupAction("discard", group, query)} />
+      </div>
+    </li>
+  );
+}

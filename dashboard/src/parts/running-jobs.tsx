@@ -1,0 +1,40 @@
+// Jobs that workers hold, with their progress.
+import { now } from "../api/clock";
+import { fractionOf, HELD } from "../api/jobs";
+import { STALE, useLive } from "../api/live";
+import type { Job } from "../api/types.gen";
+import { href } from "../router";
+import { elapsed, percent } from "../text/format";
+import { Bar } from "../ui/layout";
+
+export function useRunningJobs(conditions: { queue?: string; node_id?: string }, limit: number): Job[] {
+  const parameters = { ...conditions, state: HELD, limit, brief: true, ...STALE };
+  return useLive("GET /work/list", parameters, { everyMs: 4_000, changesWith: "time" }).data?.items ?? [];
+}
+
+/** `beside` is the field that stands next to each job's id. */
+export function RunningJobs({ jobs, beside }: { jobs: Job[]; beside: "queue" | "node_id" }) {
+  return (
+    <ul class="list running">
+      {jobs.map((job) => {
+        const claimedAt = job.attempts.at(-1)?.claimed_at_ms;
+        const fraction = fractionOf(job.progress);
+        return (
+          <li key={job.work_id}>
+            <a href={href("jobs", job.work_id)}>{job.work_id}</a>
+            {fraction !== undefined && (
+              <>
+                <Bar fraction={fraction} />
+                <span class="n soft">{percent(fraction)}</span>
+              </>
+            )}
+            <span class="soft wide beside">{job[beside]}</span>
+            <span class="n" title="Running for">
+              {claimedAt === undefined ? "–" : elapsed(now() - claimedAt)}
+            </span>
+          </li>
+        );
+      })}
+    </ul>
+  );
+}

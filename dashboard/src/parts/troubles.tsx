@@ -1,0 +1,80 @@
+// The troubles that the server reports, each with its remedy.
+import { toggleQueue } from "../actions/queue";
+import { status } from "../api/status";
+import type { Trouble } from "../api/types.gen";
+import { href } from "../router";
+import { ActionButton } from "../ui/action-button";
+import { Message, Time } from "../ui/text";
+
+export function TroubleItem({ trouble }: { trouble: Trouble }) {
+  return (
+    <div class={`trouble ${trouble.severity}`}>
+      <h2>
+        {trouble.headline} <Since trouble={trouble} />
+      </h2>
+      <Remedy trouble={trouble} />
+    </div>
+  );
+}
+
+export const Since = ({ trouble: { since_at_ms } }: { trouble: Trouble }) =>
+  since_at_ms ? (
+    <span class="since">
+      since <Time at={since_at_ms} as="minutes" />
+    </span>
+  ) : null;
+
+/** Shows the details and the server's advice, and buttons where the page can help. */
+export function Remedy({ trouble }: { trouble: Trouble }) {
+  const { headline, text, mend } = trouble;
+  return (
+    <div class="remedy">
+      <p>
+        {text.replace(/\.$/, "") !== headline.replace(/\.$/, "") && (
+          <>
+            <Message text={text} />{" "}
+          </>
+        )}
+        <Message text={mend} />
+      </p>
+      <Buttons trouble={trouble} />
+    </div>
+  );
+}
+
+function Buttons({ trouble: { code, subject } }: { trouble: Trouble }) {
+  if (!subject) return null;
+  if (code === "queue_unattended")
+    return (
+      <a class="button" href={href("queues", subject)}>
+        Open the queue
+      </a>
+    );
+  if (code === "schedule_late")
+    return (
+      <a class="button" href={href("schedules", subject)}>
+        Open the schedule
+      </a>
+    );
+  if (code !== "jobs_failing") return null;
+  return (
+    <div class="buttons">
+      <a class="button" href={href("jobs", "", { queue: subject, state: "scheduled,failed" })}>
+        Show the jobs
+      </a>
+      {!status.value?.work.queues[subject]?.paused && (
+        <ActionButton action={toggleQueue(subject, { paused: false })} label="Pause the queue" />
+      )}
+    </div>
+  );
+}
+
+/** Warns that the cluster accepts calls without an access token. */
+export function OpenWarning() {
+  const openTo = status.value?.open_to;
+  return openTo ? (
+    <p class="callout warning">
+      <b>This cluster is open to {openTo}.</b> <code>queue close</code> makes it require access tokens.
+    </p>
+  ) : null;
+}

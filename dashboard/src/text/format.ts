@@ -1,0 +1,66 @@
+// Numbers and times for people.
+import { now } from "../api/clock";
+
+const UNITS: [string, number][] = [
+  ["d", 86_400_000],
+  ["h", 3_600_000],
+  ["min", 60_000],
+];
+
+export const number = (value: number) => value.toLocaleString("en");
+
+/** `3 jobs`, `1 job`. */
+export const plural = (count: number, noun: string) => `${number(count)} ${noun}${count === 1 ? "" : "s"}`;
+
+export const percent = (fraction: number) => `${Math.round(100 * fraction)} %`;
+
+export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
+
+export const firstLine = (text: string) => text.split("\n", 1)[0] ?? "";
+
+/** `120 ms`, `1.8 s`, `47 s`, `21 min`, `4 h`. */
+export function duration(ms: number): string {
+  if (ms < 1_000) return `${Math.max(0, Math.round(ms))} ms`;
+  if (ms < 10_000) return `${Number((ms / 1_000).toFixed(1))} s`;
+  const [unit, size] = UNITS.find(([, size]) => ms >= 2 * size) ?? ["s", 1_000];
+  return `${number(Math.floor(ms / size))} ${unit}`;
+}
+
+/** A duration in whole seconds at least, for one that keeps growing. */
+export const elapsed = (ms: number) => duration(Math.max(1, Math.round(ms / 1_000)) * 1_000);
+
+/** A duration without rounding, as the command line takes it: `90s`, `5m`. */
+export function exactDuration(ms: number): string {
+  const [unit, size] = [...UNITS, ["s", 1_000] as const].find(([, size]) => ms % size === 0) ?? [];
+  return unit && size ? `${ms / size}${unit.charAt(0)}` : `${ms}ms`;
+}
+
+/** `21 min ago`, `in 4 h`. */
+export function fromNow(at: number): string {
+  const ms = now() - at;
+  if (Math.abs(ms) < 2_000) return "just now";
+  return ms > 0 ? `${elapsed(ms)} ago` : `in ${elapsed(-ms)}`;
+}
+
+/** `02:41` or `02:41:07`. */
+export const timeOfDay = (at: number, precision: "minutes" | "seconds" = "minutes") =>
+  new Date(at).toTimeString().slice(0, precision === "minutes" ? 5 : 8);
+
+/** `25 Dec`. */
+export const day = (at: number, timeZone?: string) =>
+  new Date(at).toLocaleDateString("en-GB", { day: "numeric", month: "short", timeZone });
+
+/** The time of day, after its date if that isn't today. */
+export function time(at: number, precision?: "minutes" | "seconds"): string {
+  const isToday = new Date(at).toDateString() === new Date().toDateString();
+  return `${isToday ? "" : `${day(at)}, `}${timeOfDay(at, precision)}`;
+}
+
+export const fullTime = (at: number) => new Date(at).toLocaleString("sv", { timeZoneName: "short" });
+
+export function bytes(size: number): string {
+  const units = ["B", "kB", "MB", "GB", "TB"];
+  const power = size < 1 ? 0 : Math.min(units.length - 1, Math.floor(Math.log10(size) / 3));
+  const value = size / 1_000 ** power;
+  return `${value < 10 && power > 0 ? value.toFixed(1) : Math.round(value)} ${units[power]}`;
+}

@@ -1,0 +1,173 @@
+// The dialog before an action: a confirmation or a form.
+import { useSignal } from "@preact/signals";
+import type { ComponentChildren } from "preact";
+import { useEffect, useRef } from "preact/hooks";
+import { notify, opened, type Action, type Confirmation, type Field, type Form } from "../actions/action";
+import { runTrial, type Trial } from "../actions/trial";
+import { refreshAll, STALE, useLive } from "../api/live";
+import { number } from "../text/format";
+import { ErrorBox } from "./layout";
+import { Modal } from "./modal";
+import { StateIcon } from "./state";
+import { Command, Message } from "./text";
+
+export function ActionDialog() {
+  const action = opened.value;
+  if (action && "fields" in action) return <FormDialog form={action} />;
+  return action?.confirm ? <ConfirmDialog action={action} confirm={action.confirm} /> : null;
+}
+
+/** Returns a controller that is aborted when the dialog closes. */
+function useAbort() {
+  const controller = useRef(new AbortController()).current;
+  useEffect(() => () => controller.abort(), []);
+  return controller;
+}
+
+interface FrameProps extends Pick<Action, "tone" | "command" | "run"> {
+  title: string;
+  button: string;
+  extraButton?: ComponentChildren;
+  children: ComponentChildren;
+}
+
+function Frame({ title, button, tone = "primary", command, run, extraButton, children }: FrameProps) {
+  /** How many jobs are done; `undefined` while the action isn't running. */
+  const done = useSignal<number | undefined>(undefined);
+  const error = useSignal<Error | undefined>(undefined);
+  const { signal } = useAbort();
+  const close = () => (opened.value = undefined);
+  const submit = async (event: Event) => {
+    event.preventDefault();
+    done.value = 0;
+    error.value = undefined;
+    try {
+      notify({ text: await run({ onDone: (count) => (done.value = count), signal }) });
+      if (!signal.aborted) close();
+    } catch (caught) {
+      error.value = caught as Error;
+      if (signal.aborted) notify({ text: error.value.message, isError: true });
+    }
+    done.value = undefined;
+    await refreshAll();
+  };
+  const isRunning = done.value !== undefined;
+  return (
+    <Modal label={title} class="action-dialog" isSticky onClose={close}>
+      <form onSubmit={submit}>
+        <h2>{title}</h2>
+        {children}
+        <ErrorBox error={error.value} />
+        <div class="buttons">
+          {!isRunning && extraButton}
+          <button type="button" class="button" onClick={close}>
+            {done.value ? "Stop" : "Close"}
+          </button>
+          <button class={`button ${tone}`} disabled={isRunning}>
+            {done.value ? `${number(done.value)} done…` : button}
+          </button>
+        </div>
+        <Command text={command} />
+      </form>
+    </Modal>
+  );
+}
+
+function ConfirmDialog({ action, confirm: { title, text, error, button, trial } }: { action: Action; confirm: Confirmation }) {
+  const outcome = useSignal<Trial | undefined>(undefined);
+  const { signal } = useAbort();
+  const tryOne = (workId: string) =>
+    runTrial(workId, (next) => (outcome.value = next), signal).catch(
+      ({ message }: Error) => (outcome.value = { state: "failed", text: `couldn't be checked: ${message}` }),
+    );
+  const trialButton = trial && !outcome.value && (
+    <button type="button" class="button left" onClick={() => tryOne(trial.workId)}>
+      Try one first
+    </button>
+  );
+  const isTrialGone = trial && outcome.value && outcome.value.state !== "failed";
+  return (
+    <Frame
+      title={title}
+      button={isTrialGone ? trial.button : button}
+      tone={action.tone}
+      command={action.command}
+      run={action.run}
+      extraButton={trialButton}
+    >
+      {error && <p class="error-line">{error}</p>}
+      <p class="soft">{text}</p>
+      {outcome.value && (
+        <p class="trial" role="status">
+          <StateIcon state={outcome.value.state} />
+          <span>
+            <code>{trial?.workId}</code> <Message text={outcome.value.text} />
+          </span>
+        </p>
+      )}
+    </Frame>
+  );
+}
+
+function FormDialog({ form }: { form: Form }) {
+  const fields = Object.entries(form.fields);
+  const values = useSignal(Object.fromEntries(fields.map(([name, { value }]) => [name, String(value ?? "")])));
+  const toAction = () => form.toAction(Object.fromEntries(Object.entries(values.value).map(([name, value]) => [name, value.trim()])));
+  let command = "";
+  try {
+    if (fields.every(([name, { isRequired }]) => !isRequired || values.value[name])) command = toAction().command;
+  } catch {
+    // The error shows when the user submits the form, not while they type.
+  }
+  return (
+    <Frame title={form.title} button={form.button} command={command} run={(progress) => toAction().run(progress)}>
+      <div class="form-fields">
+        {fields.map(([name, field]) => (
+          <div key={name} class={field.kind}>
+            <label for={`field-${name}`}>{field.label}</label>
+            <Input
+              id={`field-${name}`}
+              field={field}
+              value={values.value[name] ?? ""}
+              onInput={(value) => (values.value = { ...values.value, [name]: value })}
+            />
+          </div>
+        ))}
+      </div>
+    </Frame>
+  );
+}
+
+function Input({ id, field, value, onInput }: { id: string; field: Field; value: string; onInput: (value: string) => void }) {
+  const { kind, options, placeholder, isRequired } = field;
+  const queues = useLive("GET /queues", { limit: 1_000, ...STALE }, { everyMs: 60_000, isEnabled: kind === "queue" }).data?.queues;
+  const common = {
+    id,
+    value,
+    required: isRequired,
+    onInput: (event: { currentTarget: { value: string } }) => onInput(event.currentTarget.value),
+  };
+  if (options)
+    return (
+      <select {...common}>
+        {Object.entries(options).map(([option, label]) => (
+          <option key={option} value={option}>
+            {label}
+          </option>
+        ))}
+      </select>
+    );
+  if (kind === "json") return <textarea {...common} rows={7} spellcheck={false} />;
+  if (kind === "number") return <input {...common} type="number" min={0} placeholder={placeholder} />;
+  if (kind !== "queue") return <input {...common} type="text" placeholder={placeholder} disabled={kind === "fixed"} autocomplete="off" />;
+  return (
+    <>
+      <input {...common} type="text" list="queue-names" placeholder={placeholder} autocomplete="off" />
+      <datalist id="queue-names">
+        {queues?.map(({ queue }) => (
+          <option key={queue} value={queue} />
+        ))}
+      </datalist>
+    </>
+  );
+}

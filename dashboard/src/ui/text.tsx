@@ -1,0 +1,58 @@
+// Small pieces of text: times, commands, and messages of the server.
+import { useSignal } from "@preact/signals";
+import type { Reason } from "../api/types.gen";
+import { capitalize, fromNow, fullTime, time } from "../text/format";
+import { Icon } from "./icon";
+
+/** Shows how long ago something was, or its time of day. The tooltip has the full time. */
+export function Time({ at, as = "relative" }: { at: number | undefined; as?: "relative" | "minutes" | "seconds" }) {
+  if (at === undefined) return <>–</>;
+  return (
+    <time dateTime={new Date(at).toJSON()} title={fullTime(at)}>
+      {as === "relative" ? fromNow(at) : time(at, as)}
+    </time>
+  );
+}
+
+export async function copyText(text: string) {
+  if (isSecureContext) return navigator.clipboard.writeText(text);
+  // Pages served over plain HTTP have no `navigator.clipboard`.
+  const area = Object.assign(document.createElement("textarea"), { value: text });
+  (document.querySelector("dialog[open]") ?? document.body).append(area);
+  area.select();
+  document.execCommand("copy");
+  area.remove();
+}
+
+export function CopyButton({ text, label }: { text: string; label: string }) {
+  const isCopied = useSignal(false);
+  const copy = async () => {
+    await copyText(text);
+    isCopied.value = true;
+    setTimeout(() => (isCopied.value = false), 1_500);
+  };
+  return (
+    <button type="button" class="icon-button" aria-label={isCopied.value ? "Copied" : label} title={label} onClick={copy}>
+      <Icon name={isCopied.value ? "done" : "copy"} />
+    </button>
+  );
+}
+
+export function Command({ text }: { text: string }) {
+  return text ? (
+    <div class="command">
+      <code>{text}</code>
+      <CopyButton text={text} label="Copy the command" />
+    </div>
+  ) : null;
+}
+
+/** A message of the server, which has commands between backticks. */
+export function Message({ text }: { text: string }) {
+  return <>{text.split("`").map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part))}</>;
+}
+
+/** The server's reasons why a job is waiting. */
+export const Reasons = ({ reasons }: { reasons: Reason[] }) => (
+  <Message text={`${capitalize(reasons.map(({ text }) => text).join("; "))}.`} />
+);

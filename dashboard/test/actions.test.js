@@ -1,0 +1,187 @@
+// Each button changes what it says, and nothing else.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { after, before, test } from "node:test";
+import { button, fill, launchChromium, openPage, press, see } from "./support/browser.js";
+import { addFailedJobs, addJobs, CLEAN_ENV, finishJobs, QUEUE_BIN, startCluster, until } from "./support/cluster.js";
+
+let cluster, browser;
+before(async () => {
+  browser = await launchChromium();
+  cluster = await startCluster();
+});
+after(() => Promise.all([browser?.close(), cluster?.stop()]));
+
+const open = (t, place) => openPage(t, browser, `${cluster.page}#/${place}`);
+const counts = async (queue) => (await cluster.get(`/queues/${queue}`)).by_status;
+
+/** Runs the command that the open dialog shows. */
+async function runShownCommand(page) {
+  const command = await page.locator("dialog .command code").innerText();
+  const env = { ...CLEAN_ENV, QUEUE_ADDR: cluster.nodes[0].url };
+  execFileSync("sh", ["-c", `queue() { "$0" "$@"; }; ${command}`, QUEUE_BIN], { env, stdio: "pipe" });
+}
+
+test("a job is added by the form and by its command", async (t) => {
+  const page = await open(t, "jobs");
+  await press(page, "Add a job…");
+  await fill(page, { Queue: "added", Type: "mail", Priority: "70", Delay: "1h", Payload: "{oops" });
+  await press(page, "Add the job");
+  await see(page.getByRole("alert"), "isn't valid JSON");
+  await fill(page, { Payload: `{"to": "O'Hara $HOME"}` });
+  await runShownCommand(page);
+  await press(page, "Add the job");
+  await see(page, "added to added");
+  const jobs = (await cluster.get("/work/list?queue=added")).items.map((job) => [job.state, job.work_type, job.priority, job.payload]);
+  assert.deepEqual(jobs, Array(2).fill(["scheduled", "mail", 70, { to: "O'Hara $HOME" }]));
+});
+
+test("editing a payload before a retry keeps its numbers exact", async (t) => {
+  await cluster.post("/work/add", '{"work_id": "exact", "queue": "edit", "payload": {"id": 9007199254740993, "rate": 1.0, "vat": null}}');
+  const { work } = await cluster.post("/work/claim", { node_id: "worker-1", queues: ["edit"] });
+  await cluster.post("/work/fail", { work_id: "exact", token: work.token, retry: false, error: "no VAT id" });
+  const page = await open(t, "jobs/exact");
+  await see(page, "9007199254740993");
+  await press(page, "Edit and retry…");
+  await fill(page, { Payload: (await page.getByLabel("Payload (JSON)").inputValue()).replace("null", '"DE1"') });
+  await press(page, "Save and retry");
+  await see(page, "exact changed and retried");
+  const job = await (await fetch(`${cluster.nodes[0].url}/work/get/exact`)).text();
+  assert.match(job, /"payload":\{"id":9007199254740993,"rate":1\.0,"vat":"DE1"\}/);
+  assert.match(job, /"state":"pending"/);
+});
+
+test("selected jobs move, and then all that match", async (t) => {
+  // More jobs than one call handles.
+  await addJobs(cluster, "old", 350, { tags: { shop: "a:b" } });
+  await cluster.post("/work/add", { queue: "old" });
+  const page = await open(t, "jobs?queue=old&state=pending&tag=shop:a:b");
+  for (const id of ["old-350", "old-348"]) await page.getByLabel(`Select ${id}`).check();
+  await press(page, "Move…");
+  await fill(page, { "New queue": "picked" });
+  await press(page, "Move 2 jobs");
+  await see(page, "348 matching");
+  assert.deepEqual(
+    (await cluster.get("/work/list?queue=picked")).items.map(({ work_id }) => work_id),
+    ["old-348", "old-350"],
+  );
+  await press(page, "Move…");
+  await fill(page, { "New queue": "new" });
+  await press(page, "Move 348 jobs");
+  await see(page, "348 jobs moved to new");
+  assert.deepEqual([await counts("old"), await counts("new")], [{ pending: 1 }, { pending: 348 }]);
+});
+
+test("the command of a filter affects the same jobs", async (t) => {
+  await addFailedJobs(cluster, "shell", 5, (index) => (index < 3 ? "it's $broken" : "other"), { tags: { shop: "acme" } });
+  const query = new URLSearchParams({
+    state: "failed",
+    queue: "shell",
+    error: "it's $",
+    tag: "shop:acme",
+    added_since_ms: Date.now() - 60_000,
+  });
+  const page = await open(t, `jobs?${query}`);
+  await see(page, "3 matching");
+  await press(page, "Retry…");
+  await runShownCommand(page);
+  assert.deepEqual(await counts("shell"), { pending: 3, failed: 2 });
+});
+
+test("a schedule is created, edited, run, paused and deleted", async (t) => {
+  const page = await open(t, "schedules");
+  const schedule = async () => (await cluster.get("/schedules/nightly")).schedule;
+  await press(page, "New schedule…");
+  await fill(page, { Name: "nightly", Cron: "0 3 * * mon-fri", "Time zone": "Europe/Berlin", Queue: "reports" });
+  await press(page, "Save");
+  await see(page, "On weekdays at 03:00 (Europe/Berlin)");
+  await press(page, "New schedule…");
+  await fill(page, { Name: "nightly", Cron: "1h" });
+  await press(page, "Save");
+  await see(page, "nightly already exists");
+  await page.keyboard.press("Escape");
+
+  await cluster.put("/schedules/nightly", { cron: "0 3 * * *", job: { queue: "reports", priority: 7 } });
+  await page.getByRole("link", { name: "nightly" }).click();
+  await press(page, "Edit…");
+  await fill(page, { Cron: "1000d", Payload: '{"full": true}' });
+  await press(page, "Save");
+  await see(page, "Every 1000 d");
+  assert.deepEqual((await schedule()).job, { queue: "reports", priority: 7, payload: { full: true } });
+  await press(page, "Run now");
+  await until("the job is added", async () => (await counts("reports")).pending === 1);
+  await press(page, "Pause");
+  await until("it is paused", async () => (await schedule()).paused);
+  await press(page, "Delete…");
+  await press(page, "Delete the schedule");
+  await see(page, "nightly deleted");
+  assert.equal((await cluster.get("/schedules")).count, 0);
+});
+
+test("a queue is paused, resumed by Undo, limited and purged", async (t) => {
+  await addJobs(cluster, "mail", 3);
+  await cluster.put("/queues/mail", { max_jobs: 100, rate_per_second: 9 });
+  const page = await open(t, "queues/mail");
+  const queue = () => cluster.get("/queues/mail");
+  await press(page, "Pause");
+  await until("it is paused", async () => (await queue()).paused);
+  await press(page, "Undo");
+  await until("it is resumed", async () => !(await queue()).paused);
+  await press(page, "Edit limits…");
+  await fill(page, { Concurrency: "5", Unfinished: "" });
+  await press(page, "Save");
+  await see(page, "Limits of mail saved");
+  const { max_leased, max_jobs, rate_per_second } = await queue();
+  assert.deepEqual([max_leased, max_jobs, rate_per_second], [5, null, 9]);
+  await press(page, "Cancel all jobs…");
+  await press(page, "Cancel 3 jobs");
+  await see(page, "3 jobs of mail cancelled");
+  assert.deepEqual(await counts("mail"), { cancelled: 3 });
+});
+
+test("a job is run now, cancelled and retried", async (t) => {
+  await addJobs(cluster, "single", 1, { delay_ms: "1h" });
+  const page = await open(t, "jobs/single-1");
+  await press(page, "Run now");
+  await see(page, "Pending, added");
+  await press(page, "Cancel…");
+  await press(page, "Cancel the job");
+  await press(page, "Retry");
+  await see(page, "single-1 retried");
+  assert.deepEqual(await counts("single"), { pending: 1 });
+});
+
+test("a worker is drained and resumed", async (t) => {
+  await addJobs(cluster, "drain", 1);
+  await finishJobs(cluster, "drain", 1);
+  const page = await open(t, "workers/worker-1");
+  await press(page, "Drain");
+  await see(page, "Drained, safe to stop");
+  await press(page, "Resume");
+  await button(page, "Drain").waitFor();
+  assert.equal((await cluster.get("/workers/worker-1")).draining, false);
+});
+
+test("keys navigate and act, until they are turned off", async (t) => {
+  await addJobs(cluster, "keys", 1);
+  const page = await open(t, "overview");
+  await page.getByRole("heading", { level: 1 }).waitFor();
+  await page.keyboard.type("gj");
+  await page.getByRole("link", { name: "keys-1" }).waitFor();
+  await page.keyboard.type("j\n");
+  await page.getByRole("heading", { name: /keys-1/ }).waitFor();
+  await page.keyboard.type("/");
+  await page.getByRole("combobox").fill("pause keys");
+  await page.getByRole("option", { name: /^Pause keys action/ }).waitFor();
+  await page.keyboard.press("Enter");
+  await see(page, "keys paused");
+
+  await page.keyboard.type("?");
+  await page.getByLabel("Use single-key shortcuts").uncheck();
+  await page.reload();
+  await page.getByRole("heading", { name: /keys-1/ }).waitFor();
+  await page.keyboard.type("gq?");
+  await page.keyboard.press("Control+k");
+  await page.getByRole("dialog", { name: "Search" }).waitFor();
+  assert.match(page.url(), /jobs\/keys-1$/);
+});

@@ -1,0 +1,103 @@
+// Every page shows user input as text, is accessible, and fits a phone.
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import axe from "axe-core";
+import { launchChromium, openPage, press, see } from "./support/browser.js";
+import { startCluster } from "./support/cluster.js";
+import { addHostileData, PLACES } from "./support/hostile.js";
+
+let cluster, browser;
+before(async () => {
+  browser = await launchChromium();
+  cluster = await startCluster();
+  await addHostileData(cluster);
+});
+after(() => Promise.all([browser?.close(), cluster?.stop()]));
+
+async function visit(page, place) {
+  await page.goto(`${cluster.page}#/${place}`);
+  await page.getByText(PLACES[place]).filter({ visible: true }).first().waitFor();
+}
+
+/** Runs all of axe's rules in the light theme, and those about contrast in the dark one. */
+function findViolations(page) {
+  return page.evaluate(async () => {
+    const found = [];
+    const tags = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"];
+    for (const [theme, runOnly] of [
+      ["light", tags],
+      ["dark", ["color-contrast"]],
+    ]) {
+      document.documentElement.dataset.theme = theme;
+      const { violations } = await globalThis.axe.run(document, { runOnly, resultTypes: ["violations"] });
+      found.push(...violations.map(({ id, nodes: [node] }) => `${location.hash} ${theme} ${id}: ${node.html} ${node.failureSummary}`));
+    }
+    return found;
+  });
+}
+
+test("markup stays text, and no page is wider than 320 px", async (t) => {
+  // Without the policy, which would hide a mistake of the page. 320 px is also a desktop window at a zoom of 400 %.
+  const page = await openPage(t, browser, undefined, { bypassCSP: true, viewport: { width: 320, height: 640 } });
+  for (const place of Object.keys(PLACES)) {
+    await visit(page, place);
+    assert.equal(await page.locator("body script, img").count(), 0, place);
+    assert.equal(await page.locator("main").evaluate((main) => main.scrollWidth - main.clientWidth), 0, place);
+  }
+});
+
+test("axe finds nothing on any page or in a dialog", async (t) => {
+  const page = await openPage(t, browser, cluster.page);
+  await page.evaluate(axe.source);
+  const violations = [];
+  for (const place of Object.keys(PLACES)) {
+    await visit(page, place);
+    violations.push(...(await findViolations(page)));
+  }
+  for (const [place, name] of [
+    ["overview", "Retry 3…"],
+    ["schedules", "New schedule…"],
+    ["schedules", "Keyboard shortcuts"],
+    ["schedules", /^Search/],
+  ]) {
+    await visit(page, place);
+    await press(page, name);
+    await page.getByRole("dialog").waitFor();
+    violations.push(...(await findViolations(page)));
+    await page.keyboard.press("Escape");
+  }
+  assert.deepEqual(violations, []);
+});
+
+/** Changes a node's real answer, for states that take a second machine or a long time to reach. */
+function changeAnswer(page, path, change) {
+  return page.route(`**${path}?*`, async (route) => {
+    const answer = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...answer, ...change(answer) } });
+  });
+}
+
+test("a chart shows a gap as missing data, not as zero", async (t) => {
+  const page = await openPage(t, browser, cluster.page);
+  await page.getByRole("button", { name: "5 min", pressed: true }).waitFor();
+  await see(page, "Counting began at");
+  await changeAnswer(page, "/rates", ({ from_ms, step_ms }) => ({
+    since_ms: 0,
+    gaps: [{ from_ms: from_ms + 20 * step_ms, to_ms: from_ms + 40 * step_ms }],
+  }));
+  await page.getByRole("button", { name: "1 hour", pressed: true }).waitFor();
+  await page.locator(".plot .gap").waitFor();
+  await page.locator(".plot").hover();
+  await see(page, "– completed");
+  await page.locator(".plot").hover({ position: { x: 5, y: 50 } });
+  await see(page, /^0 completed$/);
+  await page.unrouteAll({ behavior: "wait" });
+});
+
+test("the overview warns that a cluster is open", async (t) => {
+  const page = await openPage(t, browser);
+  await changeAnswer(page, "/status", () => ({ open_to: "everyone who reaches it" }));
+  await page.goto(cluster.page);
+  await see(page, "This cluster is open to everyone who reaches it");
+  await page.unrouteAll({ behavior: "wait" });
+});

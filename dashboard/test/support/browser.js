@@ -1,0 +1,62 @@
+// Starts the system's Chromium, or the one in CHROMIUM.
+import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
+import { delimiter, join } from "node:path";
+import { chromium } from "playwright-core";
+
+const FLAGS = [
+  "--disable-gpu",
+  "--disable-quic",
+  "--no-first-run",
+  "--disable-background-networking",
+  "--disable-component-update",
+  "--disable-sync",
+];
+
+export function findProgram(name) {
+  const path = process.env.PATH.split(delimiter)
+    .map((folder) => join(folder, name))
+    .find(existsSync);
+  return path ?? assert.fail(`${name} isn't installed`);
+}
+
+export function launchChromium() {
+  // Chromium's sandbox doesn't work for root.
+  return chromium.launch({
+    executablePath: process.env.CHROMIUM ?? findProgram("chromium"),
+    args: FLAGS,
+    chromiumSandbox: process.getuid() !== 0,
+  });
+}
+
+/** Opens a page until the end of the test. An exception in the page, an `alert` or a violation of its policy fails the test. */
+export async function openPage(test, browser, url, options = {}) {
+  const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, ...options });
+  const problems = [];
+  page.on("pageerror", (error) => problems.push(error.message));
+  page.on("dialog", (dialog) => problems.push(`alert: ${dialog.message()}`));
+  page.on("console", (message) => {
+    // Some tests provoke failed calls. Only a malformed one is always a bug.
+    const isFailedCall = /^Failed to load resource(?!.*status of 400)/.test(message.text());
+    if (message.type() === "error" && !isFailedCall) problems.push(`${message.text()} ${message.location().url}`);
+  });
+  test.after(async () => {
+    await page.close();
+    assert.deepEqual(problems, []);
+  });
+  if (url) await page.goto(url);
+  return page;
+}
+
+export const button = (scope, name) => scope.getByRole("button", { name, exact: typeof name === "string" });
+export const press = (scope, name) => button(scope, name).click();
+export const see = (scope, text) => scope.getByText(text).first().waitFor();
+
+/** Fills the open dialog's fields, by their labels. */
+export async function fill(page, values) {
+  for (const [label, value] of Object.entries(values))
+    await page
+      .getByRole("dialog")
+      .getByLabel(new RegExp(`^${label}`))
+      .fill(value);
+}

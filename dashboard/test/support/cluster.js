@@ -1,0 +1,134 @@
+// Starts real nodes on this machine. QUEUE_BIN is the program. With DASHBOARD_FROM_DISK=1, the page comes from dist/
+// instead of the program, so that a change needs no `cargo build`.
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { serveFromDisk } from "./from-disk.js";
+
+export const QUEUE_BIN = process.env.QUEUE_BIN ?? "queue";
+/** The user's own settings must not lead a test to a real cluster. */
+export const CLEAN_ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(QUEUE|P2P)_/.test(name)));
+
+/** Waits until `check` returns something truthy, and returns that. An exception counts as "not yet". */
+export async function until(what, check, timeoutMs = 30_000) {
+  let cause;
+  for (const deadline = Date.now() + timeoutMs; Date.now() < deadline; await sleep(50)) {
+    try {
+      const result = await check();
+      if (result) return result;
+    } catch (error) {
+      cause = error;
+    }
+  }
+  throw new Error(`timed out waiting until ${what}`, { cause });
+}
+
+const usedPorts = new Set();
+
+/** Returns a free port below those that the system gives to outgoing connections. */
+export async function freePort() {
+  for (;;) {
+    const port = 26_000 + Math.floor(Math.random() * 1_000);
+    if (usedPorts.has(port)) continue;
+    usedPorts.add(port);
+    const server = createServer().listen(port, "127.0.0.1");
+    if (await once(server, "listening").catch(() => false)) return new Promise((resolve) => server.close(() => resolve(port)));
+  }
+}
+
+/** Starts a program that ends with this process at the latest. */
+export function run(args, options) {
+  const child = spawn(QUEUE_BIN, args, { stdio: "ignore", env: CLEAN_ENV, ...options });
+  const kill = () => child.kill("SIGKILL");
+  const exited = once(child, "exit").finally(() => process.off("exit", kill));
+  process.on("exit", kill);
+  return { child, kill: () => (kill(), exited) };
+}
+
+/** With `adminToken`, the nodes require access tokens. */
+export async function startCluster({ size = 1, adminToken, isFromDisk = Boolean(process.env.DASHBOARD_FROM_DISK) } = {}) {
+  const folder = mkdtempSync(join(tmpdir(), "quorate-dashboard-"));
+  const nodes = [];
+  while (nodes.length < size)
+    nodes.push({ name: `n${nodes.length + 1}`, address: `127.0.0.1:${await freePort()}`, peer: `127.0.0.1:${await freePort()}` });
+  const flags = ["--bootstrap-expect", String(size)];
+  if (size > 1) flags.push("--join", nodes.map(({ peer }) => peer).join());
+  if (adminToken) {
+    writeFileSync(join(folder, "access"), `admin ${adminToken}\n`, { mode: 0o600 });
+    flags.push("--access-file", join(folder, "access"));
+  }
+  for (const node of nodes) {
+    const own = ["--node-id", node.name, "--data-dir", join(folder, node.name), "--listen", node.address, "--peer-listen", node.peer];
+    node.start = () => Object.assign(node, run(["serve", ...own, ...flags]));
+    node.start();
+    node.url = `http://${node.address}`;
+    node.proxy = isFromDisk ? await serveFromDisk(await freePort(), node.url) : undefined;
+    node.page = `${node.proxy?.url ?? node.url}/`;
+  }
+
+  /** Calls the first node that runs. A text is sent as it is. */
+  async function call(method, path, body, token = adminToken) {
+    const response = await fetch(nodes.find(({ child }) => !child.killed && child.signalCode === null).url + path, {
+      method,
+      headers: { "content-type": "application/json", ...(token && { authorization: `Bearer ${token}` }) },
+      body: typeof body === "string" ? body : JSON.stringify(body),
+    });
+    const answer = await response.json();
+    if (!response.ok) throw new Error(`${method} ${path}: ${answer.error}`);
+    return answer;
+  }
+
+  const cluster = {
+    nodes,
+    page: nodes[0].page,
+    get: (path) => call("GET", path),
+    post: (path, body = {}, token) => call("POST", path, body, token),
+    put: (path, body) => call("PUT", path, body),
+    async stop() {
+      await Promise.all(nodes.flatMap((node) => [node.kill(), node.proxy?.close()]));
+      rmSync(folder, { recursive: true, force: true });
+    },
+  };
+  try {
+    for (const { name, url } of nodes) await until(`${name} is ready`, async () => (await fetch(`${url}/ready`)).ok);
+  } catch (error) {
+    await cluster.stop();
+    throw error;
+  }
+  return cluster;
+}
+
+/** Adds the jobs `QUEUE-1` to `QUEUE-COUNT`. */
+export function addJobs(cluster, queue, count, fields = {}) {
+  const items = Array.from({ length: count }, (_, index) => ({
+    work_id: `${queue}-${index + 1}`,
+    queue,
+    payload: { order: index },
+    ...fields,
+  }));
+  return cluster.post("/work/add_batch", { items });
+}
+
+/** Claims `count` jobs of a queue. They complete, or fail for good with the error that `errorOf(index)` returns. */
+export async function finishJobs(cluster, queue, count, errorOf) {
+  for (let done = 0; done < count;) {
+    const claim = { node_id: "worker-1", queues: [queue], max: Math.min(50, count - done), wait_ms: 20_000 };
+    const { items } = await cluster.post("/work/claim_batch", claim);
+    if (!items.length) throw new Error(`${queue} had ${done} of ${count} jobs`);
+    const finish = ({ work_id, token }, index) =>
+      errorOf
+        ? cluster.post("/work/fail", { work_id, token, retry: false, error: errorOf(done + index) })
+        : cluster.post("/work/complete", { work_id, token });
+    await Promise.all(items.map(finish));
+    done += items.length;
+  }
+}
+
+export async function addFailedJobs(cluster, queue, count, errorOf, fields) {
+  await addJobs(cluster, queue, count, fields);
+  await finishJobs(cluster, queue, count, errorOf);
+}
