@@ -59,18 +59,18 @@ export function editSchedule(old?: Schedule): Form<"name" | "times" | "zone" | "
     button: "Save",
     fields: {
       name: { label: "Name", value: old?.schedule, kind: old && "fixed", isRequired: true },
+      queue: { label: "Queue", kind: "queue", value: oldQueue, placeholder: "default" },
       times: {
         label: "Cron expression or interval",
         value: old?.every_ms ? exactDuration(old.every_ms) : old?.cron,
         placeholder: "0 3 * * *, or 5m",
         isRequired: true,
       },
-      queue: { label: "Queue", kind: "queue", value: oldQueue, placeholder: "default" },
-      type: { label: "Type", value: oldType, placeholder: "default" },
-      payload: { label: "Payload (JSON)", kind: "json", value: pretty(oldPayload) },
+      zone: { label: "Time zone of the cron expression", value: old?.time_zone, placeholder: "UTC" },
       missed: { label: "Runs missed during an outage", options: MISSED, value: old?.missed ?? "last" },
       overlap: { label: "If the last job hasn't ended", options: OVERLAP, value: old?.overlap ?? "add" },
-      zone: { label: "Time zone of the cron expression", value: old?.time_zone, placeholder: "UTC" },
+      type: { label: "Type", value: oldType, placeholder: "default" },
+      payload: { label: "Payload (JSON)", kind: "json", value: pretty(oldPayload) },
     },
     toAction({ name, times, zone, queue, type, missed, overlap, ...values }) {
       const payload = parsePayload(values.payload);

@@ -10,6 +10,8 @@ const POLL_MS = 2_000;
 /** A page without input for this long is probably a wall display, and polls less often. */
 const IDLE_AFTER_MS = 600_000;
 const IDLE_POLL_MS = 10_000;
+/** An answer can change while its version stays the same: at the limit of dead letters, each new one replaces an old one. */
+const AGE_MAX_MS = 60_000;
 /** The most answers to keep, so that going back to a page shows it at once. */
 const CACHE_MAX = 60;
 
@@ -60,6 +62,8 @@ export function useLive<Name extends Extract<CallName, `GET ${string}`>>(
     if (!document.hidden && isDue(query)) void refresh(query, "as given");
     return () => {
       query.users -= 1;
+      // The answer stays for the next visit, which loads it again.
+      if (query.users === 0) query.last = undefined;
     };
   }, [query, isEnabled]);
   return { data: isEnabled ? (query.data.value as Calls[Name]["answer"] | undefined) : undefined, error: query.error.value };
@@ -75,8 +79,9 @@ function isDue(query: Query): boolean {
     options: { everyMs = POLL_MS },
   } = query;
   if (!last) return true;
-  const mayHaveChanged = last.version === "time" || last.version !== versionOf(query) || error.peek() !== undefined;
-  return mayHaveChanged && !last.isRunning && performance.now() - last.at >= everyMs - POLL_MS / 4;
+  const ageMs = performance.now() - last.at;
+  const mayHaveChanged = last.version === "time" || last.version !== versionOf(query) || error.peek() !== undefined || ageMs > AGE_MAX_MS;
+  return mayHaveChanged && !last.isRunning && ageMs >= everyMs - POLL_MS / 4;
 }
 
 async function refresh(query: Query, consistency: "as given" | "latest") {
@@ -99,7 +104,6 @@ async function refresh(query: Query, consistency: "as given" | "latest") {
 
 /** Loads everything on the page again, so that it shows a change that the user just made. */
 export async function refreshAll() {
-  for (const query of queries.values()) if (query.users === 0) query.last = undefined;
   await Promise.all([refreshStatus(), ...shownQueries().map((query) => refresh(query, "latest"))]);
 }
 

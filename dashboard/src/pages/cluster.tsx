@@ -22,14 +22,14 @@ export function ClusterPage({ status }: { status: NodeStatus }) {
   const { archive, log_version } = status;
   const logOf = (name: string) => {
     const index = name === lease?.node_id ? lease.commit_index : lease?.followers.find(({ node_id }) => node_id === name)?.match_index;
-    if (!lease || index === undefined) return name === status.node_id ? `at ${number(status.applied_index)}` : "unknown";
+    // A new leader has 0 for a node that it hasn't reached yet.
+    if (!lease || !index) return name === status.node_id ? `at ${number(status.applied_index)}` : "unknown";
     const lag = lease.commit_index - index;
     return `at ${number(index)}${lag < LAG_MIN ? "" : `, ${number(lag)} behind`}`;
   };
   return (
     <>
-      <Header title="Cluster" />
-      <p class="lead">{status.summary}</p>
+      <Header subtitle={status.summary} title="Cluster" />
       <div class="troubles">
         {status.troubles
           ?.filter(({ subject }) => names.includes(subject))

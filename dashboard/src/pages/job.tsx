@@ -45,6 +45,7 @@ export function JobPage({ name: id }: { name: string }) {
   return (
     <>
       <Header
+        subtitle={<Summary job={job} />}
         parent="jobs"
         title={
           <>
@@ -58,9 +59,6 @@ export function JobPage({ name: id }: { name: string }) {
         {!ENDED.includes(state) && <ActionButton action={jobAction("cancel", id)} />}
         {state === "failed" && <ActionButton action={jobAction("discard", id)} />}
       </Header>
-      <p class="lead">
-        <Summary job={job} />
-      </p>
       {why && (
         <p class="callout">
           <Reasons reasons={why.reasons} />

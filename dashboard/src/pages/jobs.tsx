@@ -17,6 +17,11 @@ import { StateIcon } from "../ui/state";
 import { Command, Time } from "../ui/text";
 
 const PAGE_SIZE = 50;
+/** Failed jobs come first, so that their tab is in sight on a phone. */
+const TABS = [
+  { title: "All", states: [] },
+  ...STATE_GROUPS.toSorted((one, other) => Number(other.title === "Failed") - Number(one.title === "Failed")),
+];
 const ALL_STATES = [...WAITING, ...HELD, ...ENDED];
 
 /** Counts the matching jobs in each state. Counting reads all jobs, so the status is used where it has the numbers. */
@@ -54,7 +59,7 @@ export function JobsPage() {
       <div class="job-list">
         <FilterBar query={query} groupExample={firstLine(jobs[0]?.error ?? "")} />
         <nav class="tabs" aria-label="States">
-          {[{ title: "All", states: [] }, ...STATE_GROUPS].map((tab) => (
+          {TABS.map((tab) => (
             <a
               key={tab.title}
               href={href("jobs", "", withParameter(query, "state", tab.states.join() || undefined))}
@@ -117,7 +122,7 @@ function BulkBar({ title, states, target }: { title: string; states: JobState[];
       {actions.map((action) => (
         <ActionButton key={action.label} action={action} />
       ))}
-      {!actions.length && <span class="soft">Choose jobs of one state to retry, move or cancel them.</span>}
+      {!actions.length && <span class="soft wide">Choose jobs of one state to retry, move or cancel them.</span>}
     </div>
   );
 }
@@ -154,7 +159,7 @@ function JobTable({ jobs, selection, onSelect }: { jobs: Job[]; selection: Job[]
           const fraction = HELD.includes(state) ? fractionOf(job.progress) : undefined;
           const detail =
             error && state !== "completed" ? (
-              <span class="error-line bad">{firstLine(error)}</span>
+              <span class="error-line">{firstLine(error)}</span>
             ) : (
               node_id && `${node_id}${fraction === undefined ? "" : `, ${percent(fraction)}`}`
             );

@@ -44,7 +44,7 @@ export function QueuesPage() {
         <ActionButton action={addJob()} />
       </Header>
       <ErrorBox error={error} />
-      {rows.length > 0 && <QueueTable rows={rows} history={history} />}
+      {rows.length > 0 && <QueueTable rows={rows} history={history} hasButtons />}
       {data && !rows.length && (all.length ? <Empty title="No queue has this in its name." /> : <NoQueues />)}
       {(found.length > rows.length || data?.next) && (
         <p class="soft">

@@ -152,6 +152,12 @@ export function SchedulePage({ name }: { name: string }) {
   return (
     <>
       <Header
+        subtitle={
+          <>
+            {describe(schedule)}
+            {time_zone && ` (${time_zone})`}
+          </>
+        }
         title={
           <>
             {name} {paused && <span class="badge">paused</span>}
@@ -164,10 +170,6 @@ export function SchedulePage({ name }: { name: string }) {
         <ActionButton action={editSchedule(schedule)} />
         <ActionButton action={deleteSchedule(name)} />
       </Header>
-      <p class="lead">
-        {describe(schedule)}
-        {time_zone && ` (${time_zone})`}
-      </p>
       <dl class="facts columns">
         <Fact name="Cron">{cron && <code>{cron}</code>}</Fact>
         <Fact name="Jobs added">{number(schedule.added)}</Fact>

@@ -16,6 +16,9 @@ const SPANS = {
   "400d": { label: "400 days", step: "day", steps: 400 },
 } as const;
 
+/** Long run times stay in hours, the unit of a bill. */
+const runTime = (ms: number) => (ms < 3_600_000 ? duration(ms) : `${number(Math.round(ms / 360_000) / 10)} h`);
+
 /** Downloads through `fetch`, because a plain link can't send the access token. */
 async function downloadCsv(parameters: Calls["GET /usage"]["parameters"]) {
   try {
@@ -85,7 +88,7 @@ function UsageTable({ usage: { rows, other }, title, selected }: { usage: UsageR
       <td class="n">{number(jobs)}</td>
       <td class={`n ${failed ? "bad" : "faint"}`}>{number(failed)}</td>
       <td class="n wide">{jobs ? duration(run_ms / jobs) : "–"}</td>
-      <td class="n">{duration(run_ms)}</td>
+      <td class="n">{runTime(run_ms)}</td>
       <td class="n wide share">
         <Bar fraction={run_ms / totalRunMs} /> <span class="soft">{percent(run_ms / totalRunMs)}</span>
       </td>

@@ -1,5 +1,6 @@
 // All workers, and one worker: what they run, and how much of their capacity that takes.
 import { toggleWorker } from "../actions/member";
+import { now } from "../api/clock";
 import { HELD } from "../api/jobs";
 import { STALE, useLive } from "../api/live";
 import type { Job, Worker } from "../api/types.gen";
@@ -14,8 +15,12 @@ import { Command, Time } from "../ui/text";
 const WORKERS_MAX = 200;
 const JOBS_PER_WORKER = 4;
 const ERRORS_MAX = 5;
+const LONG_JOB_MS = 10_000;
 const SILENT_MS = 60_000;
 const POLLING = { everyMs: 4_000, changesWith: "time" } as const;
+
+/** Short jobs aren't listed, because they would make the rows and their buttons jump. */
+const isLong = ({ attempts }: Job) => now() - (attempts.at(-1)?.claimed_at_ms ?? 0) > LONG_JOB_MS;
 
 export function WorkersPage() {
   const { data, error } = useLive("GET /workers", { limit: WORKERS_MAX, ...STALE }, POLLING);
@@ -58,7 +63,7 @@ function WorkerRow({ worker, jobs }: { worker: Worker; jobs: Job[] }) {
         <p class="soft">
           <WorkerState worker={worker} /> · seen <Time at={worker.last_seen_at_ms} />
         </p>
-        <RunningJobs jobs={jobs.slice(0, JOBS_PER_WORKER)} beside="queue" />
+        <RunningJobs jobs={jobs.filter(isLong).slice(0, JOBS_PER_WORKER)} beside="queue" />
         {held > JOBS_PER_WORKER && (
           <a class="link more" href={href("jobs", "", { node_id, state: HELD.join() })}>
             Show all {number(held)}
@@ -108,12 +113,17 @@ export function WorkerPage({ name: node_id }: { name: string }) {
   const properties = Object.entries({ ...worker.labels, ...worker.capacity });
   return (
     <>
-      <Header title={node_id} parent="workers">
+      <Header
+        subtitle={
+          <>
+            <WorkerState worker={worker} /> · seen <Time at={worker.last_seen_at_ms} />
+          </>
+        }
+        title={node_id}
+        parent="workers"
+      >
         <ActionButton action={toggleWorker(node_id, worker)} />
       </Header>
-      <p class="lead">
-        <WorkerState worker={worker} /> · seen <Time at={worker.last_seen_at_ms} />
-      </p>
       {properties.length > 0 && (
         <dl class="facts columns">
           {properties.map(([name, value]) => (

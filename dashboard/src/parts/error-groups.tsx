@@ -69,7 +69,7 @@ function Group({ group, conditions }: { group: ErrorGroup; conditions: Condition
           </b>{" "}
           ·{" "}
           <a class="link" href={href("jobs", work_id)}>
-            latest
+            last failure
           </a>{" "}
           <Time at={last_at_ms} />
         </p>

@@ -35,9 +35,9 @@ export function byAttention(rows: QueueRow[]): QueueRow[] {
   return rows.toSorted((one, other) => rank(one) - rank(other) || one.queue.localeCompare(other.queue));
 }
 
-export function QueueTable({ rows, history }: { rows: QueueRow[]; history: History }) {
+export function QueueTable({ rows, history, hasButtons }: { rows: QueueRow[]; history: History; hasButtons?: boolean }) {
   return (
-    <table class="rows">
+    <table class="rows queues">
       <thead>
         <tr>
           <th>Queue</th>
@@ -46,9 +46,11 @@ export function QueueTable({ rows, history }: { rows: QueueRow[]; history: Histo
           <th class="n wide">Running</th>
           <th class="n">Failed</th>
           <th class="n">Longest wait</th>
-          <th class="wide">
-            <span class="hidden">Actions</span>
-          </th>
+          {hasButtons && (
+            <th class="wide">
+              <span class="hidden">Actions</span>
+            </th>
+          )}
         </tr>
       </thead>
       <tbody>
@@ -75,9 +77,11 @@ export function QueueTable({ rows, history }: { rows: QueueRow[]; history: Histo
                 <Count row={row} states={["failed"]} />
               </td>
               <td class="n">{row.oldest_pending_ms === null ? <span class="faint">–</span> : elapsed(row.oldest_pending_ms)}</td>
-              <td class="n wide">
-                <ActionButton action={toggleQueue(row.queue, row)} />
-              </td>
+              {hasButtons && (
+                <td class="n wide">
+                  <ActionButton action={toggleQueue(row.queue, row)} />
+                </td>
+              )}
             </tr>
           );
         })}

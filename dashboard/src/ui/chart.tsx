@@ -57,7 +57,11 @@ export function Chart({ series, markers = [] }: { series: Series; markers?: Mark
     const { left, width } = currentTarget.getBoundingClientRect();
     hovered.value = Math.max(0, Math.min(steps - 1, Math.floor(((clientX - left) / width) * steps)));
   };
-  const addedPath = added?.map((count, step) => (count ? `M${step} ${HEIGHT_UP - heightUp(count)}h1` : "")).join("");
+  const hasData = (step: number) => step >= 0 && coverageOf(series, step) !== "none";
+  // The line breaks at gaps.
+  const addedPath = added
+    ?.map((count, step) => (hasData(step) ? `${hasData(step - 1) ? "L" : "M"}${step + 0.5} ${HEIGHT_UP - heightUp(count)}` : ""))
+    .join("");
   return (
     <figure class="chart">
       <Legend series={series} step={hovered.value} hasMarkers={shownMarkers.length > 0} />
@@ -87,6 +91,11 @@ export function Chart({ series, markers = [] }: { series: Series; markers?: Mark
         <span class="scale" aria-hidden="true">
           {number(scaleUp)}
         </span>
+        {failed.some(Boolean) && (
+          <span class="scale down" aria-hidden="true">
+            {number(scaleDown)}
+          </span>
+        )}
         {shownMarkers.map(({ at, title }) => (
           <span key={at} class="marker" style={{ left: `${position(at)}%` }} title={title} />
         ))}

@@ -8,7 +8,12 @@ interface Children {
 }
 
 /** The page's title, a link back to its list, and its buttons. */
-export function Header({ title, parent, children }: { title: ComponentChildren; parent?: Page } & Children) {
+export function Header({
+  title,
+  subtitle,
+  parent,
+  children,
+}: { title: ComponentChildren; subtitle?: ComponentChildren; parent?: Page } & Children) {
   return (
     <header class="head">
       <div>
@@ -18,6 +23,7 @@ export function Header({ title, parent, children }: { title: ComponentChildren; 
           </a>
         )}
         <h1 tabIndex={-1}>{title}</h1>
+        {subtitle && <p class="soft">{subtitle}</p>}
       </div>
       <div class="buttons">{children}</div>
     </header>
