@@ -3,7 +3,7 @@
 //! Filters search this node's replica in several short reads, between which the state may change. The action is then
 //! proposed with the numbers of the found jobs, and the queue's rules check each job again.
 
-use std::sync::Arc;
+use std::{cmp::Reverse, sync::Arc};
 
 use tokio::task::yield_now;
 
@@ -20,8 +20,9 @@ use crate::{
         JobState, OnJobs, Rev, State,
     },
     wire::{
-        BulkDeed, BulkDone, BulkRequest, BulkResponse, ChangeRequest, ChangeResponse,
-        CountResponse, Cursor, ErrorGroup, ErrorGroupId, ErrorsResponse, ListQuery,
+        BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, ChangeRequest, ChangeResponse,
+        CountQuery, CountResponse, Cursor, ErrorGroup, ErrorGroupId, ErrorsResponse, ListQuery,
+        StateCounts,
     },
 };
 
@@ -31,6 +32,8 @@ const LOOKS_MAX: usize = 100;
 const NAMED_MAX: usize = 10;
 /// The most different errors that an answer distinguishes. Errors that come after that many are left out.
 const GROUPS_MAX: usize = 10_000;
+/// The most queues that an answer names in a group of errors.
+const QUEUES_MAX: usize = 20;
 
 pub(super) async fn change(mut call: Call) -> Result<Answer, Failure> {
     let request = ChangeRequest::parse(&call.body_alone()?)?;
@@ -48,13 +51,15 @@ pub(super) async fn change(mut call: Call) -> Result<Answer, Failure> {
 }
 
 pub(super) async fn bulk(mut call: Call) -> Result<Answer, Failure> {
-    let mut request = BulkRequest::parse(&call.body_alone()?)?;
+    let mut among = BulkAmong::parse(&call.body_alone()?)?;
     call.must_follow(4).await?;
-    let request_id = request.request_id.take();
+    let request_id = among.request.request_id.take();
     // A retry sends the same request, even if its filter now finds other jobs.
-    let asked = serde_json::to_string(&request).expect("plain data serializes");
+    let asked = serde_json::to_string(&among).expect("plain data serializes");
+    let BulkAmong { request, work_ids } = among;
     let (action, status) = action_of(&request);
-    let mut filter = command::filter_of(request.filter);
+    let mut filter =
+        Filter { ids: work_ids.unwrap_or_default(), ..command::filter_of(request.filter) };
     if filter.states.is_empty() {
         filter.states = request.deed.states(request.change.as_ref());
     }
@@ -176,15 +181,13 @@ async fn look_at_all(
 }
 
 pub(super) async fn count(call: Call) -> Result<Answer, Failure> {
-    let query = ListQuery::parse(call.query.as_deref())?;
-    let (freshness, mut count) = (query.freshness, 0);
-    let rev = look_at_all(&call, query, |state, filter, after| {
-        let (found, next) = state.numbers(filter, after, usize::MAX);
-        count += found.len() as u64;
-        next
-    });
+    let CountQuery { list: query, by, .. } = CountQuery::parse(call.query.as_deref())?;
+    let (freshness, mut states) = (query.freshness, StateCounts::new());
+    let rev =
+        look_at_all(&call, query, |state, filter, after| state.count(filter, after, &mut states));
     let rev = rev.await?;
-    Ok(Answer::ok(&CountResponse { count, rev }).at(rev).seen(freshness))
+    let body = CountResponse { count: states.values().sum(), states: by.map(|_| states), rev };
+    Ok(Answer::ok(&body).at(rev).seen(freshness))
 }
 
 pub(super) async fn errors(call: Call) -> Result<Answer, Failure> {
@@ -210,7 +213,7 @@ pub(super) async fn errors(call: Call) -> Result<Answer, Failure> {
     });
     let rev = rev.await?;
     let mut errors: Vec<ErrorGroup> = groups.into_values().map(error_group).collect();
-    errors.sort_by_key(|group| (std::cmp::Reverse(group.count), group.id));
+    errors.sort_by_key(|group| (Reverse(group.count), group.id));
     errors.truncate(limit);
     Ok(Answer::ok(&ErrorsResponse { errors, count, rev }).at(rev).seen(freshness))
 }
@@ -223,10 +226,13 @@ fn error_group(group: queue::ErrorGroup) -> ErrorGroup {
         LEASE_ENDED => error + ", or its time limit was reached",
         _ => error,
     };
+    let mut queues: Vec<_> = group.queues.into_iter().collect();
+    queues.sort_by_key(|(_, count)| Reverse(*count));
     ErrorGroup {
         id: ErrorGroupId(group.id),
         error: in_full(group.pattern),
         count: group.count,
+        queues: queues.into_iter().take(QUEUES_MAX).collect(),
         first_at_ms: group.first_at.0,
         last_at_ms: group.last_at.0,
         work_id: group.job,

@@ -1,14 +1,25 @@
 //! The state of a node: `GET /health`, `/ready`, `/status`, `/election/status`.
 
+use std::{cmp::Reverse, collections::BTreeMap};
+
 use super::{
     Exposure,
+    access::Reach,
     answer::{Answer, Failure},
-    call::Call,
+    call::{Arrival, Call, Taken},
+    operator::check_local,
     read,
 };
 use crate::{
-    node::{self, Consistency, GossipFigures, Handle, MemberState, Reason, Shortage, Unavailable},
-    wire::{self, ApiError, Check, Code, ElectionStatus, Freshness, Health, NodeStatus, Ready},
+    node::{
+        self, Consistency, GossipFigures, Handle, MemberState, Reason, Shortage, TroubleCode,
+        Unavailable,
+    },
+    queue::{JobState, QueueName, Scope},
+    wire::{
+        self, ApiError, Check, Code, ElectionStatus, Freshness, Health, NodeStatus, QueueStatus,
+        Ready, StatusQuery,
+    },
 };
 
 /// The failure that a client gets when no leader is available. If a disk or the memory of a voter is nearly full, the
@@ -81,16 +92,49 @@ fn check(check: node::Check) -> Check {
     Check { name: check.name.to_owned(), ok: check.is_ok, detail: check.detail }
 }
 
-pub(super) async fn status(call: Call) -> Result<Answer, Failure> {
-    call.no_query()?;
-    let (work, rev) = read::totals(&call, Consistency::Stale).await?;
+/// A queue needs attention when its oldest job has waited this long, ms.
+const LONG_WAIT_MS: u64 = 60_000;
+
+/// A call, and the scopes that its caller has at this server.
+#[derive(Debug)]
+pub(super) struct Scoped {
+    call: Call,
+    scopes: Vec<Scope>,
+}
+
+impl Taken for Scoped {
+    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+        use Scope::{Add, Admin, Claim, Manage, Read, Work};
+        let caller = &arrival.caller;
+        let has = |scope: &Scope| match scope {
+            Add | Claim => caller.must_have(&[*scope, Work]).is_ok(),
+            Read | Manage | Work => caller.must_have(&[*scope]).is_ok(),
+            Admin => {
+                let is_in_reach =
+                    caller.reach == Reach::Everywhere || check_local(&arrival).is_ok();
+                is_in_reach && caller.must_have(&[Admin]).is_ok()
+            }
+        };
+        let scopes = [Read, Add, Claim, Manage, Work, Admin].into_iter().filter(has).collect();
+        Ok(Self { call: Call::of(arrival).await?, scopes })
+    }
+}
+
+pub(super) async fn status(Scoped { call, scopes }: Scoped) -> Result<Answer, Failure> {
+    let query = StatusQuery::parse(call.query.as_deref())?;
+    let (mut work, rev) = read::totals(&call, Consistency::Stale).await?;
+    let overview = call.site.handle.overview();
+    work.queue_count = Some(work.queues.len());
+    if let Some(most) = query.queues {
+        work.queues = neediest(work.queues, most, &overview.troubles);
+    }
     let status = call.site.handle.status();
     let raft = status.raft;
     let configured = raft.voters.len() + raft.learners.len();
     // Without gossip the number of living nodes is unknown. While there is a leader, a majority lives, so
     // assume all.
     let assumed = if raft.leader.is_some() { configured } else { 1 };
-    let gossip = call.site.handle.figures().gossip;
+    let gossip = call.site.handle.gossip().map(|gossip| gossip.figures());
     let body = NodeStatus {
         node_id: raft.me.label,
         role: role(raft.role, raft.leader.is_some()),
@@ -109,10 +153,36 @@ pub(super) async fn status(call: Call) -> Result<Answer, Failure> {
         archive: Some(archive(call.site.handle.archive_status())),
         log_version: Some(log_version(call.site.handle.log_version())),
         open_to: open_to(&call),
-        troubles: Some(call.site.handle.troubles().into_iter().map(trouble).collect()),
+        headline: Some(overview.headline),
+        summary: Some(overview.summary),
+        scopes: Some(scopes.into_iter().map(|scope| scope.as_str().to_owned()).collect()),
+        troubles: Some(overview.troubles.into_iter().map(trouble).collect()),
         work,
     };
     Ok(Answer::ok(&body).at(rev).seen(Freshness::Stale))
+}
+
+/// The queues that most need attention: those with a trouble, with failed jobs, with a long wait, and paused queues with
+/// pending jobs. Among equals, the queues with more such jobs come first.
+fn neediest(
+    queues: BTreeMap<QueueName, QueueStatus>,
+    most: usize,
+    troubles: &[node::Trouble],
+) -> BTreeMap<QueueName, QueueStatus> {
+    use TroubleCode::{DeadLetters, JobsFailing, QueueUnattended};
+    let of_queues =
+        troubles.iter().filter(|it| matches!(it.code, DeadLetters | JobsFailing | QueueUnattended));
+    let subjects: Vec<&str> = of_queues.map(|trouble| trouble.subject.as_str()).collect();
+    let mut queues: Vec<_> = queues.into_iter().collect();
+    queues.sort_by_cached_key(|(name, queue)| {
+        let count = |state| queue.by_state.get(&state).copied().unwrap_or(0);
+        let (failed, pending) = (count(JobState::Failed), count(JobState::Pending));
+        let waits = !queue.paused && queue.oldest_pending_ms.is_some_and(|ms| ms > LONG_WAIT_MS);
+        let reasons =
+            [subjects.contains(&name.as_str()), failed > 0, waits, queue.paused && pending > 0];
+        Reverse((reasons, failed, pending, queue.by_state.values().sum::<u64>()))
+    });
+    queues.into_iter().take(most).collect()
 }
 
 fn open_to(call: &Call) -> Option<String> {
@@ -152,6 +222,8 @@ fn trouble(trouble: node::Trouble) -> wire::Trouble {
         code: trouble.code.as_str().to_owned(),
         severity: trouble.severity.as_str().to_owned(),
         subject: trouble.subject,
+        headline: Some(trouble.headline),
+        since_at_ms: trouble.since.map(|since| since.0),
         text: trouble.text,
         mend: trouble.mend,
     }

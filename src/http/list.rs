@@ -18,8 +18,8 @@ use super::{
 };
 use crate::{
     node::{Consistency, View},
-    queue::{Filter, JobNumber, Rev, State},
-    wire::{Cursor, Freshness, ListQuery, ListResponse},
+    queue::{Filter, JobNumber, Order, Rev, State},
+    wire::{Cursor, Freshness, ListForm, ListOrder, ListResponse, PageQuery},
 };
 
 /// The most reads for one page: enough for a million jobs.
@@ -28,10 +28,14 @@ const LOOKS_MAX: usize = 100;
 const PAGE_BYTES: usize = 8 << 20;
 
 pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
-    let query = ListQuery::parse(call.query.as_deref())?;
+    let PageQuery { list: query, form, .. } = PageQuery::parse(call.query.as_deref())?;
     let (freshness, after, limit) = (query.freshness, query.after, query.limit as usize);
-    let mut page = Page { after: after.map(|Cursor(number)| number), ..Page::new(limit) };
-    let rev = fill(&call, &mut page, command::filter(query), freshness).await?;
+    let mut page = Page { after: after.map(|Cursor(number)| number), form, ..Page::new(limit) };
+    let order = match form.order {
+        ListOrder::Oldest => Order::OldestFirst,
+        ListOrder::Newest => Order::NewestFirst,
+    };
+    let rev = fill(&call, &mut page, Filter { order, ..command::filter(query) }, freshness).await?;
     let next = page.after.filter(|_| !page.is_at_end).map(|number| Cursor(number).to_string());
     let body = ListResponse { items: page.items, next, rev };
     Ok(Answer::ok(&body).at(rev).seen(freshness))
@@ -48,8 +52,9 @@ async fn fill(
     let mut consistency = consistency(freshness);
     let mut first = None;
     for _ in 0..LOOKS_MAX {
-        let (after, limit) = (page.after, page.room());
-        let looked = |state: &State, filter: &Filter| look::listed(state, filter, after, limit);
+        let (after, limit, form) = (page.after, page.room(), page.form);
+        let looked =
+            |state: &State, filter: &Filter| look::listed(state, filter, after, limit, form);
         let handle = &call.site.handle;
         let looked = handle.search(consistency, call.hold, &mut filter, after, looked).await?;
         let View { mut value, rev } = looked;
@@ -69,8 +74,10 @@ async fn fill(
 }
 
 /// The part of a page that is filled so far.
+#[derive(Default)]
 struct Page {
     limit: usize,
+    form: ListForm,
     items: Vec<Box<RawValue>>,
     bytes: usize,
     /// The search has checked all jobs up to this number.
@@ -81,7 +88,7 @@ struct Page {
 
 impl Page {
     fn new(limit: usize) -> Self {
-        Self { limit, items: Vec::new(), bytes: 0, after: None, is_full: false, is_at_end: false }
+        Self { limit, ..Self::default() }
     }
 
     fn room(&self) -> usize {
@@ -95,7 +102,8 @@ impl Page {
     /// Adds the jobs of one read, as long as the page has room for their bytes.
     fn take(&mut self, (seen, next): (Vec<(JobNumber, look::Seen)>, Option<JobNumber>)) {
         for (number, seen) in seen {
-            let item = to_raw_value(&look::job(seen)).expect("a job has string keys");
+            let job = if self.form.brief { look::brief(seen) } else { look::job(seen) };
+            let item = to_raw_value(&job).expect("a job has string keys");
             let bytes = self.bytes + item.get().len();
             if bytes > PAGE_BYTES && !self.items.is_empty() {
                 self.is_full = true;
@@ -133,7 +141,7 @@ mod tests {
     }
 
     fn look(state: &State, page: &mut Page) {
-        page.take(look::listed(state, &Filter::default(), page.after, page.room()));
+        page.take(look::listed(state, &Filter::default(), page.after, page.room(), page.form));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! `GET /peers`, `GET /gossip/peers`: the members that gossip knows.
 
+use std::collections::BTreeMap;
+
 use super::{
     answer::{Answer, Failure},
     call::Call,
@@ -17,7 +19,8 @@ pub(super) async fn peers(call: Call) -> Result<Answer, Failure> {
     let handle = &call.site.handle;
     let gossip = handle.gossip();
     let members = gossip.iter().flat_map(Gossip::members);
-    let peers: Vec<PeerMember> = members.map(|member| peer(member, handle.wall_ms())).collect();
+    let (now_ms, free_bytes) = (handle.wall_ms(), handle.free_bytes());
+    let peers: Vec<PeerMember> = members.map(|member| peer(member, now_ms, &free_bytes)).collect();
     let body = PeersResponse {
         node_id: handle.status().raft.me.label,
         gossip: gossip.is_some(),
@@ -42,7 +45,8 @@ pub(super) async fn gossip_keys(call: Call) -> Result<Answer, Failure> {
     Ok(Answer::ok(&GossipKeysResponse { keys }).seen(Freshness::Stale))
 }
 
-fn peer(member: Member, now_ms: u64) -> PeerMember {
+fn peer(member: Member, now_ms: u64, free_bytes: &BTreeMap<String, u64>) -> PeerMember {
+    let is_node = member.kind != Some(Kind::Worker);
     let card = member.card.as_ref();
     let said = |text: fn(&Card) -> &String| card.map(text).filter(|text| !text.is_empty()).cloned();
     PeerMember {
@@ -56,6 +60,7 @@ fn peer(member: Member, now_ms: u64) -> PeerMember {
         version: said(|card| &card.version),
         labels: card.map(|card| card.labels.clone()).unwrap_or_default(),
         rtt_us: member.rtt_us,
+        free_bytes: free_bytes.get(&member.name).copied().filter(|_| is_node),
         since_at_ms: member.since_wall_ms,
         since_ms_ago: now_ms.saturating_sub(member.since_wall_ms),
         is_self: member.is_self,

@@ -14,13 +14,18 @@ use super::{
 };
 use crate::{
     node::{Consistency, View},
-    queue::{JobId, Rev, WorkerId},
-    wire::{ForNodeResponse, Freshness, GetResponse, Job, ReadQuery, WorkStatus},
+    queue::{JobId, JobOutline, Rev, State, WorkerId},
+    wire::{ForNodeResponse, Freshness, GetQuery, GetResponse, Job, RelatedJob, WorkStatus},
 };
+
+/// The most dependents in an answer.
+const DEPENDENTS_MAX: usize = 100;
+/// The most dependents that are checked for that, because the caller may not see all of them.
+const DEPENDENTS_CHECKED_MAX: usize = 10_000;
 
 pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     let job = call.named("work_id", JobId::parse)?;
-    let query = ReadQuery::parse(call.query.as_deref())?;
+    let GetQuery { read: query, related, .. } = GetQuery::parse(call.query.as_deref())?;
     let wait = Duration::from_millis(query.wait_ms.unwrap_or(0));
     let view = when_ended(&call, &job, consistency(query.freshness), wait).await?;
     let view = match view {
@@ -34,7 +39,25 @@ pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     let Some(found) = view.value.filter(is_seen) else {
         return Err(Failure { rev: Some(rev), ..no_job(&job).into() });
     };
-    Ok(Answer::ok(&GetResponse { job: found, rev }).at(rev).seen(query.freshness))
+    let relatives = if related { Some(relatives(&call, &found).await?) } else { None };
+    let (dependencies, dependents) = relatives.unzip();
+    let body = GetResponse { job: found, dependencies, dependents, rev };
+    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
+}
+
+/// The dependencies of a job and the jobs that wait for it, as far as the caller may see them.
+async fn relatives(call: &Call, job: &Job) -> Result<(Vec<RelatedJob>, Vec<RelatedJob>), Failure> {
+    let is_seen =
+        |other: &JobOutline| other.queue.as_ref().map_or(call.sees_all(), |queue| call.sees(queue));
+    let looked = |state: &State| {
+        let dependencies = job.depends_on.iter().filter_map(|id| state.outline(id)).filter(is_seen);
+        let dependents = state.dependents(&job.work_id).take(DEPENDENTS_CHECKED_MAX);
+        let dependents = dependents.filter(|other| !other.state.is_terminal() && is_seen(other));
+        let dependents = dependents.take(DEPENDENTS_MAX);
+        (dependencies.map(look::related).collect(), dependents.map(look::related).collect())
+    };
+    // This replica's state never goes back in time, so this read is at least as fresh as that of the job.
+    Ok(call.site.handle.read(Consistency::Stale, call.hold, looked).await?.value)
 }
 
 /// Reads a job. If the job hasn't ended, waits up to `wait` for its end and reads it again.
@@ -74,7 +97,7 @@ pub(super) async fn totals(
     consistency: Consistency,
 ) -> Result<(WorkStatus, Rev), Failure> {
     let ages = call.site.handle.ages();
-    let looked = |state: &queue::State| look::totals(state, &ages);
+    let looked = |state: &State| look::totals(state, &ages);
     let view = call.site.handle.read(consistency, call.hold, looked).await?;
     let raft = call.site.handle.status().raft;
     let body = WorkStatus {
@@ -89,7 +112,7 @@ pub(super) async fn totals(
 pub(super) async fn for_node(call: Call) -> Result<Answer, Failure> {
     let worker = call.named("node_id", WorkerId::parse)?;
     let freshness = Freshness::parse(call.query.as_deref())?;
-    let looked = |state: &queue::State| look::held_by(state, &worker);
+    let looked = |state: &State| look::held_by(state, &worker);
     let view = call.site.handle.read(consistency(freshness), call.hold, looked).await?;
     let (rev, (count, mut held)) = (view.rev, view.value);
     call.site.handle.fill_payloads(held.iter_mut().filter_map(look::payload_of)).await?;

@@ -24,18 +24,19 @@ use crate::{
         AddVoterRequest, ApiError, AuditQuery, AuditResponse, BulkRequest, BulkResponse,
         CancelRequest, ChangeRequest, ChangeResponse, ClaimBatchResponse, ClaimRequest,
         ClaimResponse, CloseRequest, Code, CompleteBatchRequest, CompleteBatchResponse,
-        CompleteRequest, ConfigChange, ConfigResponse, CountResponse, CreateTokenRequest,
-        CreateTokenResponse, DeadLettersResponse, DiscardRequest, DiscardResponse, ElectionStatus,
-        ErrorsResponse, Event, EventsQuery, FailRequest, ForNodeResponse, GetResponse,
-        GossipKeysResponse, Health, HeartbeatRequest, HeartbeatResponse, HistoryQuery,
-        HistoryResponse, LeaseStatus, ListQuery, ListResponse, NamesQuery, NodeStatus,
-        OperationRequest, PeersResponse, QueueOperated, QueueResponse, QueuesResponse, ReadQuery,
-        Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest, RetryRequest, RetryResponse,
-        RevokeTokenResponse, ScheduleOperated, ScheduleQuery, ScheduleResponse, SchedulesResponse,
+        CompleteRequest, ConfigChange, ConfigResponse, CountQuery, CountResponse,
+        CreateTokenRequest, CreateTokenResponse, DeadLettersResponse, DiscardRequest,
+        DiscardResponse, ElectionStatus, ErrorsResponse, Event, EventsQuery, FailRequest,
+        ForNodeResponse, GetQuery, GetResponse, GetScheduleQuery, GossipKeysResponse, Health,
+        HeartbeatRequest, HeartbeatResponse, HistoryQuery, HistoryResponse, LeaseQuery,
+        LeaseStatus, ListQuery, ListResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery,
+        PeersResponse, QueueOperated, QueueResponse, QueuesResponse, ReadQuery, Ready,
+        ReleaseRequest, ReloadResponse, RemoveVoterRequest, RetryRequest, RetryResponse,
+        RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesQuery, SchedulesResponse,
         SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
-        SettleResponse, ShutdownResponse, SnapshotResponse, StartRequest, TokensResponse,
-        TransferRequest, TransferResponse, VoterRequest, VoterResponse, WhyResponse, WorkStatus,
-        WorkerOperated, WorkerResponse, WorkersResponse,
+        SettleResponse, ShutdownResponse, SnapshotResponse, StartRequest, StatusQuery,
+        TokensResponse, TransferRequest, TransferResponse, VoterRequest, VoterResponse,
+        WhyResponse, WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse,
     },
 };
 
@@ -76,8 +77,27 @@ const LIST_QUERY: &[&str] = &[
     "limit",
     "after",
     "consistency",
+    "order",
+    "brief",
 ];
-/// The fields in the query of a count of jobs, and of groups of errors.
+/// The fields in the query of a count of jobs.
+const COUNT_QUERY: &[&str] = &[
+    "queue",
+    "state",
+    "work_type",
+    "tag",
+    "node_id",
+    "error",
+    "error_group",
+    "text",
+    "added_before_ms",
+    "added_since_ms",
+    "ended_since_ms",
+    "limit",
+    "consistency",
+    "by",
+];
+/// The fields in the query of groups of errors.
 const FILTER_QUERY: &[&str] = &[
     "queue",
     "state",
@@ -96,6 +116,7 @@ const FILTER_QUERY: &[&str] = &[
 /// The fields that the audit shows. They never have a payload, or a text of one.
 const BULK_AUDIT: &[&str] = &[
     "do",
+    "where.work_ids",
     "where.queue",
     "where.state",
     "where.work_type",
@@ -214,12 +235,12 @@ fn jobs() -> Vec<Route> {
             .takes_idempotency_key()
             .answers::<DeadLettersResponse>(),
         Route::new(Method::GET, "/work/list", READ, list::list)
-            .says("Lists the jobs that meet all conditions, oldest first, page by page.")
-            .query::<ListQuery>(LIST_QUERY)
+            .says("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
+            .query::<PageQuery>(LIST_QUERY)
             .answers::<ListResponse>(),
         Route::new(Method::GET, "/work/count", READ, bulk::count)
             .says("Counts the jobs that meet all conditions.")
-            .query::<ListQuery>(FILTER_QUERY)
+            .query::<CountQuery>(COUNT_QUERY)
             .answers::<CountResponse>(),
         Route::new(Method::GET, "/work/errors", READ, bulk::errors)
             .says("Groups the errors of failed jobs, the most frequent first.")
@@ -246,7 +267,7 @@ fn jobs() -> Vec<Route> {
             .fails(&[Code::NotFound, Code::TooManyWaiters])
             .says("Shows a job. Can wait until it ends.")
             .of::<JobId>()
-            .query::<ReadQuery>(&["wait_ms", "consistency"])
+            .query::<GetQuery>(&["wait_ms", "consistency", "related"])
             .answers::<GetResponse>(),
         Route::new(Method::GET, "/work/why/{work_id}", READ, why::of_job)
             .fails(&[Code::NotFound])
@@ -386,14 +407,14 @@ fn schedules() -> Vec<Route> {
     };
     vec![
         Route::new(Method::GET, "/schedules", READ, schedules::list)
-            .says("Lists the schedules by name, each with its next time.")
-            .query::<NamesQuery<ScheduleName>>(NAMES_QUERY)
+            .says("Lists the schedules by name, each with its next times.")
+            .query::<SchedulesQuery>(&["limit", "after", "consistency", "times"])
             .answers::<SchedulesResponse>(),
         Route::new(Method::GET, "/schedules/{name}", READ, schedules::get)
             .fails(&[Code::NotFound])
             .says("Shows a schedule and its next times.")
             .of::<ScheduleName>()
-            .query::<ScheduleQuery>(&["times"])
+            .query::<GetScheduleQuery>(&["times", "consistency"])
             .answers::<ScheduleResponse>(),
         Route::new(Method::PUT, "/schedules/{name}", MANAGE, schedules::set)
             .audits(SCHEDULE_AUDIT)
@@ -477,12 +498,14 @@ fn node() -> Vec<Route> {
             .answers_media(ca::PEM),
         Route::new(Method::GET, "/status", READ, cluster::status)
             .says("Shows the node, its cluster, the number of jobs, and everything that is wrong.")
+            .query::<StatusQuery>(&["queues"])
             .answers::<NodeStatus>(),
         Route::new(Method::GET, "/election/status", READ, cluster::election)
             .says("Shows the leader, and the changes of leader that this node has seen.")
             .answers::<ElectionStatus>(),
         Route::new(Method::GET, "/lease/status", READ, lease::status)
             .says("Shows when a quorum of the voters last acknowledged the leader.")
+            .query::<LeaseQuery>(&["of"])
             .answers::<LeaseStatus>(),
         Route::new(Method::GET, "/peers", READ, peers::peers)
             .says("Lists the nodes and workers that gossip knows, as this node sees them.")

@@ -2,58 +2,68 @@
 
 use hyper::StatusCode;
 use serde_json::value::to_raw_value;
+use tokio::task::yield_now;
 
 use super::{
     answer::{Answer, Failure},
     call::Call,
     command,
     failure::refused,
-    present::Operated,
+    present::{Operated, look},
     read::consistency,
 };
 use crate::{
     node::{Calendar, Consistency, InvalidTimes, Unavailable, View},
     queue::{
-        self, Action, JobId, Missed, Overlap, Rejection, RequestId, ScheduleName, State, Times,
-        WallMs,
+        self, Action, JobId, JobOutline, Missed, Overlap, Rejection, RequestId, ScheduleName,
+        State, Times, WallMs,
     },
     wire::{
-        ApiError, Done, Freshness, MissedTimes, NamesQuery, OperationRequest, Overlapping,
-        Schedule, ScheduleOperated, ScheduleQuery, ScheduleResponse, SchedulesResponse,
-        SetScheduleRequest, hint_of_cron,
+        ApiError, Done, GetScheduleQuery, MissedTimes, OperationRequest, Overlapping, Schedule,
+        ScheduleOperated, ScheduleResponse, SchedulesQuery, SchedulesResponse, SetScheduleRequest,
+        hint_of_cron,
     },
 };
 
 pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
-    let query = NamesQuery::parse(call.query.as_deref(), ScheduleName::parse)?;
+    let SchedulesQuery { names: query, shown: wanted, .. } =
+        SchedulesQuery::parse(call.query.as_deref())?;
     let (after, limit) = (query.after.clone(), query.limit as usize);
     let looked = move |state: &State| {
         let is_later =
             |schedule: &&queue::Schedule| after.as_ref().is_none_or(|after| schedule.name > *after);
-        state.schedules().filter(is_later).take(limit + 1).cloned().collect::<Vec<_>>()
+        let page = state.schedules().filter(is_later).take(limit + 1);
+        page.map(|schedule| with_last(state, schedule)).collect::<Vec<_>>()
     };
     let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let (mut found, rev) = (view.value, view.rev);
     let is_more = found.len() > limit;
     found.truncate(limit);
-    let next = found.last().filter(|_| is_more).map(|last| last.name.clone());
+    let next = found.last().filter(|_| is_more).map(|(last, _)| last.name.clone());
     let now = WallMs(call.site.handle.agreed_wall_ms());
-    let schedules: Vec<Schedule> = found.into_iter().map(|it| shown(&it, now, 1)).collect();
+    let mut schedules = Vec::with_capacity(found.len());
+    for schedule in found {
+        schedules.push(shown(schedule, now, wanted.times));
+        // A hundred times of a thousand schedules would keep other requests waiting.
+        if wanted.times > 1 {
+            yield_now().await;
+        }
+    }
     let body = SchedulesResponse { count: schedules.len(), schedules, next, rev };
     Ok(Answer::ok(&body).at(rev).seen(query.freshness))
 }
 
 pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     let name = call.named("schedule", ScheduleName::parse)?;
-    let query = ScheduleQuery::parse(call.query.as_deref())?;
-    let looked = |state: &State| state.schedule(&name).cloned();
-    let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await?;
+    let query = GetScheduleQuery::parse(call.query.as_deref())?;
+    let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
+    let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let View { value: Some(found), rev } = view else {
         return Err(refused(Rejection::ScheduleNotFound { schedule: name }, view.rev));
     };
-    let schedule = shown(&found, WallMs(call.site.handle.agreed_wall_ms()), query.times);
+    let schedule = shown(found, WallMs(call.site.handle.agreed_wall_ms()), query.shown.times);
     let body = ScheduleResponse { status: None, schedule, duplicate: false, hint: None, rev };
-    Ok(Answer::ok(&body).at(rev).seen(Freshness::Linearizable))
+    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
 }
 
 pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
@@ -75,13 +85,13 @@ pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
     let set = command::set_schedule(name.clone(), request, known.or(next));
     let (done, _) = call.operate(request_id, Action::SetSchedule(Box::new(set))).await?;
     let Operated { is_new, duplicate, .. } = done;
-    let looked = |state: &State| state.schedule(&name).cloned();
+    let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
     let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await;
     // The change is already applied, so if the read fails, the error "certainly not applied" would be wrong.
     let View { value, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
     let found =
         value.ok_or_else(|| refused(Rejection::ScheduleNotFound { schedule: name }, rev))?;
-    let schedule = shown(&found, WallMs(call.site.handle.agreed_wall_ms()), 1);
+    let schedule = shown(found, WallMs(call.site.handle.agreed_wall_ms()), 1);
     let status = Some(if is_new { Done::Created } else { Done::Updated });
     let code = if is_new && !duplicate { StatusCode::CREATED } else { StatusCode::OK };
     let hint = schedule.cron.as_deref().and_then(hint_of_cron);
@@ -158,8 +168,15 @@ fn next_of(times: &Times, now_ms: u64) -> Result<Option<WallMs>, ApiError> {
     Ok(calendar.next_after(WallMs(now_ms)))
 }
 
+/// A schedule, and its last job if the state still knows that job.
+type WithLast = (queue::Schedule, Option<JobOutline>);
+
+fn with_last(state: &State, schedule: &queue::Schedule) -> WithLast {
+    (schedule.clone(), schedule.last.as_ref().and_then(|last| state.outline(last)))
+}
+
 /// Describes a schedule, with its next `count` times.
-fn shown(schedule: &queue::Schedule, now: WallMs, count: usize) -> Schedule {
+fn shown((schedule, last): WithLast, now: WallMs, count: usize) -> Schedule {
     let (cron, time_zone, every_ms) = match &schedule.times {
         Times::Cron { expression, time_zone } => {
             (Some(expression.to_string()), Some(time_zone.to_string()), None)
@@ -194,6 +211,7 @@ fn shown(schedule: &queue::Schedule, now: WallMs, count: usize) -> Schedule {
         paused: schedule.is_paused,
         times_ms: std::iter::successors(first, next).take(count).map(|at| at.0).collect(),
         last_work_id: schedule.last.clone(),
+        last: last.map(look::related),
         added: schedule.added,
         skipped: schedule.skipped,
     }

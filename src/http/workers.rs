@@ -40,13 +40,9 @@ pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     Ok(Answer::ok(&WorkerResponse { worker, rev }).at(rev).seen(freshness))
 }
 
-/// The workers that ask for jobs. Includes those that wait at the leader, unless a stale answer is
-/// enough.
+/// The workers that ask for jobs, or did so before they got busy, through any voter.
 async fn askers(call: &Call, freshness: Freshness) -> Vec<Asker> {
-    match freshness {
-        Freshness::Linearizable => call.site.handle.askers().await,
-        Freshness::Stale => call.site.handle.askers_here(),
-    }
+    call.site.handle.askers_everywhere(consistency(freshness)).await
 }
 
 pub(super) async fn drain(call: Call) -> Result<Answer, Failure> {

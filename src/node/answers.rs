@@ -8,7 +8,7 @@ use raft::{PeerId, net::BoxFuture};
 use super::{
     claim::AnswerRoom,
     parts::Node,
-    peers::{Answer, ForwardedClaimWith, Request, Response, Setback, Submitted},
+    peers::{Answer, Contact, ForwardedClaimWith, Request, Response, Setback, Submitted},
 };
 use crate::queue::Outcome;
 
@@ -70,6 +70,7 @@ async fn answer(node: &Node, from: PeerId, request: Request, remaining: Duration
             Response::Noted
         }
         Request::Callers => Response::Callers(node.open_callers.open_to()),
+        Request::Contact => Response::Contact(Contact::of(node)),
         Request::WallClock => Response::WallClock { wall_ms: node.shared.clock.wall_ms() },
     }
 }

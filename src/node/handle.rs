@@ -21,6 +21,7 @@ use super::{
     members::Gossip,
     parts::Node,
     peers::{Asker, Request, Response},
+    report::Onsets,
     request::{ATTEMPT_PATIENCE, Pace, Tries},
     routing::Route,
     shared::Shared,
@@ -34,6 +35,8 @@ pub use lockout::Lockout;
 
 /// How long the leader may take to list the workers that ask for jobs.
 const ASKERS_WITHIN: Duration = Duration::from_secs(1);
+/// How long the other voters may take for that, if a stale answer is enough.
+const ASKERS_WITHIN_STALE: Duration = Duration::from_millis(200);
 
 /// A cheap handle to a running node; clones share the node. Every call works on any node, because a follower forwards
 /// it to the leader. Without a leader the call waits, at most for its `hold`.
@@ -46,6 +49,8 @@ pub struct Handle {
 #[derive(Debug)]
 struct Life {
     node: Arc<Node>,
+    /// The times of the node's problems. They aren't a part of the node, because finding problems takes the whole node.
+    onsets: Arc<Onsets>,
 }
 
 impl Drop for Life {
@@ -78,7 +83,9 @@ pub struct View<T> {
 
 impl Handle {
     pub(super) fn new(node: Arc<Node>) -> Self {
-        Self { life: Arc::new(Life { node }) }
+        let onsets = Arc::new(Onsets::default());
+        node.shared.lifecycle.spawn_until_stopped(Arc::clone(&onsets).watch(Arc::downgrade(&node)));
+        Self { life: Arc::new(Life { node, onsets }) }
     }
 
     pub(super) fn node(&self) -> &Arc<Node> {
@@ -239,18 +246,36 @@ impl Handle {
 
     /// The workers that ask for jobs, or did so recently, by name. Includes the workers that the leader knows.
     pub async fn askers(&self) -> Vec<Asker> {
+        match self.node().routing.route() {
+            Route::There { leader, .. } => self.askers_with(vec![leader], ASKERS_WITHIN).await,
+            Route::Here { .. } | Route::Nowhere => self.askers_here(),
+        }
+    }
+
+    /// Like [`Handle::askers`], with the workers of all voters that answer. The leader doesn't see the claims that find a
+    /// job at once through a follower.
+    pub async fn askers_everywhere(&self, consistency: Consistency) -> Vec<Asker> {
+        let mut voters = self.shared().peers.voters();
+        voters.retain(|voter| self.node().health.of(voter.id).is_none_or(|it| !it.is_silent()));
+        let patience = match consistency {
+            Consistency::Linearizable => ASKERS_WITHIN,
+            Consistency::Stale => ASKERS_WITHIN_STALE,
+        };
+        self.askers_with(voters, patience).await
+    }
+
+    async fn askers_with(&self, peers: Vec<raft::Peer>, patience: Duration) -> Vec<Asker> {
         let mut askers = self.askers_here();
-        let route = self.node().routing.route();
-        if let Route::There { leader, .. } = route {
-            let (peers, request) = (&self.shared().peers, Request::Askers.encode());
-            if let Ok(Response::Askers(theirs)) = peers.ask(&leader, request, ASKERS_WITHIN).await {
+        let mut asked = self.shared().peers.ask_each(peers, &Request::Askers.encode(), patience);
+        while let Some(answered) = asked.join_next().await {
+            if let Ok((_, Ok(Response::Askers(theirs)))) = answered {
                 askers.extend(theirs);
-                // For each worker, the latest request counts.
-                askers
-                    .sort_by(|a, b| (&a.worker, a.asked_ms_ago).cmp(&(&b.worker, b.asked_ms_ago)));
-                askers.dedup_by(|later, first| later.worker == first.worker);
             }
         }
+        // For each worker, the latest request counts.
+        let age = |asker: &Asker| (!asker.is_waiting, asker.asked_ms_ago);
+        askers.sort_by(|one, other| (&one.worker, age(one)).cmp(&(&other.worker, age(other))));
+        askers.dedup_by(|later, first| later.worker == first.worker);
         askers
     }
 

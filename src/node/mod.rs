@@ -57,10 +57,11 @@ pub use members::{
 };
 pub use options::{Environment, NodeOptions};
 pub use parts::Node;
-pub use peers::{Asker, Cause, MEMORY_RETRY_AFTER_MS, OpenCaller, TlsNet};
+pub use peers::{Asker, Cause, Contact, MEMORY_RETRY_AFTER_MS, OpenCaller, PeerProgress, TlsNet};
 pub use raft::{Change, ChangeError, ChangePhase, ChangeState, Changed, Timings};
 pub use report::{
-    Ages, Check, Figures, MemoryShortage, Severity, Shortage, Status, Trouble, TroubleCode,
+    Ages, Check, Figures, MemoryShortage, Overview, Severity, Shortage, Status, Trouble,
+    TroubleCode,
 };
 pub use request::{LaneLoad, Limits};
 pub use routing::LeaderChange;

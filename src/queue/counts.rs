@@ -217,6 +217,11 @@ impl QueueCounts {
         in_order(ended.into_iter().chain(parts))
     }
 
+    /// Returns the failed jobs.
+    pub(super) fn failed(&self) -> &Numbers {
+        &self.ended[JobState::Failed as usize - FIRST_TERMINAL]
+    }
+
     /// Returns the set for jobs in this state that no purge covers.
     fn jobs_in(&mut self, state: JobState) -> &mut Numbers {
         match (state as usize).checked_sub(FIRST_TERMINAL) {

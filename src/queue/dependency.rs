@@ -85,6 +85,13 @@ impl Dependents {
         [&self.blocked, &self.put_back].iter().any(|it| it.first_waiting_for(id).is_some())
     }
 
+    /// Returns the jobs that wait for this one: the blocked jobs in add order, then the retried jobs.
+    pub(super) fn of(&self, id: &JobId) -> impl Iterator<Item = JobNumber> + use<'_> {
+        let pairs = (id.clone(), JobNumber(0))..=(id.clone(), JobNumber(u64::MAX));
+        let blocked = self.blocked.waiting.range(pairs.clone());
+        blocked.chain(self.put_back.waiting.range(pairs)).map(|waiting| waiting.1)
+    }
+
     /// Returns the next job to update and its dependency that has ended.
     pub(super) fn next(&self) -> Option<(JobId, JobNumber)> {
         self.blocked.next().or_else(|| self.put_back.next())

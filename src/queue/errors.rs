@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    AttemptEnd, Filter, JobId, JobNumber, State, WallMs,
+    AttemptEnd, Filter, JobId, JobNumber, JobView, QueueName, State, WallMs,
     job::{Job, Phase},
     query::error_of,
 };
@@ -22,6 +22,8 @@ pub struct ErrorGroup {
     pub pattern: String,
     /// The number of jobs.
     pub count: u64,
+    /// The number of jobs in each queue.
+    pub queues: BTreeMap<QueueName, u64>,
     /// The time when the first job ended.
     pub first_at: WallMs,
     /// The time when the last job ended.
@@ -65,12 +67,24 @@ fn pattern_of(error: &str) -> String {
 
 /// Returns a failed job's error, or the reason why the last worker lost the job.
 pub(super) fn failure_of(job: &Job) -> Option<Arc<str>> {
-    let lost = || match job.attempts.last()?.ended.as_ref()?.how {
+    let lost = || reason_of_loss(job.attempts.last()?.ended.as_ref()?.how);
+    error_of(job).or_else(|| lost().map(Arc::from))
+}
+
+fn reason_of_loss(end: AttemptEnd) -> Option<&'static str> {
+    match end {
         AttemptEnd::Expired => Some("the lease ran out: nothing was heard from the worker"),
         AttemptEnd::WorkerDown => Some("the worker died, or was cut off"),
         _ => None,
-    };
-    error_of(job).or_else(|| lost().map(Arc::from))
+    }
+}
+
+impl JobView {
+    /// The id of the group that the job's error belongs to. `None` without an error or a lost attempt.
+    pub fn error_group(&self) -> Option<u64> {
+        let lost = || reason_of_loss(self.attempts.last()?.end?);
+        self.error.as_deref().or_else(lost).map(group_of)
+    }
 }
 
 /// Returns the id of an error's group.
@@ -82,6 +96,9 @@ impl ErrorGroup {
     /// Adds the jobs of another part of the same group.
     pub fn join(&mut self, other: Self) {
         self.count += other.count;
+        for (queue, count) in other.queues {
+            *self.queues.entry(queue).or_default() += count;
+        }
         self.first_at = self.first_at.min(other.first_at);
         if other.last_at >= self.last_at {
             (self.last_at, self.job, self.error) = (other.last_at, other.job, other.error);
@@ -99,11 +116,22 @@ impl State {
             let Some(error) = failure_of(job) else { return };
             let pattern = pattern_of(&error);
             let id = xxh3_64(pattern.as_bytes());
-            let (at, job) = (ending.at, job.id.clone());
-            let one = ErrorGroup { id, pattern, count: 1, first_at: at, last_at: at, job, error };
-            match groups.get_mut(&id) {
-                Some(group) => group.join(one),
-                None => _ = groups.insert(id, one),
+            let at = ending.at;
+            let group = groups.entry(id).or_insert_with(|| ErrorGroup {
+                id,
+                pattern,
+                count: 0,
+                queues: BTreeMap::new(),
+                first_at: at,
+                last_at: at,
+                job: job.id.clone(),
+                error: Arc::clone(&error),
+            });
+            group.count += 1;
+            *group.queues.entry(job.attributes.queue.clone()).or_default() += 1;
+            group.first_at = group.first_at.min(at);
+            if at >= group.last_at {
+                (group.last_at, group.job, group.error) = (at, job.id.clone(), error);
             }
         });
         ErrorsPage { groups, next }

@@ -1,16 +1,25 @@
 //! Filters for jobs: for lists, and for actions on many jobs.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
 
 use super::{
-    JobNumber, JobState, PayloadBytes, QueueName, Rev, State, StoredPayload, WallMs, WorkType,
-    WorkerId, errors,
+    JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, State, StoredPayload, WallMs,
+    WorkType, WorkerId, errors,
     job::{Job, Phase},
+    state::Kept,
 };
 
 /// A filter. A job must match all fields that are set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Filter {
+    /// The order in which a search goes through the jobs.
+    pub order: Order,
+    /// The allowed ids; if empty, all ids.
+    pub ids: Vec<JobId>,
     /// The queue.
     pub queue: Option<QueueName>,
     /// The allowed states; if empty, all states.
@@ -38,6 +47,18 @@ pub struct Filter {
     pub ended_since: Option<WallMs>,
 }
 
+/// The order of a search, by the time at which the jobs were added.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Order {
+    /// The search begins with the first job that was added.
+    #[default]
+    OldestFirst,
+    /// The search begins with the last job that was added.
+    NewestFirst,
+}
+
+/// The most leases that one search step sorts. With more leases, a search checks all jobs instead.
+const LEASES_MAX: usize = 5 * SCAN_MAX;
 /// The number of jobs that one search step checks. The limit keeps a filter with few matches from blocking the queue.
 const SCAN_MAX: usize = 10_000;
 /// The size of the payloads that one search step reads, bytes.
@@ -53,9 +74,8 @@ impl State {
         limit: usize,
         mut on_found: impl FnMut(&Arc<Job>),
     ) -> Option<JobNumber> {
-        let first = after.map_or(JobNumber(0), |after| JobNumber(after.0.saturating_add(1)));
         let (mut found, mut bytes, mut next) = (0, 0, None);
-        for (looked_at, (number, job)) in self.jobs.range(first..).enumerate() {
+        for (looked_at, job) in self.candidates(filter, after).enumerate() {
             if found >= limit || looked_at >= SCAN_MAX || bytes > SCAN_BYTES_MAX {
                 return next;
             }
@@ -81,7 +101,7 @@ impl State {
                     on_found(job);
                 }
             }
-            next = Some(*number);
+            next = Some(job.number);
         }
         None
     }
@@ -90,9 +110,8 @@ impl State {
     /// `after`. Empty if the filter has no text.
     pub fn to_search(&self, filter: &Filter, after: Option<JobNumber>) -> Vec<StoredPayload> {
         let Some(text) = &filter.text else { return Vec::new() };
-        let first = after.map_or(JobNumber(0), |after| JobNumber(after.0.saturating_add(1)));
         let (mut found, mut bytes) = (Vec::new(), 0);
-        for (_, job) in self.jobs.range(first..).take(SCAN_MAX) {
+        for job in self.candidates(filter, after).take(SCAN_MAX) {
             if bytes > SCAN_BYTES_MAX {
                 break;
             }
@@ -105,6 +124,64 @@ impl State {
         }
         found
     }
+
+    /// Counts the matching jobs of one search step in `counts`, by state. Returns the position from which to continue.
+    pub fn count(
+        &self,
+        filter: &Filter,
+        after: Option<JobNumber>,
+        counts: &mut BTreeMap<JobState, u64>,
+    ) -> Option<JobNumber> {
+        self.look_through(filter, after, usize::MAX, |job| {
+            *counts.entry(self.state_now(job)).or_default() += 1;
+        })
+    }
+
+    /// The jobs that a search must check after the job `after`, in the filter's order.
+    fn candidates(
+        &self,
+        filter: &Filter,
+        after: Option<JobNumber>,
+    ) -> Box<dyn Iterator<Item = &Arc<Job>> + '_> {
+        let bound = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let Some(mut numbers) = self.indexed(filter) else {
+            return match filter.order {
+                Order::OldestFirst => {
+                    Box::new(self.jobs.range((bound, Bound::Unbounded)).map(|(_, job)| job))
+                }
+                Order::NewestFirst => {
+                    Box::new(self.jobs.range((Bound::Unbounded, bound)).rev().map(|(_, job)| job))
+                }
+            };
+        };
+        numbers.retain(|number| match filter.order {
+            Order::OldestFirst => after.is_none_or(|after| *number > after),
+            Order::NewestFirst => after.is_none_or(|after| *number < after),
+        });
+        numbers.sort_unstable();
+        numbers.dedup();
+        if filter.order == Order::NewestFirst {
+            numbers.reverse();
+        }
+        Box::new(numbers.into_iter().map(|number| self.job_numbered(number)))
+    }
+
+    /// The jobs that the filter names, or the leased jobs if it allows no others; unsorted. `None` if any job may match.
+    fn indexed(&self, filter: &Filter) -> Option<Vec<JobNumber>> {
+        if !filter.ids.is_empty() {
+            let number = |id| match self.find(id)? {
+                Kept::Job(job) => Some(job.number),
+                Kept::Tombstone(..) => None,
+            };
+            return Some(filter.ids.iter().filter_map(number).collect());
+        }
+        let is_leased = |state: &JobState| matches!(state, JobState::Claimed | JobState::Running);
+        let held = || self.indexes.holders.values();
+        let is_enough = !filter.states.is_empty()
+            && filter.states.iter().all(is_leased)
+            && held().map(BTreeSet::len).sum::<usize>() <= LEASES_MAX;
+        is_enough.then(|| held().flatten().map(|(_, number)| *number).collect())
+    }
 }
 
 impl Filter {
@@ -113,7 +190,7 @@ impl Filter {
         self.text.as_ref().is_none_or(|text| contains(payload, text))
     }
 
-    /// Whether a job that is in this state matches all of the filter except the text.
+    /// Whether a job that is in this state matches all of the filter except the ids and the text.
     fn matches_attributes(&self, job: &Job, state: JobState) -> bool {
         let has_tag = |tag: &(String, String)| {
             job.tags().and_then(|tags| tags.get(&tag.0)).is_some_and(|value| *value == tag.1)

@@ -82,7 +82,7 @@ pub use conditions::{
 pub use dead_letters::{DeadLetterBounds, DeadLetterRecord, DeadLettersView};
 pub use departed::Departed;
 pub use errors::{ErrorGroup, ErrorGroups, ErrorsPage};
-pub use filter::Filter;
+pub use filter::{Filter, Order};
 pub use ids::*;
 pub use job::{Job, JobNumber};
 pub use limits::*;

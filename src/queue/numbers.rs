@@ -71,6 +71,14 @@ impl Numbers {
             })
         })
     }
+
+    /// The numbers in descending order.
+    pub(super) fn descending(&self) -> impl Iterator<Item = u64> {
+        self.words.iter().rev().flat_map(|(place, word)| {
+            let numbers = (0..WORD).rev().map(move |offset| place * WORD + offset);
+            numbers.filter(move |number| word & bit(*number) != 0)
+        })
+    }
 }
 
 fn bit(number: u64) -> u64 {
@@ -105,6 +113,7 @@ mod tests {
             assert_eq!((numbers.first(), numbers.len()), (model.first().copied(), model.len()));
         }
         assert!(numbers.iter().eq(model.iter().copied()));
+        assert!(numbers.descending().eq(model.iter().rev().copied()));
     }
 
     #[test]

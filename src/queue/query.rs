@@ -216,6 +216,28 @@ pub struct DependencyView {
     pub result: Option<Bytes>,
 }
 
+/// The few facts of a job that are shown beside another job or a schedule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobOutline {
+    /// The job's id.
+    pub id: JobId,
+    /// The job's state.
+    pub state: JobState,
+    /// The job's queue. `None` if the job has left the state.
+    pub queue: Option<QueueName>,
+    /// When the job finished. `None` if it is unfinished or has left the state.
+    pub finished_at: Option<WallMs>,
+}
+
+/// The time in which the failed jobs of a queue ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FailureTimes {
+    /// The earliest end.
+    pub first: WallMs,
+    /// The latest end.
+    pub last: WallMs,
+}
+
 /// A page of a list.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Page {
@@ -227,6 +249,10 @@ pub struct Page {
 
 /// How many finished jobs [`State::history`] searches at most.
 const HISTORY_MAX: usize = 10_000;
+/// How many of a queue's oldest and newest failed jobs [`State::failure_times`] checks, and how many of the latest failed
+/// jobs of all queues.
+const FAILURES_OF_QUEUE: usize = 16;
+const FAILURES_OF_ALL: usize = 64;
 
 impl State {
     /// Returns a job or its tombstone. `None` if the id is unknown, or no longer known.
@@ -284,7 +310,7 @@ impl State {
         }
     }
 
-    /// Returns the jobs that match the filter and come after `after`, in the order in which they were added; at most `limit`.
+    /// Returns the jobs that match the filter and come after `after`, in the filter's order; at most `limit`.
     pub fn list(&self, filter: &Filter, after: Option<JobNumber>, limit: usize) -> Page {
         let mut items = Vec::new();
         let next = self.look_through(filter, after, limit, |job| {
@@ -293,7 +319,7 @@ impl State {
         Page { items, next }
     }
 
-    /// Returns the numbers of the jobs that match the filter and come after `after`, in the order in which they were added; at
+    /// Returns the numbers of the jobs that match the filter and come after `after`, in the filter's order; at
     /// most `limit`. Also returns the job to continue after.
     pub fn numbers(
         &self,
@@ -324,6 +350,36 @@ impl State {
             Some(DependencyView { id: id.clone(), state, result })
         });
         Some(known.collect())
+    }
+
+    /// Returns the outline of a job. `None` if the id is unknown, or no longer known.
+    pub fn outline(&self, id: &JobId) -> Option<JobOutline> {
+        Some(match self.find(id)? {
+            Kept::Job(job) => JobOutline::of(&job),
+            Kept::Tombstone(_, tombstone) => {
+                let state = tombstone.state();
+                JobOutline { id: tombstone.id, state, queue: None, finished_at: None }
+            }
+        })
+    }
+
+    /// Returns the jobs that still wait for this job. The jobs of a purge that aren't cleared yet are among them, as cancelled.
+    pub fn dependents(&self, id: &JobId) -> impl Iterator<Item = JobOutline> + use<'_> {
+        let numbers = self.indexes.dependents.of(id);
+        numbers.map(|number| JobOutline::of(&self.current(self.job_numbered(number))))
+    }
+
+    /// Returns when the failed jobs of a queue ended. `None` if it has none. Exact up to 32 jobs; beyond that, it checks only
+    /// the jobs that are most likely the first and the last.
+    pub fn failure_times(&self, queue: &QueueName) -> Option<FailureTimes> {
+        let failed = self.indexes.counts.queues.get(queue)?.failed();
+        let oldest = failed.iter().take(FAILURES_OF_QUEUE);
+        let newest = failed.descending().take(FAILURES_OF_QUEUE);
+        let latest = self.indexes.timers.failed().take(FAILURES_OF_ALL).map(|number| number.0);
+        let latest = latest.filter(|number| failed.contains(*number)).take(1);
+        let jobs = oldest.chain(newest).chain(latest).map(|it| self.job_numbered(JobNumber(it)));
+        let ends: Vec<WallMs> = jobs.filter_map(|job| finished_at(job)).collect();
+        Some(FailureTimes { first: *ends.iter().min()?, last: *ends.iter().max()? })
     }
 
     /// The result of a job that left before the end of its retention, as long as the result is kept.
@@ -438,10 +494,7 @@ impl State {
                 _ => None,
             },
             lease,
-            finished_at: match &job.phase {
-                Phase::Ended(ending) => Some(ending.at),
-                _ => None,
-            },
+            finished_at: finished_at(job),
             conditions: job.conditional().map(Conditional::conditions).unwrap_or_default(),
             edits: job.edits().to_vec(),
         }
@@ -483,6 +536,17 @@ impl JobState {
     }
 }
 
+impl JobOutline {
+    fn of(job: &Job) -> Self {
+        Self {
+            id: job.id.clone(),
+            state: job.state(),
+            queue: Some(job.attributes.queue.clone()),
+            finished_at: finished_at(job),
+        }
+    }
+}
+
 impl AttemptView {
     fn of(attempt: &Attempt) -> Self {
         let ended = attempt.ended.as_ref();
@@ -495,6 +559,13 @@ impl AttemptView {
             end: ended.map(|ended| ended.how),
             error: ended.and_then(|ended| ended.error.clone()),
         }
+    }
+}
+
+fn finished_at(job: &Job) -> Option<WallMs> {
+    match &job.phase {
+        Phase::Ended(ending) => Some(ending.at),
+        _ => None,
     }
 }
 

@@ -172,6 +172,11 @@ impl Timers {
         self.first_reap().map(|first| first.0)
     }
 
+    /// The failed jobs whose retention hasn't ended, the latest first.
+    pub(super) fn failed(&self) -> impl Iterator<Item = JobNumber> {
+        self.failed.iter().rev().map(|reap| reap.1)
+    }
+
     /// The finished jobs, the latest first.
     pub(super) fn ended(&self) -> impl Iterator<Item = JobNumber> {
         let (mut others, mut failed) =

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, ser::Error as _};
 use serde_json::value::RawValue;
 
 use super::{
-    ApiError, Cursor, ErrorGroupId, JobFilter, PAYLOAD_BYTES_MAX, TAGS_MAX,
+    ApiError, Cursor, ErrorGroupId, JobFilter, PAYLOAD_BYTES_MAX, StateCounts, TAGS_MAX,
     fields::{Fields, missing},
     jobs::{DELAY_MS_MAX, not_both, work_id},
     schema::{DurationMs, required},
@@ -241,9 +241,67 @@ fn as_text<S: serde::Serializer>(cursor: &Option<Cursor>, to: S) -> Result<S::Ok
     }
 }
 
-impl BulkRequest {
+/// A bulk request, and perhaps the ids in its `where.work_ids`.
+#[derive(Debug, Clone)]
+pub struct BulkAmong {
+    /// The action and the other conditions.
+    pub request: BulkRequest,
+    /// Only jobs with one of these ids, at most 1000. `None`: any id. The server refuses an empty list.
+    pub work_ids: Option<Vec<JobId>>,
+}
+
+impl BulkAmong {
     /// Reads a body.
     pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        let mut work_ids = None;
+        let request = BulkRequest::read(body, |conditions| {
+            if conditions.has("work_ids") {
+                let ids = conditions.names("work_ids", JobId::parse)?;
+                if ids.is_empty() {
+                    return Err(ApiError::invalid("work_ids", NOT_EMPTY));
+                }
+                work_ids = Some(ids);
+            }
+            Ok(())
+        })?;
+        Ok(Self { request, work_ids })
+    }
+}
+
+impl Serialize for BulkAmong {
+    // Not derived, because the ids belong inside a field of the request.
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Conditions<'a> {
+            #[serde(flatten)]
+            filter: &'a JobFilter,
+            work_ids: &'a [JobId],
+        }
+        let Some(work_ids) = &self.work_ids else { return self.request.serialize(to) };
+        let conditions = Conditions { filter: &self.request.filter, work_ids };
+        let conditions = serde_json::value::to_raw_value(&conditions).map_err(S::Error::custom)?;
+        let request = serde_json::to_string(&self.request).map_err(S::Error::custom)?;
+        let mut fields: BTreeMap<&str, &RawValue> =
+            serde_json::from_str(&request).map_err(S::Error::custom)?;
+        fields.insert("where", &conditions);
+        fields.serialize(to)
+    }
+}
+
+/// The reason why an empty condition is refused.
+const NOT_EMPTY: &str = "must not be empty; leave it out to mean any";
+
+impl BulkRequest {
+    /// Reads a body without `where.work_ids`. [`BulkAmong::parse`] reads any body.
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        Self::read(body, |_| Ok(()))
+    }
+
+    /// Reads a body. `more` takes the conditions that a [`JobFilter`] doesn't have.
+    fn read(
+        body: &[u8],
+        more: impl FnOnce(&mut Fields<'_>) -> Result<(), ApiError>,
+    ) -> Result<Self, ApiError> {
         let mut fields = Fields::of_body(body)?;
         let wanted = "\"retry\", \"cancel\", \"discard\" or \"change\"";
         let deed: BulkDeed = fields.value("do", wanted)?.ok_or_else(|| missing("do", wanted))?;
@@ -251,8 +309,9 @@ impl BulkRequest {
             // A variable that was never set would mean all jobs.
             let is_empty = |value: &str| matches!(value, "null" | "\"\"" | "[]" | "{}");
             if let Some((name, _)) = inner.rest().find(|(_, value)| is_empty(value)) {
-                return Err(ApiError::invalid(name, "must not be empty; leave it out to mean any"));
+                return Err(ApiError::invalid(name, NOT_EMPTY));
             }
+            more(inner)?;
             JobFilter::of_fields(inner)
         })?;
         let filter = filter.ok_or_else(|| {
@@ -337,6 +396,9 @@ pub struct BulkResponse {
 pub struct CountResponse {
     /// How many jobs meet the conditions.
     pub count: u64,
+    /// With `by=state`: how many of these jobs are in each state; states without jobs are absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub states: Option<StateCounts>,
     /// The revision of this answer.
     pub rev: Rev,
 }
@@ -350,6 +412,9 @@ pub struct ErrorGroup {
     pub error: String,
     /// How many jobs have this error.
     pub count: u64,
+    /// How many of these jobs each queue has: the 20 queues with the most. Older versions don't have this field.
+    #[serde(default)]
+    pub queues: BTreeMap<QueueName, u64>,
     /// When the first of these jobs ended, in ms since the Unix epoch.
     pub first_at_ms: u64,
     /// When the last of these jobs ended, in ms since the Unix epoch.

@@ -3,8 +3,12 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::WorkStatus;
-use crate::queue::Rev;
+use super::{
+    ApiError, PAGE_MAX, WorkStatus,
+    fields::Fields,
+    query::{self, Kinds},
+};
+use crate::queue::{Rev, Scope};
 
 /// The answer to `GET /health`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -39,6 +43,28 @@ pub struct Check {
     pub ok: bool,
     /// The result, for people.
     pub detail: String,
+}
+
+/// The query of `GET /status`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema)]
+#[non_exhaustive]
+pub struct StatusQuery {
+    /// The most queues in `work.queues`: those that most need attention, because they have a trouble, failed jobs or jobs
+    /// that wait. Default: all queues.
+    #[schemars(range(max = PAGE_MAX))]
+    pub queues: Option<usize>,
+}
+
+impl StatusQuery {
+    /// Reads the query.
+    pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
+        let kinds = Kinds { numbers: &["queues"], ..Kinds::default() };
+        let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
+        let mut fields = Fields::of_parameters(&parameters)?;
+        let queues = fields.integer("queues", 0..=u64::from(PAGE_MAX))?;
+        let queues = queues.and_then(|queues| queues.try_into().ok());
+        fields.finish_of::<Self>().map(|()| Self { queues })
+    }
 }
 
 /// The answer to `GET /status`.
@@ -77,7 +103,19 @@ pub struct NodeStatus {
     /// The node's archive of finished jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveStatus>,
-    /// Everything that this node knows to be wrong, the worst first. Older versions don't have this field.
+    /// The `headline` of the first trouble, or `All is well`. Older versions don't have this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub headline: Option<String>,
+    /// The voters and the leader in one line, for people. Older versions don't have this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<String>,
+    /// The scopes that the caller has at this node, from where it calls. A call requires one of its `x-scopes`. Older
+    /// versions don't have this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Vec<Scope>>")]
+    pub scopes: Option<Vec<String>>,
+    /// Everything that this node knows to be wrong, the worst first. Within a severity, troubles that began or grew in the
+    /// last ten minutes come first. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub troubles: Option<Vec<Trouble>>,
     /// The version of the log that the cluster uses. Older versions don't have this field.
@@ -114,6 +152,13 @@ pub struct Trouble {
     pub severity: String,
     /// The affected node or queue; empty if there are several.
     pub subject: String,
+    /// What is wrong, in at most 80 characters and without a full stop. Older versions don't have this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub headline: Option<String>,
+    /// When the trouble began, in ms since the Unix epoch. For troubles of nodes: when this node first saw it. Older
+    /// versions don't have this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since_at_ms: Option<u64>,
     /// What is wrong, for people.
     pub text: String,
     /// How to fix it, for people, with the command if there is one.
@@ -185,6 +230,34 @@ pub struct LeaderChange {
     /// process ended), `hang` (its process didn't answer, but its machine did), `partition` (its machine didn't answer
     /// either) or `unknown`.
     pub cause: String,
+}
+
+/// The node whose knowledge `GET /lease/status` shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LeaseOf {
+    /// The leader.
+    Leader,
+}
+
+/// The query of `GET /lease/status`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema)]
+#[non_exhaustive]
+pub struct LeaseQuery {
+    /// With `leader`, any node gives the leader's answer. If no leader answers, the node gives its own, in which `is_leader`
+    /// is `false`.
+    pub of: Option<LeaseOf>,
+}
+
+impl LeaseQuery {
+    /// Reads the query.
+    pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
+        let parameters = query::parameters(query.unwrap_or_default(), Kinds::default())?;
+        let mut fields = Fields::of_parameters(&parameters)?;
+        let of = fields.value("of", "`leader`")?;
+        fields.finish_of::<Self>().map(|()| Self { of })
+    }
 }
 
 /// The answer to `GET /lease/status`: the leader's contact with the other voters.

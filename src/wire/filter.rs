@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
-use super::{ApiError, TAGS_MAX, fields::Fields};
+use super::{ApiError, TAGS_MAX, fields::Fields, schema::with_work_ids};
 use crate::queue::{JobState, QueueName, WorkType, WorkerId};
 
 /// The longest text to search for, bytes.
@@ -15,6 +15,7 @@ const TIME_MAX: u64 = (1 << 53) - 1;
 
 /// Conditions that select jobs. A job must meet all of them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(transform = with_work_ids)]
 pub struct JobFilter {
     /// Only jobs of this queue.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,7 +1,7 @@
 //! The fuzz target of this crate. `fuzz/README.md` says how to run it.
 
 use super::*;
-use crate::queue::{QueueName, ScheduleName};
+use crate::queue::QueueName;
 
 /// The most bytes that a request may take as JSON, for each byte of the body that it was read from: an escaped control
 /// character takes six.
@@ -22,7 +22,7 @@ pub fn bodies(bytes: &[u8]) {
     sent_again(bytes, AddRequest::parse);
     sent_again(bytes, AndClaim::<CompleteRequest>::parse);
     sent_again(bytes, AndClaim::<FailRequest>::parse);
-    sent_again(bytes, BulkRequest::parse);
+    sent_again(bytes, BulkAmong::parse);
     sent_again(bytes, CancelRequest::parse);
     sent_again(bytes, ChangeRequest::parse);
     sent_again(bytes, ConfigChange::parse);
@@ -43,11 +43,14 @@ pub fn bodies(bytes: &[u8]) {
     _ = ClaimRequest::parse(One, b"", Some(text));
     _ = EventsQuery::parse(Some(text));
     _ = HistoryQuery::parse(Some(text));
-    _ = ListQuery::parse(Some(text));
+    _ = CountQuery::parse(Some(text));
+    _ = LeaseQuery::parse(Some(text));
+    _ = PageQuery::parse(Some(text));
+    _ = StatusQuery::parse(Some(text));
     _ = NamesQuery::parse(Some(text), QueueName::parse);
-    _ = NamesQuery::parse(Some(text), ScheduleName::parse);
-    _ = ReadQuery::parse(Some(text));
-    _ = ScheduleQuery::parse(Some(text));
+    _ = SchedulesQuery::parse(Some(text));
+    _ = GetQuery::parse(Some(text));
+    _ = GetScheduleQuery::parse(Some(text));
     if let Some(token) = AccessToken::of_cluster(text) {
         assert_eq!(AccessToken::of_cluster(&token.credentials()), Some(token));
     }

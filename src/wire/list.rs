@@ -1,4 +1,4 @@
-//! `GET /work/list`: jobs in the order in which they were added, page by page.
+//! `GET /work/list`: jobs in the order in which they were added, or the reverse, page by page.
 
 use std::fmt;
 
@@ -22,7 +22,7 @@ const KINDS: Kinds = Kinds {
     numbers: &["limit", Past::NUMBERS[0], Past::NUMBERS[1], Past::NUMBERS[2]],
 };
 
-/// The query of `GET /work/list`. A job is listed when it meets all conditions.
+/// The conditions in the query of a list or a count of jobs. A job must meet all of them.
 #[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
 pub struct ListQuery {
     /// Only jobs of this queue.
@@ -55,17 +55,114 @@ impl ListQuery {
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
         let mut fields = Fields::of_parameters(&parameters)?;
-        let read = Self {
-            queue: fields.name("queue", QueueName::parse)?,
-            states: states(&mut fields)?,
-            work_type: fields.name("work_type", WorkType::parse)?,
-            tags: tags(&mut fields)?,
-            past: Past::of_fields(&mut fields)?,
-            limit: limit(&mut fields)?.unwrap_or(LIMIT_DEFAULT),
-            after: cursor(&mut fields)?,
-            freshness: freshness(&mut fields)?,
-        };
+        let read = Self::of_fields(&mut fields)?;
         fields.finish_of::<Self>().map(|()| read)
+    }
+
+    fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+        Ok(Self {
+            queue: fields.name("queue", QueueName::parse)?,
+            states: states(fields)?,
+            work_type: fields.name("work_type", WorkType::parse)?,
+            tags: tags(fields)?,
+            past: Past::of_fields(fields)?,
+            limit: limit(fields)?.unwrap_or(LIMIT_DEFAULT),
+            after: cursor(fields)?,
+            freshness: freshness(fields)?,
+        })
+    }
+}
+
+/// The order of a list, by the time at which the jobs were added.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ListOrder {
+    /// The oldest job comes first.
+    #[default]
+    Oldest,
+    /// The newest job comes first.
+    Newest,
+}
+
+/// The form of a list: its order, and how much it shows of each job.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, JsonSchema)]
+#[non_exhaustive]
+pub struct ListForm {
+    /// Whether the `oldest` or the `newest` job comes first. Send the same order with `after`. Default: `oldest`.
+    pub order: ListOrder,
+    /// Whether to leave out each job's payload, result and output, all attempts except the last, and a progress of more
+    /// than 1 KiB. Default: `false`.
+    pub brief: bool,
+}
+
+impl ListForm {
+    /// The same form with the newest job first.
+    #[must_use]
+    pub const fn newest_first(self) -> Self {
+        Self { order: ListOrder::Newest, ..self }
+    }
+
+    /// The same form without payloads, results, output and earlier attempts.
+    #[must_use]
+    pub const fn brief(self) -> Self {
+        Self { brief: true, ..self }
+    }
+}
+
+/// The query of `GET /work/list`.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
+#[non_exhaustive]
+pub struct PageQuery {
+    /// The conditions.
+    #[schemars(flatten)]
+    pub list: ListQuery,
+    /// The form of the list.
+    #[schemars(flatten)]
+    pub form: ListForm,
+}
+
+impl PageQuery {
+    /// Reads the query.
+    pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
+        let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
+        let mut fields = Fields::of_parameters(&parameters)?;
+        let list = ListQuery::of_fields(&mut fields)?;
+        let form = ListForm {
+            order: fields.value("order", "`oldest` or `newest`")?.unwrap_or_default(),
+            brief: query::flag(&mut fields, "brief")?,
+        };
+        fields.finish_of::<Self>().map(|()| Self { list, form })
+    }
+}
+
+/// The property by which jobs are counted separately.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum CountBy {
+    /// The job's state.
+    State,
+}
+
+/// The query of `GET /work/count`.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
+#[non_exhaustive]
+pub struct CountQuery {
+    /// The conditions.
+    #[schemars(flatten)]
+    pub list: ListQuery,
+    /// With `state`, the answer also has the number of jobs in each state.
+    pub by: Option<CountBy>,
+}
+
+impl CountQuery {
+    /// Reads the query.
+    pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
+        let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
+        let mut fields = Fields::of_parameters(&parameters)?;
+        let list = ListQuery::of_fields(&mut fields)?;
+        let by = fields.value("by", "`state`")?;
+        fields.finish_of::<Self>().map(|()| Self { list, by })
     }
 }
 
@@ -123,7 +220,7 @@ impl fmt::Display for Cursor {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ListResponse")]
 pub struct ListResponse<Item = Job> {
-    /// The jobs, in the order in which they were added. Pages before the end can be short or even empty.
+    /// The jobs, in the order in which they were added, or with `order=newest` the reverse. Pages before the end can be short or even empty.
     pub items: Vec<Item>,
     /// Send this as `after` to get the next page; `null` at the end.
     #[serde(default)]

@@ -68,6 +68,9 @@ pub struct PeerMember {
     pub labels: BTreeMap<String, String>,
     /// The average round trip to the member, in µs; `null` before its first answer.
     pub rtt_us: Option<u64>,
+    /// The free space on the disk of a voter's data directory, in bytes. Absent while the voter doesn't answer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub free_bytes: Option<u64>,
     /// When this node first saw the member in this state, in ms since the Unix epoch.
     pub since_at_ms: u64,
     /// How long ago that was, in ms.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, value::RawValue};
 
-use super::{ApiError, Code};
+use super::{ApiError, Code, fields::Fields};
 
 /// The values of the query parameters, by name.
 pub(super) type Parameters = BTreeMap<String, Box<RawValue>>;
@@ -48,6 +48,16 @@ pub(super) fn parameters(query: &str, kinds: Kinds) -> Result<Parameters, ApiErr
         (name, raw)
     });
     Ok(raw.collect())
+}
+
+/// Takes a parameter that is `true` or `false`. Absent means `false`.
+pub(super) fn flag(fields: &mut Fields<'_>, name: &str) -> Result<bool, ApiError> {
+    let wanted = "`true` or `false`";
+    match fields.value::<String>(name, wanted)?.as_deref() {
+        Some("true") => Ok(true),
+        None | Some("false") => Ok(false),
+        Some(_) => Err(ApiError::invalid(name, format!("must be {wanted}"))),
+    }
 }
 
 fn split(text: &str) -> impl Iterator<Item = Value> {

@@ -146,12 +146,19 @@ impl<Name> NamesQuery<Name> {
         let kinds = Kinds { numbers: &["limit"], ..Kinds::default() };
         let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
         let mut fields = Fields::of_parameters(&parameters)?;
-        let read = Self {
-            limit: limit(&mut fields)?.unwrap_or(PAGE_MAX),
-            after: fields.name("after", name)?,
-            freshness: freshness(&mut fields)?,
-        };
+        let read = Self::of_fields(&mut fields, name)?;
         fields.finish_of::<NamesQuery<QueueName>>().map(|()| read)
+    }
+
+    pub(super) fn of_fields(
+        fields: &mut Fields<'_>,
+        name: fn(&str) -> Result<Name, queue::InvalidName>,
+    ) -> Result<Self, ApiError> {
+        Ok(Self {
+            limit: limit(fields)?.unwrap_or(PAGE_MAX),
+            after: fields.name("after", name)?,
+            freshness: freshness(fields)?,
+        })
     }
 }
 

@@ -6,12 +6,16 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, value::RawValue};
 
-use super::{ApiError, Needs, WAIT_MS_MAX, fields::Fields, query, schema::DurationMs};
+use super::{
+    ApiError, ErrorGroupId, Needs, WAIT_MS_MAX, fields::Fields, query, schema::DurationMs,
+};
 use crate::queue::{
     AttemptEnd, GroupName, JobId, JobState, QueueName, Rev, ShareName, Token, WorkType, WorkerId,
 };
 
-/// The query of `GET /work/get/{work_id}`. Other reads only have `consistency`: [`Freshness::parse`].
+const KINDS: query::Kinds = query::Kinds { lists: &[], repeated: &[], numbers: &["wait_ms"] };
+
+/// The query of a read that can wait for a job's end. Other reads only have `consistency`: [`Freshness::parse`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, JsonSchema)]
 pub struct ReadQuery {
     /// How long the call may wait until the job ends. Default: 0.
@@ -55,14 +59,37 @@ impl Freshness {
 impl ReadQuery {
     /// Reads the query of a `get`.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
-        let kinds = query::Kinds { numbers: &["wait_ms"], ..query::Kinds::default() };
-        let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
+        let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
         let mut fields = Fields::of_parameters(&parameters)?;
-        let read = Self {
-            wait_ms: fields.duration_ms("wait_ms", 0..=WAIT_MS_MAX)?,
-            freshness: freshness(&mut fields)?,
-        };
+        let read = Self::of_fields(&mut fields)?;
         fields.finish_of::<Self>().map(|()| read)
+    }
+
+    fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+        let wait_ms = fields.duration_ms("wait_ms", 0..=WAIT_MS_MAX)?;
+        Ok(Self { wait_ms, freshness: freshness(fields)? })
+    }
+}
+
+/// The query of `GET /work/get/{work_id}`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, JsonSchema)]
+#[non_exhaustive]
+pub struct GetQuery {
+    /// The wait and the consistency.
+    #[schemars(flatten)]
+    pub read: ReadQuery,
+    /// Whether the answer has `dependencies` and `dependents`. Default: `false`.
+    pub related: bool,
+}
+
+impl GetQuery {
+    /// Reads the query.
+    pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
+        let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
+        let mut fields = Fields::of_parameters(&parameters)?;
+        let read = ReadQuery::of_fields(&mut fields)?;
+        let related = query::flag(&mut fields, "related")?;
+        fields.finish_of::<Self>().map(|()| Self { read, related })
     }
 }
 
@@ -137,6 +164,9 @@ pub struct Job {
     /// The last error of the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The group of the job's error, or of its lost attempt: an `id` in `GET /work/errors`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error_group: Option<ErrorGroupId>,
     /// The last progress that a worker reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Box<RawValue>>,
@@ -212,12 +242,30 @@ pub struct Attempt {
     pub error: Option<String>,
 }
 
+/// A job that is shown beside another job or a schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RelatedJob {
+    /// The job's id.
+    pub work_id: JobId,
+    /// The job's state.
+    pub state: JobState,
+    /// When the job ended, in ms since the Unix epoch. Absent until then, and when only its tombstone is left.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_at_ms: Option<u64>,
+}
+
 /// The answer to `GET /work/get/{work_id}`: the job's fields and `rev`.
 #[derive(Debug, Clone, Serialize, JsonSchema)]
 pub struct GetResponse {
     /// The job.
     #[serde(flatten)]
     pub job: Job,
+    /// With `related=true`: the jobs in `depends_on` that the cluster still knows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dependencies: Option<Vec<RelatedJob>>,
+    /// With `related=true`: the first 100 jobs that still wait for this job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dependents: Option<Vec<RelatedJob>>,
     /// The revision of this answer.
     pub rev: Rev,
 }
@@ -226,14 +274,17 @@ impl<'de> Deserialize<'de> for GetResponse {
     // Not derived, because serde buffers flattened fields, and the buffer can't return a raw value.
     fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
-        struct Revision {
+        struct Rest {
+            dependencies: Option<Vec<RelatedJob>>,
+            dependents: Option<Vec<RelatedJob>>,
             rev: Rev,
         }
         let raw = Box::<RawValue>::deserialize(source)?;
         let custom = |fault| <D::Error as serde::de::Error>::custom(fault);
         let job = serde_json::from_str(raw.get()).map_err(custom)?;
-        let Revision { rev } = serde_json::from_str(raw.get()).map_err(custom)?;
-        Ok(Self { job, rev })
+        let Rest { dependencies, dependents, rev } =
+            serde_json::from_str(raw.get()).map_err(custom)?;
+        Ok(Self { job, dependencies, dependents, rev })
     }
 }
 
@@ -251,6 +302,9 @@ pub struct WorkStatus {
     pub by_type: BTreeMap<WorkType, u64>,
     /// The queues, by name.
     pub queues: BTreeMap<QueueName, QueueStatus>,
+    /// Only in `GET /status`: the number of all queues, including those that `queues=N` leaves out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue_count: Option<usize>,
     /// Whether the node that answers leads.
     pub is_leader: bool,
     /// The node that leads; `null` while there is none.

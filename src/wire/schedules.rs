@@ -5,10 +5,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    AddRequest, ApiError, Done,
+    AddRequest, ApiError, Done, Freshness, NamesQuery, RelatedJob,
     fields::{Fields, missing},
     jobs::not_both,
     query::{self, Kinds},
+    read::freshness,
     schema::{DurationMs, required},
 };
 use crate::queue::{JobId, RequestId, Rev, ScheduleName};
@@ -21,6 +22,7 @@ const EXPRESSION_MAX: usize = 256;
 const MISSED_MAX: u32 = 1000;
 /// The most times in an answer.
 const TIMES_MAX: u64 = 100;
+const KINDS: Kinds = Kinds { lists: &[], repeated: &[], numbers: &["limit", "times"] };
 
 /// What to do about times that were missed while the cluster was down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -156,7 +158,7 @@ fn job(fields: &mut Fields<'_>) -> Result<AddRequest, ApiError> {
     }
 }
 
-/// The query of `GET /schedules/{name}`.
+/// The number of times that the answer shows of a schedule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema)]
 pub struct ScheduleQuery {
     /// How many of the next times to show. Default: 1.
@@ -165,13 +167,67 @@ pub struct ScheduleQuery {
 }
 
 impl ScheduleQuery {
+    /// Reads a query that may only have `times`.
+    pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
+        let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
+        let mut fields = Fields::of_parameters(&parameters)?;
+        let read = Self::of_fields(&mut fields)?;
+        fields.finish_of::<Self>().map(|()| read)
+    }
+
+    fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
+        let times = fields.integer("times", 1..=TIMES_MAX)?.unwrap_or(1);
+        Ok(Self { times: times.try_into().unwrap_or(1) })
+    }
+}
+
+/// The query of `GET /schedules/{name}`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, JsonSchema)]
+// The schemas of both queries keep the names that they were released with.
+#[schemars(rename = "ScheduleQuery")]
+#[non_exhaustive]
+pub struct GetScheduleQuery {
+    /// The number of times to show.
+    #[schemars(flatten)]
+    pub shown: ScheduleQuery,
+    /// Whether the answer includes all acknowledged changes (`linearizable`) or may be older (`stale`). Default:
+    /// `linearizable`.
+    #[schemars(rename = "consistency", default)]
+    pub freshness: Freshness,
+}
+
+impl GetScheduleQuery {
     /// Reads the query.
     pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
-        let kinds = Kinds { numbers: &["times"], ..Kinds::default() };
-        let parameters = query::parameters(query.unwrap_or_default(), kinds)?;
+        let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
         let mut fields = Fields::of_parameters(&parameters)?;
-        let times = fields.integer("times", 1..=TIMES_MAX)?.unwrap_or(1);
-        fields.finish_of::<Self>().map(|()| Self { times: times.try_into().unwrap_or(1) })
+        let shown = ScheduleQuery::of_fields(&mut fields)?;
+        let freshness = freshness(&mut fields)?;
+        fields.finish_of::<Self>().map(|()| Self { shown, freshness })
+    }
+}
+
+/// The query of `GET /schedules`.
+#[derive(Debug, Clone, PartialEq, Eq, JsonSchema)]
+#[schemars(rename = "NamesQueryOfScheduleName")]
+#[non_exhaustive]
+pub struct SchedulesQuery {
+    /// The page.
+    #[schemars(flatten)]
+    pub names: NamesQuery<ScheduleName>,
+    /// The number of times to show of each schedule.
+    #[schemars(flatten)]
+    pub shown: ScheduleQuery,
+}
+
+impl SchedulesQuery {
+    /// Reads the query.
+    pub fn parse(query: Option<&str>) -> Result<Self, ApiError> {
+        let parameters = query::parameters(query.unwrap_or_default(), KINDS)?;
+        let mut fields = Fields::of_parameters(&parameters)?;
+        let names = NamesQuery::of_fields(&mut fields, ScheduleName::parse)?;
+        let shown = ScheduleQuery::of_fields(&mut fields)?;
+        fields.finish_of::<Self>().map(|()| Self { names, shown })
     }
 }
 
@@ -205,6 +261,9 @@ pub struct Schedule {
     /// The last job that the schedule added; `null` before the first.
     #[serde(default)]
     pub last_work_id: Option<JobId>,
+    /// The state of that job, as long as the cluster knows the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<RelatedJob>,
     /// How many jobs the schedule has added.
     pub added: u64,
     /// How many times were skipped, because of `missed` or `overlap`.

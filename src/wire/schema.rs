@@ -34,6 +34,20 @@ pub(super) fn with_worker(schema: &mut Schema) {
     }
 }
 
+/// Adds `work_ids` to the schema of the conditions of a bulk action: [`crate::BulkAmong`] reads it.
+pub(super) fn with_work_ids(schema: &mut Schema) {
+    let ids = json_schema!({
+        "type": "array",
+        "items": { "$ref": "#/components/schemas/JobId" },
+        "minItems": 1,
+        "maxItems": super::BATCH_ITEMS_MAX,
+        "description": "Only jobs with one of these ids. Unknown ids are skipped.",
+    });
+    if let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) {
+        properties.insert("work_ids".to_owned(), ids.into());
+    }
+}
+
 /// Adds `next` to the schema of a request that ends jobs: [`crate::AndClaim`] reads it.
 pub(super) fn with_claim(schema: &mut Schema) {
     with_next(

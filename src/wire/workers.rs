@@ -30,7 +30,7 @@ pub struct Worker {
     /// While the worker waits: the queues in its claim, if any.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub queues: Vec<QueueName>,
-    /// While the worker waits: the capacity in its claim, if any.
+    /// The capacity in the worker's last claim, if any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub capacity: Capacity,
     /// When the worker last got a job, sent a heartbeat or was drained, in ms since the Unix epoch. Exact to 10 s.

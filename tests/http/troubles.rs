@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use crate::{
     disks::Gauge,
+    overview::fail,
     support::{PATIENCE, Setup, Site, cluster, poll},
 };
 
@@ -270,4 +271,22 @@ async fn dead_letters_and_failures_in_a_row_are_told_until_they_are_mended() {
     let held = site.claim().await;
     site.settle("complete", &held, json!({})).await;
     assert_eq!(told(&site, "jobs_failing").await, [] as [Value; 0]);
+}
+
+/// api 3.status.recent-first
+#[tokio::test(flavor = "multi_thread")]
+async fn failures_of_the_last_minutes_come_before_older_troubles() {
+    let clock = Forward::start();
+    let site = Setup { clock: clock.clone(), ..Setup::default() }.start().await;
+    site.until_ready().await;
+    let since_at_ms = fail(&site, "old").await;
+    fail(&site, "old").await;
+    assert_eq!(subjects(&site, "dead_letters").await, ["old"]);
+    clock.an_hour_passes();
+    fail(&site, "new").await;
+    assert_eq!(subjects(&site, "dead_letters").await, ["new", "old"]);
+    fail(&site, "old").await;
+    let status = site.get("/status").await.json();
+    assert_eq!(status["headline"], "3 jobs of queue old have failed", "it grows again");
+    assert_eq!(status["troubles"][0]["since_at_ms"], since_at_ms);
 }

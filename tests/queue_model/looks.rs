@@ -105,8 +105,7 @@ pub(crate) fn compare_at_random(
         added_before: [None, Some(WallMs(model.wall.saturating_sub(300)))][below(4) / 3],
         added_since: [None, Some(WallMs(model.wall.saturating_sub(900)))][below(4) / 3],
         ended_since: [None, Some(WallMs(model.wall.saturating_sub(200)))][below(4) / 3],
-        error_group: None,
-        searched: BTreeMap::new(),
+        ..Filter::default()
     };
     let searched = state.to_search(&filter, None).into_iter();
     let searched = searched.map(|payload| Ok((payload.rev, filter.is_in(stored.of(&payload)?))));
@@ -116,7 +115,15 @@ pub(crate) fn compare_at_random(
     same("the numbers of a list", &(&filter, numbers, next), &(&filter, expected, None))?;
     let limit = 1 + below(4);
     let listed = (&filter, listed(state, &filter, limit)?);
-    same("a list", &listed, &(&filter, model.list(&filter, None)))
+    same("a list", &listed, &(&filter, model.list(&filter, None)))?;
+    let mut reversed = model.list(&filter, None);
+    reversed.reverse();
+    let newest = Filter { order: queue::Order::NewestFirst, ..filter };
+    same(
+        "a list, newest first",
+        &(&newest, self::listed(state, &newest, limit)?),
+        &(&newest, reversed),
+    )
 }
 
 /// Page by page.

@@ -4,21 +4,30 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::value::{RawValue, to_raw_value};
+
 use super::{json, lost, payload};
 use crate::{
     node::{Ages, Asker},
     queue::{
         AttemptView, Capacity, Conditions, Edit, Edited, Filter, Found, Has, JobId, JobNumber,
-        JobState, JobView, Need, PayloadBytes, Placement, QueueName, QueueSettings, QueueTotals,
-        QueueView, State, TombstoneView, WallMs, WorkerId, WorkerView,
+        JobOutline, JobState, JobView, Need, PayloadBytes, Placement, QueueName, QueueSettings,
+        QueueTotals, QueueView, State, TombstoneView, WallMs, WorkerId, WorkerView,
     },
-    wire::{self, Attempt, Job, JobEdit, Queue, QueueStatus, WorkStatus, Worker},
+    wire::{
+        self, Attempt, ErrorGroupId, Job, JobEdit, ListForm, Queue, QueueStatus, RelatedJob,
+        WorkStatus, Worker,
+    },
 };
 
 /// The most jobs of one worker that an answer shows.
 const HELD_MAX: usize = 1000;
 /// The most bytes of the jobs that one read returns; a single job may have more.
 const READ_BYTES: usize = 8 << 20;
+/// The longest progress in a brief list, bytes.
+const BRIEF_PROGRESS_BYTES: usize = 1 << 10;
+/// The fields of a progress in which `queue worker` stores the output of a running command.
+const OUTPUT_FIELDS: [&str; 2] = ["log", "output"];
 
 /// A job or its tombstone, and the state's wall clock when it was read.
 pub(in crate::http) type Seen = (Found, WallMs);
@@ -68,13 +77,49 @@ pub(in crate::http) fn listed(
     filter: &Filter,
     after: Option<JobNumber>,
     limit: usize,
+    form: ListForm,
 ) -> (Vec<(JobNumber, Seen)>, Option<JobNumber>) {
-    let page = state.list(filter, after, limit);
+    let mut page = state.list(filter, after, limit);
+    if form.brief {
+        page.items.iter_mut().for_each(shorten);
+    }
     let found = page.items.len();
     let seen = |view: JobView| (view.number, (Found::Job(Box::new(view)), state.wall()));
     let jobs: Vec<_> = fitting(page.items).map(seen).collect();
     let next = if jobs.len() < found { jobs.last().map(|last| last.0) } else { page.next };
     (jobs, next)
+}
+
+/// Removes the payload, the result and the earlier attempts of a job. So no file is read for its payload.
+fn shorten(view: &mut JobView) {
+    view.payload.bytes = bytes::Bytes::from_static(b"null").into();
+    view.result = None;
+    view.attempts.drain(..view.attempts.len().saturating_sub(1));
+}
+
+/// Converts a job of a brief list for the wire.
+pub(in crate::http) fn brief(seen: Seen) -> Job {
+    let job = job(seen);
+    Job { payload: None, progress: job.progress.and_then(brief_progress), ..job }
+}
+
+/// A progress without a command's output. `None` if nothing is left, or too much.
+fn brief_progress(progress: Box<RawValue>) -> Option<Box<RawValue>> {
+    let fields = serde_json::from_str::<BTreeMap<String, Box<RawValue>>>(progress.get());
+    let rest = match fields {
+        Ok(mut fields) if OUTPUT_FIELDS.iter().any(|name| fields.contains_key(*name)) => {
+            fields.retain(|name, _| !OUTPUT_FIELDS.contains(&name.as_str()));
+            to_raw_value(&fields).ok().filter(|_| !fields.is_empty())?
+        }
+        _ => progress,
+    };
+    Some(rest).filter(|rest| rest.get().len() <= BRIEF_PROGRESS_BYTES)
+}
+
+/// Converts the outline of a job for the wire.
+pub(in crate::http) fn related(job: JobOutline) -> RelatedJob {
+    let ended_at_ms = job.finished_at.map(|ended| ended.0);
+    RelatedJob { work_id: job.id, state: job.state, ended_at_ms }
 }
 
 /// The approximate size of a job in an answer, bytes: everything that clients wrote in it.
@@ -173,10 +218,10 @@ pub(in crate::http) fn worker(
     ages: &Ages,
     askers: &[Asker],
 ) -> Option<Worker> {
-    let asker = askers.iter().find(|asker| asker.worker == *id && asker.is_waiting);
+    let asker = askers.iter().find(|asker| asker.worker == *id);
     let now = ages.now(state.wall());
     let known = state.worker(id).map(|known| worker_shown(known, ages, now, asker));
-    known.or_else(|| asker.map(|asker| newcomer(asker, now)))
+    known.or_else(|| asker.filter(|asker| asker.is_waiting).map(|asker| newcomer(asker, now)))
 }
 
 /// At most `limit` workers after `after`, and the name to continue after.
@@ -188,15 +233,14 @@ pub(in crate::http) fn workers(
     askers: &[Asker],
 ) -> (Vec<Worker>, Option<WorkerId>) {
     let now = ages.now(state.wall());
-    let waiting = askers.iter().filter(|asker| asker.is_waiting);
-    let waiting: BTreeMap<&WorkerId, &Asker> =
-        waiting.map(|asker| (&asker.worker, asker)).collect();
+    let by_name: BTreeMap<&WorkerId, &Asker> =
+        askers.iter().map(|asker| (&asker.worker, asker)).collect();
     let known = state.workers(after, limit + 1).into_iter().map(|known| {
-        let asker = waiting.get(&known.id).copied();
+        let asker = by_name.get(&known.id).copied();
         worker_shown(known, ages, now, asker)
     });
     let is_new = |id: &WorkerId| after.is_none_or(|after| id > after) && state.worker(id).is_none();
-    let newcomers = waiting.values().filter(|asker| is_new(&asker.worker));
+    let newcomers = by_name.values().filter(|asker| asker.is_waiting && is_new(&asker.worker));
     let mut shown: Vec<Worker> = known.chain(newcomers.map(|asker| newcomer(asker, now))).collect();
     shown.sort_by(|one, other| one.node_id.cmp(&other.node_id));
     shown.truncate(limit + 1);
@@ -204,7 +248,8 @@ pub(in crate::http) fn workers(
 }
 
 fn worker_shown(view: WorkerView, ages: &Ages, now: WallMs, asker: Option<&Asker>) -> Worker {
-    let seen_at = if asker.is_some() { now } else { ages.seen_at(&view, now) };
+    let waiting = asker.filter(|asker| asker.is_waiting);
+    let seen_at = if waiting.is_some() { now } else { ages.seen_at(&view, now) };
     Worker {
         node_id: view.id,
         labels: view.labels,
@@ -212,8 +257,8 @@ fn worker_shown(view: WorkerView, ages: &Ages, now: WallMs, asker: Option<&Asker
         down: view.is_down,
         draining: view.is_draining,
         held: view.held,
-        waiting: asker.is_some(),
-        queues: asker.map(|asker| asker.queues.clone()).unwrap_or_default(),
+        waiting: waiting.is_some(),
+        queues: waiting.map(|asker| asker.queues.clone()).unwrap_or_default(),
         capacity: asker.map(|asker| capacity(&asker.capacity)).unwrap_or_default(),
         last_seen_at_ms: seen_at.0,
         last_seen_ms_ago: now.0.saturating_sub(seen_at.0),
@@ -283,6 +328,7 @@ pub(in crate::http) fn archived(view: JobView) -> Job {
 /// Converts a complete job, which was read when the wall clock showed `now`.
 pub(in crate::http) fn whole(view: JobView, now: WallMs) -> Job {
     let (error, run_max_ms) = (lost::error_of(&view), view.conditions.run_max_ms);
+    let error_group = view.error_group().map(ErrorGroupId);
     let (holder, lease) = view.lease.map_or((None, None), |lease| {
         (Some(lease.holder), Some((lease.token, lease.lease_expires_in_ms)))
     });
@@ -307,6 +353,7 @@ pub(in crate::http) fn whole(view: JobView, now: WallMs) -> Job {
         ended_at_ms: view.finished_at.map(|ended| ended.0),
         result: view.result.as_ref().map(json),
         error,
+        error_group,
         progress: view.progress.as_ref().map(json),
         depends_on: view.depends_on,
         group: view.group,
@@ -346,6 +393,7 @@ fn left_over(view: TombstoneView) -> Job {
         ended_at_ms: None,
         result,
         error: None,
+        error_group: None,
         progress: None,
         depends_on: Vec::new(),
         group: None,

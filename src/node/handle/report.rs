@@ -1,6 +1,10 @@
 //! What the node reports: its status, figures and problems, and its events.
 
-use std::sync::{Arc, atomic::AtomicBool};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 use super::Handle;
 use crate::{
@@ -8,10 +12,15 @@ use crate::{
         basics::{Reason, Unavailable},
         events::{EventId, Listener},
         holders::LeaseWatch,
-        report::{Ages, Figures, MemoryShortage, Shortage, Status, Trouble},
+        peers::{Contact, Request, Response},
+        report::{Ages, Figures, MemoryShortage, Overview, Shortage, Status, Trouble},
+        routing::Route,
     },
     queue::WorkerId,
 };
+
+/// How long the leader may take to report its contact with the voters.
+const CONTACT_WITHIN: Duration = Duration::from_secs(1);
 
 impl Handle {
     /// The status of this node.
@@ -29,9 +38,24 @@ impl Handle {
         Ages::of(self.node())
     }
 
-    /// All problems that this node knows, the most severe first.
+    /// All problems that this node knows, the most urgent first.
     pub fn troubles(&self) -> Vec<Trouble> {
-        Trouble::all_of(self.node())
+        self.overview().troubles
+    }
+
+    /// The state of the cluster in two lines, and all problems that this node knows.
+    pub fn overview(&self) -> Overview {
+        Overview::of(self.node(), &self.life.onsets)
+    }
+
+    /// The free disk space of this node and of the voters that answer, bytes, by their names.
+    pub fn free_bytes(&self) -> BTreeMap<String, u64> {
+        let health = &self.node().health;
+        let me = self.shared().replica.status().borrow().me.label.clone();
+        let others = self.shared().peers.voters().into_iter();
+        let others = others.filter_map(|voter| Some((voter.label, health.of(voter.id)?.says()?)));
+        let all = others.chain([(me, health.own())]);
+        all.filter_map(|(label, said)| Some((label, said.free_bytes?))).collect()
     }
 
     /// The lack of disk space that makes the leader refuse adds, as far as this node knows.
@@ -44,9 +68,23 @@ impl Handle {
         MemoryShortage::of(self.node())
     }
 
-    /// This node's contact with its quorum; `None` while it doesn't lead.
-    pub fn quorum(&self) -> Option<raft::Quorum> {
-        self.shared().replica.quorum()
+    /// This node's contact with the other voters.
+    pub fn contact(&self) -> Contact {
+        Contact::of(self.node())
+    }
+
+    /// The leader's contact with the other voters. Returns this node's if no leader answers, or the leader's version is too
+    /// old for the question.
+    pub async fn contact_of_leader(&self) -> Contact {
+        if let Route::There { leader, .. } = self.node().routing.route() {
+            let asked = self.shared().peers.ask(&leader, Request::Contact.encode(), CONTACT_WITHIN);
+            if let Ok(Response::Contact(contact)) = asked.await
+                && contact.is_leader
+            {
+                return contact;
+            }
+        }
+        self.contact()
     }
 
     /// Listens to events from now on. With `after`, continues after that event, or reports a gap and continues with

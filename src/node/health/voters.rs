@@ -59,7 +59,12 @@ impl Known {
 
     /// The voter's last report, unless the voter has been silent for too long.
     pub(crate) fn says(&self) -> Option<VoterHealth> {
-        self.said.filter(|_| self.heard_at.elapsed() < SILENCE_MAX)
+        self.said.filter(|_| !self.is_silent())
+    }
+
+    /// Whether the voter hasn't answered for too long.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.heard_at.elapsed() >= SILENCE_MAX
     }
 
     /// See [`VoterHealth::has_room`]. `None` for a voter that is silent or wouldn't lead.

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Asker, Cause, ForwardedClaim, ForwardedClaimWith, Hearing, MemoryLack, OpenTo, Readiness,
-    Setback, Settlement, Verdict, VoterHealth, Withdrawal,
+    Asker, Cause, Contact, ForwardedClaim, ForwardedClaimWith, Hearing, MemoryLack, OpenTo,
+    Readiness, Setback, Settlement, Verdict, VoterHealth, Withdrawal,
 };
 use crate::{
     node::basics::codec::{self, CodecError, GROUP},
@@ -99,6 +99,8 @@ pub(crate) enum Request {
     MemoryLack(Option<MemoryLack>),
     /// Asks whom a closed cluster would lock out.
     Callers,
+    /// Requests the receiver's contact with the other voters.
+    Contact,
 }
 
 /// The commands of one caller.
@@ -158,6 +160,8 @@ pub(crate) enum Response {
     Hearing(Hearing),
     /// The answer to [`Request::Callers`].
     Callers(OpenTo),
+    /// The answer to [`Request::Contact`].
+    Contact(Contact),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -286,6 +286,38 @@ pub(crate) struct OpenTo {
     pub(crate) callers: Vec<OpenCaller>,
 }
 
+/// A node's contact with the other voters. Only a leader has any.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contact {
+    /// The node's name.
+    pub node: String,
+    /// The leader's name, if the node knows a leader.
+    pub leader: Option<String>,
+    /// Whether the node leads.
+    pub is_leader: bool,
+    /// The Raft term.
+    pub term: u64,
+    /// The last committed log index that the node knows.
+    pub commit_index: u64,
+    /// The age of the newest request that a quorum has acknowledged, ms; `None` if there is none in this term.
+    pub acknowledged_ms_ago: Option<u64>,
+    /// The voters and learners, including the leader; empty unless the node leads.
+    pub peers: Vec<PeerProgress>,
+}
+
+/// A leader's knowledge of one voter or learner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerProgress {
+    /// The peer's name.
+    pub label: String,
+    /// Whether the peer has a vote.
+    pub is_voter: bool,
+    /// The last log index that the peer has copied; 0 if that is unknown.
+    pub match_index: u64,
+    /// The age of the newest request that the peer has acknowledged, ms; `None` if there is none in this term.
+    pub acknowledged_ms_ago: Option<u64>,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

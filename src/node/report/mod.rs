@@ -2,6 +2,7 @@
 //! changes anything.
 
 mod ages;
+mod contact;
 mod figures;
 mod status;
 mod troubles;
@@ -9,4 +10,5 @@ mod troubles;
 pub use ages::Ages;
 pub use figures::Figures;
 pub use status::{Check, Status};
-pub use troubles::{MemoryShortage, Severity, Shortage, Trouble, TroubleCode};
+pub(super) use troubles::Onsets;
+pub use troubles::{MemoryShortage, Overview, Severity, Shortage, Trouble, TroubleCode};

@@ -28,6 +28,8 @@ pub(crate) struct Run {
     pub(crate) job: JobId,
     /// The error that the worker reported for it.
     pub(crate) error: Option<String>,
+    /// The time of the first failure.
+    pub(crate) since: WallMs,
     /// The time of the last failure.
     pub(crate) at: WallMs,
 }
@@ -74,10 +76,11 @@ impl Failures {
     fn end(&self, job: JobView, has_failed: bool, at: WallMs) {
         let mut runs = self.runs();
         if has_failed {
-            let before = runs.get(&job.queue).map_or(0, |run| run.attempts);
+            let (before, since) =
+                runs.get(&job.queue).map_or((0, at), |run| (run.attempts, run.since));
             let error = job.attempts.iter().rev().find_map(|attempt| attempt.error.as_deref());
             let error = error.map(str::to_owned);
-            let run = Run { attempts: before + 1, job: job.id, error, at };
+            let run = Run { attempts: before + 1, job: job.id, error, since, at };
             if before > 0 || runs.len() < QUEUES_MAX {
                 runs.insert(job.queue, run);
             }

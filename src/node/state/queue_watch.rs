@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::Machine;
 use crate::{
     node::basics::Clock,
-    queue::{JobState, QueueName, QueueView, WallMs},
+    queue::{FailureTimes, JobState, QueueName, QueueView, State, WallMs},
 };
 
 /// The pause between two checks of the queues. A check may take at most one part in `LOOK_SHARE` of the time.
@@ -58,16 +58,17 @@ impl QueueWatch {
         loop {
             let seen = self.replica.look(|machine| {
                 let state = machine.whole()?;
-                Some((state.queues_after(after.as_ref(), QUEUES_A_LOOK), state.wall()))
+                let views = state.queues_after(after.as_ref(), QUEUES_A_LOOK);
+                Some((self.failure_times(state, &views), views, state.wall()))
             });
-            let Some((views, wall)) = seen else { return };
+            let Some((failures, views, wall)) = seen else { return };
             let now = wall.max(WallMs(self.clock.wall_ms()));
             let mut queues = self.lock();
-            for view in &views {
+            for (view, failures) in views.iter().zip(failures) {
                 let seen = queues.entry(view.name.clone()).or_default();
                 let oldest = view.totals.oldest_pending;
                 let oldest = oldest.map(|added| seen.marks.could_run_since(added));
-                seen.work = seen.work.next(view, oldest, at);
+                seen.work = QueueWork { failures, ..seen.work.next(view, oldest, at, now) };
                 // If no job is pending, all jobs that are added from now on have a later time than this.
                 let added = view.totals.oldest_pending.unwrap_or(WallMs(wall.0 + 1));
                 seen.marks.note(Mark { at: now, added });
@@ -79,6 +80,17 @@ impl QueueWatch {
             }
             after = views.into_iter().next_back().map(|view| view.name);
         }
+    }
+
+    /// The times of each queue's failed jobs. Searches only in queues whose number of failed jobs has changed.
+    fn failure_times(&self, state: &State, views: &[QueueView]) -> Vec<Option<FailureTimes>> {
+        let queues = self.lock();
+        let times = |view: &QueueView| {
+            let failed = *view.totals.by_status.get(&JobState::Failed)?;
+            let known = queues.get(&view.name).filter(|seen| seen.work.failed == failed);
+            known.and_then(|seen| seen.work.failures).or_else(|| state.failure_times(&view.name))
+        };
+        views.iter().map(times).collect()
     }
 
     /// The queues at the last check, by name.
@@ -118,6 +130,10 @@ pub(crate) struct QueueWork {
     pub(crate) finished: u64,
     /// The number of dead letters, which `finished` includes.
     pub(crate) failed: u64,
+    /// The times at which the dead letters failed.
+    pub(crate) failures: Option<FailureTimes>,
+    /// The last time at which more jobs became pending while the queue stood still.
+    pub(crate) grew_at: Option<WallMs>,
     /// The time since which jobs have been pending without any progress, although the queue isn't paused or
     /// limited.
     pub(crate) still_since: Option<Instant>,
@@ -125,7 +141,7 @@ pub(crate) struct QueueWork {
 
 impl QueueWork {
     /// The next observation, from a new view of the queue.
-    fn next(&self, view: &QueueView, oldest: Option<WallMs>, at: Instant) -> Self {
+    fn next(&self, view: &QueueView, oldest: Option<WallMs>, at: Instant, now: WallMs) -> Self {
         let count = |state| view.totals.by_status.get(&state).copied().unwrap_or(0);
         let (pending, scheduled) = (count(JobState::Pending), count(JobState::Scheduled));
         let terminal = JobState::ALL.into_iter().filter(|state| state.is_terminal());
@@ -141,7 +157,10 @@ impl QueueWork {
             && finished == self.finished;
         let still_since = is_still.then(|| self.still_since.unwrap_or(at));
         let failed = count(JobState::Failed);
-        Self { pending, oldest, scheduled, finished, failed, still_since }
+        let has_grown = self.still_since.is_some() && pending > self.pending;
+        let grew_at = if has_grown { Some(now) } else { self.grew_at }.filter(|_| is_still);
+        let failures = self.failures;
+        Self { pending, oldest, scheduled, finished, failed, failures, grew_at, still_since }
     }
 }
 
@@ -243,7 +262,7 @@ mod tests {
         let at = |second| start + Duration::from_secs(second);
         let mut work = QueueWork::default();
         let mut is_still_after = |second, view: &QueueView| {
-            work = work.next(view, None, at(second));
+            work = work.next(view, None, at(second), WallMs(second));
             work.still_since
         };
         let waits = |pending| view(&[(JobState::Pending, pending)], Some(1_000));

@@ -2,7 +2,7 @@ use super::*;
 use crate::{
     node::{
         basics::codec::tests::assert_golden,
-        peers::{Heard, MemoryDegree, OpenCaller},
+        peers::{Heard, MemoryDegree, OpenCaller, PeerProgress},
         samples::{self, id, queue, work_type},
     },
     queue::{
@@ -10,6 +10,19 @@ use crate::{
         JobState, Once, Payload, Rejection, Rev, ScheduleName, Token, TokenName, WallMs, WorkerId,
     },
 };
+
+fn contact() -> Contact {
+    let (label, acknowledged_ms_ago) = ("n2".to_owned(), Some(3));
+    Contact {
+        node: "n1".to_owned(),
+        leader: Some("n1".to_owned()),
+        is_leader: true,
+        term: 8,
+        commit_index: 7,
+        acknowledged_ms_ago: Some(2),
+        peers: vec![PeerProgress { label, is_voter: true, match_index: 6, acknowledged_ms_ago }],
+    }
+}
 
 fn grant() -> Grant {
     Grant {
@@ -280,6 +293,7 @@ fn requests_keep_the_bytes_of_their_format() {
         ("slow_disk", Request::SlowDisk { sync_ms: 450 }),
         ("memory_lack", Request::MemoryLack(Some(lack))),
         ("callers", Request::Callers),
+        ("contact", Request::Contact),
     ];
     let encoded = requests.each_ref().map(|(name, it)| ((*name).to_owned(), it.encode()));
     assert_golden("peers/calls/golden_requests.txt", &encoded);
@@ -340,6 +354,7 @@ fn responses_keep_the_bytes_of_their_format() {
         ("operated_since_4", Response::Submitted(vec![Ok(outcomes_since_4())])),
         ("hearing", Response::Hearing(Hearing { heard: heard.into(), present: 7 })),
         ("callers", Response::Callers(OpenTo { has_cluster_key: true, callers: vec![caller] })),
+        ("contact", Response::Contact(contact())),
     ];
 
     let responses = responses.into_iter().chain(causes).chain(ended).chain(since_2);

@@ -3,7 +3,7 @@
 use super::{
     seen::Seen,
     trouble::{Severity, Trouble, TroubleCode},
-    words::names,
+    words::{names, short},
 };
 
 /// Says what is lost without gossip.
@@ -13,7 +13,7 @@ const SO: &str =
 pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
     let (me, faults) = (&seen.me.label, &seen.gossip);
     let others = names(faults.unheard.iter().map(String::as_str));
-    let (code, text, mend) = if faults.has_unopened {
+    let (code, headline, text, mend) = if faults.has_unopened {
         let from = if others.is_empty() {
             "A worker or a server of another cluster may send it.".to_owned()
         } else {
@@ -21,6 +21,7 @@ pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
         };
         (
             TroubleCode::GossipUnreadable,
+            format!("{} receives gossip that it can't open", short(me)),
             format!("{me} receives gossip that it can't open. {from} {SO}"),
             "Give all servers and workers the same `gossip_key_file` and the same `cluster`."
                 .to_owned(),
@@ -31,6 +32,7 @@ pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
         let address = &seen.me.address;
         (
             TroubleCode::GossipBlocked,
+            format!("{} doesn't reach other voters over UDP", short(me)),
             format!("{me} reaches {others} over TCP, but not over UDP. {SO}"),
             format!(
                 "Let UDP through between the servers, on the same ports as TCP ({address} for {me}), and turn `gossip` on \
@@ -38,7 +40,7 @@ pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
             ),
         )
     };
-    Some(Trouble::new(code, Severity::Warning, me, text, mend))
+    Some(Trouble::new(code, Severity::Warning, me, &headline, text, mend))
 }
 
 #[cfg(test)]

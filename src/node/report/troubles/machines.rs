@@ -3,7 +3,7 @@
 use super::{
     seen::{Seen, Voter},
     trouble::{MemoryShortage, Severity, Trouble, TroubleCode},
-    words::{bytes, names, span},
+    words::{bytes, names, short, span},
 };
 
 /// Wall clocks that differ by more than this are reported, ms.
@@ -24,7 +24,8 @@ fn log(seen: &Seen) -> Option<Trouble> {
     let me = &seen.me.label;
     let text = format!("{me} has stopped because it can't write its log: {failure}.");
     let mend = format!("Check the disk of {me}, then start {me} again.");
-    Some(Trouble::new(TroubleCode::LogFailed, Severity::Critical, me, text, mend))
+    let headline = format!("{} can't write its log", short(me));
+    Some(Trouble::new(TroubleCode::LogFailed, Severity::Critical, me, &headline, text, mend))
 }
 
 fn disk(seen: &Seen, voter: &Voter) -> Option<Trouble> {
@@ -50,7 +51,8 @@ fn disk(seen: &Seen, voter: &Voter) -> Option<Trouble> {
         "Free space on the disk with {label}'s data directory. {wanted} are `disk_reserve_bytes` plus twice the \
          size of the newest snapshot."
     );
-    Some(Trouble::new(TroubleCode::DiskShort, severity, label, text, mend))
+    let headline = format!("The disk of {} has only {free} free", short(label));
+    Some(Trouble::new(TroubleCode::DiskShort, severity, label, &headline, text, mend))
 }
 
 fn memory(seen: &Seen, voter: &Voter) -> Option<Trouble> {
@@ -58,7 +60,8 @@ fn memory(seen: &Seen, voter: &Voter) -> Option<Trouble> {
     let shortage = MemoryShortage::of_voter(&voter.label, voter.memory_lack?, is_only_voter);
     let text = format!("{shortage}, so new jobs are refused.");
     let (code, severity) = (TroubleCode::MemoryShort, Severity::Critical);
-    Some(Trouble::new(code, severity, &voter.label, text, shortage.remedy()))
+    let headline = format!("{} is short of memory, so new jobs are refused", short(&voter.label));
+    Some(Trouble::new(code, severity, &voter.label, &headline, text, shortage.remedy()))
 }
 
 /// Reports slow disks together, because their number matters: an entry needs the disks of a majority.
@@ -78,7 +81,11 @@ fn slow_disks(seen: &Seen) -> Option<Trouble> {
          faster disk."
     );
     let subject = if slow().count() == 1 { &*labels } else { "" };
-    Some(Trouble::new(TroubleCode::DiskSlow, severity, subject, text, mend))
+    let headline = match slow().count() {
+        1 => format!("The disk of {} is slow", short(&labels)),
+        slow => format!("The disks of {slow} voters are slow"),
+    };
+    Some(Trouble::new(TroubleCode::DiskSlow, severity, subject, &headline, text, mend))
 }
 
 fn clock(voter: &Voter) -> Option<Trouble> {
@@ -93,7 +100,8 @@ fn clock(voter: &Voter) -> Option<Trouble> {
     );
     let text = format!("The wall clock of {label} is {off}, so {label} doesn't lead.");
     let mend = format!("Correct the clock of {label}'s machine and synchronize it (NTP).");
-    Some(Trouble::new(TroubleCode::ClockOff, Severity::Warning, label, text, mend))
+    let headline = format!("The clock of {} is wrong", short(label));
+    Some(Trouble::new(TroubleCode::ClockOff, Severity::Warning, label, &headline, text, mend))
 }
 
 /// With only two clocks, nobody can tell which clock is wrong.
@@ -107,7 +115,8 @@ fn clocks_apart(seen: &Seen) -> Option<Trouble> {
         me.label, other.label
     );
     let mend = "Correct the wrong clock and synchronize both machines (NTP).".to_owned();
-    Some(Trouble::new(TroubleCode::ClockOff, Severity::Warning, "", text, mend))
+    let headline = format!("The clocks of the two voters differ by {between}");
+    Some(Trouble::new(TroubleCode::ClockOff, Severity::Warning, "", &headline, text, mend))
 }
 
 fn apart(ms: u64) -> String {
@@ -124,7 +133,10 @@ fn archive(seen: &Seen) -> Option<Trouble> {
         status.detail
     );
     let mend = format!("Fix that, then restart {me}.");
-    is_fault.then(|| Trouble::new(TroubleCode::ArchiveOff, Severity::Warning, me, text, mend))
+    let headline = format!("{} no longer archives finished jobs", short(me));
+    is_fault.then(|| {
+        Trouble::new(TroubleCode::ArchiveOff, Severity::Warning, me, &headline, text, mend)
+    })
 }
 
 #[cfg(test)]

@@ -4,14 +4,19 @@
 //! ```text
 //!   the node ──▶ Seen, a snapshot of its knowledge ──▶ voters · machines · gossip · work ──▶ Trouble, most severe first
 //! ```
-//! Each of the four modules is a pure function of [`Seen`](seen::Seen), with tests for its cases.
+//! Each of the four modules is a pure function of [`Seen`](seen::Seen), with tests for its cases. [`Onsets`] remembers
+//! since when the node sees each problem, and [`Overview`] has the words that pages and terminals put on top.
 
 mod gossip;
 mod machines;
+mod onsets;
+mod overview;
 mod seen;
 mod trouble;
 mod voters;
 pub(super) mod words;
 mod work;
 
+pub(in crate::node) use onsets::Onsets;
+pub use overview::Overview;
 pub use trouble::{MemoryShortage, Severity, Shortage, Trouble, TroubleCode};

@@ -75,6 +75,8 @@ pub(super) struct Voter {
     pub(super) label: String,
     /// Whether the voter is this node.
     pub(super) is_me: bool,
+    /// Whether the voter hasn't answered this node for some seconds.
+    pub(super) is_silent: bool,
     /// The voter's own report of its disk and clock, if it answers.
     pub(super) said: Option<VoterHealth>,
     /// How far the voter's wall clock is ahead of this node's, ms.
@@ -86,8 +88,8 @@ pub(super) struct Voter {
 }
 
 impl Seen {
+    /// The node's knowledge, with the queues as of their last check.
     pub(super) fn of(node: &Node) -> Self {
-        node.queues.look();
         let (shared, health, lagging) = (&node.shared, &node.health, &node.lagging);
         let status = shared.replica.status_now();
         let short_of_memory = health.short_of_memory();
@@ -97,6 +99,7 @@ impl Seen {
             Voter {
                 label: peer.label.clone(),
                 is_me,
+                is_silent: known.is_some_and(|known| known.is_silent()),
                 said: if is_me { Some(health.own()) } else { known.and_then(|it| it.says()) },
                 clock_ms: known.and_then(|known| known.clock_ms),
                 slow_sync_ms: health.slow_sync_ms(peer.id),

@@ -1,7 +1,21 @@
 //! The type of a problem, and the list of all current problems.
 
-use super::{gossip, machines, seen::Seen, voters, words::bytes, work};
-use crate::node::{parts::Node, peers::MemoryLack, routing::Route};
+use super::{
+    gossip, machines,
+    seen::Seen,
+    voters,
+    words::{bytes, within},
+    work,
+};
+use crate::{
+    node::{parts::Node, peers::MemoryLack, routing::Route},
+    queue::WallMs,
+};
+
+/// The longest headline, characters.
+const HEADLINE_MAX: usize = 80;
+/// Problems that began or grew within this time come before the others of their severity, ms.
+const RECENT_MS: u64 = 600_000;
 
 /// The severity of a problem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,6 +91,12 @@ pub struct Trouble {
     pub severity: Severity,
     /// The node or queue with the problem; empty if it concerns the whole cluster.
     pub subject: String,
+    /// The problem in at most 80 characters, without a full stop.
+    pub headline: String,
+    /// The time at which the problem began, or else at which this node first saw it. `None` only within this module.
+    pub since: Option<WallMs>,
+    /// The last time at which the problem grew, if it has since it began.
+    pub(super) grew_at: Option<WallMs>,
     /// A description of the problem: a sentence.
     pub text: String,
     /// The way to fix it: a sentence, with the command if there is one.
@@ -88,11 +108,35 @@ impl Trouble {
         code: TroubleCode,
         severity: Severity,
         subject: &str,
+        headline: &str,
         text: String,
         mend: String,
     ) -> Self {
-        Self { code, severity, subject: subject.to_owned(), text, mend }
+        let (subject, headline) = (subject.to_owned(), within(headline, HEADLINE_MAX));
+        Self { code, severity, subject, headline, since: None, grew_at: None, text, mend }
     }
+
+    /// The same problem, with the times at which it began and last grew.
+    pub(super) fn dated(self, since: Option<WallMs>, grew_at: Option<WallMs>) -> Self {
+        Self { since, grew_at, ..self }
+    }
+}
+
+/// Whether a problem that began or grew at this time is still changing.
+pub(super) fn is_recent(at: Option<WallMs>, now: WallMs) -> bool {
+    at.is_some_and(|at| now.0.saturating_sub(at.0) < RECENT_MS)
+}
+
+/// Sorts problems by severity, then the recent ones first, then by their codes.
+pub(super) fn in_order(mut troubles: Vec<Trouble>, now: WallMs) -> Vec<Trouble> {
+    troubles.sort_by_key(|trouble| {
+        let is_recent = is_recent(trouble.grew_at.max(trouble.since), now);
+        // Jobs that fail for good now are more urgent than jobs that are retried or wait.
+        let is_losing = is_recent && trouble.code == TroubleCode::DeadLetters;
+        let place = if is_losing { TroubleCode::JobsFailing } else { trouble.code };
+        (trouble.severity, !is_recent, place, !is_losing)
+    });
+    troubles
 }
 
 /// All current problems, the most severe first.
@@ -180,13 +224,6 @@ impl MemoryShortage {
     }
 }
 
-impl Trouble {
-    /// All problems that this node knows, the most severe first.
-    pub(in crate::node) fn all_of(node: &Node) -> Vec<Self> {
-        troubles(&Seen::of(node))
-    }
-}
-
 impl Shortage {
     /// The lack of disk space that makes the leader refuse adds, as far as this node knows.
     pub(in crate::node) fn of(node: &Node) -> Option<Self> {
@@ -221,5 +258,38 @@ mod tests {
         let bad = Seen { archive, leader: None, ..well };
         let codes: Vec<_> = troubles(&bad).iter().map(|trouble| trouble.code.as_str()).collect();
         assert_eq!(codes, ["no_leader", "archive_off"]);
+    }
+
+    #[test]
+    fn within_a_severity_recent_problems_come_first() {
+        use TroubleCode::{DeadLetters, JobsFailing, NoLeader, QueueUnattended, VoterLagging};
+        let (now, old) = (WallMs(RECENT_MS + 5), Some(WallMs(5)));
+        let trouble = |code, severity, grew_at| {
+            Trouble::new(code, severity, "", "", String::new(), String::new()).dated(old, grew_at)
+        };
+        let warning = |code, grew_at| trouble(code, Severity::Warning, grew_at);
+        let troubles = vec![
+            warning(QueueUnattended, None),
+            warning(JobsFailing, Some(now)),
+            warning(DeadLetters, old),
+            warning(DeadLetters, Some(WallMs(6))),
+            warning(VoterLagging, None).dated(Some(now), None),
+            trouble(NoLeader, Severity::Critical, None),
+        ];
+        let codes: Vec<_> = in_order(troubles, now).iter().map(|trouble| trouble.code).collect();
+        let expected =
+            [NoLeader, VoterLagging, DeadLetters, JobsFailing, QueueUnattended, DeadLetters];
+        assert_eq!(codes, expected);
+    }
+
+    #[test]
+    fn a_headline_is_one_short_line() {
+        let headline = |text: &str| {
+            let (code, severity) = (TroubleCode::NoLeader, Severity::Critical);
+            Trouble::new(code, severity, "", text, String::new(), String::new()).headline
+        };
+        assert_eq!(headline(&"é".repeat(80)), "é".repeat(80));
+        assert_eq!(headline(&"é".repeat(81)), "é".repeat(79) + "…");
+        assert_eq!(headline("a\nb"), "a b");
     }
 }

@@ -5,9 +5,12 @@ use raft::{Obstacle, Role};
 use super::{
     seen::{Seen, Voter},
     trouble::{Severity, Trouble, TroubleCode},
-    words::{count, names},
+    words::{count, names, short},
 };
-use crate::node::{health::LaggingVoter, peers::Cause, report::status::way_out};
+use crate::{
+    node::{health::LaggingVoter, peers::Cause, report::status::way_out},
+    queue::WallMs,
+};
 
 /// More lost leaders than this, within this time, are reported.
 const LOSSES_MAX: usize = 2;
@@ -33,6 +36,7 @@ fn in_no_cluster(seen: &Seen) -> Trouble {
         TroubleCode::NoCluster,
         Severity::Critical,
         label,
+        &format!("{} isn't in a cluster yet", short(label)),
         format!("{label} isn't in a cluster yet, so it accepts no jobs: {obstacle}."),
         way_out(&seen.me, &obstacle),
     )
@@ -46,6 +50,7 @@ fn alone(seen: &Seen) -> Option<Trouble> {
             TroubleCode::AloneByMistake,
             Severity::Warning,
             label,
+            &format!("{} is a cluster of its own by mistake", short(label)),
             format!(
                 "{label} is a cluster of its own, but its settings name {} servers. The others don't see its jobs.",
                 seen.founders
@@ -67,6 +72,7 @@ fn no_leader(seen: &Seen) -> Option<Trouble> {
             TroubleCode::NoVote,
             Severity::Critical,
             me,
+            &format!("{} isn't a voter and hears no leader", short(me)),
             format!(
                 "{me} isn't a voter and hears no leader: it was removed, or is about to be added."
             ),
@@ -94,7 +100,8 @@ fn no_leader(seen: &Seen) -> Option<Trouble> {
         );
         (text, mend)
     };
-    Some(Trouble::new(TroubleCode::NoLeader, Severity::Critical, "", text, mend))
+    let headline = "There is no leader, so all requests wait";
+    Some(Trouble::new(TroubleCode::NoLeader, Severity::Critical, "", headline, text, mend))
 }
 
 /// Reports a voter that doesn't keep up, and whether the loss of another voter would stop the writes.
@@ -103,10 +110,13 @@ fn of_voter(seen: &Seen, LaggingVoter { label, reason, mend, .. }: &LaggingVoter
     let is_last = seen.leader.is_some() && seen.to_spare == Some(0);
     let margin = if is_last { " If another voter fails, all requests will wait." } else { "" };
     let text = format!("{reason}.{margin}");
+    let is_silent = seen.voters.iter().any(|voter| voter.label == *label && voter.is_silent);
+    let fault = if is_silent { "doesn't answer" } else { "doesn't keep up with the cluster" };
     Trouble::new(
         TroubleCode::VoterLagging,
         Severity::Warning,
         label,
+        &format!("{} {fault}", short(label)),
         text,
         format!("To fix it: {mend}."),
     )
@@ -122,14 +132,14 @@ fn leaders_lost(seen: &Seen) -> Option<Trouble> {
         .filter_map(|pair| {
             let [after, before] = pair else { return None };
             (is_loss(after.cause) && is_recent(after.at_ms))
-                .then_some((before.leader.as_str(), after.cause))
+                .then_some((before.leader.as_str(), after))
         })
         .collect();
     if lost.len() <= LOSSES_MAX {
         return None;
     }
-    let what = lost.iter().map(|(leader, cause)| {
-        let how = match cause {
+    let what = lost.iter().map(|(leader, change)| {
+        let how = match change.cause {
             Cause::Crash => "crashed",
             Cause::Hang => "hung",
             Cause::Partition => "was cut off",
@@ -143,7 +153,11 @@ fn leaders_lost(seen: &Seen) -> Option<Trouble> {
         "Check the logs of those nodes, the load of their machines and disks, and the network \
                 between them."
             .to_owned();
-    Some(Trouble::new(TroubleCode::LeadersLost, Severity::Warning, "", text, mend))
+    let headline = format!("{} leaders were lost in ten minutes", lost.len());
+    let times = || lost.iter().map(|(_, change)| WallMs(change.at_ms));
+    let trouble =
+        Trouble::new(TroubleCode::LeadersLost, Severity::Warning, "", &headline, text, mend);
+    Some(trouble.dated(times().min(), times().max()))
 }
 
 #[cfg(test)]

@@ -5,12 +5,12 @@ use std::{cmp::Reverse, time::Duration};
 
 use super::{
     seen::{Late, Seen},
-    trouble::{Severity, Trouble, TroubleCode},
-    words::{bytes, count, quoted, span},
+    trouble::{Severity, Trouble, TroubleCode, is_recent},
+    words::{bytes, count, quoted, short, span},
 };
 use crate::{
     node::state::{QueueWork, Run},
-    queue::{DeadLettersView, QueueName},
+    queue::{DeadLettersView, QueueName, WallMs},
 };
 
 /// This many failed attempts without a success suggest a broken worker, not broken jobs.
@@ -44,6 +44,7 @@ fn letters_dropped(seen: &Seen) -> Vec<Trouble> {
         TroubleCode::DeadLetters,
         Severity::Warning,
         "",
+        "The dead letters are at their limit, or close to it",
         format!(
             "Dead letters: {jobs} of {} kept ({used} of {room}). Beyond that the oldest are deleted; {dropped} so far.",
             bounds.jobs_max
@@ -55,13 +56,19 @@ fn letters_dropped(seen: &Seen) -> Vec<Trouble> {
 
 fn dead_letters(seen: &Seen) -> Vec<Trouble> {
     let mut queues: Vec<_> = seen.queues.iter().filter(|(_, queue)| queue.failed > 0).collect();
-    queues.sort_by_key(|(_, queue)| Reverse(queue.failed));
+    let times = |queue: &QueueWork| queue.failures.map(|it| (it.first, it.last)).unzip();
+    queues.sort_by_key(|(_, queue)| Reverse((is_recent(times(queue).1, seen.now), queue.failed)));
     let trouble = |(name, queue): &&(QueueName, QueueWork)| {
         let jobs = count(queue.failed, "job");
         Trouble::new(
             TroubleCode::DeadLetters,
             Severity::Warning,
             name.as_str(),
+            &format!(
+                "{jobs} of queue {} {} failed",
+                short(name.as_str()),
+                verb(queue.failed, "has", "have")
+            ),
             format!("{jobs} of queue {name} failed and won't run again until you retry them."),
             format!(
                 "`queue errors {name}` shows their errors, `queue retry --queue {name} --all` runs them again, and \
@@ -71,7 +78,7 @@ fn dead_letters(seen: &Seen) -> Vec<Trouble> {
     };
     let rest = |jobs: String, queues: String| format!("{jobs} in {queues} failed, too.");
     let jobs = queues.iter().skip(NAMED_MAX).map(|(_, queue)| queue.failed).sum();
-    named(TroubleCode::DeadLetters, &queues, trouble, jobs, rest)
+    named(TroubleCode::DeadLetters, &queues, trouble, times, jobs, rest)
 }
 
 fn failing(seen: &Seen) -> Vec<Trouble> {
@@ -88,6 +95,7 @@ fn failing(seen: &Seen) -> Vec<Trouble> {
             TroubleCode::JobsFailing,
             Severity::Warning,
             name.as_str(),
+            &format!("Jobs of queue {} keep failing", short(name.as_str())),
             format!("Jobs of queue {name} keep failing: {} attempts in a row{said}", run.attempts),
             format!(
                 "`queue get {}` shows the last job's attempts. `queue pause {name}` keeps further jobs from \
@@ -98,7 +106,8 @@ fn failing(seen: &Seen) -> Vec<Trouble> {
     };
     let rest = |attempts: String, queues: String| format!("{attempts} in {queues} failed, too.");
     let attempts = runs.iter().skip(NAMED_MAX).map(|(_, run)| run.attempts).sum();
-    named(TroubleCode::JobsFailing, &runs, trouble, attempts, rest)
+    let times = |run: &Run| (Some(run.since), Some(run.at));
+    named(TroubleCode::JobsFailing, &runs, trouble, times, attempts, rest)
 }
 
 fn unattended(seen: &Seen) -> Vec<Trouble> {
@@ -111,7 +120,10 @@ fn unattended(seen: &Seen) -> Vec<Trouble> {
             && waited(queue) >= WAIT_MIN_MS
     };
     let mut queues: Vec<_> = seen.queues.iter().filter(|(_, queue)| is_left(queue)).collect();
-    queues.sort_by_key(|(_, queue)| Reverse(waited(queue)));
+    let times = |queue: &QueueWork| (queue.oldest, queue.grew_at);
+    queues.sort_by_key(|(_, queue)| {
+        Reverse((is_recent(queue.oldest.max(queue.grew_at), seen.now), waited(queue)))
+    });
     let trouble = |(name, queue): &&(QueueName, QueueWork)| {
         let (jobs, verb) = (count(queue.pending, "job"), verb(queue.pending, "waits", "wait"));
         let oldest = span(Duration::from_millis(waited(queue)));
@@ -119,6 +131,7 @@ fn unattended(seen: &Seen) -> Vec<Trouble> {
             TroubleCode::QueueUnattended,
             Severity::Warning,
             name.as_str(),
+            &format!("No worker takes {jobs} of queue {}", short(name.as_str())),
             format!(
                 "No worker takes jobs from queue {name}: {jobs} {verb}, the oldest for {oldest}."
             ),
@@ -127,7 +140,7 @@ fn unattended(seen: &Seen) -> Vec<Trouble> {
     };
     let rest = |jobs: String, queues: String| format!("No worker takes {jobs} in {queues} either.");
     let jobs = queues.iter().skip(NAMED_MAX).map(|(_, queue)| queue.pending).sum();
-    named(TroubleCode::QueueUnattended, &queues, trouble, jobs, rest)
+    named(TroubleCode::QueueUnattended, &queues, trouble, times, jobs, rest)
 }
 
 /// Schedules whose jobs are refused. Without a leader no schedule can add jobs, and another problem
@@ -140,34 +153,47 @@ fn late(seen: &Seen) -> Vec<Trouble> {
         0 => String::new(),
         others => format!(", and {} as well", count(others, "other schedule")),
     };
-    vec![Trouble::new(
+    let trouble = Trouble::new(
         TroubleCode::ScheduleLate,
         Severity::Warning,
         schedule.as_str(),
+        &format!("Schedule {} can't add its job", short(schedule.as_str())),
         format!(
             "Schedule {schedule} has been waiting for {wait} to add its job to queue {queue}{others}."
         ),
         format!(
             "`queue queues {queue}` shows whether the queue is full. The leader's log says why the job is refused."
         ),
-    )]
+    );
+    vec![trouble.dated(Some(*since), None)]
 }
 
-/// Reports the first queues separately, and summarises the others in one sentence.
+/// Reports the first queues separately, and summarises the others in one sentence. `times` says when a queue's problem
+/// began and when it last grew.
 fn named<T>(
     code: TroubleCode,
     queues: &[&(QueueName, T)],
     trouble: impl Fn(&&(QueueName, T)) -> Trouble,
+    times: impl Fn(&T) -> (Option<WallMs>, Option<WallMs>),
     of_others: u64,
     rest: impl Fn(String, String) -> String,
 ) -> Vec<Trouble> {
-    let mut troubles: Vec<_> = queues.iter().take(NAMED_MAX).map(trouble).collect();
+    let dated = |queue: &&(QueueName, T)| {
+        let (since, grew_at) = times(&queue.1);
+        trouble(queue).dated(since, grew_at)
+    };
+    let mut troubles: Vec<_> = queues.iter().take(NAMED_MAX).map(dated).collect();
     let others = queues.len().saturating_sub(NAMED_MAX) as u64;
     if others > 0 {
         let what = if code == TroubleCode::JobsFailing { "attempt" } else { "job" };
         let text = rest(count(of_others, what), count(others, "further queue"));
         let mend = "`queue queues` shows all queues.".to_owned();
-        troubles.push(Trouble::new(code, Severity::Warning, "", text, mend));
+        let headline = text.trim_end_matches('.').to_owned();
+        let times = || queues.iter().skip(NAMED_MAX).map(|queue| times(&queue.1));
+        let since = times().filter_map(|(since, _)| since).min();
+        let grew_at = times().filter_map(|(since, grew_at)| since.max(grew_at)).max();
+        let trouble = Trouble::new(code, Severity::Warning, "", &headline, text, mend);
+        troubles.push(trouble.dated(since, grew_at));
     }
     troubles
 }
@@ -183,7 +209,7 @@ mod tests {
     use super::{super::seen::tests::seen_by, *};
     use crate::{
         node::samples::{id, queue},
-        queue::{DeadLetterBounds, ScheduleName, WallMs},
+        queue::{DeadLetterBounds, ScheduleName},
     };
 
     fn with(queues: Vec<(QueueName, QueueWork)>) -> Seen {
@@ -229,6 +255,7 @@ mod tests {
             attempts,
             job: id("j"),
             error: Some("no such\nhost".to_owned()),
+            since: WallMs(0),
             at: WallMs(1_000_000_000 - age_ms),
         };
         let of = |run| texts(&Seen { failing: vec![(queue("q"), run)], ..seen_by("n1", ["n1"]) });

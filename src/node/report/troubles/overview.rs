@@ -1,0 +1,81 @@
+//! The words on top of the dashboard, `queue status` and `queue top`.
+
+use std::time::Duration;
+
+use super::{
+    Onsets,
+    seen::Seen,
+    trouble::Trouble,
+    words::{count, short, span},
+};
+use crate::node::{parts::Node, peers::Cause};
+
+/// The state of the cluster in two lines, and all its problems.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Overview {
+    /// The headline of the first problem, or the words that there is none.
+    pub headline: String,
+    /// The voters and the leader.
+    pub summary: String,
+    /// All problems that this node knows, the most urgent first.
+    pub troubles: Vec<Trouble>,
+}
+
+impl Overview {
+    pub(in crate::node) fn of(node: &Node, onsets: &Onsets) -> Self {
+        node.queues.look();
+        let seen = Seen::of(node);
+        let troubles = onsets.troubles(&seen);
+        let headline = troubles.first().map_or("All is well", |first| &first.headline).to_owned();
+        Self { headline, summary: format!("{}. {}.", voters(&seen), leader(&seen)), troubles }
+    }
+}
+
+fn voters(seen: &Seen) -> String {
+    let voters = count(seen.voters.len() as u64, "voter");
+    let alive = seen.voters.iter().filter(|voter| !voter.is_silent).count();
+    match seen.voters.len() {
+        0 => "No voters yet".to_owned(),
+        all if alive < all => format!("{alive} of {voters} alive"),
+        1 => format!("{voters}, alive"),
+        _ => format!("{voters}, all alive"),
+    }
+}
+
+fn leader(seen: &Seen) -> String {
+    let Some(leader) = &seen.leader else { return "There is no leader".to_owned() };
+    let name = short(leader);
+    let Some(change) = seen.changes.first().filter(|change| change.leader == *leader) else {
+        return format!("{name} leads");
+    };
+    let led = span(Duration::from_millis(seen.now.0.saturating_sub(change.at_ms).max(1_000)));
+    // The first leader that a node sees may have led long before the node started.
+    let is_older = change.cause == Cause::Start && *leader != seen.me.label;
+    format!("{name} has led for {}{led}", if is_older { "at least " } else { "" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::seen::tests::seen_by, *};
+    use crate::node::routing::LeaderChange;
+
+    #[test]
+    fn silent_voters_are_not_counted_as_alive() {
+        let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
+        assert_eq!(voters(&seen), "3 voters, all alive");
+        seen.voters[2].is_silent = true;
+        assert_eq!(voters(&seen), "2 of 3 voters alive");
+    }
+
+    #[test]
+    fn the_first_leader_may_have_led_for_longer() {
+        let said = |cause| {
+            let seen = seen_by("n1", ["n1", "n2", "n3"]);
+            let (leader, at_ms) = ("n2".to_owned(), seen.now.0 - 900_000);
+            let change = LeaderChange { term: 2, leader: leader.clone(), at_ms, gap_ms: 0, cause };
+            super::leader(&Seen { leader: Some(leader), changes: vec![change], ..seen })
+        };
+        assert_eq!(said(Cause::Crash), "n2 has led for 15 min");
+        assert_eq!(said(Cause::Start), "n2 has led for at least 15 min");
+    }
+}
