@@ -1,6 +1,6 @@
 //! Applies one action to all jobs that match a filter, in batches.
 
-use std::{cell::Cell, io::IsTerminal as _};
+use std::{cell::Cell, collections::BTreeSet, io::IsTerminal as _};
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -14,8 +14,11 @@ use super::{
 };
 use crate::{
     client::ListRequest,
-    queue::{JOBS_AT_ONCE, JobId},
-    wire::{BulkDeed, BulkRequest, BulkResponse, Cursor, JobChanges, JobFilter, PAGE_MAX},
+    queue::{JOBS_AT_ONCE, JobId, JobState},
+    wire::{
+        BATCH_ITEMS_MAX, BulkAmong, BulkDeed, BulkRequest, BulkResponse, Cursor, JobChanges,
+        JobFilter, PAGE_MAX,
+    },
 };
 
 /// How many of the matching jobs to process.
@@ -37,7 +40,7 @@ impl AmountArgs {
     }
 }
 
-/// One job, or those that match a filter. A command that flattens this needs the group
+/// One job, several jobs, or those that match a filter. A command that flattens this needs the group
 /// [`super::filter::job_or_filter`].
 #[derive(Debug, Args)]
 pub(super) struct SelectionArgs {
@@ -45,6 +48,9 @@ pub(super) struct SelectionArgs {
     #[arg(value_name = "ID", value_parser = JobId::parse,
           conflicts_with_all = ["filter", "limit", "all"])]
     pub(super) work_id: Option<JobId>,
+    /// Ids of further jobs.
+    #[arg(value_name = "MORE", value_parser = JobId::parse)]
+    pub(super) more: Vec<JobId>,
     #[command(flatten)]
     pub(super) amount: AmountArgs,
     /// Only print how many jobs match; change nothing.
@@ -68,6 +74,60 @@ pub(super) struct Bulk {
 }
 
 impl Bulk {
+    /// The action on jobs in any state that allows it, as for a single job.
+    pub(super) fn of_any_state(deed: BulkDeed) -> Self {
+        let states = JobState::ALL.into_iter().filter(|state| deed.is_for(*state)).collect();
+        Self { deed, filter: JobFilter { states, ..JobFilter::default() }, change: None, by: None }
+    }
+
+    /// Processes the jobs with these ids, or only counts them. Ends with a conflict if some of them are skipped.
+    pub(super) async fn run_among(
+        self,
+        session: &Session,
+        ids: impl IntoIterator<Item = JobId>,
+        is_dry: bool,
+    ) -> Result<Exit, Failure> {
+        let ids: Vec<JobId> = ids.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
+        let (mut parts, mut after, mut count) = (ids.chunks(BATCH_ITEMS_MAX).peekable(), None, 0);
+        let last = loop {
+            let work_ids = Some(parts.peek().copied().unwrap_or_default().to_vec());
+            let request = BulkRequest { after, ..self.request(is_dry) };
+            let round = session.client.bulk_among(BulkAmong { request, work_ids }).await;
+            let round = round.map_err(|error| self.after(error.into(), count))?.value;
+            count += round.count;
+            after = round.next.as_deref().and_then(Cursor::parse);
+            if after.is_none() {
+                parts.next();
+            }
+            if round.stopped.is_some() || parts.peek().is_none() {
+                break round;
+            }
+        };
+        let skipped = (ids.len() as u64).saturating_sub(count);
+        let exit = if let Some(why) = &last.stopped {
+            complain(&format!("stopped: {why}\n"));
+            Exit::UNAVAILABLE
+        } else if skipped > 0 {
+            complain(&format!(
+                "skipped {} of {}: unknown, or in a state that doesn't allow this. `queue get ID` shows a job's state\n",
+                skipped,
+                jobs(ids.len() as u64)
+            ));
+            Exit::CONFLICT
+        } else {
+            Exit::OK
+        };
+        self.end(session, &BulkResponse { count, ..last }, exit)
+    }
+
+    /// Adds to a failure that `count` jobs were processed in earlier rounds.
+    fn after(&self, failure: Failure, count: u64) -> Failure {
+        let so_far = self.so_far(count);
+        let told = failure
+            .map_message(|why| format!("{why}\n{so_far}. To continue, run the same command again"));
+        told.with("count", count)
+    }
+
     /// Processes at most `most` jobs, or only counts them. Ctrl-C stops between two jobs and reports the
     /// progress.
     pub(super) async fn run(
@@ -91,15 +151,7 @@ impl Bulk {
                 return Ok(Exit::INTERRUPTED);
             }
         };
-        let last = ended.map_err(|failure| {
-            let told = failure.map_message(|why| {
-                format!(
-                    "{why}\n{}. To continue, run the same command again",
-                    self.so_far(count.get())
-                )
-            });
-            told.with("count", count.get())
-        })?;
+        let last = ended.map_err(|failure| self.after(failure, count.get()))?;
         let exit = match &last.stopped {
             Some(why) => {
                 complain(&format!("stopped: {why}\n"));

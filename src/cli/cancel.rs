@@ -1,4 +1,4 @@
-//! `queue cancel`: cancels one job by its id, or those that match a filter.
+//! `queue cancel`: cancels jobs by their ids, or those that match a filter.
 
 use clap::Args;
 
@@ -23,7 +23,7 @@ faster.";
 /// Cancel jobs; workers that run them are told at their next heartbeat.
 #[derive(Debug, Args)]
 #[command(
-    override_usage = "queue cancel <ID>\n       queue cancel --queue <QUEUE>|--error <TEXT>|… [--all]"
+    override_usage = "queue cancel <ID>...\n       queue cancel --queue <QUEUE>|--error <TEXT>|… [--all]"
 )]
 #[command(after_help = EXAMPLES, group = job_or_filter())]
 pub(super) struct CancelArgs {
@@ -37,7 +37,11 @@ pub(super) struct CancelArgs {
 
 impl CancelArgs {
     pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let SelectionArgs { work_id, amount, dry_run, which } = self.selection;
+        let SelectionArgs { work_id, more, amount, dry_run, which } = self.selection;
+        if !more.is_empty() {
+            let ids = work_id.into_iter().chain(more);
+            return Bulk::of_any_state(BulkDeed::Cancel).run_among(session, ids, dry_run).await;
+        }
         if let Some(work_id) = work_id {
             let answer = session.client.cancel(work_id).await?;
             return session.end(&settle::report(&answer), Exit::OK);

@@ -48,7 +48,7 @@ struct ChangedJobsArgs {
 /// Change the priority, delay, queue, tags or payload of jobs that no worker holds.
 #[derive(Debug, Args)]
 #[command(
-    override_usage = "queue change --priority <N>|--to <QUEUE>|… <ID>\n       queue change --priority <N>|--to <QUEUE>|… --queue <QUEUE>|--error <TEXT>|… [--all]"
+    override_usage = "queue change --priority <N>|--to <QUEUE>|… <ID>...\n       queue change --priority <N>|--to <QUEUE>|… --queue <QUEUE>|--error <TEXT>|… [--all]"
 )]
 #[command(after_help = EXAMPLES_OF_CHANGE, group = job_or_filter())]
 #[command(group = ArgGroup::new("changes").required(true).multiple(true)
@@ -79,7 +79,7 @@ pub(super) struct ChangeArgs {
 /// Move jobs that no worker holds to another queue.
 #[derive(Debug, Args)]
 #[command(
-    override_usage = "queue move --to <QUEUE> <ID>\n       queue move --to <QUEUE> --queue <QUEUE>|--error <TEXT>|… [--all]"
+    override_usage = "queue move --to <QUEUE> <ID>...\n       queue move --to <QUEUE> --queue <QUEUE>|--error <TEXT>|… [--all]"
 )]
 #[command(after_help = EXAMPLES_OF_MOVE, group = job_or_filter())]
 pub(super) struct MoveArgs {
@@ -117,7 +117,11 @@ impl MoveArgs {
 impl ChangedJobsArgs {
     async fn change(self, session: &Session, changes: JobChanges) -> Result<Exit, Failure> {
         let by = session.user.clone();
-        let SelectionArgs { work_id, amount, dry_run, which } = self.selection;
+        let SelectionArgs { work_id, more, amount, dry_run, which } = self.selection;
+        if !more.is_empty() {
+            let bulk = Bulk { change: Some(changes), by, ..Bulk::of_any_state(BulkDeed::Change) };
+            return bulk.run_among(session, work_id.into_iter().chain(more), dry_run).await;
+        }
         if let Some(work_id) = work_id {
             let request = ChangeRequest { work_id, changes, by, request_id: None };
             let answer = session.client.change(request).await?;

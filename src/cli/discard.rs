@@ -24,7 +24,7 @@ it.";
 /// Delete dead letters (jobs that failed for good); prints how many.
 #[derive(Debug, Args)]
 #[command(
-    override_usage = "queue discard <ID>\n       queue discard --queue <QUEUE>|--error <TEXT>|… [--all]"
+    override_usage = "queue discard <ID>...\n       queue discard --queue <QUEUE>|--error <TEXT>|… [--all]"
 )]
 #[command(after_help = EXAMPLES, group = job_or_filter())]
 pub(super) struct DiscardArgs {
@@ -34,7 +34,11 @@ pub(super) struct DiscardArgs {
 
 impl DiscardArgs {
     pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
-        let SelectionArgs { work_id, amount, dry_run, which: found_by } = self.selection;
+        let SelectionArgs { work_id, more, amount, dry_run, which: found_by } = self.selection;
+        if !more.is_empty() {
+            let ids = work_id.into_iter().chain(more);
+            return Bulk::of_any_state(BulkDeed::Discard).run_among(session, ids, dry_run).await;
+        }
         let mut left = amount.maximum();
         let queue = found_by.queue_alone().filter(|_| !dry_run).cloned();
         if work_id.is_none() && queue.is_none() {

@@ -1,5 +1,7 @@
 //! `queue errors`: groups the errors of failed jobs.
 
+use std::cmp::Reverse;
+
 use clap::Args;
 
 use super::{
@@ -7,7 +9,7 @@ use super::{
     filter::FilterArgs,
     moments::{from_now, now_ms},
     pages::{Pages, items_of},
-    report::{Cell, Report, Table, gist},
+    report::{Cell, Report, Table, gist, shortened},
     session::Session,
     states,
 };
@@ -71,19 +73,35 @@ fn report(answer: &Answer<ErrorsResponse>) -> Report {
             .map(|group| format!("{} {} {}", group.id, group.count, gist(&group.error)))
             .collect(),
         table: Table::list(
-            ["GROUP", "JOBS", "FIRST", "LAST", "LAST JOB", "ERROR"],
+            ["GROUP", "JOBS", "QUEUES", "FIRST", "LAST", "LAST JOB", "ERROR"],
             errors.iter().map(|group| row(group, now_ms)),
         ),
     }
 }
 
-fn row(group: &ErrorGroup, now_ms: u64) -> [Cell; 6] {
+fn row(group: &ErrorGroup, now_ms: u64) -> [Cell; 7] {
     [
         group.id.into(),
         group.count.into(),
+        queues(group).into(),
         from_now(group.first_at_ms, now_ms).into(),
         from_now(group.last_at_ms, now_ms).into(),
         (&group.work_id).into(),
         Cell::filling(gist(&group.example)),
     ]
+}
+
+/// Names the queues with the most jobs of a group: `mail`, or `mail 140, sms 3, …`.
+fn queues(group: &ErrorGroup) -> String {
+    const NAMED_MAX: usize = 2;
+    let name = |queue: &QueueName| shortened(queue.as_str(), 16);
+    let mut queues: Vec<_> = group.queues.iter().collect();
+    if let [(only, _)] = queues[..] {
+        return name(only);
+    }
+    queues.sort_by_key(|(_, count)| Reverse(**count));
+    let named =
+        queues.iter().take(NAMED_MAX).map(|(queue, count)| format!("{} {count}", name(queue)));
+    let more = (queues.len() > NAMED_MAX).then(|| "…".to_owned());
+    named.chain(more).collect::<Vec<_>>().join(", ")
 }

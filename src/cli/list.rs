@@ -1,4 +1,4 @@
-//! `queue list`: lists jobs, oldest first.
+//! `queue list`: lists jobs, oldest or newest first.
 
 use clap::Args;
 use serde_json::json;
@@ -15,12 +15,13 @@ use super::{
 use crate::{
     client::{Answer, ListRequest},
     queue::{JobState, QueueName},
-    wire::ListResponse,
+    wire::{ListForm, ListResponse},
 };
 
 const EXAMPLES: &str = "\
 Examples:
   queue list mail --state failed               the 100 oldest dead letters of a queue
+  queue list --newest --limit 10               the 10 jobs that were added last
   queue list --state claimed,running --all     all jobs that workers hold
   queue list --error timeout --ended-since 1h  timeouts of the last hour
   queue list --tag customer=7 -o jsonl --all | jq .payload
@@ -43,6 +44,12 @@ pub(super) struct ListArgs {
     /// List all jobs.
     #[arg(long, conflicts_with = "limit")]
     all: bool,
+    /// List the newest jobs first.
+    #[arg(long)]
+    newest: bool,
+    /// Leave out payloads, results, output and earlier attempts.
+    #[arg(long)]
+    brief: bool,
     /// Continue an earlier list: the value of its `next`.
     #[arg(long, value_name = "CURSOR")]
     after: Option<String>,
@@ -53,11 +60,12 @@ pub(super) struct ListArgs {
 impl ListArgs {
     pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let mut left = if self.all { u64::MAX } else { self.limit };
+        let form = self.form();
         let mut wanted = self.request();
         let mut pages = Pages::new(session.look, "items");
         loop {
             wanted.limit = page_size(left);
-            let answer = session.client.list(&wanted).await?;
+            let answer = session.client.list_as(&wanted, form).await?;
             left = left.saturating_sub(answer.value.items.len() as u64);
             if left == 0 || answer.value.next.is_none() {
                 let list = &answer.value;
@@ -70,6 +78,12 @@ impl ListArgs {
             }
             wanted.after = answer.value.next;
         }
+    }
+
+    fn form(&self) -> ListForm {
+        let form = ListForm::default();
+        let form = if self.newest { form.newest_first() } else { form };
+        if self.brief { form.brief() } else { form }
     }
 
     fn request(self) -> ListRequest {

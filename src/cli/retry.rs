@@ -1,4 +1,4 @@
-//! `queue retry`: queues finished jobs again, one by its id, or those that match a filter.
+//! `queue retry`: queues finished jobs again, by their ids or those that match a filter.
 
 use clap::Args;
 use serde_json::json;
@@ -30,10 +30,10 @@ Without --all or --limit, it stops after 100 jobs. `queue errors` shows the erro
 
 /// Run failed or other finished jobs again, with all their attempts.
 ///
-/// Scripts get the ids for one job or with only `--queue`, and with other conditions how many jobs. A terminal shows how many.
+/// Scripts get the ids for one job or with only `--queue`, and for several ids or other conditions how many jobs. A terminal shows how many.
 #[derive(Debug, Args)]
 #[command(
-    override_usage = "queue retry <ID>\n       queue retry --queue <QUEUE>|--error <TEXT>|… [--all]"
+    override_usage = "queue retry <ID>...\n       queue retry --queue <QUEUE>|--error <TEXT>|… [--all]"
 )]
 #[command(after_help = EXAMPLES, group = job_or_filter())]
 pub(super) struct RetryArgs {
@@ -41,6 +41,9 @@ pub(super) struct RetryArgs {
     #[arg(value_name = "ID", value_parser = JobId::parse,
           conflicts_with_all = ["filter", "state", "limit", "all"])]
     work_id: Option<JobId>,
+    /// Ids of further jobs.
+    #[arg(value_name = "MORE", value_parser = JobId::parse)]
+    more: Vec<JobId>,
     #[command(flatten)]
     amount: AmountArgs,
     /// Only print which jobs match; change nothing.
@@ -56,6 +59,10 @@ pub(super) struct RetryArgs {
 
 impl RetryArgs {
     pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        if !self.more.is_empty() {
+            let ids = self.work_id.into_iter().chain(self.more);
+            return Bulk::of_any_state(BulkDeed::Retry).run_among(session, ids, self.dry_run).await;
+        }
         let AmountArgs { all, limit } = self.amount;
         match (self.work_id, self.which.queue_alone().cloned()) {
             (Some(work_id), _) => retry_once(session, Retried::Job { work_id }, self.dry_run).await,

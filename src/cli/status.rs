@@ -4,6 +4,7 @@ use clap::Args;
 
 use super::{
     Exit, Failure,
+    moments::{dated, now_ms},
     report::{Cell, Report, Table, for_people, state_name},
     session::Session,
 };
@@ -31,6 +32,7 @@ fn report(answer: &Answer<NodeStatus>) -> Report {
     let pairs = pairs(status);
     let plain = |(name, value): &(String, String)| format!("{name} {value}");
     let mut rows = problems(status);
+    rows.extend(status.summary.iter().map(|summary| vec!["cluster".into(), summary.into()]));
     rows.extend(pairs.iter().map(|(name, value)| vec![name.into(), value.into()]));
     if status.leader_id.is_none() {
         rows.push(vec![
@@ -71,16 +73,22 @@ fn troubles(status: &NodeStatus) -> &[Trouble] {
     status.troubles.as_deref().unwrap_or_default()
 }
 
-/// Lists each problem, with its fix below. Older servers don't report problems.
+/// Lists each problem, with its beginning and its fix below. Older servers don't report problems.
 fn problems(status: &NodeStatus) -> Vec<Vec<Cell>> {
     if status.troubles.as_ref().is_some_and(Vec::is_empty) {
-        return vec![vec![Cell::good("ok".into()), "this node knows of no problems".into()]];
+        let headline = status.headline.as_deref().unwrap_or("this node knows of no problems");
+        return vec![vec![Cell::good("ok".into()), headline.into()]];
     }
+    let now_ms = now_ms();
     let told = troubles(status).iter().flat_map(|trouble| {
         let severity = trouble.severity.clone();
         let is_critical = severity == "critical";
         let severity = if is_critical { Cell::bad(severity) } else { Cell::busy(severity) };
-        [vec![severity, (&trouble.text).into()], vec!["".into(), (&trouble.mend).into()]]
+        let since = trouble.since_at_ms.map(|at_ms| format!(" since {}", dated(at_ms, now_ms)));
+        let headline = trouble.headline.clone().map(|it| it + &since.unwrap_or_default());
+        let lines = headline.into_iter().chain([trouble.text.clone(), trouble.mend.clone()]);
+        let labels = std::iter::once(severity).chain(std::iter::repeat_with(|| "".into()));
+        labels.zip(lines).map(|(label, line)| vec![label, line.into()])
     });
     told.collect()
 }

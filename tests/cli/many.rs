@@ -42,6 +42,31 @@ fn after_a_bad_night() -> (User, Server) {
     (user, server)
 }
 
+/// api 4.list.newest, 4.several-ids, 4.status.since
+#[test]
+fn the_newest_failures_are_found_and_retried_by_their_ids() {
+    let (user, _server) = after_a_bad_night();
+    let status = user.queue(&["status", "-o", "table"]).with_code(0);
+    assert!(status.contains("200 jobs of queue mail have failed since 2"), "{status}");
+    assert!(status.contains("1 voter, alive."), "{status}");
+    let errors = user.queue(&["errors", "-o", "table"]).with_code(0);
+    assert!(errors.contains("QUEUES") && errors.contains(" mail "), "{errors}");
+    assert_eq!(user.queue(&["list", "--newest", "--limit", "2"]).with_code(0), "j-200\nj-199");
+    let brief = user.queue(&["list", "--brief", "--limit", "1", "-o", "jsonl"]).with_code(0);
+    assert!(brief.contains("\"j-1\"") && !brief.contains("payload"), "{brief}");
+    assert_eq!(user.queue(&["retry", "j-1", "j-2", "--dry-run"]).with_code(0), "2");
+    assert_eq!(user.queue(&["retry", "j-1", "j-2", "j-3", "j-3"]).with_code(0), "3");
+    assert_eq!(user.queue(&["move", "--to", "later", "j-1", "j-2"]).with_code(0), "2");
+    assert_eq!(user.queue(&["cancel", "j-1", "j-2"]).with_code(0), "2");
+    // More ids than one request takes.
+    let ids: Vec<String> =
+        (1..=1100).filter(|nth| *nth != 200).map(|nth| format!("j-{nth}")).collect();
+    let words: Vec<&str> = ["discard"].into_iter().chain(ids.iter().map(String::as_str)).collect();
+    assert_eq!(user.queue(&words).with_code(4), "196");
+    let counts = user.queue(&["count", "--by", "state"]).with_code(0);
+    assert_eq!(counts, "pending 1\nfailed 1\ncancelled 2");
+}
+
 #[test]
 fn the_jobs_of_one_error_are_retried_by_one_command() {
     let (user, _server) = after_a_bad_night();

@@ -12,14 +12,14 @@ use super::{
 use crate::{
     queue::{JobId, QueueName, ScheduleName, TokenName, WorkerId},
     wire::{
-        AccessResponse, AccessToken, AuditResponse, BulkRequest, BulkResponse, ChangeRequest,
-        ChangeResponse, CloseRequest, CountResponse, CreateTokenRequest, CreateTokenResponse,
-        DeadLettersResponse, DiscardRequest, DiscardResponse, ErrorsResponse, GossipKeysResponse,
-        ListResponse, OperationRequest, QueueOperated, QueueResponse, QueuesResponse,
-        ReloadResponse, RetryRequest, RetryResponse, RevokeTokenResponse, ScheduleOperated,
-        ScheduleResponse, SchedulesResponse, SetDeadLettersRequest, SetQueueRequest,
-        SetQueueResponse, SetScheduleRequest, TokensResponse, WhyResponse, WorkerOperated,
-        WorkerResponse, WorkersResponse,
+        AccessResponse, AccessToken, AuditResponse, BulkAmong, BulkRequest, BulkResponse,
+        ChangeRequest, ChangeResponse, CloseRequest, CountResponse, CreateTokenRequest,
+        CreateTokenResponse, DeadLettersResponse, DiscardRequest, DiscardResponse, ErrorsResponse,
+        GossipKeysResponse, ListForm, ListOrder, ListResponse, OperationRequest, QueueOperated,
+        QueueResponse, QueuesResponse, ReloadResponse, RetryRequest, RetryResponse,
+        RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesResponse,
+        SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
+        TokensResponse, WhyResponse, WorkerOperated, WorkerResponse, WorkersResponse,
     },
 };
 
@@ -27,6 +27,19 @@ impl Client {
     /// A page of the jobs that match, in the order in which they were added.
     pub async fn list(&self, wanted: &ListRequest) -> Result<Answer<ListResponse>, ClientError> {
         self.read(&wanted.path("/work/list"), Persistence::UntilDeadline).await
+    }
+
+    /// Like [`Client::list`], in another form: `ListForm::default().newest_first().brief()`. All pages of a list need the
+    /// same order.
+    pub async fn list_as(
+        &self,
+        wanted: &ListRequest,
+        form: ListForm,
+    ) -> Result<Answer<ListResponse>, ClientError> {
+        // Older servers refuse these parameters, so the defaults aren't sent.
+        let order = if form.order == ListOrder::Newest { "&order=newest" } else { "" };
+        let brief = if form.brief { "&brief=true" } else { "" };
+        self.read(&(wanted.path("/work/list") + order + brief), Persistence::UntilDeadline).await
     }
 
     /// Makes the server read its configuration, access tokens and gossip keys again. Only works on the server's machine.
@@ -37,6 +50,14 @@ impl Client {
     /// The number of jobs that match. Ignores `limit` and `after`.
     pub async fn count(&self, wanted: &ListRequest) -> Result<Answer<CountResponse>, ClientError> {
         self.read(&wanted.path("/work/count"), Persistence::UntilDeadline).await
+    }
+
+    /// Like [`Client::count`], with the number of jobs in each state.
+    pub async fn count_by_state(
+        &self,
+        wanted: &ListRequest,
+    ) -> Result<Answer<CountResponse>, ClientError> {
+        self.read(&(wanted.path("/work/count") + "&by=state"), Persistence::UntilDeadline).await
     }
 
     /// The errors of the jobs that match, in at most `limit` groups. Unless `states` says otherwise, only of failed
@@ -61,6 +82,15 @@ impl Client {
     /// answer's `next` as `after` of another call. A call without `request_id` gets a new id.
     pub async fn bulk(&self, mut bulk: BulkRequest) -> Result<Answer<BulkResponse>, ClientError> {
         bulk.request_id.get_or_insert_with(fresh_request_id);
+        self.post("/work/bulk", &bulk).await
+    }
+
+    /// Like [`Client::bulk`], for the jobs with the given ids that also match the filter.
+    pub async fn bulk_among(
+        &self,
+        mut bulk: BulkAmong,
+    ) -> Result<Answer<BulkResponse>, ClientError> {
+        bulk.request.request_id.get_or_insert_with(fresh_request_id);
         self.post("/work/bulk", &bulk).await
     }
 
