@@ -17,6 +17,17 @@ def fail(client, queue, *errors):
     return jobs
 
 
+def test_jobs_are_retried_by_their_ids(client):
+    first, _, third = fail(client, "chosen", "no", "no", "no")
+    assert [it.queues for it in client.errors(queue="chosen")] == [{"chosen": 3}]
+    assert client.retry_all(ids=(it.id for it in (first, third))) == 2
+    assert client.count(queue="chosen", state="failed") == 1
+    with pytest.raises(ValueError, match="leave it out"):
+        client.cancel_all(ids=[])
+    with pytest.raises(TypeError, match="only for calls that change jobs"):
+        client.count(ids=[first.id])
+
+
 def test_errors_say_what_to_retry(client):
     fail(client, "fails", "Timeout after 31 s", "timeout after 7 s", "no such address")
     timeouts = [it for it in client.errors(queue="fails") if "imeout" in it.error]

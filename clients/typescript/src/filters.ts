@@ -5,6 +5,8 @@ import { renamed } from "./names.js";
 
 /** The jobs that meet all of these conditions: `{}` means every job. */
 export interface JobFilter {
+  /** Their ids, at most 1000. Not for `count` and `errors`. */
+  ids?: string[];
   queue?: string;
   /** One state, or several. */
   state?: State | State[];
@@ -34,6 +36,8 @@ export interface ErrorGroup {
   error: string;
   /** How many jobs have it. */
   count: number;
+  /** How many of them each queue has: the 20 queues with the most. Empty with older servers. */
+  queues: Record<string, number>;
   /** When the first of them ended, and the last. */
   firstAt: Date;
   lastAt: Date;
@@ -43,6 +47,7 @@ export interface ErrorGroup {
 }
 
 const NAMES: Record<keyof JobFilter, string> = {
+  ids: "work_ids",
   queue: "queue",
   state: "state",
   type: "work_type",
@@ -75,6 +80,7 @@ function isNothing(value: unknown): boolean {
 /** A filter as the HTTP API takes it in a query. */
 export function asQuery(filter: JobFilter): string {
   const { tags, ...rest } = asWhere(filter);
+  if (filter.ids) throw new TypeError("ids is only for calls that change jobs: `get` shows a job");
   const query = new URLSearchParams(Object.entries(rest).map(([name, value]) => [name, String(value)]));
   for (const [key, value] of Object.entries(tags ?? {})) {
     // A server would look for the tag `a` in `a:b:c`, and find nothing.
@@ -87,5 +93,5 @@ export function asQuery(filter: JobFilter): string {
 /** Reads a group of errors of the HTTP API. */
 export function errorGroupOf({ first_at_ms, last_at_ms, work_id, ...rest }: Record<string, unknown>): ErrorGroup {
   const [firstAt, lastAt] = [new Date(first_at_ms as number), new Date(last_at_ms as number)];
-  return { ...rest, firstAt, lastAt, jobId: work_id } as ErrorGroup;
+  return { queues: {}, ...rest, firstAt, lastAt, jobId: work_id } as ErrorGroup;
 }

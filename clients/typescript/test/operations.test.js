@@ -95,6 +95,15 @@ test("a job that waits is changed", async () => {
   await assert.rejects(client.change("nobody", { priority: 1 }), (error) => error.code === "not_found");
 });
 
+test("jobs are retried by their ids", async () => {
+  const [first, , third] = await failed("chosen", ["no", "no", "no"]);
+  assert.deepEqual((await client.errors({ queue: "chosen" })).map(({ queues }) => queues), [{ chosen: 3 }]);
+  assert.equal(await client.retryAll({ ids: [first.id, third.id] }), 2);
+  assert.equal(await client.count({ queue: "chosen", state: "failed" }), 1);
+  await assert.rejects(client.cancelAll({ ids: [] }), /ids is empty/);
+  await assert.rejects(client.count({ ids: [first.id] }), /only for calls that change jobs/);
+});
+
 test("errors are grouped, and a group is retried", async () => {
   const [first] = await failed("errors", ["timeout after 3 s", "timeout after 14 s", "no such address"]);
   const groups = await client.errors({ queue: "errors" });

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any, TypedDict
 from urllib.parse import quote, urlencode
@@ -14,6 +14,8 @@ from .jobs import Seconds, State, as_sent, check_name, since_epoch
 class JobFilter(TypedDict, total=False):
     """The jobs that meet all of these conditions; without any, all jobs."""
 
+    #: Their ids, at most 1000. Not for `count` and `errors`.
+    ids: Iterable[str]
     #: The queue that they are in.
     queue: str
     #: Their state, or several that will do.
@@ -70,12 +72,17 @@ class ErrorGroup:
     #: The id of the job that ended last, and its error.
     job: str
     example: str
+    #: How many of the jobs each queue has: the 20 queues with the most. Empty with older servers.
+    queues: Mapping[str, int] = field(default_factory=dict, hash=False)
 
     @classmethod
     def of(cls, raw: Mapping[str, Any]) -> ErrorGroup:
         """Read a group of the HTTP API."""
         first, last = (datetime.fromtimestamp(raw[at] / 1000, UTC) for at in ("first_at_ms", "last_at_ms"))
-        return cls(raw["id"], raw["error"], raw["count"], first, last, raw["work_id"], raw["example"])
+        return cls(raw["id"], raw["error"], raw["count"], first, last, raw["work_id"], raw["example"], raw.get("queues", {}))
+
+
+_NAMES = {"type": "work_type", "ids": "work_ids"}
 
 
 def as_where(filter: Mapping[str, Any]) -> dict[str, Any]:
@@ -83,7 +90,7 @@ def as_where(filter: Mapping[str, Any]) -> dict[str, Any]:
     where: dict[str, Any] = {}
     for name, value in filter.items():
         check_name(name, JobFilter, "condition on jobs")
-        if name == "state":
+        if name in ("state", "ids"):
             value = [value] if isinstance(value, str) else list(value or ())
         if value is None or value == []:
             # The servers would take it for no condition, and find more jobs than were meant.
@@ -91,12 +98,14 @@ def as_where(filter: Mapping[str, Any]) -> dict[str, Any]:
         if name in ("added_before", "added_since", "ended_since"):
             where[f"{name}_ms"] = since_epoch(name, value)
         else:
-            where["work_type" if name == "type" else name] = value.id if isinstance(value, ErrorGroup) else value
+            where[_NAMES.get(name, name)] = value.id if isinstance(value, ErrorGroup) else value
     return where
 
 
 def as_query(filter: Mapping[str, Any]) -> str:
     """Return a filter as the query of `GET /work/count`."""
+    if "ids" in filter:
+        raise TypeError("ids is only for calls that change jobs: `get` shows a job")
     where = as_where(filter)
     where["tag"] = [f"{key}:{value}" for key, value in where.pop("tags", {}).items()]
     return urlencode(where, doseq=True, quote_via=quote)
