@@ -154,10 +154,22 @@ export type ChangeResponse = {
 
 export type Code = ("invalid_json" | "invalid_argument" | "unauthorized" | "forbidden" | "not_found" | "method_not_allowed" | "stale_token" | "stale_session" | "wrong_state" | "id_conflict" | "dependency_cycle" | "payload_too_large" | "queue_full" | "rate_limited" | "too_many_waiters" | "no_leader" | "not_ready" | "shutting_down" | "disk_full" | "memory_full" | "outcome_unknown");
 
+export type CountBy = ("state");
+
 export type CountResponse = {
   count: number;
   rev: Rev;
-  states?: Record<string, number>;
+  states?: {
+  blocked?: number;
+  cancelled?: number;
+  claimed?: number;
+  completed?: number;
+  expired?: number;
+  failed?: number;
+  pending?: number;
+  running?: number;
+  scheduled?: number;
+};
 };
 
 export type DiscardRequest = {
@@ -200,8 +212,8 @@ export type ErrorGroup = {
   first_at_ms: number;
   id: ErrorGroupId;
   last_at_ms: number;
-  work_id: JobId;
   queues: Record<string, number>;
+  work_id: JobId;
 };
 
 export type ErrorGroupId = string;
@@ -255,10 +267,13 @@ export type GetResponse = {
   attempts: Array<Attempt>;
   attempts_lost?: number;
   changes?: Array<JobEdit>;
+  dependencies?: Array<RelatedJob>;
+  dependents?: Array<RelatedJob>;
   depends_min?: number;
   depends_on?: Array<JobId>;
   ended_at_ms?: number;
   error?: string;
+  error_group?: ErrorGroupId;
   group?: GroupName;
   lease_expires_in_ms?: number;
   lease_ms?: number;
@@ -281,15 +296,6 @@ export type GetResponse = {
   tombstone?: boolean;
   work_id: JobId;
   work_type?: WorkType;
-  error_group?: string;
-  dependencies?: Array<{
-  work_id: string;
-  state: JobState;
-}>;
-  dependents?: Array<{
-  work_id: string;
-  state: JobState;
-}>;
 };
 
 export type GroupName = string;
@@ -307,6 +313,7 @@ export type Job = {
   depends_on?: Array<JobId>;
   ended_at_ms?: number;
   error?: string;
+  error_group?: ErrorGroupId;
   group?: GroupName;
   lease_expires_in_ms?: number;
   lease_ms?: number;
@@ -328,7 +335,6 @@ export type Job = {
   tombstone?: boolean;
   work_id: JobId;
   work_type?: WorkType;
-  error_group?: string;
 };
 
 export type JobChanges = {
@@ -359,8 +365,8 @@ export type JobFilter = {
   state?: Array<JobState>;
   tags?: Record<string, string>;
   text?: string;
+  work_ids?: Array<JobId>;
   work_type?: WorkType;
-  work_ids?: Array<string>;
 };
 
 export type JobId = string;
@@ -375,6 +381,8 @@ export type LeaderChange = {
   term: number;
 };
 
+export type LeaseOf = ("leader");
+
 export type LeaseStatus = {
   commit_index: number;
   followers: Array<Follower>;
@@ -385,6 +393,8 @@ export type LeaseStatus = {
   reads: Reads;
   term: number;
 };
+
+export type ListOrder = ("oldest" | "newest");
 
 export type ListResponse = {
   items: Array<Job>;
@@ -411,6 +421,7 @@ export type NodeStatus = {
   applied_index: number;
   archive?: ArchiveStatus;
   commit_index: number;
+  headline?: string;
   leader_id: string | null;
   learners: Array<string>;
   log_version?: LogVersion;
@@ -418,7 +429,9 @@ export type NodeStatus = {
   open_to?: string;
   rev: Rev;
   role: string;
+  scopes?: Array<Scope>;
   state_hash: string;
+  summary?: string;
   swim?: Swim;
   term: number;
   troubles?: Array<Trouble>;
@@ -426,9 +439,6 @@ export type NodeStatus = {
   version: string;
   voters: Array<string>;
   work: WorkStatus;
-  headline?: string;
-  summary?: string;
-  scopes?: Array<Scope>;
 };
 
 export type OnDependencyFailure = "fail" | "run";
@@ -440,6 +450,7 @@ export type OperationRequest = {
 export type Overlapping = ("add" | "skip");
 
 export type PeerMember = {
+  free_bytes?: number;
   gossip_addr: string;
   http_addr?: string;
   incarnation: number;
@@ -454,7 +465,6 @@ export type PeerMember = {
   since_ms_ago: number;
   state: MemberState;
   version?: string;
-  free_bytes?: number;
 };
 
 export type PeersResponse = {
@@ -599,6 +609,12 @@ export type Reason = {
   text: string;
 };
 
+export type RelatedJob = {
+  ended_at_ms?: number;
+  state: JobState;
+  work_id: JobId;
+};
+
 export type RequestId = string;
 
 export type RetriedJobs = {
@@ -631,6 +647,7 @@ export type Schedule = {
   cron?: string;
   every_ms?: number;
   job: unknown;
+  last?: RelatedJob;
   last_work_id: (JobId | null);
   missed: MissedTimes;
   missed_max?: number;
@@ -640,11 +657,6 @@ export type Schedule = {
   skipped: number;
   time_zone?: string;
   times_ms: Array<number>;
-  last?: {
-  work_id: string;
-  state: JobState;
-  ended_at_ms: number;
-};
 };
 
 export type ScheduleName = string;
@@ -763,12 +775,12 @@ export type TransferResponse = {
 
 export type Trouble = {
   code: string;
+  headline?: string;
   mend: string;
   severity: string;
+  since_at_ms?: number;
   subject: string;
   text: string;
-  headline: string;
-  since_at_ms?: number;
 };
 
 export type UsageResponse = {
@@ -822,10 +834,10 @@ export type WorkStatus = {
   by_type: Record<string, number>;
   is_leader: boolean;
   leader_id: string | null;
+  queue_count?: number;
   queues: Record<string, QueueStatus>;
   rev: Rev;
   total_items: number;
-  queue_count?: number;
 };
 
 export type WorkType = string;
@@ -909,7 +921,7 @@ export interface Calls {
   };
   "GET /lease/status": {
     parameters: {
-      of?: string;
+      of?: LeaseOf;
     };
     body: undefined;
     answer: LeaseStatus;
@@ -1073,7 +1085,7 @@ export interface Calls {
       ended_since_ms?: number;
       limit?: number;
       consistency?: Freshness;
-      by?: string;
+      by?: CountBy;
     };
     body: undefined;
     answer: CountResponse;
@@ -1129,7 +1141,7 @@ export interface Calls {
       limit?: number;
       after?: string;
       consistency?: Freshness;
-      order?: string;
+      order?: ListOrder;
       brief?: boolean;
     };
     body: undefined;

@@ -15,7 +15,7 @@ const LAG_MIN = 100;
 
 export function ClusterPage({ status }: { status: NodeStatus }) {
   const peers = useLive("GET /peers", {}, { changesWith: "time" }).data?.peers ?? [];
-  const lease = useLive("GET /lease/status", { of: "leader" }, { changesWith: "time", isEnabled: status.leader_id !== null }).data;
+  const lease = useLive("GET /lease/status", { of: "leader" }, { changesWith: "time" }).data;
   const changes = useLive("GET /election/status", {}, { changesWith: "time" }).data?.changes ?? [];
   const fresh = peers.filter(({ kind }) => kind === "fresh").map(({ node_id }) => node_id);
   const names = [...new Set([...status.voters, ...status.learners, ...fresh])].sort();
@@ -23,7 +23,7 @@ export function ClusterPage({ status }: { status: NodeStatus }) {
   const logOf = (name: string) => {
     const index = name === lease?.node_id ? lease.commit_index : lease?.followers.find(({ node_id }) => node_id === name)?.match_index;
     // A new leader has 0 for a node that it hasn't reached yet.
-    if (!lease || !index) return name === status.node_id ? `at ${number(status.applied_index)}` : "unknown";
+    if (!lease?.is_leader || !index) return name === status.node_id ? `at ${number(status.applied_index)}` : "unknown";
     const lag = lease.commit_index - index;
     return `at ${number(index)}${lag < LAG_MIN ? "" : `, ${number(lag)} behind`}`;
   };

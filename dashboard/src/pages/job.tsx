@@ -5,7 +5,7 @@ import { editJob, jobAction, runJobNow } from "../actions/job";
 import { ENDED, fractionOf, HELD, WAITING } from "../api/jobs";
 import { pretty } from "../api/json";
 import { STALE, useLive } from "../api/live";
-import type { Attempt, AttemptEnd, Job, JobState } from "../api/types.gen";
+import type { Attempt, AttemptEnd, Job } from "../api/types.gen";
 import { groupQuery, useErrorGroups } from "../parts/error-groups";
 import { Timeline } from "../parts/timeline";
 import { href } from "../router";
@@ -188,7 +188,7 @@ function Output({ text }: { text: string }) {
   );
 }
 
-function RelatedJobs({ title, note, jobs }: { title: string; note?: string; jobs?: { work_id: string; state?: JobState | null }[] }) {
+function RelatedJobs({ title, note, jobs }: { title: string; note?: string; jobs?: Pick<Job, "work_id" | "state">[] }) {
   if (!jobs?.length) return null;
   return (
     <Panel title={title} note={note}>
@@ -196,7 +196,7 @@ function RelatedJobs({ title, note, jobs }: { title: string; note?: string; jobs
         {jobs.slice(0, 100).map(({ work_id, state }) => (
           <li key={work_id}>
             <a href={href("jobs", work_id)}>{work_id}</a>
-            {state ? <StateLabel state={state} /> : <span class="soft">unknown</span>}
+            <StateLabel state={state} />
           </li>
         ))}
       </ul>

@@ -46,7 +46,7 @@ export function ErrorGroups({ conditions = {}, limit }: { conditions?: Condition
 function Group({ group, conditions }: { group: ErrorGroup; conditions: Conditions }) {
   const { count, example, work_id, first_at_ms, last_at_ms } = group;
   const query = groupQuery(group, conditions);
-  const queues = conditions.queue ? [] : Object.keys(group.queues);
+  const queues = conditions.queue ? [] : Object.keys(group.queues ?? {});
   return (
     <li>
       <a class="error-count" href={href("jobs", "", query)}>

@@ -30,7 +30,7 @@ export function Remedy({ trouble }: { trouble: Trouble }) {
   return (
     <div class="remedy">
       <p>
-        {text.replace(/\.$/, "") !== headline.replace(/\.$/, "") && (
+        {text.replace(/\.$/, "") !== headline && (
           <>
             <Message text={text} />{" "}
           </>
