@@ -25,6 +25,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LOOK_SHARE: u32 = 20;
 /// How many queues are read at once. The state is locked meanwhile.
 const QUEUES_A_LOOK: usize = 500;
+/// With more queues than this, callers get the last regular check instead of a new one.
+const QUEUES_ON_REQUEST_MAX: usize = 100;
 /// How many checks are remembered for each queue. The first and the last are the most useful.
 const MARKS_MAX: usize = 16;
 
@@ -50,8 +52,16 @@ impl QueueWatch {
         }
     }
 
+    /// Checks the queues now, unless they are so many that frequent callers would keep the node busy.
+    pub(crate) fn maybe_look(&self) {
+        let are_few = self.lock().len() <= QUEUES_ON_REQUEST_MAX;
+        if are_few {
+            self.look();
+        }
+    }
+
     /// Checks every queue, [`QUEUES_A_LOOK`] at a time.
-    pub(crate) fn look(&self) {
+    fn look(&self) {
         let at = Instant::now();
         let mut names = BTreeSet::new();
         let mut after = None;

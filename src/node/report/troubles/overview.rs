@@ -23,7 +23,7 @@ pub struct Overview {
 
 impl Overview {
     pub(in crate::node) fn of(node: &Node, onsets: &Onsets) -> Self {
-        node.queues.look();
+        node.queues.maybe_look();
         let seen = Seen::of(node);
         let troubles = onsets.troubles(&seen);
         let headline = troubles.first().map_or("All is well", |first| &first.headline).to_owned();
