@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use queue::{
-    Deadlines, Filter, Found, Held, Holding, JobState, JobView, QueueName, RetryJobs, State, Token,
-    Totals, WallMs, WorkType, WorkerId,
+    Deadlines, Filter, Found, Held, Holding, JobState, JobView, Order, QueueName, RetryJobs, State,
+    Token, Totals, WallMs, WorkType, WorkerId,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
@@ -118,7 +118,7 @@ pub(crate) fn compare_at_random(
     same("a list", &listed, &(&filter, model.list(&filter, None)))?;
     let mut reversed = model.list(&filter, None);
     reversed.reverse();
-    let newest = Filter { order: queue::Order::NewestFirst, ..filter };
+    let newest = Filter { order: Order::NewestFirst, ..filter };
     same(
         "a list, newest first",
         &(&newest, self::listed(state, &newest, limit)?),
@@ -138,7 +138,11 @@ fn listed(state: &State, filter: &Filter, limit: usize) -> Result<Vec<JobView>, 
         if page.next.is_none() {
             return Ok(all);
         }
-        if page.next <= after {
+        let goes_on = match filter.order {
+            Order::OldestFirst => page.next > after,
+            Order::NewestFirst => after.is_none() || page.next < after,
+        };
+        if !goes_on {
             return Err(format!("a list goes on after {:?} at {after:?}", page.next));
         }
         after = page.next;
