@@ -1,13 +1,16 @@
-# Voters on this machine for the benchmarks that are shell scripts, which source this: builds `queue`, and stops what it
-# has started when the script ends.
+# Voters on this machine for the benchmarks that are shell scripts, which source this: builds `queue` unless QUEUE is its
+# path, and stops what it has started when the script ends.
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-cargo build --release --locked --manifest-path "$root/Cargo.toml" --bin queue
-target=$(cargo metadata --format-version 1 --no-deps --manifest-path "$root/Cargo.toml" | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
-queue=$target/release/queue
+queue=${QUEUE:-}
+if [ -z "$queue" ]; then
+  cargo build --release --locked --manifest-path "$root/Cargo.toml" --bin queue
+  target=$(cargo metadata --format-version 1 --no-deps --manifest-path "$root/Cargo.toml" | sed 's/.*"target_directory":"\([^"]*\)".*/\1/')
+  queue=$target/release/queue
+fi
 
 home=$(mktemp -d)
 trap 'stop; rm -rf "$home"' EXIT
-stop() { for voter in "$home"/*.pid; do end "$(basename "$voter" .pid | tr -d n)"; done; }
+stop() { for voter in "$home"/*.pid; do [ ! -e "$voter" ] || end "$(basename "$voter" .pid | tr -d n)"; done; }
 url() { echo "http://127.0.0.1:$((21000 + $1))"; }
 
 start() { # start N
@@ -20,7 +23,7 @@ start() { # start N
 
 end() { # end N, as a power cut would
   kill -9 "$(cat "$home/n$1.pid")"
-  tail --pid="$(cat "$home/n$1.pid")" -f /dev/null
+  tail --sleep-interval=0.05 --pid="$(cat "$home/n$1.pid")" -f /dev/null
 }
 
 seconds_until() { # seconds_until COMMAND…: how long it takes until that succeeds, ten minutes at the most
