@@ -87,7 +87,7 @@ impl Taken for Call {
     }
 }
 
-/// For `GET /`, which reads more headers than a [`Call`] has.
+/// For the dashboard's files, which read more headers than a [`Call`] has.
 impl Taken for (HeaderMap, Call) {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         let headers = arrival.request.headers().clone();

@@ -1,10 +1,14 @@
-//! `GET /`: the dashboard, a web page. Its script gets all data from this API, as any other client
+//! `GET /`: the dashboard, a web page. Its sources are in `dashboard/`. Its script gets all data from this API, as any other client
 //! could.
 
+use std::{io::Write as _, sync::OnceLock};
+
+use flate2::{Compression, write::GzEncoder};
 use hyper::{
     HeaderMap, StatusCode,
     header::{
-        CACHE_CONTROL, CONTENT_SECURITY_POLICY, HOST, HeaderValue, LOCATION, X_CONTENT_TYPE_OPTIONS,
+        ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HOST,
+        HeaderValue, LOCATION, VARY, X_CONTENT_TYPE_OPTIONS,
     },
 };
 
@@ -22,9 +26,13 @@ pub(super) const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
     img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
+static PAGE: File = File::new(HTML, include_str!("../../dashboard/dist/index.html"));
+static STYLE: File = File::new(CSS, include_str!("../../dashboard/dist/dashboard.css"));
+static SCRIPT: File = File::new(JAVASCRIPT, include_str!("../../dashboard/dist/dashboard.js"));
+
 /// Sends browsers to the encrypted page if the cluster is closed.
 pub(super) async fn page((headers, call): (HeaderMap, Call)) -> Result<Response, Failure> {
-    let mut page = file(&call, HTML, include_str!("dashboard/index.html"))?;
+    let mut page = PAGE.answer(&headers, &call)?;
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     if let Some(host) = host
         && !call.caller.peer.is_encrypted
@@ -38,21 +46,61 @@ pub(super) async fn page((headers, call): (HeaderMap, Call)) -> Result<Response,
     Ok(page)
 }
 
-pub(super) async fn style(call: Call) -> Result<Response, Failure> {
-    file(&call, CSS, include_str!("dashboard/dashboard.css"))
+pub(super) async fn style((headers, call): (HeaderMap, Call)) -> Result<Response, Failure> {
+    STYLE.answer(&headers, &call)
 }
 
-pub(super) async fn script(call: Call) -> Result<Response, Failure> {
-    file(&call, JAVASCRIPT, include_str!("dashboard/dashboard.js"))
+pub(super) async fn script((headers, call): (HeaderMap, Call)) -> Result<Response, Failure> {
+    SCRIPT.answer(&headers, &call)
 }
 
-fn file(call: &Call, media_type: &'static str, text: &'static str) -> Result<Response, Failure> {
-    call.no_query()?;
-    let mut response = answer::text(media_type, text);
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
-    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    // Without a cached copy, the browser shows the new node's page right after an upgrade.
-    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    Ok(response)
+/// A file of the dashboard.
+struct File {
+    media_type: &'static str,
+    text: &'static str,
+    /// The text after gzip, once a browser has asked for it.
+    compressed: OnceLock<Vec<u8>>,
+}
+
+impl File {
+    const fn new(media_type: &'static str, text: &'static str) -> Self {
+        Self { media_type, text, compressed: OnceLock::new() }
+    }
+
+    fn answer(&'static self, request: &HeaderMap, call: &Call) -> Result<Response, Failure> {
+        call.no_query()?;
+        let is_compressed = accepts_gzip(request);
+        let body = if is_compressed { self.compressed() } else { self.text.as_bytes() };
+        let mut response = answer::text(self.media_type, body);
+        let headers = response.headers_mut();
+        if is_compressed {
+            headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+        }
+        headers.insert(VARY, HeaderValue::from_static("accept-encoding"));
+        headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+        headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        // Without a cached copy, the browser shows the new node's page right after an upgrade.
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+        Ok(response)
+    }
+
+    fn compressed(&self) -> &[u8] {
+        self.compressed.get_or_init(|| {
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+            let written = encoder.write_all(self.text.as_bytes()).and_then(|()| encoder.finish());
+            written.expect("writing to memory doesn't fail")
+        })
+    }
+}
+
+/// Whether `Accept-Encoding` names gzip, and doesn't rule it out with a weight of 0 (RFC 9110 §12.5.3).
+fn accepts_gzip(headers: &HeaderMap) -> bool {
+    let values = headers.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).any(|coding| {
+        let (name, weight) = coding.split_once(';').unwrap_or((coding, ""));
+        let is_zero = weight
+            .split_once('=')
+            .is_some_and(|(_, q)| q.trim().trim_matches(['0', '.']).is_empty());
+        name.trim().eq_ignore_ascii_case("gzip") && !is_zero
+    })
 }

@@ -1,13 +1,11 @@
-//! `GET /`: the dashboard is complete, and uses only calls of the API.
+//! `GET /`: the dashboard's files are served. `dashboard/test` has the tests in browsers.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, io::read_to_string};
 
-use quorate::{http::Access, wire::EventsQuery};
-use serde_json::Value;
+use flate2::read::GzDecoder;
+use quorate::http::Access;
 
 use crate::support::{Reply, Setup, Site};
-
-const SCRIPT: &str = include_str!("../../src/http/dashboard/dashboard.js");
 
 fn text(reply: &Reply) -> &str {
     std::str::from_utf8(&reply.body).unwrap()
@@ -16,11 +14,6 @@ fn text(reply: &Reply) -> &str {
 /// The texts between each of these beginnings and the next double quote.
 fn quoted_after<'text>(text: &'text str, start: &str) -> Vec<&'text str> {
     text.split(start).skip(1).filter_map(|rest| Some(rest.split_once('"')?.0)).collect()
-}
-
-/// The strings of the script with this beginning.
-fn strings_with(start: char) -> impl Iterator<Item = &'static str> {
-    SCRIPT.split(['"', '`']).skip(1).filter(move |string| string.starts_with(start))
 }
 
 /// api 3.dashboard
@@ -71,35 +64,26 @@ async fn the_page_has_nothing_that_its_policy_forbids() {
     for forbidden in ["<style", " style=", " onclick=", " onload=", "http://", "https://"] {
         assert!(!page.contains(forbidden), "{forbidden}");
     }
-    // The page shows the node's answers as text, never as HTML.
-    for forbidden in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval("] {
-        assert!(!SCRIPT.contains(forbidden), "{forbidden}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_script_asks_for_documented_calls_alone_and_finds_its_places_in_the_page() {
+async fn files_are_compressed_only_for_clients_that_accept_it() {
     let site = Site::start().await;
-    let document = site.get("/openapi.json").await.json();
-    let calls: Vec<&str> = strings_with('/').collect();
-    assert!(calls.len() >= 7, "{calls:?}");
-    for call in calls {
-        let call = call.replace("${encodeURIComponent(", "{").replace(")}", "}");
-        let (path, query) = call.split_once('?').unwrap_or((&call, ""));
-        let operation = &document["paths"][path]["get"];
-        assert!(operation.is_object(), "there is no GET {path}");
-        let taken = operation["parameters"].as_array().unwrap().iter();
-        let taken: Vec<&Value> = taken.map(|parameter| &parameter["name"]).collect();
-        for field in query.split('&').filter_map(|field| Some(field.split_once('=')?.0)) {
-            assert!(taken.contains(&&Value::from(field)), "GET {path} takes no {field}");
+    for path in ["/", "/dashboard.css", "/dashboard.js"] {
+        let plain = site.get(path).await;
+        for (accepted, is_compressed) in [
+            ("gzip, deflate, br", true),
+            ("br, GZIP;q=0.5", true),
+            ("gzip;q=0.0", false),
+            ("br", false),
+        ] {
+            let reply = site.send("GET", path, &[("Accept-Encoding", accepted)], b"").await;
+            assert_eq!(reply.headers["vary"], "accept-encoding");
+            assert_eq!(reply.headers.contains_key("content-encoding"), is_compressed, "{accepted}");
+            if is_compressed {
+                assert_eq!(read_to_string(GzDecoder::new(&reply.body[..])).unwrap(), text(&plain));
+                assert!(reply.body.len() < plain.body.len());
+            }
         }
-        if path == "/events" {
-            EventsQuery::parse(Some(query)).expect("every type of event exists");
-        }
-    }
-    let page = site.get("/").await;
-    for place in strings_with('#') {
-        let id = place[1..].split([' ', '$']).next().unwrap();
-        assert!(id.is_empty() || text(&page).contains(&format!("id=\"{id}\"")), "{place}");
     }
 }
