@@ -9,13 +9,12 @@ use super::{
     count, dashboard, dead_letters, delete_queue, dev, discard, drain, errors, events, fail, get,
     gossip, heartbeat, help, history, keygen, leader, list, logs, man_pages, members, pause, purge,
     queues, release, reload, remove_voter, replace_voter, restore, resume, retry, run, schedule,
-    serve, set_queue, setting_args::ClientArgs, setup, status, token, transfer, undrain, why,
-    worker, workers,
+    serve, set_queue, setting_args::ClientArgs, setup, status, token, transfer, undrain, usage,
+    why, worker, workers,
 };
 
 const EXAMPLES: &str = "\
 Examples:
-  queue serve                                   start a server on 127.0.0.1:8770, ready to use
   queue add --payload '{\"n\": 1}'                add a job and print its id
   queue run -- make test                        run a command as a job and exit with its status
 
@@ -148,6 +147,8 @@ pub(super) enum Command {
     Bench(bench::BenchArgs),
     /// Show all queues with their limits, or one queue.
     Queues(queues::QueuesArgs),
+    /// Show jobs, failures and run time by queue, type or share.
+    Usage(usage::UsageArgs),
     /// Set a queue's limits; creates the queue if needed.
     SetQueue(set_queue::SetQueueArgs),
     /// Delete a queue that has no unfinished jobs.

@@ -1,7 +1,6 @@
 //! `queue dev`: runs a test cluster and lets you kill its servers.
 
 mod picture;
-mod screen;
 mod work;
 
 use std::time::Duration;
@@ -15,13 +14,13 @@ use tokio::{
 
 use self::{
     picture::{Picture, Says, Seen},
-    screen::{CTRL_C, CTRL_D, Screen},
     work::Work,
 };
 use super::{
     Exit, Failure,
     local_cluster::{LocalCluster, Ports, ProcessState, become_voter},
     report::{Look, Reader, Report, Table},
+    screen::{self, CTRL_C, CTRL_D, Screen},
     session::{Credentials, cannot_print, client},
     signals::Signals,
 };

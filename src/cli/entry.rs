@@ -126,6 +126,7 @@ fn run(
             Command::Discard(args) => interruptible(args.run(&session)).await,
             Command::DeadLetters(args) => interruptible(args.run(&session)).await,
             Command::Queues(args) => interruptible(args.run(&session)).await,
+            Command::Usage(args) => interruptible(args.run(&session)).await,
             Command::SetQueue(args) => interruptible(args.run(&session)).await,
             Command::DeleteQueue(args) => interruptible(args.run(&session)).await,
             Command::Pause(args) => interruptible(args.run(&session)).await,

@@ -22,6 +22,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Queues and workers",
         &[
             "queues",
+            "usage",
             "set-queue",
             "delete-queue",
             "pause",
@@ -68,7 +69,7 @@ pub(super) fn template() -> StyledStr {
         format!("\n{header}{title}:{header:#}\n{lines}")
     });
     let groups: String = groups.collect();
-    let text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    let text = "{about-with-newline}{usage-heading} {usage}\n".to_owned();
     (text + &groups + "\n{options}{after-help}").into()
 }
 

@@ -231,7 +231,7 @@ fn of_host(host: Host, shown: Event) -> Event {
 }
 
 fn of_job(transition: Transition, shown: Event) -> Event {
-    let Transition { kind: _, job, queue, work_type, state, rev, attempt } = transition;
+    let Transition { job, queue, work_type, state, rev, attempt, .. } = transition;
     let shown = Event {
         work_id: Some(job),
         queue: Some(queue),

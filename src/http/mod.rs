@@ -57,6 +57,7 @@ mod server;
 mod settle;
 mod shares;
 mod socket;
+mod statistics;
 mod stream;
 mod tokens;
 mod voters;

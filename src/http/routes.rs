@@ -15,7 +15,7 @@ use super::{
     bulk, ca, claims, closing, cluster, dashboard, dead_letters, events, history, jobs, lease,
     list, metrics, openapi, peers, queues, read, retry,
     route::Route,
-    schedules, settle, tokens, voters, why, workers,
+    schedules, settle, statistics, tokens, voters, why, workers,
 };
 use crate::{
     queue::{JobId, QueueName, ScheduleName, Scope, TokenName, WorkerId},
@@ -30,13 +30,14 @@ use crate::{
         ForNodeResponse, GetQuery, GetResponse, GetScheduleQuery, GossipKeysResponse, Health,
         HeartbeatRequest, HeartbeatResponse, HistoryQuery, HistoryResponse, LeaseQuery,
         LeaseStatus, ListQuery, ListResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery,
-        PeersResponse, QueueOperated, QueueResponse, QueuesResponse, ReadQuery, Ready,
-        ReleaseRequest, ReloadResponse, RemoveVoterRequest, RetryRequest, RetryResponse,
-        RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesQuery, SchedulesResponse,
-        SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
-        SettleResponse, ShutdownResponse, SnapshotResponse, StartRequest, StatusQuery,
-        TokensResponse, TransferRequest, TransferResponse, VoterRequest, VoterResponse,
-        WhyResponse, WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse,
+        PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery, RatesResponse,
+        ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest, RetryRequest,
+        RetryResponse, RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesQuery,
+        SchedulesResponse, SetDeadLettersRequest, SetQueueRequest, SetQueueResponse,
+        SetScheduleRequest, SettleResponse, ShutdownResponse, SnapshotResponse, StartRequest,
+        StatusQuery, TokensResponse, TransferRequest, TransferResponse, UsageQuery, UsageResponse,
+        VoterRequest, VoterResponse, WhyResponse, WorkStatus, WorkerOperated, WorkerResponse,
+        WorkersResponse,
     },
 };
 
@@ -182,6 +183,7 @@ pub(super) fn table() -> Vec<(&'static str, Vec<Route>)> {
         ("queues", queues()),
         ("schedules", schedules()),
         ("workers", workers()),
+        ("statistics", statistics()),
         ("node", node()),
         ("cluster", changes()),
         ("tokens", tokens()),
@@ -284,6 +286,22 @@ fn jobs() -> Vec<Route> {
             .of::<WorkerId>()
             .query::<ReadQuery>(&["consistency"])
             .answers::<ForNodeResponse>(),
+    ]
+}
+
+fn statistics() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/rates", READ, statistics::rates)
+            .says(
+                "Shows how many jobs were added, completed and failed over time, for up to a day.",
+            )
+            .query::<RatesQuery>(&["steps", "step_ms", "queue"])
+            .answers::<RatesResponse>(),
+        Route::new(Method::GET, "/usage", READ, statistics::usage)
+            .fails(&[Code::WrongState])
+            .says("Shows jobs, failures and run time by queue, type or share, for up to 400 days.")
+            .query::<UsageQuery>(&["by", "step", "steps", "name", "format", "consistency"])
+            .answers::<UsageResponse>(),
     ]
 }
 

@@ -7,7 +7,10 @@ use bytes::Bytes;
 use super::{
     basics::codec::{self, CodecError},
     peers::{Request, Response},
-    state::snapshot::{self, Payloads},
+    state::{
+        Statistics,
+        snapshot::{self, Payloads},
+    },
 };
 use crate::queue::{
     Command, Entry, Rev, Stamp, State, StoredPayload, VERSION, Version, invariants,
@@ -54,7 +57,7 @@ pub fn entries(bytes: &[u8]) {
 
 /// Reads a snapshot of the queue. A state that is accepted must come back from its own snapshot.
 pub fn snapshots(bytes: &[u8]) {
-    let Ok(state) = snapshot::read(&mut &*bytes, None) else { return };
+    let Ok((state, _)) = snapshot::read(&mut &*bytes, None) else { return };
     let mut source = bytes;
     let payloads = snapshot::payloads(&mut source).expect("it was read before");
     comes_back(&state, &payloads.map_while(Result::ok).collect());
@@ -66,9 +69,15 @@ fn comes_back(state: &State, payloads: &BTreeMap<Rev, Bytes>) {
         payloads.get(&stored.rev).cloned().ok_or_else(|| ErrorKind::NotFound.into())
     };
     // Snapshots that only list the files of payloads have none.
-    let written = snapshot::write(&state.freeze(), Payloads::Inside(&mut bytes_of), &mut bytes);
+    let written = snapshot::write(
+        &state.freeze(),
+        &Statistics::default(),
+        Payloads::Inside(&mut bytes_of),
+        &mut bytes,
+    );
     if written.is_ok() {
-        let again = snapshot::read(&mut &*bytes, None).expect("a sound state has a sound snapshot");
+        let (again, _) =
+            snapshot::read(&mut &*bytes, None).expect("a sound state has a sound snapshot");
         assert!(again == *state, "{again:?}\nwas\n{state:?}");
     }
 }

@@ -195,13 +195,23 @@ impl Handle {
         hold: Duration,
         view: impl FnOnce(&State) -> T + Send,
     ) -> Result<View<T>, Unavailable> {
+        self.read_machine(consistency, hold, |machine| view(machine.state())).await
+    }
+
+    /// Like [`Handle::read`], for the state and the data beside it.
+    async fn read_machine<T: Send>(
+        &self,
+        consistency: Consistency,
+        hold: Duration,
+        view: impl FnOnce(&Machine) -> T + Send,
+    ) -> Result<View<T>, Unavailable> {
         self.must_run()?;
         let (requests, routing) = (&self.node().requests, &self.node().routing);
         let mut view = Some(view);
         let mut look = || {
             self.shared().replica.look(|machine| {
                 let state = machine.whole()?;
-                Some(View { value: view.take()?(state), rev: state.rev() })
+                Some(View { value: view.take()?(machine), rev: state.rev() })
             })
         };
         if consistency == Consistency::Stale {

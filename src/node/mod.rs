@@ -68,5 +68,7 @@ pub use routing::LeaderChange;
 pub use schedules::{Calendar, InvalidTimes};
 pub use state::{
     Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupCheck, BackupFault,
-    DepartedJob, JobCounts, JobFigures, NoArchive, RestoreError, Restored, restore,
+    Coverage, DepartedJob, Durations, JobCounts, JobFigures, NoArchive, Rates, RestoreError,
+    Restored, STATISTICS_LOG_VERSION, Series, Statistics, Stretch, Usage, UsageKey, Window,
+    restore,
 };

@@ -2,7 +2,8 @@
 //! request.
 
 use super::{
-    Applied, AttemptEnd, Entry, JobId, JobState, QueueName, Rev, State, Token, WorkType, WorkerId,
+    Applied, AttemptEnd, Entry, JobId, JobState, QueueName, Rev, ShareName, State, Token, WorkType,
+    WorkerId,
     job::{Attempt, Job},
 };
 
@@ -17,6 +18,8 @@ pub struct Transition {
     pub queue: QueueName,
     /// The job's type.
     pub work_type: WorkType,
+    /// The job's share, if it has one.
+    pub share: Option<ShareName>,
     /// The job's state after the event.
     pub state: JobState,
     /// The revision of the event. A purge raises the revision only once for all its jobs, so each of these jobs shows the
@@ -37,6 +40,8 @@ pub struct WatchedAttempt {
     pub worker: WorkerId,
     /// How the attempt ended, if it did.
     pub end: Option<AttemptEnd>,
+    /// How long the worker held the job, ms; 0 until the attempt has ended.
+    pub held_ms: u64,
 }
 
 /// The kind of an event in the life of a job.
@@ -83,6 +88,13 @@ impl State {
 }
 
 impl Transition {
+    /// How long the attempt ran, ms, if it ended because its worker completed it or reported a failure.
+    pub fn reported_run_ms(&self) -> Option<u64> {
+        let attempt = self.attempt.as_ref()?;
+        matches!(attempt.end?, AttemptEnd::Completed | AttemptEnd::Failed)
+            .then_some(attempt.held_ms)
+    }
+
     /// The events of a job that was just added.
     pub(super) fn of_added(job: &Job, rev: Rev) -> impl Iterator<Item = Self> {
         // A job never waits if it depends on a job that has already failed.
@@ -105,6 +117,7 @@ impl Transition {
             job: job.id.clone(),
             queue: job.attributes.queue.clone(),
             work_type: job.attributes.work_type.clone(),
+            share: job.share().cloned(),
             state: job.state(),
             rev,
             attempt: attempt.map(|attempt| WatchedAttempt {
@@ -112,6 +125,8 @@ impl Transition {
                 token: attempt.token,
                 worker: attempt.worker.clone(),
                 end: attempt.ended.as_ref().map(|ended| ended.how),
+                held_ms: (attempt.ended.as_ref())
+                    .map_or(0, |ended| ended.at.0.saturating_sub(attempt.claimed_at.0)),
             }),
         }
     }

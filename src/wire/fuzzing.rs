@@ -50,6 +50,9 @@ pub fn bodies(bytes: &[u8]) {
     _ = NamesQuery::parse(Some(text), QueueName::parse);
     _ = SchedulesQuery::parse(Some(text));
     _ = GetQuery::parse(Some(text));
+    _ = RatesQuery::parse(Some(text));
+    _ = UsageQuery::parse(Some(text));
+    _ = AuditQuery::parse(Some(text));
     _ = GetScheduleQuery::parse(Some(text));
     if let Some(token) = AccessToken::of_cluster(text) {
         assert_eq!(AccessToken::of_cluster(&token.credentials()), Some(token));

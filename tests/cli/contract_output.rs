@@ -199,6 +199,7 @@ fn every_format_is_taken_by_every_verb() {
         let folder = user.path(&format!("{format}.settings")).display().to_string();
         for words in [
             &["history"][..],
+            &["usage"],
             &["retry", format],
             &["discard", "--queue", format],
             &["dead-letters"],

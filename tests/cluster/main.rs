@@ -16,5 +16,6 @@ mod power;
 mod restore;
 mod rolling;
 mod seed_commands;
+mod statistics;
 mod support;
 mod voters;

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Three voters that are ready, and nodes that wait.
-fn three_and(waiting: usize) -> Cluster {
+pub(crate) fn three_and(waiting: usize) -> Cluster {
     let all: Vec<usize> = (0..3).collect();
     let joins = vec![&all[..]; 3 + waiting];
     let mut cluster = Cluster::fresh(Path::new(env!("CARGO_BIN_EXE_queue")), &[], &[], &joins);
@@ -32,7 +32,7 @@ fn three_and(waiting: usize) -> Cluster {
 }
 
 /// Asks one node for a change until it is made.
-fn change(cluster: &Cluster, at: usize, path: &str, body: &Value) -> Value {
+pub(crate) fn change(cluster: &Cluster, at: usize, path: &str, body: &Value) -> Value {
     let at = std::slice::from_ref(&cluster.voters[at].http);
     cluster.eventually(&format!("{path} {body}"), || {
         match Caller::to(at).call("POST", path, Some(body)) {

@@ -45,6 +45,7 @@ mod retry;
 mod rust_client;
 mod schedules;
 mod schemas;
+mod statistics;
 mod support;
 mod table;
 mod tls;

@@ -22,6 +22,8 @@ const ROUTES: &[&str] = &[
     "POST /work/cancel",
     "GET /work/get/{work_id}",
     "GET /work/status",
+    "GET /rates",
+    "GET /usage",
     "GET /work/for-node/{node_id}",
     "GET /work/list",
     "GET /work/history",

@@ -31,6 +31,7 @@ mod request_body;
 mod scripted;
 mod servers;
 mod shared_claims;
+mod statistics;
 mod tls_fault;
 mod transport;
 mod trust;

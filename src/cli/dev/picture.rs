@@ -1,12 +1,11 @@
 //! Renders the screen of `queue dev` as text. Does nothing else.
 
-use clap::builder::styling::{AnsiColor, Style};
-
 use super::work::Done;
 use crate::{
     cli::{
         local_cluster::ProcessState,
         report::{for_people, state_name},
+        screen::Paint,
     },
     wire::{LeaderChange, NodeStatus},
 };
@@ -162,34 +161,6 @@ fn line(voter: &Seen, paint: Paint) -> String {
         }
     };
     format!("{name:<4}  {role}  {term:>5}  {applied:>8}  {address}")
-}
-
-/// Applies colors, if the terminal shows them.
-#[derive(Debug, Clone, Copy)]
-struct Paint {
-    is_colored: bool,
-}
-
-impl Paint {
-    fn good(self, text: &str) -> String {
-        self.styled(AnsiColor::Green.on_default(), text)
-    }
-
-    fn bad(self, text: &str) -> String {
-        self.styled(AnsiColor::Red.on_default(), text)
-    }
-
-    fn busy(self, text: &str) -> String {
-        self.styled(AnsiColor::Yellow.on_default(), text)
-    }
-
-    fn bold(self, text: &str) -> String {
-        self.styled(Style::new().bold(), text)
-    }
-
-    fn styled(self, style: Style, text: &str) -> String {
-        if self.is_colored { format!("{style}{text}{style:#}") } else { text.to_owned() }
-    }
 }
 
 #[cfg(test)]

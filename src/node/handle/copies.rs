@@ -1,4 +1,4 @@
-//! Data of jobs that isn't in the state: long payloads, the archive of finished jobs, and backups of the whole queue.
+//! Data of jobs that isn't in the state: long payloads, the archive of finished jobs, statistics, and backups of the whole queue.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -6,7 +6,10 @@ use super::{Consistency, Handle, View};
 use crate::{
     node::{
         basics::{Reason, Unavailable},
-        state::{ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, PayloadStore},
+        state::{
+            ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, Machine, PayloadStore,
+            Statistics,
+        },
     },
     queue::{Filter, JobId, JobNumber, JobView, PayloadBytes, State},
 };
@@ -83,6 +86,18 @@ impl Handle {
         self.node().archive.status()
     }
 
+    /// The counts of jobs over time.
+    ///
+    /// # Errors
+    /// Like [`Handle::read`].
+    pub async fn statistics(
+        &self,
+        consistency: Consistency,
+        hold: Duration,
+    ) -> Result<View<Statistics>, Unavailable> {
+        self.read_machine(consistency, hold, |machine| machine.statistics().clone()).await
+    }
+
     /// Copies the queue from this replica. The copy contains every write acknowledged before the call, unless the
     /// caller chooses [`Consistency::Stale`], which needs no leader. The state is frozen for the copy, which costs
     /// memory only for jobs that change meanwhile. Only one backup can run at a time.
@@ -95,7 +110,8 @@ impl Handle {
         hold: Duration,
     ) -> Result<Backup, Unavailable> {
         let place = self.node().backups.enter().map_err(Unavailable::NotApplied)?;
-        let frozen = self.read(consistency, hold, State::freeze).await?;
+        let freeze = |machine: &Machine| (machine.state().freeze(), machine.statistics().clone());
+        let frozen = self.read_machine(consistency, hold, freeze).await?;
         let runtime = self.shared().lifecycle.runtime();
         Ok(Backup::of(frozen.value, self.payloads(), frozen.rev, place, runtime))
     }

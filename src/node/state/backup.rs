@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use super::{
-    PayloadStore,
+    PayloadStore, Statistics,
     snapshot::{self, Payloads},
 };
 use crate::{
@@ -52,7 +52,7 @@ pub struct Backup {
 impl Backup {
     /// Starts to write the copy on a thread of its own.
     pub(crate) fn of(
-        image: Image,
+        (image, statistics): (Image, Statistics),
         payloads: Arc<PayloadStore>,
         rev: Rev,
         place: OwnedSemaphorePermit,
@@ -60,7 +60,7 @@ impl Backup {
     ) -> Self {
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         runtime.spawn_blocking(move || {
-            if let Err(error) = write(&image, &payloads, Sealed::new(sender.clone())) {
+            if let Err(error) = write(&image, &statistics, &payloads, Sealed::new(sender.clone())) {
                 // A client that still reads must learn that the backup is incomplete. Nobody receives the error if
                 // the client is gone.
                 drop(sender.blocking_send(Err(error)));
@@ -100,11 +100,21 @@ impl Backups {
     }
 }
 
-fn write(image: &Image, payloads: &Arc<PayloadStore>, mut out: Sealed) -> io::Result<()> {
+fn write(
+    image: &Image,
+    statistics: &Statistics,
+    payloads: &Arc<PayloadStore>,
+    mut out: Sealed,
+) -> io::Result<()> {
     let bytes_of = payloads.reader()?;
     out.write_all(MAGIC)?;
     out.write_all(&BACKUP_FORMAT.to_le_bytes())?;
-    snapshot::write(image, Payloads::Inside(&mut |payload| bytes_of(payload)), &mut out)?;
+    snapshot::write(
+        image,
+        statistics,
+        Payloads::Inside(&mut |payload| bytes_of(payload)),
+        &mut out,
+    )?;
     out.seal()
 }
 
@@ -216,7 +226,13 @@ mod tests {
 
     fn backup() -> Vec<u8> {
         let (sender, mut pieces) = mpsc::channel(64);
-        write(&State::default().freeze(), &empty_store(), Sealed::new(sender)).unwrap();
+        write(
+            &State::default().freeze(),
+            &Statistics::default(),
+            &empty_store(),
+            Sealed::new(sender),
+        )
+        .unwrap();
         let mut bytes = Vec::new();
         while let Some(piece) = pieces.blocking_recv() {
             bytes.extend(piece.unwrap());
@@ -273,7 +289,12 @@ mod tests {
     fn a_backup_that_nobody_takes_ends() {
         let (sender, pieces) = mpsc::channel(1);
         drop(pieces);
-        let ended = write(&State::default().freeze(), &empty_store(), Sealed::new(sender));
+        let ended = write(
+            &State::default().freeze(),
+            &Statistics::default(),
+            &empty_store(),
+            Sealed::new(sender),
+        );
         assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raft::{Exporter, LogIndex, MachineError, OwnFiles, StateMachine};
 
 use super::{
-    Observers,
+    Observers, Statistics,
     payloads::{PayloadStore, Settled},
     snapshot::{self, Payloads},
 };
@@ -20,6 +20,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Machine {
     state: State,
+    statistics: Statistics,
     payloads: Arc<PayloadStore>,
     observers: Arc<Observers>,
     /// The revision of the state that a snapshot is about to replace. Until then, `state` is empty.
@@ -29,12 +30,18 @@ pub(crate) struct Machine {
 impl Machine {
     /// An empty queue.
     pub(crate) fn new(observers: Arc<Observers>, payloads: Arc<PayloadStore>) -> Self {
-        Self { state: State::default(), payloads, observers, replaced: None }
+        let (state, statistics) = Default::default();
+        Self { state, statistics, payloads, observers, replaced: None }
     }
 
     /// The long payloads of the queue's jobs.
     pub(crate) fn payloads(&self) -> &Arc<PayloadStore> {
         &self.payloads
+    }
+
+    /// The counts of the queue's jobs over time.
+    pub(crate) fn statistics(&self) -> &Statistics {
+        &self.statistics
     }
 
     /// The queue. Empty while this node reads a snapshot, so answers to clients come from [`Machine::whole`].
@@ -76,6 +83,7 @@ impl Machine {
 #[derive(Debug)]
 pub(crate) struct Frozen {
     image: Image,
+    statistics: Statistics,
     payloads: Arc<PayloadStore>,
     settled: Settled,
 }
@@ -114,7 +122,8 @@ impl StateMachine for Machine {
         if let Some(orders) = orders {
             losses.tell(&orders, &transitions);
         }
-        self.observers.tallies().note(wall, &transitions, &applied.outcomes);
+        let waited_ms = self.observers.tallies().note(wall, &transitions, &applied.outcomes);
+        self.statistics.count((wall, self.state.version()), &transitions, &waited_ms);
         if !transitions.is_empty() && listeners.is_recording() {
             listeners.on_jobs(wall, transitions);
         }
@@ -132,12 +141,17 @@ impl StateMachine for Machine {
 
     fn freeze(&self) -> Frozen {
         let (image, payloads) = (self.state.freeze(), Arc::clone(&self.payloads));
-        Frozen { image, payloads, settled: Settled::default() }
+        Frozen { image, statistics: self.statistics.clone(), payloads, settled: Settled::default() }
     }
 
     fn write(frozen: &mut Frozen, out: &mut dyn io::Write) -> io::Result<()> {
         frozen.settled = frozen.payloads.settle(&frozen.image)?;
-        snapshot::write(&frozen.image, Payloads::Listed(&frozen.settled.listed), out)
+        snapshot::write(
+            &frozen.image,
+            &frozen.statistics,
+            Payloads::Listed(&frozen.settled.listed),
+            out,
+        )
     }
 
     fn kept(frozen: Frozen) {
@@ -158,18 +172,19 @@ impl StateMachine for Machine {
     }
 
     fn stand_in(&self) -> Self {
-        let (state, observers) = (State::default(), Arc::clone(&self.observers));
-        Self { state, payloads: self.payloads.another(), observers, replaced: Some(self.rev()) }
+        let empty = Self::new(Arc::clone(&self.observers), self.payloads.another());
+        Self { replaced: Some(self.rev()), ..empty }
     }
 
     fn restore(&self, source: &mut dyn io::Read) -> Result<Self, MachineError> {
         let payloads = self.payloads.another();
-        let state = snapshot::read(source, Some(&payloads))
+        let (state, statistics) = snapshot::read(source, Some(&payloads))
             .map_err(|reason| MachineError(format!("queue snapshot: {reason}")))?;
         if state.rev() != self.rev() {
             self.observers.listeners().on_snapshot(state.wall(), state.rev());
         }
-        Ok(Self { state, payloads, observers: Arc::clone(&self.observers), replaced: None })
+        let observers = Arc::clone(&self.observers);
+        Ok(Self { state, statistics, payloads, observers, replaced: None })
     }
 
     fn installed(&self) {

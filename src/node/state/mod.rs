@@ -12,6 +12,7 @@ mod payloads;
 mod queue_watch;
 mod restore;
 pub(crate) mod snapshot;
+mod statistics;
 mod tallies;
 mod unused;
 
@@ -28,5 +29,9 @@ pub(crate) use observers::{Listeners, Observers, Waiters};
 pub(crate) use payloads::{PayloadFolder, PayloadStore, granted};
 pub(crate) use queue_watch::{QueueWatch, QueueWork};
 pub use restore::{RestoreError, Restored, restore};
+pub use statistics::{
+    Coverage, Durations, Rates, STATISTICS_LOG_VERSION, Series, Statistics, Stretch, Usage,
+    UsageKey, Window,
+};
 pub use tallies::{JobCounts, JobFigures};
 pub(crate) use unused::leave_unused_cluster;

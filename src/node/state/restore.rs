@@ -56,7 +56,8 @@ pub fn restore(
     backup.seek(SeekFrom::Start(HEAD_BYTES as u64))?;
     let refused =
         |error: queue::RestoreError<SnapshotError>| RestoreError::Refused(error.to_string());
-    let state = snapshot::read(&mut &backup, None).map_err(refused)?;
+    let (state, mut statistics) = snapshot::read(&mut &backup, None).map_err(refused)?;
+    statistics.note_gap(state.wall(), now);
     let state = state.succeeded(now).ok_or_else(|| {
         RestoreError::Refused(
             "no revision is left, or this machine's clock is decades ahead".to_owned(),
@@ -74,7 +75,7 @@ pub fn restore(
         _ => Err(io::Error::other("the backup changed while it was read")),
     };
     raft::begin_with_copy(options, environment, |out| {
-        snapshot::write(&image, Payloads::Inside(&mut bytes_of), out)
+        snapshot::write(&image, &statistics, Payloads::Inside(&mut bytes_of), out)
     })?;
     Ok(restored)
 }

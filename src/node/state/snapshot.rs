@@ -10,6 +10,8 @@
 //! In format 1, the bytes of a long payload follow its record `StoredPayload`, as a record of their own. Backups and the snapshots
 //! for other nodes have this format. In format 2, the payloads are in files of this node. The snapshot lists them before the other
 //! records: each as a record `ListedFile`, with a zero at the end.
+//!
+//! From version 5 of the log on, the statistics follow the last zero: records of their own, and another zero.
 
 use std::{
     io::{self, Read, Write},
@@ -21,7 +23,10 @@ use std::{
 
 use bytes::Bytes;
 
-use super::payloads::{ListedFile, PayloadStore};
+use super::{
+    Statistics,
+    payloads::{ListedFile, PayloadStore},
+};
 use crate::{
     node::basics::codec::{self, CodecError, GROUP},
     queue::{Image, Record, RestoreError, Rev, State, StoredPayload},
@@ -31,6 +36,8 @@ use crate::{
 const SNAPSHOT_FORMAT: u16 = 1;
 /// The layout of a snapshot that lists files of payloads.
 const LISTING_FORMAT: u16 = 2;
+/// The first version of the queue's records that statistics follow.
+const STATISTICS_SINCE: u32 = 9;
 /// The size limit of a record, bytes: a job with the largest payload, result, progress and history, and some reserve.
 const RECORD_BYTES_MAX: usize = 32 << 20;
 /// How many bytes are collected before a write to the file.
@@ -68,9 +75,10 @@ pub(crate) enum Payloads<'a> {
     Inside(&'a mut dyn FnMut(&StoredPayload) -> io::Result<Bytes>),
 }
 
-/// Writes a frozen state.
+/// Writes a frozen state, and its statistics if its version has any.
 pub(crate) fn write(
     image: &Image,
+    statistics: &Statistics,
     mut payloads: Payloads<'_>,
     out: &mut dyn Write,
 ) -> io::Result<()> {
@@ -94,6 +102,12 @@ pub(crate) fn write(
         }
     }
     out.write_all(&END)?;
+    if has_statistics(image) {
+        for part in statistics.parts() {
+            write_record(&mut out, &codec::encode_bare(&part))?;
+        }
+        out.write_all(&END)?;
+    }
     out.flush()
 }
 
@@ -122,22 +136,23 @@ pub(crate) fn export(
         }
     }
     out.write_all(&END)?;
+    io::copy(&mut source, &mut out)?;
     out.flush()
 }
 
-/// Reads a state. This thread reads and decodes the records while a second thread builds the state. Each does about
+/// Reads a state and its statistics. This thread reads and decodes the records while a second thread builds the state. Each does about
 /// half of the work. The payloads go to `store`; without a store they are skipped.
 pub(crate) fn read(
     source: &mut dyn Read,
     store: Option<&PayloadStore>,
-) -> Result<State, RestoreError<SnapshotError>> {
+) -> Result<(State, Statistics), RestoreError<SnapshotError>> {
     let mut records = Records::open(source).map_err(RestoreError::Source)?;
     if let Some(store) = store {
         let reopened = store.reopen(mem::take(&mut records.files));
         reopened.map_err(|error| RestoreError::Source(error.into()))?;
     }
     let (batches, taken) = mpsc::sync_channel::<Vec<_>>(BATCHES_MAX);
-    thread::scope(|scope| {
+    let state = thread::scope(|scope| {
         let state = scope.spawn(move || State::restore(taken.into_iter().flatten()));
         loop {
             let mut batch = Vec::new();
@@ -160,7 +175,26 @@ pub(crate) fn read(
         }
         drop(batches);
         state.join().unwrap_or_else(|panic| resume_unwind(panic))
-    })
+    })?;
+    let mut statistics = Statistics::default();
+    if has_statistics(&state.freeze()) {
+        read_statistics(&mut records.source, &mut statistics).map_err(RestoreError::Source)?;
+    }
+    Ok((state, statistics))
+}
+
+fn has_statistics(image: &Image) -> bool {
+    image.header().version >= STATISTICS_SINCE
+}
+
+fn read_statistics(
+    source: &mut impl Read,
+    statistics: &mut Statistics,
+) -> Result<(), SnapshotError> {
+    while let Some(body) = read_bytes(source)? {
+        statistics.restore(codec::decode_bare(&body, RECORD_BYTES_MAX)?);
+    }
+    Ok(())
 }
 
 /// Reads only the payloads of a snapshot that has them, in the order of its records.

@@ -11,7 +11,7 @@ use std::{
 use raft::{Timer, Timings};
 
 use crate::queue::{
-    Answer, AttemptEnd, Claimed, Grant, JobId, JobState, Outcome, QueueName, Token, Transition,
+    Answer, AttemptEnd, Claimed, Grant, JobId, JobState, Outcome, QueueName, Transition,
     TransitionKind, WallMs,
 };
 
@@ -89,8 +89,6 @@ struct Inner {
     others: JobCounts,
     /// The pending jobs that weren't ready when they were added, and since when they are.
     ready: BTreeMap<JobId, WallMs>,
-    /// The attempts under way, and their start.
-    running: BTreeMap<Token, WallMs>,
 }
 
 impl Tallies {
@@ -100,44 +98,45 @@ impl Tallies {
         Self { started, waited, ran, inner: Mutex::default() }
     }
 
-    /// Counts the transitions of an entry that was stamped with `at`.
-    pub(super) fn note(&self, at: WallMs, transitions: &[Transition], outcomes: &[Outcome]) {
+    /// Counts the transitions of an entry that was stamped with `at`. Returns for each transition how long its job waited, ms, if it
+    /// is a claim and that time is known.
+    pub(super) fn note(
+        &self,
+        at: WallMs,
+        transitions: &[Transition],
+        outcomes: &[Outcome],
+    ) -> Vec<Option<u64>> {
         if transitions.is_empty() {
-            return;
+            return Vec::new();
         }
         let counts = at >= self.started;
-        let since = |from: WallMs| Duration::from_millis(at.0.saturating_sub(from.0));
         // Claims are answered in the order of their transitions.
         let mut grants = outcomes.iter().flat_map(grants);
         let mut inner = self.lock();
-        for transition in transitions {
-            if counts {
-                inner.counts(&transition.queue).note(transition);
-            }
+        let note = |transition: &Transition| {
             let ready = inner.ready_since(transition, at);
-            let Some(attempt) = &transition.attempt else { continue };
-            if transition.kind == TransitionKind::Claimed {
-                inner.running.insert(attempt.token, at);
+            let claim =
+                transition.attempt.as_ref().filter(|_| transition.kind == TransitionKind::Claimed);
+            let waited_ms = claim.and_then(|attempt| {
                 let grant = grants.find(|grant| grant.token == attempt.token);
                 let added = grant.filter(|grant| grant.attempt == 1).map(|grant| grant.added_at);
-                if let Some(ready) = ready.or(added).filter(|_| counts) {
-                    self.waited.note(since(ready));
-                }
-            } else if let Some(end) = attempt.end {
-                let began = inner.running.remove(&attempt.token);
-                let is_over = matches!(end, AttemptEnd::Completed | AttemptEnd::Failed);
-                if let Some(began) = began.filter(|_| counts && is_over) {
-                    self.ran.note(since(began));
-                }
+                ready.or(added).map(|ready| at.0.saturating_sub(ready.0))
+            });
+            if counts {
+                inner.counts(&transition.queue).note(transition);
+                waited_ms.inspect(|ms| self.waited.note(Duration::from_millis(*ms)));
+                transition
+                    .reported_run_ms()
+                    .inspect(|ms| self.ran.note(Duration::from_millis(*ms)));
             }
-        }
+            waited_ms
+        };
+        transitions.iter().map(note).collect()
     }
 
-    /// Forgets the jobs that wait or run, because a snapshot replaced the state.
+    /// Forgets the jobs that wait, because a snapshot replaced the state.
     pub(super) fn on_snapshot(&self) {
-        let mut inner = self.lock();
-        inner.ready.clear();
-        inner.running.clear();
+        self.lock().ready.clear();
     }
 
     /// The figures so far.

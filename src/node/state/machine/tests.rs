@@ -105,6 +105,35 @@ async fn a_restored_machine_is_equal_and_wakes_everyone() {
     watch.woken().await;
 }
 
+// Situation: a new server gets a snapshot, and then the rest of the log. Claim: it has the same statistics, if the log's version
+// has any.
+#[test]
+fn statistics_come_with_a_snapshot() {
+    let work = |machine: &mut Machine, clock: u64, job: &str| {
+        apply(machine, clock, vec![samples::add(job)]);
+        let claimed = apply(machine, clock, vec![Command::Claim(claim("w", job))]);
+        apply(machine, clock + 1, vec![complete(job, claimed[0].rev.0)]);
+    };
+    let copy = |machine: &Machine| {
+        let mut bytes = Vec::new();
+        Machine::write(&mut machine.freeze(), &mut bytes).unwrap();
+        assert!(machine.restore(&mut &bytes[..bytes.len() - 1]).is_err());
+        machine.restore(&mut &bytes[..]).unwrap()
+    };
+    let mut machine = machine(observed(Arc::new(NoArchive)).0);
+    work(&mut machine, 1, "before-the-switch");
+    assert_eq!(*copy(&machine).statistics(), Statistics::default());
+    apply(&mut machine, 3, vec![Command::Switch(queue::Version(queue::VERSION))]);
+    work(&mut machine, 4, "a");
+    let mut joined = copy(&machine);
+    work(&mut machine, 6, "b");
+    work(&mut joined, 6, "b");
+    assert_eq!(joined.statistics(), machine.statistics());
+    let day = crate::node::Window::until(machine.state().wall(), 86_400_000, 1);
+    let usage = joined.statistics().usage(crate::node::UsageKey::Queue, day.step_ms).unwrap();
+    assert_eq!(usage.sum_of(Some("default"), day).jobs, 2);
+}
+
 /// Stores the offered jobs in memory.
 #[derive(Debug, Default)]
 struct Shelf(Mutex<Vec<String>>);

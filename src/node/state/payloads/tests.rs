@@ -71,7 +71,13 @@ impl Node {
         let image = self.state.freeze();
         let settled = self.store.settle(&image).unwrap();
         let mut snapshot = Vec::new();
-        snapshot::write(&image, Payloads::Listed(&settled.listed), &mut snapshot).unwrap();
+        snapshot::write(
+            &image,
+            &crate::node::Statistics::default(),
+            Payloads::Listed(&settled.listed),
+            &mut snapshot,
+        )
+        .unwrap();
         (settled, snapshot)
     }
 
@@ -85,7 +91,7 @@ impl Node {
     fn restart(&mut self) {
         self.disk.crash(8);
         self.store = store_on(&self.disk);
-        self.state = snapshot::read(&mut &self.snapshot[..], Some(&self.store)).unwrap();
+        self.state = snapshot::read(&mut &self.snapshot[..], Some(&self.store)).unwrap().0;
         self.store.remove_others();
     }
 
@@ -269,7 +275,7 @@ fn a_snapshot_for_another_node_has_all_payloads() {
     let bytes_of = node.store.reader().unwrap();
     snapshot::export(&mut &node.snapshot[..], &bytes_of, &mut exported).unwrap();
     let mut other = Node::new();
-    other.state = snapshot::read(&mut &exported[..], Some(&other.store)).unwrap();
+    other.state = snapshot::read(&mut &exported[..], Some(&other.store)).unwrap().0;
     assert_eq!(other.state, node.state);
     other.has(&["a", "b", "c", "d", "e"]);
     let mut again = Vec::new();

@@ -19,7 +19,7 @@ fn lived_in() -> State {
 
 fn written(state: &State) -> Vec<u8> {
     let mut bytes = Vec::new();
-    write(&state.freeze(), Payloads::Listed(&[]), &mut bytes).unwrap();
+    write(&state.freeze(), &Statistics::default(), Payloads::Listed(&[]), &mut bytes).unwrap();
     bytes
 }
 
@@ -32,9 +32,9 @@ fn snapshots_keep_the_bytes_of_their_format() {
 #[test]
 fn a_state_comes_back_equal() {
     let state = lived_in();
-    assert_eq!(read(&mut &written(&state)[..], None).unwrap(), state);
+    assert_eq!(read(&mut &written(&state)[..], None).unwrap().0, state);
     let empty = State::default();
-    assert_eq!(read(&mut &written(&empty)[..], None).unwrap(), empty);
+    assert_eq!(read(&mut &written(&empty)[..], None).unwrap().0, empty);
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn a_large_snapshot_comes_back_equal_or_is_refused() {
         state.apply(entry(5, vec![samples::add(&format!("j{number}"))]));
     }
     let bytes = written(&state);
-    assert_eq!(read(&mut &bytes[..], None).unwrap(), state);
+    assert_eq!(read(&mut &bytes[..], None).unwrap().0, state);
     assert!(read(&mut &bytes[..bytes.len() / 2], None).is_err());
 }
 

@@ -1,10 +1,11 @@
-//! The terminal of `queue dev`: reads keys as they are pressed, and redraws the screen in place.
+//! The terminal of `queue dev` and `queue top`: reads keys as they are pressed, and redraws the screen in place.
 
 use std::{
     io::{self, Read as _},
     thread,
 };
 
+use clap::builder::styling::{AnsiColor, Style};
 use rustix::{
     process::getpgrp,
     termios::{
@@ -14,7 +15,7 @@ use rustix::{
 };
 use tokio::sync::mpsc;
 
-use crate::cli::report::{Reader, print_to_reader};
+use super::report::{Reader, print_to_reader};
 
 /// The byte that the terminal sends for Ctrl-C while it makes no signal of it.
 pub(super) const CTRL_C: u8 = 3;
@@ -79,13 +80,41 @@ impl Drop for Screen {
     }
 }
 
+/// Applies colors, if the terminal shows them.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Paint {
+    pub(super) is_colored: bool,
+}
+
+impl Paint {
+    pub(super) fn good(self, text: &str) -> String {
+        self.styled(AnsiColor::Green.on_default(), text)
+    }
+
+    pub(super) fn bad(self, text: &str) -> String {
+        self.styled(AnsiColor::Red.on_default(), text)
+    }
+
+    pub(super) fn busy(self, text: &str) -> String {
+        self.styled(AnsiColor::Yellow.on_default(), text)
+    }
+
+    pub(super) fn bold(self, text: &str) -> String {
+        self.styled(Style::new().bold(), text)
+    }
+
+    fn styled(self, style: Style, text: &str) -> String {
+        if self.is_colored { format!("{style}{text}{style:#}") } else { text.to_owned() }
+    }
+}
+
 /// Whether this process may read the terminal at stdin: a process started with `&` may not.
 pub(super) fn is_ours() -> bool {
     tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp())
 }
 
 /// Returns lines and columns; the maximum if the terminal doesn't know its size.
-fn size() -> (u16, u16) {
+pub(super) fn size() -> (u16, u16) {
     let size = tcgetwinsize(io::stdout()).map(|size| (size.ws_row, size.ws_col));
     size.ok().filter(|(lines, _)| *lines > 0).unwrap_or((u16::MAX, u16::MAX))
 }

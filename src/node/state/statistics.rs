@@ -1,0 +1,173 @@
+//! Counts what happens to jobs over time: the rates of a day, and the usage of 400 days.
+//!
+//! The counts come from the entries that the replica applies, by the time in each entry, and they are stored in its snapshots. So a
+//! log that is applied again counts nothing twice, and a new server gets the counts with the queue (ADR 0011).
+
+mod rows;
+mod series;
+
+use std::sync::Arc;
+
+pub use rows::{Durations, Rates, Usage};
+use serde::{Deserialize, Serialize};
+pub use series::{Series, Stretch, Window};
+
+use crate::queue::{ShareName, Transition, WallMs};
+
+/// The first version of the log whose snapshots have statistics. Usage is counted from the switch to this version on, because
+/// only then all servers count the same entries.
+pub const STATISTICS_LOG_VERSION: u32 = 5;
+const MINUTE_MS: u64 = 60_000;
+const HOUR_MS: u64 = 60 * MINUTE_MS;
+/// The series of rates: the length of a stretch in ms, and how many stretches are kept.
+const RATES: [(u64, usize); 3] = [(5_000, 120), (MINUTE_MS, 60), (5 * MINUTE_MS, 288)];
+/// The series of usage, like [`RATES`].
+const USAGE: [(u64, usize); 2] = [(HOUR_MS, 48), (24 * HOUR_MS, 400)];
+/// How many gaps are remembered.
+const GAPS_MAX: usize = 100;
+
+/// The attribute of jobs by which usage is counted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UsageKey {
+    /// The job's queue.
+    Queue,
+    /// The job's type.
+    WorkType,
+    /// The job's share. Jobs without a share have the empty name.
+    Share,
+}
+
+impl UsageKey {
+    const ALL: [Self; 3] = [Self::Queue, Self::WorkType, Self::Share];
+
+    fn of(self, transition: &Transition) -> &str {
+        match self {
+            Self::Queue => transition.queue.as_str(),
+            Self::WorkType => transition.work_type.as_str(),
+            Self::Share => transition.share.as_ref().map_or("", ShareName::as_str),
+        }
+    }
+}
+
+/// The times that the statistics know nothing about.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coverage {
+    /// The time of the first entry that counted for the rates; `None` before it.
+    pub rates_since: Option<WallMs>,
+    /// The same for usage.
+    pub usage_since: Option<WallMs>,
+    /// The times between a backup and its restore, oldest first.
+    pub gaps: Vec<(WallMs, WallMs)>,
+}
+
+/// The rates and the usage. A clone shares all stretches.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Statistics {
+    coverage: Coverage,
+    rates: [Series<Rates>; RATES.len()],
+    /// By [`UsageKey`].
+    usage: [[Series<Usage>; USAGE.len()]; UsageKey::ALL.len()],
+}
+
+/// A part of the statistics in a snapshot. New variants belong at the end.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Part {
+    Coverage(Coverage),
+    Rates { step_ms: u64, from: WallMs, stretch: Arc<Stretch<Rates>> },
+    Usage { key: UsageKey, step_ms: u64, from: WallMs, stretch: Arc<Stretch<Usage>> },
+}
+
+impl Default for Statistics {
+    fn default() -> Self {
+        Self {
+            coverage: Coverage::default(),
+            rates: RATES.map(Series::new),
+            usage: UsageKey::ALL.map(|_| USAGE.map(Series::new)),
+        }
+    }
+}
+
+impl Statistics {
+    /// The times that these statistics know nothing about.
+    pub fn coverage(&self) -> &Coverage {
+        &self.coverage
+    }
+
+    /// The rates by queue that reach back farthest with steps of `step_ms`; `None` if no stretches make up such steps.
+    pub fn rates(&self, step_ms: u64) -> Option<&Series<Rates>> {
+        self.rates.iter().rfind(|series| step_ms.is_multiple_of(series.step_ms()))
+    }
+
+    /// Like [`Statistics::rates`], for usage.
+    pub fn usage(&self, key: UsageKey, step_ms: u64) -> Option<&Series<Usage>> {
+        self.usage[key as usize].iter().rfind(|series| step_ms.is_multiple_of(series.step_ms()))
+    }
+
+    /// Counts an entry that was stamped with `at`, after which the log has this version. `waited_ms` says for each transition how
+    /// long its job waited, if it is a claim.
+    pub(super) fn count(
+        &mut self,
+        (at, version): (WallMs, u32),
+        transitions: &[Transition],
+        waited_ms: &[Option<u64>],
+    ) {
+        self.coverage.rates_since.get_or_insert(at);
+        // Most entries are about one queue, so runs of transitions are added up first.
+        let mut waited_ms = waited_ms.iter().copied();
+        for run in transitions.chunk_by(|one, next| one.queue == next.queue) {
+            let rates = Rates::of(run.iter().zip(waited_ms.by_ref()));
+            for series in &mut self.rates {
+                series.add(at, run[0].queue.as_str(), &rates);
+            }
+        }
+        if version < STATISTICS_LOG_VERSION {
+            return;
+        }
+        self.coverage.usage_since.get_or_insert(at);
+        let is_same = |one: &Transition, next: &Transition| {
+            (&one.queue, &one.work_type, &one.share) == (&next.queue, &next.work_type, &next.share)
+        };
+        for run in transitions.chunk_by(is_same) {
+            let usage = Usage::of(run);
+            for (key, of_key) in UsageKey::ALL.iter().zip(&mut self.usage) {
+                for series in of_key {
+                    series.add(at, key.of(&run[0]), &usage);
+                }
+            }
+        }
+    }
+
+    /// Notes that the jobs of this time are unknown.
+    pub(super) fn note_gap(&mut self, from: WallMs, to: WallMs) {
+        let gaps = &mut self.coverage.gaps;
+        gaps.push((from, to));
+        gaps.drain(..gaps.len().saturating_sub(GAPS_MAX));
+    }
+
+    /// The parts for a snapshot.
+    pub(super) fn parts(&self) -> impl Iterator<Item = Part> {
+        let rates = self.rates.iter().flat_map(Series::stored);
+        let rates = rates.map(|(step_ms, from, stretch)| Part::Rates { step_ms, from, stretch });
+        let usage = UsageKey::ALL.into_iter().zip(&self.usage).flat_map(|(key, of_key)| {
+            let stored = of_key.iter().flat_map(Series::stored);
+            stored.map(move |(step_ms, from, stretch)| Part::Usage { key, step_ms, from, stretch })
+        });
+        [Part::Coverage(self.coverage.clone())].into_iter().chain(rates).chain(usage)
+    }
+
+    /// Takes a part from a snapshot. Ignores stretches of a length that this build doesn't keep.
+    pub(super) fn restore(&mut self, part: Part) {
+        match part {
+            Part::Coverage(coverage) => self.coverage = coverage,
+            Part::Rates { step_ms, from, stretch } => {
+                Series::restore(&mut self.rates, step_ms, from, stretch);
+            }
+            Part::Usage { key, step_ms, from, stretch } => {
+                Series::restore(&mut self.usage[key as usize], step_ms, from, stretch);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
