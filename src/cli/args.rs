@@ -9,8 +9,8 @@ use super::{
     count, dashboard, dead_letters, delete_queue, dev, discard, drain, errors, events, fail, get,
     gossip, heartbeat, help, history, keygen, leader, list, logs, man_pages, members, pause, purge,
     queues, release, reload, remove_voter, replace_voter, restore, resume, retry, run, schedule,
-    serve, set_queue, setting_args::ClientArgs, setup, status, token, transfer, undrain, usage,
-    why, worker, workers,
+    serve, set_queue, setting_args::ClientArgs, setup, status, token, top, transfer, undrain,
+    usage, why, worker, workers,
 };
 
 const EXAMPLES: &str = "\
@@ -104,6 +104,8 @@ pub(super) enum Command {
     History(history::HistoryArgs),
     /// Show problems and how to fix them, the state of the cluster, and job counts.
     Status(status::StatusArgs),
+    /// Show problems, errors, rates and queues, and keep them up to date.
+    Top(top::TopArgs),
     /// Show the cluster in your browser.
     ///
     /// Prints the address to open, and serves the dashboard there with the rights of your access token, until Ctrl-C.

@@ -122,7 +122,8 @@ impl Console {
     /// Runs until a key or a signal ends it, or the terminal is closed.
     async fn run(mut self, signals: &mut Signals, look: Look) -> Result<Exit, Failure> {
         let title = format!(
-            "Quitting deletes this cluster and its jobs. To use it from another terminal:\n\n  {}\n\n",
+            "The dashboard is at {}/ and at the other addresses.\nQuitting deletes this cluster and its jobs. To use it from another terminal:\n\n  {}\n\n",
+            self.cluster.addresses[0],
             export(&self.cluster),
         );
         let failed = |error: std::io::Error| cannot_print(&error);

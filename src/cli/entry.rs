@@ -120,6 +120,7 @@ fn run(
             // These clean up when they are interrupted.
             Command::Gossip(args) => args.run(&config).await,
             Command::Bench(args) => args.run(&config, environment, look).await,
+            Command::Top(args) => args.run(&session).await,
             Command::Dev(args) => args.run(environment, look).await,
             Command::List(args) => interruptible(args.run(&session)).await,
             Command::Retry(args) => interruptible(args.run(&session)).await,

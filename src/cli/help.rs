@@ -38,6 +38,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Cluster",
         &[
             "status",
+            "top",
             "dashboard",
             "leader",
             "transfer",

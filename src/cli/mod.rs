@@ -91,6 +91,7 @@ mod signals;
 mod states;
 mod status;
 mod token;
+mod top;
 mod transfer;
 mod undrain;
 mod usage;

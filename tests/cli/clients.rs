@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::harness::{PATIENCE, Server, User, finish, two_ports, until};
 
 /// A user whose commands find the server.
-fn user_and_server() -> (User, Server) {
+pub(crate) fn user_and_server() -> (User, Server) {
     let mut user = User::new();
     let server = Server::start(&user, &user.path("data"));
     user.set("QUEUE_ADDR", &server.address);

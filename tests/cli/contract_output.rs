@@ -207,6 +207,7 @@ fn every_format_is_taken_by_every_verb() {
             &["purge", format],
             &["delete-queue", format],
             &["status"],
+            &["top"],
             &["leader"],
             &["members"],
             &["transfer", "n1"],

@@ -1,16 +1,17 @@
 //! `queue dev`: a cluster of processes, with and without a terminal.
 
 use std::{
-    io::{BufRead as _, BufReader, Read as _, Write as _},
-    process::{Child, Command, Stdio},
-    sync::mpsc,
-    thread,
+    io::{BufRead as _, BufReader},
+    process::{Child, Command},
 };
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, User, finish, has_ended, signal, until};
+use crate::{
+    harness::{PATIENCE, User, finish, has_ended, signal, until},
+    terminal::Terminal,
+};
 
 /// Below all that other tests use: the nodes' ports are ten apart, and nobody else is to be given one between the look
 /// and the use.
@@ -85,47 +86,13 @@ fn no_node_outlives_a_dev_that_was_killed() {
 #[test]
 fn a_key_kills_the_leader_and_no_call_fails() {
     let user = User::new();
-    let shell = format!(
-        "stty rows 24 cols 80; '{}' dev --port {}; echo ended with $?; stty -a",
-        env!("CARGO_BIN_EXE_queue"),
-        port(2)
-    );
-    let mut terminal = Command::new("script")
-        .args(["-qfc", &shell, "/dev/null"])
-        .envs([("TMPDIR", user.home.path().as_os_str()), ("TERM", "xterm".as_ref())])
-        .env("NO_COLOR", "1")
-        .env_remove("QUEUE_CONFIG")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let (mut keys, mut output) = (terminal.stdin.take().unwrap(), terminal.stdout.take().unwrap());
-    let (tell, told) = mpsc::channel();
-    thread::spawn(move || {
-        let mut bytes = [0; 4096];
-        while let Ok(count @ 1..) = output.read(&mut bytes) {
-            let _ = tell.send(String::from_utf8_lossy(&bytes[..count]).into_owned());
-        }
-    });
-    let mut seen = String::new();
-    for (wanted, key) in [
-        ("work    off", "w"),
-        ("0 of ", "l"),
-        ("(cause: ", "w"),
-        ("jobs done, 0 of ", "q"),
-        ("ended with 0", ""),
-        (" icanon", ""),
-    ] {
-        while !seen.contains(wanted) {
-            seen += &told.recv_timeout(PATIENCE).unwrap_or_else(|_| panic!("{wanted}: {seen}"));
-        }
-        // What has come already, and behind it what may be wanted next.
-        seen = if key.is_empty() {
-            seen.split_once(wanted).unwrap().1.to_owned()
-        } else {
-            String::new()
-        };
-        keys.write_all(key.as_bytes()).unwrap();
+    let mut terminal = Terminal::run(&user, &format!("dev --port {}", port(2)));
+    for (wanted, key) in
+        [("work    off", "w"), ("0 of ", "l"), ("(cause: ", "w"), ("jobs done, 0 of ", "q")]
+    {
+        terminal.wait_for(wanted);
+        terminal.press(key);
     }
-    terminal.wait().unwrap();
+    terminal.wait_for("ended with 0");
+    terminal.wait_for(" icanon");
 }

@@ -31,5 +31,7 @@ mod run;
 mod schedule;
 mod serve;
 mod setup;
+mod terminal;
+mod top;
 mod trust;
 mod worker;

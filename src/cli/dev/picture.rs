@@ -219,7 +219,7 @@ mod tests {
     fn the_largest_cluster_fits_a_terminal_of_80_columns_and_24_lines() {
         let text = picture(ProcessState::Dead, 7).draw(false);
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
-        // What stands above it takes five.
+        // The title takes five.
         assert!(text.lines().count() + 5 < 24, "{text}");
         assert!(!text.contains('\x1b'), "{text:?}");
         assert!(picture(ProcessState::Dead, 7).draw(true).contains('\x1b'));
