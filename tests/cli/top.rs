@@ -32,7 +32,7 @@ fn top_has_the_words_of_the_dashboard_and_no_control_characters() {
     });
     assert!(has_trouble, "{status}");
     let top = user.queue(&["top"]).with_code(0);
-    assert!(top.starts_with(&format!("! {}", status["headline"].as_str().unwrap())), "{top}");
+    assert!(top.starts_with(&format!(" ! {}", status["headline"].as_str().unwrap())), "{top}");
     for part in ["no route", "1 failed, 1 completed", "QUEUE", "\n mail "] {
         assert!(top.contains(part), "{part}: {top}");
     }
