@@ -172,6 +172,11 @@ export type CountResponse = {
 };
 };
 
+export type CountingGap = {
+  from_ms: number;
+  to_ms: number;
+};
+
 export type DiscardRequest = {
   request_id?: RequestId;
 } & ({
@@ -476,6 +481,11 @@ export type PeersResponse = {
   profile?: string;
 };
 
+export type Percentiles = {
+  p50: number;
+  p95: number;
+};
+
 export type Queue = {
   by_status: {
   blocked?: number;
@@ -564,42 +574,23 @@ export type QueuesResponse = {
   rev: Rev;
 };
 
+export type Rates = {
+  added: Array<number>;
+  completed: Array<number>;
+  failed: Array<number>;
+  retried: Array<number>;
+  run_ms: (Percentiles | null);
+  wait_ms: (Percentiles | null);
+};
+
 export type RatesResponse = {
   from_ms: number;
-  step_ms: number;
-  total: {
-  added: Array<number>;
-  completed: Array<number>;
-  retried: Array<number>;
-  failed: Array<number>;
-  wait_ms: ({
-  p50: number;
-  p95: number;
-} | null);
-  run_ms: ({
-  p50: number;
-  p95: number;
-} | null);
-};
-  queues: Record<string, {
-  added: Array<number>;
-  completed: Array<number>;
-  retried: Array<number>;
-  failed: Array<number>;
-  wait_ms: ({
-  p50: number;
-  p95: number;
-} | null);
-  run_ms: ({
-  p50: number;
-  p95: number;
-} | null);
-}>;
-  gaps: Array<{
-  from_ms: number;
-  to_ms: number;
-}>;
+  gaps: Array<CountingGap>;
+  queues: Record<string, Rates>;
+  rev: Rev;
   since_ms: number;
+  step_ms: number;
+  total: Rates;
 };
 
 export type Reads = ("read_index");
@@ -783,31 +774,37 @@ export type Trouble = {
   text: string;
 };
 
+export type Usage = {
+  failed: number;
+  jobs: number;
+  run_ms: number;
+};
+
+export type UsageBy = ("queue" | "type" | "share");
+
+export type UsageFormat = ("json" | "csv");
+
 export type UsageResponse = {
+  by: UsageBy;
   from_ms: number;
-  step_ms: number;
-  rows: Array<{
-  name: string;
-  jobs: number;
-  failed: number;
-  run_ms: number;
-}>;
-  other: {
-  jobs: number;
-  failed: number;
-  run_ms: number;
-};
-  periods: Array<{
-  jobs: number;
-  failed: number;
-  run_ms: number;
-}>;
-  gaps: Array<{
-  from_ms: number;
-  to_ms: number;
-}>;
+  gaps: Array<CountingGap>;
+  other: Usage;
+  periods: Array<Usage>;
+  rev: Rev;
+  rows: Array<UsageRow>;
   since_ms: number;
+  step: UsageStep;
+  step_ms: number;
 };
+
+export type UsageRow = {
+  failed: number;
+  jobs: number;
+  name: string;
+  run_ms: number;
+};
+
+export type UsageStep = ("hour" | "day");
 
 export type WhyCode = ("ended" | "leased" | "delayed" | "blocked" | "group" | "paused" | "max_leased" | "rate" | "turn" | "reserved" | "no_fit" | "nobody_asks" | "next" | "empty" | "other");
 
@@ -985,6 +982,15 @@ export interface Calls {
     body: undefined;
     answer: WhyResponse;
   };
+  "GET /rates": {
+    parameters: {
+      steps?: number;
+      step_ms?: number;
+      queue?: Array<QueueName>;
+    };
+    body: undefined;
+    answer: RatesResponse;
+  };
   "GET /schedules": {
     parameters: {
       limit?: number;
@@ -1045,6 +1051,18 @@ export interface Calls {
     };
     body: undefined;
     answer: NodeStatus;
+  };
+  "GET /usage": {
+    parameters: {
+      by?: UsageBy;
+      step?: UsageStep;
+      steps?: number;
+      name?: string;
+      format?: UsageFormat;
+      consistency?: Freshness;
+    };
+    body: undefined;
+    answer: UsageResponse;
   };
   "POST /work/add": {
     parameters: {
@@ -1192,26 +1210,6 @@ export interface Calls {
     body: OperationRequest;
     answer: WorkerOperated;
   };
-  "GET /rates": {
-    parameters: {
-      steps?: number;
-      step_ms?: number;
-      queue?: Array<string>;
-    };
-    body: undefined;
-    answer: RatesResponse;
-  };
-  "GET /usage": {
-    parameters: {
-      by?: string;
-      step?: string;
-      steps?: number;
-      name?: string;
-      format?: string;
-    };
-    body: undefined;
-    answer: UsageResponse;
-  };
 }
 
 /** Each of these scopes allows the call. */
@@ -1229,6 +1227,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "POST /queues/{name}/purge": ["admin","manage"],
   "POST /queues/{name}/resume": ["admin","manage"],
   "GET /queues/{name}/why": ["read"],
+  "GET /rates": ["read"],
   "GET /schedules": ["read"],
   "DELETE /schedules/{name}": ["admin","manage"],
   "GET /schedules/{name}": ["read"],
@@ -1237,6 +1236,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "POST /schedules/{name}/resume": ["admin","manage"],
   "POST /schedules/{name}/run": ["admin","manage"],
   "GET /status": ["read"],
+  "GET /usage": ["read"],
   "POST /work/add": ["work","add"],
   "POST /work/bulk": ["admin","manage"],
   "POST /work/cancel": ["work","manage"],
@@ -1252,6 +1252,4 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "GET /workers/{node_id}": ["read"],
   "POST /workers/{node_id}/drain": ["admin","manage"],
   "POST /workers/{node_id}/resume": ["admin","manage"],
-  "GET /rates": ["read"],
-  "GET /usage": ["read"],
 };

@@ -1,7 +1,7 @@
 // Jobs, failures and run time by queue, type or share.
 import { notify } from "../actions/action";
 import { send } from "../api/client";
-import { useLive } from "../api/live";
+import { STALE, useLive } from "../api/live";
 import type { Calls, UsageResponse } from "../api/types.gen";
 import { chosen, href, route, setParameter, withParameter } from "../router";
 import { duration, number, percent } from "../text/format";
@@ -35,7 +35,7 @@ export function UsagePage() {
   const span = chosen("span", SPANS) ?? "48h";
   const name = route.value.query.get("name") ?? undefined;
   const parameters = { by, step: SPANS[span].step, steps: SPANS[span].steps, name };
-  const { data, error } = useLive("GET /usage", parameters, { everyMs: 10_000 });
+  const { data, error } = useLive("GET /usage", { ...parameters, ...STALE }, { everyMs: 10_000 });
   const groupBy = (next: string) => {
     setParameter("name");
     setParameter("by", next);
