@@ -1,6 +1,14 @@
 //! The network that the transport uses. A simulation can replace it.
 
-use std::{any::Any, fmt, future::Future, io, net::SocketAddr, pin::Pin};
+use std::{
+    any::Any,
+    fmt,
+    future::Future,
+    io,
+    net::SocketAddr,
+    pin::Pin,
+    sync::{Arc, OnceLock},
+};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -33,6 +41,11 @@ pub trait Net: fmt::Debug + Send + Sync + 'static {
     /// little endian). 0 by default.
     fn hello_id(&self) -> u64 {
         0
+    }
+    /// Returns the label that the peer of a connection has proved to have, for example with a certificate. It is set before
+    /// the peer's first byte is read. A peer that introduces itself with another label is refused. By default it is never set.
+    fn proved_label(&self, _connection: &dyn Connection) -> Arc<OnceLock<String>> {
+        Arc::default()
     }
     /// Moves a connection of this network to the current runtime. Otherwise the runtime that opened the socket would
     /// still have to report when it is ready, and may be busy. The default returns the connection unchanged, for

@@ -197,6 +197,7 @@ impl Parts {
             tasks::observe(&raft, identity.clone(), recovery, silence, stood, failed);
         let server = Server {
             identity,
+            net: dialer.net.clone(),
             raft: raft.clone(),
             bootstrapper: bootstrapper.clone(),
             calls,

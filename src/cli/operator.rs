@@ -25,6 +25,7 @@ use crate::{
 /// The controls of a running `queue serve`.
 #[derive(Debug)]
 pub(super) struct Console {
+    node_id: String,
     settings: Mutex<Vec<Explained>>,
     hold: Hold,
     hold_upgrade: Arc<AtomicBool>,
@@ -56,6 +57,7 @@ struct Served {
 impl Console {
     pub(super) fn new(config: &Config, log: LogControl, reread: Reread) -> Self {
         Self {
+            node_id: config.node_id.clone(),
             settings: Mutex::new(config.derived.explained.clone()),
             hold: Hold::new(Duration::from_millis(config.hold_ms)),
             hold_upgrade: Arc::new(config.hold_upgrade.into()),
@@ -147,7 +149,8 @@ impl Operator for Console {
         let keys = server::cluster_keys(&next).map_err(invalid)?;
         let gossip = server::gossip(&next, &keys).map_err(invalid)?;
         let keyring = gossip.and_then(|gossip| gossip.keyring);
-        let certificates = server::certificates(&next, &keys).map_err(invalid)?;
+        // Another name takes a restart, and peers refuse a certificate that doesn't have the current one.
+        let certificates = server::certificates(&self.node_id, &next, &keys).map_err(invalid)?;
         let mut settings = self.lock();
         let mut changed = next.derived.explained;
         changed.retain(|now| {

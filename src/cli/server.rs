@@ -42,7 +42,7 @@ impl Server {
     ) -> Result<Self, Failure> {
         let keys = cluster_keys(config)?;
         let (gossip, access) = (gossip(config, &keys)?, access(config)?);
-        let (peer_configs, tls) = certificates(config, &keys)?.unzip();
+        let (peer_configs, tls) = certificates(&config.node_id, config, &keys)?.unzip();
         let http_port = reserve("listen", config.listen)?;
         drop(reserve("peer_listen", config.peer_listen)?);
         if gossip.is_some() {
@@ -287,13 +287,14 @@ pub(super) fn cluster_keys_in(file: &Path) -> Result<Vec<ClusterKey>, Failure> {
 
 /// Makes this server's certificates, if there is a cluster key: for its peers, and for clients.
 pub(super) fn certificates(
+    node_id: &str,
     config: &Config,
     keys: &[ClusterKey],
 ) -> Result<Option<(PeerConfigs, Tls)>, Failure> {
     if keys.is_empty() {
         return Ok(None);
     }
-    let identity = ServerIdentity::new(keys, &config.node_id, &hosts(config));
+    let identity = ServerIdentity::new(keys, node_id, &hosts(config));
     let identity = identity.map_err(|error| {
         Failure::new(Exit::USAGE, "invalid_configuration", format!("cluster_key_file: {error}"))
     })?;

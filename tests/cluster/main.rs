@@ -3,6 +3,7 @@
 #![expect(clippy::print_stderr, reason = "seeds, figures and the logs of failed runs")]
 
 mod agents;
+mod closed;
 mod connections;
 mod corruption;
 mod discovery;

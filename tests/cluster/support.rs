@@ -31,7 +31,7 @@ pub(crate) struct Voter {
     pub(crate) http: String,
     pub(crate) peer: String,
     /// The addresses that it is told to join.
-    join: Vec<String>,
+    pub(crate) join: Vec<String>,
     child: Option<Child>,
 }
 
@@ -78,6 +78,15 @@ impl Cluster {
                 .collect(),
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             waiting_from: usize::MAX,
+        }
+    }
+
+    /// Makes the voters use this host for each other, in place of 127.0.0.1.
+    pub(crate) fn set_peer_host(&mut self, host: &str) {
+        for voter in &mut self.voters {
+            for address in voter.join.iter_mut().chain([&mut voter.peer]) {
+                *address = address.replace("127.0.0.1", host);
+            }
         }
     }
 

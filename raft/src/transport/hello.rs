@@ -14,7 +14,7 @@
 //! ```
 //!
 //! So a reused address can't answer for another node, and two clusters stay apart even if they were given each other's
-//! addresses. This isn't authentication: any peer that can connect and knows the cluster's name is trusted.
+//! addresses. Authentication is left to the network: any peer that it lets through and that knows the cluster's name is trusted.
 
 use std::time::Duration;
 
@@ -116,6 +116,18 @@ pub(crate) enum HelloError {
     Version(u16),
     #[error(transparent)]
     Decode(#[from] codec::DecodeError),
+    #[error("it calls itself {said:?}, but its certificate is that of {proved:?}")]
+    Impostor { said: String, proved: String },
+}
+
+/// Checks that a peer has introduced itself with the label that it proved to have, if any; see [`crate::Net::proved_label`].
+pub(crate) fn check_label(peer: &Peer, proved: Option<&String>) -> Result<(), HelloError> {
+    match proved.filter(|proved| **proved != peer.label) {
+        Some(proved) => {
+            Err(HelloError::Impostor { said: peer.label.clone(), proved: proved.clone() })
+        }
+        None => Ok(()),
+    }
 }
 
 impl Hello {

@@ -13,7 +13,9 @@ use crate::{
     log_version::LogVersion,
     transport::{
         frame::{FrameError, FrameReader, FrameWriter, Kind},
-        hello::{Channel, HELLO_BYTES_MAX, Hello, HelloReply, Refusal, Welcome},
+        hello::{
+            Channel, HELLO_BYTES_MAX, Hello, HelloError, HelloReply, Refusal, Welcome, check_label,
+        },
         ways::Ways,
     },
 };
@@ -50,6 +52,8 @@ pub(crate) enum DialError {
     AnotherNode(u64),
     #[error("it sent an unexpected answer")]
     NotRaft,
+    #[error(transparent)]
+    Hello(#[from] HelloError),
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
@@ -179,7 +183,9 @@ impl Dialer {
             channel,
         };
         let hello = hello.to_body(self.identity.log_version.spoken());
+        let proved = self.net.proved_label(&*connection);
         let link = greet(connection, self.net.hello_id(), hello).await?;
+        check_label(&link.welcome.me, proved.get())?;
         let found = link.welcome.me.id;
         // If several nodes share a name, its first address may be this node's own. A search for other nodes must then
         // continue with the next address.

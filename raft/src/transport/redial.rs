@@ -79,6 +79,7 @@ impl Redial {
             DialError::Refused(_)
             | DialError::AnotherNode(_)
             | DialError::NotRaft
+            | DialError::Hello(_)
             | DialError::Frame(_) => self.pause_after(Trouble::HangsUp),
         }
     }

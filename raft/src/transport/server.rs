@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use crate::{
-    CallHandler, Connection, Listener, PeerId,
+    CallHandler, Connection, Listener, Net, PeerId,
     bootstrap::Bootstrapper,
     codec,
     consensus::{self, Raft, in_scope},
@@ -32,7 +32,7 @@ use crate::{
         heard::Heard,
         hello::{
             Channel, HELLO_BYTES_MAX, HELLO_DEADLINE, Hello, HelloError, HelloReply, Refusal,
-            VERSION, Welcome,
+            VERSION, Welcome, check_label,
         },
         link::{Identity, SERVER_IDLE},
         snapshot_client::CHUNK_DEADLINE,
@@ -58,6 +58,7 @@ const REMINDER: Duration = Duration::from_mins(1);
 /// The parts that serve the connections of one replica.
 pub(crate) struct Server {
     pub(crate) identity: Arc<Identity>,
+    pub(crate) net: Arc<dyn Net>,
     pub(crate) raft: Raft,
     pub(crate) bootstrapper: Arc<Bootstrapper>,
     pub(crate) calls: Arc<dyn CallHandler>,
@@ -148,6 +149,10 @@ impl Server {
                 self.say_refused(address, &refusal);
                 None
             }
+            Ok(Err(GreetError::Hello(error @ HelloError::Impostor { .. }))) => {
+                self.say_refused(address, &error);
+                None
+            }
             Ok(Err(GreetError::Frame(FrameError::Http))) => {
                 let reason = "it sent HTTP to the port for other servers; clients use the port of `listen`, 8770 by default";
                 self.say_refused(address, &reason);
@@ -177,6 +182,7 @@ impl Server {
         &self,
         connection: Box<dyn Connection>,
     ) -> Result<(Hello, FrameReader, FrameWriter), GreetError> {
+        let proved = self.net.proved_label(&*connection);
         let (source, sink) = tokio::io::split(connection);
         let mut reader = FrameReader::new(source, HELLO_BYTES_MAX, HELLO_DEADLINE);
         let mut writer = FrameWriter::new(sink);
@@ -197,7 +203,10 @@ impl Server {
             return Err(ended.err().unwrap_or(FrameError::Closed).into());
         }
         let judged = match Hello::from_body(&frame.body) {
-            Ok((hello, machine)) => self.admit(&hello, machine).await.map(|()| hello),
+            Ok((hello, machine)) => {
+                check_label(&hello.from, proved.get())?;
+                self.admit(&hello, machine).await.map(|()| hello)
+            }
             Err(HelloError::Version(yours)) => Err(Refusal::Version { ours: VERSION, yours }),
             Err(error) => return Err(error.into()),
         };

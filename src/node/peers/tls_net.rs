@@ -24,7 +24,7 @@ use std::{
     net::SocketAddr,
     pin::Pin,
     sync::{
-        Arc, Mutex, RwLock,
+        Arc, Mutex, OnceLock, RwLock,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, ready},
@@ -86,7 +86,11 @@ impl TlsNet {
         F: Future<Output = io::Result<Stream>> + Send + 'static,
     {
         let state = State::Opening(Box::pin(opening(self.0.clone())));
-        Box::new(PeerConnection { state, is_closed: self.0.is_closed.clone() })
+        Box::new(PeerConnection {
+            state,
+            is_closed: self.0.is_closed.clone(),
+            node: Arc::default(),
+        })
     }
 }
 
@@ -112,6 +116,12 @@ impl Net for TlsNet {
 
     fn hello_id(&self) -> u64 {
         HAS_KEY.into()
+    }
+
+    fn proved_label(&self, connection: &dyn Connection) -> Arc<OnceLock<String>> {
+        let connection: &dyn Any = connection;
+        let connection = connection.downcast_ref::<PeerConnection>();
+        Arc::clone(&connection.expect("every connection of this network is one").node)
     }
 
     fn adopt(&self, connection: Box<dyn Connection>) -> io::Result<Box<dyn Connection>> {
@@ -244,6 +254,8 @@ impl Shared {
 struct PeerConnection {
     state: State,
     is_closed: Arc<AtomicBool>,
+    /// The name in the peer's certificate, once the handshake is done. It stays unset in clear.
+    node: Arc<OnceLock<String>>,
 }
 
 enum State {
@@ -266,7 +278,13 @@ impl PeerConnection {
         if let State::Opening(opening) = &mut self.state {
             let opened = ready!(opening.as_mut().poll(context));
             self.state = State::Failed;
-            self.state = State::Open(opened?);
+            let opened = opened?;
+            if let Stream::Tls(stream) = &opened {
+                let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                // No server has the empty name, so a certificate without a name is refused.
+                self.node.get_or_init(|| certificate.and_then(tls::node_of).unwrap_or_default());
+            }
+            self.state = State::Open(opened);
         }
         Poll::Ready(match &mut self.state {
             State::Open(Stream::Clear { .. }) if self.is_closed.load(Ordering::Relaxed) => {

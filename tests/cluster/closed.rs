@@ -1,0 +1,245 @@
+//! A cluster that was founded with a key: who gets in, and with which rights.
+
+use std::{
+    fs,
+    io::{ErrorKind, Read, Write},
+    net::{TcpListener, TcpStream},
+    path::{Path, PathBuf},
+    process::{Command, Output},
+    sync::Arc,
+    time::Duration,
+};
+
+use serde_json::Value;
+use tls::{ClusterKey, ServerIdentity};
+use tokio_rustls::rustls::{
+    ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    pki_types::{CertificateDer, pem::PemObject as _},
+};
+
+use crate::support::Cluster;
+
+pub(crate) const QUEUE: &str = env!("CARGO_BIN_EXE_queue");
+/// Each byte of the key with which clusters are founded.
+pub(crate) const FIRST: u8 = 0x5e;
+const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(crate) fn key(byte: u8) -> ClusterKey {
+    ClusterKey::derive(&[byte; 32])
+}
+
+/// Three voters with a cluster key.
+pub(crate) struct Closed {
+    pub(crate) cluster: Cluster,
+    key_file: PathBuf,
+}
+
+impl Closed {
+    pub(crate) fn start() -> Self {
+        Self::of(Cluster::stopped(Path::new(QUEUE), &[], &[]))
+    }
+
+    /// Gives these voters the key, and starts them.
+    pub(crate) fn of(mut cluster: Cluster) -> Self {
+        let key_file = cluster.directory.path().join("servers.key");
+        cluster.environment.push(("QUEUE_CLUSTER_KEY_FILE".into(), key_file.display().to_string()));
+        let mut closed = Self { cluster, key_file };
+        closed.write_keys(&[FIRST]);
+        closed.cluster.start_all();
+        // Until then, the log has a version without tokens.
+        let can_audit = || closed.try_queue(0, None, &["audit"]).status.success().then_some(());
+        closed.cluster.eventually("the new log version is in force", can_audit);
+        closed
+    }
+
+    pub(crate) fn write_keys(&self, keys: &[u8]) {
+        let lines: Vec<_> = keys.iter().map(|byte| format!("{byte:02x}").repeat(32)).collect();
+        fs::write(&self.key_file, lines.join("\n")).unwrap();
+    }
+
+    /// Runs `queue` for one server: with a token, or as the operator.
+    pub(crate) fn try_queue(&self, server: usize, token: Option<&str>, words: &[&str]) -> Output {
+        let mut command = Command::new(QUEUE);
+        command.args(words).env("QUEUE_ADDR", &self.cluster.voters[server].http);
+        match token {
+            Some(token) => command.env("QUEUE_ACCESS_TOKEN", token),
+            None => command.env("QUEUE_CLUSTER_KEY_FILE", &self.key_file),
+        };
+        command.output().unwrap()
+    }
+
+    /// Returns what [`Closed::try_queue`] prints. It must succeed.
+    pub(crate) fn queue(&self, server: usize, token: Option<&str>, words: &[&str]) -> String {
+        let output = self.try_queue(server, token, words);
+        assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    }
+
+    /// Creates a token with these flags.
+    pub(crate) fn token(&self, name: &str, flags: &[&str]) -> String {
+        self.queue(0, None, &[&["token", "create", name], flags].concat())
+    }
+
+    /// Opens a connection that trusts the CA of the first key, and has no certificate of its own.
+    fn connect(address: &str) -> impl Read + Write {
+        let mut roots = RootCertStore::empty();
+        let pem = key(FIRST).authority_pem();
+        roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap();
+        let provider = ServerIdentity::new(&[key(FIRST)], "n", &[]).unwrap().for_peers().dial;
+        let config = ClientConfig::builder_with_provider(provider.crypto_provider().clone())
+            .with_safe_default_protocol_versions()
+            .unwrap();
+        encrypted(address, Arc::new(config.with_root_certificates(roots).with_no_client_auth()))
+    }
+
+    /// The answer of a server to `GET`, as JSON.
+    pub(crate) fn get(&self, server: usize, path: &str, token: &str) -> Value {
+        let stream = Self::connect(&self.cluster.voters[server].http);
+        let (_, body) = call(stream, &format!("GET {path}"), &bearer(Some(token)));
+        serde_json::from_str(&body).unwrap()
+    }
+}
+
+pub(crate) fn in_clear(address: &str) -> TcpStream {
+    let stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_nodelay(true).unwrap();
+    stream
+}
+
+fn encrypted(address: &str, config: Arc<ClientConfig>) -> StreamOwned<ClientConnection, TcpStream> {
+    let name = key(FIRST).server_name().to_owned().try_into().unwrap();
+    StreamOwned::new(ClientConnection::new(config, name).unwrap(), in_clear(address))
+}
+
+pub(crate) fn bearer(token: Option<&str>) -> String {
+    token.map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default()
+}
+
+/// Sends a request without a body, and returns the status and the body of its answer.
+pub(crate) fn call(mut stream: impl Read + Write, call: &str, headers: &str) -> (u16, String) {
+    let request = format!("{call} HTTP/1.0\r\nHost: localhost\r\n{headers}\r\n");
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut answer = Vec::new();
+    // The server may close the connection without the farewell of TLS.
+    drop(stream.read_to_end(&mut answer));
+    let answer = String::from_utf8_lossy(&answer);
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("{call}: {answer}"));
+    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
+/// The first frame that a new server with this name sends to the servers that it should join.
+fn hello_of(name: &str) -> Vec<u8> {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let mut new = Cluster::fresh(Path::new(QUEUE), &[], &[], &[&[]]);
+    name.clone_into(&mut new.voters[0].label);
+    new.voters[0].join = vec![listener.local_addr().unwrap().to_string()];
+    new.start(0);
+    let (mut stream, _) = new.eventually("the new server dials", || listener.accept().ok());
+    stream.set_nonblocking(false).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut length = [0; 4];
+    stream.read_exact(&mut length).unwrap();
+    let mut frame = vec![0; u32::from_le_bytes(length) as usize];
+    stream.read_exact(&mut frame).unwrap();
+    [&length[..], &frame].concat()
+}
+
+/// Whether a server answers a hello with a frame. Otherwise it must hang up.
+fn is_answered(mut stream: impl Read + Write, hello: &[u8]) -> bool {
+    match stream.write_all(hello).and_then(|()| stream.read_exact(&mut [0; 13])) {
+        Ok(()) => true,
+        Err(error) => {
+            assert!(
+                !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut),
+                "{error}"
+            );
+            false
+        }
+    }
+}
+
+// Situation: the hello of a real server, n2, arrives over five kinds of connections. Claim: it is answered only with n2's
+// certificate of this cluster, and each refusal is logged once, however often the peer comes back.
+/// api 1.closed.peers
+#[test]
+fn only_a_server_with_the_key_and_its_own_name_is_a_peer() {
+    let (closed, hello) = (Closed::start(), hello_of("n2"));
+    let port = |server: usize| &*closed.cluster.voters[server].peer;
+    let as_server = |server, keys: &[ClusterKey], name| {
+        let config = ServerIdentity::new(keys, name, &[]).unwrap().for_peers().dial;
+        is_answered(encrypted(port(server), config), &hello)
+    };
+    let token = closed.token("admin", &["--scope", "admin"]);
+    let with_token = [bearer(Some(&token)).as_bytes(), &hello].concat();
+    let as_client = || {
+        [&hello, &with_token].into_iter().any(|sent| is_answered(Closed::connect(port(1)), sent))
+    };
+    // A server logs one refused handshake for each address, so the first three go to different servers.
+    let strangers: [(usize, &str, &dyn Fn() -> bool); 4] = [
+        // It accepts the server's certificate, so that the server is the one that refuses.
+        (0, "no certificate from this cluster's CA", &|| as_server(0, &[key(1), key(FIRST)], "n2")),
+        (1, "no certificate from this cluster's CA", &as_client),
+        (2, "its connection isn't encrypted", &|| is_answered(in_clear(port(2)), &hello)),
+        (0, "but its certificate is that of", &|| as_server(0, &[key(FIRST)], "n3")),
+    ];
+    for (server, reason, gets_in) in strangers {
+        let logged = || closed.cluster.log(server).matches(reason).count();
+        assert_eq!(logged(), 0, "{reason}");
+        assert!(!(0..5).any(|_| gets_in()), "{reason}");
+        closed.cluster.eventually(reason, || (logged() > 0).then_some(()));
+        closed.queue(server, Some(&token), &["add"]);
+        assert_eq!(logged(), 1, "{reason}");
+    }
+    assert!(as_server(0, &[key(FIRST)], "n2"), "the hello itself is in order");
+}
+
+/// The calls that a token for some queues allows, as far as its scopes do.
+const OF_SINGLE_JOBS: &str = "/openapi.json /work/add /work/add_batch /work/cancel /work/claim /work/claim_batch \
+    /work/complete /work/complete_batch /work/fail /work/get/{work_id} /work/heartbeat /work/release /work/start";
+
+// The scopes of each call are those that the server publishes; `tests/http/tokens.rs` compares them with a table.
+/// api 1.tokens.scopes, 1.tokens.closed
+#[test]
+fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
+    let (closed, key) = (Closed::start(), key(FIRST));
+    let (address, operator) = (&closed.cluster.voters[1].http, key.operator_token());
+    let mut tokens = vec![("admin", true, operator.to_owned())];
+    for scope in ["read", "add", "claim", "manage", "work", "admin"] {
+        tokens.push((scope, true, closed.token(scope, &["--scope", scope])));
+        let some = closed.token(&format!("{scope}-mail"), &["--scope", scope, "--queue", "mail*"]);
+        tokens.push((scope, false, some));
+    }
+    let unknown = format!("q1_{}_{}", key.pin(), "0".repeat(48));
+    let document = closed.get(1, "/openapi.json", operator);
+    let paths = document["paths"].as_object().unwrap();
+    assert!(paths.len() > 50, "{}", paths.len());
+    for (path, verbs) in paths {
+        for (verb, operation) in verbs.as_object().unwrap() {
+            let scopes = operation["x-scopes"].as_array().unwrap();
+            let first = format!("{} {}", verb.to_uppercase(), path.replace(['{', '}'], ""));
+            // A call that is allowed checks this header next: it gets 400, and does nothing.
+            let headers = |token| format!("X-Queue-Hold-Ms: soon\r\n{}", bearer(token));
+            let status = |token| call(Closed::connect(address), &first, &headers(token)).0;
+            let expected =
+                |is_allowed, refusal| if scopes.is_empty() || is_allowed { 400 } else { refusal };
+            assert_eq!(status(None), expected(false, 401), "{first} without a token");
+            assert_eq!(
+                status(Some(&unknown)),
+                expected(false, 401),
+                "{first} with an unknown token"
+            );
+            let unencrypted = call(in_clear(address), &first, &headers(Some(operator))).0;
+            assert_eq!(unencrypted, expected(false, 403), "{first} in clear");
+            for (scope, has_all_queues, token) in &tokens {
+                let includes =
+                    |wanted: &Value| wanted == scope || (wanted == "read" && *scope == "work");
+                let is_allowed = (*scope == "admin" || scopes.iter().any(includes))
+                    && (*has_all_queues || OF_SINGLE_JOBS.split(' ').any(|it| it == path));
+                let cell = format!("{first} for {scope}, all queues: {has_all_queues}");
+                assert_eq!(status(Some(token)), expected(is_allowed, 403), "{cell}");
+            }
+        }
+    }
+}
