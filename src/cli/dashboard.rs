@@ -4,19 +4,20 @@
 //!   browser ── HTTP on loopback, cookie ──▶ Proxy ── the client's connections, access token ──▶ a server
 //! ```
 //! So the browser needs neither the token nor a certificate. Other users of this machine reach the port, too. They don't
-//! know the key in the printed address, which becomes a cookie.
+//! know the key in the printed address, which becomes a cookie. Browsers also send that cookie for pages on other ports of
+//! this machine, so a request that changes something must name this page as its `Origin`.
 
 use std::{convert::Infallible, fmt::Write as _, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use clap::Args;
-use http_body_util::{Either, Full};
+use http_body_util::{BodyExt as _, Either, Full, Limited};
 use hyper::{
     HeaderMap, Method, Request, Response, StatusCode,
     body::Incoming,
     header::{
         ACCEPT, ACCEPT_ENCODING, CONNECTION, CONTENT_TYPE, COOKIE, HOST, HeaderName, HeaderValue,
-        LOCATION, SET_COOKIE, TRANSFER_ENCODING,
+        IF_NONE_MATCH, LOCATION, ORIGIN, SET_COOKIE, TRANSFER_ENCODING,
     },
     server::conn::http1,
     service::service_fn,
@@ -24,7 +25,11 @@ use hyper::{
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use tokio::{net::TcpListener, sync::Semaphore, time::sleep};
+use tokio::{
+    net::TcpListener,
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
 
 use super::{
     Exit, Failure,
@@ -32,10 +37,13 @@ use super::{
     report::{Report, Table},
     session::Session,
 };
-use crate::client::Client;
+use crate::{
+    client::{Client, ClientError},
+    wire::{ApiError, Code},
+};
 
 const NOTES: &str = "\
-The page only reads. Other users of this machine can't open it without the key in its address.
+The page has the rights of your access token. Other users of this machine can't open it without the key in its address.
 
 Example:
   QUEUE_ADDR=10.0.0.1:8770 QUEUE_ACCESS_TOKEN_FILE=token queue dashboard";
@@ -46,11 +54,20 @@ const CONNECTIONS_MAX: usize = 64;
 const HEAD_WITHIN: Duration = Duration::from_secs(10);
 /// The longest head of a request, bytes.
 const HEAD_BYTES_MAX: usize = 16 << 10;
+/// How long a browser may take to send a request's body.
+const BODY_WITHIN: Duration = Duration::from_secs(10);
+/// The longest body of a request, bytes: what servers accept by default.
+const BODY_BYTES_MAX: usize = 8 << 20;
 /// The pause after a connection that could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The headers of a browser that a server gets.
-const FORWARDED: [HeaderName; 3] =
-    [ACCEPT, ACCEPT_ENCODING, HeaderName::from_static("last-event-id")];
+const FORWARDED: [HeaderName; 5] = [
+    ACCEPT,
+    ACCEPT_ENCODING,
+    IF_NONE_MATCH,
+    HeaderName::from_static("idempotency-key"),
+    HeaderName::from_static("last-event-id"),
+];
 
 type Body = Either<Incoming, Full<Bytes>>;
 
@@ -106,7 +123,7 @@ async fn serve(listener: &TcpListener, proxy: &Arc<Proxy>) -> Infallible {
         tokio::spawn(async move {
             let answer = service_fn(|request| {
                 let proxy = Arc::clone(&proxy);
-                async move { Ok::<_, Infallible>(proxy.answer(&request).await) }
+                async move { Ok::<_, Infallible>(proxy.answer(request).await) }
             });
             let connection = http1::Builder::new()
                 .timer(TokioTimer::new())
@@ -128,7 +145,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    async fn answer(&self, request: &Request<Incoming>) -> Response<Body> {
+    async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         let (uri, headers) = (request.uri(), request.headers());
         // The owner of another site can point its name to 127.0.0.1 (DNS rebinding). The browser then sends the cookie of
         // that name, but a clear answer is better.
@@ -136,9 +153,16 @@ impl Proxy {
             let own = format!("This page is at http://127.0.0.1:{}.\n", self.port);
             return refusal(StatusCode::FORBIDDEN, own);
         }
-        // So no other site can change anything here, whatever the browser sends along.
-        if request.method() != Method::GET {
-            return refusal(StatusCode::METHOD_NOT_ALLOWED, "The dashboard only reads.\n");
+        if ![Method::GET, Method::POST, Method::PUT, Method::DELETE].contains(request.method()) {
+            return refusal(StatusCode::METHOD_NOT_ALLOWED, "Use GET, POST, PUT or DELETE.\n");
+        }
+        // Browsers leave out the origin only in `GET`, whose answer other pages can't read.
+        let is_plain_read = request.method() == Method::GET && !headers.contains_key(ORIGIN);
+        if !is_plain_read && !is_of_own_page(headers) {
+            return refusal(
+                StatusCode::FORBIDDEN,
+                "Origin: only the dashboard's own page may send this request.\n",
+            );
         }
         let key = uri.query().and_then(|query| query.strip_prefix("key="));
         if uri.path() == "/" && key.is_some_and(|key| is_same(key, &self.key)) {
@@ -149,8 +173,10 @@ impl Proxy {
             let text = "Open the address that `queue dashboard` printed, with its key.\n";
             return refusal(StatusCode::FORBIDDEN, text);
         }
-        let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        self.forward(path, headers).await
+        match for_servers(request).await {
+            Ok(request) => self.forward(&request).await,
+            Err(error) => api_error(&error),
+        }
     }
 
     fn is_own(&self, host: Option<&HeaderValue>) -> bool {
@@ -169,20 +195,13 @@ impl Proxy {
         response
     }
 
-    async fn forward(&self, path: &str, headers: &HeaderMap) -> Response<Body> {
-        let forwarded = FORWARDED.into_iter().filter_map(|name| {
-            let value = headers.get(&name)?.clone();
-            Some((name, value))
-        });
-        match self.client.forward(path, forwarded.collect()).await {
+    async fn forward(&self, request: &Request<Bytes>) -> Response<Body> {
+        match self.client.forward(request).await {
             // The page would ask for a token, which doesn't help here.
             Ok(answer) if answer.status() == StatusCode::UNAUTHORIZED => {
                 let error = "The cluster doesn't accept the access token of `queue dashboard` any more: start it again \
                              with another one";
-                error_in_json(
-                    StatusCode::FORBIDDEN,
-                    &json!({ "error": error, "code": "forbidden" }),
-                )
+                api_error(&ApiError::new(Code::Forbidden, error))
             }
             Ok(mut answer) => {
                 // They are about the connection to the server.
@@ -191,12 +210,47 @@ impl Proxy {
                 }
                 answer.map(Either::Left)
             }
+            Err(ClientError::Unknown { reason }) => {
+                let error = format!(
+                    "This may or may not have been applied ({reason}). Check before you try again."
+                );
+                api_error(&ApiError::new(Code::OutcomeUnknown, error))
+            }
             // Without a code, the page says that it reconnects.
             Err(error) => {
                 error_in_json(StatusCode::BAD_GATEWAY, &json!({ "error": error.to_string() }))
             }
         }
     }
+}
+
+/// Whether the page that sent a request was loaded from the address that the request goes to.
+fn is_of_own_page(headers: &HeaderMap) -> bool {
+    let origin = headers.get(ORIGIN).and_then(|origin| origin.as_bytes().strip_prefix(b"http://"));
+    origin.is_some() && origin == headers.get(HOST).map(HeaderValue::as_bytes)
+}
+
+/// Reads a request's body, and drops the headers that aren't for servers.
+async fn for_servers(request: Request<Incoming>) -> Result<Request<Bytes>, ApiError> {
+    let (mut head, body) = request.into_parts();
+    let kept = FORWARDED
+        .into_iter()
+        .filter_map(|name| Some((name.clone(), head.headers.get(name)?.clone())));
+    head.headers = kept.collect();
+    let Ok(Ok(body)) = timeout(BODY_WITHIN, Limited::new(body, BODY_BYTES_MAX).collect()).await
+    else {
+        let (mebibytes, seconds) = (BODY_BYTES_MAX >> 20, BODY_WITHIN.as_secs());
+        return Err(ApiError::invalid(
+            "body",
+            format!("must have at most {mebibytes} MiB, and arrive within {seconds} s"),
+        ));
+    };
+    Ok(Request::from_parts(head, body.to_bytes()))
+}
+
+fn api_error(error: &ApiError) -> Response<Body> {
+    let status = StatusCode::from_u16(error.code.http_status()).expect("each code has a valid status");
+    error_in_json(status, &json!(error))
 }
 
 fn refusal(status: StatusCode, text: impl Into<Bytes>) -> Response<Body> {

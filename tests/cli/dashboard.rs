@@ -2,7 +2,7 @@
 
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
-    net::TcpStream,
+    net::{TcpListener, TcpStream},
     process::Child,
     time::Duration,
 };
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::harness::{PATIENCE, Server, User, finish, signal, two_ports, until};
 
-/// A server with a cluster key that requires tokens, and `queue dashboard` with a token for `read`.
+/// A server with a cluster key that requires tokens, and `queue dashboard` with a token.
 struct Shown {
     user: User,
     server: Server,
@@ -23,6 +23,10 @@ struct Shown {
 
 impl Shown {
     fn new() -> Self {
+        Self::with("read")
+    }
+
+    fn with(scope: &str) -> Self {
         let mut user = User::new();
         let key = user.path("cluster.key").display().to_string();
         user.queue(&["keygen", "--cluster", &key]).with_code(0);
@@ -35,9 +39,13 @@ impl Shown {
         user.set("QUEUE_ADDR", &server.address);
         user.set("QUEUE_CLUSTER_KEY_FILE", &key);
         assert!(until(PATIENCE, || user.queue(&["leader"]).code == Some(0)));
-        let token = user.queue(&["token", "create", "reader", "--scope", "read"]).with_code(0);
+        let token = user.queue(&["token", "create", "reader", "--scope", scope]).with_code(0);
         let token = user.write("token", &token);
-        let words = ["dashboard", "-o", "json", "--access-token-file", &token];
+        Self::of(user, server, &["--access-token-file", &token])
+    }
+
+    fn of(user: User, server: Server, flags: &[&str]) -> Self {
+        let words = [&["dashboard", "-o", "json"], flags].concat();
         let mut dashboard = user.command(&words).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(dashboard.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
@@ -63,8 +71,19 @@ impl Shown {
 
     /// The whole answer.
     fn ask(&self, first: &str, host: &str, headers: &str) -> String {
+        let mut answer = Vec::new();
+        self.open(first, host, headers).read_to_end(&mut answer).unwrap();
+        String::from_utf8_lossy(&answer).into_owned()
+    }
+
+    /// The whole answer to a request of the page with a body.
+    fn send(&self, first: &str, body: &str) -> String {
+        let (own, cookie, length) = (format!("127.0.0.1:{}", self.port), self.cookie(), body.len());
+        let headers = format!("{cookie}Origin: http://{own}\r\nContent-Length: {length}\r\n");
+        let mut stream = self.open(first, &own, &headers);
+        stream.write_all(body.as_bytes()).unwrap();
         let mut answer = String::new();
-        self.open(first, host, headers).read_to_string(&mut answer).unwrap();
+        stream.read_to_string(&mut answer).unwrap();
         answer
     }
 
@@ -129,23 +148,112 @@ fn a_browser_needs_only_the_printed_address() {
 // Claim: other users of the machine, other sites and other names of this address see nothing, and nothing can be changed.
 #[test]
 fn the_dashboard_is_for_its_user_alone() {
-    let shown = Shown::new();
+    let shown = Shown::with("admin");
     let (own, cookie) = (format!("127.0.0.1:{}", shown.port), shown.cookie());
     let wrong = cookie.replace(&shown.key, &"0".repeat(32));
     let other_port = format!("127.0.0.1:{}", shown.server.port);
     let rebound = format!("evil.example:{}", shown.port);
+    let from = |origin: &str| format!("{cookie}Origin: {origin}\r\n");
+    let (of_other_port, of_nobody) = (from(&format!("http://{other_port}")), from("null"));
+    let without_cookie = format!("Origin: http://{own}\r\n");
     for (first, host, headers, status) in [
         ("GET /status", &own, "", "403"),
         ("GET /status", &own, &wrong[..], "403"),
         ("GET /?key=0", &own, "", "403"),
         ("GET /status", &rebound, &cookie, "403"),
         ("GET /status", &other_port, &cookie, "403"),
-        ("POST /work/add", &own, &cookie, "405"),
-        ("DELETE /queues/default", &own, &cookie, "405"),
+        ("GET /status", &own, &of_other_port, "403"),
+        ("POST /work/add", &own, &cookie, "403"),
+        ("POST /work/add", &own, &of_other_port, "403"),
+        ("POST /work/add", &own, &of_nobody, "403"),
+        ("POST /work/add", &own, &without_cookie, "403"),
+        ("POST /work/add", &rebound, &from(&format!("http://{rebound}")), "403"),
+        ("PUT /queues/q", &own, &of_other_port, "403"),
+        ("DELETE /queues/default", &own, &of_other_port, "403"),
+        ("OPTIONS /work/add", &own, &of_other_port, "405"),
     ] {
         let answer = shown.ask(first, host, headers);
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{first} {host}: {answer}");
     }
+    assert_eq!(shown.user.queue(&["count"]).with_code(0), "0");
+}
+
+#[test]
+fn the_page_changes_what_its_token_allows() {
+    let shown = Shown::with("manage,add,read");
+    let too_long = "x".repeat((8 << 20) + 1);
+    for (first, body, status, said) in [
+        ("POST /work/add", r#"{"work_id":"j"}"#, 201, r#""work_id":"j""#),
+        ("PUT /queues/q", r#"{"max_jobs":37}"#, 201, r#""max_jobs":37"#),
+        ("DELETE /queues/q", "", 200, "deleted"),
+        ("POST /work/claim", r#"{"node_id":"w"}"#, 403, "requires an access token for"),
+        ("POST /work/add", &too_long, 400, "at most 8 MiB"),
+    ] {
+        let answer = shown.send(first, body);
+        assert!(
+            answer.starts_with(&format!("HTTP/1.1 {status} ")) && answer.contains(said),
+            "{first}: {answer}"
+        );
+    }
+}
+
+/// Reads the head of the next request.
+fn next_request(listener: &TcpListener) -> (TcpStream, String) {
+    let mut accepted = None;
+    assert!(until(PATIENCE, || {
+        accepted = listener.accept().ok();
+        accepted.is_some()
+    }));
+    let (stream, _) = accepted.unwrap();
+    stream.set_nonblocking(false).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+    let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    (stream, head.join("\n"))
+}
+
+// Situation: the first of two servers is down, and another program gets its port. Claim: its compressed answer reaches the
+// browser as it is. When it takes a write and hangs up, the second server doesn't get the write, and the page learns that.
+#[test]
+fn a_write_that_may_have_arrived_is_not_repeated() {
+    let user = User::new();
+    let (first, second) =
+        (Server::start(&user, &user.path("1")), Server::start(&user, &user.path("2")));
+    let (port, other) = (first.port, second.address.clone());
+    let both = format!("{},{other}", first.address);
+    let shown = Shown::of(user, second, &["--addr", &both]);
+    drop(first);
+    let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let count = || shown.user.queue(&["count", "--addr", &other]).with_code(0);
+
+    let headers = format!("{}Accept-Encoding: gzip\r\n", shown.cookie());
+    let mut page = shown.open("GET /", &format!("localhost:{}", shown.port), &headers);
+    let (mut stream, head) = next_request(&listener);
+    assert!(head.contains("accept-encoding: gzip") && !head.contains(&shown.key), "{head}");
+    stream
+        .write_all(
+            b"HTTP/1.1 200 OK\r\ncontent-encoding: gzip\r\ncontent-length: 2\r\n\r\n\x1f\x8b",
+        )
+        .unwrap();
+    let mut answer = Vec::new();
+    page.read_to_end(&mut answer).unwrap();
+    assert!(
+        answer.ends_with(b"\x1f\x8b")
+            && String::from_utf8_lossy(&answer).contains("content-encoding: gzip")
+    );
+
+    let answer = std::thread::scope(|scope| {
+        // The write comes over the same connection.
+        scope.spawn(move || stream.read(&mut [0]).unwrap());
+        shown.send("POST /work/add", "{}")
+    });
+    assert!(answer.starts_with("HTTP/1.1 504 ") && answer.contains("outcome_unknown"), "{answer}");
+    assert_eq!(count(), "0");
+    assert!(
+        shown.send("POST /work/add", "{}").starts_with("HTTP/1.1 201 "),
+        "the next write goes elsewhere"
+    );
 }
 
 #[test]

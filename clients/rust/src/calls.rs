@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::{HeaderMap, Method, Response, body::Incoming};
+use hyper::{Method, Request, Response, body::Incoming};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep, sleep_until};
 use ulid::Ulid;
@@ -238,17 +238,17 @@ impl Client {
         self.read("/work/status", Persistence::UntilDeadline).await
     }
 
-    /// Forwards a `GET` request of somebody else, such as a browser: the path with its query, and some headers. Returns the
-    /// answer as it is, also an error of the server.
+    /// Forwards a request of somebody else, such as a browser: its method, its path with the query, its headers and its body.
+    /// Returns the answer as it is, also an error of the server. Only `GET` is repeated at another server, because other
+    /// requests may have no identity.
     ///
     /// # Errors
-    /// If no server answers.
+    /// If no server answers: [`ClientError::Unknown`] if the request may have changed something.
     pub async fn forward(
         &self,
-        path: &str,
-        headers: HeaderMap,
+        request: &Request<Bytes>,
     ) -> Result<Response<Incoming>, ClientError> {
-        self.transport.forward(path, headers).await
+        self.transport.forward(request).await
     }
 
     /// The state of the node that answers.

@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
-use hyper::{HeaderMap, Method, Request, Response, StatusCode, Uri, body::Incoming, header};
+use hyper::{Method, Request, Response, StatusCode, Uri, body::Incoming, header};
 use hyper_rustls::HttpsConnector;
 use hyper_util::{
     client::legacy::{Client as HttpClient, connect::HttpConnector},
@@ -355,23 +355,32 @@ impl Transport {
         Err(denial.map_or_else(|| self.end(story), ClientError::Api))
     }
 
-    /// Asks the servers one after the other, and returns the first answer as it is, whatever its status.
+    /// Asks the servers one after the other, and returns the first answer as it is, whatever its status. A write goes to
+    /// the next server only if it was certainly not sent.
     pub(super) async fn forward(
         &self,
-        path: &str,
-        headers: HeaderMap,
+        given: &Request<Bytes>,
     ) -> Result<Response<Incoming>, ClientError> {
+        let is_read = given.method() == Method::GET;
+        let (hold, patience) = if is_read {
+            (GRACE, GRACE * 2)
+        } else {
+            (HOLD_OF_ONE, self.options.timeout.max(HOLD_OF_ONE + GRACE))
+        };
+        let path = given.uri().path_and_query().map_or("/", |path| path.as_str());
         self.servers.look_up().await;
         let mut story = Story::default();
         for place in self.servers.by_preference() {
-            let rendered = Rendered { path: path.to_owned(), body: Bytes::new() };
+            let rendered = Rendered { path: path.to_owned(), body: given.body().clone() };
             let begun = async {
-                let request = self.request(&Method::GET, place, rendered, GRACE);
+                let request = self.request(given.method(), place, rendered, hold);
                 let mut request = request.map_err(Attempt::NotSent)?;
-                request.headers_mut().extend(headers.clone());
+                request.headers_mut().extend(given.headers().clone());
                 self.begin(place, request).await
             };
-            let reason = match timeout(GRACE * 2, begun).await {
+            let ended = timeout(patience, begun).await;
+            let is_unsent = matches!(ended, Ok(Err(Attempt::NotSent(_))));
+            let reason = match ended {
                 Ok(Ok(response)) => {
                     if says_goodbye(&response) {
                         self.servers.note_failure(place);
@@ -385,6 +394,9 @@ impl Transport {
                 _ => format!("{} did not answer in time", self.servers.address(place)),
             };
             self.servers.note_failure(place);
+            if !is_read && !is_unsent {
+                return Err(ClientError::Unknown { reason });
+            }
             story.last_reason = reason;
         }
         Err(self.end(story))
