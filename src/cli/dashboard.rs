@@ -249,7 +249,8 @@ async fn for_servers(request: Request<Incoming>) -> Result<Request<Bytes>, ApiEr
 }
 
 fn api_error(error: &ApiError) -> Response<Body> {
-    let status = StatusCode::from_u16(error.code.http_status()).expect("each code has a valid status");
+    let status =
+        StatusCode::from_u16(error.code.http_status()).expect("each code has a valid status");
     error_in_json(status, &json!(error))
 }
 

@@ -2,6 +2,8 @@
 
 use std::{
     collections::BTreeMap,
+    convert::Infallible,
+    future::pending,
     net::{IpAddr, SocketAddr, UdpSocket},
     path::PathBuf,
     pin::pin,
@@ -15,16 +17,17 @@ use clap::Args;
 
 use super::{Exit, Failure, server::keyring, worker::Teller};
 use crate::{
+    client::ClientError,
     node::{self, Gossip, Kind, MemberEnvironment, MemberOptions, OpenError},
-    queue::WorkerId,
-    wire::{MemberKind, MemberState, PeersResponse},
+    queue::{GOSSIP_STEP_MS, WorkerId},
+    wire::{Code, MemberKind, MemberState, PeersResponse},
     worker::{Access, may_pass},
 };
 
 /// The pause between two attempts to ask a server how its cluster gossips.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How often to ask the servers for new keys.
-const RENEW_EVERY: Duration = Duration::from_mins(1);
+/// How often to ask the servers for new keys: three times in each step of a change.
+const RENEW_EVERY: Duration = Duration::from_millis(GOSSIP_STEP_MS / 3);
 /// Ports below the range that systems use for outgoing connections.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// How many of these ports to try.
@@ -124,16 +127,7 @@ impl Gossiping {
                             sleep(LOOK_EVERY).await;
                         }
                     };
-                    // A worker with a key file keeps the keys of that file.
-                    let has_file = place.keyring.is_some();
-                    tokio::join!(look, async {
-                        while !has_file && gossip.keyring().is_some() {
-                            sleep(RENEW_EVERY).await;
-                            if let Ok(keyring) = keys_of_servers(&access).await {
-                                gossip.rekey(keyring);
-                            }
-                        }
-                    });
+                    tokio::join!(look, renew_keys(&access, &gossip, &place));
                 }
                 Err(reason) => teller.tell(format!(
                     "this worker doesn't gossip: {}. If its machine dies, its jobs are retried only when their \
@@ -172,7 +166,10 @@ pub(super) async fn gossip_until(
         begun = begin(access, worker.as_str(), sessions, BTreeMap::new(), &place) => begun,
     };
     let Ok(gossip) = gossip else { return Ok(false) };
-    end.await;
+    tokio::select! {
+        () = end => {}
+        never = renew_keys(access, &gossip, &place) => match never {},
+    }
     gossip.leave().await;
     gossip.stop().await;
     Ok(true)
@@ -201,6 +198,10 @@ async fn begin(
                 return Err("gossip is off on the servers".to_owned());
             }
             Ok(answer) => break answer.value,
+            // A token for some queues stays one.
+            Err(ClientError::Api(error)) if error.details.contains_key("queues") => {
+                return Err("its access token is for some queues only".to_owned());
+            }
             Err(error) if may_pass(&error) => {
                 access.note(&error);
                 sleep(PAUSE).await;
@@ -211,7 +212,7 @@ async fn begin(
     let mut place = place.clone();
     if place.keyring.is_none() {
         // Without keys, only gossip on this machine is possible.
-        place.keyring = keys_of_servers(access).await.ok();
+        place.keyring = keys_of_servers(access).await;
     }
     let mut tries = 1;
     loop {
@@ -228,10 +229,38 @@ async fn begin(
     }
 }
 
-/// Asks a server for the keys of the gossip. Servers give them only over TLS, and to tokens that may claim from all queues.
-async fn keys_of_servers(access: &Access) -> Result<Keyring, String> {
-    let answer = access.client().gossip_keys().await.map_err(|error| error.to_string())?;
-    Keyring::parse(&answer.value.keys.join("\n")).map_err(|error| error.to_string())
+/// Asks for the keys of the gossip until a server answers. Servers give them only over TLS, and to tokens that may claim from all
+/// queues.
+async fn keys_of_servers(access: &Access) -> Option<Keyring> {
+    loop {
+        match access.client().gossip_keys().await {
+            Ok(answer) => return Keyring::parse(&answer.value.keys.join("\n")).ok(),
+            Err(error) if error.may_be_answered_yet() => sleep(PAUSE).await,
+            Err(error) => {
+                // The token's file may have another token by the next time.
+                if matches!(&error, ClientError::Api(refusal) if refusal.code == Code::Unauthorized)
+                {
+                    access.note(&error);
+                }
+                return None;
+            }
+        }
+    }
+}
+
+/// Follows the servers' keys. A worker with a key file keeps the keys of that file.
+async fn renew_keys(access: &Access, gossip: &Gossip, place: &Place) -> Infallible {
+    if place.keyring.is_some() || gossip.keyring().is_none() {
+        return pending().await;
+    }
+    loop {
+        sleep(RENEW_EVERY).await;
+        if let Some(keyring) = keys_of_servers(access).await
+            && gossip.keyring().as_ref() != Some(&keyring)
+        {
+            gossip.rekey(keyring);
+        }
+    }
 }
 
 /// Returns the options for this worker as a member, from a server's list of members.
@@ -242,7 +271,7 @@ fn member(name: &str, peers: &PeersResponse, place: &Place) -> Result<MemberOpti
     let seeds: Vec<SocketAddr> = nodes.filter_map(|peer| peer.gossip_addr.parse().ok()).collect();
     let first = seeds.first().ok_or("the servers know no members")?;
     if place.keyring.is_none() && !first.ip().is_loopback() {
-        return Err("it would not be encrypted; use an access token for `work` and all queues, or name the \
+        return Err("it would not be encrypted; use an access token that may claim from all queues, or name the \
                     cluster's key file with --gossip-key-file"
             .to_owned());
     }

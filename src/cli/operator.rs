@@ -10,15 +10,19 @@ use std::{
     time::Duration,
 };
 
-use membership::Keyring;
 use tls::PeerConfigs;
 use tokio::sync::Notify;
 
-use super::{Failure, logging::LogControl, server};
+use super::{
+    Failure,
+    gossip_keys::{KeyKeeper, KeySource},
+    logging::LogControl,
+    server,
+};
 use crate::{
     config::{CHANGEABLE, Change, Config, Explained},
     http::{Access, Hold, Operator, Tls},
-    node::{Gossip, TlsNet},
+    node::TlsNet,
     wire::{ApiError, Code, ReloadResponse, Setting},
 };
 
@@ -49,7 +53,7 @@ impl fmt::Debug for Reread {
 struct Served {
     access: Option<Access>,
     /// `None` if gossip is off or has no keys.
-    gossip: Option<Gossip>,
+    gossip: Option<KeyKeeper>,
     /// `None` if there is no cluster key.
     tls: Option<(TlsNet, Tls)>,
 }
@@ -72,7 +76,7 @@ impl Console {
     pub(super) fn serve(
         &self,
         access: Option<Access>,
-        gossip: Option<Gossip>,
+        gossip: Option<KeyKeeper>,
         tls: Option<(TlsNet, Tls)>,
     ) {
         self.served.set(Served { access, gossip, tls }).expect("one server has this console");
@@ -147,10 +151,9 @@ impl Operator for Console {
         let next = (self.reread.0)().map_err(invalid)?;
         let access = server::access(&next).map_err(invalid)?;
         let keys = server::cluster_keys(&next).map_err(invalid)?;
-        let gossip = server::gossip(&next, &keys).map_err(invalid)?;
-        let keyring = gossip.and_then(|gossip| gossip.keyring);
         // Another name takes a restart, and peers refuse a certificate that doesn't have the current one.
         let certificates = server::certificates(&self.node_id, &next, &keys).map_err(invalid)?;
+        let gossip_keys = KeySource::of(&next, keys).map_err(invalid)?;
         let mut settings = self.lock();
         let mut changed = next.derived.explained;
         changed.retain(|now| {
@@ -169,7 +172,7 @@ impl Operator for Console {
         }
         drop(settings);
         let served = self.served.get();
-        let files = served.map(|served| served.reload(access, keyring, certificates));
+        let files = served.map(|served| served.reload(access, gossip_keys, certificates));
         for (key, is_applied) in files.into_iter().flatten() {
             reloaded.restart.retain(|restart| restart != key);
             let list = if is_applied { &mut reloaded.applied } else { &mut reloaded.restart };
@@ -186,7 +189,7 @@ impl Served {
     fn reload(
         &self,
         access: Option<Access>,
-        keyring: Option<Keyring>,
+        gossip_keys: Option<KeySource>,
         certificates: Option<(PeerConfigs, Tls)>,
     ) -> Vec<(&'static str, bool)> {
         let mut files = vec![];
@@ -194,9 +197,12 @@ impl Served {
             let both = self.access.as_ref().zip(access);
             files.push(("access_file", both.map(|(now, next)| now.replace(&next)).is_some()));
         }
-        if self.gossip.is_some() || keyring.is_some() {
-            let both = self.gossip.as_ref().zip(keyring);
-            files.push(("gossip_key_file", both.is_some_and(|(gossip, next)| gossip.rekey(next))));
+        if self.gossip.is_some() || gossip_keys.is_some() {
+            let both = self.gossip.as_ref().zip(gossip_keys);
+            files.push((
+                "gossip_key_file",
+                both.map(|(keeper, next)| keeper.replace(next)).is_some(),
+            ));
         }
         if self.tls.is_some() || certificates.is_some() {
             let both = self.tls.as_ref().zip(certificates);

@@ -7,9 +7,16 @@ use tls::{ClusterKey, PeerConfigs, ServerIdentity};
 use tokio::{
     net::{TcpListener, TcpSocket, UdpSocket},
     sync::oneshot,
+    task::JoinSet,
 };
 
-use super::{Exit, Failure, Platform, descriptors, operator::Console};
+use super::{
+    Exit, Failure, Platform,
+    certificate::CertificateFiles,
+    descriptors,
+    gossip_keys::{KeyKeeper, KeySource},
+    operator::Console,
+};
 use crate::{
     archive::{self, DiskArchive},
     config::{Bootstrap, Config, Derived, GossipProfile, TimingPreset, text_of},
@@ -18,6 +25,7 @@ use crate::{
         self, Archive, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError, RaftRuntime,
         Space, TlsNet,
     },
+    queue::GossipKeys,
 };
 
 /// How long to wait for the archive when stopping; it is written a little later than the log.
@@ -30,6 +38,8 @@ pub(super) struct Server {
     http: http::Server,
     stop_http: oneshot::Sender<()>,
     leave: Duration,
+    /// Keeps the certificate and the keys of the gossip current, until it is dropped.
+    _renewals: JoinSet<()>,
 }
 
 impl Server {
@@ -41,14 +51,15 @@ impl Server {
         platform: Platform,
     ) -> Result<Self, Failure> {
         let keys = cluster_keys(config)?;
-        let (gossip, access) = (gossip(config, &keys)?, access(config)?);
         let (peer_configs, tls) = certificates(&config.node_id, config, &keys)?.unzip();
+        let certificate_files = CertificateFiles::serve(config, tls.as_ref())?;
+        let key_source = KeySource::of(config, keys)?;
+        let (gossip, access) = (gossip(config, key_source.as_ref()), access(config)?);
         let http_port = reserve("listen", config.listen)?;
         drop(reserve("peer_listen", config.peer_listen)?);
         if gossip.is_some() {
             drop(reserve_datagrams(config.peer_listen).await?);
         }
-        let has_keys = gossip.as_ref().is_some_and(|gossip| gossip.keyring.is_some());
         let archive = archive(config, &platform.space).map(Arc::new);
         let mut options = node_options(config, gossip, console);
         options.has_cluster_key = tls.is_some();
@@ -78,8 +89,13 @@ impl Server {
         if let Some(archive) = &archive {
             archive.start(); // Now that the data directory is known to be this node's.
         }
+        let keeper = handle.gossip().zip(key_source);
+        let keeper =
+            keeper.map(|(gossip, source)| KeyKeeper::new(gossip, handle.access_changes(), source));
+        let mut renewals: JoinSet<()> = keeper.clone().map(KeyKeeper::follow).into_iter().collect();
+        renewals.extend(certificate_files.map(CertificateFiles::follow));
         if let Some(console) = console {
-            console.serve(access, handle.gossip().filter(|_| has_keys), peers.zip(tls));
+            console.serve(access, keeper, peers.zip(tls));
         }
         let (stop_http, stopping) = oneshot::channel();
         let shutdown = async { drop(stopping.await) };
@@ -90,7 +106,7 @@ impl Server {
         match served {
             Ok(http) => {
                 let leave = Duration::from_millis(config.leave_ms);
-                Ok(Self { handle, archive, http, stop_http, leave })
+                Ok(Self { handle, archive, http, stop_http, leave, _renewals: renewals })
             }
             Err(failure) => {
                 handle.stop().await;
@@ -237,41 +253,19 @@ pub(super) fn raft_options(config: &Config) -> raft::Options {
     }
 }
 
-/// Returns the gossip options, if gossip is on. Reads the file with the gossip keys.
-pub(super) fn gossip(
-    config: &Config,
-    cluster_keys: &[ClusterKey],
-) -> Result<Option<GossipOptions>, Failure> {
-    if !config.gossip {
-        return Ok(None);
-    }
-    let keyring = match &config.gossip_key_file {
-        Some(file) => {
-            let keyring = keyring("gossip_key_file", file)?;
-            let pins: Vec<&str> = cluster_keys.iter().map(ClusterKey::pin).collect();
-            if keyring.keys().iter().any(|key| pins.contains(&ClusterKey::derive(key).pin())) {
-                let reason = "has the cluster key, which workers must not have: make another one with `queue keygen FILE`";
-                return Err(unusable("gossip_key_file", file, reason));
-            }
-            Some(keyring)
-        }
-        // Gossip that other machines reach always had a key, so no server of the cluster expects it in clear.
-        None if !cluster_keys.is_empty() && !config.peer_listen.ip().is_loopback() => {
-            Some(Keyring::new(cluster_keys.iter().map(|key| *key.gossip_key()).collect()))
-        }
-        None => None,
-    };
-    Ok(Some(GossipOptions {
+/// Returns the gossip options, if gossip is on.
+fn gossip(config: &Config, keys: Option<&KeySource>) -> Option<GossipOptions> {
+    config.gossip.then(|| GossipOptions {
         profile: match config.gossip_profile {
             GossipProfile::Local => Profile::Local,
             GossipProfile::Lan => Profile::Lan,
             GossipProfile::Wan => Profile::Wan,
         },
-        keyring,
+        keyring: keys.map(|keys| keys.keyring(GossipKeys::default())),
         seeds: config.derived.seeds.clone(),
         http_address: http_address(config),
         labels: config.derived.labels.clone(),
-    }))
+    })
 }
 
 /// Reads the configured cluster keys, and derives everything from them. Returns none if no file is set.
@@ -361,7 +355,8 @@ pub(super) fn access(config: &Config) -> Result<Option<Access>, Failure> {
     access.map(Some).map_err(|reason| unusable("access_file", file, &reason))
 }
 
-fn unusable(key: &str, file: &Path, reason: &str) -> Failure {
+/// The failure for the file that the setting `key` names.
+pub(super) fn unusable(key: &str, file: &Path, reason: &str) -> Failure {
     let message = format!("{key}: {}: {reason}", file.display());
     Failure::new(Exit::USAGE, "invalid_configuration", message)
 }
@@ -467,7 +462,7 @@ mod tests {
     // cluster key must be able to read it.
     #[test]
     fn the_cluster_key_seals_only_gossip_that_other_machines_reach() {
-        let keys = [ClusterKey::derive(&[7; 32])];
+        let key = || ClusterKey::derive(&[7; 32]);
         let keyring = |peer_listen: &str| {
             let flags = [
                 ("data_dir", "/d".to_owned()),
@@ -478,10 +473,10 @@ mod tests {
             let environment = ProcessEnvironment::default();
             let raw = Raw::layered(Side::Server, &flags, ConfigFile::default(), &environment);
             let config = Config::resolve(&raw, &environment).unwrap();
-            gossip(&config, &keys).unwrap().unwrap().keyring
+            gossip(&config, KeySource::of(&config, vec![key()]).unwrap().as_ref()).unwrap().keyring
         };
         assert_eq!(keyring("127.0.0.1:9000"), None);
-        let derived = Keyring::new(vec![*keys[0].gossip_key()]);
+        let derived = Keyring::new(vec![key().gossip_key(0)]);
         assert_eq!(keyring("10.1.2.3:9000"), Some(derived));
     }
 

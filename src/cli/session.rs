@@ -32,6 +32,8 @@ pub(super) struct Session {
     pub(super) look: Look,
     /// The name of the operating system's user, for the history of changed jobs.
     pub(super) user: Option<String>,
+    /// The access token that the user gave. Never the operator's, which follows from the cluster key.
+    pub(super) own_token: Option<AccessToken>,
 }
 
 impl Session {
@@ -48,7 +50,9 @@ impl Session {
         };
         let user = environment.variable("USER").or_else(|| environment.variable("LOGNAME"));
         let user = user.map(str::to_owned);
-        Ok(Self { client: of(&config.addresses)?, each, look, user })
+        let is_given = config.access_token.is_some() || config.access_token_file.is_some();
+        let own_token = access.access_token.clone().filter(|_| is_given);
+        Ok(Self { client: of(&config.addresses)?, each, look, user, own_token })
     }
 
     /// Returns the first answer of a server that knows the leader; if none does, the first answer. A node

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use serde_json::json;
 
 use super::{
     Exit, Failure, input,
-    moments::{dated, now_ms},
+    moments::{dated, from_now, now_ms},
     pages::items_of,
     report::{Cell, Report, Table, serde_name},
     session::Session,
 };
 use crate::{
-    client::Answer,
+    client::{Answer, Trust},
     config,
     queue::{self, QueuePattern, TokenName},
     wire::{
@@ -26,7 +27,7 @@ Examples:
   QUEUE_ACCESS_TOKEN_FILE=token queue worker -- ./send
   queue token revoke mailer
 
-Run these commands on a server, as a user who can read the cluster key, or with a token for `admin`.";
+Create, list and revoke tokens on a server, as a user who can read the cluster key, or with a token for `admin`.";
 
 /// Create, list and revoke access tokens.
 #[derive(Debug, Args)]
@@ -44,6 +45,8 @@ enum Verb {
     List,
     /// Revoke an access token: the servers refuse it from now on.
     Revoke(NameArg),
+    /// Print your own access token for the cluster's new key. Run it while the servers still have the old key, too.
+    Repin,
 }
 
 #[derive(Debug, Args)]
@@ -111,6 +114,7 @@ impl TokenArgs {
             Verb::Create(args) => created(&client.create_token(args.request()).await?),
             Verb::List => listed(&client.tokens().await?),
             Verb::Revoke(NameArg { name }) => revoked(&client.revoke_token(&name).await?),
+            Verb::Repin => repinned(session).await?,
         };
         session.end(&report, Exit::OK)
     }
@@ -148,6 +152,36 @@ fn created(answer: &Answer<CreateTokenResponse>) -> Report {
     }
 }
 
+/// Replaces the pin in the user's token. The old pin vouches for the server that names the new one.
+async fn repinned(session: &Session) -> Result<Report, Failure> {
+    let Some(token) = session.own_token.as_ref().filter(|token| token.pin().is_some()) else {
+        return Err(Failure::usage(
+            "access_token_file: name the file of a `q1_` token, or set QUEUE_ACCESS_TOKEN",
+        ));
+    };
+    let Ok(Trust::Authorities(authorities)) = Trust::parse(&session.client.authorities().await?)
+    else {
+        return Err(Failure::new(
+            Exit::FAILED,
+            "bad_answer",
+            "`GET /ca` answered no certificate: check --addr",
+        ));
+    };
+    let repinned = token.with_pin(&tls::pin_of(&authorities[0]));
+    let is_changed = repinned != *token;
+    let next = if is_changed {
+        "store it in place of the old one, and restart its programs"
+    } else {
+        "nothing: it has the pin of the server's first key"
+    };
+    Ok(Report {
+        json: json!({ "secret": repinned, "changed": is_changed }).to_string().into(),
+        items: None,
+        plain: vec![repinned.as_str().to_owned()],
+        table: Table::of_pairs([("secret", Cell::from(repinned.as_str())), ("next", next.into())]),
+    })
+}
+
 fn listed(answer: &Answer<TokensResponse>) -> Report {
     let (tokens, now_ms) = (&answer.value.tokens, now_ms());
     Report {
@@ -155,22 +189,24 @@ fn listed(answer: &Answer<TokensResponse>) -> Report {
         items: Some(items_of(&answer.body, "tokens")),
         plain: tokens.iter().map(|token| token.name.to_string()).collect(),
         table: Table::list(
-            ["TOKEN", "SCOPES", "QUEUES", "CREATED", "EXPIRES"],
+            ["TOKEN", "SCOPES", "QUEUES", "CREATED", "EXPIRES", "LAST USED"],
             tokens.iter().map(|token| row(token, now_ms)),
         ),
     }
 }
 
-fn row(token: &TokenInfo, now_ms: u64) -> [Cell; 5] {
+fn row(token: &TokenInfo, now_ms: u64) -> [Cell; 6] {
     let scopes: Vec<&str> = token.scopes.iter().map(|scope| scope.as_str()).collect();
     let expires = token.expires_at_ms.map_or("never".to_owned(), |at_ms| dated(at_ms, now_ms));
     let queues: Vec<&str> = token.queues.iter().map(QueuePattern::as_str).collect();
+    let used = token.last_used_at_ms.map_or("never".to_owned(), |at_ms| from_now(at_ms, now_ms));
     [
         (&token.name).into(),
         scopes.join(", ").into(),
         if queues.is_empty() { "all".into() } else { queues.join(", ").into() },
         dated(token.created_at_ms, now_ms).into(),
         expires.into(),
+        if token.exposed { Cell::bad(format!("{used}; exposed")) } else { used.into() },
     ]
 }
 

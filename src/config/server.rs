@@ -125,6 +125,7 @@ impl Resolver<'_> {
             self.check_exposure();
         }
         self.check_gossip_key();
+        self.check_certificate();
         let join: Option<Vec<String>> =
             self.text("join").map(|join| parse::list(join).map(str::to_owned).collect());
         let bootstrap = join.clone().and_then(|join| self.bootstrap(&name, join));
@@ -219,6 +220,23 @@ impl Resolver<'_> {
                  create a key with `queue keygen FILE` and set that file on every node, or use `--gossip off`"
             );
             self.fault("gossip_key_file", reason, None);
+        }
+    }
+
+    /// Requires the settings that a certificate from elsewhere depends on.
+    fn check_certificate(&mut self) {
+        let needs = [
+            ("tls_cert_file", "tls_key_file"),
+            ("tls_key_file", "tls_cert_file"),
+            ("tls_cert_file", "cluster_key_file"),
+        ];
+        for (key, needed) in needs {
+            if self.text(key).is_some_and(|file| !file.is_empty()) && self.text(needed) == Some("")
+            {
+                let reason =
+                    format!("requires `{needed}`: set --{} FILE, too", needed.replace('_', "-"));
+                self.fault(key, reason, self.origin(key));
+            }
         }
     }
 

@@ -209,6 +209,11 @@ server_settings! {
     /// servers and clients, and a new cluster is closed: it requires encryption and access tokens. Give the same file to all
     /// servers, and to nobody else.
     cluster_key_file: Option<PathBuf> = Open("/etc/quorate/servers.key"), Text("FILE", parse::text);
+    /// File with a certificate that browsers trust, followed by those of its CAs (PEM). The server uses it for the names that it
+    /// has, and reads it again when it changes. Requires `tls_key_file` and `cluster_key_file`.
+    tls_cert_file: Option<PathBuf> = Open("/etc/quorate/fullchain.pem"), Text("FILE", parse::text);
+    /// File with the private key of `tls_cert_file` (PEM).
+    tls_key_file: Option<PathBuf> = Open("/etc/quorate/privkey.pem"), Text("FILE", parse::text);
     /// Host names of this server behind a proxy on the same machine, such as `queue.example.org`. A server that listens on
     /// 127.0.0.1 answers only requests to localhost, to IP addresses and to these names. Web pages from these hosts may
     /// call it, too.

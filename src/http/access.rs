@@ -104,10 +104,14 @@ impl Caller {
     }
 
     /// Whether the answer may have the keys of the gossip. With them, its holder could declare servers and workers dead.
-    pub(super) fn may_gossip(&self) -> bool {
-        let has_token = self.reach == Reach::Everywhere || self.file_scope.is_some();
-        let sees_all = self.permission().map_or(has_token, Permission::has_all_queues);
-        self.peer.is_encrypted && sees_all && self.must_have(&[Scope::Work, Scope::Claim]).is_ok()
+    pub(super) fn may_gossip(&self, access: &AccessControl) -> bool {
+        let may_claim_all = match &self.token {
+            Some(token) => {
+                token.permission.may_claim_all() && access.token_of(&token.secret).is_some()
+            }
+            None => self.reach == Reach::Everywhere || self.file_scope >= Some(Scope::Work),
+        };
+        self.peer.is_encrypted && may_claim_all
     }
 
     #[cfg(test)]
@@ -120,6 +124,8 @@ impl Caller {
             secret: SecretHash([0; 32]),
             created_at: WallMs::default(),
             expires_at: None,
+            last_used_at: None,
+            is_exposed: false,
         };
         let here = [127, 0, 0, 1].into();
         Self::with_token(Peer { from: here, to: here, is_encrypted: true }, Arc::new(token))
@@ -133,14 +139,20 @@ pub(super) async fn check(
     Route { path, scopes: wanted, .. }: &Route,
     headers: &HeaderMap,
 ) -> Result<Caller, Failure> {
+    let given = headers.get(AUTHORIZATION).and_then(|given| given.to_str().ok());
+    let is_exposed = !peer.is_encrypted && given.and_then(pin_in).is_some();
+    if let Some(token) = given.filter(|_| is_exposed).and_then(AccessToken::of_cluster)
+        && let Some(token) = site.handle.access().token_of(&hash(&token))
+    {
+        site.token_use.note_exposure(&site.handle, token);
+    }
     if wanted.is_empty() {
         return Ok(Caller::unnamed(peer, Reach::Machine));
     }
     let is_closed = site.is_closed_to(peer);
     if is_closed && !peer.is_encrypted {
-        return Err(unencrypted().into());
+        return Err(if is_exposed { exposed() } else { unencrypted() }.into());
     }
-    let given = headers.get(AUTHORIZATION).and_then(|given| given.to_str().ok());
     let file = site.access.as_ref();
     if let Some(scope) = file.zip(given).and_then(|(file, given)| file.scope_of(given)) {
         let file_scope = Some(scope);
@@ -148,14 +160,19 @@ pub(super) async fn check(
         return caller.must_have(wanted).map(|()| caller).map_err(Into::into);
     }
     if let Some(token) = given.and_then(AccessToken::of_cluster) {
-        if !peer.is_encrypted && given.is_some_and(has_pin) {
+        if is_exposed {
             return Err(exposed().into());
         }
         let secret = hash(&token);
         if site.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
             return Ok(Caller::unnamed(peer, Reach::Everywhere));
         }
-        let caller = Caller::with_token(peer, token_in_cluster(site, secret).await?);
+        let token = token_in_cluster(site, secret).await?;
+        site.token_use.note_use(&site.handle, &token);
+        if let Some(tls) = &site.tls {
+            tls.note_pin(&token.name, || given.and_then(pin_in));
+        }
+        let caller = Caller::with_token(peer, token);
         caller.must_have(wanted)?;
         let sees_all = caller.permission().is_none_or(Permission::has_all_queues);
         if !sees_all && !is_about_single_jobs(path) {
@@ -191,9 +208,10 @@ async fn token_in_cluster(site: &Site, secret: SecretHash) -> Result<Arc<TokenRe
     view.value.ok_or_else(|| unknown().into())
 }
 
-fn has_pin(given: &str) -> bool {
+/// The pin of the token in the header `Authorization`.
+fn pin_in(given: &str) -> Option<String> {
     let token = given.split_once(' ').and_then(|(_, token)| AccessToken::parse(token.trim()).ok());
-    token.is_some_and(|token| token.pin().is_some())
+    token?.pin().map(str::to_owned)
 }
 
 /// The caller's name in the audit: that of its access token, or `file:SCOPE` for a token in the access file.

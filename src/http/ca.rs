@@ -1,11 +1,14 @@
 //! The server's certificates, and `GET /ca`, which shows those of their authorities.
 
 use std::{
+    collections::BTreeMap,
     fmt,
-    sync::{Arc, PoisonError, RwLock},
+    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard},
+    time::Duration,
 };
 
-use tls::{ClusterKey, ServerIdentity};
+use tls::{ClusterKey, OutsideCertificate, ServerIdentity};
+use tokio::time::Instant;
 use tokio_rustls::rustls::ServerConfig;
 
 use super::{
@@ -14,12 +17,16 @@ use super::{
     call::Call,
 };
 use crate::{
-    queue::SecretHash,
-    wire::{AccessToken, ApiError, Code},
+    node::{Handle, Severity, Trouble, TroubleCode},
+    queue::{ACCESS_TOKENS_MAX, SecretHash, TokenName, WallMs},
+    wire::{AccessToken, ApiError, Code, for_people},
 };
 
 /// The media type of PEM.
 pub(super) const PEM: &str = "application/x-pem-file";
+
+/// The most tokens that a trouble names.
+const NAMED_MAX: usize = 5;
 
 /// Lets clients use TLS. Clones share the certificates.
 #[derive(Clone)]
@@ -28,12 +35,18 @@ pub struct Tls(Arc<RwLock<Certificates>>);
 #[derive(Clone)]
 struct Certificates {
     config: Arc<ServerConfig>,
+    identity: ServerIdentity,
+    outside: Option<OutsideCertificate>,
     /// The certificates of the authorities, as PEM.
     authorities: String,
     /// The pin of the first authority, for new access tokens.
     pin: String,
     /// The hashes of the operator's token, for each key.
     operators: Vec<SecretHash>,
+    /// When the server began to use these keys.
+    since: Instant,
+    /// The last use of each token with another pin than the first, since then.
+    other_pins: Arc<Mutex<BTreeMap<TokenName, Instant>>>,
 }
 
 impl Tls {
@@ -44,35 +57,134 @@ impl Tls {
     pub fn new(keys: &[ClusterKey], identity: &ServerIdentity) -> Self {
         Self(Arc::new(RwLock::new(Certificates {
             config: Arc::new(identity.for_clients()),
+            identity: identity.clone(),
+            outside: None,
+            since: Instant::now(),
+            other_pins: Arc::default(),
             authorities: keys.iter().map(ClusterKey::authority_pem).collect(),
             pin: keys[0].pin().to_owned(),
             operators: keys.iter().filter_map(operator).collect(),
         })))
     }
 
-    /// Uses the certificates of `other` for new connections.
+    /// Uses the cluster keys of `other` for new connections.
     pub fn replace(&self, other: &Self) {
-        let certificates = other.now();
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = certificates;
+        let next = other.now().clone();
+        self.change(|now| *now = Certificates { outside: now.outside.take(), ..next });
     }
 
-    fn now(&self) -> Certificates {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+    /// Serves this certificate to new connections that dial one of its names.
+    pub fn set_outside(&self, certificate: OutsideCertificate) {
+        self.change(|now| now.outside = Some(certificate));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Certificates)) {
+        let mut now = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        change(&mut now);
+        if let Some(outside) = now.outside.clone() {
+            now.config = Arc::new(now.identity.for_clients_with(outside));
+        }
+    }
+
+    fn now(&self) -> RwLockReadGuard<'_, Certificates> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn config(&self) -> Arc<ServerConfig> {
-        self.now().config
+        Arc::clone(&self.now().config)
     }
 
     pub(super) fn pin(&self) -> String {
-        self.now().pin
+        self.now().pin.clone()
+    }
+
+    /// Notes the pin with which a token came, while there are several cluster keys.
+    pub(super) fn note_pin(&self, token: &TokenName, pin: impl FnOnce() -> Option<String>) {
+        let now = self.now();
+        if now.operators.len() > 1 && pin().is_some_and(|pin| pin != now.pin) {
+            let mut uses = now.other_pins.lock().unwrap_or_else(PoisonError::into_inner);
+            if uses.len() < ACCESS_TOKENS_MAX || uses.contains_key(token) {
+                uses.insert(token.clone(), Instant::now());
+            }
+        }
+    }
+
+    /// The problems of the certificates: one that expires, and a change of the cluster key that isn't finished.
+    pub(super) fn troubles(&self, handle: &Handle) -> Vec<Trouble> {
+        let now = self.now().clone();
+        let (me, now_ms) = (|| handle.status().raft.me.label, handle.wall_ms());
+        let expiring = now.outside.as_ref().filter(|it| it.renew_at_ms() <= now_ms);
+        let expiring = expiring.map(|certificate| expiry(&me(), certificate, now_ms));
+        expiring
+            .into_iter()
+            .chain((now.operators.len() > 1).then(|| now.key_change(&me(), now_ms)))
+            .collect()
     }
 
     /// Whether this is the operator's token. Always compares all, as for other tokens.
     pub(super) fn is_operator(&self, secret: &SecretHash) -> bool {
-        let operators = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        operators.operators.iter().fold(false, |is_one, operator| is_one | operator.is_same(secret))
+        self.now()
+            .operators
+            .iter()
+            .fold(false, |is_one, operator| is_one | operator.is_same(secret))
     }
+}
+
+impl Certificates {
+    /// Says which tokens still need another key than the first.
+    fn key_change(&self, me: &str, now_ms: u64) -> Trouble {
+        let uses = self.other_pins.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut uses: Vec<_> = uses.iter().map(|(token, at)| (at.elapsed(), token)).collect();
+        uses.sort();
+        let named = uses
+            .iter()
+            .take(NAMED_MAX)
+            .map(|(ago, token)| format!("{token} ({} ago)", shown(*ago)));
+        let finding = if uses.is_empty() {
+            format!(
+                "In the {} since it read them, no token came with the pin of another key than the first",
+                shown(self.since.elapsed())
+            )
+        } else {
+            format!(
+                "Tokens that last came with the pin of another key than the first: {}",
+                named.collect::<Vec<_>>().join(", ")
+            )
+        };
+        let text = format!("{me} has {} cluster keys. {finding}.", self.operators.len());
+        let mend = "Make the new key the first on all servers, and run `queue token repin` for each client. Remove the old key when no \
+                    server sees its pin any more.";
+        let headline = "The change of the cluster key isn't finished";
+        let since = WallMs(now_ms.saturating_sub(self.since.elapsed().as_secs() * 1000));
+        Trouble::new(
+            TroubleCode::KeyChanging,
+            Severity::Warning,
+            me,
+            headline,
+            text,
+            mend.to_owned(),
+        )
+        .dated(Some(since), None)
+    }
+}
+
+fn shown(time: Duration) -> String {
+    for_people(time.as_secs() * 1000)
+}
+
+/// The trouble of a certificate whose renewal is overdue.
+fn expiry(me: &str, certificate: &OutsideCertificate, now_ms: u64) -> Trouble {
+    let (severity, end) = match certificate.expires_at_ms().checked_sub(now_ms) {
+        Some(left_ms) => (Severity::Warning, format!("expires in {}", for_people(left_ms))),
+        None => (Severity::Critical, "has expired".to_owned()),
+    };
+    let headline = format!("The certificate for browsers {end}");
+    let text = format!(
+        "The certificate in `tls_cert_file` of {me} {end}. Browsers refuse an expired one."
+    );
+    let mend = "Replace the files of `tls_cert_file` and `tls_key_file`; the server reads them within seconds.";
+    Trouble::new(TroubleCode::CertificateExpiring, severity, me, &headline, text, mend.to_owned())
+        .dated(Some(WallMs(certificate.renew_at_ms())), None)
 }
 
 fn operator(key: &ClusterKey) -> Option<SecretHash> {
@@ -92,5 +204,5 @@ pub(super) async fn ca(call: Call) -> Result<Response, Failure> {
         let error = "This server has no certificate: it was started without a cluster key.";
         return Err(ApiError::new(Code::NotFound, error).into());
     };
-    Ok(answer::text(PEM, tls.now().authorities))
+    Ok(answer::text(PEM, tls.now().authorities.clone()))
 }

@@ -28,10 +28,11 @@ use super::{
     route::Route,
     routes::{Found, Router},
     shares::Shares,
+    token_use::TokenUse,
 };
 use crate::{
-    node::Handle,
-    queue::Rev,
+    node::{Handle, Overview},
+    queue::{Rev, WallMs},
     wire::{ApiError, Code},
 };
 
@@ -55,9 +56,16 @@ pub(super) struct Site {
     pub(super) tls: Option<Tls>,
     pub(super) shares: Shares,
     pub(super) audit: Recorder,
+    pub(super) token_use: TokenUse,
 }
 
 impl Site {
+    /// The node's overview, with the problems of its certificates.
+    pub(super) fn overview(&self) -> Overview {
+        let of_tls = self.tls.iter().flat_map(|tls| tls.troubles(&self.handle));
+        self.handle.overview().with(of_tls, WallMs(self.handle.agreed_wall_ms()))
+    }
+
     /// Whether a request from there needs TLS and an access token: the cluster is closed, or other machines can reach this
     /// server although its operator didn't accept unprotected calls.
     pub(super) fn is_closed_to(&self, peer: Peer) -> bool {

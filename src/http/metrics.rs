@@ -48,7 +48,7 @@ pub(super) async fn metrics(call: Call) -> Result<Response, Failure> {
     let (totals, wall, dead_letters) = view.value;
     register_jobs(&mut registry, totals, &Waits { ages: handle.ages(), wall }, view.rev);
     register_dead_letters(&mut registry, &dead_letters);
-    register_troubles(&mut registry, &handle.troubles());
+    register_troubles(&mut registry, &call.site.overview().troubles);
     call.site.meters.register(&mut registry);
     let mut text = process::metrics();
     encode(&mut text, &registry).expect("a string takes everything");

@@ -59,6 +59,7 @@ mod shares;
 mod socket;
 mod statistics;
 mod stream;
+mod token_use;
 mod tokens;
 mod voters;
 mod why;

@@ -7,7 +7,7 @@ use super::{
     call::Call,
 };
 use crate::{
-    node::{self, Card, Gossip, Kind, Member},
+    node::{self, Card, Consistency, Gossip, Kind, Member},
     wire::{
         ApiError, Code, Freshness, GossipKeysResponse, MemberKind, MemberState, PeerMember,
         PeersResponse,
@@ -35,12 +35,24 @@ pub(super) async fn peers(call: Call) -> Result<Answer, Failure> {
 /// The keys are as good as those of the servers, so only callers get them who could end leases anyway.
 pub(super) async fn gossip_keys(call: Call) -> Result<Answer, Failure> {
     call.no_query()?;
-    if !call.caller.may_gossip() {
+    let handle = &call.site.handle;
+    let keyring = || handle.gossip().and_then(|gossip| gossip.keyring());
+    let check = || {
         let error =
             "This call requires encryption, and an access token that may claim jobs of all queues.";
-        return Err(ApiError::new(Code::Forbidden, error).into());
+        call.caller
+            .may_gossip(&handle.access())
+            .then_some(())
+            .ok_or_else(|| ApiError::new(Code::Forbidden, error))
+    };
+    check()?;
+    if keyring().is_some() {
+        // A server that is cut off would answer keys that the others no longer use.
+        handle.read(Consistency::Linearizable, call.hold, |_| ()).await?;
     }
-    let keyring = call.site.handle.gossip().and_then(|gossip| gossip.keyring());
+    let keyring = keyring();
+    // The token may have ended meanwhile, and then these are the keys that it must not get.
+    check()?;
     let keys = keyring.map(|keyring| keyring.lines()).unwrap_or_default();
     Ok(Answer::ok(&GossipKeysResponse { keys }).seen(Freshness::Stale))
 }

@@ -525,7 +525,8 @@ fn node() -> Vec<Route> {
             .says("Shows when a quorum of the voters last acknowledged the leader.")
             .query::<LeaseQuery>(&["of"])
             .answers::<LeaseStatus>(),
-        Route::new(Method::GET, "/peers", READ, peers::peers)
+        // Workers find the gossip with it.
+        Route::new(Method::GET, "/peers", &[Scope::Read, Scope::Claim], peers::peers)
             .says("Lists the nodes and workers that gossip knows, as this node sees them.")
             .answers::<PeersResponse>(),
         Route::new(Method::GET, "/gossip/peers", READ, peers::peers)

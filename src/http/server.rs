@@ -31,6 +31,7 @@ use super::{
     shares::Shares,
     socket::ClientSocket,
     stream::Stream,
+    token_use::TokenUse,
 };
 use crate::node::Handle;
 
@@ -122,6 +123,7 @@ pub fn serve_on(
         tls: options.tls,
         shares: Shares::default(),
         audit: Recorder::default(),
+        token_use: TokenUse::default(),
     };
     let builder = builder(&site.limits);
     let front = Arc::new(Front { builder, gate: Gate::new(site), answers_bytes: Arc::default() });

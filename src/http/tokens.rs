@@ -69,5 +69,7 @@ fn shown(token: &TokenRecord) -> TokenInfo {
         bytes_per_second: permission.bytes_per_second,
         created_at_ms: token.created_at.0,
         expires_at_ms: token.expires_at.map(|at| at.0),
+        last_used_at_ms: token.last_used_at.map(|at| at.0),
+        exposed: token.is_exposed,
     }
 }

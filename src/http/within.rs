@@ -160,5 +160,5 @@ pub(super) fn no_job(id: &JobId) -> ApiError {
 
 pub(super) fn all_queues_needed() -> ApiError {
     let error = "This call requires an access token for all queues; yours is for some of them.";
-    ApiError::new(Code::Forbidden, error)
+    ApiError::new(Code::Forbidden, error).with("queues", "all")
 }

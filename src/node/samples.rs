@@ -132,6 +132,7 @@ fn name(command: &Command) -> &'static str {
             Action::RevokeToken(_) => "revoke_token",
             Action::CloseCluster { .. } => "close_cluster",
             Action::Audit(_) => "audit",
+            Action::NoteTokenUse { .. } => "note_token_use",
         },
     }
 }
@@ -232,7 +233,7 @@ fn audit_record() -> AuditRecord {
 }
 
 /// The actions that version 5 of the log added.
-fn actions_since_5() -> [Action; 4] {
+fn actions_since_5() -> [Action; 5] {
     let name = TokenName::parse("t").unwrap();
     let create = CreateToken {
         name: name.clone(),
@@ -250,6 +251,7 @@ fn actions_since_5() -> [Action; 4] {
         Action::RevokeToken(name),
         Action::CloseCluster { is_closed: true },
         Action::Audit(vec![audit_record()]),
+        Action::NoteTokenUse { secret: SecretHash([7; 32]), is_exposed: true },
     ]
 }
 

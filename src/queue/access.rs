@@ -8,7 +8,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Once, Permission, Rejection, State, TokenName, WallMs};
+use super::{Answer, GossipKeys, Once, Permission, Rejection, State, TokenName, WallMs};
 
 /// The maximum number of access tokens.
 pub const ACCESS_TOKENS_MAX: usize = 1000;
@@ -30,6 +30,10 @@ pub struct TokenRecord {
     pub created_at: WallMs,
     /// When the token expires and leaves the state. `None`: never.
     pub expires_at: Option<WallMs>,
+    /// When a server last reported that the token is used. `None`: never.
+    pub last_used_at: Option<WallMs>,
+    /// Whether the token was sent unencrypted, although it is meant for TLS. It then stays exposed.
+    pub is_exposed: bool,
 }
 
 /// An access token to create.
@@ -51,6 +55,8 @@ pub struct AccessControl {
     pub(super) tokens: OrdMap<TokenName, Arc<TokenRecord>>,
     /// Whether the cluster refuses calls without an access token.
     pub is_closed: bool,
+    /// The keys of the gossip, which workers get with their tokens.
+    pub gossip_keys: GossipKeys,
 }
 
 impl AccessControl {
@@ -68,7 +74,9 @@ impl AccessControl {
 
     /// Whether `other` is a copy of this, and neither has changed since. O(1).
     pub fn is_unchanged(&self, other: &Self) -> bool {
-        self.is_closed == other.is_closed && self.tokens.ptr_eq(&other.tokens)
+        self.is_closed == other.is_closed
+            && self.gossip_keys == other.gossip_keys
+            && self.tokens.ptr_eq(&other.tokens)
     }
 }
 
@@ -98,6 +106,9 @@ impl State {
         if let Some(at) = removed.expires_at {
             self.indexes.token_ends.remove(&(at, removed.name.clone()));
         }
+        if removed.permission.may_claim_all() {
+            self.access.gossip_keys.replace(self.clock);
+        }
         Some(removed)
     }
 
@@ -122,6 +133,8 @@ impl State {
             secret: *secret,
             created_at: self.wall,
             expires_at: expires_in_ms.map(|ms| self.wall.after(ms)),
+            last_used_at: None,
+            is_exposed: false,
         });
         Ok(self.finish_access_change())
     }
@@ -131,6 +144,15 @@ impl State {
         let revoked = self.remove_token(name);
         revoked.ok_or_else(|| Rejection::TokenNotFound { token: name.clone() })?;
         Ok(self.finish_access_change())
+    }
+
+    /// Notes that a token was used, unless it has ended. Like the audit, this doesn't change the revision.
+    pub(super) fn note_token_use(&mut self, secret: &SecretHash, is_exposed: bool) -> Answer {
+        if let Some(token) = self.access.token_of(secret) {
+            let (last_used_at, is_exposed) = (Some(self.wall), is_exposed || token.is_exposed);
+            self.store_token(TokenRecord { last_used_at, is_exposed, ..TokenRecord::clone(token) });
+        }
+        Answer::Audited(Once::First)
     }
 
     pub(super) fn close_cluster(&mut self, is_closed: bool) -> Answer {

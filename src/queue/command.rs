@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     AuditRecord, Capacity, Conditions, CreateToken, GroupName, JobId, JobNumber, JobState, Missed,
     NAME_DEFAULT, Overlap, PRIORITY_DEFAULT, Payload, QueueName, RequestId, ScheduleName,
-    SetPlacement, Stamp, Times, Token, TokenName, Version, WallMs, WorkType, WorkerId,
+    SecretHash, SetPlacement, Stamp, Times, Token, TokenName, Version, WallMs, WorkType, WorkerId,
 };
 
 /// One entry of the log: the commands that waited when the leader proposed it, and the leader's clocks. An entry
@@ -450,6 +450,13 @@ pub enum Action {
     },
     /// Adds records to the audit.
     Audit(Vec<AuditRecord>),
+    /// Notes that an access token was used.
+    NoteTokenUse {
+        /// The hash of the token's secret. Its name may belong to another token by now.
+        secret: SecretHash,
+        /// Whether the token was sent unencrypted, although it is meant for TLS.
+        is_exposed: bool,
+    },
 }
 
 /// A change of one job.

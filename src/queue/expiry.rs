@@ -37,6 +37,7 @@ impl State {
             || self.remains.get_min().is_some_and(|first| first.1.until <= self.clock)
             || self.next_forgotten().is_some_and(|due| due <= self.clock)
             || self.next_token_end().is_some_and(|end| end <= self.wall)
+            || self.access.gossip_keys.next_at().is_some_and(|at| at <= self.clock)
     }
 
     /// Returns the time at which the next operation or worker is forgotten.
@@ -81,6 +82,7 @@ impl State {
             || self.forget_operation()
             || self.forget_worker()
             || self.expire_token()
+            || self.access.gossip_keys.take_step(self.clock)
     }
 
     /// Continues work that an earlier step or command started. `false` if nothing is left.

@@ -123,12 +123,14 @@ fn check_workers(state: &State) -> Result<(), Violation> {
     Ok(())
 }
 
-/// The access tokens stay within their limit. Each has its own name and secret.
+/// The access tokens stay within their limit. Each has its own name and secret. Each change of the gossip's key ends.
 fn check_access(state: &State) -> Result<(), Violation> {
     let tokens = &state.access.tokens;
     require("rule 9", tokens.len() <= ACCESS_TOKENS_MAX, || {
         format!("there are {} access tokens, above the limit of {ACCESS_TOKENS_MAX}", tokens.len())
     })?;
+    let keys = state.access.gossip_keys;
+    require("S23", keys.is_sound(), || format!("an old key of the gossip stays in use: {keys:?}"))?;
     let mut secrets = BTreeSet::new();
     for (name, token) in tokens {
         require("S16", *name == token.name, || {

@@ -135,6 +135,9 @@ impl State {
             Action::RevokeToken(token) => self.revoke_token(token),
             Action::CloseCluster { is_closed } => Ok(self.close_cluster(*is_closed)),
             Action::Audit(records) => Ok(self.record(records)),
+            Action::NoteTokenUse { secret, is_exposed } => {
+                Ok(self.note_token_use(secret, *is_exposed))
+            }
         }
     }
 

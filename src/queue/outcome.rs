@@ -163,7 +163,7 @@ pub enum Answer {
     RoomMade(u32),
     /// The answer to the actions that create or revoke an access token, or close or open the cluster.
     AccessChanged(Once),
-    /// The answer to [`super::Action::Audit`].
+    /// The answer to [`super::Action::Audit`] and [`super::Action::NoteTokenUse`].
     Audited(Once),
 }
 

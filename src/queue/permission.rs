@@ -57,6 +57,12 @@ impl Permission {
         self.has_all_queues() || self.queues.iter().any(|pattern| pattern.matches(queue))
     }
 
+    /// Whether calls may claim jobs of all queues. Such a token gets the keys of the gossip.
+    pub fn may_claim_all(&self) -> bool {
+        let claims = |scope: &Scope| matches!(scope, Scope::Claim | Scope::Work | Scope::Admin);
+        self.has_all_queues() && self.scopes.iter().any(claims)
+    }
+
     /// Whether calls may concern all queues.
     pub fn has_all_queues(&self) -> bool {
         self.queues.is_empty()

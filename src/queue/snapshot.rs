@@ -8,9 +8,9 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessControl, Audit, AuditRecord, ClockMs, Conditional, DeadLetterRecord, Edit, Job, JobId,
-    JobNumber, Limits, LostTime, PayloadBytes, Placement, QueueName, QueueRecord, Remains,
-    Remembered, RequestId, Reservation, Rev, Schedule, ScheduleName, ShareName, State,
+    AccessControl, Audit, AuditRecord, ClockMs, Conditional, DeadLetterRecord, Edit, GossipKeys,
+    Job, JobId, JobNumber, Limits, LostTime, PayloadBytes, Placement, QueueName, QueueRecord,
+    Remains, Remembered, RequestId, Reservation, Rev, Schedule, ScheduleName, ShareName, State,
     StoredPayload, TokenRecord, Tombstone, UnknownVersion, Version, WallMs, WorkerId, WorkerRecord,
     attributes::{Read, SharedAttributes, Written},
     invariants::{self, Violation},
@@ -149,6 +149,8 @@ pub enum Record {
         /// The call.
         record: Arc<AuditRecord>,
     },
+    /// The keys of the gossip have changed at least once.
+    GossipKeys(GossipKeys),
 }
 
 /// The values of the state that have no record of their own, and the number of the records that follow.
@@ -281,6 +283,8 @@ impl Image {
         let schedules = self.schedules.values().cloned().map(Box::new).map(Record::Schedule);
         let tokens = self.access.tokens().cloned().map(Box::new).map(Record::Token);
         let closed = self.access.is_closed.then_some(Record::Closed);
+        let gossip_keys =
+            Some(self.access.gossip_keys).filter(|keys| *keys != GossipKeys::default());
         let audit = self.audit.records().map(|(number, record)| {
             let record = Arc::clone(record);
             Record::Audit { number, record }
@@ -289,6 +293,7 @@ impl Image {
         before
             .chain(tokens)
             .chain(closed)
+            .chain(gossip_keys.map(Record::GossipKeys))
             .chain(audit)
             .chain(queues)
             .chain(jobs)
@@ -470,6 +475,10 @@ impl State {
             }
             Record::Token(token) => {
                 self.store_token(*token).map(|token| format!("access token {}", token.name))
+            }
+            Record::GossipKeys(keys) => {
+                self.access.gossip_keys = keys;
+                None
             }
             Record::Closed => {
                 self.access.is_closed = true;

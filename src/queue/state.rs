@@ -217,7 +217,11 @@ impl State {
         let on_clock =
             [next_clock, bounds.next_window(), self.next_burial(), self.next_forgotten()];
         let remains = self.remains.get_min().map(|first| first.1.until);
-        let on_clock = on_clock.into_iter().chain([ready.reservations.ends_at(), remains]);
+        let on_clock = on_clock.into_iter().chain([
+            ready.reservations.ends_at(),
+            remains,
+            self.access.gossip_keys.next_at(),
+        ]);
         Deadlines {
             clock: on_clock.flatten().min(),
             wall: timers.next_wall().into_iter().chain(self.next_token_end()).min(),

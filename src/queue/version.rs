@@ -130,7 +130,8 @@ impl Action {
             Self::CreateToken(_)
             | Self::RevokeToken(_)
             | Self::CloseCluster { .. }
-            | Self::Audit(_) => 5,
+            | Self::Audit(_)
+            | Self::NoteTokenUse { .. } => 5,
         }
     }
 }

@@ -27,7 +27,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let certificate = params.self_signed(&key).expect("all parts are constant and valid");
-        let pin = base32(&Sha256::digest(certificate.der()));
+        let pin = pin_of(certificate.der());
         let server_name = format!("{pin}.quorate.internal");
         Self { issuer: Issuer::new(params, key), certificate, pin, server_name }
     }
@@ -64,6 +64,11 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         Ok(params.signed_by(key, &self.issuer)?.der().clone())
     }
+}
+
+/// Returns the pin of a CA's certificate; see [`crate::ClusterKey::pin`].
+pub fn pin_of(certificate: &CertificateDer<'_>) -> String {
+    base32(&Sha256::digest(certificate))
 }
 
 /// Sets the subject, and dates that hold on every clock.

@@ -15,7 +15,7 @@ pub const KEY_BYTES: usize = 32;
 /// start, so none of them is stored. Its `Debug` shows only the pin.
 pub struct ClusterKey {
     pub(crate) authority: Authority,
-    gossip_key: [u8; KEY_BYTES],
+    hkdf: Hkdf<Sha256>,
     operator_token: String,
 }
 
@@ -24,11 +24,7 @@ impl ClusterKey {
     pub fn derive(secret: &[u8; KEY_BYTES]) -> Self {
         // The labels must never change: a cluster's clients know the pin, and its servers seal gossip for each other.
         let hkdf = Hkdf::<Sha256>::new(Some(b"quorate cluster 1"), secret);
-        let expand = |label: &[u8]| {
-            let mut bytes = [0; KEY_BYTES];
-            hkdf.expand(label, &mut bytes).expect("HKDF-SHA-256 gives up to 8160 bytes");
-            bytes
-        };
+        let expand = |label: &[u8]| expand(&hkdf, label);
         // One in 2^32 numbers isn't a private key of the curve. Then the next number counts.
         let authority_key = (0..=u8::MAX)
             .find_map(|attempt| SigningKey::from_slice(&expand(&[b'c', b'a', attempt])).ok())
@@ -36,7 +32,7 @@ impl ClusterKey {
         let authority = Authority::new(authority_key);
         let operator_token =
             format!("q1_{}_{}", authority.pin(), base32(&expand(b"operator token")));
-        Self { authority, gossip_key: expand(b"gossip of servers"), operator_token }
+        Self { authority, hkdf, operator_token }
     }
 
     /// Returns the pin: the SHA-256 of the CA's certificate (DER) in lower-case base32, 52 characters.
@@ -55,15 +51,21 @@ impl ClusterKey {
         self.authority.pem()
     }
 
-    /// Returns the key that seals the gossip between servers.
-    pub fn gossip_key(&self) -> &[u8; KEY_BYTES] {
-        &self.gossip_key
+    /// Returns the key of the gossip that has this number. Workers get it, and can derive no other key from it.
+    pub fn gossip_key(&self, number: u64) -> [u8; KEY_BYTES] {
+        expand(&self.hkdf, format!("gossip {number}").as_bytes())
     }
 
     /// Returns the access token of the cluster's operator: `q1_PIN_SECRET`.
     pub fn operator_token(&self) -> &str {
         &self.operator_token
     }
+}
+
+fn expand(hkdf: &Hkdf<Sha256>, label: &[u8]) -> [u8; KEY_BYTES] {
+    let mut bytes = [0; KEY_BYTES];
+    hkdf.expand(label, &mut bytes).expect("HKDF-SHA-256 gives up to 8160 bytes");
+    bytes
 }
 
 impl fmt::Debug for ClusterKey {
@@ -82,8 +84,8 @@ mod tests {
         let key = ClusterKey::derive(&[7; KEY_BYTES]);
         assert_eq!(key.pin(), "kuxc3p2za4cilrm3yjjmyll7ge24ie7vsbmf5f7i7dx4olfo5twq");
         assert_eq!(
-            base32(key.gossip_key()),
-            "333b5vtloho7362ju2sbx67hulflwmeef3ntgjay7ycas74pbowq"
+            base32(&key.gossip_key(1)),
+            "gdkoqvv5bwpejvxpbzsmckaets726pnluyrde4buk4yhqwvr3xra"
         );
         let secret = "h5j62ixal5edqjhvfjamceuqicbvqlaaxwtgkyqwboyee2foquva";
         assert_eq!(key.operator_token(), format!("q1_{}_{secret}", key.pin()));

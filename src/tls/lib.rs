@@ -1,7 +1,7 @@
 //! A closed cluster needs one secret, the *cluster key*. Every server derives the same things from it.
 //!
 //! ```text
-//!                  ┌──▶ gossip key      seals the servers' gossip
+//!                  ┌──▶ gossip keys     seal the gossip of servers and workers
 //!  cluster key ────┼──▶ operator token  for `queue` on a server
 //!   (32 bytes)     └──▶ CA ──┬────────▶ pin             tells clients which CA to trust
 //!                            └────────▶ ServerIdentity  a server's certificate, made at its start
@@ -14,9 +14,12 @@
 
 mod authority;
 mod cluster_key;
+mod outside;
 mod peer;
 mod server;
 
+pub use authority::pin_of;
 pub use cluster_key::{ClusterKey, KEY_BYTES};
+pub use outside::{OutsideCertificate, OutsideError};
 pub use peer::node_of;
 pub use server::{Error, PeerConfigs, ServerIdentity};

@@ -16,7 +16,7 @@ use rustls::{
 };
 
 use crate::{
-    ClusterKey,
+    ClusterKey, OutsideCertificate,
     authority::Authority,
     peer::{self, PeerVerifier},
 };
@@ -36,8 +36,10 @@ pub enum Error {
 }
 
 /// A server's certificates, one from the CA of each cluster key. They exist only in memory; each start makes new ones.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct ServerIdentity {
+    /// The IP addresses among the server's hosts.
+    addresses: Vec<IpAddr>,
     certificates: Arc<Certificates>,
     verifier: Arc<PeerVerifier>,
 }
@@ -74,17 +76,35 @@ impl ServerIdentity {
             Ok((authority.server_name().to_owned(), Arc::new(certificate)))
         });
         let certificates = Arc::new(Certificates(certificates.collect::<Result<_, _>>()?));
-        Ok(Self { certificates, verifier: Arc::new(PeerVerifier::new(keys, &provider())) })
+        let addresses = names.iter().filter_map(|name| match name {
+            SanType::IpAddress(address) => Some(*address),
+            _ => None,
+        });
+        Ok(Self {
+            addresses: addresses.collect(),
+            certificates,
+            verifier: Arc::new(PeerVerifier::new(keys, &provider())),
+        })
     }
 
     /// Returns the configuration for clients: TLS 1.3 and 1.2, with HTTP/2 and HTTP/1.1 (ALPN). A client chooses the CA
     /// by SNI, with `PIN.quorate.internal`. All others get the certificate of the first key.
     pub fn for_clients(&self) -> ServerConfig {
+        Self::config(self.certificates.clone())
+    }
+
+    /// Like [`ServerIdentity::for_clients`], but clients that dial a name or an address of `outside` get that certificate.
+    pub fn for_clients_with(&self, outside: OutsideCertificate) -> ServerConfig {
+        let has_address = self.addresses.iter().any(|address| outside.has_name(&(*address).into()));
+        Self::config(Arc::new(WithOutside { own: self.certificates.clone(), outside, has_address }))
+    }
+
+    fn config(certificates: Arc<dyn ResolvesServerCert>) -> ServerConfig {
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .expect("`ring` supports both versions")
             .with_no_client_auth()
-            .with_cert_resolver(self.certificates.clone());
+            .with_cert_resolver(certificates);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         config
     }
@@ -116,7 +136,7 @@ impl ServerIdentity {
     deprecated,
     reason = "only aws-lc-rs has post-quantum key exchange, and it makes the build much larger"
 )]
-fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
@@ -134,6 +154,25 @@ impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let named = self.0.iter().find(|(name, _)| Some(name.as_str()) == hello.server_name());
         Some(named.map_or_else(|| self.first(), |(_, certificate)| certificate.clone()))
+    }
+}
+
+/// The cluster's certificates, and one from elsewhere.
+#[derive(Debug)]
+struct WithOutside {
+    own: Arc<Certificates>,
+    outside: OutsideCertificate,
+    /// Whether `outside` has an address of this server. Clients that dial an address send no name.
+    has_address: bool,
+}
+
+impl ResolvesServerCert for WithOutside {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let is_outside = hello.server_name().map_or(self.has_address, |name| {
+            let is_of_pin = self.own.0.iter().any(|(own, _)| own == name);
+            !is_of_pin && ServerName::try_from(name).is_ok_and(|name| self.outside.has_name(&name))
+        });
+        if is_outside { Some(self.outside.certified.clone()) } else { self.own.resolve(hello) }
     }
 }
 

@@ -47,10 +47,10 @@ impl AccessToken {
         Self(digits.fold(OF_CLUSTER.to_owned(), |text, digits| text + &digits))
     }
 
-    /// The same token of a cluster with the pin of the cluster's CA, for clients that use TLS.
+    /// The same token of a cluster with the pin of the cluster's CA, for clients that use TLS. It replaces an earlier pin.
     #[must_use]
     pub fn with_pin(&self, pin: &str) -> Self {
-        match self.0.strip_prefix(OF_CLUSTER) {
+        match self.clone().without_pin().0.strip_prefix(OF_CLUSTER) {
             Some(random) => Self(format!("{PINNED}{pin}_{random}")),
             None => self.clone(),
         }

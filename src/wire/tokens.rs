@@ -175,6 +175,12 @@ pub struct TokenInfo {
     /// When the token expires, in ms since the Unix epoch; `null` if never.
     #[serde(default)]
     pub expires_at_ms: Option<u64>,
+    /// When the token was last used, in ms since the Unix epoch; `null` if never. Uses in the hour after that aren't noted.
+    #[serde(default)]
+    pub last_used_at_ms: Option<u64>,
+    /// `true` if a client sent this `q1_` token unencrypted, so that others may know it; absent otherwise.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exposed: bool,
 }
 
 /// The answer to `GET /tokens`.

@@ -19,7 +19,7 @@ const LEASE_MS: u64 = 3_600_000;
 const APART: Duration = Duration::from_secs(6);
 
 /// The process of an agent. Dropping it kills the agent and its command.
-struct Agent {
+pub(crate) struct Agent {
     child: Child,
     mark: PathBuf,
 }
@@ -50,7 +50,7 @@ impl Agent {
         agent
     }
 
-    fn with(cluster: &Cluster, name: &str, flags: &[&str], script: &str) -> Self {
+    pub(crate) fn with(cluster: &Cluster, name: &str, flags: &[&str], script: &str) -> Self {
         let mark = PathBuf::new();
         let log = cluster.directory.path().join(format!("{name}.log"));
         let child = Command::new(env!("CARGO_BIN_EXE_queue"))

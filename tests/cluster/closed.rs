@@ -1,12 +1,14 @@
 //! A cluster that was founded with a key: who gets in, and with which rights.
 
+#![expect(clippy::unwrap_used, reason = "these functions are parts of tests")]
+
 use std::{
     fs,
     io::{ErrorKind, Read, Write},
     net::{TcpListener, TcpStream},
     path::{Path, PathBuf},
     process::{Command, Output},
-    sync::Arc,
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
@@ -14,6 +16,7 @@ use serde_json::Value;
 use tls::{ClusterKey, ServerIdentity};
 use tokio_rustls::rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    crypto::ring,
     pki_types::{CertificateDer, pem::PemObject as _},
 };
 
@@ -46,9 +49,9 @@ impl Closed {
         let mut closed = Self { cluster, key_file };
         closed.write_keys(&[FIRST]);
         closed.cluster.start_all();
-        // Until then, the log has a version without tokens.
-        let can_audit = || closed.try_queue(0, None, &["audit"]).status.success().then_some(());
-        closed.cluster.eventually("the new log version is in force", can_audit);
+        for voter in &closed.cluster.voters {
+            assert_eq!(call(in_clear(&voter.http), "GET /work/status", "").0, 403, "it is closed");
+        }
         closed
     }
 
@@ -82,14 +85,9 @@ impl Closed {
 
     /// Opens a connection that trusts the CA of the first key, and has no certificate of its own.
     fn connect(address: &str) -> impl Read + Write {
-        let mut roots = RootCertStore::empty();
-        let pem = key(FIRST).authority_pem();
-        roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap();
-        let provider = ServerIdentity::new(&[key(FIRST)], "n", &[]).unwrap().for_peers().dial;
-        let config = ClientConfig::builder_with_provider(provider.crypto_provider().clone())
-            .with_safe_default_protocol_versions()
-            .unwrap();
-        encrypted(address, Arc::new(config.with_root_certificates(roots).with_no_client_auth()))
+        static CONFIG: LazyLock<Arc<ClientConfig>> =
+            LazyLock::new(|| Arc::new(trusting(&key(FIRST).authority_pem())));
+        encrypted(address, Arc::clone(&CONFIG))
     }
 
     /// The answer of a server to `GET`, as JSON.
@@ -100,6 +98,19 @@ impl Closed {
     }
 }
 
+/// A client that trusts this CA and no other.
+#[expect(deprecated, reason = "aws-lc-rs makes the build much larger")]
+pub(crate) fn trusting(pem: &str) -> ClientConfig {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap();
+    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    config
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth()
+}
+
 pub(crate) fn in_clear(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -108,7 +119,7 @@ pub(crate) fn in_clear(address: &str) -> TcpStream {
 }
 
 fn encrypted(address: &str, config: Arc<ClientConfig>) -> StreamOwned<ClientConnection, TcpStream> {
-    let name = key(FIRST).server_name().to_owned().try_into().unwrap();
+    let name = "localhost".try_into().unwrap();
     StreamOwned::new(ClientConnection::new(config, name).unwrap(), in_clear(address))
 }
 

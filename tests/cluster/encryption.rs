@@ -91,10 +91,6 @@ fn a_cluster_is_closed_and_gets_a_new_key_without_a_failed_request() {
         command.args(words).args(["--addr", &address]).env("QUEUE_CLUSTER_KEY_FILE", &key);
         command.output().expect("it runs")
     };
-    let create = |name: &str| {
-        let output = succeeded(queue(0, &["token", "create", name, "--scope", "work"]));
-        AccessToken::parse(output.trim()).expect("a token")
-    };
     let token = cluster.eventually("the new log version is in force", || {
         let output = queue(0, &["token", "create", "one", "--scope", "work"]);
         output.status.success().then(|| succeeded(output))
@@ -120,8 +116,12 @@ fn a_cluster_is_closed_and_gets_a_new_key_without_a_failed_request() {
         keys(&[&second, &first]);
         reload();
     });
-    // Only the pin has changed in tokens; a new one is as good.
-    let token = create("two");
+    let mut repin = Command::new(QUEUE);
+    repin
+        .args(["token", "repin", "--addr", &cluster.urls()])
+        .env("QUEUE_ACCESS_TOKEN", token.as_str());
+    let token =
+        AccessToken::parse(succeeded(repin.output().expect("it runs")).trim()).expect("a token");
     during(&addresses, Some(&token), || {
         keys(&[&second]);
         reload();

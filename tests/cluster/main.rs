@@ -13,6 +13,7 @@ mod events;
 mod figures;
 mod history;
 mod hostile;
+mod keys;
 mod power;
 mod restore;
 mod rolling;

@@ -17,9 +17,10 @@ const WHO: &[(&str, &str)] = &[
         "GET /work/get/{work_id}, GET /work/status, GET /rates, GET /usage, GET /work/for-node/{node_id}, GET /work/list, GET /work/history, \
          GET /work/count, GET /work/errors, GET /work/why/{work_id}, GET /schedules, GET /schedules/{name}, \
          GET /dead-letters, GET /queues, GET /queues/{name}, GET /queues/{name}/why, GET /workers, \
-         GET /workers/{node_id}, GET /status, GET /election/status, GET /lease/status, GET /peers, GET /gossip/peers, \
+         GET /workers/{node_id}, GET /status, GET /election/status, GET /lease/status, GET /gossip/peers, \
          GET /events, GET /metrics, GET /openapi.json",
     ),
+    ("read claim work admin", "GET /peers"),
     ("add work admin", "POST /work/add, POST /work/add_batch"),
     (
         "claim work admin",

@@ -240,7 +240,7 @@ fn bytes_of_what_version_4_keeps_are_those_of_its_version() {
     assert_eq!(State::restore(decoded).unwrap(), state);
 }
 
-/// Two access tokens, in a cluster that is closed to calls without one.
+/// Two access tokens, in a cluster that is closed to calls without one. A third one's end changes the gossip's key.
 #[test]
 fn bytes_of_access_tokens_are_those_of_version_5() {
     let create = |name: &str, secret, expires_in_ms| {
@@ -256,11 +256,18 @@ fn bytes_of_access_tokens_are_those_of_version_5() {
     };
     let mut state = State::default();
     let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1_000_000) };
+    let mut revoked = create("revoked", 3, None);
+    if let Action::CreateToken(create) = &mut revoked {
+        create.permission.queues.clear();
+    }
     let commands = vec![
         Command::Switch(Version(5)),
         operate(1, create("lasting", 1, None)),
         operate(2, create("passing", 2, Some(500))),
         operate(3, Action::CloseCluster { is_closed: true }),
+        operate(4, Action::NoteTokenUse { secret: SecretHash([1; 32]), is_exposed: true }),
+        operate(5, revoked),
+        operate(6, Action::RevokeToken(TokenName::parse("revoked").unwrap())),
     ];
     for outcome in state.apply(Entry { stamp, commands }).outcomes {
         outcome.result.expect("every command of the history is in order");
@@ -269,7 +276,7 @@ fn bytes_of_access_tokens_are_those_of_version_5() {
     let encoded: Vec<Vec<u8>> =
         records.iter().map(|record| options().serialize(record).unwrap()).collect();
     let all = encoded.concat();
-    assert_eq!((all.len(), xxh3_64(&all)), (603, 14_531_440_800_311_165_210), "{FORMAT}");
+    assert_eq!((all.len(), xxh3_64(&all)), (784, 2_179_104_986_641_134_202), "{FORMAT}");
     let decoded = encoded.iter().map(|bytes| options().deserialize::<Record>(bytes));
     assert_eq!(State::restore(decoded).unwrap(), state);
 }
@@ -351,7 +358,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(5, true),
-        (102_184, 8_423_398_945_803_710_675),
+        (103_349, 15_075_996_697_241_316_026),
         "version 5 with access tokens: {CHANGED}"
     );
     assert_eq!(

@@ -52,6 +52,7 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
     same("the sessions", &state.sessions(), &model.sessions())?;
     same("the schedules", &state.schedules().cloned().collect(), &model.schedules)?;
     same("the tokens", &state.access().tokens().cloned().collect(), &model.tokens)?;
+    same("the gossip's keys", &state.access().gossip_keys.numbers(), &model.gossip_keys[0])?;
     same("whether it is closed", &state.access().is_closed, &model.is_closed)?;
     let audit = state.audit().before(u64::MAX).map(|(number, record)| (number, (**record).clone()));
     let expected: Vec<_> = model.audit.iter().rev().cloned().collect();

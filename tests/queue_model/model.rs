@@ -56,6 +56,10 @@ pub(crate) struct Model {
     pub(crate) memories: Vec<Memory>,
     pub(crate) schedules: Vec<queue::Schedule>,
     pub(crate) tokens: Vec<queue::TokenRecord>,
+    /// The numbers of the gossip's keys: those in use, then those of each later step.
+    pub(crate) gossip_keys: Vec<Vec<u64>>,
+    /// When the keys in use were chosen.
+    gossip_keys_since: u64,
     /// Whether calls without an access token are refused.
     pub(crate) is_closed: bool,
     /// The calls in the audit with their numbers, oldest first.
@@ -221,6 +225,8 @@ impl Model {
             memories: Vec::new(),
             schedules: Vec::new(),
             tokens: Vec::new(),
+            gossip_keys: vec![vec![0]],
+            gossip_keys_since: 0,
             is_closed: false,
             audit: Vec::new(),
             version: 1,

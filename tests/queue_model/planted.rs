@@ -20,9 +20,10 @@ pub(crate) enum Rule {
     NoOverlap,
     RevokedTokensEnd,
     AuditIsBounded,
+    GossipKeyChanges,
 }
 
-const RULES: [Rule; 13] = [
+const RULES: [Rule; 14] = [
     Rule::Needs,
     Rule::Shares,
     Rule::Private,
@@ -36,6 +37,7 @@ const RULES: [Rule; 13] = [
     Rule::NoOverlap,
     Rule::RevokedTokensEnd,
     Rule::AuditIsBounded,
+    Rule::GossipKeyChanges,
 ];
 
 /// Within so many seeds each has to be noticed.

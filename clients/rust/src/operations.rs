@@ -1,5 +1,7 @@
 //! Calls for operators: lists, retries and changes, queues, schedules and workers.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use hyper::Method;
 use serde::de::DeserializeOwned;
@@ -7,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::{
     Answer, Client, ClientError, ListRequest,
     calls::{fresh_request_id, json},
-    transport::Persistence,
+    transport::{Call, Persistence, Rendered},
 };
 use crate::{
     queue::{JobId, QueueName, ScheduleName, TokenName, WorkerId},
@@ -315,6 +317,18 @@ impl Client {
     /// Opens a closed cluster again to calls without an access token.
     pub async fn open_cluster(&self) -> Result<Answer<AccessResponse>, ClientError> {
         self.operate(Method::POST, "/cluster/open").await
+    }
+
+    /// The certificates of the cluster's CAs, as PEM. New tokens have the pin of the first one.
+    pub async fn authorities(&self) -> Result<Bytes, ClientError> {
+        let render = |_| Rendered { path: "/ca".to_owned(), body: Bytes::new() };
+        let call = Call {
+            method: Method::GET,
+            wait: Duration::ZERO,
+            persistence: Persistence::OneRound,
+            render: &render,
+        };
+        Ok(self.transport.call(&call).await?.body)
     }
 
     /// The keys of the cluster's gossip. Requires a token that may claim jobs of all queues.

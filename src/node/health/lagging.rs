@@ -105,7 +105,9 @@ impl LaggingVoters {
         let alive = members.into_iter().filter(|member| member.state == MemberState::Alive);
         let mut cards = alive.filter_map(|member| member.card);
         let card = cards.find(|card| card.raft_id == voter.id)?;
-        (card.raft_address != voter.address).then_some(card.raft_address)
+        // Workers can forge a card, and operators copy this address into a shell.
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || ".:-_[]%".contains(it);
+        Some(card.raft_address).filter(|said| *said != voter.address && said.chars().all(is_plain))
     }
 }
 

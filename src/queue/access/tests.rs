@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Action, Record, state::tests::Bench};
+use crate::{Action, GOSSIP_STEP_MS, QueuePattern, Record, Scope, state::tests::Bench};
 
 fn name(text: &str) -> TokenName {
     TokenName::parse(text).unwrap()
@@ -56,6 +56,47 @@ fn a_token_leaves_at_its_time() {
     bench.pass(1_000);
     assert_eq!(names(&bench.state), ["a"]);
     assert_eq!(bench.state.deadlines().wall, None);
+}
+
+fn create_for(
+    bench: &mut Bench,
+    text: &str,
+    scope: Scope,
+    queues: &[&str],
+    expires_in_ms: Option<u64>,
+) {
+    let Action::CreateToken(mut create) = create(text, text.as_bytes()[0], expires_in_ms) else {
+        unreachable!()
+    };
+    create.permission.scopes.insert(scope);
+    create.permission.queues.extend(queues.iter().map(|queue| QueuePattern::parse(queue).unwrap()));
+    bench.act(Action::CreateToken(create)).unwrap();
+}
+
+// Situation: tokens end that never got the gossip's key, then one that did, and another one during that change. Claim: the keys
+// that these two may have known open nothing in the end, and each step leaves time for workers to follow.
+#[test]
+fn the_gossip_key_changes_when_a_workers_token_ends() {
+    let mut bench = Bench::new();
+    let numbers = |bench: &Bench| bench.state.access().gossip_keys.numbers();
+    create_for(&mut bench, "reader", Scope::Read, &[], None);
+    create_for(&mut bench, "mailer", Scope::Work, &["mail"], None);
+    create_for(&mut bench, "worker", Scope::Claim, &[], None);
+    create_for(&mut bench, "admin", Scope::Admin, &[], Some(GOSSIP_STEP_MS - 1));
+    for (token, expected) in [("reader", &[0][..]), ("mailer", &[0]), ("worker", &[0, 1])] {
+        bench.act(Action::RevokeToken(name(token))).unwrap();
+        assert_eq!(numbers(&bench), expected, "{token}");
+    }
+    for expected in [&[1, 0][..], &[1], &[1, 2], &[2, 1], &[2], &[2]] {
+        let before = numbers(&bench);
+        bench.pass(GOSSIP_STEP_MS - 1);
+        assert_eq!(numbers(&bench), before);
+        bench.pass(1);
+        assert_eq!(numbers(&bench), expected);
+        let image = bench.state.freeze();
+        let records = image.records().map(Ok::<_, std::convert::Infallible>);
+        assert_eq!(State::restore(records).unwrap(), bench.state);
+    }
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Access tokens: few names and secrets, so that they meet.
 
 use queue::{
-    Action, Command, CreateToken, Operation, Permission, RequestId, Scope, SecretHash, TokenName,
+    Action, Command, CreateToken, Operation, Permission, QueuePattern, RequestId, Scope,
+    SecretHash, TokenName,
 };
 
 use super::Generator;
@@ -13,7 +14,17 @@ impl Generator {
         let action = match self.below(20) {
             0..=5 => Action::CreateToken(Box::new(CreateToken {
                 name,
-                permission: Permission { scopes: [Scope::Add].into(), ..Permission::default() },
+                permission: Permission {
+                    scopes: [[Scope::Add, Scope::Manage, Scope::Claim, Scope::Work, Scope::Admin]
+                        [self.below(5) as usize]]
+                    .into(),
+                    queues: self
+                        .one_in(3)
+                        .then(|| QueuePattern::parse("q*").unwrap())
+                        .into_iter()
+                        .collect(),
+                    ..Permission::default()
+                },
                 secret: SecretHash([self.below(20).try_into().unwrap(); 32]),
                 expires_in_ms: self.one_in(2).then(|| u64::from(self.below(2_000))),
             })),
@@ -24,6 +35,10 @@ impl Generator {
                 return;
             }
             11 | 12 => self.audit(),
+            13 | 14 => Action::NoteTokenUse {
+                secret: SecretHash([self.below(20).try_into().unwrap(); 32]),
+                is_exposed: self.one_in(3),
+            },
             _ => return,
         };
         let request_id = RequestId::parse(&format!("tokens-{}", self.on_tokens.len())).unwrap();

@@ -93,6 +93,7 @@ impl Model {
             | Action::CreateToken(_)
             | Action::RevokeToken(_)
             | Action::CloseCluster { .. }
+            | Action::NoteTokenUse { .. }
             | Action::Audit(_) => (false, ""),
         }
     }

@@ -52,6 +52,9 @@ impl Model {
             Action::RevokeToken(token) => self.revoke_token(token),
             Action::CloseCluster { is_closed } => Ok(self.close(*is_closed)),
             Action::Audit(records) => Ok(self.enter_audit(records)),
+            Action::NoteTokenUse { secret, is_exposed } => {
+                Ok(self.note_token_use(secret, *is_exposed))
+            }
         }?;
         self.memories.push(Memory {
             request_id: request_id.clone(),

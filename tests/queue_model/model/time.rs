@@ -35,6 +35,7 @@ impl Model {
             || self.one_memory_gone()
             || self.one_worker_gone()
             || self.one_token_gone()
+            || self.one_gossip_step()
     }
 
     /// One step of what a command or an earlier step began.
@@ -278,13 +279,14 @@ impl Model {
             || [of_jobs, of_windows, of_reservations, of_memories, of_workers, of_results]
                 .into_iter()
                 .any(has_passed)
+            || has_passed(self.next_gossip_step())
             || self.next_of_sessions_over().is_some()
             || self.dependent().is_some()
             || self.jobs.iter().any(|job| job.purge.is_some())
             || (self.graves_left() && (has_passed(burial) || self.next_letter_to_go().is_some()));
         let by_clock =
             [of_jobs, of_windows, of_reservations, of_memories, of_workers, of_results, burial];
-        (by_clock.into_iter().flatten().min(), by_wall, is_behind)
+        (by_clock.into_iter().flatten().chain(self.next_gossip_step()).min(), by_wall, is_behind)
     }
 }
 

@@ -5,10 +5,13 @@ use std::time::Duration;
 use super::{
     Onsets,
     seen::Seen,
-    trouble::Trouble,
+    trouble::{Trouble, in_order},
     words::{count, short, span},
 };
-use crate::node::{parts::Node, peers::Cause};
+use crate::{
+    node::{parts::Node, peers::Cause},
+    queue::WallMs,
+};
 
 /// The state of the cluster in two lines, and all its problems.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +31,15 @@ impl Overview {
         let troubles = onsets.troubles(&seen);
         let headline = troubles.first().map_or("All is well", |first| &first.headline).to_owned();
         Self { headline, summary: format!("{}. {}.", voters(&seen), leader(&seen)), troubles }
+    }
+
+    /// Adds problems that only the server around the node knows.
+    #[must_use]
+    pub fn with(mut self, more: impl IntoIterator<Item = Trouble>, now: WallMs) -> Self {
+        self.troubles.extend(more);
+        let troubles = in_order(self.troubles, now);
+        let headline = troubles.first().map_or(self.headline, |first| first.headline.clone());
+        Self { headline, troubles, ..self }
     }
 }
 

@@ -75,6 +75,8 @@ codes! {
     LeadersLost "leaders_lost" "The leader was lost more than twice in ten minutes.";
     GossipUnreadable "gossip_unreadable" "Gossip arrives that this node can't open.";
     GossipBlocked "gossip_blocked" "Voters answer over TCP, but not over UDP.";
+    CertificateExpiring "certificate_expiring" "The certificate in `tls_cert_file` expires soon, or has expired.";
+    KeyChanging "key_changing" "This node has several cluster keys.";
     JobsFailing "jobs_failing" "The jobs of a queue keep failing.";
     QueueUnattended "queue_unattended" "No worker takes the jobs of a queue.";
     ScheduleLate "schedule_late" "A schedule can't add its job.";
@@ -104,7 +106,8 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    pub(super) fn new(
+    /// Describes a problem. A long headline is cut.
+    pub fn new(
         code: TroubleCode,
         severity: Severity,
         subject: &str,
@@ -117,7 +120,8 @@ impl Trouble {
     }
 
     /// The same problem, with the times at which it began and last grew.
-    pub(super) fn dated(self, since: Option<WallMs>, grew_at: Option<WallMs>) -> Self {
+    #[must_use]
+    pub fn dated(self, since: Option<WallMs>, grew_at: Option<WallMs>) -> Self {
         Self { since, grew_at, ..self }
     }
 }

@@ -1,0 +1,270 @@
+//! The secrets of a closed cluster change: its key, its tokens, the key of its gossip, and a certificate for browsers.
+
+#![expect(clippy::unwrap_used, reason = "these functions are parts of tests")]
+
+use std::{fs, path::Path, process::Command, sync::Arc};
+
+use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
+use serde_json::{Value, json};
+use tokio_rustls::rustls::{ClientConnection, StreamOwned};
+
+use crate::{
+    agents::Agent,
+    closed::{Closed, FIRST, QUEUE, bearer, call, in_clear, key, trusting},
+    support::Cluster,
+};
+
+/// Each byte of the key that replaces the first one.
+const SECOND: u8 = 0x7a;
+
+/// The text of a server's trouble with this code, if it has one.
+fn trouble(closed: &Closed, server: usize, code: &str) -> Option<String> {
+    let status = closed.queue(server, None, &["status", "-o", "json"]);
+    let status: Value = serde_json::from_str(&status).unwrap();
+    let found = status["troubles"].as_array().unwrap().iter().find(|it| it["code"] == code)?;
+    Some(found["text"].as_str().unwrap().to_owned())
+}
+
+/// api 1.closed.repin
+#[test]
+fn a_client_gets_the_new_pin_itself_and_status_says_who_has_not() {
+    let closed = Closed::start();
+    let reload = |keys: &[u8], with: &str| {
+        closed.write_keys(keys);
+        (0..3).for_each(|server| drop(closed.queue(server, Some(with), &["reload"])));
+    };
+    let old = closed.token("mailer", &["--scope", "add"]);
+    let changing = |server| trouble(&closed, server, "key_changing");
+    assert_eq!(changing(0), None);
+    reload(&[FIRST, SECOND], key(FIRST).operator_token());
+    assert_eq!(closed.queue(0, Some(&old), &["token", "repin"]), old, "the first key is the same");
+    reload(&[SECOND, FIRST], key(FIRST).operator_token());
+
+    let new = closed.queue(0, Some(&old), &["token", "repin"]);
+    assert_eq!(new, old.replace(key(FIRST).pin(), key(SECOND).pin()));
+    closed.queue(0, Some(&new), &["add"]);
+    closed.queue(1, Some(&old), &["add"]);
+    assert!(changing(0).unwrap().contains("no token came"), "{:?}", changing(0));
+    assert!(changing(1).unwrap().contains(": mailer ("), "{:?}", changing(1));
+    let of_operator = closed.try_queue(0, None, &["token", "repin"]);
+    assert_eq!((of_operator.status.code(), &*of_operator.stdout), (Some(2), &[][..]));
+
+    reload(&[SECOND], key(SECOND).operator_token());
+    closed.queue(1, Some(&new), &["add"]);
+    assert!(!closed.try_queue(1, Some(&old), &["add"]).status.success());
+    assert_eq!(changing(1), None);
+}
+
+// Situation: n3 is stolen with the key, and the thief makes a token for himself. The operator goes the steps of the manual. Claim:
+// neither the old secrets under the new pin nor the stolen server get in, and no job is lost.
+/// api 1.closed.theft
+#[test]
+fn after_a_theft_no_old_secret_works() {
+    let mut closed = Closed::start();
+    let tokens = ["mailer", "thief"].map(|name| closed.token(name, &["--scope", "admin"]));
+    closed.queue(0, Some(&tokens[0]), &["add", "--id", "kept"]);
+
+    (0..2).for_each(|server| closed.cluster.kill(server));
+    closed.write_keys(&[SECOND]);
+    (0..2).for_each(|server| closed.cluster.start(server));
+    (0..2).for_each(|server| closed.cluster.wait_ready(server));
+    let is_refused = || {
+        (0..2).any(|server| {
+            closed.cluster.log(server).contains("no certificate from this cluster's CA")
+        })
+    };
+    closed.cluster.eventually("the stolen server is refused", || is_refused().then_some(()));
+    closed.queue(0, None, &["remove-voter", "n3"]);
+    for name in closed.queue(0, None, &["token", "list"]).lines() {
+        closed.queue(0, None, &["token", "revoke", name]);
+    }
+
+    let new = closed.token("mailer", &["--scope", "work"]);
+    for server in 0..2 {
+        // This also makes the server apply all revocations.
+        closed.queue(server, Some(&new), &["get", "kept"]);
+        for old in tokens.iter().map(String::as_str).chain([key(FIRST).operator_token()]) {
+            let forged = old.replace(key(FIRST).pin(), key(SECOND).pin());
+            let refused = closed.try_queue(server, Some(&forged), &["get", "kept"]);
+            let reason = String::from_utf8_lossy(&refused.stderr);
+            assert!(reason.contains("Unknown access token"), "{reason}");
+        }
+    }
+}
+
+/// api 1.tokens.used
+#[test]
+fn the_list_says_which_tokens_are_used_and_which_are_exposed() {
+    let closed = Closed::start();
+    let [exposed, _, used] =
+        ["exposed", "unused", "used"].map(|name| closed.token(name, &["--scope", "read"]));
+    let (status, said) =
+        call(in_clear(&closed.cluster.voters[1].http), "GET /status", &bearer(Some(&exposed)));
+    assert!(status == 403 && said.contains("replace it"), "{said}");
+    closed.get(1, "/work/status", &used);
+    // The server may not have known the token yet.
+    call(in_clear(&closed.cluster.voters[1].http), "GET /health", &bearer(Some(&exposed)));
+    let listed = || closed.get(2, "/tokens", key(FIRST).operator_token())["tokens"].clone();
+    let noted = closed.cluster.eventually("another server knows of both", || {
+        Some(listed()).filter(|all| all[0]["exposed"] == true && all[2]["last_used_at_ms"].is_u64())
+    });
+    assert_eq!(
+        json!([noted[1]["last_used_at_ms"], noted[1]["exposed"], noted[2]["exposed"]]),
+        json!([null, null, null])
+    );
+    let table = closed.queue(2, None, &["token", "list", "-o", "table"]);
+    assert!(table.contains("; exposed"), "{table}");
+    for server in 0..3 {
+        closed.get(server, "/work/status", key(FIRST).operator_token());
+        closed.get(server, "/work/status", &used);
+    }
+    closed.queue(2, None, &["add"]);
+    assert_eq!(listed(), noted, "further uses cost no write");
+}
+
+// Situation: a worker holds a job, and another token for claims is revoked. A second worker has kept the gossip's key in a file.
+// Claim: the old key opens nothing after a minute, and the worker with a valid token keeps its job all the time.
+/// api 1.gossip.revoked
+#[test]
+fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
+    let mut cluster = Cluster::stopped(Path::new(QUEUE), &[], &[]);
+    // This is loopback, too, but servers take it for an address that others reach, and seal their gossip.
+    cluster.set_peer_host("[::ffff:127.0.0.1]");
+    let closed = Closed::of(cluster);
+    let (cluster, operator) = (&closed.cluster, key(FIRST).operator_token().to_owned());
+    let file = |name: &str, text: &str| {
+        let path = cluster.directory.path().join(name);
+        fs::write(&path, text).unwrap();
+        path.display().to_string()
+    };
+    let [valid, revoked] =
+        ["valid", "revoked"].map(|name| closed.token(name, &["--scope", "claim"]));
+    let keys = || closed.get(0, "/gossip/keys", &valid)["keys"].clone();
+    let old = keys()[0].clone();
+    let is_seen = |worker: &str, state: &str| {
+        let is_so = |server| {
+            let peers = closed.get(server, "/peers", &operator);
+            peers["peers"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .any(|it| it["node_id"] == worker && it["state"] == state)
+        };
+        cluster.eventually(&format!("{worker} is {state}"), || (0..3).all(is_so).then_some(()));
+    };
+    let token_file = file("valid.token", &valid);
+    closed.queue(0, None, &["add", "--id", "held"]);
+    let _honest = Agent::with(
+        cluster,
+        "honest",
+        &["--access-token-file", &token_file],
+        "while kill -0 $PPID; do sleep 1; done",
+    );
+    let job = || closed.get(0, "/work/get/held", &operator);
+    cluster.eventually("the job runs", || (job()["state"] == "running").then_some(()));
+    let kept = file("kept.key", old.as_str().unwrap());
+    let _thief = Agent::with(
+        cluster,
+        "thief",
+        &["--access-token-file", &token_file, "--gossip-key-file", &kept],
+        "true",
+    );
+    is_seen("honest", "alive");
+    is_seen("thief", "alive");
+
+    closed.queue(0, None, &["token", "revoke", "revoked"]);
+    assert_eq!(closed.get(0, "/gossip/keys", &revoked)["code"], "unauthorized");
+    let new = cluster.eventually("a new key opens", || keys().get(1).cloned());
+    assert_eq!(keys(), json!([old, new]));
+    for expected in [json!([new, old]), json!([new])] {
+        cluster.eventually("the next step", || {
+            // Each look is a TLS handshake.
+            std::thread::park_timeout(std::time::Duration::from_millis(500));
+            (keys() == expected).then_some(())
+        });
+    }
+    is_seen("thief", "down");
+    is_seen("honest", "alive");
+    let job = job();
+    assert_eq!(
+        (&job["state"], job["attempts"].as_array().unwrap().len()),
+        (&json!("running"), 1),
+        "{job}"
+    );
+}
+
+// Situation: the servers have a certificate for `queue.test` that has expired; it is renewed, the certificate before its key.
+// Claim: only clients that dial this name get it, and the new one is served without a restart.
+/// api 1.closed.certificate
+#[test]
+fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let authority = KeyPair::generate().unwrap();
+    let browser = Arc::new(trusting(&params.self_signed(&authority).unwrap().pem()));
+    let issuer = Issuer::new(params, authority);
+    let issue = |until| {
+        let mut params = CertificateParams::new(["queue.test".to_owned()]).unwrap();
+        params.not_after = date_time_ymd(until, 1, 1);
+        let own = KeyPair::generate().unwrap();
+        (params.signed_by(&own, &issuer).unwrap().pem(), own.serialize_pem())
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let [chain, own] =
+        ["chain.pem", "key.pem"].map(|name| directory.path().join(name).display().to_string());
+    let (expired, renewed) = (issue(2000), issue(2200));
+    fs::write(&chain, &expired.0).unwrap();
+    fs::write(&own, &renewed.1).unwrap();
+    let flags = ["--tls-cert-file", &chain, "--tls-key-file", &own];
+
+    let refusal = |flags: &[&str]| {
+        let mut serve = Command::new(QUEUE);
+        let output = serve
+            .args(["serve", "--data-dir"])
+            .arg(directory.path().join("unused"))
+            .args(flags)
+            .output()
+            .unwrap();
+        assert_eq!(output.status.code(), Some(2));
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let said = refusal(&flags[..2]);
+    assert!(
+        said.contains("requires `tls_key_file`") && said.contains("requires `cluster_key_file`"),
+        "{said}"
+    );
+    let key_file = directory.path().join("cluster.key").display().to_string();
+    fs::write(&key_file, "11".repeat(32)).unwrap();
+    let said = refusal(&[&flags[..], &["--cluster-key-file", &key_file]].concat());
+    assert!(
+        said.contains("tls_key_file: ") && said.contains("the certificate's private key"),
+        "{said}"
+    );
+
+    fs::write(&own, &expired.1).unwrap();
+    let closed = Closed::of(Cluster::stopped(Path::new(QUEUE), &[], &flags));
+    let dial = |config, name: &'static str| {
+        let session = ClientConnection::new(config, name.try_into().unwrap()).unwrap();
+        let mut stream = StreamOwned::new(session, in_clear(&closed.cluster.voters[0].http));
+        let shaken = stream.conn.complete_io(&mut stream.sock);
+        shaken.map(|_| call(stream, "GET /", "").0).map_err(|error| error.to_string())
+    };
+    let in_browser = || dial(browser.clone(), "queue.test");
+    let expiring = || trouble(&closed, 0, "certificate_expiring");
+    assert!(expiring().unwrap().contains("has expired"));
+    fs::write(&chain, &renewed.0).unwrap();
+    let is_kept = || closed.cluster.log(0).contains("keeps its last certificate").then_some(());
+    closed.cluster.eventually("the server notices that the key doesn't fit", is_kept);
+    assert!(in_browser().unwrap_err().contains("expired"));
+    fs::write(&own, &renewed.1).unwrap();
+    assert_eq!(
+        closed.cluster.eventually("the new certificate is served", || in_browser().ok()),
+        200
+    );
+    assert_eq!(expiring(), None);
+    closed.queue(0, None, &["reload"]);
+    assert_eq!(in_browser(), Ok(200));
+    for name in ["localhost", "127.0.0.1"] {
+        assert_eq!(dial(Arc::new(trusting(&key(FIRST).authority_pem())), name), Ok(200), "{name}");
+    }
+}
