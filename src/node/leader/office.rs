@@ -125,7 +125,7 @@ impl Office {
         if is_new && self.founds_closed {
             // All founders have the cluster key, and every build that can use it knows this version.
             version = queue::VERSION;
-            self.append(term, &[Command::Switch(Version(version)), close()]).await;
+            self.found_closed(term).await;
         } else if let Some(next) = self.upgrade.next() {
             version = next;
             self.append(term, &[Command::Switch(Version(next))]).await;
@@ -134,6 +134,20 @@ impl Office {
         let take_over = Command::TakeOver(TakeOver { term, lost_ms });
         if version >= take_over.since() {
             self.append(term, &[take_over]).await;
+        }
+    }
+
+    /// Closes a new cluster. Raft may refuse an entry while the quorum is slow, and any other first entry would leave the
+    /// cluster open. So this tries until the entry is applied, or the term is over.
+    async fn found_closed(&self, term: u64) {
+        let commands = [Command::Switch(Version(queue::VERSION)), close()];
+        let commands: Vec<_> = commands.iter().map(codec::encode_command).collect();
+        while let Some(stamp) = self.clock().stamp(term) {
+            let proposed = self.replica.propose(codec::encode_entry(stamp, commands.iter()));
+            if matches!(timeout(COMMIT_PATIENCE, proposed).await, Ok(Ok(_))) {
+                return;
+            }
+            sleep(PAUSE).await;
         }
     }
 
