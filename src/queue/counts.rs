@@ -217,6 +217,27 @@ impl QueueCounts {
         in_order(ended.into_iter().chain(parts))
     }
 
+    /// Returns sets that contain all jobs in these states, and perhaps more jobs. Without states, all sets.
+    pub(super) fn sets_with(&self, states: &[JobState]) -> impl Iterator<Item = &Numbers> {
+        let wants = move |state| states.is_empty() || states.contains(&state);
+        let wants_others = STATES[..FIRST_TERMINAL]
+            .iter()
+            .any(|state| *state != JobState::Pending && wants(*state));
+        let Unfinished { pending, others } = &self.unfinished;
+        let ended = self
+            .ended
+            .iter()
+            .zip(&STATES[FIRST_TERMINAL..])
+            .map(move |(set, state)| (set, wants(*state)));
+        let purged = self.purged.iter().flat_map(|purged| [&purged.pending, &purged.others]);
+        let purged = purged.map(move |set| (set, wants(JobState::Cancelled)));
+        let all = [(pending, wants(JobState::Pending)), (others, wants_others)]
+            .into_iter()
+            .chain(ended)
+            .chain(purged);
+        all.filter_map(|(set, is_wanted)| is_wanted.then_some(set))
+    }
+
     /// Returns the failed jobs.
     pub(super) fn failed(&self) -> &Numbers {
         &self.ended[JobState::Failed as usize - FIRST_TERMINAL]

@@ -10,6 +10,7 @@ use super::{
     JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, State, StoredPayload, WallMs,
     WorkType, WorkerId, errors,
     job::{Job, Phase},
+    numbers::Numbers,
     state::Kept,
 };
 
@@ -57,8 +58,8 @@ pub enum Order {
     NewestFirst,
 }
 
-/// The most leases that one search step sorts. With more leases, a search checks all jobs instead.
-const LEASES_MAX: usize = 5 * SCAN_MAX;
+/// The most jobs from an index that one search step sorts. With more, a search checks all jobs instead.
+const INDEXED_MAX: usize = 5 * SCAN_MAX;
 /// The number of jobs that one search step checks. The limit keeps a filter with few matches from blocking the queue.
 const SCAN_MAX: usize = 10_000;
 /// The size of the payloads that one search step reads, bytes.
@@ -166,7 +167,7 @@ impl State {
         Box::new(numbers.into_iter().map(|number| self.job_numbered(number)))
     }
 
-    /// The jobs that the filter names, or the leased jobs if it allows no others; unsorted. `None` if any job may match.
+    /// The jobs that may match by the filter's ids, or by its queue and states; unsorted. `None` if those are many.
     fn indexed(&self, filter: &Filter) -> Option<Vec<JobNumber>> {
         if !filter.ids.is_empty() {
             let number = |id| match self.find(id)? {
@@ -179,8 +180,22 @@ impl State {
         let held = || self.indexes.holders.values();
         let is_enough = !filter.states.is_empty()
             && filter.states.iter().all(is_leased)
-            && held().map(BTreeSet::len).sum::<usize>() <= LEASES_MAX;
-        is_enough.then(|| held().flatten().map(|(_, number)| *number).collect())
+            && held().map(BTreeSet::len).sum::<usize>() <= INDEXED_MAX;
+        if is_enough {
+            return Some(held().flatten().map(|(_, number)| *number).collect());
+        }
+        let queues = &self.indexes.counts.queues;
+        let sets: Vec<&Numbers> = match &filter.queue {
+            Some(name) => queues
+                .get(name)
+                .into_iter()
+                .flat_map(|queue| queue.sets_with(&filter.states))
+                .collect(),
+            None if filter.states.is_empty() => return None,
+            None => queues.values().flat_map(|queue| queue.sets_with(&filter.states)).collect(),
+        };
+        let is_few = sets.iter().map(|set| set.len()).sum::<usize>() <= INDEXED_MAX;
+        is_few.then(|| sets.into_iter().flat_map(Numbers::iter).map(JobNumber).collect())
     }
 }
 
