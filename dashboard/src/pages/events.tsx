@@ -112,7 +112,7 @@ function Sentence({ event: { type, work_id, node_id, kind, leader_id = "", cause
       {text}{" "}
       {node_id && (
         <a class="soft" href={href("workers", node_id)}>
-          on {node_id}
+          {type === "job_claimed" || type === "job_released" ? "by" : "on"} {node_id}
         </a>
       )}
     </>

@@ -10,7 +10,7 @@ import { Throughput, useHistory } from "../parts/throughput";
 import { Totals } from "../parts/totals";
 import { OpenWarning, Remedy, Since, TroubleItem } from "../parts/troubles";
 import { href } from "../router";
-import { plural } from "../text/format";
+import { number } from "../text/format";
 import { describeChange } from "../text/leader";
 import { Icon } from "../ui/icon";
 import { Panel } from "../ui/layout";
@@ -55,7 +55,7 @@ export function Overview({ status }: { status: NodeStatus }) {
         side={
           rows.length > 0 && (
             <a class="link" href={href("queues")}>
-              Show {plural(work.queue_count ?? rows.length, "queue")}
+              All queues ({number(work.queue_count ?? rows.length)})
             </a>
           )
         }

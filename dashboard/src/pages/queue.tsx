@@ -60,14 +60,6 @@ export function QueuePage({ name }: { name: string }) {
         </Panel>
       )}
       <Throughput history={history} queue={name} />
-      <div class="two">
-        <Panel title="Running" note={queue.leased > 0 && plural(queue.leased, "job")}>
-          {running.length ? <RunningJobs jobs={running} beside="node_id" /> : <Empty title="No job of this queue is running." />}
-        </Panel>
-        <Panel title="Workers">
-          <QueueWorkers name={name} running={running} />
-        </Panel>
-      </div>
       <Panel title="Limits" side={<ActionButton action={editLimits(queue)} />}>
         <dl class="facts columns">
           {LIMIT_NAMES.map((limit) => (
@@ -77,6 +69,14 @@ export function QueuePage({ name }: { name: string }) {
           ))}
         </dl>
       </Panel>
+      <div class="two">
+        <Panel title="Running" note={queue.leased > 0 && plural(queue.leased, "job")}>
+          {running.length ? <RunningJobs jobs={running} beside="node_id" /> : <Empty title="No job of this queue is running." />}
+        </Panel>
+        <Panel title="Workers">
+          <QueueWorkers name={name} running={running} />
+        </Panel>
+      </div>
     </>
   );
 }

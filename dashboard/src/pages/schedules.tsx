@@ -185,7 +185,7 @@ export function SchedulePage({ name }: { name: string }) {
             <ol class="list pairs">
               {times_ms.map((at) => (
                 <li key={at}>
-                  <Time at={at} as="minutes" />
+                  <Time at={at} as={times_ms.some((other) => other % 60_000) ? "seconds" : "minutes"} />
                   <span class="soft">
                     <Time at={at} />
                   </span>

@@ -5,7 +5,7 @@ import { STALE, useLive } from "../api/live";
 import { status } from "../api/status";
 import type { JobState } from "../api/types.gen";
 import { href } from "../router";
-import { elapsed, number } from "../text/format";
+import { duration, number } from "../text/format";
 import { ActionButton } from "../ui/action-button";
 import { Sparkline } from "../ui/chart";
 import { Empty } from "../ui/layout";
@@ -76,7 +76,7 @@ export function QueueTable({ rows, history, hasButtons }: { rows: QueueRow[]; hi
               <td class="n bad">
                 <Count row={row} states={["failed"]} />
               </td>
-              <td class="n">{row.oldest_pending_ms === null ? <span class="faint">–</span> : elapsed(row.oldest_pending_ms)}</td>
+              <td class="n">{row.oldest_pending_ms === null ? <span class="faint">–</span> : duration(row.oldest_pending_ms)}</td>
               {hasButtons && (
                 <td class="n wide">
                   <ActionButton action={toggleQueue(row.queue, row)} />
@@ -107,5 +107,9 @@ function Count({ row: { queue, by_status }, states }: { row: QueueRow; states: J
 export const NoQueues = () => (
   <Empty title="No queues yet. Adding a job creates its queue.">
     <Command text={`queue add mail --payload '{"to": "ann"}'`} />
+    <p>
+      If you started this cluster with <code>queue dev</code>, press <kbd>w</kbd> there to simulate work, and <kbd>l</kbd> to kill the
+      leader.
+    </p>
   </Empty>
 );

@@ -46,7 +46,9 @@ export function Chart({ series, markers = [] }: { series: Series; markers?: Mark
   const hovered = useSignal<number | undefined>(undefined);
   const { from_ms, step_ms, since_ms, gaps, added, completed, failed } = series;
   const steps = completed.length;
-  const scaleUp = Math.max(SCALE_MIN, ...completed, ...(added ?? []));
+  const [mostCompleted, mostAdded] = [Math.max(...completed), Math.max(0, ...(added ?? []))];
+  // One large batch of added jobs would flatten all bars, so its peak is cut off.
+  const scaleUp = Math.max(SCALE_MIN, mostCompleted, mostCompleted ? Math.min(mostAdded, 2 * mostCompleted) : mostAdded);
   const scaleDown = Math.max(SCALE_MIN, ...failed);
   const heightUp = (count: number) => count && Math.max(1, (count / scaleUp) * (HEIGHT_UP - 2));
   const heightDown = (count: number) => count && Math.max(2, (count / scaleDown) * (HEIGHT_DOWN - 2));
@@ -58,9 +60,10 @@ export function Chart({ series, markers = [] }: { series: Series; markers?: Mark
     hovered.value = Math.max(0, Math.min(steps - 1, Math.floor(((clientX - left) / width) * steps)));
   };
   const hasData = (step: number) => step >= 0 && coverageOf(series, step) !== "none";
-  // The line breaks at gaps.
+  // The line breaks at gaps. It leaves out the last step, which is still being counted and would look like a drop.
   const addedPath = added
-    ?.map((count, step) => (hasData(step) ? `${hasData(step - 1) ? "L" : "M"}${step + 0.5} ${HEIGHT_UP - heightUp(count)}` : ""))
+    ?.slice(0, -1)
+    .map((count, step) => (hasData(step) ? `${hasData(step - 1) ? "L" : "M"}${step + 0.5} ${HEIGHT_UP - heightUp(count)}` : ""))
     .join("");
   return (
     <figure class="chart">
