@@ -1219,7 +1219,7 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "POST /election/transfer": ["admin"],
   "GET /events": ["read"],
   "GET /lease/status": ["read"],
-  "GET /peers": ["read"],
+  "GET /peers": ["read","claim"],
   "GET /queues": ["read"],
   "GET /queues/{name}": ["read"],
   "PUT /queues/{name}": ["admin","manage"],
