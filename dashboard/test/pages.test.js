@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import axe from "axe-core";
-import { launchChromium, openPage, press, see } from "./support/browser.js";
+import { changeAnswer, launchChromium, openPage, press, see } from "./support/browser.js";
 import { startCluster } from "./support/cluster.js";
 import { addHostileData, PLACES } from "./support/hostile.js";
 
@@ -68,14 +68,6 @@ test("axe finds nothing on any page or in a dialog", async (t) => {
   }
   assert.deepEqual(violations, []);
 });
-
-/** Changes a node's real answer, for states that take a second machine or a long time to reach. */
-function changeAnswer(page, path, change) {
-  return page.route(`**${path}?*`, async (route) => {
-    const answer = await (await route.fetch()).json();
-    await route.fulfill({ json: { ...answer, ...change(answer) } });
-  });
-}
 
 test("a chart shows a gap as missing data, not as zero", async (t) => {
   const page = await openPage(t, browser, cluster.page);

@@ -1,7 +1,7 @@
 // At 3 a.m., 200 jobs have failed with three errors. The page says what, since when and why, and fixes the right ones.
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { launchChromium, openPage, press, see } from "./support/browser.js";
+import { changeAnswer, launchChromium, openPage, press, see } from "./support/browser.js";
 import { addFailedJobs, finishJobs, startCluster } from "./support/cluster.js";
 
 let cluster, browser;
@@ -64,4 +64,16 @@ test("a filter limits a bulk action, and is in the link", async (t) => {
   await press(page, "Retry 40 jobs");
   await see(page, "40 jobs retried");
   assert.deepEqual([await failed("Gone"), await failed("VAT")], [0, 17]);
+});
+
+test("the headline's error is listed, even among larger groups", async (t) => {
+  const errors = ["timeout", "refused", "too large", "not found", "forbidden"];
+  await addFailedJobs(cluster, "noisy", 15, (index) => errors[index % 5]);
+  await addFailedJobs(cluster, "payments", 1, () => "card declined");
+  const page = await openPage(t, browser);
+  // Which of several troubles is the worst is the server's decision.
+  await changeAnswer(page, "/status", ({ troubles }) => ({ troubles: troubles.filter(({ subject }) => subject === "payments") }));
+  await page.goto(cluster.page);
+  await see(page.locator(".errors li").first(), "card declined");
+  await page.unrouteAll({ behavior: "wait" });
 });

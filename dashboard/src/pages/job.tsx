@@ -129,7 +129,7 @@ function Summary({ job: { state, attempts, ended_at_ms, added_at_ms, run_at_ms }
 
 /** Links to the other jobs with the same error, so that one diagnosis fixes all of them. */
 function SameError({ groupId }: { groupId: string }) {
-  const [group] = useErrorGroups({ error_group: groupId }, 1).groups;
+  const [group] = useErrorGroups({ error_group: groupId }).groups;
   if (!group || group.count < 2) return null;
   const query = groupQuery(group);
   return (

@@ -40,7 +40,7 @@ export function Overview({ status }: { status: NodeStatus }) {
       <div class="troubles">
         {worst && !isAboutFailedJobs(worst) && <Remedy trouble={worst} />}
         <RecentChange changes={changes} />
-        <ErrorGroups limit={5} />
+        <ErrorGroups limit={5} firstQueue={worst?.subject} />
         {others
           .filter((trouble) => !isAboutFailedJobs(trouble))
           .map((trouble) => (

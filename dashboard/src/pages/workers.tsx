@@ -14,7 +14,6 @@ import { Command, Time } from "../ui/text";
 
 const WORKERS_MAX = 200;
 const JOBS_PER_WORKER = 4;
-const ERRORS_MAX = 5;
 const LONG_JOB_MS = 10_000;
 const SILENT_MS = 60_000;
 const POLLING = { everyMs: 4_000, changesWith: "time" } as const;
@@ -102,7 +101,7 @@ function Capacity({ worker: { capacity = {} }, jobs }: { worker: Worker; jobs: J
 export function WorkerPage({ name: node_id }: { name: string }) {
   const { data: worker, error } = useLive("GET /workers/{node_id}", { node_id, ...STALE }, POLLING);
   const jobs = useRunningJobs({ node_id }, 500);
-  const hasErrors = useErrorGroups({ node_id }, ERRORS_MAX + 1).groups.length > 0;
+  const hasErrors = useErrorGroups({ node_id }).groups.length > 0;
   if (!worker)
     return (
       <>
@@ -138,7 +137,7 @@ export function WorkerPage({ name: node_id }: { name: string }) {
       </Panel>
       {hasErrors && (
         <Panel title="Jobs that failed on this worker">
-          <ErrorGroups conditions={{ node_id }} limit={ERRORS_MAX} />
+          <ErrorGroups conditions={{ node_id }} limit={5} />
         </Panel>
       )}
     </>

@@ -11,10 +11,12 @@ import { Time } from "../ui/text";
 
 type Conditions = { queue?: string; node_id?: string; error_group?: string };
 
-export function useErrorGroups(conditions: Conditions, limit: number) {
+const GROUPS_MAX = 30;
+
+export function useErrorGroups(conditions: Conditions) {
   const { data, error } = useLive(
     "GET /work/errors",
-    { ...conditions, limit, ...STALE },
+    { ...conditions, limit: GROUPS_MAX, ...STALE },
     { everyMs: 4_000, changesWith: failedCount.value, isEnabled: failedCount.value > 0 },
   );
   return { groups: data?.errors ?? [], error };
@@ -24,13 +26,16 @@ export function useErrorGroups(conditions: Conditions, limit: number) {
 export const groupQuery = ({ id }: ErrorGroup, conditions: Conditions = {}) =>
   new URLSearchParams({ state: "failed", ...conditions, error_group: id });
 
-export function ErrorGroups({ conditions = {}, limit }: { conditions?: Conditions; limit: number }) {
-  const { groups, error } = useErrorGroups(conditions, limit + 1);
+/** Shows the largest groups. Those with jobs of `firstQueue` come first, whatever their size. */
+export function ErrorGroups({ conditions = {}, limit, firstQueue = "" }: { conditions?: Conditions; limit: number; firstQueue?: string }) {
+  const { groups, error } = useErrorGroups(conditions);
+  const rank = ({ queues = {} }: ErrorGroup) => (Object.hasOwn(queues, firstQueue) ? 0 : 1);
+  const shown = groups.toSorted((one, other) => rank(one) - rank(other)).slice(0, limit);
   if (!groups.length) return <ErrorBox error={error} />;
   return (
     <div>
       <ul class="errors">
-        {groups.slice(0, limit).map((group) => (
+        {shown.map((group) => (
           <Group key={group.id} group={group} conditions={conditions} />
         ))}
       </ul>

@@ -60,3 +60,11 @@ export async function fill(page, values) {
       .getByLabel(new RegExp(`^${label}`))
       .fill(value);
 }
+
+/** Changes a node's real answer, for states that are hard to reach on purpose. */
+export function changeAnswer(page, path, change) {
+  return page.route(`**${path}?*`, async (route) => {
+    const answer = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...answer, ...change(answer) } });
+  });
+}
