@@ -34,7 +34,11 @@ export async function openPage(test, browser, url, options = {}) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, ...options });
   const problems = [];
   page.on("pageerror", (error) => problems.push(error.message));
-  page.on("dialog", (dialog) => problems.push(`alert: ${dialog.message()}`));
+  page.on("dialog", (dialog) => {
+    problems.push(`alert: ${dialog.message()}`);
+    // An open alert would block the page, and the test with it.
+    dialog.dismiss().catch(() => {});
+  });
   page.on("console", (message) => {
     // Some tests provoke failed calls. Only a malformed one is always a bug.
     const isFailedCall = /^Failed to load resource(?!.*status of 400)/.test(message.text());
