@@ -34,7 +34,7 @@ export function selected(jobs: Job[]): Target {
   return {
     where: { work_ids: ids, state: [...new Set(jobs.map(({ state }) => state))] },
     title: plural(ids.length, "job"),
-    command: (...words) => (ids.length === 1 ? command(...words, ...ids) : `for id in ${ids.join(" ")}; do ${command(...words)} $id; done`),
+    command: (...words) => command(...words, ...ids),
   };
 }
 

@@ -81,7 +81,7 @@ function EventRow({ event }: { event: Event }) {
         <Sentence event={event} />
       </span>
       {event.queue && (
-        <a class="soft" href={href("queues", event.queue)}>
+        <a class="soft wide" href={href("queues", event.queue)}>
           {event.queue}
         </a>
       )}

@@ -61,7 +61,7 @@ export function Throughput({ history, queue, markers }: { history: History; queu
       {series ? <Chart series={series} markers={markers} /> : <ErrorBox error={history.error} />}
       {series && (
         <dl class="facts inline">
-          <Fact name="Per second">
+          <Fact name="Per second, lately">
             {perSecond(series.added)} <span class="soft">added,</span> {perSecond(series.completed)} <span class="soft">completed</span>
           </Fact>
           <Fact name="Wait time">{percentiles(series.wait_ms)}</Fact>

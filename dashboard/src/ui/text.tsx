@@ -41,7 +41,17 @@ export function CopyButton({ text, label }: { text: string; label: string }) {
 export function Command({ text }: { text: string }) {
   return text ? (
     <div class="command">
-      <code>{text}</code>
+      <code>
+        {text.split(/( +)/).map((part, index) =>
+          part.startsWith("-") ? (
+            <span key={index} class="word">
+              {part}
+            </span>
+          ) : (
+            part
+          ),
+        )}
+      </code>
       <CopyButton text={text} label="Copy the command" />
     </div>
   ) : null;
