@@ -27,6 +27,7 @@ use super::{
 use crate::{
     client::Client,
     config::{Format, ProcessEnvironment},
+    wire::TransferRequest,
 };
 
 /// How often the servers are asked and the screen is updated.
@@ -115,6 +116,7 @@ impl Console {
         for address in &cluster.addresses {
             said.push(listen_to(address).await?);
         }
+        keep_the_dashboard(&cluster).await?;
         let work = Work::new(&cluster.addresses);
         Ok(Self { cluster, said, work, is_freezing: false })
     }
@@ -184,6 +186,18 @@ impl Console {
         }
         Ok(())
     }
+}
+
+/// Makes sure that the first server doesn't lead. Users open the dashboard there, and it should stay when they kill the leader.
+async fn keep_the_dashboard(cluster: &LocalCluster) -> Result<(), Failure> {
+    let [_, second, ..] = &cluster.voters[..] else { return Ok(()) };
+    let client =
+        client(&cluster.addresses[..1], ANSWER_WITHIN, Duration::ZERO, &Credentials::default())?;
+    if client.election_status().await.is_ok_and(|election| election.value.is_leader) {
+        // If this fails, the page links to the other servers.
+        drop(client.transfer(&TransferRequest { to: second.name.clone() }).await);
+    }
+    Ok(())
 }
 
 /// Asks a server for its status repeatedly, as long as the receiver exists.

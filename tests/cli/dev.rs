@@ -87,9 +87,13 @@ fn no_node_outlives_a_dev_that_was_killed() {
 fn a_key_kills_the_leader_and_no_call_fails() {
     let user = User::new();
     let mut terminal = Terminal::run(&user, &format!("dev --port {}", port(2)));
-    for (wanted, key) in
-        [("work    off", "w"), ("0 of ", "l"), ("(cause: ", "w"), ("jobs done, 0 of ", "q")]
-    {
+    for (wanted, key) in [
+        ("work    off", "w"),
+        ("0 of ", "l"),
+        ("killed", ""),
+        ("(cause: ", "w"),
+        ("jobs done, 0 of ", "q"),
+    ] {
         terminal.wait_for(wanted);
         terminal.press(key);
     }
