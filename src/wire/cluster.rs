@@ -103,7 +103,7 @@ pub struct NodeStatus {
     /// The node's archive of finished jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveStatus>,
-    /// The `headline` of the first trouble, or `All is well`. Older versions don't have this field.
+    /// The `headline` of the first trouble; without one, usually `All is well`. Older versions don't have this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub headline: Option<String>,
     /// The voters and the leader in one line, for people. Older versions don't have this field.

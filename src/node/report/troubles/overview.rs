@@ -29,7 +29,8 @@ impl Overview {
         node.queues.maybe_look();
         let seen = Seen::of(node);
         let troubles = onsets.troubles(&seen);
-        let headline = troubles.first().map_or("All is well", |first| &first.headline).to_owned();
+        let headline =
+            troubles.first().map_or_else(|| without_trouble(&seen), |first| first.headline.clone());
         Self { headline, summary: format!("{}. {}.", voters(&seen), leader(&seen)), troubles }
     }
 
@@ -41,6 +42,14 @@ impl Overview {
         let headline = troubles.first().map_or(self.headline, |first| first.headline.clone());
         Self { headline, troubles, ..self }
     }
+}
+
+/// A silent voter only becomes a trouble after a while, so that a restart raises no alarm. Until then, not all is well either.
+fn without_trouble(seen: &Seen) -> String {
+    let silent = seen.voters.iter().find(|voter| voter.is_silent);
+    silent.map_or("All is well".to_owned(), |voter| {
+        format!("Work goes on without {}", short(&voter.label))
+    })
 }
 
 fn voters(seen: &Seen) -> String {
@@ -75,8 +84,10 @@ mod tests {
     fn silent_voters_are_not_counted_as_alive() {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
         assert_eq!(voters(&seen), "3 voters, all alive");
+        assert_eq!(without_trouble(&seen), "All is well");
         seen.voters[2].is_silent = true;
         assert_eq!(voters(&seen), "2 of 3 voters alive");
+        assert_eq!(without_trouble(&seen), "Work goes on without n3");
     }
 
     #[test]
