@@ -59,7 +59,8 @@ async fn work(job: Claimed) -> Result<Value, Failure> {
     Ok(json!({"attempt": job.attempt}))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+// One thread computes and another may print a panic's backtrace, so the server in this process needs more.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
     let site = Site::start().await;
     let client = client(&site);
