@@ -122,7 +122,7 @@ fn expression(fields: &mut Fields<'_>, name: &str) -> Result<Option<String>, Api
 
 fn job(fields: &mut Fields<'_>) -> Result<AddRequest, ApiError> {
     let Some(raw) = fields.raw("job").filter(|raw| raw.get() != "null") else {
-        return Ok(AddRequest::default());
+        return AddRequest::of_fields(Fields::none());
     };
     let inner = Fields::of_raw(raw).map_err(|_| ApiError::invalid("job", "must be an object"))?;
     // The short form isn't supported here, because a typo would affect every job.
