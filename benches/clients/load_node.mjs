@@ -26,7 +26,7 @@ async function adds(what, callers, add) {
   say(what, (count * 1000) / (performance.now() - begun));
 }
 
-/** Has a worker work for a while; `start(function, places)` returns how to end it. */
+/** Has a worker work for a while; `start(function, places)` returns how to end it. Returns how many jobs it did. */
 async function works(what, start) {
   const [places, lasts] = WORK[what];
   const waits = [];
@@ -50,6 +50,7 @@ async function works(what, start) {
     say("async work, wait p99, ms", waits[Math.floor(waits.length * 0.99)]);
   } else say(`async work, ${what}`, (done * 1000) / lasted);
   await stop();
+  return count;
 }
 
 async function quorate({ Client, Worker }) {
@@ -87,5 +88,6 @@ await adds(`add, ${CALLERS} tasks`, CALLERS, add);
 const begun = performance.now();
 await addAll(JOBS);
 say("add, all in one call", (JOBS * 1000) / (performance.now() - begun));
-for (const what of Object.keys(WORK)) await works(what, start);
+// The jobs are replaced, so that the next worker doesn't run out of them.
+for (const what of Object.keys(WORK)) await addAll(await works(what, start));
 await close();

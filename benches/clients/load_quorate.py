@@ -28,10 +28,11 @@ async def adds_of_tasks() -> None:
 
 
 def work(kind: str, what: str, places: int) -> None:
-    """Work on jobs with a function, or with a coroutine."""
+    """Work on jobs with a function, or with a coroutine. Then replace them, so that the next worker doesn't run out of jobs."""
     meter = Meter(what, kind, JOBS, lambda: worker.stop())
     worker = quorate.Worker(meter.work if kind == "work" else meter.work_async, "work", concurrency=places)
     worker.run()
+    queue.add_all([PAYLOAD] * meter.jobs_begun(), queue="work")
 
 
 queue = quorate.Client()

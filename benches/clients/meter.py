@@ -70,6 +70,10 @@ class Meter:
             await asyncio.sleep(self._lasts)
         self._finish()
 
+    def jobs_begun(self) -> int:
+        """Return how many jobs the worker has begun."""
+        return len(self._begins)
+
     def _begin(self) -> None:
         now = time.perf_counter()
         self._begins.append(now)
