@@ -1,8 +1,13 @@
-//! A program with the Rust client: ROLE …, with the roles, arguments and lines of `worker.py`.
+//! A program with the Rust client: ROLE …, with the roles, arguments and lines of `worker.py`. The role `wait` measures as
+//! `throughput` does for the other clients.
 
 #![expect(clippy::print_stdout, reason = "its output is what the scripts read")]
 
-use std::{env, error::Error, time::Duration};
+use std::{
+    env,
+    error::Error,
+    time::{Duration, Instant},
+};
 
 use quorate_client::{
     Claimed, Client, Coalescing, Failure, Worker,
@@ -10,7 +15,7 @@ use quorate_client::{
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
-    sync::watch,
+    sync::{mpsc, watch},
     task::JoinSet,
     time::sleep,
 };
@@ -54,6 +59,33 @@ async fn add(client: Client, queue: String, seconds: f64) -> Result<(), Box<dyn 
     Ok(())
 }
 
+/// Adds jobs that take this long, and prints how long a worker with one place waits between two of them.
+async fn wait(client: Client, queue: &str, lasts: Duration) -> Result<(), Box<dyn Error>> {
+    const JOBS: usize = 300;
+    for _ in 0..JOBS {
+        client.add(AddRequest { queue: Some(queue.parse()?), ..AddRequest::new(&())? }).await?;
+    }
+    let (tell, mut told) = mpsc::channel(JOBS);
+    let work = move |_: Claimed| {
+        let tell = tell.clone();
+        async move {
+            let begun = Instant::now();
+            sleep(lasts).await;
+            _ = tell.try_send((begun, Instant::now()));
+            Ok::<_, Failure>(())
+        }
+    };
+    let mut times = Vec::new();
+    let all_done =
+        async { while times.len() < JOBS && told.recv_many(&mut times, JOBS).await > 0 {} };
+    let claim = ClaimRequest { queues: vec![queue.parse()?], ..ClaimRequest::new("rust".parse()?) };
+    Worker::new(&client, claim).run_until(work, all_done).await?;
+    let mut waits: Vec<Duration> = times.windows(2).map(|pair| pair[1].0 - pair[0].1).collect();
+    waits.sort_unstable();
+    println!("wait p50 {:?}, p99 {:?}", waits[waits.len() / 2], waits[waits.len() * 99 / 100]);
+    Ok(())
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt()
@@ -63,11 +95,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .init();
     let arguments: Vec<String> = env::args().skip(1).collect();
     let [role, queue, number, lease @ ..] = arguments.as_slice() else {
-        return Err("worker add QUEUE SECONDS, or worker work QUEUE CONCURRENCY [LEASE]".into());
+        return Err(
+            "worker add|wait QUEUE SECONDS, or worker work QUEUE CONCURRENCY [LEASE]".into()
+        );
     };
     let client = Client::from_env()?;
     if role == "add" {
         return add(client, queue.clone(), number.parse()?).await;
+    }
+    if role == "wait" {
+        return wait(client, queue, Duration::try_from_secs_f64(number.parse()?)?).await;
     }
     let lease_ms = lease
         .first()
