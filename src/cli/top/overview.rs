@@ -202,7 +202,7 @@ fn wrapped(text: &str, columns: usize) -> impl Iterator<Item = String> + use<> {
     for word in readable(text).split_whitespace() {
         match lines.last_mut() {
             Some(line) if line.chars().count() + word.chars().count() < columns => {
-                line.extend([" ", word])
+                line.extend([" ", word]);
             }
             _ => lines.push(word.to_owned()),
         }
