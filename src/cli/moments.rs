@@ -86,7 +86,8 @@ mod tests {
         ] {
             assert_eq!(read(text).as_deref(), expected, "{text}");
         }
-        let hours_ago = now_ms() - moment("2h").unwrap();
+        let then = moment("2h").unwrap();
+        let hours_ago = now_ms() - then;
         assert!((7_200_000..7_260_000).contains(&hours_ago), "{hours_ago}");
         assert!(moment("soon").unwrap_err().contains("`2h`"));
     }
