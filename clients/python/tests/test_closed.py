@@ -24,8 +24,8 @@ def closed(tmp_path_factory):
     with pytest.MonkeyPatch.context() as environment:
         environment.setenv("QUEUE_CLUSTER_KEY_FILE", str(key))
         server = Server(folder)
-    make = [program(), "token", "create", "tests", "--scope", "work", "-o", "plain", "--addr", server.address]
-    token = subprocess.run(make, check=True, capture_output=True, text=True).stdout.strip()
+        make = [program(), "token", "create", "tests", "--scope", "work", "-o", "plain", "--addr", server.address]
+        token = subprocess.run(make, check=True, capture_output=True, text=True).stdout.strip()
     yield server.address, token
     server.kill()
 

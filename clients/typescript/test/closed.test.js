@@ -20,10 +20,10 @@ before(async () => {
   queue("keygen", "--cluster", key);
   process.env["QUEUE_CLUSTER_KEY_FILE"] = key;
   server = await startServer();
-  delete process.env["QUEUE_CLUSTER_KEY_FILE"];
   caFile = join(folder, "ca.pem");
   writeFileSync(caFile, queue("ca", "--cluster-key-file", key));
   token = queue("token", "create", "tests", "--scope", "work", "-o", "plain", "--addr", server.url);
+  delete process.env["QUEUE_CLUSTER_KEY_FILE"];
 });
 
 after(async () => {
