@@ -15,6 +15,10 @@ from quorate import aio
 OTHER = f"q1_{'a' * 52}_secret-of-another-cluster"
 
 
+def without_pin(token):
+    return "q0_" + token.split("_", 2)[2]
+
+
 @pytest.fixture(scope="module")
 def closed(tmp_path_factory):
     """A server with a cluster key, and an access token for it."""
@@ -71,13 +75,13 @@ def test_the_environment_has_the_token(closed, monkeypatch):
         client.add(1, queue="closed")
 
 
-@pytest.mark.parametrize("has_token", [False, True])
-def test_a_file_names_the_authority(closed, authority, has_token):
+@pytest.mark.parametrize("has_pin", [False, True])
+def test_a_file_names_the_authority(closed, authority, has_pin):
     address, token = closed
     # The token names a CA, too, which doesn't count then. It makes the client use TLS all the same.
-    access = {"access_token": token} if has_token else {}
-    address = address if has_token else address.replace("http:", "https:")
-    with quorate.Client(address, ca_file=authority, **access) as client:
+    if not has_pin:
+        address, token = address.replace("http:", "https:"), without_pin(token)
+    with quorate.Client(address, ca_file=authority, access_token=token) as client:
         job = client.add(1, queue="authority", lease=2)
         (held,) = client.claim("authority")
         # The process that keeps the lease trusts the same CA.
@@ -92,7 +96,7 @@ def test_the_system_has_authorities(closed, authority, monkeypatch):
         client.add(1)
     monkeypatch.setenv("SSL_CERT_FILE", str(authority))
     for ca_file in (None, "system"):
-        with quorate.Client(address, ca_file=ca_file) as client:
+        with quorate.Client(address, ca_file=ca_file, access_token=without_pin(closed[1])) as client:
             client.add(1, queue="closed")
 
 

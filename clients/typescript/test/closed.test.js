@@ -14,6 +14,7 @@ import { startServer } from "quorate/testing";
 const queue = (...words) => execFileSync(process.env["QUEUE_BIN"] ?? "queue", words, { encoding: "utf8" }).trim();
 const folder = mkdtempSync(join(tmpdir(), "quorate-closed-"));
 let [server, token, caFile] = [];
+const withoutPin = () => ({ addresses: server.url.replace("http:", "https:"), accessToken: token.replace(/^q1_[^_]+_/, "q0_") });
 
 before(async () => {
   const key = join(folder, "cluster.key");
@@ -49,10 +50,10 @@ test("another cluster gets no token", async () => {
   await client.close();
 });
 
-for (const hasToken of [false, true]) {
-  test(`a file names the authority, ${hasToken ? "and a token another" : "without a token"}`, async () => {
+for (const hasPin of [false, true]) {
+  test(`a file names the authority, ${hasPin ? "and a token another" : "and the token none"}`, async () => {
     // A token with a pin has the client use TLS all the same.
-    const options = hasToken ? { addresses: server.url, accessToken: token } : { addresses: server.url.replace("http:", "https:") };
+    const options = hasPin ? { addresses: server.url, accessToken: token } : withoutPin();
     const client = new Client({ ...options, caFile });
     await client.add(1, { queue: "authority", leaseMs: 2000 });
     const [job] = await client.claim({ queues: ["authority"] });
@@ -78,7 +79,7 @@ test("a certificate that isn't accepted is explained", async (context) => {
 
 test("the system has authorities", async () => {
   process.env["SSL_CERT_FILE"] = caFile;
-  const client = new Client({ addresses: server.url.replace("http:", "https:"), caFile: "system" });
+  const client = new Client({ ...withoutPin(), caFile: "system" });
   delete process.env["SSL_CERT_FILE"];
   await client.add(1, { queue: "closed" });
   await client.close();
