@@ -1,5 +1,6 @@
 //! The audit before and after the faults: no node may lose or repeat a call in it (S24).
 
+use hyper::Method;
 use jepsen_like::watch::{Audited, Record};
 use serde_json::Value;
 
@@ -15,7 +16,7 @@ const FIELDS: [&str; 5] = ["number", "at_ms", "node_id", "method", "path"];
 pub(crate) fn begin(cluster: &Cluster, token: &str) -> Result<Vec<Value>, Failure> {
     let path = format!("/tokens/{token}");
     cluster.eventually("the audit has the end of an access token", || {
-        let audit = cluster.control.get(cluster.nodes[0].http, AUDIT)?;
+        let audit = audit(cluster, 0, AUDIT)?;
         let calls = audit["calls"].as_array()?;
         let has_end = calls.iter().any(|call| call["path"] == path.as_str());
         has_end.then(|| calls.iter().filter(|call| !is_refused(call)).map(named).collect())
@@ -30,10 +31,9 @@ pub(crate) fn finish(
 ) -> Result<(), Failure> {
     let number = |call: &Value| call[0].as_u64().unwrap_or(0);
     let next = before.iter().map(number).max().unwrap_or(0) + 1;
-    for node in &cluster.nodes {
+    for (index, node) in cluster.nodes.iter().enumerate() {
         let read = |path: &str| {
-            let audit =
-                cluster.eventually("the audit is read", || cluster.control.get(node.http, path))?;
+            let audit = cluster.eventually("the audit is read", || audit(cluster, index, path))?;
             let calls = audit["calls"].as_array().into_iter().flatten();
             Ok::<Vec<_>, Failure>(calls.map(named).collect())
         };
@@ -46,6 +46,12 @@ pub(crate) fn finish(
         recorder.watch(|t| Some(Record::Audited(Audited { t, node, calls, kept })));
     }
     Ok(())
+}
+
+/// Asks a node from its own machine, because other machines need a token for the audit.
+fn audit(cluster: &Cluster, node: usize, path: &str) -> Option<Value> {
+    let answer = cluster.ask_at_home(node, (Method::GET, path), &Value::Null)?;
+    answer.is_ok().then(|| answer.json())
 }
 
 fn is_refused(call: &Value) -> bool {
