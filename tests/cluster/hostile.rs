@@ -3,6 +3,7 @@
 use std::{
     io::{Read as _, Write as _},
     net::{Shutdown, TcpStream},
+    path::Path,
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
@@ -22,9 +23,11 @@ const ROUNDS: usize = 40;
 const WARM_UP: usize = 5;
 /// Clients at each port that have sent one byte and no more.
 const DAWDLERS: usize = 20;
-/// What a node's memory may be more after all rounds than after the warm-up: the allocator's slack. Ten times
-/// as much is sent to it meanwhile.
-const GROWTH_MAX_BYTES: u64 = 24 << 20;
+/// How much a server's memory may grow after the warm-up. Forty times as much is sent to the server meanwhile.
+const GROWTH_MAX_BYTES: u64 = 10 << 20;
+/// Makes the allocator return freed memory at once, and in small pages. Otherwise, resident memory includes up to
+/// 30 MB that is free.
+const EXACT_MEMORY: [&str; 2] = ["MIMALLOC_PURGE_DELAY", "MIMALLOC_ALLOW_THP"];
 /// Between two jobs of the one that means well.
 const PACE: Duration = Duration::from_millis(20);
 /// Everybody hears of their end within this, the dawdlers aside.
@@ -115,7 +118,9 @@ fn round(cluster: &Cluster, chance: &mut TestRunner) {
 // Claim: each of those jobs is added at the first call, all voters live, and none has grown.
 #[test]
 fn who_means_ill_costs_nobody_a_request_and_no_memory_that_stays() {
-    let mut cluster = Cluster::of_three();
+    let environment = EXACT_MEMORY.map(|name| (name, "0".to_owned()));
+    let mut cluster = Cluster::stopped(Path::new(env!("CARGO_BIN_EXE_queue")), &environment, &[]);
+    cluster.start_all();
     let addresses = cluster.addresses();
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
