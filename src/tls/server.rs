@@ -137,7 +137,10 @@ impl ServerIdentity {
     reason = "only aws-lc-rs has post-quantum key exchange, and it makes the build much larger"
 )]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    // Not P-384, which rustls would prefer. It costs a server over 1 ms for each stranger, and most clients another round
+    // trip. These two groups are as strong as the certificates, and TLS 1.3 requires P-256 of every client.
+    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
+    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
 
 /// A certificate for each cluster key, in their order, with the name by which clients choose it.

@@ -122,7 +122,11 @@ impl Trust {
 
 #[expect(deprecated, reason = "aws-lc-rs makes the build much larger")]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    use ring::kx_group::{SECP256R1, SECP384R1, X25519};
+
+    // A handshake takes another round trip unless the server accepts the first group.
+    let kx_groups = vec![X25519, SECP256R1, SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
 
 /// Accepts the servers of one cluster, which send the certificate of their CA along.

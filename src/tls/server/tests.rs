@@ -1,6 +1,6 @@
 use rustls::{
-    CertificateError, ClientConnection, Connection, Error, RootCertStore, ServerConnection,
-    SupportedProtocolVersion,
+    CertificateError, ClientConnection, Connection, Error, HandshakeKind, RootCertStore,
+    ServerConnection, SupportedProtocolVersion,
     pki_types::{CertificateDer, ServerName},
     version::{TLS12, TLS13},
 };
@@ -89,6 +89,21 @@ fn clients_choose_the_authority_by_name() {
         let by_address = connect(&client, &server, name("127.0.0.1"));
         assert_eq!(by_address.is_ok(), key.pin() == self::key(1).pin(), "the first is the default");
     }
+}
+
+// Situation: a client offers groups as browsers and OpenSSL do. Claim: the server takes the first, and needs no second hello.
+#[test]
+fn a_handshake_takes_one_round_trip() {
+    let mut provider = (*provider()).clone();
+    provider.kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP384R1];
+    let mut roots = RootCertStore::empty();
+    roots.add(key(1).authority.der().clone()).unwrap();
+    let config = ClientConfig::builder_with_provider(Arc::new(provider));
+    let config = config.with_protocol_versions(&[&TLS13]).unwrap();
+    let client = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
+    let server = Arc::new(server(&[1]).for_clients());
+    let [client, _] = connect(&client, &server, name("127.0.0.1")).unwrap();
+    assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full));
 }
 
 #[test]
