@@ -63,7 +63,9 @@ pub(super) fn draw(job: &JobId, attempt: u32, bound: u64) -> u64 {
 /// key.
 pub(super) fn key_of(id: &str, hash: u64) -> u64 {
     // The lowest 5 bits are enough to distinguish the characters of generated ids.
-    let first = id.bytes().take(8).fold(0, |first, letter| first << 5 | u64::from(letter & 31));
+    let pack = |letters: &[u8]| letters.iter().fold(0, |first, it| first << 5 | u64::from(it & 31));
+    // With a known length, the compiler needs no loop.
+    let first = id.as_bytes().first_chunk::<8>().map_or_else(|| pack(id.as_bytes()), |it| pack(it));
     first << 32 | hash & u64::from(u32::MAX)
 }
 

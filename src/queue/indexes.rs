@@ -123,7 +123,7 @@ impl Indexes {
     /// job from the ready jobs. Requires that all jobs are indexed.
     pub(super) fn link(&mut self, jobs: &OrdMap<JobNumber, Arc<Job>>) {
         let job_of = |id: &JobId| {
-            self.places.of(id).find_map(|place| match place {
+            self.places.find(id, |place| match place {
                 Place::Job(number) => jobs.get(&number).filter(|job| job.id == *id),
                 Place::Tombstone(_) => None,
             })

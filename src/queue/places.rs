@@ -35,6 +35,13 @@ impl Places {
         first.into_iter().chain(self.others_of(key)).map(Packed::place)
     }
 
+    /// Returns the first result of `pick` for the places of [`Places::of`].
+    pub(super) fn find<T>(&self, id: &JobId, pick: impl Fn(Place) -> Option<T>) -> Option<T> {
+        let key = key(id);
+        let first = self.first.get(&key)?.place();
+        pick(first).or_else(|| self.others_of(key).map(Packed::place).find_map(pick))
+    }
+
     fn others_of(&self, key: u64) -> impl Iterator<Item = Packed> {
         // There are hardly ever any, and a range lookup costs more than a key lookup.
         let others = (!self.others.is_empty()).then(|| self.others.range((key, Packed(0))..));

@@ -50,14 +50,14 @@ impl State {
 
     fn beat(&mut self, beat: &Beat, changes: &mut Vec<Change>) -> BeatStatus {
         let Holding { job: id, token } = &beat.holding;
-        let number = match self.find(id) {
-            Some(Kept::Job(job)) if job.lease_under(*token).is_some() => job.number,
+        let (number, state) = match self.find(id) {
+            Some(Kept::Job(job)) if job.lease_under(*token).is_some() => (job.number, job.state()),
             _ if self.ended_as(&beat.holding) == Some(AttemptEnd::Cancelled) => {
                 return BeatStatus::CancelRequested;
             }
             _ => return BeatStatus::Lost,
         };
-        if self.job_numbered(number).state() == JobState::Claimed {
+        if state == JobState::Claimed {
             self.transition(number, changes, start_running);
         }
         let clock = self.clock;

@@ -366,7 +366,7 @@ impl State {
     }
 
     pub(super) fn find(&self, id: &JobId) -> Option<Kept<'_>> {
-        self.indexes.places.of(id).find_map(|place| match place {
+        self.indexes.places.find(id, |place| match place {
             Place::Job(number) => {
                 let job = self.jobs.get(&number).filter(|job| job.id == *id)?;
                 Some(Kept::Job(self.current(job)))
