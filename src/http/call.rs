@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use hyper::{HeaderMap, Method, Request, body::Incoming};
+use hyper::{HeaderMap, Method, Request, body::Incoming, header::HeaderName};
 
 use super::{
     access::Caller,
@@ -24,6 +24,9 @@ use crate::{
     queue::{Action, Command, InvalidName, JobId, Operation, Outcome, RequestId, Rev, State},
     wire::{AddRequest, ApiError, Code, CompleteRequest, percent_decoded},
 };
+
+const X_QUEUE_HOLD_MS: HeaderName = HeaderName::from_static("x-queue-hold-ms");
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The longest time that a client can ask a request to wait for a leader, ms.
 pub(super) const HOLD_MS_MAX: u64 = 60_000;
@@ -241,7 +244,7 @@ impl Call {
 }
 
 fn hold(headers: &HeaderMap, unless_said: Duration) -> Result<Duration, ApiError> {
-    let Some(header) = headers.get("x-queue-hold-ms") else { return Ok(unless_said) };
+    let Some(header) = headers.get(X_QUEUE_HOLD_MS) else { return Ok(unless_said) };
     let hold_ms = header.to_str().ok().and_then(|text| text.parse().ok());
     let Some(hold_ms) = hold_ms.filter(|hold_ms| *hold_ms <= HOLD_MS_MAX) else {
         let reason = format!("must be an integer from 0 to {HOLD_MS_MAX}");
@@ -251,7 +254,7 @@ fn hold(headers: &HeaderMap, unless_said: Duration) -> Result<Duration, ApiError
 }
 
 fn idempotency_key(headers: &HeaderMap) -> Result<Option<RequestId>, ApiError> {
-    let Some(header) = headers.get("idempotency-key") else { return Ok(None) };
+    let Some(header) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
     let given = header.to_str().unwrap_or_default();
     // The header's draft (draft-ietf-httpapi-idempotency-key-header §2.1) puts the key in quotes, and people also send
     // it without. Names can't contain quotes, so both forms mean the same key, even after a client library begins to

@@ -270,7 +270,7 @@ fn check_host(host: Option<&str>, bound: SocketAddr, names: &[String]) -> Result
 /// The address of the client. A request forwarded by a local proxy doesn't count as local, although its connection is.
 fn caller(peer: Peer, headers: &HeaderMap) -> Peer {
     let marks = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
-    let is_passed_on = marks.iter().any(|mark| headers.contains_key(*mark));
+    let is_passed_on = headers.keys().any(|name| marks.contains(&name.as_str()));
     if is_passed_on { Peer { from: Ipv4Addr::UNSPECIFIED.into(), ..peer } } else { peer }
 }
 

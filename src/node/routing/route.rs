@@ -124,6 +124,11 @@ impl Routing {
 
     /// Waits for a destination; `None` at the deadline, or if this node has stopped or isn't in the cluster any more.
     pub(crate) async fn route_by(&self, deadline: Instant) -> Option<Route> {
+        // Nearly all requests have a destination at once, and need no timer.
+        let route = self.route();
+        if route != Route::Nowhere && self.lifecycle.phase() < Phase::Stopped {
+            return Some(route);
+        }
         let mut view = self.view.subscribe();
         let is_decided = |view: &LeaderView| view.route() != Route::Nowhere || view.is_outside;
         tokio::select! {

@@ -145,10 +145,16 @@ impl<R: Row> Series<R> {
             return;
         }
         let from = WallMs(at.0 - at.0 % self.step_ms);
-        if !self.stretches.contains_key(&from) {
-            self.make_room(from);
-        }
-        let stretch = Arc::make_mut(self.stretches.entry(from).or_default());
+        let stretch = match self.stretches.last_entry() {
+            Some(latest) if *latest.key() == from => latest.into_mut(),
+            _ => {
+                if !self.stretches.contains_key(&from) {
+                    self.make_room(from);
+                }
+                self.stretches.entry(from).or_default()
+            }
+        };
+        let stretch = Arc::make_mut(stretch);
         stretch.total.add(counts);
         stretch.add_to_row(name, counts);
         if stretch.rows.len() > ROWS_OPEN_MAX {
