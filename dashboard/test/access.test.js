@@ -94,9 +94,14 @@ test("behind `queue dashboard`, buttons work without a token", async (t) => {
   let output = "";
   proxy.child.stdout.on("data", (chunk) => (output += chunk));
   const [url] = await until("it prints its address", () => output.match(/http:\S+(?=\s)/));
-  const page = await openPage(t, browser, url);
+  const page = await openPage(t, browser, new URL(url).origin);
+  await see(page, "Open the address that");
+  await page.goto(url);
+  await page.waitForURL((shown) => !shown.search);
+  await page.reload();
   await press(page, "Retry 3…");
   await press(page, "Retry 3 jobs");
   await see(page, "3 jobs retried");
   assert.equal((await cluster.get("/queues/mail")).by_status.pending, 3);
+  assert.deepEqual(await page.context().cookies(), []);
 });

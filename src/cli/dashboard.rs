@@ -1,11 +1,11 @@
 //! `queue dashboard`: serves the cluster's page for a browser on this machine.
 //!
 //! ```text
-//!   browser ── HTTP on loopback, cookie ──▶ Proxy ── the client's connections, access token ──▶ a server
+//!   browser ── HTTP on loopback, key ──▶ Proxy ── the client's connections, access token ──▶ a server
 //! ```
 //! So the browser needs neither the token nor a certificate. Other users of this machine reach the port, too. They don't
-//! know the key in the printed address, which becomes a cookie. Browsers also send that cookie for pages on other ports of
-//! this machine, so a request that changes something must name this page as its `Origin`.
+//! know the key in the printed address, which the page sends in a header. A cookie wouldn't do, because browsers send it to
+//! all ports of this machine.
 
 use std::{convert::Infallible, fmt::Write as _, net::Ipv4Addr, sync::Arc, time::Duration};
 
@@ -13,11 +13,11 @@ use bytes::Bytes;
 use clap::Args;
 use http_body_util::{BodyExt as _, Either, Full, Limited};
 use hyper::{
-    HeaderMap, Method, Request, Response, StatusCode,
+    Method, Request, Response, StatusCode,
     body::Incoming,
     header::{
-        ACCEPT, ACCEPT_ENCODING, CONNECTION, CONTENT_TYPE, COOKIE, HOST, HeaderName, HeaderValue,
-        IF_NONE_MATCH, LOCATION, ORIGIN, SET_COOKIE, TRANSFER_ENCODING,
+        ACCEPT, ACCEPT_ENCODING, CONNECTION, CONTENT_TYPE, HOST, HeaderName, HeaderValue,
+        IF_NONE_MATCH, TRANSFER_ENCODING,
     },
     server::conn::http1,
     service::service_fn,
@@ -60,6 +60,10 @@ const BODY_WITHIN: Duration = Duration::from_secs(10);
 const BODY_BYTES_MAX: usize = 8 << 20;
 /// The pause after a connection that could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The header in which the page sends the key.
+const KEY: HeaderName = HeaderName::from_static("x-dashboard-key");
+/// The files of the page. They need no key, as they need no token at a server.
+const FILES: [&str; 3] = ["/", "/dashboard.css", "/dashboard.js"];
 /// The headers of a browser that a server gets.
 const FORWARDED: [HeaderName; 5] = [
     ACCEPT,
@@ -96,8 +100,7 @@ impl DashboardArgs {
             key
         });
         session.end(&report(&format!("http://127.0.0.1:{port}/?key={key}")), Exit::OK)?;
-        let cookie = format!("queue-dashboard-{port}={key}");
-        let proxy = Arc::new(Proxy { client: session.client.clone(), port, key, cookie });
+        let proxy = Arc::new(Proxy { client: session.client.clone(), port, key });
         match serve(&listener, &proxy).await {}
     }
 }
@@ -141,14 +144,12 @@ struct Proxy {
     client: Client,
     port: u16,
     key: String,
-    cookie: String,
 }
 
 impl Proxy {
     async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
         let (uri, headers) = (request.uri(), request.headers());
-        // The owner of another site can point its name to 127.0.0.1 (DNS rebinding). The browser then sends the cookie of
-        // that name, but a clear answer is better.
+        // The owner of another site can point its name to 127.0.0.1 (DNS rebinding).
         if !self.is_own(headers.get(HOST)) {
             let own = format!("This page is at http://127.0.0.1:{}.\n", self.port);
             return refusal(StatusCode::FORBIDDEN, own);
@@ -156,22 +157,10 @@ impl Proxy {
         if ![Method::GET, Method::POST, Method::PUT, Method::DELETE].contains(request.method()) {
             return refusal(StatusCode::METHOD_NOT_ALLOWED, "Use GET, POST, PUT or DELETE.\n");
         }
-        // Browsers leave out the origin only in `GET`, whose answer other pages can't read.
-        let is_plain_read = request.method() == Method::GET && !headers.contains_key(ORIGIN);
-        if !is_plain_read && !is_of_own_page(headers) {
-            return refusal(
-                StatusCode::FORBIDDEN,
-                "Origin: only the dashboard's own page may send this request.\n",
-            );
-        }
-        let key = uri.query().and_then(|query| query.strip_prefix("key="));
-        if uri.path() == "/" && key.is_some_and(|key| is_same(key, &self.key)) {
-            return self.welcome();
-        }
-        let mut cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-        if !cookies.any(|all| all.split(';').any(|cookie| is_same(cookie.trim(), &self.cookie))) {
-            let text = "Open the address that `queue dashboard` printed, with its key.\n";
-            return refusal(StatusCode::FORBIDDEN, text);
+        let is_file = request.method() == Method::GET && FILES.contains(&uri.path());
+        let key = headers.get(KEY).and_then(|key| key.to_str().ok());
+        if !is_file && !key.is_some_and(|key| is_same(key, &self.key)) {
+            return denial("Open the address that `queue dashboard` printed, with its key.");
         }
         match for_servers(request).await {
             Ok(request) => self.forward(&request).await,
@@ -185,24 +174,12 @@ impl Proxy {
         names.iter().any(|name| host.eq_ignore_ascii_case(&format!("{name}:{}", self.port)))
     }
 
-    /// Turns the key into a cookie, and removes it from the address.
-    fn welcome(&self) -> Response<Body> {
-        let mut response = refusal(StatusCode::SEE_OTHER, "");
-        let cookie = format!("{}; HttpOnly; SameSite=Strict; Path=/", self.cookie);
-        let cookie = HeaderValue::from_str(&cookie).expect("letters, digits and signs");
-        response.headers_mut().insert(SET_COOKIE, cookie);
-        response.headers_mut().insert(LOCATION, HeaderValue::from_static("/"));
-        response
-    }
-
     async fn forward(&self, request: &Request<Bytes>) -> Response<Body> {
         match self.client.forward(request).await {
-            // The page would ask for a token, which doesn't help here.
-            Ok(answer) if answer.status() == StatusCode::UNAUTHORIZED => {
-                let error = "The cluster doesn't accept the access token of `queue dashboard` any more: start it again \
-                             with another one";
-                api_error(&ApiError::new(Code::Forbidden, error))
-            }
+            Ok(answer) if answer.status() == StatusCode::UNAUTHORIZED => denial(
+                "The cluster doesn't accept the access token of `queue dashboard` any more: start it again with \
+                 another token.",
+            ),
             Ok(mut answer) => {
                 // They are about the connection to the server.
                 for name in [CONNECTION, TRANSFER_ENCODING] {
@@ -222,12 +199,6 @@ impl Proxy {
             }
         }
     }
-}
-
-/// Whether the page that sent a request was loaded from the address that the request goes to.
-fn is_of_own_page(headers: &HeaderMap) -> bool {
-    let origin = headers.get(ORIGIN).and_then(|origin| origin.as_bytes().strip_prefix(b"http://"));
-    origin.is_some() && origin == headers.get(HOST).map(HeaderValue::as_bytes)
 }
 
 /// Reads a request's body, and drops the headers that aren't for servers.
@@ -252,6 +223,11 @@ fn api_error(error: &ApiError) -> Response<Body> {
     let status =
         StatusCode::from_u16(error.code.http_status()).expect("each code has a valid status");
     error_in_json(status, &json!(error))
+}
+
+/// Has no code, because the page would then ask for an access token, which doesn't help here.
+fn denial(error: &str) -> Response<Body> {
+    error_in_json(StatusCode::FORBIDDEN, &json!({ "error": error }))
 }
 
 fn refusal(status: StatusCode, text: impl Into<Bytes>) -> Response<Body> {

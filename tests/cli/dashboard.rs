@@ -56,8 +56,8 @@ impl Shown {
         Self { user, server, dashboard: Some(dashboard), port, key }
     }
 
-    fn cookie(&self) -> String {
-        format!("Cookie: a=b; queue-dashboard-{}={}\r\n", self.port, self.key)
+    fn key_header(&self) -> String {
+        format!("X-Dashboard-Key: {}\r\n", self.key)
     }
 
     fn open(&self, first: &str, host: &str, headers: &str) -> TcpStream {
@@ -78,8 +78,9 @@ impl Shown {
 
     /// The whole answer to a request of the page with a body.
     fn send(&self, first: &str, body: &str) -> String {
-        let (own, cookie, length) = (format!("127.0.0.1:{}", self.port), self.cookie(), body.len());
-        let headers = format!("{cookie}Origin: http://{own}\r\nContent-Length: {length}\r\n");
+        let (own, key, length) =
+            (format!("127.0.0.1:{}", self.port), self.key_header(), body.len());
+        let headers = format!("{key}Content-Length: {length}\r\n");
         let mut stream = self.open(first, &own, &headers);
         stream.write_all(body.as_bytes()).unwrap();
         let mut answer = String::new();
@@ -88,7 +89,7 @@ impl Shown {
     }
 
     fn get(&self, path: &str) -> String {
-        self.ask(&format!("GET {path}"), &format!("127.0.0.1:{}", self.port), &self.cookie())
+        self.ask(&format!("GET {path}"), &format!("127.0.0.1:{}", self.port), &self.key_header())
     }
 }
 
@@ -106,23 +107,15 @@ impl Drop for Shown {
 fn a_browser_needs_only_the_printed_address() {
     let mut shown = Shown::new();
     let host = format!("localhost:{}", shown.port);
-    let welcome = shown.ask(&format!("GET /?key={}", shown.key), &host, "");
-    assert!(
-        welcome.starts_with("HTTP/1.1 303 ") && welcome.contains("\r\nlocation: /\r\n"),
-        "{welcome}"
-    );
-    let cookie = shown.cookie().replace("Cookie: a=b; ", "").replace("\r\n", "");
-    let cookie = format!("\r\nset-cookie: {cookie}; HttpOnly; SameSite=Strict; Path=/\r\n");
-    assert!(welcome.contains(&cookie), "{welcome}");
-
-    let page = shown.get("/");
+    let page = shown.ask(&format!("GET /?key={}", shown.key), &host, "");
+    assert!(!page.contains("set-cookie"), "other ports would get it: {page}");
     assert!(page.starts_with("HTTP/1.1 200 ") && page.contains("<title>Quorate</title>"), "{page}");
     assert!(page.contains("\r\ncontent-security-policy: default-src 'none'"), "{page}");
     assert!(shown.get("/status").contains("\"leader_id\""));
     assert!(shown.get("/work/get/none").starts_with("HTTP/1.1 404 "));
 
     let mut events =
-        BufReader::new(shown.open("GET /events?types=job_added", &host, &shown.cookie()));
+        BufReader::new(shown.open("GET /events?types=job_added", &host, &shown.key_header()));
     let mut line = String::new();
     while line != "\r\n" {
         line.clear();
@@ -132,7 +125,6 @@ fn a_browser_needs_only_the_printed_address() {
     let mut lines = events.lines().map_while(Result::ok);
     assert!(lines.any(|line| line.starts_with("data: ") && line.contains("\"seen\"")));
 
-    // The page would ask for a token if the code was `unauthorized`.
     shown.user.queue(&["token", "revoke", "reader"]).with_code(0);
     let refused = shown.get("/status");
     assert!(
@@ -149,28 +141,24 @@ fn a_browser_needs_only_the_printed_address() {
 #[test]
 fn the_dashboard_is_for_its_user_alone() {
     let shown = Shown::with("admin");
-    let (own, cookie) = (format!("127.0.0.1:{}", shown.port), shown.cookie());
-    let wrong = cookie.replace(&shown.key, &"0".repeat(32));
+    let (own, key) = (format!("127.0.0.1:{}", shown.port), shown.key_header());
+    let wrong = key.replace(&shown.key, &"0".repeat(32));
     let other_port = format!("127.0.0.1:{}", shown.server.port);
     let rebound = format!("evil.example:{}", shown.port);
-    let from = |origin: &str| format!("{cookie}Origin: {origin}\r\n");
-    let (of_other_port, of_nobody) = (from(&format!("http://{other_port}")), from("null"));
-    let without_cookie = format!("Origin: http://{own}\r\n");
     for (first, host, headers, status) in [
         ("GET /status", &own, "", "403"),
         ("GET /status", &own, &wrong[..], "403"),
-        ("GET /?key=0", &own, "", "403"),
-        ("GET /status", &rebound, &cookie, "403"),
-        ("GET /status", &other_port, &cookie, "403"),
-        ("GET /status", &own, &of_other_port, "403"),
-        ("POST /work/add", &own, &cookie, "403"),
-        ("POST /work/add", &own, &of_other_port, "403"),
-        ("POST /work/add", &own, &of_nobody, "403"),
-        ("POST /work/add", &own, &without_cookie, "403"),
-        ("POST /work/add", &rebound, &from(&format!("http://{rebound}")), "403"),
-        ("PUT /queues/q", &own, &of_other_port, "403"),
-        ("DELETE /queues/default", &own, &of_other_port, "403"),
-        ("OPTIONS /work/add", &own, &of_other_port, "405"),
+        ("GET /dashboard.js/../status", &own, "", "403"),
+        ("GET /status", &rebound, &key, "403"),
+        ("GET /status", &other_port, &key, "403"),
+        ("POST /", &own, "", "403"),
+        ("POST /work/add", &own, "", "403"),
+        ("POST /work/add", &own, &wrong, "403"),
+        ("POST /work/add", &rebound, &key, "403"),
+        ("PUT /queues/q", &own, "", "403"),
+        ("DELETE /queues/default", &own, "", "403"),
+        // Without an answer to this, pages of other origins can't send the header.
+        ("OPTIONS /work/add", &own, "", "405"),
     ] {
         let answer = shown.ask(first, host, headers);
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{first} {host}: {answer}");
@@ -227,7 +215,7 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
     listener.set_nonblocking(true).unwrap();
     let count = || shown.user.queue(&["count", "--addr", &other]).with_code(0);
 
-    let headers = format!("{}Accept-Encoding: gzip\r\n", shown.cookie());
+    let headers = format!("{}Accept-Encoding: gzip\r\n", shown.key_header());
     let mut page = shown.open("GET /", &format!("localhost:{}", shown.port), &headers);
     let (mut stream, head) = next_request(&listener);
     assert!(head.contains("accept-encoding: gzip") && !head.contains(&shown.key), "{head}");
@@ -274,7 +262,7 @@ fn silent_connections_are_bounded() {
     let connect = |_| TcpStream::connect(("127.0.0.1", shown.port)).unwrap();
     let silent: Vec<TcpStream> = (0..64).map(connect).collect();
     let host = format!("localhost:{}", shown.port);
-    let mut waiting = shown.open("GET /status", &host, &shown.cookie());
+    let mut waiting = shown.open("GET /status", &host, &shown.key_header());
     waiting.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
     assert!(waiting.read(&mut [0]).is_err(), "no place is free");
     drop(silent);

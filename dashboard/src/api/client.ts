@@ -13,11 +13,19 @@ const WITH_PAYLOADS: CallName[] = ["GET /work/get/{work_id}", "GET /schedules/{n
 export const token = signal(sessionStorage.getItem("token") ?? "");
 token.subscribe((value) => sessionStorage.setItem("token", value));
 
+// `queue dashboard` prints an address with a key. The browser keeps the key for all tabs of this port.
+const givenKey = /^\?key=([0-9a-f]+)$/.exec(location.search)?.[1];
+if (givenKey) {
+  localStorage.setItem("key", givenKey);
+  history.replaceState(null, "", location.pathname + location.hash);
+}
+
 /** A failed call. It has no code if the server didn't answer. */
 export class CallError extends Error {
   constructor(
     message: string,
     readonly code?: Code,
+    readonly status?: number,
   ) {
     super(message);
   }
@@ -48,6 +56,7 @@ export async function send<Name extends CallName>(
 ): Promise<Response> {
   const [method = "", path = ""] = name.split(" ");
   const noAnswer = method === "GET" ? "The server doesn't answer." : "The server didn't answer. This may or may not have been applied.";
+  const key = localStorage.getItem("key");
   const response = await fetch(urlOf(path, parameters), {
     method,
     signal,
@@ -55,6 +64,7 @@ export async function send<Name extends CallName>(
     headers: {
       ...headers,
       ...(token.value && { authorization: `Bearer ${token.value}` }),
+      ...(key && { "x-dashboard-key": key }),
       ...(method !== "GET" && { "content-type": "application/json" }),
     },
   }).catch(() => {
@@ -64,7 +74,7 @@ export async function send<Name extends CallName>(
   if (response.ok) return response;
   // A proxy may answer with HTML.
   const refusal = (await response.json().catch(() => ({}))) as Partial<ApiError>;
-  throw new CallError(refusal.error ?? `${noAnswer} (HTTP ${response.status})`, refusal.code);
+  throw new CallError(refusal.error ?? `${noAnswer} (HTTP ${response.status})`, refusal.code, response.status);
 }
 
 function urlOf(path: string, parameters: object): string {

@@ -14,7 +14,7 @@ export function OfflineBanner() {
   return (
     <div class="offline buttons" role="alert">
       <p class="left">
-        <b>{error.code ? error.message : `${status.value?.node_id ?? "The server"} doesn't answer.`}</b>{" "}
+        <b>{error.code || error.status === 403 ? error.message : `${status.value?.node_id ?? "The server"} doesn't answer.`}</b>{" "}
         {statusAt.value > 0 && `This page shows the state at ${time(statusAt.value, "seconds")}. `}
         {others.length > 0 && "The other nodes have the same dashboard."}
       </p>
