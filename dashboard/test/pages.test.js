@@ -46,6 +46,15 @@ test("markup stays text, and no page is wider than 320 px", async (t) => {
   }
 });
 
+test("a phone has the search and the theme's button", async (t) => {
+  const page = await openPage(t, browser, cluster.page, { viewport: { width: 390, height: 640 } });
+  await press(page, "Theme: system");
+  await press(page, /^Search/);
+  await page.keyboard.type("failed jobs");
+  await page.keyboard.press("Enter");
+  await page.waitForURL(/state=failed/);
+});
+
 test("axe finds nothing on any page or in a dialog", async (t) => {
   const page = await openPage(t, browser, cluster.page);
   await page.evaluate(axe.source);

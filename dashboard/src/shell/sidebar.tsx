@@ -80,7 +80,7 @@ export function Sidebar() {
 
 function IconButton({ icon, label, onClick }: { icon: IconName; label: string; onClick: () => void }) {
   return (
-    <button type="button" class="icon-button" aria-label={label} title={label} onClick={onClick}>
+    <button type="button" class={`icon-button ${icon}`} aria-label={label} title={label} onClick={onClick}>
       <Icon name={icon} />
     </button>
   );
