@@ -6,6 +6,8 @@ use std::{
     sync::Arc,
 };
 
+use memchr::memchr2_iter;
+
 use super::{
     JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, State, StoredPayload, WallMs,
     WorkType, WorkerId, errors,
@@ -46,6 +48,8 @@ pub struct Filter {
     pub added_since: Option<WallMs>,
     /// The job ended at this time or later.
     pub ended_since: Option<WallMs>,
+    /// The job ended before this time.
+    pub ended_before: Option<WallMs>,
 }
 
 /// The order of a search, by the time at which the jobs were added.
@@ -110,7 +114,9 @@ impl State {
     /// Returns the stored payloads that the caller must search for the filter's text before the next search step after the job
     /// `after`. Empty if the filter has no text.
     pub fn to_search(&self, filter: &Filter, after: Option<JobNumber>) -> Vec<StoredPayload> {
-        let Some(text) = &filter.text else { return Vec::new() };
+        let Some(text) = filter.text.as_ref().filter(|_| self.stored_bytes() > 0) else {
+            return Vec::new();
+        };
         let (mut found, mut bytes) = (Vec::new(), 0);
         for job in self.candidates(filter, after).take(SCAN_MAX) {
             if bytes > SCAN_BYTES_MAX {
@@ -232,6 +238,7 @@ impl Filter {
         self.added_before.is_none_or(|before| job.added_at < before)
             && self.added_since.is_none_or(|since| job.added_at >= since)
             && self.ended_since.is_none_or(|since| ended_at().is_some_and(|at| at >= since))
+            && self.ended_before.is_none_or(|before| ended_at().is_some_and(|at| at < before))
     }
 
     fn matches_error(&self, job: &Job) -> bool {
@@ -258,9 +265,8 @@ fn contains(text: &[u8], part: &str) -> bool {
     }
     let part = part.as_bytes();
     let Some((first, rest)) = part.split_first() else { return true };
-    let places = text.iter().enumerate().filter(|(_, byte)| byte.eq_ignore_ascii_case(first));
-    places
-        .map(|(place, _)| &text[place + 1..])
+    memchr2_iter(first.to_ascii_lowercase(), first.to_ascii_uppercase(), text)
+        .map(|place| &text[place + 1..])
         .any(|after| after.get(..rest.len()).is_some_and(|after| after.eq_ignore_ascii_case(rest)))
 }
 
