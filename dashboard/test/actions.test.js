@@ -185,3 +185,25 @@ test("keys navigate and act, until they are turned off", async (t) => {
   await page.getByRole("dialog", { name: "Search" }).waitFor();
   assert.match(page.url(), /jobs\/keys-1$/);
 });
+
+test("Discard and Cancel leave out jobs that arrive while their dialog is open", async (t) => {
+  await addFailedJobs(cluster, "late", 3, () => "refused");
+  const page = await open(t, "jobs?queue=late&state=failed");
+  await see(page, "3 matching");
+  await press(page, "Discard…");
+  await cluster.post("/work/add", { work_id: "late-failure", queue: "late" });
+  const { work } = await cluster.post("/work/claim", { node_id: "worker-1", queues: ["late"] });
+  await cluster.post("/work/fail", { work_id: work.work_id, token: work.token, retry: false, error: "refused" });
+  await press(page, "Discard 3 jobs");
+  await see(page, "3 jobs discarded");
+  assert.equal((await counts("late")).failed, 1);
+
+  for (const work_id of ["early-1", "early-2"]) await cluster.post("/work/add", { work_id, queue: "late" });
+  await page.goto(`${cluster.page}#/jobs?queue=late&state=pending`);
+  await see(page, "2 matching");
+  await press(page, "Cancel…");
+  await cluster.post("/work/add", { queue: "late" });
+  await press(page, "Cancel 2 jobs");
+  await see(page, "2 jobs cancelled");
+  assert.equal((await counts("late")).pending, 1);
+});

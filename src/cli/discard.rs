@@ -16,7 +16,7 @@ const EXAMPLES: &str = "\
 Examples:
   queue discard 01J8ZQ4N3V6W1T0R5B7C9D2E4F
   queue discard --queue mail --all
-  queue discard --type thumbnail --ended-since 2d --dry-run
+  queue discard --type thumbnail --ended-before 2d --dry-run
 
 `queue get` finds a deleted dead letter for another hour; after that only `queue history` shows
 it.";

@@ -44,6 +44,9 @@ pub(super) struct FilterArgs {
     /// Only jobs that ended since this time.
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     ended_since: Option<u64>,
+    /// Only jobs that ended before this time.
+    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    ended_before: Option<u64>,
 }
 
 /// Requires a job's id or at least one condition.
@@ -59,6 +62,7 @@ pub(super) fn job_or_filter() -> ArgGroup {
         "added_before",
         "added_since",
         "ended_since",
+        "ended_before",
     ];
     ArgGroup::new("which").arg("work_id").args(found_by).multiple(true).required(true)
 }
@@ -84,6 +88,7 @@ impl FilterArgs {
             added_before_ms: self.added_before,
             added_since_ms: self.added_since,
             ended_since_ms: self.ended_since,
+            ended_before_ms: self.ended_before,
         }
     }
 

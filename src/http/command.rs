@@ -274,6 +274,7 @@ fn of_past(past: wire::Past) -> Filter {
         added_before: past.added_before_ms.map(WallMs),
         added_since: past.added_since_ms.map(WallMs),
         ended_since: past.ended_since_ms.map(WallMs),
+        ended_before: past.ended_before_ms.map(WallMs),
         ..Filter::default()
     }
 }

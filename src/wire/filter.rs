@@ -58,6 +58,9 @@ pub struct Past {
     /// Only jobs that ended at this time or later, in ms since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_since_ms: Option<u64>,
+    /// Only jobs that ended before this time, in ms since the Unix epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended_before_ms: Option<u64>,
 }
 
 /// The id of a group of errors that differ only in numbers and ids: 16 hexadecimal digits.
@@ -131,13 +134,14 @@ fn states(fields: &mut Fields<'_>) -> Result<Vec<JobState>, ApiError> {
 
 impl Past {
     /// The query parameters that are numbers.
-    pub(super) const NUMBERS: [&str; 3] = ["added_before_ms", "added_since_ms", "ended_since_ms"];
+    pub(super) const NUMBERS: [&str; 4] =
+        ["added_before_ms", "added_since_ms", "ended_since_ms", "ended_before_ms"];
 
     /// The conditions as query parameters, not percent-encoded yet.
     pub fn parameters(&self) -> impl Iterator<Item = (&'static str, String)> {
         let text = |text: &Option<String>| text.clone();
         let number = |number: Option<u64>| number.map(|number| number.to_string());
-        let [added_before, added_since, ended_since] = Self::NUMBERS;
+        let [added_before, added_since, ended_since, ended_before] = Self::NUMBERS;
         [
             ("node_id", self.node_id.as_ref().map(ToString::to_string)),
             ("error", text(&self.error)),
@@ -146,13 +150,14 @@ impl Past {
             (added_before, number(self.added_before_ms)),
             (added_since, number(self.added_since_ms)),
             (ended_since, number(self.ended_since_ms)),
+            (ended_before, number(self.ended_before_ms)),
         ]
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)))
     }
 
     pub(super) fn of_fields(fields: &mut Fields<'_>) -> Result<Self, ApiError> {
-        let [added_before, added_since, ended_since] = Self::NUMBERS;
+        let [added_before, added_since, ended_since, ended_before] = Self::NUMBERS;
         Ok(Self {
             node_id: fields.name("node_id", WorkerId::parse)?,
             error: text(fields, "error")?,
@@ -161,6 +166,7 @@ impl Past {
             added_before_ms: fields.integer(added_before, 0..=TIME_MAX)?,
             added_since_ms: fields.integer(added_since, 0..=TIME_MAX)?,
             ended_since_ms: fields.integer(ended_since, 0..=TIME_MAX)?,
+            ended_before_ms: fields.integer(ended_before, 0..=TIME_MAX)?,
         })
     }
 }

@@ -73,6 +73,8 @@ async fn jobs_are_found_by_worker_text_and_time() {
         ("text=J%C3%96RG".to_owned(), vec!["b"]),
         (format!("ended_since_ms={end}"), vec!["a-0"]),
         (format!("ended_since_ms={}", end + 1), vec![]),
+        (format!("ended_before_ms={end}"), vec![]),
+        (format!("ended_before_ms={}", end + 1), vec!["a-0"]),
         ("added_before_ms=1".to_owned(), vec![]),
         ("added_since_ms=1".to_owned(), vec!["a-0", "b"]),
     ] {

@@ -106,6 +106,7 @@ pub(crate) fn compare_at_random(
         added_before: [None, Some(WallMs(model.wall.saturating_sub(300)))][below(4) / 3],
         added_since: [None, Some(WallMs(model.wall.saturating_sub(900)))][below(4) / 3],
         ended_since: [None, Some(WallMs(model.wall.saturating_sub(200)))][below(4) / 3],
+        ended_before: [None, Some(WallMs(model.wall.saturating_sub(100)))][below(4) / 3],
         ..Filter::default()
     };
     let searched = state.to_search(&filter, None).into_iter();

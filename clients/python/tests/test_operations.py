@@ -50,7 +50,10 @@ def test_a_filter_goes_on_to_the_last_job(client):
     assert client.count(queue="changes", tags={"is": "b", "of": "a b&c=ä:+"}, state="scheduled") == 1
     assert client.get(jobs[0].id).payload is None
     assert client.count(queue="changes", added_before=datetime.now(UTC) - timedelta(hours=1)) == 0
+    soon = datetime.now(UTC) + timedelta(hours=1)
+    assert client.count(queue="changes", ended_before=soon) == 0
     assert client.cancel_all(queue="changes") == 2345
+    assert client.count(queue="changes", ended_before=soon) == 2345
 
 
 def test_a_full_queue_takes_no_more_and_says_so(client):

@@ -88,6 +88,7 @@ mod tests {
                 added_before_ms: Some(3),
                 added_since_ms: Some(2),
                 ended_since_ms: Some(1),
+                ended_before_ms: Some(4),
             },
             limit: 7,
             after: Some("c1-1f".into()),

@@ -26,6 +26,7 @@ export interface JobFilter {
   addedSince?: Date;
   /** They ended then or later. */
   endedSince?: Date;
+  endedBefore?: Date;
 }
 
 /** Jobs that failed with one error, but for numbers and ids. */
@@ -59,6 +60,7 @@ const NAMES: Record<keyof JobFilter, string> = {
   addedBefore: "added_before_ms",
   addedSince: "added_since_ms",
   endedSince: "ended_since_ms",
+  endedBefore: "ended_before_ms",
 };
 
 /** A filter as the HTTP API takes it in a body. Refuses conditions that say nothing: a slip must not mean every job. */

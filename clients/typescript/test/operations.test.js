@@ -127,10 +127,10 @@ test("each condition counts", async () => {
   const found = [
     {}, { state: "failed" }, { state: ["failed", "pending"] }, { type: "send" }, { tags: { customer: "a:b, c", region: "eu" } },
     { nodeId: client.nodeId }, { error: "bounced: A&b=c, 100 %" }, { text: "ä + 🦀" }, { addedSince: begun },
-    { addedBefore: begun }, { addedBefore: later }, { endedSince: begun }, { endedSince: later },
+    { addedBefore: begun }, { addedBefore: later }, { endedSince: begun }, { endedSince: later }, { endedBefore: later },
   ];
   const counts = await Promise.all(found.map((filter) => client.count({ queue: "filters", ...filter })));
-  assert.deepEqual(counts, [2, 1, 2, 1, 1, 1, 1, 1, 2, 0, 2, 1, 0]);
+  assert.deepEqual(counts, [2, 1, 2, 1, 1, 1, 1, 1, 2, 0, 2, 1, 0, 1]);
   assert.ok((await client.count()) >= 3);
 });
 

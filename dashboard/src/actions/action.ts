@@ -2,6 +2,7 @@
 // runs at once and offers Undo. Any other asks first, and says how many jobs it affects.
 import { signal } from "@preact/signals";
 import type { CallName } from "../api/client";
+import { now } from "../api/clock";
 import { refreshAll } from "../api/live";
 
 interface Button {
@@ -63,6 +64,8 @@ interface Notice {
 
 /** The action or form whose dialog is open. */
 export const opened = signal<Action | Form | undefined>();
+/** The time at which the dialog was opened, ms since the Unix epoch. */
+export let openedAtMs = 0;
 export const notices = signal<Notice[]>([]);
 
 export function notify(notice: Notice) {
@@ -77,6 +80,7 @@ export function dismiss(notice: Notice) {
 /** Runs an action, or opens its dialog. */
 export async function start(action: Action | Form) {
   if ("fields" in action || action.confirm) {
+    openedAtMs = now();
     opened.value = action;
     return;
   }

@@ -4,7 +4,7 @@ import { filterOf } from "../api/jobs";
 import type { BulkRequest, ErrorGroup, Job, JobFilter } from "../api/types.gen";
 import { command, filterFlags } from "../text/command";
 import { capitalize, firstLine, number, plural } from "../text/format";
-import type { Action, Form, Progress } from "./action";
+import { openedAtMs, type Action, type Form, type Progress } from "./action";
 
 export const VERBS = {
   retry: { tone: "primary", done: "retried", effect: "Retried jobs go back to their queue, with a fresh count of attempts." },
@@ -56,6 +56,13 @@ async function runBulk(request: BulkRequest, done: string, progress?: Progress):
   return `${after ? "Stopped: " : ""}${plural(count, "job")} ${done}`;
 }
 
+/** Leaves out the jobs that the user hasn't seen: those that failed, or were added, after the dialog was opened. */
+function withoutNewJobs(verb: Verb, where: JobFilter): JobFilter {
+  if (verb === "retry" || where.work_ids) return where;
+  const bound = verb === "discard" ? "ended_before_ms" : "added_before_ms";
+  return { ...where, [bound]: Math.min(where[bound] ?? Infinity, openedAtMs) };
+}
+
 export function bulkAction(verb: Verb, target: Target) {
   const { tone, done, effect } = VERBS[verb];
   const button = `${capitalize(verb)} ${target.title}`;
@@ -65,7 +72,7 @@ export function bulkAction(verb: Verb, target: Target) {
     requires: "POST /work/bulk",
     command: target.command(verb),
     confirm: { title: `${button}?`, text: effect, button },
-    run: (progress?: Progress) => runBulk({ do: verb, where: target.where }, done, progress),
+    run: (progress?: Progress) => runBulk({ do: verb, where: withoutNewJobs(verb, target.where) }, done, progress),
   } satisfies Action;
 }
 

@@ -362,6 +362,7 @@ export type JobEdit = {
 export type JobFilter = {
   added_before_ms?: number;
   added_since_ms?: number;
+  ended_before_ms?: number;
   ended_since_ms?: number;
   error?: string;
   error_group?: ErrorGroupId;
@@ -1101,6 +1102,7 @@ export interface Calls {
       added_before_ms?: number;
       added_since_ms?: number;
       ended_since_ms?: number;
+      ended_before_ms?: number;
       limit?: number;
       consistency?: Freshness;
       by?: CountBy;
@@ -1127,6 +1129,7 @@ export interface Calls {
       added_before_ms?: number;
       added_since_ms?: number;
       ended_since_ms?: number;
+      ended_before_ms?: number;
       limit?: number;
       consistency?: Freshness;
     };
@@ -1156,6 +1159,7 @@ export interface Calls {
       added_before_ms?: number;
       added_since_ms?: number;
       ended_since_ms?: number;
+      ended_before_ms?: number;
       limit?: number;
       after?: string;
       consistency?: Freshness;

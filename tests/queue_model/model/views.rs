@@ -155,6 +155,9 @@ impl Model {
                     // What a purge called off has ended once it is cleared.
                     job.phase.is_terminal() && job.finished_at >= since.0
                 })
+                && filter
+                    .ended_before
+                    .is_none_or(|before| job.phase.is_terminal() && job.finished_at < before.0)
         };
         self.jobs.iter().filter(fits).map(|job| self.view(job)).collect()
     }

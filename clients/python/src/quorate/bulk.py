@@ -38,6 +38,8 @@ class JobFilter(TypedDict, total=False):
     added_since: datetime
     #: They ended then, or later.
     ended_since: datetime
+    #: They ended before this.
+    ended_before: datetime
 
 
 class JobChanges(TypedDict, total=False):
@@ -95,7 +97,7 @@ def as_where(filter: Mapping[str, Any]) -> dict[str, Any]:
         if value is None or value == []:
             # The servers would take it for no condition, and find more jobs than were meant.
             raise ValueError(f"{name} is {filter[name]!r}: leave it out if it does not matter")
-        if name in ("added_before", "added_since", "ended_since"):
+        if name in ("added_before", "added_since", "ended_since", "ended_before"):
             where[f"{name}_ms"] = since_epoch(name, value)
         else:
             where[_NAMES.get(name, name)] = value.id if isinstance(value, ErrorGroup) else value
