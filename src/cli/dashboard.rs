@@ -13,7 +13,7 @@ use bytes::Bytes;
 use clap::Args;
 use http_body_util::{BodyExt as _, Either, Full, Limited};
 use hyper::{
-    Method, Request, Response, StatusCode,
+    Method, Request, Response, StatusCode, Uri,
     body::Incoming,
     header::{
         ACCEPT, ACCEPT_ENCODING, CONNECTION, CONTENT_TYPE, HOST, HeaderName, HeaderValue,
@@ -147,7 +147,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    async fn answer(&self, request: Request<Incoming>) -> Response<Body> {
+    async fn answer(&self, mut request: Request<Incoming>) -> Response<Body> {
         let (uri, headers) = (request.uri(), request.headers());
         // The owner of another site can point its name to 127.0.0.1 (DNS rebinding).
         if !self.is_own(headers.get(HOST)) {
@@ -157,9 +157,12 @@ impl Proxy {
         if ![Method::GET, Method::POST, Method::PUT, Method::DELETE].contains(request.method()) {
             return refusal(StatusCode::METHOD_NOT_ALLOWED, "Use GET, POST, PUT or DELETE.\n");
         }
-        let is_file = request.method() == Method::GET && FILES.contains(&uri.path());
+        let file = FILES.into_iter().find(|file| *file == uri.path());
         let key = headers.get(KEY).and_then(|key| key.to_str().ok());
-        if !is_file && !key.is_some_and(|key| is_same(key, &self.key)) {
+        if let Some(file) = file.filter(|_| request.method() == Method::GET) {
+            // The key in the query is for the page, not for the servers.
+            *request.uri_mut() = Uri::from_static(file);
+        } else if !key.is_some_and(|key| is_same(key, &self.key)) {
             return denial("Open the address that `queue dashboard` printed, with its key.");
         }
         match for_servers(request).await {

@@ -216,7 +216,11 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
     let count = || shown.user.queue(&["count", "--addr", &other]).with_code(0);
 
     let headers = format!("{}Accept-Encoding: gzip\r\n", shown.key_header());
-    let mut page = shown.open("GET /", &format!("localhost:{}", shown.port), &headers);
+    let mut page = shown.open(
+        &format!("GET /?key={}", shown.key),
+        &format!("localhost:{}", shown.port),
+        &headers,
+    );
     let (mut stream, head) = next_request(&listener);
     assert!(head.contains("accept-encoding: gzip") && !head.contains(&shown.key), "{head}");
     stream
