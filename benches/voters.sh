@@ -9,13 +9,16 @@ if [ -z "$queue" ]; then
 fi
 
 home=$(mktemp -d)
+# Voter N listens on this port + N, and for its peers on this port + 100 + N.
+ports=21000
 trap 'stop; rm -rf "$home"' EXIT
 stop() { for voter in "$home"/*.pid; do [ ! -e "$voter" ] || end "$(basename "$voter" .pid | tr -d n)"; done; }
-url() { echo "http://127.0.0.1:$((21000 + $1))"; }
+url() { echo "http://127.0.0.1:$((ports + $1))"; }
 
 start() { # start N
-  "$queue" serve --node-id "n$1" --data-dir "$home/n$1" --listen "127.0.0.1:$((21000 + $1))" \
-    --peer-listen "127.0.0.1:$((21100 + $1))" --bootstrap-expect 3 --join 127.0.0.1:21101,127.0.0.1:21102,127.0.0.1:21103 \
+  "$queue" serve --node-id "n$1" --data-dir "$home/n$1" --listen "127.0.0.1:$((ports + $1))" \
+    --peer-listen "127.0.0.1:$((ports + 100 + $1))" --bootstrap-expect 3 \
+    --join "127.0.0.1:$((ports + 101)),127.0.0.1:$((ports + 102)),127.0.0.1:$((ports + 103))" \
     2>>"$home/n$1.log" &
   echo $! >"$home/n$1.pid"
   disown
