@@ -228,7 +228,7 @@ fn the_rules_have_nothing_to_touch_the_world_with() {
     let used: Vec<&str> = used.into_iter().filter(|name| !matches!(*name, "" | "#")).collect();
     assert_eq!(
         used,
-        ["bytes", "imbl", "schemars", "serde", "thin-vec", "thiserror", "xxhash-rust"]
+        ["bytes", "imbl", "memchr", "schemars", "serde", "thin-vec", "thiserror", "xxhash-rust"]
     );
 }
 
