@@ -25,7 +25,7 @@ pub(crate) const SEAL_BYTES: usize = 2 + NONCE_BYTES + SENT_BYTES + TAG_BYTES;
 const SEALED: u8 = 1;
 const PLAIN: u8 = 2;
 /// The bit that marks a copy.
-const COPY: u8 = 128;
+pub(crate) const COPY: u8 = 128;
 const NONCE_BYTES: usize = 24;
 const SENT_BYTES: usize = 8;
 const TAG_BYTES: usize = 16;

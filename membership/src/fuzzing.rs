@@ -1,21 +1,25 @@
 //! The fuzz target of this crate. `fuzz/README.md` says how to run it.
 
-use std::sync::{Arc, RwLock};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, RwLock},
+};
 
 use bytes::Bytes;
 
 use crate::{
     Identity, Keyring, Profile,
     engine::{Engine, Now, Setup},
-    envelope::{Envelope, SEAL_BYTES},
+    envelope::{COPY, Envelope, SEAL_BYTES},
     profile::PACKET_BYTES_MAX,
     roster::Roster,
 };
 
 /// The fewest bytes of a datagram that can tell of a member: an identity without a name.
 const MEMBER_BYTES_MIN: usize = 8 + 4 + 4 + 2 + 8;
-/// The most datagrams that one datagram and one turn of the timers may cause.
-const SENT_MAX: usize = 64;
+/// The most new datagrams that one datagram and one turn of the timers may cause, beyond the first to each address. A member
+/// that was declared down writes once to every member that it considers dead.
+const SENT_MAX: usize = 32;
 /// The most turns that a member may take before it waits.
 const TURNS_MAX: usize = 10;
 const PAUSE_US: u64 = 50_000;
@@ -61,7 +65,10 @@ pub fn datagrams(bytes: &[u8]) {
             assert!(turns <= TURNS_MAX, "the member never sleeps");
         }
         let sent = engine.take_datagrams();
-        assert!(sent.len() <= SENT_MAX, "one datagram caused {}", sent.len());
+        let new = || sent.iter().filter(|(_, datagram)| datagram[0] & COPY == 0);
+        let addresses: BTreeSet<_> = new().map(|(to, _)| to).collect();
+        let further = new().count() - addresses.len();
+        assert!(further <= SENT_MAX, "one datagram caused {further} more");
         let bytes_max = PACKET_BYTES_MAX + SEAL_BYTES;
         assert!(sent.iter().all(|(_, datagram)| datagram.len() <= bytes_max));
     }
