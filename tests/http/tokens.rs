@@ -167,6 +167,7 @@ async fn a_token_is_refused_from_its_expiry_on() {
     assert_eq!(at("expires_at_ms"), at("created_at_ms") + 1000);
     let refused = async {
         while send(&site, "GET /work/status", &token).await.status != 401 {
+            // The pause between two checks.
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };

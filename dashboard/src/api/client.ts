@@ -20,7 +20,7 @@ if (givenKey) {
   history.replaceState(null, "", location.pathname + location.hash);
 }
 
-/** A failed call. It has no code if the server didn't answer. */
+/** A failed call. It has no code if the server didn't answer, and no HTTP status if no proxy did either. */
 export class CallError extends Error {
   constructor(
     message: string,
