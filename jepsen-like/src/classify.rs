@@ -13,7 +13,7 @@
 
 use serde_json::Value;
 
-use crate::history::{Failure, Function, Kind};
+use crate::history::{Event, Failure, Function, Kind};
 
 /// Whether any byte of the request may have reached the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,20 +104,31 @@ fn answered(status: u16, body: Option<&Value>) -> (Kind, Failure) {
     match (status, text("code"), text("applied")) {
         (200 | 201, None, _) if body.is_some_and(Value::is_object) => (Kind::Ok, failure("")),
         (504, Some(code @ "outcome_unknown"), Some("unknown")) => (Kind::Info, failure(code)),
-        (_, Some(code), Some("no")) if is_refusal(status, code) => (Kind::Fail, failure(code)),
+        (_, Some(code), Some("no")) if status_of(code) == Some(status) => {
+            (Kind::Fail, failure(code))
+        }
         _ => (Kind::Info, failure(UNEXPECTED)),
     }
 }
 
 /// Whether the cluster didn't take the call: no node answered, or none could. (A call that its rules refuse was taken.)
 pub fn is_turned_away(failure: &Failure) -> bool {
-    let is_busy =
-        |(status, codes): &(u16, &[&str])| *status >= 429 && codes.contains(&failure.kind.as_str());
-    !failure.sent || failure.kind == UNSERVED || REFUSALS.iter().any(is_busy)
+    let is_busy = status_of(&failure.kind).is_some_and(|status| status >= 429);
+    !failure.sent || failure.kind == UNSERVED || is_busy
 }
 
-fn is_refusal(status: u16, code: &str) -> bool {
-    REFUSALS.iter().any(|(known, codes)| *known == status && codes.contains(&code))
+/// Whether the client got no clear answer to a call.
+///
+/// Not every `info` is such a call. When a server refuses a completion with `next`, the answer is clear. The claim is
+/// still an `info`, because the server may have claimed a job and released it again.
+pub fn is_unanswered(completion: &Event) -> bool {
+    let is_refused = completion.err.as_ref().is_some_and(|err| status_of(&err.kind).is_some());
+    matches!(completion.kind, Kind::Info | Kind::Invoke) && !is_refused
+}
+
+/// The HTTP status of a refusal; `None` for any other code.
+fn status_of(code: &str) -> Option<u16> {
+    REFUSALS.iter().find(|(_, codes)| codes.contains(&code)).map(|(status, _)| *status)
 }
 
 #[cfg(test)]

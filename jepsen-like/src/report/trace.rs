@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io::BufRead};
 
 use jepsen_like::{
-    classify::is_turned_away,
+    classify::{is_turned_away, is_unanswered},
     history::{self, Event, Function, HistoryError, Kind, Line, Pairing, Step, read_lines},
     watch::{Fault, Record},
 };
@@ -42,9 +42,9 @@ impl Outcome {
     pub(super) fn of(completion: &Event) -> Self {
         match completion.kind {
             Kind::Ok => Self::Ok,
-            Kind::Fail if completion.err.as_ref().is_some_and(is_turned_away) => Self::Failed,
-            Kind::Fail => Self::Refused,
-            Kind::Info | Kind::Invoke => Self::Unknown,
+            _ if is_unanswered(completion) => Self::Unknown,
+            _ if completion.err.as_ref().is_some_and(is_turned_away) => Self::Failed,
+            _ => Self::Refused,
         }
     }
 

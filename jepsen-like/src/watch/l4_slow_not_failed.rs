@@ -5,7 +5,8 @@
 use super::Fault;
 use crate::{
     checker::{Finding, Ledger, Promise},
-    history::{Failure, Kind, Operation},
+    classify::is_unanswered,
+    history::{Failure, Operation},
 };
 
 /// How long the effects of a fault may last after healing, ns.
@@ -20,7 +21,7 @@ pub(super) struct SlowNotFailed {
 impl SlowNotFailed {
     pub(super) fn on_completion(&mut self, operation: &Operation) {
         let failure = operation.completion.err.as_ref();
-        if operation.kind() == Kind::Info || failure.is_some_and(is_unserved) {
+        if is_unanswered(&operation.completion) || failure.is_some_and(is_unserved) {
             self.errors.push(operation.clone());
         }
     }
@@ -101,5 +102,22 @@ mod tests {
         let before = Fault { hits_leader: false, ..fault(100, 200, 300) };
         let two = [before, kill];
         assert_eq!(verdict(&lost("n2", 900, 1_100), &two), None, "it was not alone");
+    }
+
+    #[test]
+    fn the_next_claim_of_a_refused_completion_is_no_error() {
+        let kill = [fault(1_000, 2_000, 2_100)];
+        for (code, is_valid) in [
+            ("stale_token", true),
+            ("not_found", true),
+            ("no_leader", false),
+            ("outcome_unknown", false),
+            ("timeout", false),
+        ] {
+            let mut claim = lost("n2", 900, 1_100);
+            Arc::make_mut(&mut claim.completion).err =
+                Some(Failure { kind: code.into(), sent: true });
+            assert_eq!(verdict(&claim, &kill), Some(is_valid), "{code}");
+        }
     }
 }

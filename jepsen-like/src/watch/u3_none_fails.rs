@@ -6,8 +6,8 @@
 use super::{Fault, is_change};
 use crate::{
     checker::{Finding, Ledger, Promise},
-    classify::is_turned_away,
-    history::{Kind, Operation},
+    classify::{is_turned_away, is_unanswered},
+    history::Operation,
 };
 
 /// See the module.
@@ -22,7 +22,7 @@ impl NoneFails {
     pub(super) fn on_completion(&mut self, operation: &Operation) {
         self.requests += 1;
         let failure = operation.completion.err.as_ref();
-        if operation.kind() == Kind::Info || failure.is_some_and(is_turned_away) {
+        if is_unanswered(&operation.completion) || failure.is_some_and(is_turned_away) {
             self.failed += 1;
             self.first.get_or_insert_with(|| operation.clone());
         }
