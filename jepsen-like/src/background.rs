@@ -52,9 +52,7 @@ impl<T> Background<T> {
 
     fn end(&mut self) -> Option<T> {
         self.is_over.store(true, Ordering::Relaxed);
-        let thread = self.thread.take()?;
-        thread.thread().unpark();
-        thread.join().ok()
+        self.thread.take()?.join().ok()
     }
 }
 

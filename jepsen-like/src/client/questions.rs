@@ -128,7 +128,7 @@ impl Questions {
                     format!("{label} did not answer {path} within {limit} s: {failure}");
                 return Err(Failure::Cluster(complaint));
             }
-            std::thread::park_timeout(PAUSE);
+            std::thread::sleep(PAUSE);
         }
     }
 

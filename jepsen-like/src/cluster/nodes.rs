@@ -257,7 +257,7 @@ impl Cluster {
                     self.last_lines()
                 )));
             }
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::sleep(LOOK_EVERY);
         }
     }
 

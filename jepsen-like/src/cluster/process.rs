@@ -50,7 +50,7 @@ impl Process {
             if Instant::now() > deadline {
                 return None;
             }
-            std::thread::park_timeout(Duration::from_millis(2));
+            std::thread::sleep(Duration::from_millis(2));
         }
     }
 

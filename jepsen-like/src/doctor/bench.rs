@@ -118,7 +118,7 @@ impl Bench {
             if all == DATAGRAMS || begun.elapsed() > LIMIT {
                 break (all, lost);
             }
-            std::thread::park_timeout(Duration::from_millis(5));
+            std::thread::sleep(Duration::from_millis(5));
         };
         self.network.heal()?;
         let seen = format!("lost {lost} of {all} datagrams, with a goal of {LOST_PERCENT} %");

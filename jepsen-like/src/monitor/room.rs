@@ -137,7 +137,7 @@ impl Rounds {
                     .zip(next.as_ref())
                     .is_some_and(|(great, (id, _))| is_younger(great, id));
                 (self.held, self.great) = (next, great);
-                std::thread::park_timeout(BETWEEN_ROUNDS);
+                std::thread::sleep(BETWEEN_ROUNDS);
                 let round = begun.elapsed().min(ROUND_MAX);
                 if let Some(great) = self.great.as_mut().filter(|_| is_passed) {
                     great.time += round;

@@ -208,7 +208,7 @@ pub(crate) fn record_last_samples(cluster: &Cluster, recorder: &Recorder) {
             }
             return;
         }
-        std::thread::park_timeout(Duration::from_millis(50));
+        std::thread::sleep(Duration::from_millis(50));
     }
 }
 

@@ -64,7 +64,7 @@ impl Timetable {
                     let last = next.map(|next| next - PERIOD_MS).filter(|last| *last >= first_ms);
                     ahead_ms = ahead_ms.max(last.unwrap_or(0).saturating_sub(now_ms()));
                 }
-                std::thread::park_timeout(LOOK_EVERY);
+                std::thread::sleep(LOOK_EVERY);
             }
             ahead_ms
         })?;
@@ -80,7 +80,7 @@ impl Timetable {
             next.is_some_and(|next| next + PERIOD_MS > now_ms())
         };
         while !has_caught_up() && begun.elapsed() < CATCHING_UP {
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::sleep(LOOK_EVERY);
         }
         cluster.eventually("the schedule is paused", || {
             let paused = control.post(node, &format!("{SCHEDULE}/pause"), &json!({})).ok()?;

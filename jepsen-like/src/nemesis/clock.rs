@@ -73,7 +73,7 @@ fn guard(cluster: &Cluster, node: usize) -> Result<Background, Failure> {
             if election.is_none_or(|election| election["role"] != "follower") {
                 return withdraw();
             }
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::sleep(LOOK_EVERY);
         }
     })
 }

@@ -151,10 +151,10 @@ impl Fault for Flap {
         let begun = Instant::now();
         while begun.elapsed() < time || self.turns < FLAPS_MIN {
             lose(cluster, &self.pairs, Effect::Drop)?;
-            std::thread::park_timeout(FLAP);
+            std::thread::sleep(FLAP);
             self.turns += 1;
             self.felt += usize::from(heal(cluster)?.iter().sum::<u64>() > 0);
-            std::thread::park_timeout(FLAP);
+            std::thread::sleep(FLAP);
         }
         Ok(())
     }

@@ -115,7 +115,7 @@ impl Fault for Full {
         })?;
         let begun = Instant::now();
         while completed(cluster) <= self.completed && begun.elapsed() < COMPLETE_LIMIT {
-            std::thread::park_timeout(Duration::from_millis(50));
+            std::thread::sleep(Duration::from_millis(50));
         }
         let has_completed = completed(cluster) > self.completed;
         for node in 0..cluster.nodes.len() {

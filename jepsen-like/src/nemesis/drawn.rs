@@ -29,7 +29,7 @@ pub(crate) struct Begun {
 pub(crate) trait Fault {
     /// Lets this time pass; a fault that comes and goes does so meanwhile.
     fn last(&mut self, _: &mut Cluster, time: Duration) -> Result<(), Failure> {
-        std::thread::park_timeout(time);
+        std::thread::sleep(time);
         Ok(())
     }
 

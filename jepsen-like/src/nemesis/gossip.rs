@@ -27,7 +27,7 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
     };
     let nodes: Vec<SocketAddrV4> = all.iter().map(address).collect();
     let tap = Tap::start(nodes[0].port())?;
-    std::thread::park_timeout(LISTEN);
+    std::thread::sleep(LISTEN);
     let before = turned_away(cluster);
     let orders = FloodOrders { nodes, stranger: None, rate: RATE, seed: drawn.number };
     let flood = Flood::start(orders, tap)?;

@@ -9,7 +9,8 @@ use crate::{cluster::Cluster, exit::Failure, recorder::Recorder, report::Happene
 use jepsen_like::chance::Chance;
 
 /// The possible lengths of a fault, ms.
-const LASTS_MS: [u64; 5] = [300, 1_000, 2_000, 3_000, 5_000];
+const LASTS_MS: [u64; 5] = [300, 1_000, 2_000, 3_000, LONGEST_MS];
+const LONGEST_MS: u64 = 5_000;
 /// The possible pauses after a fault, ms. One of four is long.
 const REST_MS: [u64; 4] = [700, 1_500, 2_500, 6_000];
 
@@ -21,15 +22,27 @@ pub(crate) struct Nemesis<'a> {
     chance: Chance,
     /// The classes that were not drawn since all were.
     left: Vec<Class>,
+    /// A fault that left no evidence, and comes next.
+    again: Option<Planned>,
     pub(crate) happened: Vec<Happened>,
 }
 
 /// The choices for one fault.
+#[derive(Clone, Copy)]
 struct Planned {
     class: Class,
     drawn: Drawn,
     lasts: Duration,
     rest: Duration,
+}
+
+impl Planned {
+    /// The same fault for the longest time, if it may have been too short to leave evidence.
+    fn again(self, evidence: &Evidence) -> Option<Self> {
+        let lasts = Duration::from_millis(LONGEST_MS);
+        let was_too_short = matches!(evidence, Evidence::None(_)) && self.lasts < lasts;
+        was_too_short.then_some(Self { lasts, ..self })
+    }
 }
 
 impl<'a> Nemesis<'a> {
@@ -41,12 +54,17 @@ impl<'a> Nemesis<'a> {
         is_verbose: bool,
     ) -> Self {
         let (chance, left, happened) = (Chance::of(seed), vec![], vec![]);
-        Self { classes, recorder, is_verbose, chance, left, happened }
+        Self { classes, recorder, is_verbose, chance, left, again: None, happened }
     }
 
     /// Whether there are faults to inject.
     pub(crate) const fn is_wanted(&self) -> bool {
         !self.classes.is_empty()
+    }
+
+    /// Whether the last fault was too short to leave evidence. The next one is then the same fault for a longer time.
+    pub(crate) const fn repeats(&self) -> bool {
+        self.again.is_some()
     }
 
     /// Injects the next fault, waits, and heals it. Returns the pause to make then. `changing` names a node that an
@@ -56,14 +74,17 @@ impl<'a> Nemesis<'a> {
         cluster: &mut Cluster,
         changing: Option<&str>,
     ) -> Result<Duration, Failure> {
-        let Planned { class, drawn, lasts, rest } =
-            plan(&mut self.chance, &mut self.left, self.classes, self.recorder.begun());
+        let planned = self.again.take().unwrap_or_else(|| {
+            plan(&mut self.chance, &mut self.left, self.classes, self.recorder.begun())
+        });
+        let Planned { class, drawn, lasts, rest } = planned;
         let leads = leader(cluster).map(|index| cluster.nodes[index].label.clone());
         let t = self.recorder.now();
         let Begun { nodes, mut fault, took } = class.begin(cluster, &drawn)?;
         fault.last(cluster, lasts)?;
         let until = self.recorder.now();
         let evidence = fault.end(cluster)?;
+        self.again = planned.again(&evidence);
         let count = cluster.nodes.len();
         let record = Fault {
             t,
@@ -137,6 +158,18 @@ mod tests {
             drawn.sort();
             assert_eq!(drawn, all);
         }
+    }
+
+    #[test]
+    fn a_short_fault_without_evidence_comes_once_more_and_longer() {
+        let drawn = plan(&mut Chance::of(7), &mut vec![], &[Class::Loss], Instant::now());
+        let short = Planned { lasts: Duration::from_millis(300), ..drawn };
+        let none = Evidence::None("2 datagrams were lost".to_owned());
+        let again = short.again(&none).unwrap();
+        assert_eq!((again.class, again.lasts), (Class::Loss, Duration::from_secs(5)));
+        assert!(again.again(&none).is_none(), "the run ends as unknown");
+        assert!(short.again(&Evidence::InForce).is_none());
+        assert!(short.again(&Evidence::Misbehaved(String::new())).is_none());
     }
 
     #[test]

@@ -62,7 +62,7 @@ pub(super) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
     let happened = go_wrong(arguments, seed, begun);
     let seconds = begun.elapsed().as_secs_f64();
     drop(crowd);
-    std::thread::park_timeout(HELD);
+    std::thread::sleep(HELD);
     tell(
         "final read: writing through each node, then reading every job of this run from each node",
     );
@@ -102,14 +102,14 @@ fn go_wrong(arguments: &RunArgs, seed: u64, begun: Instant) -> Vec<Happened> {
     let end = BASELINE + arguments.time;
     let (faults, heals) = (&arguments.attach.fault_cmd, &arguments.attach.heal_cmd);
     let (mut chance, mut happened) = (Chance::of(seed), vec![]);
-    std::thread::park_timeout(BASELINE);
+    std::thread::sleep(BASELINE);
     for turn in (0..faults.len()).cycle() {
         if begun.elapsed() >= end {
             break;
         }
         let from = begun.elapsed();
         let failure = call(&faults[turn]);
-        std::thread::park_timeout(Duration::from_millis(*chance.one_of(&LASTS_MS)));
+        std::thread::sleep(Duration::from_millis(*chance.one_of(&LASTS_MS)));
         // One command may heal all faults.
         let heal = heals.get(turn).or(heals.first());
         let unhealed = heal.and_then(|heal| Some(format!("{heal}: {}", call(heal)?)));
@@ -123,9 +123,9 @@ fn go_wrong(arguments: &RunArgs, seed: u64, begun: Instant) -> Vec<Happened> {
             misbehaved: false,
             note: failure.or(unhealed),
         });
-        std::thread::park_timeout(Duration::from_millis(*chance.one_of(&LASTS_MS)));
+        std::thread::sleep(Duration::from_millis(*chance.one_of(&LASTS_MS)));
     }
-    std::thread::park_timeout(end.saturating_sub(begun.elapsed()));
+    std::thread::sleep(end.saturating_sub(begun.elapsed()));
     happened
 }
 
@@ -147,7 +147,7 @@ fn call(command: &str) -> Option<String> {
             Ok(Some(status)) if status.success() => return None,
             Ok(Some(status)) => return Some(status.to_string()),
             Ok(None) if begun.elapsed() < COMMAND_LIMIT => {
-                std::thread::park_timeout(Duration::from_millis(20));
+                std::thread::sleep(Duration::from_millis(20));
             }
             Ok(None) => {
                 // The command may have ended by now.

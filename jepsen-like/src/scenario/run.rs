@@ -63,7 +63,7 @@ fn work(
     });
     let sampler = Sampler::start(cluster, recorder)?;
     let crowd = Crowd::start(&scene, Crowd::SIZE, arguments.rate)?;
-    std::thread::park_timeout(BASELINE);
+    std::thread::sleep(BASELINE);
     // The answers so far have shown that the cluster is new (S14). From now on others may use it.
     let timetable = Timetable::start(cluster)?;
     // Releases without schedules can't reserve a worker.
@@ -114,7 +114,7 @@ fn go_wrong(
     processes: &mut Processes,
     (recorder, end): (&Recorder, Instant),
 ) -> Result<(), Failure> {
-    while Instant::now() < end {
+    while Instant::now() < end || nemesis.repeats() {
         if recorder.is_violated() {
             tell("a promise is broken: no more faults");
             break;
@@ -122,7 +122,7 @@ fn go_wrong(
         // A fault on a node that is still starting would test nothing.
         cluster.wait_up("every node serves before the next fault")?;
         let rest = nemesis.next(cluster, None)?;
-        std::thread::park_timeout(rest);
+        std::thread::sleep(rest);
         processes.look(cluster, recorder)?;
     }
     Ok(())
@@ -144,7 +144,7 @@ pub(super) fn drain(
             recorder.watch(|until| Some(Record::Drained(Drained { asked, t, until, leased })));
             return Ok(());
         }
-        std::thread::park_timeout(Duration::from_millis(20));
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 

@@ -43,7 +43,7 @@ impl Stage<'_> {
             let (away, rest) = self.bring_back(gone, to.word, class, is_hit)?;
             longest = longest.max(away);
             if is_hit {
-                std::thread::park_timeout(rest);
+                std::thread::sleep(rest);
                 self.processes.look(self.cluster, self.recorder)?;
             } else {
                 self.go_on()?;

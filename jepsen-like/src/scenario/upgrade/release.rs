@@ -41,7 +41,7 @@ impl Stage<'_> {
             return Ok(Said::Wrong(stray));
         }
         let gone = if is_away {
-            std::thread::park_timeout(HEARD);
+            std::thread::sleep(HEARD);
             Some(self.stop(0)?)
         } else {
             None
@@ -98,7 +98,7 @@ impl Stage<'_> {
             if since.elapsed() > PATIENCE {
                 return Some(format!("{} {lack}, after {} s", node.label, PATIENCE.as_secs()));
             }
-            std::thread::park_timeout(LOOK_EVERY);
+            std::thread::sleep(LOOK_EVERY);
         }
     }
 }

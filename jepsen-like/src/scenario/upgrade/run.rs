@@ -129,7 +129,7 @@ fn go_through(
     let mut questions = Questions::new(scene)?;
     let first = (0, scene.nodes[0].0.as_str());
     let known = inventory::take(&mut questions, stage.recorder, first, None)?;
-    std::thread::park_timeout(BASELINE);
+    std::thread::sleep(BASELINE);
     stage.has_clients = true;
     change(stage, arguments.away, builds)?;
     stage.has_clients = false;
@@ -188,7 +188,7 @@ fn finish(stage: &mut Stage<'_>, crowd: Crowd) -> Result<(), Failure> {
     if stage.nemesis.is_wanted() {
         begin_a_term(stage.cluster)
     } else {
-        std::thread::park_timeout(HELD);
+        std::thread::sleep(HELD);
         Ok(())
     }
 }

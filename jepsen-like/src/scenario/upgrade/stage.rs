@@ -89,9 +89,9 @@ impl Stage<'_> {
         if self.nemesis.is_wanted() {
             self.cluster.wait_up("every node serves before the next fault")?;
             let rest = self.nemesis.next(self.cluster, None)?;
-            std::thread::park_timeout(rest);
+            std::thread::sleep(rest);
         } else {
-            std::thread::park_timeout(QUIET);
+            std::thread::sleep(QUIET);
         }
         self.processes.look(self.cluster, self.recorder)
     }
