@@ -173,8 +173,9 @@ fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
     is_seen("thief", "alive");
 
     closed.queue(0, None, &["token", "revoke", "revoked"]);
-    assert_eq!(closed.get(0, "/gossip/keys", &revoked)["code"], "unauthorized");
     let new = cluster.eventually("a new key opens", || keys().get(1).cloned());
+    // Now the server has applied the revocation. Before, it may accept the call and then close the connection.
+    assert_eq!(closed.get(0, "/gossip/keys", &revoked)["code"], "unauthorized");
     assert_eq!(keys(), json!([old, new]));
     for expected in [json!([new, old]), json!([new])] {
         cluster.eventually("the next step", || {
