@@ -8,7 +8,9 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, GossipKeys, Once, Permission, Rejection, State, TokenName, WallMs};
+use super::{
+    Answer, GossipKeys, Once, Permission, Rejection, State, TokenName, WallMs, weight::Weighed,
+};
 
 /// The maximum number of access tokens.
 pub const ACCESS_TOKENS_MAX: usize = 1000;
@@ -98,11 +100,15 @@ impl State {
     pub(super) fn store_token(&mut self, token: TokenRecord) -> Option<Arc<TokenRecord>> {
         let end = token.expires_at.map(|at| (at, token.name.clone()));
         self.indexes.token_ends.extend(end);
-        self.access.tokens.insert(token.name.clone(), Arc::new(token))
+        self.indexes.size += token.weigh();
+        let before = self.access.tokens.insert(token.name.clone(), Arc::new(token))?;
+        self.indexes.size -= before.weigh();
+        Some(before)
     }
 
     fn remove_token(&mut self, name: &TokenName) -> Option<Arc<TokenRecord>> {
         let removed = self.access.tokens.remove(name)?;
+        self.indexes.size -= removed.weigh();
         if let Some(at) = removed.expires_at {
             self.indexes.token_ends.remove(&(at, removed.name.clone()));
         }

@@ -2,15 +2,15 @@
 //! would take most of a job's memory.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, LazyLock},
 };
 
 use serde::{Deserialize, Serialize};
 
-use super::{Backoff, NAME_DEFAULT, QueueName, StoredPayload, WorkType};
+use super::{Backoff, Job, NAME_DEFAULT, QueueName, StoredPayload, WorkType, copies::Copies};
 
-/// How many different attributes are remembered for sharing. With more, some jobs have copies of their own.
+/// How many different attributes a snapshot numbers. With more, it has some of them several times.
 const KEPT_MAX: usize = 10_000;
 
 /// Attributes that many jobs share. Opaque to other crates.
@@ -45,30 +45,10 @@ impl SharedAttributes {
     }
 }
 
-/// The attributes that were used recently. This is a cache and no part of the state, so all instances are equal.
-#[derive(Debug, Default)]
-pub(super) struct KnownAttributes(BTreeSet<Arc<SharedAttributes>>);
-
-impl PartialEq for KnownAttributes {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for KnownAttributes {}
-
-impl KnownAttributes {
-    /// Returns the shared copy of these attributes.
-    pub(super) fn share(&mut self, attributes: SharedAttributes) -> Arc<SharedAttributes> {
-        if let Some(known) = self.0.get(&attributes) {
-            return Arc::clone(known);
-        }
-        if self.0.len() >= KEPT_MAX {
-            self.0.clear();
-        }
-        let attributes = Arc::new(attributes);
-        self.0.insert(Arc::clone(&attributes));
-        attributes
+impl Copies<SharedAttributes> {
+    /// An upper bound of the records of attributes in a snapshot, bytes. With too many different ones, any job may get its own.
+    pub(super) fn snapshot_bytes(&self) -> usize {
+        if self.len() <= KEPT_MAX { self.size().snapshot } else { self.unshared_bytes() }
     }
 }
 
@@ -99,6 +79,8 @@ pub(super) struct Read {
     attributes: Vec<Arc<SharedAttributes>>,
     /// The payload of the next job, if it is stored outside the state.
     pub(super) stored_payload: Option<StoredPayload>,
+    /// The previous job.
+    pub(super) job: Option<Arc<Job>>,
 }
 
 impl Read {
@@ -131,15 +113,16 @@ mod tests {
     }
 
     #[test]
-    fn equal_terms_share_one_copy_and_the_cache_is_limited() {
-        let mut known = KnownAttributes::default();
-        let first = known.share(attributes("a"));
-        assert!(Arc::ptr_eq(&first, &known.share(attributes("a"))));
-        assert!(!Arc::ptr_eq(&first, &known.share(attributes("b"))));
-        for number in 0..2 * KEPT_MAX {
-            known.share(attributes(&number.to_string()));
+    fn equal_attributes_share_one_copy_until_the_last_job_leaves() {
+        let mut copies = Copies::<SharedAttributes>::default();
+        let first = copies.share(attributes("a"));
+        assert!(Arc::ptr_eq(&first, &copies.share(attributes("a"))));
+        assert!(!Arc::ptr_eq(&first, &copies.share(attributes("b"))));
+        for (queue, left) in [("a", 2), ("b", 1), ("a", 0)] {
+            copies.release(&attributes(queue));
+            assert_eq!(copies.len(), left);
         }
-        assert!(known.0.len() <= KEPT_MAX);
+        assert_eq!(copies, Copies::default());
     }
 
     #[test]

@@ -93,6 +93,12 @@ impl Records {
 }
 
 impl Audit {
+    /// The number of records, and their size as the limits count it, bytes.
+    pub(super) fn len_and_bytes(&self) -> (usize, usize) {
+        let Self { calls, refusals } = self;
+        (calls.by_number.len() + refusals.by_number.len(), calls.bytes + refusals.bytes)
+    }
+
     /// The number of the last record; 0 if there is none.
     pub fn last(&self) -> u64 {
         let last = [&self.calls, &self.refusals].map(|records| records.by_number.get_max());

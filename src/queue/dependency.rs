@@ -32,6 +32,11 @@ struct Waiting {
 }
 
 impl Dependents {
+    /// The number of unmet dependencies of all jobs.
+    pub(super) fn len(&self) -> usize {
+        self.blocked.waiting.len() + self.put_back.waiting.len()
+    }
+
     pub(super) fn enter(&mut self, job: &Job) {
         match job.phase {
             Phase::Blocked(_) => self.blocked.enter(job),

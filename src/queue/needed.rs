@@ -9,6 +9,11 @@ use super::{JobId, JobState, job::Job};
 pub(super) struct Needed(BTreeMap<JobId, u32>);
 
 impl Needed {
+    /// The number of jobs that others depend on.
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn contains(&self, id: &JobId) -> bool {
         self.0.contains_key(id)
     }

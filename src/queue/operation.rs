@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Action, Answer, Change, ClockMs, Once, Operation, Rejection, RequestId, SetSchedule, State,
-    Version, chain,
+    Version, chain, weight::Weighed,
 };
 
 /// An operation that was executed.
@@ -107,6 +107,7 @@ impl State {
     /// Remembers an operation. Returns the operation that had the same request id, if any.
     pub(super) fn remember_operation(&mut self, remembered: Remembered) -> Option<Remembered> {
         self.indexes.memories.enter(&remembered);
+        self.indexes.size += remembered.weigh();
         self.memory.insert(remembered.request_id.clone(), remembered)
     }
 
@@ -164,6 +165,7 @@ impl State {
         let Some(due) = self.indexes.memories.due(self.clock).cloned() else { return false };
         let forgotten = self.memory.remove(&due).expect("the operation is remembered");
         self.indexes.memories.leave(&forgotten);
+        self.indexes.size -= forgotten.weigh();
         true
     }
 }

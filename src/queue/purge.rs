@@ -14,6 +14,7 @@ use super::{
     State,
     counts::Unfinished,
     job::{EndState, Ended, Ending, Phase},
+    weight::{SPARED, Size, Weighed},
 };
 
 /// A purge of a queue. It stays in the state until the last of its jobs is cleared.
@@ -60,6 +61,7 @@ impl State {
             let ending = self.ending_as(EndState::Cancelled);
             let purge =
                 Purge { below: self.next_job, ending, left: count, spared: BTreeSet::new() };
+            self.indexes.size += purge.weigh();
             // This must happen before the queue may open, because no purged job may be claimed.
             self.indexes.garbage.throw(self.indexes.ready.take(queue));
             self.edit_queue(queue, |record| record.purges.push(purge));
@@ -129,10 +131,10 @@ impl State {
         let queue = job.attributes.queue.clone();
         drop(job); // It is not copied if nobody shares it.
         self.replace(number, changes, |job| end(job, ending));
-        self.edit_purges(&queue, |purges| {
+        self.edit_purges(&queue, |purges, size| {
             purges[place].left -= 1;
             if purges[place].left == 0 {
-                purges.remove(place);
+                *size -= purges.remove(place).weigh();
             }
         });
         true
@@ -148,18 +150,18 @@ impl State {
     /// Exempts a job from all earlier purges of a queue. The job is in this queue or is about to be moved there.
     pub(super) fn exempt(&mut self, number: JobNumber, queue: &QueueName) {
         if self.indexes.bounds.purging.contains(queue) {
-            self.edit_purges(queue, |purges| {
+            self.edit_purges(queue, |purges, size| {
                 for purge in purges.iter_mut().filter(|purge| number < purge.below) {
-                    purge.spared.insert(number);
+                    *size += SPARED * usize::from(purge.spared.insert(number));
                 }
             });
         }
     }
 
-    /// Edits the purges of a queue. Removes the queue from the purging queues if no purge is left.
-    fn edit_purges(&mut self, queue: &QueueName, edit: impl FnOnce(&mut Vec<Purge>)) {
+    /// Edits the purges of a queue and the size of the state. Removes the queue from the purging queues if no purge is left.
+    fn edit_purges(&mut self, queue: &QueueName, edit: impl FnOnce(&mut Vec<Purge>, &mut Size)) {
         let record = self.queues.get_mut(queue).expect("a purging queue has a record");
-        edit(&mut record.purges);
+        edit(&mut record.purges, &mut self.indexes.size);
         if record.purges.is_empty() {
             self.indexes.bounds.purging.remove(queue);
         }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Answer, Change, ClockMs, LEASE_MS_MAX, LEASE_MS_MIN, LIMIT_MAX, MAX_ATTEMPTS_MAX, Once, Patch,
     Placement, QueueName, RATE_MAX, Rejection, SetPlacement, SetQueue, State, purge::Purge,
+    weight::Weighed,
 };
 
 /// The stored data of a queue. Other crates see it as [`super::QueueView`].
@@ -207,7 +208,8 @@ impl State {
     pub(super) fn drop_if_gone(&mut self, queue: &QueueName) {
         let has_jobs = self.indexes.counts.queues.contains_key(queue);
         if !has_jobs && self.record_of(queue).is_none() {
-            self.queues.remove(queue);
+            let gone = self.queues.remove(queue);
+            self.indexes.size -= gone.iter().map(QueueRecord::weigh).sum();
         }
     }
 
@@ -228,7 +230,9 @@ impl State {
         if self.queues.contains_key(queue) {
             self.edit_queue(queue, |record| record.exists = true);
         } else {
-            self.queues.insert(queue.clone(), QueueRecord::new(queue.clone()));
+            let record = QueueRecord::new(queue.clone());
+            self.indexes.size += record.weigh();
+            self.queues.insert(queue.clone(), record);
         }
         true
     }

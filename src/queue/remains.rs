@@ -4,7 +4,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Added, Answer, ClockMs, Job, JobNumber, MakeRoom, State, tombstone::TombstoneNumber};
+use super::{
+    Added, Answer, ClockMs, Job, JobNumber, MakeRoom, State, tombstone::TombstoneNumber,
+    weight::Weighed,
+};
 
 /// The result of a job that left early. Opaque to other crates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,11 +20,6 @@ pub struct Remains {
     pub(super) then: Vec<Added>,
 }
 
-/// The memory that a kept result needs in addition to the result itself and the jobs of `then`, and the memory of one such job,
-/// bytes.
-const REMAINS_BYTES: usize = 120;
-const ADDED_BYTES: usize = 160;
-
 impl Remains {
     /// The result of a job that leaves. `None` if the job has neither a result nor jobs in `then`.
     fn of(job: &Job, until: ClockMs) -> Option<Self> {
@@ -30,12 +28,6 @@ impl Remains {
         let then = job.last_token().and_then(|token| report.then.get(&token));
         let then = then.cloned().unwrap_or_default();
         (result.is_some() || !then.is_empty()).then_some(Self { until, result, then })
-    }
-
-    /// The approximate memory of the result, bytes.
-    fn weight(&self) -> u64 {
-        let result = self.result.as_ref().map_or(0, Bytes::len);
-        (REMAINS_BYTES + result + ADDED_BYTES * self.then.len()) as u64
     }
 }
 
@@ -78,7 +70,7 @@ impl State {
 
     /// Adds a result to the state.
     pub(super) fn enter_remains(&mut self, tombstone: TombstoneNumber, remains: Remains) {
-        self.indexes.weight += remains.weight();
+        self.indexes.size += remains.weigh();
         self.remains.insert(tombstone, remains);
     }
 
@@ -87,12 +79,7 @@ impl State {
         let first = self.remains.get_min().filter(|first| first.1.until <= before);
         let Some(number) = first.map(|first| first.0) else { return false };
         let gone = self.remains.remove(&number);
-        self.indexes.weight -= gone.map_or(0, |gone| gone.weight());
+        self.indexes.size -= gone.iter().map(Remains::weigh).sum();
         true
-    }
-
-    /// The approximate memory of all results, bytes.
-    pub(super) fn remains_weight(&self) -> u64 {
-        self.remains.values().map(Remains::weight).sum()
     }
 }

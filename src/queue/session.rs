@@ -45,6 +45,11 @@ pub(super) struct Sessions {
 }
 
 impl Sessions {
+    /// The number of sessions that hold jobs.
+    pub(super) fn len(&self) -> usize {
+        self.leases.len()
+    }
+
     /// Adds the lease of a job.
     pub(super) fn enter(&mut self, holder: &WorkerId, lease: &Lease, job: JobNumber) {
         let Some(session) = lease.session else { return };

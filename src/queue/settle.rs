@@ -62,7 +62,7 @@ impl State {
         }
         let clock = self.clock;
         let mut lease_expires_in_ms = 0;
-        let (mut weight_before, mut weight_after) = (0, 0);
+
         self.adjust(number, |job| {
             let ends_by = job.conditional().and_then(|conditional| conditional.ends_by);
             if let Phase::Leased(lease) = &mut job.phase {
@@ -70,13 +70,10 @@ impl State {
                 lease.deadline = ends_by.map_or(lease.deadline, |by| lease.deadline.min(by));
                 lease_expires_in_ms = lease.remaining_ms(clock);
             }
-            if beat.progress.is_some() {
-                weight_before = job.weight();
-                job.report_mut().progress.clone_from(&beat.progress);
-                weight_after = job.weight();
-            }
         });
-        self.indexes.weight = self.indexes.weight - weight_before + weight_after;
+        if beat.progress.is_some() {
+            self.resize(number, |job| job.report_mut().progress.clone_from(&beat.progress));
+        }
         BeatStatus::Extended { lease_expires_in_ms }
     }
 
@@ -105,7 +102,7 @@ impl State {
         let then = self.enqueue(checked, &BTreeSet::new(), changes);
         if !then.is_empty() {
             let token = complete.holding.token;
-            self.job_mut(number).report_mut().then.insert(token, then.clone());
+            self.resize(number, |job| _ = job.report_mut().then.insert(token, then.clone()));
         }
         Ok(Answer::Completed { once: Once::First, then })
     }

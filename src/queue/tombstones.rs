@@ -42,6 +42,7 @@ pub(super) struct Tombstones {
     blocks: OrdMap<u64, Arc<Block>>,
     first: TombstoneNumber,
     next: TombstoneNumber,
+    id_bytes: usize,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -52,9 +53,14 @@ struct Block {
 }
 
 impl Tombstones {
+    /// The total length of the ids, bytes.
+    pub(super) fn id_bytes(&self) -> usize {
+        self.id_bytes
+    }
+
     /// Creates an empty collection. The next tombstone gets this number.
     pub(super) fn from(next: TombstoneNumber) -> Self {
-        Self { blocks: OrdMap::new(), first: next, next }
+        Self { blocks: OrdMap::new(), first: next, next, id_bytes: 0 }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -76,6 +82,7 @@ impl Tombstones {
             block.starts.shrink_to_fit();
         }
         self.next.0 += 1;
+        self.id_bytes += tombstone.id.as_str().len();
         number
     }
 
@@ -91,6 +98,7 @@ impl Tombstones {
     pub(super) fn pop(&mut self) -> Option<(TombstoneNumber, Tombstone)> {
         let (number, gone) = (self.first, self.get(self.first)?);
         self.first.0 += 1;
+        self.id_bytes -= gone.id.as_str().len();
         if self.first.0.is_multiple_of(BLOCK_LEN) || self.first == self.next {
             self.blocks.remove(&(number.0 / BLOCK_LEN));
         }

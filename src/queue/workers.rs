@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Answer, BeatStatus, Beaten, Claim, ClockMs, Heartbeat, Once, Rejection, SEEN_GRAIN_MS, State,
-    WallMs, WorkerId, WorkerView, session::Session, state::Kept,
+    WallMs, WorkerId, WorkerView, session::Session, state::Kept, weight::Weighed,
 };
 
 /// The stored data of a worker. Other crates see it as [`super::WorkerView`].
@@ -154,6 +154,7 @@ impl State {
             self.edit_worker(&worker, |record| record.seen = clock);
         } else if let Some(forgotten) = self.workers.remove(&worker) {
             self.indexes.sightings.leave(&forgotten);
+            self.indexes.size -= forgotten.weigh();
             self.indexes.sessions.follow(&worker, None);
         }
         true
@@ -162,6 +163,7 @@ impl State {
     /// Stores the record of a worker. Returns the previous record, if any.
     pub(super) fn store_worker(&mut self, record: WorkerRecord) -> Option<WorkerRecord> {
         self.indexes.sightings.enter(&record);
+        self.indexes.size += record.weigh();
         self.indexes.sessions.follow(&record.id, record.session);
         self.workers.insert(record.id.clone(), record)
     }
@@ -190,7 +192,9 @@ impl State {
     pub(super) fn edit_worker(&mut self, worker: &WorkerId, edit: impl FnOnce(&mut WorkerRecord)) {
         let Some(record) = self.workers.get_mut(worker) else { return };
         let (seen, session) = (record.seen, record.session);
+        self.indexes.size -= record.weigh();
         edit(record);
+        self.indexes.size += record.weigh();
         if record.session != session {
             self.indexes.sessions.follow(worker, record.session);
         }

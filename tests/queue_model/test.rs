@@ -210,6 +210,9 @@ impl Pair {
         same("the changes", &applied, &expected)?;
         looks::compare_everything(&self.state, &self.model)?;
         looks::compare_at_random(&self.state, &self.model, &self.stored, step.look)?;
+        if step.counts || step.restores {
+            self.check_snapshot_bytes()?;
+        }
         if step.counts {
             looks::count_the_views(&self.state)?;
             let image = self.state.freeze();
@@ -241,11 +244,24 @@ impl Pair {
         Ok(())
     }
 
+    /// The state's bound holds for the records of a snapshot, each with 4 bytes of length.
+    fn check_snapshot_bytes(&self) -> Result<(), String> {
+        let image = self.state.freeze();
+        let lengths = image.records().map(|record| 4 + bincode::serialized_size(&record).unwrap());
+        let (written, bound) = (lengths.sum::<u64>(), self.state.snapshot_bytes());
+        if written <= bound {
+            return Ok(());
+        }
+        Err(format!("a snapshot has {written} bytes, and its bound is {bound}"))
+    }
+
     fn restore(&mut self) -> Result<(), String> {
         let image = self.state.freeze();
         let records = image.records().map(Ok::<_, Infallible>);
         let restored = State::restore(records).map_err(|error| error.to_string())?;
         same("the restored state", &restored, &self.state)?;
+        let sizes = |state: &State| (state.weight(), state.snapshot_bytes());
+        same("the sizes after a restore", &sizes(&restored), &sizes(&self.state))?;
         invariants::check(&restored).map_err(|violation| violation.to_string())?;
         if let Some(twin) = &self.twin {
             same("a replica", twin, &self.state)?;

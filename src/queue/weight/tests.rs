@@ -1,0 +1,439 @@
+//! The weight against the allocator, and the bound of a snapshot against its records, for each thing that clients can make grow.
+
+use std::{collections::BTreeSet, convert::Infallible, fmt::Debug, str::FromStr};
+
+use bytes::Bytes;
+
+use crate::*;
+
+/// How many things of its kind each shape has.
+const MANY: usize = 2_000;
+
+/// A state that gets its entries as a replica does: decoded from bytes.
+struct Fed {
+    state: State,
+    stamp: Stamp,
+    requests: usize,
+}
+
+impl Fed {
+    fn new() -> Self {
+        let stamp = Stamp { clock: ClockMs(1_000), wall: WallMs(1_000_000) };
+        let mut fed = Self { state: State::default(), stamp, requests: 0 };
+        fed.run([Command::Switch(Version(VERSION))]);
+        fed
+    }
+
+    fn run(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<Answer> {
+        self.stamp.clock.0 += 1;
+        let entry = Entry { stamp: self.stamp, commands: commands.into_iter().collect() };
+        let entry = bincode::deserialize(&bincode::serialize(&entry).unwrap()).unwrap();
+        self.state.apply(entry).outcomes.into_iter().map(|it| it.result.unwrap()).collect()
+    }
+
+    fn pass(&mut self, ms: u64) {
+        self.stamp.clock.0 += ms;
+        self.run([]);
+        while self.state.deadlines().is_behind {
+            self.run([]);
+        }
+    }
+
+    fn act(&mut self, count: usize, action: impl Fn(usize) -> Action) {
+        let first = self.requests;
+        self.requests += count;
+        self.run((0..count).map(|n| {
+            Command::Operate(Operation { request_id: named(first + n, 26), action: action(n) })
+        }));
+    }
+
+    fn add(&mut self, edit: impl Fn(usize, &mut NewJob, &mut Conditions)) -> &mut Self {
+        self.add_from(0, MANY, edit)
+    }
+
+    fn add_from(
+        &mut self,
+        first: usize,
+        count: usize,
+        edit: impl Fn(usize, &mut NewJob, &mut Conditions),
+    ) -> &mut Self {
+        self.run((first..first + count).map(|n| {
+            let (mut job, mut conditions) = (NewJob::plain(named(n, 26)), Conditions::default());
+            edit(n, &mut job, &mut conditions);
+            let (jobs, conditions) = (vec![job], vec![conditions]);
+            Command::AddWith(AddWith { jobs, conditions, private: BTreeSet::new() })
+        }));
+        self
+    }
+
+    fn plain(&mut self) -> &mut Self {
+        self.add(|_, _, _| ())
+    }
+
+    /// Claims all ready jobs, `max` with each claim.
+    fn claim(&mut self, max: u32, edit: impl Fn(usize, &mut ClaimWith)) -> Vec<Holding> {
+        let first = self.requests;
+        self.requests += MANY;
+        let claims = (0..MANY / max as usize).map(|n| {
+            let claim = Claim {
+                worker: named(0, 12),
+                session: None,
+                queues: Vec::new(),
+                work_types: Vec::new(),
+                max,
+                lease_ms: None,
+                request_id: named(first + n, 26),
+                labels: [].into(),
+            };
+            let mut with =
+                ClaimWith { claim, capacity: [("cpu".into(), Has::Amount(1 << 40))].into() };
+            edit(n, &mut with);
+            Command::ClaimWith(Box::new(with))
+        });
+        let claimed = self.run(claims).into_iter().flat_map(|answer| match answer {
+            Answer::Claimed(claimed) => claimed,
+            other => panic!("{other:?}"),
+        });
+        let held = claimed.map(|claimed| match claimed {
+            Claimed::Granted(grant) => Holding { job: grant.job, token: grant.token },
+            Claimed::Lost { .. } => panic!("the claim is new"),
+        });
+        held.collect()
+    }
+
+    fn settle(&mut self, max: u32, command: impl Fn(usize, Holding) -> Command) -> &mut Self {
+        let held = self.claim(max, |_, _| ());
+        self.run(held.into_iter().enumerate().map(|(n, holding)| command(n, holding)));
+        self
+    }
+
+    fn complete(&mut self, result_bytes: usize, then: usize) -> &mut Self {
+        self.settle(1, |n, holding| {
+            let result = (result_bytes > 0).then(|| json(result_bytes));
+            let then = (0..then).map(|k| NewJob::plain(named(MANY + n * then + k, 26))).collect();
+            Command::Complete(Complete { holding, result, then })
+        })
+    }
+
+    fn fail(&mut self, error_bytes: usize, retry: Retry) -> &mut Self {
+        let error = Some("e".repeat(error_bytes).into());
+        self.settle(1, |_, holding| Command::Fail(Fail { holding, error: error.clone(), retry }))
+    }
+
+    fn make_room(&mut self) {
+        self.pass(2_000);
+        let room = MakeRoom { most: 600, with_results: false };
+        while self.run([Command::MakeRoom(room)]) != [Answer::RoomMade(0)] {}
+    }
+}
+
+/// A name of this length that differs for each number.
+fn named<Name: FromStr<Err: Debug>>(number: usize, len: usize) -> Name {
+    format!("{number:0len$}").parse().unwrap()
+}
+
+fn json(len: usize) -> Bytes {
+    vec![b'7'; len].into()
+}
+
+fn pairs(number: usize, count: usize, len: usize) -> std::collections::BTreeMap<String, String> {
+    (0..count).map(|key| (named(key, len.min(64)), named(number, len))).collect()
+}
+
+fn needs(number: usize) -> Needs {
+    [("cpu".into(), Need::Amount(1 + number as u64))].into()
+}
+
+fn depend(fed: &mut Fed, count: usize, id_len: usize) {
+    fed.add_from(0, count, |n, job, _| job.id = named(n, id_len));
+    let depends_on: Vec<JobId> = (0..count).map(|n| named(n, id_len)).collect();
+    fed.add_from(count, 200, |_, job, _| job.depends_on.clone_from(&depends_on));
+}
+
+fn schedule(number: usize, job: NewJob) -> Action {
+    Action::SetSchedule(Box::new(SetSchedule {
+        schedule: named(number, 20),
+        times: Times::Cron { expression: "*/5 * * * *".into(), time_zone: "Europe/Berlin".into() },
+        job,
+        conditions: Conditions::default(),
+        missed: Missed::All(3),
+        overlap: Overlap::Add,
+        is_paused: None,
+        next: Some(WallMs(u64::MAX / 2)),
+    }))
+}
+
+fn token(number: usize, queues: usize) -> Action {
+    let mut secret = [0; 32];
+    secret[..size_of::<usize>()].copy_from_slice(&number.to_le_bytes());
+    let queues = (0..queues).map(|queue| named(queue, 30)).collect();
+    let permission = Permission { scopes: [Scope::Work].into(), queues, ..Permission::default() };
+    let (name, secret) = (named(number, 20), SecretHash(secret));
+    Action::CreateToken(Box::new(CreateToken { name, permission, secret, expires_in_ms: None }))
+}
+
+fn audit_record() -> AuditRecord {
+    AuditRecord {
+        at: WallMs(1),
+        node: "n1".into(),
+        caller: Some("operator".into()),
+        from: "192.0.2.1:5000".into(),
+        forwarded_for: Some("192.0.2.2".into()),
+        call: "POST /queues/mail/purge".into(),
+        details: Some("{}".into()),
+        status: Some(200),
+        code: Some("none".into()),
+        rev: Some(Rev(1)),
+        left_out: 0,
+    }
+}
+
+/// How long the state remembers operations, ms.
+const FORGOTTEN_MS: u64 = 300_000;
+
+type Shape = (&'static str, fn(&mut Fed));
+
+const WAITING: &[Shape] = &[
+    ("plain", |fed| _ = fed.plain()),
+    ("short payloads", |fed| _ = fed.add(|_, job, _| job.payload.bytes = json(255).into())),
+    ("stored payloads", |fed| _ = fed.add(|_, job, _| job.payload.bytes = json(2000).into())),
+    ("long ids", |fed| _ = fed.add(|n, job, _| job.id = named(n, 128))),
+    ("delays and expiries", |fed| {
+        fed.add(|_, job, _| (job.delay, job.expires_in_ms) = (Delay::For(9999), Some(99_999)));
+    }),
+    ("a tag", |fed| _ = fed.add(|n, job, _| job.tags = pairs(n, 1, 8))),
+    ("long tags", |fed| _ = fed.add(|n, job, _| job.tags = pairs(n, 16, 256))),
+    ("tags of schedules", |fed| {
+        fed.add(|n, job, _| job.tags = [("schedule".into(), named(n, 256))].into());
+    }),
+    ("own groups", |fed| _ = fed.add(|n, job, _| job.group = Some(named(n, 12)))),
+    ("groups of two", |fed| _ = fed.add(|n, job, _| job.group = Some(named(n / 2, 12)))),
+    ("one group", |fed| _ = fed.add(|_, job, _| job.group = Some(named(0, 128)))),
+    ("own shares", |fed| _ = fed.add(|n, _, with| with.share = Some(named(n, 12)))),
+    ("one share", |fed| _ = fed.add(|_, _, with| with.share = Some(named(0, 12)))),
+    ("shares by types", |fed| {
+        fed.add(|n, job, with| {
+            (job.work_type, with.share) = (named(n % 40, 8), Some(named(n / 40, 8)));
+        });
+    }),
+    ("shares with needs", |fed| {
+        fed.add(|n, _, with| (with.share, with.needs) = (Some(named(n, 12)), needs(0)));
+    }),
+    ("equal needs", |fed| _ = fed.add(|_, _, with| with.needs = needs(0))),
+    ("own needs", |fed| _ = fed.add_from(0, 1000, |n, _, with| with.needs = needs(n))),
+    ("long needs", |fed| {
+        fed.add_from(0, 500, |n, _, with| {
+            let kinds = pairs(n, 16, 256).into_iter();
+            with.needs = kinds.map(|(name, kind)| (name.into(), Need::Kind(kind.into()))).collect();
+        });
+    }),
+    ("queues with needs", |fed| {
+        fed.add(|n, job, with| (job.queue, with.needs) = (named(n, 12), needs(n)));
+    }),
+    ("a chain", |fed| {
+        fed.add(|n, job, _| job.depends_on.extend(n.checked_sub(1).map(|n| named(n, 26))));
+    }),
+    ("100 dependencies", |fed| depend(fed, 100, 26)),
+    ("long dependencies", |fed| depend(fed, 100, 128)),
+    ("own types", |fed| _ = fed.add(|n, job, _| job.work_type = named(n, 64))),
+    ("own backoffs", |fed| _ = fed.add(|n, job, _| job.backoff.initial_ms = n as u64)),
+    ("backoffs that a snapshot repeats", |fed| {
+        fed.add_from(0, 25_000, |n, job, _| job.backoff.initial_ms = n as u64 % 10_001);
+    }),
+    ("own queues", |fed| _ = fed.add(|n, job, _| job.queue = named(n, 12))),
+    ("100 queues in turns", |fed| {
+        fed.add_from(0, 10_000, |n, job, _| job.queue = named(n % 100, 12));
+    }),
+    ("queues by types", |fed| {
+        fed.add(|n, job, _| (job.queue, job.work_type) = (named(n % 40, 8), named(n / 40, 8)));
+    }),
+    ("changes", |fed| {
+        fed.plain();
+        for priority in 0..8 {
+            let change = JobChange { priority: Some(priority), ..JobChange::default() };
+            fed.act(MANY, |n| {
+                let (change, by) = (change.clone(), Some("b".repeat(128).into()));
+                Action::ChangeJob(Box::new(ChangeJob { job: named(n, 26), change, by }))
+            });
+        }
+        fed.pass(FORGOTTEN_MS);
+    }),
+];
+
+const WORKED_ON: &[Shape] = &[
+    ("claimed in batches", |fed| _ = fed.plain().claim(100, |_, _| ())),
+    ("claimed by own workers", |fed| {
+        fed.add(|_, _, with| with.needs = needs(0));
+        fed.claim(1, |n, with| (with.claim.worker, with.claim.session) = (named(n, 128), Some(1)));
+    }),
+    ("a label", |fed| {
+        let labelled = |n, with: &mut ClaimWith| {
+            (with.claim.worker, with.claim.labels) = (named(n, 12), pairs(n, 1, 8));
+        };
+        fed.plain().claim(1, labelled);
+    }),
+    ("long labels", |fed| {
+        let labelled = |n, with: &mut ClaimWith| {
+            (with.claim.worker, with.claim.labels) = (named(n, 12), pairs(n, 16, 256));
+        };
+        fed.plain().claim(1, labelled);
+    }),
+    ("progress", |fed| {
+        fed.plain().settle(1, |_, holding| {
+            let items = vec![Beat { holding, lease_ms: None, progress: Some(json(3000)) }];
+            Command::Heartbeat(Heartbeat { worker: None, items })
+        });
+    }),
+    ("completed", |fed| _ = fed.plain().complete(0, 0)),
+    ("short results", |fed| _ = fed.plain().complete(10, 0)),
+    ("long results", |fed| _ = fed.plain().complete(4000, 0)),
+    ("one job in then", |fed| _ = fed.plain().complete(0, 1)),
+    ("repeats in then", |fed| {
+        fed.add_from(0, 100, |_, _, _| ()).settle(1, |_, holding| {
+            let then = (0..100).map(|n| NewJob::plain(named(n, 26))).collect();
+            Command::Complete(Complete { holding, result: None, then })
+        });
+    }),
+    ("errors", |fed| _ = (0..3).fold(fed.plain(), |fed, _| fed.fail(1000, Retry::After(0)))),
+    ("dead letters", |fed| fed.plain().fail(20, Retry::Never).pass(3_600_000)),
+    ("tombstones", |fed| fed.plain().complete(0, 0).make_room()),
+    ("long tombstones", |fed| {
+        fed.add(|n, job, _| job.id = named(n, 128)).complete(0, 0).make_room()
+    }),
+    ("short results that stay", |fed| fed.plain().complete(10, 0).make_room()),
+    ("long results that stay", |fed| fed.plain().complete(4000, 1).make_room()),
+    ("remembered retries", |fed| {
+        fed.plain();
+        for _ in 0..10 {
+            fed.act(1, |_| Action::PurgeQueue(NAME_DEFAULT.parse().unwrap()));
+            fed.pass(0);
+            let queue: QueueName = NAME_DEFAULT.parse().unwrap();
+            let retry = RetryJobs { queue, state: JobState::Cancelled, limit: 1000 };
+            fed.act(2, |_| Action::RetryJobs(retry.clone()));
+        }
+    }),
+];
+
+const WITHOUT_JOBS: &[Shape] = &[
+    ("operations", |fed| fed.act(MANY, |_| Action::CloseCluster { is_closed: false })),
+    ("empty queues", |fed| {
+        fed.act(MANY, |n| Action::SetQueue(SetQueue::unchanged(named(n, 12))));
+        fed.pass(FORGOTTEN_MS);
+    }),
+    ("queues with settings", |fed| {
+        let placement = SetPlacement { is_private: Some(true), reserve_after_ms: Patch::Set(1) };
+        fed.act(MANY, |n| {
+            let (max_jobs, max_leased) = (Patch::Set(1), Patch::Set(1));
+            let set = SetQueue::unchanged(named(n, 128));
+            let set = SetQueue { is_paused: Some(true), max_jobs, max_leased, ..set };
+            Action::PlaceQueue { set, placement }
+        });
+        fed.pass(FORGOTTEN_MS);
+    }),
+    ("drained workers", |fed| {
+        fed.act(MANY, |n| Action::DrainWorker { worker: named(n, 12), is_draining: true });
+        fed.pass(FORGOTTEN_MS);
+    }),
+    ("schedules", |fed| {
+        fed.act(MANY, |n| schedule(n, NewJob::plain(named(n, 20))));
+        fed.pass(FORGOTTEN_MS);
+    }),
+    ("long schedules", |fed| {
+        fed.act(200, |n| {
+            let mut job = NewJob { tags: pairs(n, 15, 256), ..NewJob::plain(named(n, 20)) };
+            job.payload.bytes = json(10_000).into();
+            schedule(n, job)
+        });
+    }),
+    ("tokens", |fed| {
+        fed.act(300, |n| token(n, 1));
+        fed.pass(FORGOTTEN_MS);
+    }),
+    ("tokens of many queues", |fed| fed.act(100, |n| token(n, 100))),
+    ("audit", |fed| fed.act(1, |_| Action::Audit(vec![audit_record(); MANY]))),
+];
+
+/// Builds a state, and returns it with the bytes that it keeps allocated.
+fn allocated(build: impl FnOnce() -> State) -> (State, u64) {
+    let mut state = None;
+    let counted = allocation_counter::measure(|| state = Some(build()));
+    (state.unwrap(), counted.bytes_current.try_into().unwrap())
+}
+
+fn built(build: fn(&mut Fed)) -> (State, u64) {
+    allocated(|| {
+        let mut fed = Fed::new();
+        build(&mut fed);
+        fed.state
+    })
+}
+
+fn records_of(state: &State) -> Vec<Vec<u8>> {
+    state.freeze().records().map(|record| bincode::serialize(&record).unwrap()).collect()
+}
+
+fn restored(records: &[Vec<u8>]) -> (State, u64) {
+    let read =
+        records.iter().map(|bytes| Ok::<_, Infallible>(bincode::deserialize(bytes).unwrap()));
+    allocated(|| State::restore(read).unwrap())
+}
+
+/// Checks each shape as it was built, and as a restart reads it from a snapshot.
+fn check(shapes: &[Shape]) {
+    let mut report = Vec::new();
+    let mut is_right = true;
+    for (name, build) in shapes {
+        let (state, built) = built(*build);
+        let records = records_of(&state);
+        let (restored, restarted) = restored(&records);
+        let (weight, bound) = (state.weight(), state.snapshot_bytes());
+        assert_eq!((restored.weight(), restored.snapshot_bytes()), (weight, bound), "{name}");
+
+        let memory = built.max(restarted);
+        let written: u64 = records.iter().map(|record| 4 + record.len() as u64).sum();
+        // The bound assumes that each queue has all settings.
+        let settings = 100 * state.queues().len() as u64;
+        let fits = memory * 10 <= weight * 13
+            && weight * 10 <= memory * 15
+            && written <= bound
+            && bound.saturating_sub(settings) * 10 <= written * 15;
+        is_right &= fits;
+        report.push(format!(
+            "{} {name}: memory {} % of the weight, {} % after a restart; snapshot {} % of its bound",
+            if fits { "ok   " } else { "WRONG" },
+            built * 100 / weight,
+            restarted * 100 / weight,
+            written * 100 / bound,
+        ));
+    }
+    assert!(is_right, "{}", report.join("\n"));
+}
+
+#[test]
+fn the_sizes_of_waiting_jobs_are_known() {
+    check(WAITING);
+}
+
+#[test]
+fn the_sizes_of_what_workers_leave_are_known() {
+    check(WORKED_ON);
+}
+
+#[test]
+fn the_sizes_of_everything_but_jobs_are_known() {
+    check(WITHOUT_JOBS);
+}
+
+// A snapshot has each name as often as it is used, and the running state has it once.
+#[test]
+fn a_restart_shares_names_as_the_running_state_does() {
+    let shapes: [fn(&mut Fed); 2] = [
+        |fed| depend(fed, 100, 128),
+        |fed| _ = fed.plain().claim(100, |_, with| with.claim.worker = named(0, 128)),
+    ];
+    for build in shapes {
+        let (state, running) = built(build);
+        let (_, restarted) = restored(&records_of(&state));
+        assert!(restarted * 100 <= running * 105, "{restarted} bytes instead of {running}");
+    }
+}
