@@ -1,6 +1,8 @@
 """A cluster whose tokens say which servers to trust."""
 
 import asyncio
+import json
+import os
 import socket
 import subprocess
 import time
@@ -20,9 +22,13 @@ def without_pin(token):
 
 
 @pytest.fixture(scope="module")
-def closed(tmp_path_factory):
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("closed")
+
+
+@pytest.fixture(scope="module")
+def closed(folder):
     """A server with a cluster key, and an access token for it."""
-    folder = tmp_path_factory.mktemp("closed")
     key = folder / "cluster.key"
     subprocess.run([program(), "keygen", "--cluster", key], check=True, capture_output=True)
     with pytest.MonkeyPatch.context() as environment:
@@ -35,9 +41,9 @@ def closed(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def authority(closed, tmp_path_factory):
+def authority(closed, folder):
     """The file with the certificate of the server's CA."""
-    file = tmp_path_factory.mktemp("authority") / "ca.pem"
+    file = folder / "ca.pem"
     with urllib.request.urlopen(f"{closed[0]}/ca") as answer:
         file.write_bytes(answer.read())
     return file
@@ -59,6 +65,45 @@ def test_an_address_and_a_token_are_enough(closed):
             return (await client.add(1, queue="closed")).id
 
     assert asyncio.run(add())
+
+
+@pytest.mark.parametrize("scheme", ["http:", "https:"])
+def test_a_worker_keeps_its_leases_over_tls(closed, folder, scheme):
+    # A worker starts the process that keeps its leases before its first call, which fetches the CA.
+    address, token = closed
+    queue = f"worker-{scheme[:-1]}"
+    with quorate.Client(address, access_token=token) as client:
+        job = client.add(1, queue=queue, lease=2, max_attempts=1)
+
+        def outlast_the_lease(_):
+            time.sleep(3)
+            worker.stop()
+            return "done"
+
+        fresh = aio.AsyncClient(address.replace("http:", scheme), access_token=token)
+        worker = quorate.Worker(outlast_the_lease, queue, client=fresh)
+        worker.run()
+        assert job.result(timeout=10) == "done"
+    operator = os.environ | {"QUEUE_CLUSTER_KEY_FILE": str(folder / "cluster.key")}
+    listed = subprocess.run([program(), "token", "list", "-o", "json", "--addr", address], env=operator, capture_output=True)
+    assert [it.get("exposed", False) for it in json.loads(listed.stdout)["tokens"]] == [False]
+
+
+def test_the_program_that_gossips_gets_the_clients_token_and_ca_file(closed, authority, tmp_path, monkeypatch):
+    address, token = closed
+    told, fake = tmp_path / "told", tmp_path / "queue"
+    fake.write_text(f'#!/bin/sh\necho "$QUEUE_ACCESS_TOKEN $QUEUE_CA_FILE" > {told}.new && mv {told}.new {told}\n')
+    fake.chmod(0o700)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    monkeypatch.setenv("QUEUE_ACCESS_TOKEN", OTHER)
+    with quorate.Client(address, access_token=token, ca_file=authority) as client:
+        client.add(1, queue="gossip")
+        (held,) = client.claim("gossip")
+        until = time.monotonic() + 20
+        while not told.exists() and time.monotonic() < until:
+            time.sleep(0.01)
+        held.complete()
+    assert told.read_text() == f"{token} {authority}\n"
 
 
 def test_another_cluster_gets_no_token(closed):

@@ -48,6 +48,7 @@ class Leases:
         # Jobs that have ended, which the keeper doesn't know yet.
         self._gone: list[int] = []
         self._started_at, self._uses_thread = 0.0, False
+        self._keeper_has_authority = False
 
     def prepare(self) -> None:
         """Start the keeper, which takes a moment, before there is a job to hold."""
@@ -108,6 +109,10 @@ class Leases:
         if self._orders is None:
             self._start()
             order |= {"hold": _lines(self._held)}
+        # The CA of a pin is known from the client's first call on, so before any job is held.
+        if not self._keeper_has_authority and (authority := self._settings.authority):
+            order |= {"authority": authority}
+            self._keeper_has_authority = True
         gone, self._gone = self._gone, []
         self._write(order | ({"drop": gone} if gone else {}))
 
@@ -124,7 +129,7 @@ class Leases:
             # A thread would never begin, and Python waits for it.
             raise RuntimeError("the interpreter is ending, and can hold no jobs any more: claim them earlier")
         news: IO[bytes]
-        self._started_at = time.monotonic()
+        self._started_at, self._keeper_has_authority = time.monotonic(), False
         if self._uses_thread or (program := _program()) is None:
             news, self._orders = _start_thread()
         else:
@@ -139,10 +144,9 @@ class Leases:
             self._write(source)
             threading.Thread(target=process.wait, name="quorate-keeper", daemon=True).start()
         settings = self._settings
-        told = {"servers": settings.urls, "access_token": settings.access_token, "node_id": self.node_id}
-        if settings.authority:
-            told |= {"authority": settings.authority, "name": settings.pin and _pins.name_of(settings.pin)}
-        self._write(told | {"parent": os.getpid()})
+        name = settings.pin and _pins.name_of(settings.pin)
+        access = {"servers": settings.urls, "access_token": settings.access_token, "ca_file": settings.ca_file, "name": name}
+        self._write({"access": access, "node_id": self.node_id, "parent": os.getpid()})
         threading.Thread(target=self._hear, args=[news, self._orders], name="quorate-leases", daemon=True).start()
 
     def _hear(self, news: IO[bytes], orders: IO[bytes]) -> None:
