@@ -18,7 +18,7 @@ const [thread] = buildSync({ ...node, entryPoints: ["src/platform/keeper-thread.
 const define = { KEEPER_THREAD: JSON.stringify(thread.text) };
 buildSync({ ...node, define, entryPoints: ["src/index.ts"], outfile: "dist/cjs/index.js" });
 buildSync({ ...node, define, entryPoints: ["src/index.ts"], format: "esm", outfile: "dist/module.js" });
-buildSync({ ...node, entryPoints: ["src/testing.ts"], outfile: "dist/cjs/testing.js", external: ["quorate"] });
+buildSync({ ...node, entryPoints: ["src/testing.ts"], outfile: "dist/cjs/testing.js" });
 const web = { ...common, format: "esm", target: "es2022", alias: { "#platform": "./src/platform/web.ts" } };
 buildSync({ ...web, entryPoints: ["src/index.ts"], outfile: "dist/index.js" });
 

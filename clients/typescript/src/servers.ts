@@ -57,7 +57,7 @@ export class Servers {
     const accessToken = given.accessToken ?? platform.accessToken();
     // It becomes a part of a header.
     if (!/^[!-~]+$/.test(accessToken ?? "-")) throw new TypeError("the access token is empty, or has a space or a line break");
-    this.access = { accessToken, authorities: platform.authorities(given.caFile) };
+    this.access = { accessToken, authorities: platform.authorities(given.caFile), caFile: given.caFile };
     this.#timeoutMs = amountOf("timeoutMs", timeoutMs);
     this.#patienceMs = amountOf("patienceMs", patienceMs);
   }

@@ -6,7 +6,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import type { Worker } from "quorate";
+import type { Worker } from "./worker.js";
 
 /** How long a server may take to start, ms. */
 const STARTS_WITHIN = 20_000;

@@ -3,9 +3,9 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import dns from "node:dns";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { delimiter, join } from "node:path";
 import { after, before, test } from "node:test";
 
 import { Client, Worker } from "quorate";
@@ -63,6 +63,32 @@ for (const hasPin of [false, true]) {
     await client.close();
   });
 }
+
+test("the program that gossips gets the client's token and CA file", { timeout: 30_000 }, async (context) => {
+  const told = join(folder, "told");
+  const script = `#!/bin/sh\necho "$QUEUE_ACCESS_TOKEN $QUEUE_CA_FILE" > ${told}.new && mv ${told}.new ${told}\n`;
+  writeFileSync(join(folder, "queue"), script, { mode: 0o700 });
+  const { PATH } = process.env;
+  Object.assign(process.env, { PATH: folder + delimiter + PATH, QUEUE_ACCESS_TOKEN: "a-token-for-other-servers" });
+  const client = new Client({ addresses: server.url, accessToken: token, caFile });
+  context.after(async () => {
+    process.env["PATH"] = PATH;
+    delete process.env["QUEUE_ACCESS_TOKEN"];
+    await client.close();
+  });
+  await client.add(1, { queue: "gossip" });
+  const [job] = await client.claim({ queues: ["gossip"] });
+  while (!existsSync(told) && !context.signal.aborted) await new Promise((resolve) => setTimeout(resolve, 10));
+  await job.complete("done");
+  assert.equal(readFileSync(told, "utf8"), `${token} ${caFile}\n`);
+});
+
+test("the client for browsers sends a token with a pin only over HTTPS", async (context) => {
+  const web = await import("../dist/index.js");
+  const asked = context.mock.method(globalThis, "fetch", () => Promise.resolve(Response.json({ count: 0 })));
+  for (const accessToken of [token, withoutPin().accessToken]) await new web.Client({ addresses: server.url, accessToken }).count({});
+  assert.deepEqual(asked.mock.calls.map((call) => new URL(call.arguments[0]).protocol), ["https:", "http:"]);
+});
 
 test("a certificate that isn't accepted is explained", async (context) => {
   const addresses = server.url.replace("http:", "https:");

@@ -1,4 +1,4 @@
-// A program for release 0.2 of the client. It has to compile, and to mean the same, for as long as there is a release 0.x.
+// A program for releases 0.2 and 0.3 of the client. It has to compile, and to mean the same, for as long as there is a release 0.x.
 
 import {
   Added, ApiError, Claimed, Client, JobEnded, OutcomeUnknown, QuorateError, Refuse, Retry, Unreachable, Worker,
@@ -6,6 +6,8 @@ import {
   type JobFilter, type JobOptions, type Json, type Schedule, type ScheduledJob, type ScheduleOptions, type State,
   type WaitOptions, type WorkerOptions,
 } from "quorate";
+import { App, currentJob, type Backoff, type Hook, type RunOptions, type Task, type TaskOptions, type Why } from "quorate";
+import { startServer, type TestServer } from "quorate/testing";
 
 declare const database: { query(text: string, values: unknown[]): Promise<{ rowCount: number }> };
 
@@ -67,4 +69,29 @@ export function tell(error: unknown): string {
   if (error instanceof JobEnded) return error.job.id;
   if (error instanceof Unreachable || error instanceof OutcomeUnknown) return error.message;
   return error instanceof QuorateError ? error.name : "";
+}
+
+// From here on: what release 0.3 added.
+
+export async function tasks(): Promise<number> {
+  const app = new App({ caFile: "system", onWarning: (told: string) => { console.log(told); } });
+  const backoff: Backoff = { initialMs: 1, factor: 2, maxMs: 10, jitter: 0 };
+  const options: TaskOptions = { queue: "mail", backoff, cron: "30 3 * * *", timeZone: "Europe/Berlin", payload: "all" };
+  const send: Task<string, number> = app.task("send", (to: string, job) => to.length + job.attempt, options);
+  const hook: Hook = async (job, next) => {
+    await next();
+    const why: Why | undefined = currentJob()?.lost;
+    await job.complete(why ?? send.type, [send.job("next", { priority: 1 })]);
+  };
+  app.around(hook);
+  app.tags(() => ({ traceparent: undefined }));
+  const running: RunOptions = { queues: ["mail"], concurrency: 2, drainMs: 1000 };
+  const server: TestServer = await startServer();
+  server.run(app.worker(running));
+  for await (const job of new Client({ addresses: server.url }).jobs("mail")) await job.do(() => send("now"));
+  await app.client.retryAll({ ids: ["a"], endedBefore: new Date() });
+  const counts: Record<string, number>[] = (await app.client.errors({})).map(({ queues }) => queues);
+  await Promise.all([app.run(), server.stop(), counts]);
+  const added: Added<number> = await app.inline(() => send.add("a@example.org", { delayMs: 1 }));
+  return added.result();
 }

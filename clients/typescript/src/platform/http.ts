@@ -6,16 +6,13 @@ import * as https from "node:https";
 import { isIP } from "node:net";
 
 import { certificatesIn } from "./authorities.js";
-import { Misdirected, NotSent, type Answer, type Platform } from "./platform.js";
+import { Misdirected, NotSent, pinIn, type Answer, type Platform } from "./platform.js";
 
 /** How long a connection to an address may take to stand, ms. Looking its name up has time of its own: 5 s if a name server is down. */
 const CONNECT_WITHIN = 1000;
 
 /** How long a server may take to send the certificate of its authority, ms. */
 const TRUSTED_WITHIN = 2000;
-
-/** A token of a closed cluster has the pin of the cluster's certificate authority (CA): the SHA-256 of its certificate. */
-const PINNED = /^q1_([a-z2-7]{52})_./;
 
 const agents = { "http:": new http.Agent({ keepAlive: true }), "https:": new https.Agent({ keepAlive: true }) };
 
@@ -26,7 +23,7 @@ const closed = new Map<string, Promise<https.Agent>>();
 const trusting = new Map<string, https.Agent>();
 
 export const ask: Platform["ask"] = async (url, method, body, { accessToken, authorities }, signal) => {
-  const pin = PINNED.exec(accessToken ?? "")?.[1];
+  const pin = pinIn(accessToken);
   // A token with a pin is never sent in clear.
   const secure = url.replace(/^http:/, "https:");
   if (authorities !== undefined && (pin !== undefined || url === secure)) {

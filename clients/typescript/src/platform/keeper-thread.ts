@@ -12,8 +12,11 @@ let gossip: ChildProcess | undefined;
 /** Where the program `queue` is installed, it gossips for this worker: other machines notice within a second when this one dies. */
 function beginGossip(): void {
   if (gossip !== undefined) return;
+  // The client's options may differ from the environment, whose token is then for other servers. Empty counts as absent.
+  const { accessToken = "", caFile = process.env["QUEUE_CA_FILE"] } = settings.access;
+  const access = { QUEUE_ACCESS_TOKEN: accessToken, QUEUE_ACCESS_TOKEN_FILE: "", QUEUE_CA_FILE: caFile };
+  const env = { ...process.env, ...access, QUEUE_ADDR: settings.servers.join(",") };
   // It ends when its standard input does. If it can't run, the job waits for the end of its lease then.
-  const env = { ...process.env, QUEUE_ADDR: settings.servers.join(",") };
   gossip = spawn("queue", ["gossip", `--worker=${settings.nodeId}`], { stdio: ["pipe", "ignore", "ignore"], env });
   gossip.on("error", () => undefined);
   gossip.stdin?.on("error", () => undefined);

@@ -14,6 +14,13 @@ export interface Access {
   accessToken: string | undefined;
   /** Certificates of CAs (PEM), which are trusted in place of the one that the token names. */
   authorities: string | undefined;
+  /** The option `caFile`, if the client was given one. */
+  caFile: string | undefined;
+}
+
+/** A token of a closed cluster has the pin of the cluster's certificate authority (CA): the SHA-256 of its certificate. */
+export function pinIn(accessToken: string | undefined): string | undefined {
+  return /^q1_([a-z2-7]{52})_./.exec(accessToken ?? "")?.[1];
 }
 
 /** The request never left: certainly nothing was done. */

@@ -1,7 +1,7 @@
 // A browser, or whatever has `fetch`. A node answers no page of another origin, so that the page comes through the same proxy.
 
 import { Keeper } from "../keeper.js";
-import type { Answer, Platform } from "./platform.js";
+import { pinIn, type Answer, type Platform } from "./platform.js";
 
 export const platform: Platform = {
   addresses() {
@@ -19,7 +19,9 @@ export const platform: Platform = {
 
   async ask(url, method, body, { accessToken }, signal): Promise<Answer> {
     const headers: Record<string, string> = accessToken === undefined ? {} : { Authorization: `Bearer ${accessToken}` };
-    const response = await fetch(url, { method, headers, signal, ...(method === "GET" ? {} : { body }) });
+    // A token with a pin is never sent in clear. `fetch` can't check the pin: it trusts the CAs of the browser.
+    const target = pinIn(accessToken) === undefined ? url : url.replace(/^http:/, "https:");
+    const response = await fetch(target, { method, headers, signal, ...(method === "GET" ? {} : { body }) });
     return { status: response.status, body: await response.text() };
   },
 
