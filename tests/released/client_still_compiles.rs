@@ -19,9 +19,16 @@ use quorate::{
         Rev, ScheduleName, ShareName, Token, WorkType, WorkerId,
     },
 };
+use quorate::{
+    client::{Dialer, HeartbeatStatus, Trust},
+    queue::{QueuePattern, Scope, TokenName},
+};
 use serde_json::value::RawValue;
 
-use crate::harness::{PATIENCE, Server, User};
+use crate::{
+    data,
+    harness::{PATIENCE, Server, User},
+};
 
 /// Reads fields, each as the type that it had.
 macro_rules! read {
@@ -484,4 +491,153 @@ async fn a_program_of_0_2_is_a_worker() {
     lease.end();
     assert_eq!(address::base_url("n1:8770").as_deref(), Ok("http://n1:8770"));
     assert!(address::host_port("n1").is_err() && Options::from_env().is_ok());
+}
+
+// From here on: what release 0.3 added.
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_of_0_3_uses_a_closed_cluster() {
+    let mut user = User::new();
+    user.queue(&["keygen", "--cluster", data::KEY]).with_code(0);
+    user.set("QUEUE_CLUSTER_KEY_FILE", data::KEY);
+    let server = data::start(&mut user).unwrap();
+    let admin = user.queue(&["token", "create", "admin", "--scope", "admin"]).with_code(0);
+    let admin = AccessToken::parse(&admin).unwrap();
+    let options = Options {
+        addresses: vec![server.address.parse().unwrap()],
+        timeout: PATIENCE,
+        patience: Options::DEFAULT_PATIENCE,
+        access_token: Some(admin.clone()),
+    };
+    Dialer::new(&options, &Trust::Token).dial(&options.addresses[0]).await.map(drop).unwrap();
+    let client = Client::trusting(options, Trust::default());
+    assert!(matches!(
+        Trust::parse(&client.authorities().await.unwrap()),
+        Ok(Trust::Authorities(_))
+    ));
+    assert!(matches!(Trust::read("system"), Ok(Trust::System)) && Trust::from_env().is_ok());
+    let repinned = AccessToken::generate().with_pin(admin.pin().unwrap());
+    assert!(repinned.as_str().starts_with("q1_"));
+    assert!(AccessToken::of_cluster(&repinned.credentials()).is_some());
+
+    let create = CreateTokenRequest::parse(br#"{"name": "mailer", "scopes": ["add"]}"#).unwrap();
+    read!(create => name: TokenName, scopes: Vec<Scope>, expires_in_ms: Option<u64>, queues: Vec<QueuePattern>,
+        requests_per_second: Option<u32>, bytes_per_second: Option<u64>, secret: Option<AccessToken>,
+        request_id: Option<RequestId>);
+    let created = client.create_token(create).await.unwrap().value;
+    read!(created => status: Done, name: TokenName, secret: AccessToken, duplicate: bool, rev: Rev);
+    let tokens = client.tokens().await.unwrap().value;
+    read!(tokens => tokens: Vec<TokenInfo>, count: usize, rev: Rev);
+    read!(tokens.tokens[0] => name: TokenName, scopes: Vec<Scope>, queues: Vec<QueuePattern>,
+        requests_per_second: Option<u32>, bytes_per_second: Option<u64>, created_at_ms: u64, expires_at_ms: Option<u64>,
+        last_used_at_ms: Option<u64>, exposed: bool);
+    let revoked = client.revoke_token(&created.name).await.unwrap().value;
+    read!(revoked => status: Done, name: TokenName, duplicate: bool, rev: Rev);
+    read!(client.gossip_keys().await.unwrap().value => keys: Vec<String>);
+    read!(client.reload().await.unwrap().value => applied: Vec<String>, restart: Vec<String>);
+    read!(client.open_cluster().await.unwrap().value => is_closed: bool, duplicate: bool, rev: Rev);
+    assert!(client.close_cluster(true).await.unwrap().value.is_closed);
+    let audit = client.audit(None, None, 10).await.unwrap().value;
+    read!(audit => calls: Vec<AuditedCall>, count: usize, next: Option<u64>, rev: Rev);
+    for call in audit.calls {
+        read!(call => number: u64, at_ms: u64, node_id: String, caller: Option<String>, from: String,
+            forwarded_for: Option<String>, method: String, path: String, details: BTreeMap<String, serde_json::Value>,
+            status: Option<u16>, code: Option<String>, rev: Option<Rev>, left_out: u64);
+    }
+    let status = client.status().await.unwrap().value;
+    read!(status => headline: Option<String>, summary: Option<String>, scopes: Option<Vec<String>>, open_to: Option<String>);
+    read!(status.work => queue_count: Option<usize>);
+    for trouble in status.troubles.unwrap() {
+        read!(trouble => headline: Option<String>, since_at_ms: Option<u64>);
+    }
+    read!(client.peers().await.unwrap().value.peers[0] => free_bytes: Option<u64>);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_of_0_3_claims_with_each_end_and_reads_statistics() {
+    let mut user = User::new();
+    let server = data::start(&mut user).unwrap();
+    let client = client(&server);
+    for id in ["a", "b", "c"] {
+        client.add(job(id)).await.unwrap();
+    }
+    let held = |work: Option<Work>, more: &str| {
+        let Some(Work::Granted(work)) = work else { panic!("a job waits") };
+        format!(r#"{{"work_id": "{}", "token": {}{more}}}"#, work.work_id, work.token.0)
+            .into_bytes()
+    };
+    let claim = || ClaimRequest::new(worker());
+    let first = held(client.claim(claim()).await.unwrap().value.work, "");
+    read!(AndClaim::<CompleteRequest>::parse(&first).unwrap() => request: CompleteRequest, next: Option<Box<ClaimRequest>>);
+    let done = CompleteRequest::parse(&first).unwrap();
+    let (_, second): (SettleResponse, _) = client.complete_and_claim(&done, claim()).await.unwrap();
+    let failed = FailRequest::parse(&held(second, r#", "error": "boom", "retry": false"#)).unwrap();
+    let (_, third) = client.fail_and_claim(&failed, claim()).await.unwrap();
+    let done = CompleteRequest::parse(&held(third, "")).unwrap();
+    let coalescing = Coalescing::new(client.clone());
+    assert!(coalescing.complete_and_claim(done, claim()).await.unwrap().1.is_none());
+    let news = client.news(&worker(), vec![], Duration::from_millis(1)).await.unwrap();
+    read!(news => lost: Option<Vec<Beaten>>);
+    let leases = Leases::new(&client, worker());
+    leases.use_client(&client);
+    let status: HeartbeatStatus = leases.status().borrow().clone();
+    read!(status => drain: bool, error: Option<ClientError>);
+
+    let (all, form) = (ListRequest::default(), ListForm::default().newest_first().brief());
+    read!(form => order: ListOrder, brief: bool);
+    let newest = client.list_as(&all, form).await.unwrap().value.items.remove(0);
+    assert_eq!(newest.work_id, job_id("c"));
+    read!(newest => error_group: Option<ErrorGroupId>);
+    read!(client.get(&job_id("a"), Duration::ZERO).await.unwrap().value => dependencies: Option<Vec<RelatedJob>>,
+        dependents: Option<Vec<RelatedJob>>);
+    read!(client.count_by_state(&all).await.unwrap().value => states: Option<StateCounts>);
+    read!(client.errors(&all).await.unwrap().value.errors[0] => queues: BTreeMap<QueueName, u64>);
+    let among = BulkAmong::parse(br#"{"do": "retry", "where": {"work_ids": ["b"]}}"#).unwrap();
+    read!(among => request: BulkRequest, work_ids: Option<Vec<JobId>>);
+    read!(among.request.filter.past => ended_before_ms: Option<u64>);
+    assert_eq!(client.bulk_among(among).await.unwrap().value.count, 1);
+
+    let query = RatesQuery::parse(Some("queue=mail")).unwrap();
+    read!(query => steps: u64, step_ms: u64, queue: Vec<QueueName>);
+    let rates = client.rates(&query).await.unwrap().value;
+    read!(rates => from_ms: u64, step_ms: u64, total: Rates, queues: BTreeMap<QueueName, Rates>, since_ms: u64,
+        gaps: Vec<CountingGap>, rev: Rev);
+    read!(rates.total => added: Vec<u32>, completed: Vec<u32>, retried: Vec<u32>, failed: Vec<u32>,
+        wait_ms: Option<Percentiles>, run_ms: Option<Percentiles>);
+    let query = UsageQuery::default();
+    read!(query => by: UsageBy, step: UsageStep, steps: Option<u64>, name: Option<String>, format: UsageFormat,
+        freshness: Freshness);
+    assert_eq!((query.by.as_str(), query.step.as_str(), query.periods()), ("queue", "day", 30));
+    let usage = client.usage(&query).await.unwrap().value;
+    read!(usage => by: UsageBy, step: UsageStep, from_ms: u64, step_ms: u64, rows: Vec<UsageRow>, other: Usage,
+        periods: Vec<Usage>, since_ms: u64, gaps: Vec<CountingGap>, rev: Rev);
+    read!(usage.rows[0] => name: String, usage: Usage);
+    read!(usage.other => jobs: u64, failed: u64, run_ms: u64);
+    let mut table: Download = client.usage_csv(&query).await.unwrap();
+    assert!(table.next().await.unwrap().unwrap().starts_with(b"day_utc,"));
+}
+
+#[test]
+fn a_program_of_0_3_reads_what_others_wrote() {
+    read!(AuditQuery::parse(None).unwrap() => since_ms: Option<u64>, limit: u32, after: Option<u64>, freshness: Freshness);
+    read!(StatusQuery::parse(None).unwrap() => queues: Option<usize>);
+    assert!(matches!(LeaseQuery::parse(Some("of=leader")).unwrap().of, Some(LeaseOf::Leader)));
+    read!(PageQuery::parse(None).unwrap() => list: ListQuery, form: ListForm);
+    read!(CountQuery::parse(None).unwrap() => list: ListQuery, by: Option<CountBy>);
+    read!(GetQuery::parse(None).unwrap() => read: ReadQuery, related: bool);
+    read!(GetScheduleQuery::parse(None).unwrap() => shown: ScheduleQuery, freshness: Freshness);
+    read!(SchedulesQuery::parse(None).unwrap() => names: NamesQuery<ScheduleName>, shown: ScheduleQuery);
+    read!(CloseRequest::parse(b"{}").unwrap() => force: bool, request_id: Option<RequestId>);
+    let beat = HeartbeatRequest::parse(br#"{"node_id": "w1", "items": [], "wait_ms": 5}"#).unwrap();
+    assert_eq!(beat.wait_ms, Some(5));
+    read!(Event::new("a-1".to_owned(), EventType::Audit, 5) => call: Option<Box<AuditedCall>>);
+    let related: RelatedJob =
+        serde_json::from_str(r#"{"work_id": "a", "state": "pending"}"#).unwrap();
+    read!(related => work_id: JobId, state: JobState, ended_at_ms: Option<u64>);
+    read!(serde_json::from_str::<Percentiles>(r#"{"p50": 1, "p95": 2}"#).unwrap() => p50: u64, p95: u64);
+    read!(serde_json::from_str::<CountingGap>(r#"{"from_ms": 1, "to_ms": 2}"#).unwrap() => from_ms: u64, to_ms: u64);
+    assert_eq!(UsageQuery::parse(Some("step=hour")).unwrap().step.ms(), 3_600_000);
+    assert_eq!(Code::MemoryFull.as_str(), "memory_full");
+    assert_eq!(ApiError::invalid("max", "is odd").inside("next").details["field"], "next.max");
+    assert!(hint_of_cron("0 3 * * *").is_none());
 }

@@ -19,6 +19,10 @@ pub(crate) const BETWEEN_SERVERS: &Varying = &[
     "took_ms",
     "gap_ms",
     "retry_after_ms",
+    "from_ms",
+    "since_ms",
+    "run_ms",
+    "periods",
     // How far a log has come, and what is counted by that.
     "rev",
     "*token",
@@ -33,10 +37,14 @@ pub(crate) const BETWEEN_SERVERS: &Varying = &[
     "in_force",
     "known",
     "bytes",
+    "free_bytes",
+    "secret",
     // For people.
     "detail",
+    "headline",
     "hint",
     "mend",
+    "summary",
     "text",
 ];
 

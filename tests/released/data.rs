@@ -4,6 +4,7 @@
 use std::{path::Path, process::Command, thread};
 
 use crate::{
+    clocks::set_wall_clock,
     compare::{AFTER_A_RESTART, BETWEEN_SERVERS},
     harness::{PATIENCE, Server, User, two_ports, until},
     programs::built,
@@ -11,8 +12,14 @@ use crate::{
     transcript::{Named, Step, ask, compare},
 };
 
-/// What a node leaves: its directory after `kill -9`, the same after a snapshot and a clean stop, and a backup.
-pub(crate) const STORED: [&str; 3] = ["killed", "stopped", "backup"];
+/// What a node leaves: its directory after `kill -9`, the same after a snapshot and a clean stop, and a backup. From 0.3
+/// on also the directory of a closed cluster after `kill -9`, with long payloads in files and in the log.
+const STORED: [&str; 4] = ["killed", "stopped", "backup", "closed"];
+
+/// The file with the key of the closed cluster.
+pub(crate) const KEY: &str = "cluster.key";
+
+const DAY_MS: u64 = 24 * 3_600_000;
 
 #[test]
 fn data_of_a_release_opens_whole() {
@@ -24,14 +31,29 @@ fn data_of_a_release_opens_whole() {
 /// What this build makes of the release's data that the release did not.
 pub(crate) fn differences(release: &Release, queue: &Path) -> Vec<String> {
     thread::scope(|scope| {
-        let nodes = STORED.map(|stored| scope.spawn(move || opened(release, stored, queue)));
+        let is_since_0_3 = release.log_version() >= 5;
+        let stored = STORED.into_iter().filter(|stored| *stored != "closed" || is_since_0_3);
+        let mut nodes: Vec<_> =
+            stored.map(|stored| scope.spawn(move || opened(release, stored, queue))).collect();
+        nodes.extend(is_since_0_3.then(|| scope.spawn(|| usage(release, queue))));
         nodes.into_iter().flat_map(|found| found.join().unwrap()).collect()
     })
 }
 
+/// Asks for the usage on the day after the recording, because servers forget it after 400 days.
+fn usage(release: &Release, queue: &Path) -> Vec<String> {
+    let steps: Vec<Step> = release.lines("usage.jsonl");
+    let mut user = User::of(queue);
+    set_wall_clock(&mut user, steps[0].answer["since_ms"].as_u64().unwrap() + DAY_MS);
+    match open(&mut user, release, "stopped") {
+        Ok(server) => compare(&user, server.port, &steps, &["rev", "from_ms", "periods", "gaps"]),
+        Err(why) => vec![format!("usage: this build does not open it: {why}")],
+    }
+}
+
 fn opened(release: &Release, stored: &str, queue: &Path) -> Vec<String> {
-    let user = User::of(queue);
-    let server = match open(&user, release, stored) {
+    let mut user = User::of(queue);
+    let server = match open(&mut user, release, stored) {
         Ok(server) => server,
         Err(why) => return vec![format!("{stored}: this build does not open it: {why}")],
     };
@@ -43,7 +65,7 @@ fn opened(release: &Release, stored: &str, queue: &Path) -> Vec<String> {
     }
     let steps: Vec<Step> = release.lines(&format!("{stored}.jsonl"));
     // First come reads. What is done after them has times and tokens of its own.
-    let reads = steps.iter().take_while(|step| step.line.starts_with("GET ")).count();
+    let reads = steps.iter().take_while(|step| step.is_read()).count();
     let (reads, further) = steps.split_at(reads);
     let mut found = compare(&user, server.port, reads, AFTER_A_RESTART);
     found.extend(compare(&user, server.port, further, BETWEEN_SERVERS));
@@ -51,7 +73,7 @@ fn opened(release: &Release, stored: &str, queue: &Path) -> Vec<String> {
 }
 
 /// Starts a node on a copy of the data; else says why there is none.
-pub(crate) fn open(user: &User, release: &Release, stored: &str) -> Result<Server, String> {
+pub(crate) fn open(user: &mut User, release: &Release, stored: &str) -> Result<Server, String> {
     let data = user.path("data").display().to_string();
     if stored == "backup" {
         let from = release.path("queue.backup").display().to_string();
@@ -64,16 +86,28 @@ pub(crate) fn open(user: &User, release: &Release, stored: &str) -> Result<Serve
         tar.arg("-xzf").arg(release.path(&format!("{stored}.tar.gz")));
         assert!(tar.arg("-C").arg(user.home.path()).status().unwrap().success());
     }
-    let port = two_ports();
+    if stored == "closed" {
+        user.set("QUEUE_CLUSTER_KEY_FILE", KEY);
+    }
+    start(user)
+}
+
+/// Starts a node on the user's folder `data`, which the user's commands then ask; else returns its log.
+pub(crate) fn start(user: &mut User) -> Result<Server, String> {
+    let (port, data) = (two_ports(), user.path("data").display().to_string());
     let listen = format!("127.0.0.1:{port}");
     let words = ["serve", "--node-id", "n1", "--data-dir", &data, "--listen", &listen];
     let server = Server::spawn(user, port, &words);
+    user.set("QUEUE_ADDR", &server.address);
     if until(PATIENCE, || is_open(user, &server)) { Ok(server) } else { Err(server.log(user)) }
 }
 
-/// Whether the node leads and has its archive, which it opens beside all else.
+/// Whether the node leads, uses its newest log version, and has its archive, which it opens beside all else.
 pub(crate) fn is_open(user: &User, server: &Server) -> bool {
     let line = format!("status -o json --addr {}", server.address);
     let status = ask(user, server.port, [line.as_str()], &mut Named::new()).remove(0).answer;
-    status["role"] == "leader" && status["archive"]["available"] == true
+    let version = &status["log_version"];
+    status["role"] == "leader"
+        && version["in_force"] == version["known"]
+        && status["archive"]["available"] == true
 }

@@ -9,11 +9,13 @@
 //!
 //! `QUEUE` names its binary and `COMMIT` its commit, if they are not this build's own.
 //! When you add a route, a verb or something that is stored, add a line to `scripts`: the next release is asked it.
+//! The cluster key and the access tokens in `closed.tar.gz` were made for these tests, and protect nothing.
 //! `client_still_compiles.rs` is a program that uses the crate.
 
 #![expect(clippy::unwrap_used, reason = "whatever a test's own code cannot do fails the test")]
 
 mod client_still_compiles;
+mod clocks;
 mod compare;
 mod data;
 #[expect(dead_code, reason = "the tests of the command line use all of it")]

@@ -2,12 +2,16 @@
 
 use std::{
     env,
+    ffi::OsStr,
     fs::{self, File},
     path::{Path, PathBuf},
     process::Command,
 };
 
+use serde_json::json;
+
 use crate::{
+    clocks::an_hour_later,
     data,
     harness::{PATIENCE, Server, User, until},
     programs::{self, built},
@@ -41,6 +45,7 @@ fn record() {
     }
     record_programs(&release, &queue, &commit);
     record_data(&release, &queue);
+    record_closed(&release, &queue);
     // What the release itself answers differently the next time is no promise: it belongs to `Varying`.
     let programs = programs::PARTS.map(|part| programs::differences(&release, part, &queue));
     let again = [programs.concat(), data::differences(&release, &queue)].concat().join("\n");
@@ -97,7 +102,7 @@ fn assert_every_route_was_called(release: &Release) {
 /// Has a node keep one of everything, and takes from it what it leaves on disk. The release itself then goes on with each,
 /// and says what it has.
 fn record_data(release: &Release, queue: &Path) {
-    let (script, mut named) = (script("data.txt"), Named::new());
+    let (script, mut named) = (script("data.txt"), long_text());
     let mut user = User::of(queue);
     // The least there is, so that the files are small.
     user.set("QUEUE_SEGMENT_BYTES", "1048576");
@@ -116,42 +121,92 @@ fn record_data(release: &Release, queue: &Path) {
 
     let server = Server::start(&user, &directory);
     ask(&user, server.port, part(&script, "now"), &mut named);
+    await_audit(&user, &server);
     let backup = release.path("queue.backup").display().to_string();
     user.queue(&["backup", &backup, "--addr", &server.address]).with_code(0);
     drop(server); // By SIGKILL.
-    pack(release, "killed.tar.gz", &user);
+    pack(release, "killed.tar.gz", &user, &["data"]);
     let server = Server::start(&user, &directory);
     ask(&user, server.port, ["POST /admin/snapshot"], &mut named);
     assert_eq!(server.terminate(), Some(0));
-    pack(release, "stopped.tar.gz", &user);
+    pack(release, "stopped.tar.gz", &user, &["data"]);
 
     let repeated = part(&script, "now").into_iter().filter_map(|line| line.strip_prefix("* "));
     let lines = part(&script, "reads").into_iter().chain(repeated);
-    let lines: Vec<_> =
-        lines.chain(part(&script, "afterwards")).map(|line| filled(line, &named)).collect();
-    for stored in data::STORED {
-        let user = User::of(queue);
-        let server = data::open(&user, release, stored).unwrap();
-        let lines = lines.iter().map(String::as_str);
-        write(release, stored, &ask(&user, server.port, lines, &mut Named::new()));
+    let lines: Vec<_> = lines.chain(part(&script, "afterwards")).collect();
+    for stored in ["killed", "stopped", "backup"] {
+        record_answers(release, stored, queue, &lines, &named);
     }
+    let mut user = User::of(queue);
+    let server = data::open(&mut user, release, "stopped").unwrap();
+    write(release, "usage", &ask(&user, server.port, part(&script, "usage"), &mut named));
 }
 
-/// Has an hour pass for this user's servers once the file exists.
-fn an_hour_later(user: &mut User) -> PathBuf {
-    let (library, hour) = (user.path("later.so"), user.path("an-hour-later"));
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(here().join("later.c"));
-    assert!(compiler.status().unwrap().success());
-    user.set("LD_PRELOAD", &library.display().to_string());
-    user.set("AN_HOUR_LATER", &hour.display().to_string());
-    hour
+/// Does the same with a closed cluster, and keeps its key and its access tokens beside the directory.
+fn record_closed(release: &Release, queue: &Path) {
+    let (script, mut named) = (script("closed.txt"), long_text());
+    let mut user = User::of(queue);
+    user.set("QUEUE_SEGMENT_BYTES", "1048576");
+    user.queue(&["keygen", "--cluster", data::KEY]).with_code(0);
+    user.set("QUEUE_CLUSTER_KEY_FILE", data::KEY);
+    let server = data::start(&mut user).unwrap();
+    let mut succeed = |user: &User, port, name| {
+        for step in ask(user, port, part(&script, name), &mut named) {
+            assert_eq!(step.code, Some(0), "{step:?}");
+        }
+    };
+    succeed(&user, server.port, "in the snapshot");
+    let authority = user.write("ca.pem", &user.queue(&["ca"]).with_code(0));
+    let operator = user.queue(&["token", "create", "recorder", "--scope", "admin"]).with_code(0);
+    let mut snapshot = Command::new("curl");
+    snapshot.args(["-sSf", "--noproxy", "*", "-X", "POST", "--cacert", &authority]);
+    snapshot.args(["-H", &format!("Authorization: Bearer {operator}")]);
+    snapshot.arg(format!("https://127.0.0.1:{}/admin/snapshot", server.port));
+    assert!(snapshot.output().unwrap().status.success());
+    succeed(&user, server.port, "in the log");
+    await_audit(&user, &server);
+    drop(server); // By SIGKILL.
+
+    let mut files = vec!["data".to_owned(), data::KEY.to_owned()];
+    for (name, answer) in &named {
+        if let Some(secret) = answer["secret"].as_str() {
+            files.push(format!("{name}.token"));
+            user.write(&format!("{name}.token"), secret);
+        }
+    }
+    pack(release, "closed.tar.gz", &user, &files);
+    let lines = [part(&script, "reads"), part(&script, "afterwards")].concat();
+    record_answers(release, "closed", queue, &lines, &named);
 }
 
-fn pack(release: &Release, file: &str, user: &User) {
+/// Has the release go on with what it stored, and writes what it answers to these lines.
+fn record_answers(release: &Release, stored: &str, queue: &Path, lines: &[&str], named: &Named) {
+    let mut user = User::of(queue);
+    let server = data::open(&mut user, release, stored).unwrap();
+    let lines: Vec<_> = lines.iter().map(|line| filled(line, named)).collect();
+    let lines = lines.iter().map(String::as_str);
+    write(release, stored, &ask(&user, server.port, lines, &mut Named::new()));
+}
+
+/// `$long.text`, which makes a payload long enough for a file.
+fn long_text() -> Named {
+    Named::from([("long".to_owned(), json!({"text": "0123456789".repeat(26)}))])
+}
+
+/// Waits until the audit has the last call of a script. It gets there a moment after its answer.
+fn await_audit(user: &User, server: &Server) {
+    let line = format!("audit --limit 1 -o json --addr {}", server.address);
+    let has_last_call = || {
+        let audit = ask(user, server.port, [line.as_str()], &mut Named::new());
+        audit[0].answer["calls"][0]["path"] == "/tokens/revoked"
+    };
+    assert!(until(PATIENCE, has_last_call), "the audit stays behind: {}", server.log(user));
+}
+
+fn pack(release: &Release, file: &str, user: &User, files: &[impl AsRef<OsStr>]) {
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-czf"]);
-    tar.arg(release.path(file)).arg("-C").arg(user.home.path()).arg("data");
+    tar.arg(release.path(file)).arg("-C").arg(user.home.path()).args(files);
     assert!(tar.status().unwrap().success());
 }
 

@@ -22,6 +22,12 @@ impl Release {
         folders.into_iter().map(Self).collect()
     }
 
+    /// The number in the name of its folder: `log-version-5`.
+    pub(crate) fn log_version(&self) -> u32 {
+        let name = self.0.file_name().unwrap().to_str().unwrap();
+        name.split('-').nth(2).unwrap().parse().unwrap()
+    }
+
     pub(crate) fn path(&self, file: &str) -> PathBuf {
         self.0.join(file)
     }

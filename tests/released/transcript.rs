@@ -48,7 +48,7 @@ pub(crate) type Named = BTreeMap<String, Value>;
 pub(crate) struct Step {
     pub(crate) line: String,
     /// The HTTP status, or the exit code.
-    code: Option<i32>,
+    pub(crate) code: Option<i32>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     headers: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Value::is_null")]
@@ -205,6 +205,13 @@ impl Step {
         let (given, route) = (words.next().unwrap_or_default().split('/'), route.split('/'));
         let is_same = |(given, part): (&str, &str)| given == part || part.starts_with('{');
         is_method && given.clone().count() == route.clone().count() && given.zip(route).all(is_same)
+    }
+
+    /// Whether it only reads.
+    pub(crate) fn is_read(&self) -> bool {
+        ["GET ", "get ", "list ", "audit ", "token list "]
+            .iter()
+            .any(|it| self.line.starts_with(it))
     }
 
     fn differences(&self, is: &Self, varying: &Varying) -> Vec<String> {
