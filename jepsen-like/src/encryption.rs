@@ -2,7 +2,10 @@
 
 use std::{
     path::Path,
-    sync::{Arc, PoisonError, RwLock},
+    sync::{
+        Arc, PoisonError, RwLock,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use tls::ClusterKey;
@@ -28,6 +31,7 @@ pub(crate) struct Encryption {
     name: ServerName<'static>,
     /// The operator's token.
     pub(crate) token: String,
+    calls: AtomicU64,
 }
 
 /// Lets all further connections use TLS and the operator's token, which follow from the key in this file.
@@ -65,7 +69,18 @@ impl Encryption {
             connector: TlsConnector::from(Arc::new(config)),
             name: name.expect("a pin has only valid characters"),
             token: key.operator_token().to_owned(),
+            calls: AtomicU64::new(0),
         }
+    }
+
+    /// Counts a call that was answered.
+    pub(crate) fn on_answer(&self) {
+        self.calls.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// How many calls were answered.
+    pub(crate) fn calls(&self) -> u64 {
+        self.calls.load(Ordering::Relaxed)
     }
 
     pub(crate) async fn begin(&self, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {

@@ -38,6 +38,22 @@ impl Failure {
         move |source| Self::Harness { what, source }
     }
 
+    /// The failure without the ends of the logs.
+    pub(crate) fn first_line(&self) -> String {
+        self.to_string().lines().next().unwrap_or_default().to_owned()
+    }
+
+    /// Adds the last answer that a failure of the cluster followed, if there was one.
+    pub(crate) fn after(self, answer: &str) -> Self {
+        match self {
+            Self::Cluster(why) if !answer.is_empty() => {
+                let (first, logs) = why.split_once('\n').unwrap_or((&why, ""));
+                Self::Cluster(format!("{first}; the last try got {answer}\n{logs}"))
+            }
+            other => other,
+        }
+    }
+
     pub(crate) const fn code(&self) -> u8 {
         match self {
             Self::Unable(_) => BAD_ARGUMENTS,

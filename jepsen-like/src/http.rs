@@ -106,6 +106,7 @@ impl Connection {
         let exchanged = timeout(limit, exchange).await.map_err(|_| NoAnswer::TimedOut)?;
         let (answer, is_last) = exchanged.map_err(|_: hyper::Error| NoAnswer::Lost)?;
         self.is_over |= is_last;
+        encryption().inspect(|encryption| encryption.on_answer());
         Ok(answer)
     }
 }

@@ -28,6 +28,7 @@ mod scenario;
 mod setup;
 mod sweeper;
 mod table;
+mod texts;
 mod verdict;
 
 use std::{

@@ -1,6 +1,7 @@
 //! Prepares a run, and prints progress and reports.
 
 use std::{
+    collections::BTreeMap,
     fmt,
     io::{self, Write as _},
     path::{Path, PathBuf},
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     arguments::{ClusterArgs, Format},
-    cluster::{Binary, Cluster, Plan},
+    cluster::{Binary, Cluster, Plan, Sizes},
     exit::Failure,
     measure::Machine,
     network::{self, Way},
@@ -65,6 +66,9 @@ impl Setup {
             folder: Some(disk),
             serve_flags: arguments.serve_flag.clone(),
             is_encrypted: arguments.encrypted,
+            variables: BTreeMap::new(),
+            sizes: Sizes::default(),
+            must_stay_up: false,
         };
         let folder = folder(&arguments.store, verb, seed);
         let (is_verbose, keeps_directories) = (arguments.verbose, arguments.keep);

@@ -6,6 +6,7 @@
 //! forget PID        it was waited for
 //! remove DIR        a directory of the run
 //! keep DIR          … that is to stay after all
+//! unmount DIR       disks below such a directory
 //! ```
 
 use std::{
@@ -20,7 +21,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use crate::{cluster::start_time, exit::Failure};
+use crate::{cluster::start_time, exit::Failure, network::run_tool};
 
 /// The hidden verb under which the binary is its own sweeper.
 pub(crate) const VERB: &str = "sweep";
@@ -64,6 +65,10 @@ impl Sweeper {
         self.tell(&format!("keep {}", directory.display()));
     }
 
+    pub(crate) fn unmount(&self, directory: &Path) {
+        self.tell(&format!("unmount {}", directory.display()));
+    }
+
     fn tell(&self, line: &str) {
         let mut pipe = self.pipe.lock().expect("nothing panics under this lock");
         // A sweeper that is gone cannot be told; the owners of what it would sweep still clean up.
@@ -89,9 +94,15 @@ pub(crate) fn sweep(lines: impl BufRead) {
         let group = i32::try_from(pid).ok().and_then(Pid::from_raw).filter(|_| is_same);
         let _ = group.map(|group| kill_process_group(group, Signal::KILL));
     }
+    left.mounts.iter().for_each(|directory| unmount(directory));
     for directory in left.directories {
         drop(fs::remove_dir_all(directory));
     }
+}
+
+/// Removes a mount and all mounts below it, if it is still there.
+pub(crate) fn unmount(directory: &Path) {
+    drop(run_tool("umount", &["--lazy", &directory.to_string_lossy()]));
 }
 
 /// Everything that the sweeper must clean up.
@@ -100,6 +111,7 @@ struct Left {
     /// Process groups by the id of their first process, which started then.
     groups: BTreeMap<u32, u64>,
     directories: BTreeSet<PathBuf>,
+    mounts: BTreeSet<PathBuf>,
 }
 
 impl Left {
@@ -114,6 +126,7 @@ impl Left {
             }
             "forget" => drop(rest.parse().map(|pid: u32| self.groups.remove(&pid))),
             "remove" => drop(self.directories.insert(rest.into())),
+            "unmount" => drop(self.mounts.insert(rest.into())),
             "keep" => drop(self.directories.remove(Path::new(rest))),
             _ => {}
         }
@@ -142,6 +155,7 @@ mod tests {
         let expected = Left {
             groups: BTreeMap::from([(8, 101)]),
             directories: BTreeSet::from([PathBuf::from("/a b")]),
+            mounts: BTreeSet::new(),
         };
         assert_eq!(left, expected);
     }

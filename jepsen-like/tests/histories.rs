@@ -17,7 +17,7 @@ use jepsen_like::{
 };
 use serde_json::json;
 
-const PROMISES: [(Promise, &str); 22] = [
+const PROMISES: [(Promise, &str); 23] = [
     (Promise::S1, "s1"),
     (Promise::S2, "s2"),
     (Promise::S3, "s3"),
@@ -37,6 +37,7 @@ const PROMISES: [(Promise, &str); 22] = [
     (Promise::S20, "s20"),
     (Promise::S21, "s21"),
     (Promise::S22, "s22"),
+    (Promise::S25, "s25"),
     (Promise::U1, "u1"),
     (Promise::U2, "u2"),
     (Promise::U3, "u3"),

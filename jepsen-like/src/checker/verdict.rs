@@ -55,6 +55,8 @@ pub enum Promise {
     S23,
     /// No node loses a call from the audit.
     S24,
+    /// No accepted request stops a server or keeps it from starting.
+    S25,
     /// A leader that crashed is replaced.
     L1,
     /// A leader that hangs, or is cut off, is replaced.
@@ -109,6 +111,7 @@ impl Promise {
             Self::S22 => "a job that waits for capacity gets it, and no job is held too long",
             Self::S23 => "no node accepts a revoked access token",
             Self::S24 => "no node loses a call from the audit",
+            Self::S25 => "no accepted request stops a server, and a full cluster recovers",
             Self::L1 => "a leader that crashed is replaced: the time without a write",
             Self::L2 => "a leader that hangs or is cut off is replaced: the time without a write",
             Self::L3 => "the loss of another node stops nothing: the time without a write",

@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
@@ -16,12 +16,13 @@ use jepsen_like::history::{Event, Failure, Function, Kind};
 use serde_json::{Map, Value, json};
 use tokio::time::{sleep, sleep_until};
 
-use super::{call::judged, downstream::Downstream, pace::Pace};
+use super::{call::judged, downstream::Downstream, lengthen::lengthened, pace::Pace};
 use crate::{
     http::{Answer, Connection, NoAnswer, failure_of},
     monitor,
     nemesis::agents,
     recorder::Recorder,
+    texts::shorten,
 };
 use jepsen_like::chance::Chance;
 use jepsen_like::workload::{self, Board, Call, Client, Workload};
@@ -49,6 +50,11 @@ pub(crate) struct Scene {
     pub(crate) nodes: Vec<(String, SocketAddr)>,
     /// The access token of each call.
     pub(crate) token: Option<String>,
+    /// The access token of producers and workers, if they have their own.
+    pub(crate) work_token: Option<String>,
+    /// Whether some calls get long texts, and how many of these succeeded.
+    pub(crate) has_long_texts: bool,
+    pub(crate) long_texts: AtomicU64,
     pub(crate) seed: u64,
     pub(crate) workload: Workload,
     /// Before the name of every queue, job and worker of this run.
@@ -74,6 +80,9 @@ impl Scene {
             recorder: Arc::clone(recorder),
             nodes: nodes.into_iter().collect(),
             token: None,
+            work_token: None,
+            has_long_texts: false,
+            long_texts: AtomicU64::new(0),
             seed,
             workload: Workload::Mixed,
             prefix: String::new(),
@@ -131,6 +140,8 @@ pub(crate) struct Caller {
     left: Option<Instant>,
     /// The open connection, and since when it is idle.
     connection: Option<(Connection, Instant)>,
+    /// Its access token, instead of that of the scene.
+    token: Option<String>,
     process: u64,
     /// When its last attempt ended, ns.
     pub(super) ended: u64,
@@ -158,6 +169,7 @@ impl Caller {
             at: home,
             left: None,
             connection: None,
+            token: None,
             process: scene.recorder.process(),
             ended: 0,
             made: 0,
@@ -190,6 +202,7 @@ impl Caller {
 
     /// Adds and meddles with jobs until the run is over.
     pub(super) async fn produce(mut self) {
+        self.token.clone_from(&self.scene.work_token);
         while self.rest().await {
             let habits = self.scene.workload.habits(&mut self.chance);
             workload::produce(&mut self, habits).await;
@@ -198,6 +211,7 @@ impl Caller {
 
     /// Works until the run is over.
     pub(super) async fn work(mut self) {
+        self.token.clone_from(&self.scene.work_token);
         while self.rest().await {
             let habits = self.scene.workload.habits(&mut self.chance);
             workload::work(&mut self, habits).await;
@@ -242,6 +256,8 @@ impl Caller {
     }
 
     async fn attempt_both(&mut self, call: &Call, claim: Option<&Call>) -> (Ending, Option<Value>) {
+        let longer = self.scene.has_long_texts.then(|| lengthened(call, self.scene.seed)).flatten();
+        let call = longer.as_ref().unwrap_or(call);
         let connection = self.connection().await;
         let invoke = self.event(call, Kind::Invoke);
         self.scene.recorder.record(Event { args: call.args.clone(), ..invoke.clone() });
@@ -263,6 +279,7 @@ impl Caller {
         }
         let failure = failure_of(&result);
         let (kind, err, mut body) = judged(call.f, result);
+        shorten(&mut body);
         let mut event = Event { kind, err, ..invoke };
         let rev = body["rev"].as_u64();
         let next = claiming.and_then(|invoke| {
@@ -279,6 +296,7 @@ impl Caller {
             _ => body,
         };
         if kind == Kind::Ok {
+            self.scene.long_texts.fetch_add(longer.is_some().into(), Ordering::Relaxed);
             event.rev = rev;
             if matches!(call.f, Function::Claim | Function::Add) {
                 event.job = res["work_id"].as_str().map(str::to_owned);
@@ -334,7 +352,7 @@ impl Caller {
         }
         for _ in 0..self.scene.nodes.len() {
             match self.scene.connect(self.at).await {
-                Ok(connection) => return Ok(connection),
+                Ok(connection) => return Ok(connection.with_token(self.token.clone())),
                 Err(_) => self.leave(),
             }
         }

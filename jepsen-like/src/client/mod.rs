@@ -13,6 +13,7 @@ mod call;
 mod caller;
 mod crowd;
 mod downstream;
+mod lengthen;
 mod load;
 mod operator;
 mod pace;

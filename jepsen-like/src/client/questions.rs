@@ -8,6 +8,7 @@ use std::{
 use bytes::Bytes;
 use hyper::Method;
 use jepsen_like::final_read::{JobLine, JobView, ReadEnd};
+use serde::Deserialize as _;
 use serde_json::Value;
 use tokio::{runtime::Runtime, task::LocalSet};
 
@@ -20,6 +21,7 @@ use crate::{
     exit::Failure,
     http::{Answer, Connection, NoAnswer, failure_of},
     monitor,
+    texts::shorten,
 };
 
 /// How long a node may take to answer correctly after healing.
@@ -89,7 +91,9 @@ impl Questions {
         let is_clients =
             |item: &&Value| !monitor::QUEUES.iter().any(|queue| item["queue"] == *queue);
         for item in items.filter(is_clients) {
-            let job: JobView = serde_json::from_value(item.clone()).map_err(|error| {
+            let mut item = item.clone();
+            shorten(&mut item);
+            let job = JobView::deserialize(&item).map_err(|error| {
                 Failure::Cluster(format!("{label} has a job that is none: {error}: {item}"))
             })?;
             count += 1;

@@ -122,6 +122,7 @@ impl Cluster {
     pub(crate) fn restart(&mut self, victim: Victim) -> Result<(), Failure> {
         match victim {
             Victim::Node(index) => {
+                self.check_stays_up(&self.nodes[index])?;
                 self.nodes[index].process = None;
                 self.start_node(index)
             }

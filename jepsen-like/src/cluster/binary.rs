@@ -16,6 +16,8 @@ pub(crate) struct Binary {
     pub(crate) version: String,
     /// Whether `serve` requires a gossip key when other machines can reach it.
     pub(crate) has_gossip_keys: bool,
+    /// Whether `serve` takes a cluster key, as from release 0.3 on.
+    pub(crate) has_cluster_keys: bool,
     /// Whether the binary has agents (`queue worker`).
     pub(crate) has_agents: bool,
 }
@@ -55,6 +57,7 @@ impl Binary {
             path,
             version: version.trim().to_owned(),
             has_gossip_keys: serve.contains("--gossip-key-file"),
+            has_cluster_keys: serve.contains("--cluster-key-file"),
             has_agents,
         })
     }

@@ -20,11 +20,18 @@ const LIMIT: Duration = Duration::from_millis(700);
 pub(crate) struct Control {
     runtime: Runtime,
     connections: RefCell<BTreeMap<SocketAddr, Connection>>,
+    /// The access token of its calls, instead of the operator's.
+    token: Option<String>,
 }
 
 impl Control {
     pub(crate) fn new() -> Result<Self, Failure> {
-        Ok(Self { runtime: runtime()?, connections: RefCell::default() })
+        Ok(Self { runtime: runtime()?, connections: RefCell::default(), token: None })
+    }
+
+    /// Sends this access token with each call, if any.
+    pub(crate) fn with_token(self, token: Option<String>) -> Self {
+        Self { token, ..self }
     }
 
     /// The JSON of a 200; `None` for anything else, and for silence.
@@ -107,7 +114,7 @@ impl Control {
                     result => return self.keep(address, connection, result),
                 }
             }
-            let mut connection = Connection::open(address).await?;
+            let mut connection = Connection::open(address).await?.with_token(self.token.clone());
             let result = connection.call(method, path, body, limit).await;
             self.keep(address, connection, result)
         })

@@ -14,10 +14,11 @@ use std::{
 
 use serde_json::Value;
 
-use super::{Agent, Binary, Control, Process};
+use super::{Agent, Binary, Control, Limits, Process, Sizes};
 use crate::{
     exit::Failure,
-    network::{Network, Proxies, Way},
+    network::{Network, Proxies, Way, run_tool},
+    setup::tell,
     sweeper::Sweeper,
 };
 
@@ -39,6 +40,11 @@ pub(crate) struct Plan {
     pub(crate) serve_flags: Vec<String>,
     /// Whether the nodes get a cluster key.
     pub(crate) is_encrypted: bool,
+    /// Settings as variables of the environment, which flags override.
+    pub(crate) variables: BTreeMap<&'static str, &'static str>,
+    pub(crate) sizes: Sizes,
+    /// Whether every wait fails as soon as a node has stopped by itself.
+    pub(crate) must_stay_up: bool,
 }
 
 /// One node: its addresses, and its process while it runs.
@@ -86,6 +92,11 @@ pub(crate) struct Cluster {
     pub(crate) control: Control,
     pub(crate) sweeper: Arc<Sweeper>,
     pub(crate) binary: Binary,
+    /// Dropped after the nodes, and before the directory.
+    pub(crate) limits: Option<Limits>,
+    pub(super) must_stay_up: bool,
+    /// How often a node was started with a snapshot in its directory.
+    pub(crate) starts_from_snapshots: u64,
     pub(super) directory: tempfile::TempDir,
     /// How many nodes founded the cluster.
     pub(super) founders: u8,
@@ -117,10 +128,13 @@ impl Cluster {
             control: Control::new()?,
             sweeper: Arc::clone(sweeper),
             binary: plan.binary.clone(),
+            limits: Limits::set_up(directory.path(), &plan.sizes, sweeper)?,
+            must_stay_up: plan.must_stay_up,
+            starts_from_snapshots: 0,
             directory,
             founders: plan.nodes,
             last_number: plan.nodes,
-            variables: BTreeMap::new(),
+            variables: plan.variables.clone(),
             flags: plan.serve_flags.clone(),
             gossip_key: None,
             servers_key: None,
@@ -140,6 +154,16 @@ impl Cluster {
         self.directory.path()
     }
 
+    /// The root of a node's small disk, if it has one.
+    pub(crate) fn disk_of(&self, index: usize) -> Option<PathBuf> {
+        self.limits.as_ref()?.disk_of(&self.nodes[index].label)
+    }
+
+    pub(crate) fn data_dir(&self, index: usize) -> PathBuf {
+        let small = self.disk_of(index).map(|disk| disk.join("data"));
+        small.unwrap_or_else(|| self.directory.path().join(&self.nodes[index].label))
+    }
+
     pub(crate) fn log_path(&self, name: &str) -> PathBuf {
         self.directory.path().join(format!("{name}.log"))
     }
@@ -156,8 +180,18 @@ impl Cluster {
         logs
     }
 
-    /// Keeps the directory with its logs.
+    /// Keeps the directory with its logs. Nodes on small disks are killed, and their data is copied there.
     pub(crate) fn keep_directory(&mut self) -> PathBuf {
+        for index in 0..self.nodes.len() {
+            if self.disk_of(index).is_some() {
+                self.nodes[index].process = None;
+                let (from, to) =
+                    (self.data_dir(index), self.directory().join(&self.nodes[index].label));
+                let copied =
+                    run_tool("cp", &["-a", &from.to_string_lossy(), &to.to_string_lossy()]);
+                copied.unwrap_or_else(|failure| tell(&failure.to_string()));
+            }
+        }
         self.directory.disable_cleanup(true);
         self.sweeper.keep(self.directory.path());
         self.directory.path().to_owned()
@@ -250,6 +284,7 @@ impl Cluster {
             if let Some(answer) = ask() {
                 return Ok(answer);
             }
+            self.nodes.iter().try_for_each(|node| self.check_stays_up(node))?;
             if Instant::now() > deadline {
                 return Err(Failure::Cluster(format!(
                     "not within {} s: {what}\n{}",
@@ -259,6 +294,14 @@ impl Cluster {
             }
             std::thread::sleep(LOOK_EVERY);
         }
+    }
+
+    /// Fails if the node must stay up and has stopped by itself.
+    pub(super) fn check_stays_up(&self, node: &Node) -> Result<(), Failure> {
+        if self.must_stay_up && node.process.as_ref().is_some_and(Process::has_stopped_by_itself) {
+            return Err(Failure::Cluster(format!("{} stopped\n{}", node.label, self.last_lines())));
+        }
+        Ok(())
     }
 
     /// The ends of all logs.

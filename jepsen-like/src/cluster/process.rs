@@ -1,21 +1,29 @@
 //! One process under test: its signals, and its state in `/proc`.
 
 use std::{
+    cell::Cell,
     fs, io,
     os::unix::process::{CommandExt as _, ExitStatusExt as _},
     process::{Child, Command, ExitStatus},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::{exit::Failure, sweeper::Sweeper};
+use crate::{background::Background, exit::Failure, sweeper::Sweeper};
+
+/// Between two looks at the memory of a process with a limit.
+const MEMORY_EVERY: Duration = Duration::from_millis(20);
 
 /// A child in a process group of its own. Dropping it kills and reaps it.
 pub(crate) struct Process {
     child: Child,
     sweeper: Arc<Sweeper>,
+    /// Whether the harness has ended it, or has made a fault that justifies its end.
+    may_stop: Cell<bool>,
+    /// Kills it above its memory limit, and then returns the bytes that it had.
+    memory_watch: Option<Background<Option<u64>>>,
 }
 
 impl Process {
@@ -26,15 +34,67 @@ impl Process {
             .spawn()
             .map_err(Failure::harness(format!("starting {program}")))?;
         sweeper.watch(child.id());
-        Ok(Self { child, sweeper: Arc::clone(sweeper) })
+        Ok(Self {
+            child,
+            sweeper: Arc::clone(sweeper),
+            may_stop: Cell::new(false),
+            memory_watch: None,
+        })
     }
 
     pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
+    /// Kills the process when its own memory exceeds this many bytes.
+    pub(crate) fn limit_memory(&mut self, bytes_max: u64) -> Result<(), Failure> {
+        let (id, pid) = (self.pid(), Pid::from_child(&self.child));
+        let started = start_time(id);
+        let watch = Background::start("memory", move |is_over| {
+            while !is_over.load(Ordering::Relaxed) {
+                let status = fs::read_to_string(format!("/proc/{id}/status")).ok()?;
+                let bytes = bytes_of(&status, "RssAnon:")?;
+                // Once the process was waited for, another one may have its id.
+                if bytes > bytes_max && start_time(id) == started {
+                    return kill_process(pid, Signal::KILL).ok().map(|()| bytes);
+                }
+                std::thread::sleep(MEMORY_EVERY);
+            }
+            None
+        });
+        self.memory_watch = Some(watch?);
+        Ok(())
+    }
+
+    /// The bytes that the process had, if its memory limit killed it. Call this once, after its end.
+    pub(crate) fn killed_for_memory(&mut self) -> Option<u64> {
+        self.memory_watch.take()?.finish()?
+    }
+
+    /// Notes that a fault justifies the end of the process from now on.
+    pub(crate) fn may_stop(&self) {
+        self.may_stop.set(self.may_stop.get() || !self.has_ended());
+    }
+
+    /// Notes that such a fault is over.
+    pub(crate) fn must_stay_up(&self) {
+        self.may_stop.set(false);
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        matches!(self.state(), None | Some('Z' | 'X'))
+    }
+
+    /// Whether the process has ended, and nothing that the harness did justifies that.
+    pub(crate) fn has_stopped_by_itself(&self) -> bool {
+        !self.may_stop.get() && self.has_ended()
+    }
+
     /// Sends a signal; the kernel has taken it when this returns.
     pub(crate) fn signal(&self, signal: Signal) -> Result<(), Failure> {
+        if signal == Signal::KILL || signal == Signal::TERM {
+            self.may_stop();
+        }
         kill_process(Pid::from_child(&self.child), signal).map_err(|error| {
             Failure::harness(format!("signalling process {}", self.pid()))(io::Error::from(error))
         })
@@ -115,7 +175,11 @@ fn cpu_ticks_of(stat: &str) -> Option<u64> {
 }
 
 fn resident_bytes_of(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    bytes_of(status, "VmRSS:")
+}
+
+fn bytes_of(status: &str, name: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     let kibibytes: u64 = line.split_whitespace().next()?.parse().ok()?;
     Some(kibibytes * 1024)
 }
@@ -163,5 +227,17 @@ mod tests {
         process.signal(Signal::KILL).unwrap();
         let status = process.wait_exit(Duration::from_secs(10)).unwrap();
         assert!(ended_by(status, Signal::KILL));
+        assert!(!process.has_stopped_by_itself());
+    }
+
+    #[test]
+    fn a_process_above_its_memory_limit_stops_without_excuse() {
+        let sweeper = Arc::new(Sweeper::by(Command::new("cat").stdout(Stdio::null())).unwrap());
+        let mut process = Process::start(Command::new("sleep").arg("600"), &sweeper).unwrap();
+        process.limit_memory(1).unwrap();
+        process.wait_exit(Duration::from_secs(10)).unwrap();
+        assert!(process.killed_for_memory().is_some_and(|bytes| bytes > 1));
+        process.may_stop();
+        assert!(process.has_stopped_by_itself(), "a later fault justifies nothing");
     }
 }

@@ -53,6 +53,11 @@ impl Cluster {
 
     /// Starts one node; its log goes on in `LABEL.log`.
     pub(crate) fn start_node(&mut self, index: usize) -> Result<(), Failure> {
+        if let Some(limits) = &mut self.limits {
+            limits.add_disk(&self.nodes[index].label)?;
+        }
+        let data_dir = self.data_dir(index);
+        self.starts_from_snapshots += u64::from(has_snapshot(&data_dir));
         let node = &self.nodes[index];
         let log_path = self.log_path(&node.label);
         let log = fs::OpenOptions::new()
@@ -68,12 +73,13 @@ impl Cluster {
         let mut command = self.program_at(program, &node.label);
         command
             .args(["serve", "--node-id", &node.label, "--data-dir"])
-            .arg(self.directory.path().join(&node.label))
+            .arg(data_dir)
             .args(["--listen", &node.http.to_string()])
             .args(["--peer-listen", &node.listen.to_string()])
             .args(["--peer-advertise", &node.peer.to_string()])
             .args(["--bootstrap-expect", &founders.to_string()])
-            .args(["--join", &seeds.join(",")])
+            // A single node refuses to join itself.
+            .args((seeds.len() > 1).then(|| format!("--join={}", seeds.join(","))))
             .args(self.network.has_namespaces().then_some("--insecure"))
             .args(self.gossip_key_flags())
             .args(&self.flags)
@@ -85,7 +91,10 @@ impl Cluster {
             .stderr(log);
         // Before it can answer: whoever asks meanwhile must not take it for the one before.
         self.nodes[index].lives.started.fetch_add(1, Ordering::SeqCst);
-        let process = Process::start(&mut command, &self.sweeper)?;
+        let mut process = Process::start(&mut command, &self.sweeper)?;
+        if let Some(bytes) = self.limits.as_ref().and_then(|limits| limits.sizes.memory) {
+            process.limit_memory(bytes)?;
+        }
         self.nodes[index].process = Some(process);
         Ok(())
     }
@@ -98,8 +107,9 @@ impl Cluster {
 
     fn program_at(&self, program: &Path, name: &str) -> Command {
         let mut command = if self.network.has_namespaces() {
-            let mut command = Command::new("ip");
-            command.args(["netns", "exec", name]).arg(program);
+            // `ip netns exec` would mount a new `/sys`, without the made-up control group.
+            let mut command = Command::new("nsenter");
+            command.arg(format!("--net=/run/netns/{name}")).arg(program);
             command
         } else {
             Command::new(program)
@@ -113,4 +123,9 @@ impl Cluster {
         command.envs(self.servers_key.as_ref().map(|key| ("QUEUE_CLUSTER_KEY_FILE", key)));
         command
     }
+}
+
+fn has_snapshot(data_dir: &Path) -> bool {
+    let mut files = fs::read_dir(data_dir.join("snapshots")).into_iter().flatten().flatten();
+    files.any(|file| file.path().extension().is_some_and(|end| end == "snapshot"))
 }

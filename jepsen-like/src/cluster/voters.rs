@@ -34,11 +34,12 @@ impl Cluster {
 
     /// Kills a node and deletes its directory. Under its name it can start again as an unknown node.
     pub(crate) fn lose_directory(&mut self, index: usize) -> Result<(), Failure> {
+        self.check_stays_up(&self.nodes[index])?;
         let node = &mut self.nodes[index];
         node.process = None;
         node.is_founder = false;
         node.lives.home.fetch_add(1, Ordering::SeqCst);
-        let directory = self.directory.path().join(&node.label);
+        let directory = self.data_dir(index);
         fs::remove_dir_all(&directory).map_err(Failure::harness(directory.display().to_string()))
     }
 

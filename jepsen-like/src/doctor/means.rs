@@ -13,6 +13,8 @@ pub(crate) enum Means {
     Signals,
     /// The server's test build breaks its own disk.
     TestBuild,
+    /// Small disks in a mount namespace of the harness. The test build can stand in for them.
+    Mounts,
     /// Links are cut.
     Rules,
     /// Datagrams are dropped by chance.
@@ -24,7 +26,7 @@ pub(crate) enum Means {
 impl Means {
     /// Whether the harness must be between the nodes.
     pub(crate) fn is_of_the_network(self) -> bool {
-        !matches!(self, Self::Signals | Self::TestBuild)
+        !matches!(self, Self::Signals | Self::TestBuild | Self::Mounts)
     }
 
     /// Tries it: how it was seen to work, or why it does not. For namespaces this process has to be in one.
@@ -34,6 +36,10 @@ impl Means {
             Self::TestBuild => {
                 return Ok("works with the server's test build: run --test-build".to_owned());
             }
+            Self::Mounts => {
+                return network::mount_obstacle()
+                    .map_or_else(|| Ok("mounted a tmpfs".to_owned()), Err);
+            }
             Self::Switch if way != Way::Namespaces => {
                 let why = "proxies pass bytes, not packets";
                 return Err(network::obstacle().unwrap_or_else(|| why.to_owned()));
@@ -41,7 +47,7 @@ impl Means {
             Self::Rules | Self::Chance | Self::Switch => {}
         }
         let tried = Bench::set_up(way).and_then(|mut bench| match self {
-            Self::Signals | Self::TestBuild | Self::Rules => bench.cut(),
+            Self::Signals | Self::TestBuild | Self::Mounts | Self::Rules => bench.cut(),
             Self::Chance => bench.lose(),
             Self::Switch => bench.delay(),
         });

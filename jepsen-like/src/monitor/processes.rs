@@ -18,6 +18,8 @@ use crate::{
 
 /// How many errors of each node are reported. The rest is in its log.
 const TOLD: usize = 20;
+/// How long the other threads of a process may take to end.
+const EXIT_LIMIT: Duration = Duration::from_secs(5);
 /// A part of every panic's first line.
 const PANIC: &str = "panicked at";
 /// A part of every error's line.
@@ -31,7 +33,7 @@ pub(crate) struct Processes {
 }
 
 impl Processes {
-    /// Looks at every node while nothing is wrong that the harness did: all must run. One that does not is
+    /// Records the nodes that have stopped by themselves. Each is
     /// started again, so that the rest of the run shows what it does to the others.
     pub(crate) fn look(
         &mut self,
@@ -44,11 +46,16 @@ impl Processes {
         for index in 0..cluster.nodes.len() {
             let node = cluster.nodes[index].label.clone();
             let victim = Victim::Node(index);
-            let ended = cluster.process_of(victim)?.wait_exit(Duration::ZERO);
+            let process = cluster.nodes[index].process.as_mut();
+            let stopped = process.filter(|process| process.has_stopped_by_itself());
+            let ended = stopped.and_then(|process| process.wait_exit(EXIT_LIMIT));
             if let Some(status) = ended {
-                let how = status.to_string();
+                let how = match cluster.process_of(victim)?.killed_for_memory() {
+                    Some(bytes) => format!("killed above its memory limit, at {} MiB", bytes >> 20),
+                    None => format!("{status}: {}", cluster.last_lines_of(&node, 1)),
+                };
                 recorder.watch(|t| Some(Record::Ended(Ended { t, node, how })));
-                cluster.restart(victim)?;
+                cluster.start_node(index)?;
             }
         }
         Ok(())

@@ -46,6 +46,8 @@ pub(super) fn attempt(
             "--seed",
             &seed.to_string(),
         ])
+        // The bugs need no limits, and filling them would take most of the time.
+        .args(["--without", "disk-limit,memory-limit"])
         .args(["--faults", mutant.faults, "--workload", mutant.workload])
         .args(SMALL.iter().chain(mutant.serve_flags).map(|flag| format!("--serve-flag={flag}")))
         .arg("--store")

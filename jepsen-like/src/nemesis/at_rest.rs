@@ -28,7 +28,7 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
     let process = cluster.process_of(Victim::Node(node))?;
     process.signal(Signal::KILL)?;
     process.wait_exit(SIGNAL_LIMIT);
-    let log = cluster.directory().join(&cluster.nodes[node].label).join("log");
+    let log = cluster.data_dir(node).join("log");
     let flipped = flip(&log, &mut Chance::of(drawn.number));
     let flipped = flipped.map_err(Failure::harness(log.display().to_string()))?;
     Ok(Begun::new(cluster, &[node], Flipped { node, file: flipped }))
@@ -47,6 +47,7 @@ impl Fault for Flipped {
         let Some((file, held)) = self.file else {
             return Ok(Evidence::None("its log was empty".to_owned()));
         };
+        cluster.process_of(node)?.may_stop();
         let address = cluster.nodes[self.node].http;
         let mut ended = None;
         cluster.eventually("a node refuses a damaged log, or is ready", || {
@@ -55,6 +56,7 @@ impl Fault for Flipped {
             (ended == Some(true) || cluster.control.get(address, "/ready").is_some()).then_some(())
         })?;
         if ended != Some(true) {
+            cluster.process_of(node)?.must_stay_up();
             return Ok(Evidence::InForce);
         }
         let said = cluster.last_lines_of(&cluster.nodes[self.node].label, 3);

@@ -62,6 +62,8 @@ pub(crate) struct Site {
     nodes: u8,
     way: Way,
     has_test_build: bool,
+    /// Whether the nodes have small disks.
+    has_disks: bool,
     /// The means that were tried, with the reason if one doesn't work.
     tried: BTreeMap<Means, Option<String>>,
 }
@@ -69,7 +71,12 @@ pub(crate) struct Site {
 impl Site {
     /// For a cluster of this size on this network, which the process has already entered.
     pub(crate) const fn new(nodes: u8, way: Way, has_test_build: bool) -> Self {
-        Self { nodes, way, has_test_build, tried: BTreeMap::new() }
+        Self { nodes, way, has_test_build, has_disks: false, tried: BTreeMap::new() }
+    }
+
+    /// Notes whether the nodes have small disks.
+    pub(crate) fn with_disks(self, has_disks: bool) -> Self {
+        Self { has_disks, ..self }
     }
 
     /// The reason why a class can't be injected.
@@ -81,6 +88,10 @@ impl Site {
         let (means, way) = (class.means(), self.way);
         if means == Means::TestBuild && !self.has_test_build {
             return Some("needs the server's test build: --test-build".to_owned());
+        }
+        if means == Means::Mounts {
+            let why = "needs small disks, or the server's test build: --test-build";
+            return (!self.has_disks && !self.has_test_build).then(|| why.to_owned());
         }
         self.tried.entry(means).or_insert_with(|| means.try_out(way).err()).clone()
     }

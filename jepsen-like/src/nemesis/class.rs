@@ -3,8 +3,8 @@
 use clap::ValueEnum;
 
 use super::{
-    Begun, Drawn, MemberFault, at_rest, clock, cuts, disk, gossip, impaired, loss, nodes, stale,
-    voters, worker,
+    Begun, Drawn, MemberFault, at_rest, clock, cuts, disk, full_disk, gossip, impaired, loss,
+    nodes, stale, voters, worker,
 };
 use crate::{cluster::Cluster, doctor::Means, exit::Failure};
 
@@ -62,7 +62,7 @@ pub(crate) enum Class {
     DiskSlow,
     /// A sync fails, and the node must stop by itself.
     DiskError,
-    /// All disks are full. Adds are refused, but held jobs can be completed.
+    /// Another program fills all disks. Adds are refused, but held jobs can be completed.
     DiskFull,
     /// One node, a majority or all lose power. Unsynced data is lost, partly kept, or torn.
     Power,
@@ -95,9 +95,8 @@ impl Class {
             | Self::Membership
             | Self::Worker
             | Self::BitFlip => Means::Signals,
-            Self::Clock | Self::DiskSlow | Self::DiskError | Self::DiskFull | Self::Power => {
-                Means::TestBuild
-            }
+            Self::Clock | Self::DiskSlow | Self::DiskError | Self::Power => Means::TestBuild,
+            Self::DiskFull => Means::Mounts,
             Self::Partition
             | Self::OnewayOut
             | Self::OnewayIn
@@ -159,7 +158,7 @@ impl Class {
             Self::Clock => clock::begin(cluster, drawn),
             Self::DiskSlow => disk::slow(cluster, drawn),
             Self::DiskError => disk::error(cluster, drawn),
-            Self::DiskFull => disk::full(cluster),
+            Self::DiskFull => full_disk::begin(cluster, drawn),
             Self::Power => nodes::cut_power(cluster, drawn),
             Self::BitFlip => at_rest::begin(cluster, drawn),
         }

@@ -1,14 +1,11 @@
-//! Disks that are slow, fail or are full, in the server's test build.
+//! Disks that are slow or fail, in the server's test build.
 
-use std::time::{Duration, Instant};
-
-use serde_json::json;
+use std::time::Duration;
 
 use super::{Begun, Drawn, Evidence, Fault};
 use crate::{
     cluster::{Cluster, Order, Victim},
     exit::Failure,
-    monitor::metrics::sum,
 };
 use jepsen_like::chance::Chance;
 
@@ -16,8 +13,6 @@ use jepsen_like::chance::Chance;
 const DELAYS_MS: [i64; 4] = [20, 100, 300, 1_000];
 /// How long a node may run after a failed sync.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
-/// How long to wait for a completed job while adds are refused.
-const COMPLETE_LIMIT: Duration = Duration::from_secs(5);
 
 /// Each sync takes longer.
 pub(super) fn slow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
@@ -51,6 +46,7 @@ pub(super) fn error(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
     cluster.eventually("a node is ready before its disk fails", || {
         cluster.control.get(address, "/ready")
     })?;
+    cluster.process_of(Victim::Node(node))?.may_stop();
     cluster.order(node, Order::FailSync, 1)?;
     Ok(Begun::new(cluster, &[node], Failed(node)))
 }
@@ -81,60 +77,4 @@ impl Fault for Failed {
         cluster.restart(node)?;
         Ok(evidence)
     }
-}
-
-/// All disks are full: adds are refused, and who holds a job can finish it.
-pub(super) fn full(cluster: &mut Cluster) -> Result<Begun, Failure> {
-    let nodes: Vec<usize> = (0..cluster.nodes.len()).collect();
-    for node in &nodes {
-        cluster.order(*node, Order::FreeBytes, 0)?;
-    }
-    cluster.eventually("every node knows that its disk is full", || {
-        let free = |node: &usize| {
-            let text = cluster.control.text(cluster.nodes[*node].http, "/metrics")?;
-            sum(&text, "queue_disk_free_bytes", &[])
-        };
-        nodes.iter().all(|node| free(node) == Some(0.0)).then_some(())
-    })?;
-    let completed = completed(cluster);
-    Ok(Begun::new(cluster, &nodes, Full { completed }))
-}
-
-struct Full {
-    completed: f64,
-}
-
-impl Fault for Full {
-    fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure> {
-        let refused = cluster.eventually("an add is answered while the disks are full", || {
-            let leader = cluster.nodes[cluster.leader()?].http;
-            let job = json!({"work_id": "no-room", "queue": "nemesis"});
-            let answer = cluster.control.post(leader, "/work/add", &job).ok()?;
-            let code = answer.json()["code"].as_str().map(str::to_owned);
-            (answer.is_ok() || code.as_deref() == Some("disk_full")).then_some(!answer.is_ok())
-        })?;
-        let begun = Instant::now();
-        while completed(cluster) <= self.completed && begun.elapsed() < COMPLETE_LIMIT {
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        let has_completed = completed(cluster) > self.completed;
-        for node in 0..cluster.nodes.len() {
-            cluster.withdraw(node, Order::FreeBytes);
-        }
-        Ok(match (refused, has_completed) {
-            (false, _) => Evidence::Misbehaved("an add was accepted on a full disk".to_owned()),
-            (true, false) => Evidence::None("nothing was completed meanwhile".to_owned()),
-            (true, true) => Evidence::InForce,
-        })
-    }
-}
-
-/// How many completions the nodes have accepted since they started.
-fn completed(cluster: &Cluster) -> f64 {
-    let labels = [("route", "/work/complete"), ("status", "2xx")];
-    let of = |node: &crate::cluster::Node| {
-        let text = cluster.control.text(node.http, "/metrics")?;
-        sum(&text, "queue_http_requests_total", &labels)
-    };
-    cluster.nodes.iter().filter_map(of).sum()
 }

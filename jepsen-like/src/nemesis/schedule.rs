@@ -104,14 +104,8 @@ impl<'a> Nemesis<'a> {
 
     /// Keeps what is over, in the history and for the report.
     pub(crate) fn keep(&mut self, fault: Fault, evidence: Evidence) {
-        let misbehaved = matches!(evidence, Evidence::Misbehaved(_));
-        let (in_force, note) = match evidence {
-            Evidence::InForce => (true, None),
-            Evidence::Misbehaved(what) => (true, Some(what)),
-            Evidence::None(what) => (false, Some(what)),
-        };
-        let fault = Fault { in_force, ..fault };
-        let happened = Happened { misbehaved, note, ..Happened::from(&fault) };
+        let happened = Happened::from(&fault).with(evidence);
+        let fault = Fault { in_force: happened.in_force, ..fault };
         if self.is_verbose && !is_change(&happened.class) {
             tell(&format!("  {happened}"));
         }

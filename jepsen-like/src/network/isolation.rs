@@ -14,6 +14,29 @@ use crate::exit::Failure;
 /// Set in the program that runs inside.
 const INSIDE: &str = "JEPSEN_LIKE_ISOLATED";
 
+/// Set in the program that has only a mount namespace of its own.
+const OWN_MOUNTS: &str = "JEPSEN_LIKE_OWN_MOUNTS";
+
+/// Whether other processes can't see what this process mounts.
+pub(crate) fn has_own_mounts() -> bool {
+    is_isolated() || env::var_os(OWN_MOUNTS).is_some()
+}
+
+/// Why this process can't mount disks and a control group of its own, if it can't.
+pub(crate) fn mount_obstacle() -> Option<String> {
+    // The mount ends with the probe's own namespace.
+    let probe = ["--mount", "mount", "-t", "tmpfs", "jepsen-like", "/sys/fs/cgroup"];
+    run("unshare", &[as_user(), &probe].concat()).is_err().then(|| {
+        "needs `unshare` and `mount`, and root or a kernel that lets users make namespaces"
+            .to_owned()
+    })
+}
+
+/// Like [`enter`], but keeps the machine's network.
+pub(crate) fn enter_mounts() -> Result<(), Failure> {
+    if has_own_mounts() { Ok(()) } else { Err(start_again(&["--mount"], OWN_MOUNTS)) }
+}
+
 /// Whether this process has a network of its own.
 pub(crate) fn is_isolated() -> bool {
     env::var_os(INSIDE).is_some()
@@ -24,7 +47,12 @@ pub(crate) fn obstacle() -> Option<String> {
     if is_isolated() {
         return None;
     }
-    let tools = [("unshare", "util-linux"), ("ip", "iproute2"), ("iptables-restore", "iptables")];
+    let tools = [
+        ("unshare", "util-linux"),
+        ("nsenter", "util-linux"),
+        ("ip", "iproute2"),
+        ("iptables-restore", "iptables"),
+    ];
     let missing = tools.into_iter().find_map(|(tool, package)| lacks(tool, package));
     missing.or_else(|| {
         let probe = Command::new("unshare")
@@ -51,15 +79,22 @@ pub(crate) fn enter() -> Result<(), Failure> {
     if let Some(obstacle) = obstacle() {
         return Err(Failure::Unable(obstacle));
     }
-    let program = env::current_exe().map_err(Failure::harness("own path"))?;
-    let error = Command::new("unshare")
-        .args(as_user())
-        .args(["--net", "--mount", "--"])
-        .arg(program)
-        .args(env::args_os().skip(1))
-        .env(INSIDE, "1")
-        .exec();
-    Err(Failure::harness("starting again in a network namespace")(error))
+    Err(start_again(&["--net", "--mount"], INSIDE))
+}
+
+/// Replaces this process by one in new namespaces, with this variable set. Returns only on failure.
+fn start_again(namespaces: &[&str], variable: &str) -> Failure {
+    let error = env::current_exe().map(|program| {
+        Command::new("unshare")
+            .args(as_user())
+            .args(namespaces)
+            .arg("--")
+            .arg(program)
+            .args(env::args_os().skip(1))
+            .env(variable, "1")
+            .exec()
+    });
+    Failure::harness("starting again in a namespace")(error.unwrap_or_else(|error| error))
 }
 
 /// Users who aren't root become root in a user namespace.
@@ -107,7 +142,7 @@ fn prepare() -> Result<(), Failure> {
 }
 
 /// Runs a tool, and fails if it fails.
-pub(super) fn run(tool: &str, arguments: &[&str]) -> Result<(), Failure> {
+pub(crate) fn run(tool: &str, arguments: &[&str]) -> Result<(), Failure> {
     let what = || format!("{tool} {}", arguments.join(" "));
     let output = Command::new(tool)
         .args(arguments)

@@ -46,7 +46,9 @@ mod way;
 pub(crate) use datagram::Datagram;
 pub(crate) use hub::Hub;
 pub(crate) use impairment::{Handled, Impairment};
-pub(crate) use isolation::{enter, inside, obstacle};
+pub(crate) use isolation::{
+    enter, enter_mounts, has_own_mounts, inside, mount_obstacle, obstacle, run as run_tool,
+};
 pub(crate) use proxies::Proxies;
 pub(crate) use raw::RawSocket;
 pub(crate) use rules::{Effect, Rule};

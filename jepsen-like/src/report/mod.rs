@@ -23,5 +23,5 @@ mod violation;
 
 pub(crate) use check::Check;
 pub(crate) use command::{HISTORY, PAGE, report, write};
-pub(crate) use results::{Happened, Results, Step};
+pub(crate) use results::{COMMAND, Condition, Happened, Results, Step};
 pub(crate) use text::text;

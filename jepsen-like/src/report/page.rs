@@ -30,6 +30,7 @@ pub(super) fn page(results: &Results, operations: &[Operation], violations: &[St
         ("Clients under each class of faults", table(&tables::gaps(results))),
         ("Promises", promises(results)),
         ("Operations", table(&tables::operations(results))),
+        ("Conditions", table(&tables::conditions(results))),
         ("What the run tested", coverage(results)),
         ("Every fault", faults),
     ];

@@ -13,12 +13,20 @@ use serde_json::Value;
 
 use super::check::Check;
 use crate::{
-    exit::Failure, measure::as_number, nemesis::Choice, recorder::Recorder, scenario::Row,
-    setup::Circumstances, verdict::Verdict,
+    exit::Failure,
+    measure::as_number,
+    nemesis::{Choice, Evidence},
+    recorder::Recorder,
+    scenario::Row,
+    setup::Circumstances,
+    verdict::Verdict,
 };
 
 /// The version of the file's format.
 pub(super) const VERSION: u32 = 1;
+
+/// The start of the name of a condition that is a kind of command.
+pub(crate) const COMMAND: &str = "command: ";
 
 /// The content of the file.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -47,7 +55,7 @@ pub(crate) struct Results {
     /// How long the clients worked.
     pub(crate) seconds: f64,
     pub(crate) faults: Vec<Happened>,
-    /// The steps of an upgrade.
+    /// The steps of an upgrade, or of the filling in `run`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) steps: Vec<Step>,
     /// The leaders that the samples show, by term.
@@ -56,9 +64,32 @@ pub(crate) struct Results {
     pub(crate) gaps: Vec<Gap>,
     /// How often the run tested each thing; 0: never.
     pub(crate) coverage: BTreeMap<String, u64>,
+    /// The conditions of `run`, and whether it is unknown unless it met all that it could.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) conditions: Vec<Condition>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) requires_conditions: bool,
     /// `None` for a bare history.
     #[serde(flatten)]
     pub(crate) circumstances: Option<Circumstances>,
+}
+
+/// How often a run met one condition.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Condition {
+    pub(crate) name: String,
+    pub(crate) count: u64,
+    /// The reason why the run didn't set it up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) left_out: Option<String>,
+}
+
+impl Condition {
+    /// Whether the run should have met it, and didn't.
+    pub(super) const fn is_missing(&self) -> bool {
+        self.count == 0 && self.left_out.is_none()
+    }
 }
 
 /// The verdict on one promise.
@@ -124,7 +155,7 @@ pub(crate) struct Happened {
     pub(crate) note: Option<String>,
 }
 
-/// One step of an upgrade.
+/// One step of an upgrade or of the filling.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Step {
@@ -213,7 +244,24 @@ impl Results {
         });
         let faults = self.faults.iter();
         let faults = faults.map(|fault| (Verdict::when(!fault.misbehaved), fault.to_string()));
-        promises.chain(steps).chain(checks).chain(rows).chain(classes).chain(faults).collect()
+        let missing =
+            self.conditions.iter().filter(|it| self.requires_conditions && it.is_missing());
+        let missing = missing.map(|it| (Verdict::Unknown, format!("never met: {}", it.name)));
+        let all = promises.chain(steps).chain(checks).chain(rows).chain(classes).chain(faults);
+        all.chain(missing).collect()
+    }
+}
+
+impl Happened {
+    /// Adds the evidence for the fault.
+    pub(crate) fn with(self, evidence: Evidence) -> Self {
+        let misbehaved = matches!(evidence, Evidence::Misbehaved(_));
+        let (in_force, note) = match evidence {
+            Evidence::InForce => (true, None),
+            Evidence::Misbehaved(what) => (true, Some(what)),
+            Evidence::None(what) => (false, Some(what)),
+        };
+        Self { in_force, misbehaved, note, ..self }
     }
 }
 
@@ -287,6 +335,20 @@ mod tests {
         results.faults.push(Happened { misbehaved: true, ..Happened::default() });
         assert_eq!(results.judged(), Verdict::Missed);
         assert_eq!(Results::default().judged(), Verdict::Unknown);
+    }
+
+    #[test]
+    fn a_zero_count_matters_only_if_required_and_possible() {
+        let judged = |requires_conditions, count, left_out: Option<&str>| {
+            let left_out = left_out.map(str::to_owned);
+            let conditions = vec![Condition { count, left_out, ..Condition::default() }];
+            let promises = vec![Promise { verdict: Verdict::Met, ..Promise::default() }];
+            Results { promises, conditions, requires_conditions, ..Results::default() }.judged()
+        };
+        assert_eq!(judged(true, 0, None), Verdict::Unknown);
+        assert_eq!(judged(true, 1, None), Verdict::Met);
+        assert_eq!(judged(true, 0, Some("needs root")), Verdict::Met);
+        assert_eq!(judged(false, 0, None), Verdict::Met);
     }
 
     // A page is made again from files that an older harness wrote, or that lack a field.

@@ -3,7 +3,7 @@
 use super::{
     check::Check,
     numbers::{duration, grouped},
-    results::{Gap, Results},
+    results::{COMMAND, Condition, Gap, Results},
 };
 use crate::{measure::as_number, scenario, table::Table};
 
@@ -26,10 +26,11 @@ fn checks(results: &Results) -> Table {
     table
 }
 
-/// The steps of an upgrade, and how clients fared meanwhile.
+/// The steps of an upgrade or of the filling, and how clients fared meanwhile.
 fn steps(results: &Results) -> Table {
-    let mut table =
-        Table::of(&["step", "took", "requests", "failed", "longest without a write", "", "result"]);
+    let clients = ["requests", "failed", "longest without a write"];
+    let shown = if results.steps.iter().any(|step| step.has_clients) { clients.len() } else { 0 };
+    let mut table = Table::of(&[&["step", "took"], &clients[..shown], &["", "result"]].concat());
     for step in &results.steps {
         let took = as_number(step.until_ms.saturating_sub(step.from_ms));
         let took = if took > 0.0 { duration(took) } else { NONE.to_owned() };
@@ -38,9 +39,35 @@ fn steps(results: &Results) -> Table {
         } else {
             [NONE; 3].map(str::to_owned)
         };
-        let [requests, failed, gap] = clients;
-        let verdict = step.verdict.name().to_owned();
-        table.row(vec![step.name.clone(), took, requests, failed, gap, verdict, step.note.clone()]);
+        let result = [step.verdict.name().to_owned(), step.note.clone()];
+        table.row([&[step.name.clone(), took], &clients[..shown], &result].concat());
+    }
+    table
+}
+
+/// How often the run met each condition. The kinds of commands share one row.
+pub(super) fn conditions(results: &Results) -> Table {
+    let mut table = Table::of(&["condition", "count", ""]);
+    let (commands, others): (Vec<_>, Vec<_>) =
+        results.conditions.iter().partition(|condition| condition.name.starts_with(COMMAND));
+    for Condition { name, count, left_out } in others {
+        let note = match (count, left_out) {
+            (1.., _) => String::new(),
+            (0, Some(why)) => format!("left out: {why}"),
+            (0, None) => "never".to_owned(),
+        };
+        table.row(vec![name.clone(), grouped(*count), note]);
+    }
+    let unsent = commands.iter().filter(|command| command.count == 0);
+    let unsent: Vec<&str> = unsent.map(|command| &command.name[COMMAND.len()..]).collect();
+    let (all, sent) = (commands.len(), commands.len() - unsent.len());
+    let note = match sent {
+        0 => "never".to_owned(),
+        _ if sent == all => "all".to_owned(),
+        _ => format!("never: {}", unsent.join(", ")),
+    };
+    if all > 0 {
+        table.row(vec!["kinds of commands".to_owned(), sent.to_string(), note]);
     }
     table
 }

@@ -13,7 +13,11 @@ pub(crate) fn text(results: &Results) -> String {
     let summary = if results.has_figures() {
         each(scenario::notes(&results.rows), |note| format!("{note}\n"))
     } else {
-        tables.extend([tables::operations(results), tables::gaps(results)]);
+        tables.extend([
+            tables::operations(results),
+            tables::gaps(results),
+            tables::conditions(results),
+        ]);
         summary(results)
     };
     let tables = tables.iter().filter(|table| !table.is_empty()).map(ToString::to_string);

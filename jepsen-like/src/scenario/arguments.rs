@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 
-use super::attach::AttachArgs;
+use super::{attach::AttachArgs, hardships::Hardship};
 use crate::{arguments::ClusterArgs, cluster::Binary, exit::Failure, nemesis::Class};
 use jepsen_like::workload::Workload;
 
@@ -14,7 +14,7 @@ pub(crate) struct RunArgs {
     pub(crate) cluster: ClusterArgs,
     #[command(flatten)]
     pub(crate) attach: AttachArgs,
-    /// Seconds during which faults are injected
+    /// Seconds during which faults are injected; filling the cluster comes after that
     #[arg(long, default_value = "60", value_parser = seconds)]
     pub(crate) time: Duration,
     /// Classes of faults, comma-separated [default: as many as fit into the time and work here]
@@ -33,6 +33,21 @@ pub(crate) struct RunArgs {
     /// Operations a second of all clients together
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) rate: u32,
+    /// Leave these hardships out, comma-separated
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        value_name = "HARDSHIP",
+        conflicts_with = "addr"
+    )]
+    pub(crate) without: Vec<Hardship>,
+    /// Keep the server's default sizes of segments, snapshots and the disk's reserve; the disks are larger
+    #[arg(long, conflicts_with = "addr")]
+    pub(crate) default_settings: bool,
+    /// Exit with 2 (unknown) if the run never met a condition that it can set up on this machine
+    #[arg(long, conflicts_with = "addr")]
+    pub(crate) require_conditions: bool,
 }
 
 impl RunArgs {

@@ -1,23 +1,30 @@
-//! `run`: clients work while one fault follows another, and every promise is judged.
+//! `run`: clients work while one fault follows another, and then one client fills the cluster. Every promise is judged.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
-use jepsen_like::watch::{Drained, Record};
-use serde_json::Value;
+use jepsen_like::{
+    chance::Chance,
+    watch::{Drained, Expectation, Expected, Record},
+};
+use serde_json::{Value, json};
 
 use super::{
     RunArgs, attached,
+    conditions::{Condition, Conditions},
+    filling::Filler,
+    hardships::{Hardship, Hardships},
     play::{conclude, play},
 };
 use crate::{
     client::{Crowd, Questions, Scene},
-    cluster::{Cluster, Victim},
+    cluster::{Cluster, Process, Victim},
     exit::Failure,
     monitor::{Processes, Sampler, Tenant, Timetable, audited, record_last_samples, revoked},
-    nemesis::{self, Choice, Class, Nemesis, Site},
+    nemesis::{self, Choice, Class, Nemesis, Site, damage_payloads},
+    network::{self, Way},
     recorder::Recorder,
     report::Results,
     setup::{Setup, tell},
@@ -27,6 +34,8 @@ use crate::{
 pub(super) const BASELINE: Duration = Duration::from_secs(3);
 /// How long a job may stay leased after every client has stopped: longer than any lease of theirs.
 const DRAINING: Duration = Duration::from_secs(30);
+/// How long a node that has stopped by itself is watched after its next start.
+const SECOND_START: Duration = Duration::from_secs(5);
 
 /// The exit code.
 pub(crate) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
@@ -35,97 +44,211 @@ pub(crate) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
     }
     let arguments = &arguments.with_server()?;
     let way = nemesis::way(&arguments.faults, arguments.proxies)?;
-    let setup = Setup::begin("run", &arguments.cluster, way)?;
-    let mut site = Site::new(setup.plan.nodes, setup.plan.way, arguments.test_build.is_some());
+    let mut hardships = Hardships::choose(arguments);
+    if hardships.needs_mounts() && way != Way::Namespaces && !arguments.cluster.netns {
+        network::enter_mounts()?;
+    }
+    let mut setup = Setup::begin("run", &arguments.cluster, way)?;
+    hardships.add_to(&mut setup.plan, arguments, setup.seed);
+    let site = Site::new(setup.plan.nodes, setup.plan.way, arguments.test_build.is_some());
+    let mut site = site.with_disks(hardships.has(Hardship::DiskLimit));
     let choice = if arguments.faults.is_empty() {
         site.choose(arguments.time, setup.seed)
     } else {
         site.choose_named(&arguments.faults)?
     };
     let results = play(&setup, &setup.folder, |cluster, recorder| {
-        work(cluster, recorder, (arguments, &choice), setup.seed)
+        let run = Run {
+            arguments,
+            choice: &choice,
+            hardships: &hardships,
+            seed: setup.seed,
+            recorder,
+            processes: Processes::default(),
+            conditions: Conditions::default(),
+            results: Results::default(),
+        };
+        run.judge(cluster)
     })?;
     Ok(conclude(&results, arguments.cluster.output))
 }
 
-fn work(
-    cluster: &mut Cluster,
-    recorder: &Arc<Recorder>,
-    (arguments, choice): (&RunArgs, &Choice),
+/// One run, and what it has found so far.
+struct Run<'a> {
+    arguments: &'a RunArgs,
+    choice: &'a Choice,
+    hardships: &'a Hardships,
     seed: u64,
-) -> Result<Results, Failure> {
-    let scene = Arc::new(Scene {
-        workload: arguments.workload,
-        knows_next: true,
-        // Otherwise they would claim the jobs of the agents.
-        is_alone: !choice.classes.contains(&Class::Worker),
-        ..Scene::new(recorder, cluster.addressed(0..cluster.nodes.len()), seed)
-    });
-    let sampler = Sampler::start(cluster, recorder)?;
-    let crowd = Crowd::start(&scene, Crowd::SIZE, arguments.rate)?;
-    std::thread::sleep(BASELINE);
-    // The answers so far have shown that the cluster is new (S14). From now on others may use it.
-    let timetable = Timetable::start(cluster)?;
-    // Releases without schedules can't reserve a worker.
-    let tenant = timetable.as_ref().map(|_| Tenant::start(cluster)).transpose()?;
-    let has_tokens = revoked::begin(cluster)?;
-    let audit = has_tokens.then(|| audited::begin(cluster, revoked::NAMES[0])).transpose()?;
-    let first_term = cluster.greatest_term();
-    let mut processes = Processes::default();
-    let mut nemesis = Nemesis::new(&choice.classes, seed, recorder, arguments.cluster.verbose);
-    let end = recorder.begun() + BASELINE + arguments.time;
-    go_wrong(cluster, &mut nemesis, &mut processes, (recorder, end))?;
-    let happened = nemesis.happened;
-    let seconds = recorder.begun().elapsed().as_secs_f64();
-    cluster.wait_ready("all nodes are ready once everything is healed")?;
-    let asked = recorder.now();
-    drop(crowd);
-    if let Some(tenant) = tenant {
-        tenant.finish(recorder);
-    }
-    drain(cluster, recorder, asked, None)?;
-    let terms_begun = cluster.greatest_term().saturating_sub(first_term);
-    tell(
-        "all faults are healed; final read: starting a new term, writing through each node, then reading every job from each node",
-    );
-    begin_a_term(cluster)?;
-    if let Some(timetable) = timetable {
-        timetable.finish(cluster, recorder)?;
-    }
-    if has_tokens {
-        revoked::finish(cluster, recorder)?;
-    }
-    if let Some(audit) = audit {
-        audited::finish(cluster, recorder, &audit)?;
-    }
-    let mut questions = Questions::new(&scene)?;
-    questions.write_through_each()?;
-    questions.read_each()?;
-    sampler.finish();
-    record_last_samples(cluster, recorder);
-    processes.look(cluster, recorder)?;
-    Ok(Results { terms_begun, seconds, ..Results::judged_of(recorder, choice, happened)? })
+    recorder: &'a Arc<Recorder>,
+    processes: Processes,
+    conditions: Conditions,
+    results: Results,
 }
 
-/// Injects faults until the time is over or a promise is broken. Each fault is healed before the next.
-fn go_wrong(
-    cluster: &mut Cluster,
-    nemesis: &mut Nemesis<'_>,
-    processes: &mut Processes,
-    (recorder, end): (&Recorder, Instant),
-) -> Result<(), Failure> {
-    while Instant::now() < end || nemesis.repeats() {
-        if recorder.is_violated() {
-            tell("a promise is broken: no more faults");
-            break;
+impl Run<'_> {
+    /// Plays both parts. If a node stops or the filling fails, the results have everything up to then.
+    fn judge(mut self, cluster: &mut Cluster) -> Result<Results, Failure> {
+        let recorder = self.recorder;
+        let work_token = self.hardships.has(Hardship::Encryption).then(|| work_token(cluster));
+        let work_token = work_token.transpose()?;
+        let sampler = Sampler::start(cluster, recorder)?;
+        let mut played = self.work(cluster, work_token.clone());
+        let is_filled =
+            played.is_ok() && !recorder.is_violated() && self.hardships.has(Hardship::Filling);
+        if is_filled {
+            played = self.fill(cluster, work_token);
         }
-        // A fault on a node that is still starting would test nothing.
-        cluster.wait_up("every node serves before the next fault")?;
-        let rest = nemesis.next(cluster, None)?;
-        std::thread::sleep(rest);
-        processes.look(cluster, recorder)?;
+        sampler.finish();
+        match played {
+            Ok(()) => record_last_samples(cluster, recorder),
+            Err(failure) if has_stopped(cluster) => self.on_failure(cluster, &failure)?,
+            Err(failure @ Failure::Cluster(_)) if is_filled => {
+                self.on_failure(cluster, &failure)?
+            }
+            Err(failure) => return Err(failure),
+        }
+        self.processes.look(cluster, recorder)?;
+        let Results { faults, steps, terms_begun, seconds, .. } = self.results;
+        Ok(Results {
+            steps,
+            terms_begun,
+            seconds,
+            conditions: self.conditions.report(cluster, self.hardships),
+            requires_conditions: self.arguments.require_conditions,
+            ..Results::judged_of(recorder, self.choice, faults)?
+        })
     }
-    Ok(())
+
+    /// The first part: clients work under faults, and then every job is read.
+    fn work(&mut self, cluster: &mut Cluster, work_token: Option<String>) -> Result<(), Failure> {
+        let recorder = self.recorder;
+        let scene = Arc::new(Scene {
+            workload: self.arguments.workload,
+            knows_next: true,
+            // Otherwise they would claim the jobs of the agents.
+            is_alone: !self.choice.classes.contains(&Class::Worker),
+            work_token,
+            has_long_texts: self.hardships.has(Hardship::LongTexts),
+            ..Scene::new(recorder, cluster.addressed(0..cluster.nodes.len()), self.seed)
+        });
+        let crowd = Crowd::start(&scene, Crowd::SIZE, self.arguments.rate)?;
+        std::thread::sleep(BASELINE);
+        // The answers so far have shown that the cluster is new (S14). From now on others may use it.
+        let timetable = Timetable::start(cluster)?;
+        // Releases without schedules can't reserve a worker.
+        let tenant = timetable.as_ref().map(|_| Tenant::start(cluster)).transpose()?;
+        let has_tokens = revoked::begin(cluster)?;
+        let audit = has_tokens.then(|| audited::begin(cluster, revoked::NAMES[0])).transpose()?;
+        let first_term = cluster.greatest_term();
+        // A full disk makes finished jobs leave early, so that fault comes after the final read.
+        let mut classes = self.choice.classes.clone();
+        classes.retain(|class| *class != Class::DiskFull);
+        let mut nemesis =
+            Nemesis::new(&classes, self.seed, recorder, self.arguments.cluster.verbose);
+        let gone_wrong = self.go_wrong(cluster, &mut nemesis);
+        self.results.faults = nemesis.happened;
+        self.results.seconds = recorder.begun().elapsed().as_secs_f64();
+        self.conditions.met(Condition::LongText, scene.long_texts.load(Ordering::Relaxed));
+        gone_wrong?;
+        cluster.wait_ready("all nodes are ready once everything is healed")?;
+        let asked = recorder.now();
+        drop(crowd);
+        if let Some(tenant) = tenant {
+            tenant.finish(recorder);
+        }
+        drain(cluster, recorder, asked, None)?;
+        self.results.terms_begun = cluster.greatest_term().saturating_sub(first_term);
+        tell(
+            "all faults are healed; final read: starting a new term, writing through each node, then reading every job from each node",
+        );
+        begin_a_term(cluster)?;
+        if let Some(timetable) = timetable {
+            timetable.finish(cluster, recorder)?;
+        }
+        if has_tokens {
+            revoked::finish(cluster, recorder)?;
+        }
+        if let Some(audit) = audit {
+            audited::finish(cluster, recorder, &audit)?;
+        }
+        let mut questions = Questions::new(&scene)?;
+        questions.write_through_each()?;
+        questions.read_each()?;
+        self.processes.look(cluster, recorder)
+    }
+
+    /// Injects faults until the time is over or a promise is broken. Each fault is healed before the next.
+    fn go_wrong(
+        &mut self,
+        cluster: &mut Cluster,
+        nemesis: &mut Nemesis<'_>,
+    ) -> Result<(), Failure> {
+        let end = self.recorder.begun() + BASELINE + self.arguments.time;
+        let mut chance = Chance::of(self.seed.wrapping_add(1));
+        while Instant::now() < end || nemesis.repeats() {
+            if self.recorder.is_violated() {
+                tell("a promise is broken: no more faults");
+                break;
+            }
+            // A fault on a node that is still starting would test nothing.
+            cluster.wait_up("every node serves before the next fault")?;
+            if self.hardships.has(Hardship::Damage) {
+                let damaged = damage_payloads(cluster, &mut chance);
+                self.conditions.met(Condition::DamageWhileRunning, damaged);
+            }
+            let rest = if nemesis.is_wanted() { nemesis.next(cluster, None)? } else { BASELINE };
+            std::thread::sleep(rest);
+            self.processes.look(cluster, self.recorder)?;
+        }
+        Ok(())
+    }
+
+    /// The second part: one client fills the cluster. A long run does that several times.
+    fn fill(&mut self, cluster: &mut Cluster, work_token: Option<String>) -> Result<(), Failure> {
+        tell("filling the cluster until it refuses, and emptying it again");
+        let counted = (self.hardships, &mut self.conditions);
+        let mut filler = Filler::new(cluster, self.recorder, counted, work_token, self.seed)?;
+        let played = filler.play(&self.choice.classes, self.arguments.time / 8);
+        self.results.faults.append(&mut filler.faults);
+        self.results.steps = filler.steps;
+        played
+    }
+
+    /// Records a violation of S25. Nodes that have stopped get one more start, to show whether they can.
+    fn on_failure(&mut self, cluster: &mut Cluster, failure: &Failure) -> Result<(), Failure> {
+        tell(&failure.to_string());
+        if has_stopped(cluster) {
+            self.processes.look(cluster, self.recorder)?;
+            let begun = Instant::now();
+            while !has_stopped(cluster) && begun.elapsed() < SECOND_START {
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            if has_stopped(cluster) {
+                tell("a node stops again after its next start");
+            }
+        }
+        let (what, failure) = (Expectation::Serves, Some(failure.first_line()));
+        self.recorder.watch(|t| Some(Record::Expected(Expected { t, what, failure })));
+        Ok(())
+    }
+}
+
+fn has_stopped(cluster: &Cluster) -> bool {
+    let mut processes = cluster.nodes.iter().filter_map(|node| node.process.as_ref());
+    processes.any(Process::has_stopped_by_itself)
+}
+
+/// Creates the access token of producers and workers, and waits until every node accepts it.
+fn work_token(cluster: &Cluster) -> Result<String, Failure> {
+    let secret = format!("q0_{:-<32}", "work");
+    let create =
+        json!({"name": "work", "scopes": ["work"], "secret": secret, "request_id": "work"});
+    cluster.change("/tokens", &create, 0)?;
+    cluster.eventually("every node accepts the access token of the clients", || {
+        let status = |node| cluster.control.status_with(node, "/work/status", secret.clone());
+        cluster.nodes.iter().all(|node| status(node.http) == Ok(200)).then_some(())
+    })?;
+    Ok(secret)
 }
 
 /// Waits until no job is leased, after all clients have stopped. Skips the queues that start with `others`.
@@ -173,8 +296,6 @@ pub(super) fn begin_a_term(cluster: &mut Cluster) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -10,6 +10,7 @@
 //!   a worker that is never empty ▶ waits ──▶ S22 what waits for room gets it, what is held too long is taken
 //!   revoked access tokens ──────▶ answers ──▶ S23 no node accepts them
 //!   the audit before and after ▶ calls ───▶ S24 no node loses one
+//!   a client that fills the cluster ─▶ expected, ends ──▶ S25 the servers stay up
 //!   what was there before an upgrade ─▶ stock, heirs ──▶ U1 it stands, U2 it can be used
 //! ```
 //! All of it stands in the history as lines of its own, so that `check` judges it again. A history
@@ -26,6 +27,7 @@ mod s21_each_time_once;
 mod s22_waits_end;
 mod s23_revoked_ends;
 mod s24_audit_stays;
+mod s25_stays_up;
 mod u1_stock_stands;
 mod u2_heirs_serve;
 mod u3_none_fails;
@@ -33,7 +35,7 @@ mod watched;
 
 pub use gaps::{GapRow, Pauses, Span};
 pub use record::{
-    Audited, Complaint, Drained, Ended, Fault, Heir, Record, Revoked, Sample, Stock, StockKind,
-    Times, Waits, is_change,
+    Audited, Complaint, Drained, Ended, Expectation, Expected, Fault, Heir, Record, Revoked,
+    Sample, Stock, StockKind, Times, Waits, is_change,
 };
 pub(crate) use watched::Watched;

@@ -35,6 +35,8 @@ pub enum Record {
     Revoked(Revoked),
     /// How much of the audit a node has kept.
     Audited(Audited),
+    /// Whether the cluster did what S25 promises.
+    Expected(Expected),
 }
 
 impl Record {
@@ -52,6 +54,7 @@ impl Record {
             "waits",
             "revoked",
             "audited",
+            "expected",
         ];
         watched.contains(&name)
     }
@@ -132,7 +135,7 @@ pub struct Ended {
     pub t: u64,
     /// The node.
     pub node: String,
-    /// Its exit code or signal.
+    /// Its exit code or signal, and the reason if one is known.
     pub how: String,
 }
 
@@ -266,6 +269,34 @@ pub struct Audited {
     pub calls: usize,
     /// How many of them the node has exactly once.
     pub kept: usize,
+}
+
+/// Whether the cluster did what S25 promises.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expected {
+    /// When that was known.
+    pub t: u64,
+    /// The part of the promise.
+    pub what: Expectation,
+    /// What happened instead; `None` if it held.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
+}
+
+/// The parts of S25.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Expectation {
+    /// The cluster answers every valid call of one step of the run, in time and correctly.
+    Serves,
+    /// All nodes start again after they were killed.
+    Starts,
+    /// A call that frees room or keeps a lease isn't refused.
+    Passes,
+    /// An add is accepted after a purge.
+    TakesJobs,
+    /// A node has every unfinished job with its payload.
+    KeepsJobs,
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@ use super::{
     GapRow, Record, l4_slow_not_failed::SlowNotFailed, liveness::Liveness,
     s16_replicas_agree::ReplicasAgree, s17_one_leader::OneLeader, s18_no_panic::NoPanic,
     s21_each_time_once::EachTimeOnce, s22_waits_end::WaitsEnd, s23_revoked_ends::RevokedEnds,
-    s24_audit_stays::AuditStays, u1_stock_stands::StockStands, u2_heirs_serve::HeirsServe,
-    u3_none_fails::NoneFails,
+    s24_audit_stays::AuditStays, s25_stays_up::StaysUp, u1_stock_stands::StockStands,
+    u2_heirs_serve::HeirsServe, u3_none_fails::NoneFails,
 };
 use crate::{
     checker::Finding,
@@ -28,6 +28,7 @@ pub(crate) struct Watched {
     waits: WaitsEnd,
     revoked: RevokedEnds,
     audit: AuditStays,
+    up: StaysUp,
 }
 
 impl Watched {
@@ -40,7 +41,10 @@ impl Watched {
                 self.panics.on_sample(&sample);
             }
             Record::Fault(fault) => self.liveness.faults.push(fault),
-            Record::Ended(ended) => self.panics.on_end(&ended),
+            Record::Ended(ended) => {
+                self.panics.on_end(&ended);
+                self.up.on_end(&ended);
+            }
             Record::Complaint(complaint) => self.panics.on_complaint(&complaint),
             Record::Drained(drained) => self.liveness.drained = Some(drained),
             Record::Stock(stock) => self.stock.on_stock(stock),
@@ -49,6 +53,7 @@ impl Watched {
             Record::Waits(waits) => self.waits.on_waits(&waits),
             Record::Revoked(revoked) => self.revoked.on_revoked(&revoked),
             Record::Audited(audited) => self.audit.on_audited(&audited),
+            Record::Expected(expected) => self.up.on_expected(expected),
         }
     }
 
@@ -68,7 +73,7 @@ impl Watched {
 
     /// Whether a promise is already broken.
     pub(crate) fn is_violated(&self) -> bool {
-        self.leader.is_violated() || self.panics.is_violated()
+        self.leader.is_violated() || self.panics.is_violated() || self.up.is_violated()
     }
 
     pub(crate) fn gaps(&self) -> Vec<GapRow> {
@@ -92,6 +97,7 @@ impl Watched {
             .chain(self.waits.finish())
             .chain(self.revoked.finish())
             .chain(self.audit.finish())
+            .chain(self.up.finish())
             .chain(liveness)
             .chain(upgrade.into_iter().flatten())
             .collect()

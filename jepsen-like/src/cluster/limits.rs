@@ -1,0 +1,118 @@
+//! Small disks and a memory limit for the nodes, in the harness's own mount namespace.
+//!
+//! ```text
+//!   DIR/limits/            a tmpfs, so that one unmount removes everything
+//!     n1/, n2/, …          a tmpfs each, with the node's data directory
+//!     groups/              a made-up control group, which the nodes see as /sys/fs/cgroup
+//! ```
+//! The machine's real control groups are never changed. [`super::Process`] kills a node above the limit, as the system
+//! would.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    exit::Failure,
+    network::{has_own_mounts, run_tool},
+    sweeper::{Sweeper, unmount},
+};
+
+/// The files in which control groups of version 2 and 1 have their limit.
+const LIMIT_FILES: [&str; 2] = ["memory.max", "memory/memory.limit_in_bytes"];
+
+/// The sizes of a cluster's machines.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Sizes {
+    /// The disks of the nodes in turn, bytes. Empty: the nodes use the machine's disk.
+    pub(crate) disks: Vec<u64>,
+    /// The memory limit of each node, bytes.
+    pub(crate) memory: Option<u64>,
+}
+
+/// See the module. Dropping it removes the disks.
+pub(crate) struct Limits {
+    folder: PathBuf,
+    pub(crate) sizes: Sizes,
+    /// The nodes that have a disk, in the order of `sizes`.
+    mounted: Vec<String>,
+}
+
+impl Limits {
+    /// Prepares the limits below `directory`. Returns `None` if there are none.
+    pub(super) fn set_up(
+        directory: &Path,
+        sizes: &Sizes,
+        sweeper: &Sweeper,
+    ) -> Result<Option<Self>, Failure> {
+        if *sizes == Sizes::default() {
+            return Ok(None);
+        }
+        assert!(has_own_mounts(), "limits are only set in the harness's own mount namespace");
+        let folder = directory.join("limits");
+        sweeper.unmount(&folder);
+        mount(&folder, "size=1m")?;
+        let mut limits = Self { folder, sizes: sizes.clone(), mounted: vec![] };
+        if let Some(bytes) = sizes.memory {
+            // With huge pages, memory would count that a node has never touched. Children inherit this.
+            let disabled = rustix::thread::disable_transparent_huge_pages(true);
+            disabled.map_err(|error| Failure::harness("turning huge pages off")(error.into()))?;
+            limits.limit_memory(bytes)?;
+            let groups = limits.folder.join("groups");
+            run_tool("mount", &["--bind", &groups.to_string_lossy(), "/sys/fs/cgroup"])?;
+        }
+        Ok(Some(limits))
+    }
+
+    /// Sets the memory limit for the nodes that start from now on.
+    pub(crate) fn limit_memory(&mut self, bytes: u64) -> Result<(), Failure> {
+        self.sizes.memory = Some(bytes);
+        let groups = self.folder.join("groups");
+        let write = |file: &&str| fs::write(groups.join(file), format!("{bytes}\n"));
+        fs::create_dir_all(groups.join("memory"))
+            .and_then(|()| LIMIT_FILES.iter().try_for_each(write))
+            .map_err(Failure::harness(groups.display().to_string()))
+    }
+
+    /// Gives a node its disk, unless it has one.
+    pub(super) fn add_disk(&mut self, node: &str) -> Result<(), Failure> {
+        if self.sizes.disks.is_empty() || self.disk_of(node).is_some() {
+            return Ok(());
+        }
+        mount(&self.folder.join(node), &self.size_option(self.mounted.len()))?;
+        self.mounted.push(node.to_owned());
+        Ok(())
+    }
+
+    /// The root of a node's disk; `None` without small disks.
+    pub(super) fn disk_of(&self, node: &str) -> Option<PathBuf> {
+        self.mounted.iter().any(|mounted| mounted == node).then(|| self.folder.join(node))
+    }
+
+    /// Makes all disks larger by this many bytes.
+    pub(crate) fn grow_disks(&mut self, bytes: u64) -> Result<(), Failure> {
+        self.sizes.disks.iter_mut().for_each(|size| *size += bytes);
+        self.mounted.iter().enumerate().try_for_each(|(place, node)| {
+            let options = format!("remount,{}", self.size_option(place));
+            let disk = self.folder.join(node);
+            // With a source, `mount` doesn't repeat the old options, whose user id a user namespace refuses.
+            run_tool("mount", &["-o", &options, "jepsen-like", &disk.to_string_lossy()])
+        })
+    }
+
+    fn size_option(&self, place: usize) -> String {
+        format!("size={}", self.sizes.disks[place % self.sizes.disks.len()])
+    }
+}
+
+impl Drop for Limits {
+    fn drop(&mut self) {
+        unmount(&self.folder);
+    }
+}
+
+fn mount(folder: &Path, options: &str) -> Result<(), Failure> {
+    fs::create_dir_all(folder).map_err(Failure::harness(folder.display().to_string()))?;
+    run_tool("mount", &["-t", "tmpfs", "-o", options, "jepsen-like", &folder.to_string_lossy()])
+}

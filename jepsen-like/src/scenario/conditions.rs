@@ -1,0 +1,146 @@
+//! Counts the conditions that a run has met. A promise that held means little if the run never came near its limits.
+
+use std::{collections::BTreeMap, fs};
+
+use super::hardships::{Hardship, Hardships};
+use crate::{cluster::Cluster, encryption::encryption, report};
+
+/// Something that a run should meet at least once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Condition {
+    TlsCall,
+    LongText,
+    /// The longest accepted text of this field, bytes.
+    Longest(&'static str),
+    SnapshotWritten,
+    SnapshotReceived,
+    StartFromSnapshot,
+    Compaction,
+    DamageWhileRunning,
+    DamageAtRest,
+    Mended,
+    DiskFull,
+    MemoryFull,
+    ResultWhileFull,
+    RestartWhileFull,
+    AddAfterPurge,
+    /// An accepted command of this kind.
+    Command(&'static str),
+}
+
+/// Each condition, its name, and the hardships that it needs.
+const CONDITIONS: [(Condition, &str, &[Hardship]); 19] = {
+    use Condition as C;
+    use Hardship as H;
+    [
+        (C::TlsCall, "calls over TLS", &[H::Encryption]),
+        (C::LongText, "calls with long texts or tags during faults", &[H::LongTexts]),
+        (C::Longest("payload"), "bytes of the longest payload", &[]),
+        (C::Longest("result"), "bytes of the longest result", &[]),
+        (C::Longest("progress"), "bytes of the longest progress", &[]),
+        (C::Longest("error"), "bytes of the longest error", &[]),
+        (C::Longest("tags"), "bytes of the longest tags", &[]),
+        (C::SnapshotWritten, "snapshots written", &[]),
+        (C::SnapshotReceived, "snapshots received", &[H::SmallSettings, H::AbsentFollower]),
+        (C::StartFromSnapshot, "starts from a snapshot", &[]),
+        (C::Compaction, "compactions of payloads", &[H::DiskLimit]),
+        (C::DamageWhileRunning, "payloads damaged while running", &[H::Damage]),
+        (C::DamageAtRest, "payloads damaged at rest", &[H::Damage]),
+        (C::Mended, "payloads mended", &[H::Damage]),
+        (C::DiskFull, "refusals with disk_full", &[H::DiskLimit]),
+        (C::MemoryFull, "refusals with memory_full", &[H::MemoryLimit]),
+        (C::ResultWhileFull, "results while full", &[H::DiskLimit]),
+        (C::RestartWhileFull, "restarts of all nodes while full", &[H::DiskLimit]),
+        (C::AddAfterPurge, "adds after a purge", &[]),
+    ]
+};
+
+/// The kinds of commands.
+const COMMANDS: [&str; 31] = [
+    "add",
+    "add_batch",
+    "claim",
+    "claim_batch",
+    "start",
+    "heartbeat",
+    "complete",
+    "complete with then",
+    "complete_batch",
+    "fail",
+    "release",
+    "cancel",
+    "retry",
+    "change",
+    "discard",
+    "bulk change",
+    "bulk cancel",
+    "bulk retry",
+    "bulk discard",
+    "set queue",
+    "pause queue",
+    "resume queue",
+    "purge queue",
+    "delete queue",
+    "set schedule",
+    "run schedule",
+    "pause schedule",
+    "delete schedule",
+    "drain worker",
+    "resume worker",
+    "set dead letters",
+];
+
+/// The conditions that only the nodes' logs show.
+const LOGGED: [(Condition, &str); 4] = [
+    (Condition::SnapshotWritten, "wrote a snapshot"),
+    (Condition::SnapshotReceived, "installed a snapshot"),
+    (Condition::Compaction, "compacted files of payloads"),
+    (Condition::Mended, "mended a payload"),
+];
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Conditions(BTreeMap<Condition, u64>);
+
+impl Conditions {
+    /// Notes that the run met a condition this many more times, or with a text of this length.
+    pub(super) fn met(&mut self, condition: Condition, count: u64) {
+        let known = self.0.entry(condition).or_default();
+        *known = match condition {
+            Condition::Longest(_) => count.max(*known),
+            _ => count + *known,
+        };
+    }
+
+    /// How often the run has met a condition so far.
+    pub(super) fn count(&self, condition: Condition, cluster: &Cluster) -> u64 {
+        if let Some((_, words)) = LOGGED.iter().find(|(logged, _)| *logged == condition) {
+            let logs = cluster.logs().into_iter().filter_map(|(_, log)| fs::read(log).ok());
+            return logs
+                .map(|log| String::from_utf8_lossy(&log).matches(words).count() as u64)
+                .sum();
+        }
+        match condition {
+            Condition::TlsCall => encryption().map_or(0, |encryption| encryption.calls()),
+            Condition::StartFromSnapshot => cluster.starts_from_snapshots,
+            _ => self.0.get(&condition).copied().unwrap_or(0),
+        }
+    }
+
+    /// All counts for the report.
+    pub(super) fn report(
+        &self,
+        cluster: &Cluster,
+        hardships: &Hardships,
+    ) -> Vec<report::Condition> {
+        let row = |condition, name: String, needs: &[Hardship]| {
+            let mut needs = [Hardship::Filling].into_iter().chain(needs.iter().copied());
+            let left_out = needs.find_map(|needed| hardships.why_not(needed)).map(str::to_owned);
+            report::Condition { name, count: self.count(condition, cluster), left_out }
+        };
+        let commands = COMMANDS
+            .map(|kind| row(Condition::Command(kind), format!("{}{kind}", report::COMMAND), &[]));
+        let others = CONDITIONS.map(|(condition, name, needs)| row(condition, name.into(), needs));
+        others.into_iter().chain(commands).collect()
+    }
+}

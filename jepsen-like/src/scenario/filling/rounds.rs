@@ -1,0 +1,389 @@
+//! The order of the filling. A round fills the cluster, strains it while it is full, and empties it again.
+
+use std::time::{Duration, Instant};
+
+use jepsen_like::watch::Expectation;
+use rustix::process::Signal;
+use serde_json::json;
+
+use super::{
+    commands::{BULK, Growth, Held, LARGE, QUEUES, SHORT, SMALL, TIMED, WORK},
+    filler::{Filler, Reply},
+    tour::JOBS_TO_END,
+};
+use crate::{
+    cluster::Victim,
+    exit::Failure,
+    nemesis::{Begun, Class, Drawn, damage_payloads},
+    report::{Happened, Step},
+    scenario::{
+        conditions::Condition,
+        hardships::{Hardship, MIB},
+    },
+    texts::{PAYLOAD_MAX, PROGRESS_MAX},
+    verdict::Verdict,
+};
+
+/// The classes of faults that may hit one node while the filler works with the others.
+const BESIDE: [Class; 7] = [
+    Class::Kill,
+    Class::Pause,
+    Class::Term,
+    Class::Partition,
+    Class::OnewayOut,
+    Class::OnewayIn,
+    Class::TcpCut,
+];
+/// How many jobs one bulk command takes at most.
+const BULK_JOBS: usize = 300;
+/// How much a round adds without small disks, bytes.
+const UNLIMITED_BYTES: u64 = 12 * MIB;
+/// The memory limit of the last round, and the further room on the disks for its snapshots, bytes.
+const LOW_MEMORY: u64 = 320 * MIB;
+const MORE_DISK: u64 = 1_024 * MIB;
+/// How long a cluster may take to accept adds after a purge, and to compact its files.
+const ROOM_LIMIT: Duration = Duration::from_mins(1);
+const COMPACTION_LIMIT: Duration = Duration::from_secs(20);
+/// The pause before a refused add is sent again.
+const PAUSE: Duration = Duration::from_millis(100);
+
+impl Filler<'_> {
+    /// Fills the disks until `time` is over, at least once, and then the memory. `classes` are the run's faults.
+    pub(in crate::scenario) fn play(
+        &mut self,
+        classes: &[Class],
+        time: Duration,
+    ) -> Result<(), Failure> {
+        let end = Instant::now() + time;
+        self.step("send every kind of command", |filler| {
+            filler.set_queues()?;
+            filler.supply(0)?;
+            filler.tour().map(|()| "with the longest texts".to_owned())
+        })?;
+        if classes.contains(&Class::DiskFull) {
+            self.step("let another program fill the disks", Self::lose_the_disks)?;
+        }
+        loop {
+            self.disk_round(classes)?;
+            if Instant::now() > end {
+                break;
+            }
+        }
+        if self.hardships.has(Hardship::MemoryLimit) { self.memory_round() } else { Ok(()) }
+    }
+
+    fn disk_round(&mut self, classes: &[Class]) -> Result<(), Failure> {
+        let has_disks = self.hardships.has(Hardship::DiskLimit);
+        let starts_in_bulk = self.chance.below(2) == 0;
+        if has_disks && starts_in_bulk {
+            self.step("change more payloads than fit", Self::change_too_much)?;
+        }
+        // As much as the reserve, and some more.
+        let beyond_bytes = if has_disks { self.hardships.disk_bytes().0 / 4 * 5 } else { 0 };
+        self.supply(beyond_bytes)?;
+        let held = self.hold(JOBS_TO_END)?;
+        self.step("send texts of all sizes", |filler| filler.mix(classes))?;
+        self.step("fill the disks, with one node down", Self::fill_disks)?;
+        if has_disks {
+            self.step("go on while full", |filler| filler.press(beyond_bytes, &held))?;
+        }
+        self.step("kill and start all nodes", |filler| filler.restart_damaged(has_disks))?;
+        self.step("purge most jobs, and add others", Self::purge_most)?;
+        if has_disks && !starts_in_bulk {
+            self.step("change more payloads than fit", Self::change_too_much)?;
+        }
+        self.step("purge all jobs", Self::purge_all)
+    }
+
+    fn memory_round(&mut self) -> Result<(), Failure> {
+        let mut held = vec![];
+        self.step("fill the memory", |filler| {
+            filler.restart_all(|filler| {
+                let limits = filler.cluster.limits.as_mut().expect("the memory is limited");
+                limits.grow_disks(MORE_DISK)?;
+                limits.limit_memory(LOW_MEMORY)
+            })?;
+            filler.await_room()?;
+            filler.supply(LOW_MEMORY / 8)?;
+            held = filler.hold(JOBS_TO_END)?;
+            filler.fill(2 * LOW_MEMORY, Self::add_progress)
+        })?;
+        self.step("go on while full", |filler| filler.press(LOW_MEMORY / 8, &held))?;
+        self.step("kill and start all nodes", |filler| {
+            filler.restart_all(|_| Ok(()))?;
+            filler.conditions.met(Condition::RestartWhileFull, 1);
+            Ok(format!("each node has all {} jobs", filler.read_each("&brief=true")?))
+        })?;
+        self.step("purge all jobs", Self::purge_all)
+    }
+
+    /// Runs one step, and keeps its result for the report.
+    fn step(
+        &mut self,
+        name: &str,
+        act: impl FnOnce(&mut Self) -> Result<String, Failure>,
+    ) -> Result<(), Failure> {
+        let from_ms = self.now_ms();
+        let result = act(self);
+        let (verdict, note) = match &result {
+            Ok(note) => (Verdict::Met, note.clone()),
+            Err(failure) => (Verdict::Missed, failure.first_line()),
+        };
+        let (name, until_ms) = (name.to_owned(), self.now_ms());
+        self.steps.push(Step { name, from_ms, until_ms, verdict, note, ..Step::default() });
+        result.map(|_| self.held(Expectation::Serves))
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.recorder.now() / 1_000_000
+    }
+
+    /// Adds short jobs to change in bulk, and enough to work on for this many bytes of results.
+    fn supply(&mut self, result_bytes: u64) -> Result<(), Failure> {
+        let to_work = 60 + usize::try_from(result_bytes).unwrap_or(0) / PROGRESS_MAX;
+        let to_change = BULK_JOBS.saturating_sub(self.ledger.open_in(BULK).len());
+        for queues in [vec![WORK; to_work], vec![BULK; to_change]].concat().chunks(BULK_JOBS) {
+            let jobs = self.jobs(queues, SHORT);
+            self.insist(|filler| filler.add(&jobs))?;
+        }
+        Ok(())
+    }
+
+    /// Repeats an add until the cluster has made room for it.
+    fn insist(
+        &mut self,
+        mut add: impl FnMut(&mut Self) -> Result<Reply, Failure>,
+    ) -> Result<(), Failure> {
+        let begun = Instant::now();
+        loop {
+            match add(self)? {
+                Reply::Done(_) => return Ok(()),
+                reply if begun.elapsed() > ROOM_LIMIT => {
+                    let seconds = ROOM_LIMIT.as_secs();
+                    let why = format!("{seconds} s after a purge, an add still gets {reply:?}");
+                    return Err(Failure::Cluster(why));
+                }
+                _ => std::thread::sleep(PAUSE),
+            }
+        }
+    }
+
+    /// Waits until the cluster accepts a job with the longest payload.
+    fn await_room(&mut self) -> Result<(), Failure> {
+        let jobs = self.jobs(&[SMALL], PAYLOAD_MAX);
+        self.insist(|filler| filler.add(&jobs))
+    }
+
+    /// Purges these queues, and waits until the cluster accepts jobs.
+    fn purge_and_add(&mut self, queues: &[&str]) -> Result<String, Failure> {
+        queues.iter().try_for_each(|queue| self.purge(queue))?;
+        let begun = Instant::now();
+        self.await_room()?;
+        self.held(Expectation::TakesJobs);
+        self.conditions.met(Condition::AddAfterPurge, 1);
+        Ok(format!("an add was accepted after {:.1} s", begun.elapsed().as_secs_f64()))
+    }
+
+    fn purge_all(&mut self) -> Result<String, Failure> {
+        self.purge_and_add(&[&QUEUES[..], &[TIMED]].concat())
+    }
+
+    /// Leaves a third of the payloads in each file, and adds jobs until the nodes compact their files.
+    fn purge_most(&mut self) -> Result<String, Failure> {
+        let compactions =
+            |filler: &Self| filler.conditions.count(Condition::Compaction, filler.cluster);
+        let (before, begun) = (compactions(self), Instant::now());
+        let note = self.purge_and_add(&[LARGE, BULK, WORK, TIMED])?;
+        let has_disks = self.hardships.has(Hardship::DiskLimit);
+        while has_disks && compactions(self) == before && begun.elapsed() < COMPACTION_LIMIT {
+            if !self.add_payloads(8, PAYLOAD_MAX / 8)?.is_done() {
+                std::thread::sleep(PAUSE);
+            }
+        }
+        Ok(note)
+    }
+
+    /// Sends one short command that asks for 300 MiB of payloads.
+    fn change_too_much(&mut self) -> Result<String, Failure> {
+        self.purge_all()?;
+        self.supply(0)?;
+        let was =
+            if self.change_payloads(BULK_JOBS, PAYLOAD_MAX)? { "accepted" } else { "refused" };
+        Ok(format!("it was {was}; after a purge {}", self.purge_all()?))
+    }
+
+    /// Injects a fault while `act` runs.
+    fn under_fault(
+        &mut self,
+        class: Class,
+        act: impl FnOnce(&mut Self, &[String]) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let (hits_leader, number) = (self.chance.below(2) == 0, self.chance.next());
+        let drawn = Drawn { hits_leader, number, epoch: self.recorder.begun() };
+        let from_ms = self.now_ms();
+        let Begun { nodes, fault, .. } = class.begin(self.cluster, &drawn)?;
+        act(self, &nodes)?;
+        let evidence = fault.end(self.cluster)?;
+        self.avoided.clear();
+        let (class, until_ms) = (class.name(), self.now_ms());
+        let happened = Happened { class, nodes, from_ms, until_ms, ..Happened::default() };
+        self.faults.push(happened.with(evidence));
+        self.cluster.wait_ready("all nodes are ready after a fault")
+    }
+
+    fn lose_the_disks(&mut self) -> Result<String, Failure> {
+        self.under_fault(Class::DiskFull, |filler, _| {
+            // With three nodes or more, this is written to the disk that has no byte left.
+            let held = if filler.cluster.nodes.len() > 2 { filler.hold(1)? } else { vec![] };
+            held.iter().try_for_each(|job| filler.complete(job, SHORT, &[]).map(drop))
+        })?;
+        self.await_room().map(|()| "adds are accepted again".to_owned())
+    }
+
+    /// Sends texts of random sizes in every way, under one of the run's faults if one fits.
+    fn mix(&mut self, classes: &[Class]) -> Result<String, Failure> {
+        let mix = |filler: &mut Self, hit: &[String]| {
+            filler.avoided = hit.to_vec();
+            for growth in Growth::ALL {
+                let len = growth.any_len(&mut filler.chance);
+                filler.grow(growth, len)?;
+            }
+            filler.retry_jobs()
+        };
+        let fitting: Vec<Class> = BESIDE.into_iter().filter(|it| classes.contains(it)).collect();
+        if fitting.is_empty() || self.cluster.nodes.len() < 3 {
+            return mix(self, &[]).map(|()| "without a fault".to_owned());
+        }
+        let class = *self.chance.one_of(&fitting);
+        self.under_fault(class, mix).map(|()| format!("under the fault `{}`", class.name()))
+    }
+
+    /// Repeats `add` until the cluster refuses. That must happen before it has taken `bytes_max`.
+    fn fill(
+        &mut self,
+        bytes_max: u64,
+        add: fn(&mut Self) -> Result<Reply, Failure>,
+    ) -> Result<String, Failure> {
+        let before = self.added_bytes;
+        loop {
+            let reply = add(self)?;
+            let mebibytes = (self.added_bytes - before) / MIB;
+            match reply {
+                Reply::Done(_) if self.added_bytes - before <= bytes_max => {}
+                Reply::Full(_) => return Ok(format!("refused after {mebibytes} MiB")),
+                Reply::Done(_) => {
+                    return Err(Failure::Cluster(format!("no refusal in {mebibytes} MiB")));
+                }
+                Reply::Refused(why) => return Err(Failure::Cluster(format!("an add got {why}"))),
+            }
+        }
+    }
+
+    fn add_any_payloads(&mut self) -> Result<Reply, Failure> {
+        let len = *self.chance.one_of(&[20_000, 100_000, 100_000, 300_000, PAYLOAD_MAX]);
+        self.add_payloads(PAYLOAD_MAX / len, len)
+    }
+
+    /// Adds jobs, and holds them with a long progress. Unlike a payload, that stays in memory.
+    fn add_progress(&mut self) -> Result<Reply, Failure> {
+        let jobs = self.jobs(&[WORK; 8], SHORT);
+        let reply = self.add(&jobs)?;
+        if reply.is_done() {
+            let held = self.hold(jobs.len())?;
+            self.heartbeat(&held, PROGRESS_MAX)?;
+        }
+        Ok(reply)
+    }
+
+    /// Adds payloads while one node is down, so that it needs a snapshot when the disks are full.
+    fn fill_disks(&mut self) -> Result<String, Failure> {
+        let disks = self.cluster.limits.as_ref().map(|limits| limits.sizes.disks.clone());
+        let disks = disks.unwrap_or_default();
+        // The smallest disk stays, or the others could take more than the absent node has room for.
+        let mut by_size: Vec<usize> = (0..self.cluster.nodes.len()).collect();
+        by_size.sort_by_key(|node| disks.get(node % disks.len().max(1)));
+        let absent = by_size.get(1).filter(|_| self.hardships.has(Hardship::AbsentFollower));
+        if let Some(node) = absent {
+            self.cluster.process_of(Victim::Node(*node))?.signal(Signal::KILL)?;
+            self.avoided = vec![self.cluster.nodes[*node].label.clone()];
+        }
+        let note = if let Some(largest) = disks.iter().max() {
+            self.fill(*largest, Self::add_any_payloads)?
+        } else {
+            let enough = self.added_bytes + UNLIMITED_BYTES;
+            while self.added_bytes < enough && self.add_any_payloads()?.is_done() {}
+            format!("the disks aren't limited: {} MiB were added", UNLIMITED_BYTES / MIB)
+        };
+        if let Some(node) = absent {
+            self.cluster.restart(Victim::Node(*node))?;
+            self.avoided.clear();
+        }
+        self.cluster.wait_ready("a node that was down catches up with full disks")?;
+        Ok(note)
+    }
+
+    /// Sends one kind of long text to a full cluster, until it refuses or has taken `bytes`. Then tries every other
+    /// kind, and ends the held jobs.
+    fn press(&mut self, bytes: u64, held: &[Held]) -> Result<String, Failure> {
+        use Growth::{Change, Progress, Results, Schedule, Then};
+        let growth = *self.chance.one_of(&[Results, Results, Progress, Then, Change, Schedule]);
+        let before = self.added_bytes;
+        while self.added_bytes < before + bytes && self.grow(growth, growth.len_max())? {}
+        let mebibytes = (self.added_bytes - before) / MIB;
+        for growth in Growth::ALL {
+            self.grow(growth, growth.len_max())?;
+        }
+        self.retry_jobs()?;
+        self.end_jobs_while_full(held)?;
+        Ok(format!("it took {mebibytes} MiB more of {growth:?}").to_lowercase())
+    }
+
+    /// Kills all nodes, does something while they are down, and starts them again.
+    fn restart_all(
+        &mut self,
+        meanwhile: impl FnOnce(&mut Self) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let nodes = (0..self.cluster.nodes.len()).map(Victim::Node);
+        for node in nodes.clone() {
+            self.cluster.process_of(node)?.signal(Signal::KILL)?;
+        }
+        for node in nodes.clone() {
+            self.cluster.process_of(node)?.wait_exit(ROOM_LIMIT);
+        }
+        meanwhile(self)?;
+        nodes.clone().try_for_each(|node| self.cluster.restart(node))?;
+        self.cluster.wait_ready("all nodes start again")?;
+        self.held(Expectation::Starts);
+        Ok(())
+    }
+
+    fn damage(&mut self, condition: Condition) {
+        if self.hardships.has(Hardship::Damage) {
+            let damaged = damage_payloads(self.cluster, &mut self.chance);
+            self.conditions.met(condition, damaged);
+        }
+    }
+
+    /// Damages payloads before and after a kill of all nodes. Then claims and reads must get the right payloads.
+    fn restart_damaged(&mut self, is_full: bool) -> Result<String, Failure> {
+        // Without a snapshot, a start would write the payloads again from the log. A node may lack the room for one.
+        for node in
+            self.cluster.nodes.iter().filter(|_| !self.hardships.has(Hardship::SmallSettings))
+        {
+            drop(self.cluster.control.post_within(
+                node.http,
+                "/admin/snapshot",
+                &json!({}),
+                ROOM_LIMIT,
+            ));
+        }
+        self.damage(Condition::DamageWhileRunning);
+        self.restart_all(|filler| {
+            filler.damage(Condition::DamageAtRest);
+            Ok(())
+        })?;
+        self.conditions.met(Condition::RestartWhileFull, is_full.into());
+        self.claim(LARGE, 1_000, 1_000)?;
+        Ok(format!("each node has all {} jobs whole", self.read_each("")?))
+    }
+}

@@ -1,0 +1,46 @@
+//! S25: no accepted request stops a server or keeps it from starting. A cluster that is short of disk or memory goes on
+//! with calls that free them, and takes jobs again when there is room.
+//!
+//! The harness records no end of a process that one of its faults justifies, so each recorded end is a violation.
+
+use super::{Ended, Expectation, Expected};
+use crate::checker::{Finding, Ledger, Promise};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct StaysUp {
+    ledger: Ledger,
+    is_shown: bool,
+}
+
+impl StaysUp {
+    pub(super) fn is_violated(&self) -> bool {
+        self.ledger.is_violated()
+    }
+
+    pub(super) fn on_end(&mut self, Ended { node, how, .. }: &Ended) {
+        self.ledger.counts.add("stops");
+        self.ledger.violate(&[], format!("{node} stopped, and no fault justifies it: {how}"));
+    }
+
+    pub(super) fn on_expected(&mut self, Expected { what, failure, .. }: Expected) {
+        self.is_shown = true;
+        match failure {
+            Some(failure) => self.ledger.violate(&[], failure),
+            None => self.ledger.counts.add(match what {
+                Expectation::Serves => "steps",
+                Expectation::Starts => "restarts of all",
+                Expectation::Passes => "calls that must pass",
+                Expectation::TakesJobs => "adds after a purge",
+                Expectation::KeepsJobs => "reads of all jobs",
+            }),
+        }
+    }
+
+    /// Returns `None` for a history that doesn't check this promise.
+    pub(super) fn finish(self) -> Option<Finding> {
+        let is_untested = self.ledger.counts.get("adds after a purge") == 0;
+        let untested = is_untested.then(|| "no add followed a purge".to_owned());
+        self.is_shown.then(|| self.ledger.close(Promise::S25, untested))
+    }
+}
