@@ -103,7 +103,7 @@ impl Run<'_> {
             Ok(()) => record_last_samples(cluster, recorder),
             Err(failure) if has_stopped(cluster) => self.on_failure(cluster, &failure)?,
             Err(failure @ Failure::Cluster(_)) if is_filled => {
-                self.on_failure(cluster, &failure)?
+                self.on_failure(cluster, &failure)?;
             }
             Err(failure) => return Err(failure),
         }

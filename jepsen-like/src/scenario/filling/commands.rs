@@ -102,7 +102,9 @@ impl Filler<'_> {
             Growth::Payloads => Ok(self.add_payloads(count, len)?.is_done()),
             Growth::Tags => {
                 let mut jobs = self.jobs(&[SMALL; 20], SHORT);
-                jobs.iter_mut().for_each(|job| job["tags"] = self.tags(len));
+                for job in &mut jobs {
+                    job["tags"] = self.tags(len);
+                }
                 let is_done = self.add(&jobs)?.is_done();
                 Ok(self.note_longest("tags", len * texts::TAGS_MAX, is_done))
             }

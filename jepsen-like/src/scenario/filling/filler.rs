@@ -14,6 +14,7 @@ use super::{commands::QUEUES, ledger::Ledger};
 use crate::{
     cluster::{Cluster, Control},
     exit::Failure,
+    http::Answer,
     recorder::Recorder,
     report::{Happened, Step},
     scenario::{
@@ -181,7 +182,7 @@ impl<'a> Filler<'a> {
                             Bytes::new(),
                             CALL_LIMIT,
                         );
-                        answer.ok().filter(|answer| answer.is_ok()).map(|answer| answer.json())
+                        answer.ok().filter(Answer::is_ok).map(|answer| answer.json())
                     })?;
                     for job in page["items"].as_array().into_iter().flatten() {
                         self.ledger.check(job).map_err(wrong)?;
