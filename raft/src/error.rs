@@ -48,6 +48,9 @@ pub enum ReadError {
     /// The replica has stopped.
     #[error("this replica has stopped")]
     Stopped,
+    /// The disk has no room for a snapshot.
+    #[error("the disk has no room for a snapshot")]
+    NoRoom,
 }
 
 /// The reason why a call to a peer has no answer.

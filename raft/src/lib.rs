@@ -7,6 +7,7 @@
 //! | [`replica`] | the handle: open, propose, read, call, stop |
 //! | [`machine`], [`disk`], [`net`] | the state machine, disk and network that a replica needs, as traits |
 //! | [`log`], [`snapshots`], [`directory`] | the data on disk |
+//! | `room` | snapshots and purges of the log, so that the disk has room for the next entry |
 //! | `consensus` | openraft, and the adapters around it |
 //! | `layout` | the encodings of openraft's data, on disk and between peers |
 //! | `transport` | frames, connections, and the identity of the peer at the other end |
@@ -39,6 +40,7 @@ mod open;
 pub mod options;
 pub mod peer;
 pub mod replica;
+mod room;
 pub mod snapshots;
 pub mod status;
 mod tasks;
@@ -51,7 +53,7 @@ pub use call::CallHandler;
 pub use change::{Change, ChangeError, ChangePhase, ChangeProgress, ChangeState, Changed};
 pub use consensus::NOISY_LOG_TARGET;
 pub use directory::is_in_cluster;
-pub use disk::{Disk, File, read_exact_at};
+pub use disk::{Disk, File, Room, read_exact_at};
 pub use error::{CallError, OpenError, ProposeError, ReadError};
 pub use lagging::{Lag, Lagging};
 pub use machine::{Exporter, LogIndex, MachineError, OwnFiles, StateMachine};

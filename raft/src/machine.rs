@@ -41,7 +41,8 @@ pub trait StateMachine: Send + Sync + 'static {
     /// machine keeps itself. These must be durable when this returns.
     ///
     /// # Errors
-    /// The errors of `out` and of the machine's own files.
+    /// The errors of `out` and of the machine's own files. After `StorageFull` the snapshot is tried again later; any other error
+    /// stops the replica.
     fn write(image: &mut Self::Image, out: &mut dyn io::Write) -> io::Result<()>;
 
     /// Called after the snapshot of this frozen state has become this replica's newest. The machine may now delete files that
@@ -56,9 +57,15 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
-    /// Returns the size of the files that the machine keeps beside its snapshots.
+    /// Returns the size of the files that the machine keeps beside its snapshots. It must be O(1).
     fn own_files(&self) -> OwnFiles {
         OwnFiles::default()
+    }
+
+    /// Returns whether the next entry must wait, because too much waits for the machine's own files. The replica asks again every
+    /// few ms.
+    fn is_busy(&self) -> bool {
+        false
     }
 
     /// Creates a machine without a state, which takes this machine's place while a snapshot is read. So memory never has
@@ -100,6 +107,10 @@ pub struct OwnFiles {
     pub bytes: u64,
     /// The part that the current state needs, bytes. The machine can delete the rest after the next snapshot.
     pub needed_bytes: u64,
+    /// The part that isn't on the disk yet, bytes.
+    pub unwritten_bytes: u64,
+    /// The most that a snapshot of the current state takes, bytes; 0 if that is unknown.
+    pub snapshot_bytes: u64,
 }
 
 /// A [`StateMachine`] of any type. The code around openraft uses this trait, so it is compiled only once and not for
@@ -116,6 +127,7 @@ pub(crate) trait AnyMachine: Send + Sync {
     fn installed(&self);
     fn exporter(&self) -> Option<Exporter>;
     fn own_files(&self) -> OwnFiles;
+    fn is_busy(&self) -> bool;
     fn as_any(&self) -> &dyn Any;
 }
 
@@ -185,6 +197,10 @@ impl<S: StateMachine> AnyMachine for S {
 
     fn own_files(&self) -> OwnFiles {
         StateMachine::own_files(self)
+    }
+
+    fn is_busy(&self) -> bool {
+        StateMachine::is_busy(self)
     }
 
     fn as_any(&self) -> &dyn Any {

@@ -29,6 +29,7 @@ use crate::{
     log_version::{self, LogVersion},
     machine::AnyMachine,
     replica::{Inner, Running, room_kib},
+    room::Keeper,
     snapshots::SnapshotStore,
     tasks,
     transport::{
@@ -81,7 +82,7 @@ async fn begin(
     let log_version = LogVersion::new(newest, log_version.max(machine.version()));
     let identity = Arc::new(identity(&options, directory.identity().peer_id, log_version));
     let (failure, failed) = watch::channel(None);
-    let machine = MachineStore::new(machine, snapshots.clone(), blocking, failure.clone());
+    let machine = MachineStore::new(machine, snapshots, blocking, failure.clone());
     let network = network(&options, net, identity.clone(), machine.clone(), blocking);
     let (callers, dialer) = (network.callers.clone(), network.dialer.clone());
     let (polls, taken) = (network.polls.clone(), network.taken.clone());
@@ -90,7 +91,9 @@ async fn begin(
         Bootstrapper::new(identity.clone(), directory, blocking, how, failure.clone())?;
 
     let log_store = LogStore::new(log.clone(), &recovered, blocking);
-    let log_store = log_store.map_err(|source| cannot("read the log", source))?;
+    let mut log_store = log_store.map_err(|source| cannot("read the log", source))?;
+    let keeper = Arc::new(Keeper::new(log.clone(), machine.clone(), options.snapshot_log_bytes));
+    keeper.replay(&mut log_store).await.map_err(|source| cannot("recover", source))?;
     let opened_in = log_store.voted_term();
     let tail = last_index(&recovered);
     // If a voter's disk was set back to an older copy, the leader no longer counts the entries that the voter
@@ -139,7 +142,7 @@ async fn begin(
         bootstrapper,
         log,
         recovery,
-        snapshots,
+        keeper,
         failure,
         failed,
         lifelines,
@@ -161,7 +164,7 @@ struct Parts {
     bootstrapper: Arc<Bootstrapper>,
     log: Log,
     recovery: tasks::Recovery,
-    snapshots: SnapshotStore,
+    keeper: Arc<Keeper>,
     /// Receives the reason when this replica must stop.
     failure: watch::Sender<Option<String>>,
     failed: watch::Receiver<Option<String>>,
@@ -183,7 +186,7 @@ impl Parts {
         calls: Arc<dyn CallHandler>,
         rng: &mut StdRng,
     ) -> Inner {
-        let Self { identity, raft, callers, bootstrapper, log, recovery, snapshots, .. } = self;
+        let Self { identity, raft, callers, bootstrapper, log, recovery, keeper, .. } = self;
         let (dialer, taken, changes) = (self.dialer, self.taken, Changes::default());
         let (failure, failed) = (self.failure, self.failed);
         let me = identity.me.clone();
@@ -201,12 +204,8 @@ impl Parts {
             raft: raft.clone(),
             bootstrapper: bootstrapper.clone(),
             calls,
-            snapshots: SnapshotIntake::new(
-                raft.clone(),
-                snapshots.clone(),
-                blocking,
-                failure.clone(),
-            ),
+            snapshots: SnapshotIntake::new(raft.clone(), machine.clone(), blocking),
+            keeper: keeper.clone(),
             lanes: Lanes::default(),
             lifelines: lifelines.clone(),
             heard: heard.clone(),
@@ -214,12 +213,11 @@ impl Parts {
         };
         let server = server::listen(Arc::new(server), listener, stops);
         let seed = rng.random();
-        let due = options.snapshot_log_bytes;
         let mut tasks = vec![
             observer,
             self.noting,
             tasks::bootstrap(bootstrapper.clone(), raft.clone(), callers.clone(), seed, failure),
-            tasks::snapshot_when_due(raft.clone(), log.clone(), machine.clone(), due),
+            spawn(keeper.clone().run(raft.clone())),
         ];
         let finisher = Changer {
             raft: raft.clone(),
@@ -250,6 +248,7 @@ impl Parts {
             applied,
             lagging,
             log,
+            keeper,
             room,
             bootstrapper,
             directory,

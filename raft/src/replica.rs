@@ -45,7 +45,9 @@ use crate::{
     lagging,
     lifeline::Lifelines,
     log::{Log, LogFigures},
-    open, tasks,
+    open,
+    room::{Entered, Keeper},
+    tasks,
     transport::{
         caller::{Callers, call_body},
         frame::Kind,
@@ -59,6 +61,9 @@ use crate::{
 /// The largest entry that can be proposed, bytes. With its header it must fit into one frame.
 pub const ENTRY_BYTES_MAX: usize = 15 << 20;
 const _: () = assert!((ENTRY_BYTES_MAX as u64) < codec::LIMIT_BYTES - (64 << 10));
+
+/// An entry up to this size never waits for room on the disk, bytes. So a new leader takes office, and can then hand over.
+const TINY_BYTES: usize = 128;
 
 /// Returns how many KiB of entries may be proposed and unanswered at a time. They wait in the log for the disk, and a disk
 /// that falls too far behind counts as failed. There is always room for the largest entry.
@@ -91,6 +96,7 @@ pub(crate) struct Inner {
     pub(crate) applied: watch::Receiver<LogIndex>,
     pub(crate) lagging: watch::Receiver<Vec<Lagging>>,
     pub(crate) log: Log,
+    pub(crate) keeper: Arc<Keeper>,
     /// The free space for proposed entries, KiB. Further proposals wait for it.
     pub(crate) room: Arc<Semaphore>,
     pub(crate) bootstrapper: Arc<Bootstrapper>,
@@ -156,6 +162,11 @@ impl<S: StateMachine> Replica<S> {
         let weight = u32::try_from(entry.len() / 1024 + 1).expect("the limit is far below");
         let room = self.inner.room.clone().acquire_many_owned(weight).await;
         let room = room.map_err(|_| ProposeError::Stopped)?;
+        let on_disk = match entry.len() {
+            ..=TINY_BYTES => None,
+            bytes => Some(self.inner.keeper.enter(bytes as u64, false).await),
+        };
+        let room = Held { _in_memory: room, _on_disk: on_disk };
         let (responder, answer) = ProgressResponder::complete_only();
         let sent = self.inner.raft.client_write_ff(Command(entry), Some(responder)).await;
         // openraft's queue is closed, so the entry never entered it.
@@ -396,16 +407,22 @@ impl<S: StateMachine> Replica<S> {
         self.inner.machine.fail(reason);
     }
 
-    /// Returns the length of the newest snapshot, bytes, or 0 if there is none.
-    pub fn snapshot_bytes(&self) -> u64 {
-        self.inner.machine.snapshot_bytes()
+    /// Frees what can be freed on the disk, for the next few seconds: outdated files of the machine, and the log up to the state.
+    /// The replica does that unasked when its own disk runs short.
+    pub fn want_room(&self) {
+        self.inner.machine.want_room();
+    }
+
+    /// Returns whether this replica has just refused entries or a snapshot, because its disk has no room for them.
+    pub fn is_stalled(&self) -> bool {
+        self.inner.machine.is_stalled()
     }
 
     /// Writes a snapshot now and purges the log before it, except for the entries that [`Options::kept_entries`]
     /// keeps. Returns the snapshot's last index.
     ///
     /// # Errors
-    /// [`ReadError::Stopped`], or [`ReadError::NoQuorum`] if nothing has been applied yet.
+    /// [`ReadError::Stopped`], [`ReadError::NoRoom`], or [`ReadError::NoQuorum`] if nothing has been applied yet.
     pub async fn snapshot(&self) -> Result<LogIndex, ReadError> {
         self.inner.snapshot().await
     }
@@ -416,6 +433,7 @@ impl<S: StateMachine> Replica<S> {
         let Some(Running { server, stop, tasks }) = running else { return };
         drop(stop);
         self.inner.room.close();
+        self.inner.machine.end();
         self.inner.callers.close();
         for task in tasks {
             task.abort();
@@ -470,7 +488,7 @@ impl Inner {
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<LogIndex, ReadError>> {
-        self.in_scope(tasks::snapshot(&self.raft)).boxed()
+        self.in_scope(tasks::snapshot(&self.raft, &self.machine)).boxed()
     }
 
     fn begin_change(&self, change: Change, place: Place) {
@@ -491,7 +509,13 @@ impl Inner {
 /// if the caller gives up, because the entry is still being written. Otherwise, callers with short timeouts could
 /// fill the log's backlog.
 struct UnderWay<F: Future<Output: Send> + Unpin + Send + 'static> {
-    waits: Option<(F, OwnedSemaphorePermit)>,
+    waits: Option<(F, Held)>,
+}
+
+/// The room that a proposed entry takes.
+struct Held {
+    _in_memory: OwnedSemaphorePermit,
+    _on_disk: Option<Entered>,
 }
 
 impl<F: Future<Output: Send> + Unpin + Send + 'static> Future for UnderWay<F> {
@@ -540,6 +564,7 @@ mod tests {
     async fn an_entry_keeps_its_room_until_it_is_answered_though_its_caller_gave_up() {
         let room = Arc::new(Semaphore::new(1));
         let held = room.clone().acquire_owned().await.unwrap();
+        let held = Held { _in_memory: held, _on_disk: None };
         let (answer, answered) = oneshot::channel::<()>();
         let given_up = timeout(Duration::ZERO, UnderWay { waits: Some((answered, held)) }).await;
         assert!(given_up.is_err());

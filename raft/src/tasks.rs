@@ -1,4 +1,4 @@
-//! The tasks that a replica runs besides openraft: status updates, bootstrap, snapshots and leadership transfers.
+//! The tasks that a replica runs besides openraft: status updates, bootstrap, requested snapshots and leadership transfers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,9 +21,9 @@ use crate::{
         Raft,
         machine_store::MachineStore,
         observe, spawn,
-        types::{LogId, TypeConfig, Vote, VoteRequest},
+        types::{TypeConfig, Vote, VoteRequest},
     },
-    log::Log,
+    room,
     transport::{caller::Callers, link::Identity},
 };
 
@@ -206,97 +206,19 @@ async fn stand_if_alone(raft: &Raft) {
     }
 }
 
-/// The time between two checks of the log's size.
-const DUE_CHECK: Duration = Duration::from_millis(500);
-/// The size of outdated files of the machine that is always acceptable, bytes.
-const OUTDATED_BYTES_MAX: u64 = 512 << 20;
-
-/// Writes a snapshot whenever the log since the last snapshot is larger than both `log_bytes` and that snapshot. So
-/// writing snapshots never costs more than writing the log. Also writes a snapshot when most of the machine's own files is
-/// outdated, because only then the machine can delete them. The part of the log that is kept for lagging followers has the
-/// same size limit, because a larger part would cost more to send than the snapshot. Since a peer would also be sent the
-/// machine's files, a quarter of their size is added. With more, a start would take too long, because it reads the log.
-pub(crate) fn snapshot_when_due(
-    raft: Raft,
-    log: Log,
-    machine: MachineStore,
-    log_bytes: u64,
-) -> JoinHandle<()> {
-    let metrics = raft.metrics();
-    spawn(async move {
-        let mut asked_at = 0;
-        loop {
-            sleep(DUE_CHECK).await;
-            let (taken, applied) = {
-                let metrics = metrics.borrow_watched();
-                let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
-                (index(metrics.snapshot), index(metrics.last_applied))
-            };
-            let (snapshot_bytes, own_files) = (machine.snapshot_bytes(), machine.own_files());
-            let kept_bytes = snapshot_bytes.max(log_bytes) + own_files.needed_bytes / 4;
-            if let Some(index) = last_to_purge(&log, taken, kept_bytes)
-                && raft.trigger().purge_log(index).await.is_err()
-            {
-                return;
-            }
-            let outdated_bytes = own_files.bytes.saturating_sub(own_files.needed_bytes);
-            let is_due = log.bytes_since(taken.max(asked_at)) > snapshot_bytes.max(log_bytes)
-                || outdated_bytes > own_files.needed_bytes + OUTDATED_BYTES_MAX;
-            if is_due && applied > taken {
-                // Don't request another snapshot until the log since this request exceeds the limit, too.
-                asked_at = applied;
-                if raft.trigger().snapshot().await.is_err() {
-                    return;
-                }
-            }
-        }
-    })
-}
-
-/// Returns the index up to which the log must be purged, so that at most `bytes_max` bytes remain before the end of the
-/// last snapshot, `taken`. Returns `None` if no purge is needed.
-fn last_to_purge(log: &Log, taken: LogIndex, bytes_max: u64) -> Option<LogIndex> {
-    let behind = log.bytes_since(taken);
-    let has_room = |index| log.bytes_since(index).saturating_sub(behind) <= bytes_max;
-    if has_room(0) {
-        return None;
-    }
-    let (mut too_low, mut least) = (0, taken);
-    while least - too_low > 1 {
-        let middle = too_low.midpoint(least);
-        *(if has_room(middle) { &mut least } else { &mut too_low }) = middle;
-    }
-    Some(least)
-}
-
 /// Writes a snapshot that includes everything applied before this call.
-pub(crate) async fn snapshot(raft: &Raft) -> Result<LogIndex, ReadError> {
-    let mut metrics = raft.metrics();
-    let wanted = metrics.borrow_watched().last_applied.ok_or(ReadError::NoQuorum)?;
-    loop {
-        let taken = {
-            let metrics = metrics.borrow_watched();
-            if metrics.running_state.is_err() {
-                return Err(ReadError::Stopped);
-            }
-            metrics.snapshot
-        };
-        if let Some(taken) = taken.filter(|taken| *taken >= wanted) {
-            return Ok(taken.index);
-        }
-        raft.trigger().snapshot().await.map_err(|_| ReadError::Stopped)?;
-        // A snapshot that was already in progress may be too old. The loop then requests another.
-        let changed = async {
-            while metrics.borrow_watched().snapshot == taken {
-                metrics.changed().await.map_err(|_| ReadError::Stopped)?;
-                if metrics.borrow_watched().running_state.is_err() {
-                    return Err(ReadError::Stopped);
-                }
-            }
-            Ok(())
-        };
-        changed.await?;
+pub(crate) async fn snapshot(raft: &Raft, machine: &MachineStore) -> Result<LogIndex, ReadError> {
+    machine.last_applied().ok_or(ReadError::NoQuorum)?;
+    // In a task of its own, because a caller that goes away must not let a second snapshot begin beside this one.
+    let writer = machine.clone();
+    let written = spawn(async move { writer.write_snapshot().await }).await;
+    match written {
+        Ok(Ok(true)) => {}
+        Ok(Ok(false)) => return Err(ReadError::NoRoom),
+        Ok(Err(_)) | Err(_) => return Err(ReadError::Stopped),
     }
+    let (taken, _) = machine.indexes();
+    room::announce(raft, taken).await.map(|()| taken).ok_or(ReadError::Stopped)
 }
 
 /// Hands over leadership; see [`crate::Replica::hand_over`]. If `to` names a voter, this waits until that voter is able

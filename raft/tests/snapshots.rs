@@ -144,7 +144,7 @@ fn a_streamed_copy_is_equal_and_a_damaged_one_is_refused() {
     for damaged in [None, Some(700_000)] {
         let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
         let store = open(&disk).unwrap();
-        let mut receiver = store.receive(snapshot.meta.clone()).unwrap();
+        let mut receiver = store.receive(snapshot.meta.clone(), snapshot.len).unwrap();
         while receiver.received() < snapshot.len {
             let offset = receiver.received();
             let mut bytes = snapshot.read_raw(offset, 100_000).unwrap().to_vec();
@@ -160,7 +160,13 @@ fn a_streamed_copy_is_equal_and_a_damaged_one_is_refused() {
             assert!(store.latest().is_none());
             assert_eq!(disk.list(dir()).unwrap(), Vec::<PathBuf>::new());
         } else {
-            assert_eq!(read(&finished.unwrap()), large());
+            let received = finished.unwrap();
+            assert_eq!(read(&received), large());
+            let pieces = disk.list(dir()).unwrap().len();
+            let mut data = Vec::new();
+            received.last_reader().unwrap().read_to_end(&mut data).unwrap();
+            assert_eq!(data, large());
+            assert!(pieces > 4 && disk.list(dir()).unwrap().len() == 1, "what was read is deleted");
         }
     }
 }
@@ -170,7 +176,7 @@ fn a_stream_of_another_snapshot_than_announced_is_refused() {
     let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
     let store = open(&disk).unwrap();
     let snapshot = write(&store, "meta", b"data").unwrap();
-    let mut receiver = store.receive(Bytes::from("another")).unwrap();
+    let mut receiver = store.receive(Bytes::from("another"), snapshot.len).unwrap();
     receiver.write_raw(0, &snapshot.read_raw(0, 1000).unwrap()).unwrap();
     assert!(receiver.finish().is_err());
     assert_eq!(store.latest().unwrap().meta, "meta");
@@ -181,7 +187,7 @@ fn a_finished_snapshot_that_is_not_kept_changes_nothing() {
     let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
     let store = open(&disk).unwrap();
     let ours = write(&store, "ours", b"data").unwrap();
-    let mut receiver = store.receive(ours.meta.clone()).unwrap();
+    let mut receiver = store.receive(ours.meta.clone(), ours.len).unwrap();
     receiver.write_raw(0, &ours.read_raw(0, 1000).unwrap()).unwrap();
     let older = receiver.finish().unwrap();
     assert_eq!(read(&older), b"data");

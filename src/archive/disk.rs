@@ -4,7 +4,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Condvar, Mutex, MutexGuard,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread,
     time::Duration,
@@ -55,6 +55,10 @@ pub(super) struct Shared {
     pub(super) options: Options,
     pub(super) intake: Intake,
     pub(super) unreadable: Arc<AtomicU64>,
+    /// How many more bytes the files may take.
+    pub(super) allowed_bytes: AtomicU64,
+    /// Whether the files are to be deleted.
+    pub(super) is_in_the_way: AtomicBool,
     state: Mutex<StoreState>,
     /// Whether the writer is running. `ended` is notified when it stops.
     is_writing: Mutex<bool>,
@@ -81,6 +85,8 @@ impl DiskArchive {
             options,
             intake: Intake::bounded(WAITING_JOBS_MAX, WAITING_BYTES_MAX),
             unreadable: Arc::default(),
+            allowed_bytes: AtomicU64::new(u64::MAX),
+            is_in_the_way: AtomicBool::default(),
             state: Mutex::new(StoreState::Closed),
             is_writing: Mutex::new(false),
             ended: Condvar::new(),
@@ -180,6 +186,24 @@ impl Archive for DiskArchive {
             detail,
         }
     }
+
+    fn disk_bytes(&self) -> u64 {
+        let is_writing = self.shared.is_writing.lock().expect(UNPOISONED);
+        // Before the writer has started and after it has ended, nothing else deletes the files.
+        if !*is_writing && self.shared.is_in_the_way.load(Ordering::Relaxed) {
+            self.shared.delete();
+        }
+        drop(is_writing);
+        place::bytes(&self.shared.options.directory)
+    }
+
+    fn allow(&self, bytes: u64) {
+        self.shared.allowed_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    fn clear(&self) {
+        self.shared.is_in_the_way.store(true, Ordering::Relaxed);
+    }
 }
 
 const OPENING: &str = "the archive is opening";
@@ -201,6 +225,22 @@ impl Shared {
     /// Makes the archive readable.
     pub(super) fn open(&self, store: Arc<Store>) {
         *self.state() = StoreState::Open(store);
+    }
+
+    /// Closes and deletes the files.
+    pub(super) fn delete(&self) {
+        tracing::warn!("deleting the archive of finished jobs, because the queue needs its space");
+        let mut state = self.state();
+        let open = matches!(*state, StoreState::Open(_));
+        let closed = open.then(|| std::mem::replace(&mut *state, StoreState::Closed));
+        drop(state);
+        // An error while closing the files changes nothing any more.
+        let _ = guarded(|| {
+            drop(closed);
+            Ok(())
+        });
+        place::delete(&self.options.directory);
+        self.is_in_the_way.store(false, Ordering::Relaxed);
     }
 
     fn set_writing(&self, is_writing: bool) {

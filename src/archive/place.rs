@@ -8,6 +8,7 @@
 use std::{
     fs::{self, OpenOptions},
     io::{self, ErrorKind, Write as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::{Arc, atomic::AtomicU64},
 };
@@ -93,10 +94,40 @@ fn suspicion(directory: &Path) -> Option<String> {
     (openings >= OPENINGS_MAX).then(|| format!("opening it failed {openings} times"))
 }
 
-fn set_aside(directory: &Path) -> Result<PathBuf, Failure> {
+/// The size of the archive's files, and of those of a damaged archive that was set aside, bytes.
+pub(super) fn bytes(directory: &Path) -> u64 {
+    fn within(path: &Path) -> u64 {
+        let entries = fs::read_dir(path).into_iter().flatten().flatten();
+        let sizes = entries.filter_map(|entry| {
+            let found = entry.metadata().ok()?;
+            // sled's files have holes.
+            Some(if found.is_dir() { within(&entry.path()) } else { found.blocks() * 512 })
+        });
+        sizes.sum()
+    }
+    // An archive on another disk takes nothing from the queue.
+    let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+    let is_beside = |path: &&Path| device(path) == directory.parent().and_then(device);
+    [directory, &aside_of(directory)].into_iter().filter(is_beside).map(within).sum()
+}
+
+/// Deletes these files.
+pub(super) fn delete(directory: &Path) {
+    for path in [directory, &aside_of(directory)] {
+        if let Err(error) = remove(path) {
+            tracing::warn!(path = %path.display(), %error, "cannot delete the archive");
+        }
+    }
+}
+
+fn aside_of(directory: &Path) -> PathBuf {
     let mut name = directory.as_os_str().to_owned();
     name.push(".damaged");
-    let aside = PathBuf::from(name);
+    name.into()
+}
+
+fn set_aside(directory: &Path) -> Result<PathBuf, Failure> {
+    let aside = aside_of(directory);
     let failed = |error| Failure::of_io("cannot set it aside", &error);
     remove(&aside).map_err(failed)?;
     match fs::rename(directory, &aside) {

@@ -1,7 +1,7 @@
 //! The only thread that writes to the archive.
 
 use std::{
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -20,23 +20,38 @@ const BATCH_JOBS: usize = 500;
 const FORGET_JOBS: usize = 4 * BATCH_JOBS;
 /// The most bytes that sled's files take for each byte of records, measured in `store/tests.rs`.
 const FILES_PER_RECORDS: u64 = 3;
+/// About the size of a record without the job's texts, bytes.
+const RECORD_BYTES: u64 = 300;
 /// The longest time before written jobs are flushed to the disk.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
 /// Opens the archive and writes jobs until no more come or an error occurs.
 pub(super) fn run(shared: &Shared) {
-    let options = &shared.options;
-    let written = place::open(&options.directory, &shared.unreadable).and_then(|opened| {
-        let (store, totals) = opened;
-        let store = Arc::new(store);
-        shared.publish(totals);
-        shared.open(Arc::clone(&store));
-        Writer { shared, store, totals, flushed_at: Instant::now(), has_room: true }.write()
-    });
-    match written {
-        Ok(()) => _ = shared.turn_off("the node is stopping"),
-        Err(failure) => shared.fail(&failure),
+    loop {
+        let opened = place::open(&shared.options.directory, &shared.unreadable);
+        let written = opened.and_then(|(store, totals)| {
+            let store = Arc::new(store);
+            shared.publish(totals);
+            shared.open(Arc::clone(&store));
+            Writer { shared, store, totals, flushed_at: Instant::now(), has_room: true }.write()
+        });
+        match written {
+            Ok(Ended::InTheWay) => shared.delete(),
+            Ok(Ended::Closed) => {
+                shared.turn_off("the node is stopping");
+                return;
+            }
+            Err(failure) => return shared.fail(&failure),
+        }
     }
+}
+
+/// The reasons why writing ends without an error.
+enum Ended {
+    /// No more jobs come.
+    Closed,
+    /// The queue needs the space of the files.
+    InTheWay,
 }
 
 struct Writer<'a> {
@@ -48,12 +63,15 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn write(mut self) -> Result<(), Failure> {
+    fn write(mut self) -> Result<Ended, Failure> {
         let mut is_flushed = true;
         loop {
+            if self.shared.is_in_the_way.load(Ordering::Relaxed) {
+                return Ok(Ended::InTheWay);
+            }
             let patience = if self.is_over() { Duration::ZERO } else { FLUSH_EVERY };
             match self.shared.intake.take(BATCH_JOBS, patience) {
-                Taken::Closed => return self.store.flush(),
+                Taken::Closed => return self.store.flush().map(|()| Ended::Closed),
                 Taken::Jobs(jobs) => {
                     is_flushed &= jobs.is_empty();
                     self.keep(&jobs)?;
@@ -78,7 +96,7 @@ impl Writer<'_> {
         }
         for job in jobs {
             let Some(retained_until) = job.job.retained_until() else { continue };
-            match job.view() {
+            match self.is_allowed(job).then(|| job.view()).flatten() {
                 Some(view) => {
                     self.store.put(retained_until, view, &mut self.totals)?;
                     self.shared.count_written();
@@ -87,6 +105,13 @@ impl Writer<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Takes the room for a job from what the node allows.
+    fn is_allowed(&self, job: &DepartedJob) -> bool {
+        let bytes = FILES_PER_RECORDS * (RECORD_BYTES + job.job.content_bytes() as u64);
+        let take = |allowed: u64| allowed.checked_sub(bytes);
+        self.shared.allowed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
     /// Forgets the oldest jobs while there are too many.

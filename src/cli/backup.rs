@@ -20,7 +20,11 @@ use super::{
     session::{Session, cannot_print},
     signals::Signals,
 };
-use crate::{client::Download, node::BackupCheck, wire::Freshness};
+use crate::{
+    client::{ClientError, Download},
+    node::BackupCheck,
+    wire::{Code, Freshness},
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -47,6 +51,19 @@ impl BackupArgs {
     pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let freshness = if self.stale { Freshness::Stale } else { Freshness::Linearizable };
         let download = session.client.backup(freshness).await?;
+        match self.write(download, session).await {
+            // A backup that breaks off can't say why. If a payload is damaged, the server now refuses and names the job.
+            Err(failure) => match session.client.backup(freshness).await {
+                Err(ClientError::Api(refusal)) if refusal.code == Code::WrongState => {
+                    Err(ClientError::Api(refusal).into())
+                }
+                _ => Err(failure),
+            },
+            written => written,
+        }
+    }
+
+    async fn write(self, download: Download, session: &Session) -> Result<Exit, Failure> {
         if self.file == Path::new("-") {
             let mut stdout = tokio::io::stdout();
             copy(download, &mut stdout, |error| cannot_print(&error)).await?;

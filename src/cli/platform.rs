@@ -33,8 +33,12 @@ impl Platform {
 
     /// Lowers a limit of the bytes that may be on their way at once to what a small machine or container has memory for.
     pub(super) fn in_flight_bytes(&self, most: usize) -> usize {
+        usize::try_from(self.memory_bytes() / IN_FLIGHT_PART).map_or(most, |part| most.min(part))
+    }
+
+    /// Returns the memory of the machine or container; `u64::MAX` if it is unknown.
+    pub(super) fn memory_bytes(&self) -> u64 {
         let machine_bytes = self.memory.now().map_or(u64::MAX, |now| now.machine_bytes);
-        let memory_bytes = self.memory.limit_bytes().unwrap_or(u64::MAX).min(machine_bytes);
-        usize::try_from(memory_bytes / IN_FLIGHT_PART).map_or(most, |part| most.min(part))
+        self.memory.limit_bytes().unwrap_or(u64::MAX).min(machine_bytes)
     }
 }

@@ -69,6 +69,7 @@ impl Server {
         let mut http_options = http_options(config, console, access.clone());
         http_options.tls.clone_from(&tls);
         let limits = &mut http_options.limits;
+        options.limits.open_files = descriptors::files_max(limits.connections_max as u64);
         // A compressed body counts twice.
         let least = limits.body_bytes_max.saturating_mul(2);
         for bytes_max in [&mut limits.bodies_bytes_max, &mut limits.answers_bytes_max] {

@@ -23,8 +23,10 @@ use super::{
 };
 use crate::{
     node::{Backup, Unavailable},
-    queue::Rev,
-    wire::{ConfigChange, ConfigResponse, Freshness, ShutdownResponse, SnapshotResponse},
+    queue::{JobId, Rev},
+    wire::{
+        ApiError, Code, ConfigChange, ConfigResponse, Freshness, ShutdownResponse, SnapshotResponse,
+    },
 };
 
 /// The media type of a backup.
@@ -76,6 +78,15 @@ pub(super) async fn snapshot(call: LocalCall) -> Result<Answer, Failure> {
 pub(super) async fn backup(call: LocalCall) -> Result<Response, Failure> {
     let call = call.0;
     let freshness = Freshness::parse(call.query.as_deref())?;
+    if let (count @ 1.., jobs) = call.site.handle.unmended_payloads(1).await
+        && let Some(job) = jobs.first().map(JobId::as_str)
+    {
+        let error = format!(
+            "No backup: the payload of job {job} is damaged, and no server that answers has a good copy. Give it its payload \
+             again (`queue change {job} --payload @FILE`), or discard it once it has failed. Jobs like this: {count}."
+        );
+        return Err(ApiError::new(Code::WrongState, error).with("work_id", job).into());
+    }
     let backup = call.site.handle.backup(read::consistency(freshness), call.hold).await?;
     let Rev(rev) = backup.rev();
     let disposition = format!("attachment; filename=\"queue-{rev}.backup\"");

@@ -32,11 +32,8 @@ pub(super) fn refusal(handle: &Handle, fault: Unavailable) -> Failure {
     };
     let mut failure = Failure::from(fault);
     if let Some(shortage) = shortage {
-        let Shortage { node, free_bytes, wanted_bytes } = &shortage;
-        let error = format!(
-            "Not applied: {shortage}. Free disk space on {node} or on another voter (`queue status` lists them), \
-             then try again."
-        );
+        let Shortage { node, free_bytes, wanted_bytes, .. } = &shortage;
+        let error = format!("Not applied: {shortage}. {}", shortage.remedy());
         let named = *failure.error;
         let named = ApiError { error, ..named };
         let named = named.with("node_id", node.as_str()).with("free_bytes", *free_bytes);

@@ -676,7 +676,7 @@ fn admin() -> Vec<Route> {
             .answers::<SnapshotResponse>(),
         Route::new(Method::GET, "/admin/backup", ADMIN, admin::backup)
             .audits(&[])
-            .fails(&[Code::RateLimited])
+            .fails(&[Code::RateLimited, Code::WrongState])
             .says("Downloads a copy of the whole queue.")
             .query::<ReadQuery>(&["consistency"])
             .answers_media(admin::OCTETS),

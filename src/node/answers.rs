@@ -50,6 +50,8 @@ async fn answer(node: &Node, from: PeerId, request: Request, remaining: Duration
         }
         Request::HandOver { to } => Response::HandedOver(node.hand_over.to_voter(&to).await),
         Request::Health => Response::Health(node.health.own()),
+        Request::Room => Response::Room(node.health.own(), node.health.own_room()),
+        Request::Payload(payload) => Response::Payload(node.payloads.copy(payload).await),
         Request::Readiness(readiness) => {
             Response::Readiness(node.upgrade.on_readiness(from, readiness))
         }

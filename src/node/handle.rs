@@ -377,7 +377,10 @@ impl Handle {
     /// Writes a snapshot of this replica now. Returns the last log index in it.
     pub async fn snapshot(&self) -> Result<u64, Unavailable> {
         let written = self.shared().replica.snapshot().await;
-        written.map_err(|_| Unavailable::NotApplied(Reason::NotReady))
+        written.map_err(|error| match error {
+            raft::ReadError::NoRoom => Unavailable::NotApplied(Reason::DiskFull),
+            _ => Unavailable::NotApplied(Reason::NotReady),
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use super::{
     basics::{Lifecycle, OpenError, OwnThreads, RaftRuntime},
     claim::{Claims, WaitingClaims},
     events::{self, Events},
-    health::{Disk, GossipWatch, Health, LaggingVoters, Memory, OpenCallers, Upgrade},
+    health::{Disk, GossipWatch, Health, LaggingVoters, Memory, OpenCallers, Payloads, Upgrade},
     holders::MissedWorkers,
     leader::{DeadWorkers, HandOver, Leader, Office, Relief, Room, Ticks, VoterChanges},
     members::{Gossip, GossipOptions, MemberEnvironment, MemberOptions, ReplicaSubject, Sessions},
@@ -29,10 +29,6 @@ use super::{
 /// The threads of Raft's own runtime: one for the replica, and one for work that the replica must not wait for. A
 /// single thread is slower under load. A lower priority for Raft's threads or for HTTP's threads gains nothing.
 const RAFT_THREADS: usize = 2;
-/// The length of a file of payloads, in segments of the log.
-const PAYLOAD_FILE_SEGMENTS: u64 = 4;
-/// The greatest length of such a file, bytes.
-const PAYLOAD_FILE_BYTES_MAX: u64 = 1 << 30;
 
 impl Node {
     /// Opens the data directory and starts the replica. Requests wait until there is a leader. Everything except Raft
@@ -45,7 +41,8 @@ impl Node {
         environment: Environment,
         raft_runtime: RaftRuntime,
     ) -> Result<Handle, OpenError> {
-        let Environment { raft: stands_on, datagrams, clock, space, memory, archive } = environment;
+        let Environment { raft: mut stands_on, datagrams, clock, space, memory, archive } =
+            environment;
         let founders = match &options.raft.bootstrap {
             Bootstrap::Expect { voters, .. } => *voters,
             Bootstrap::Alone | Bootstrap::Join { .. } => 1,
@@ -55,8 +52,16 @@ impl Node {
         {
             tracing::info!("this server's own cluster was never used: it is free to join others");
         }
-        let disk = Disk::new(space, &options.raft.data_dir, options.disk_reserve_bytes);
-        let disk = Arc::new(disk);
+        let (directory, reserve_bytes) = (&options.raft.data_dir, options.disk_reserve_bytes);
+        let files = (stands_on.disk, space);
+        let disk;
+        (disk, stands_on.disk) = Disk::new(
+            files,
+            directory,
+            Arc::clone(&archive),
+            reserve_bytes,
+            options.limits.open_files,
+        );
         let memory = Memory::new(memory, options.memory_max_bytes);
         let mut rng = StdRng::seed_from_u64(stands_on.seed);
         let limits = options.limits;
@@ -76,19 +81,12 @@ impl Node {
         let inbox = Arc::new(Inbox::default());
         let raft_threads = OwnThreads::start(raft_runtime, "raft", RAFT_THREADS)?;
         let member = options.gossip.as_ref().map(|gossip| gossip.member(&options.raft));
-        let room = Arc::clone(&disk);
-        let payloads = PayloadFolder::new(
-            Arc::clone(&stands_on.disk),
-            options.raft.data_dir.join("payloads"),
-            (PAYLOAD_FILE_SEGMENTS * options.raft.segment_bytes).min(PAYLOAD_FILE_BYTES_MAX),
-            options.raft.in_flight_bytes,
-            Box::new(move |bytes| room.has_room_for(bytes)),
-        );
-        let machine =
-            Machine::new(Arc::clone(&observers), PayloadStore::new(Arc::clone(&payloads)));
+        let folder = PayloadFolder::of(Arc::clone(&stands_on.disk), &options.raft);
+        let machine = Machine::new(Arc::clone(&observers), PayloadStore::new(Arc::clone(&folder)));
         let calls = Arc::clone(&inbox);
         let replica = Replica::open(options.raft, stands_on, machine, calls);
-        let replica = raft_threads.run(replica).await?;
+        let replica = disk.watch_while(raft_threads.run(replica)).await?;
+        replica.look(|machine| Arc::clone(machine.payloads())).clear_folder();
         let gossip = match options.gossip.zip(member) {
             None => None,
             Some(gossip) => {
@@ -98,14 +96,12 @@ impl Node {
             }
         };
         let lifecycle = Lifecycle::begin();
-        let ends = replica.clone();
-        lifecycle.spawn_until_stopped(async move { ends.fail(payloads.failed().await) });
         let peers = Peers::new(replica.clone(), lifecycle.clone());
         let shared = Shared { clock, lifecycle, replica, peers, observers };
         let (clock, replica) = (|| Arc::clone(&shared.clock), || shared.replica.clone());
         let routing = Arc::new(Routing::new(&shared));
         let leader_changes = Arc::new(LeaderChanges::new(&shared));
-        let health = Arc::new(Health::new(shared.peers.clone(), disk, memory));
+        let health = Arc::new(Health::new(&shared, disk, memory));
         let requests = Arc::new(Requests::new(&shared, &routing, &health, limits));
         let claims = Claims::new(&shared, &routing, &requests, &waiting_claims, rng.next_u64());
         let hand_over = HandOver::new(&shared, &health, &routing, &leader_changes);
@@ -114,6 +110,7 @@ impl Node {
             gossip_watch: gossip.clone().map(gossip_watch),
             archive: ArchiveReads::of(archive),
             backups: Backups::default(),
+            payloads: Arc::new(Payloads::new(&shared)),
             queues: Arc::new(QueueWatch::new(clock(), replica())),
             sessions: Arc::new(Sessions::new(clock(), replica(), gossip.clone())),
             lagging: LaggingVoters::new(replica(), gossip.clone()),
@@ -138,13 +135,13 @@ impl Node {
         });
         let answers: Arc<dyn Answer> = Arc::clone(&node) as _;
         inbox.open(Arc::downgrade(&answers));
-        start(&node);
+        start(&node, folder);
         Ok(Handle::new(node))
     }
 }
 
 /// Starts the background tasks of all parts.
-fn start(node: &Node) {
+fn start(node: &Node, folder: Arc<PayloadFolder>) {
     let Node { shared, gossip, routing, leader_changes, health, requests, events, .. } = node;
     let life = &shared.lifecycle;
     let leaders = leader_changes.settled();
@@ -158,12 +155,16 @@ fn start(node: &Node) {
     }
     life.spawn_until_stopped(Arc::clone(&node.queues).run());
     health.start(shared);
+    life.spawn_until_stopped(Arc::clone(&node.payloads).mend(Arc::clone(&folder)));
+    life.spawn_until_stopped(Arc::clone(&node.payloads).check());
+    let replica = shared.replica.clone();
+    life.spawn_until_stopped(async move { replica.fail(folder.failed().await) });
     if let Some(watch) = &node.gossip_watch {
         life.spawn_until_stopped(Arc::clone(watch).run());
     }
     life.spawn_until_stopped(node.lagging.clone().tell());
     life.spawn_until_stopped(Arc::clone(&node.upgrade).tell());
-    requests.start(shared, &node.raft_threads);
+    requests.start(shared, &node.payloads, &node.raft_threads);
     node.claims.start();
     life.spawn_until_stopped(Arc::clone(&node.missed_workers).run(Arc::clone(requests)));
     let present = Arc::new(Present::new(Arc::clone(&shared.clock), Arc::clone(health)));
@@ -185,7 +186,7 @@ fn start(node: &Node) {
         ticks: Arc::new(Ticks::new(shared, requests)),
         room: Arc::new(Room::new(shared, health, requests)),
         keeper: Arc::new(Keeper::new(shared.replica.clone(), present, Arc::clone(requests))),
-        relief: Arc::new(Relief::new(shared, health, &node.hand_over)),
+        relief: Arc::new(Relief::new(health, &node.hand_over)),
         dead_workers,
     };
     life.spawn_until_stopped(leader.run());

@@ -19,7 +19,7 @@ pub struct NodeOptions {
     pub raft: raft::Options,
     /// How many requests may wait on this node.
     pub limits: Limits,
-    /// The leader refuses adds while its disk has less free space than this, bytes. 0 turns the check off.
+    /// The space on the disk that new jobs may not take, bytes (`health/budget.rs`). 0 turns the check off.
     pub disk_reserve_bytes: u64,
     /// The cluster refuses adds while this node uses more memory than this, bytes. `None`: a part of the process's memory
     /// limit. 0 turns the check off.

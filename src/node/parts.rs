@@ -11,7 +11,7 @@ use super::{
     basics::OwnThreads,
     claim::{Claims, WaitingClaims},
     events::Events,
-    health::{GossipWatch, Health, LaggingVoters, OpenCallers, Upgrade},
+    health::{GossipWatch, Health, LaggingVoters, OpenCallers, Payloads, Upgrade},
     holders::MissedWorkers,
     leader::{HandOver, VoterChanges},
     members::{Gossip, Sessions},
@@ -29,6 +29,8 @@ pub struct Node {
     pub(super) archive: ArchiveReads,
     /// The backup that is being written.
     pub(super) backups: Backups,
+    /// Reads and mends long payloads.
+    pub(super) payloads: Arc<Payloads>,
     /// The jobs of each queue at this node's last check, and since when they wait.
     pub(super) queues: Arc<QueueWatch>,
     /// This node's gossip; `None` if gossip is turned off.

@@ -116,7 +116,7 @@ pub struct Job {
     /// The job's type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub work_type: Option<WorkType>,
-    /// The data for the worker, exactly as it was added.
+    /// The data for the worker, exactly as it was added. Absent while it is damaged and no server has a good copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<Box<RawValue>>,
     /// The job's priority.

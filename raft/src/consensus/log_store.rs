@@ -81,6 +81,25 @@ impl LogStore {
         self.marks().vote.map_or(0, |vote| vote.leader_id.term)
     }
 
+    /// Returns the next few entries after `applied` that are known to be committed. Returns none if the log doesn't continue there.
+    pub(crate) async fn committed_after(&self, applied: Option<LogId>) -> io::Result<Vec<Entry>> {
+        let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
+        let end = next(self.marks().committed);
+        self.clone().limited_get_log_entries(next(applied), end).await
+    }
+
+    /// Purges the entries that a snapshot includes, if the log has its last entry. Only for the time before openraft starts.
+    pub(crate) async fn purge_through(&mut self, taken: Option<LogId>) -> io::Result<()> {
+        let is_in_log = {
+            let marks = self.marks();
+            marks.purged < taken && taken <= marks.last
+        };
+        match taken.filter(|_| is_in_log) {
+            Some(taken) => self.purge(taken).await,
+            None => Ok(()),
+        }
+    }
+
     /// Returns a record of the last commit if the log doesn't have it yet.
     fn committed_news(&self) -> Option<Record> {
         let mut marks = self.marks();

@@ -2,7 +2,7 @@
 
 use std::{
     future::Future,
-    path::PathBuf,
+    io, mem,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -19,13 +19,13 @@ use openraft::{
     raft::StreamAppendError,
 };
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::{
     CallError, Peer, PeerId, codec,
     consensus::{
         blocking::Blocking,
-        machine_store::MachineStore,
+        machine_store::{Export, MachineStore},
         types::{
             AppendRequest, AppendResult, LogId, RpcError, Snapshot, SnapshotResponse,
             TransferRequest, TransferResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
@@ -52,6 +52,8 @@ type BoxStream<'a, T> = stream::BoxStream<'a, T>;
 /// let a returning follower catch up quickly.
 const BACKOFF_MS: [u64; 2] = [20, 40];
 const BACKOFF_MAX_MS: u64 = 50;
+/// The pause after a snapshot couldn't be copied for a peer.
+const EXPORT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Creates the clients of one replica.
 #[derive(Debug, Clone)]
@@ -80,7 +82,9 @@ pub(crate) struct Client {
     /// The last log id that the peer has acknowledged.
     acknowledged: Option<LogId>,
     /// The snapshot that is being sent, and the copy of it that the peer can read. Another attempt continues with the same copy.
-    exported: Option<(PathBuf, SnapshotFile)>,
+    exported: Option<Arc<Export>>,
+    /// Whether the last try to make that copy failed.
+    has_failed_export: bool,
 }
 
 impl Network {
@@ -93,6 +97,7 @@ impl Network {
             lane: Mutex::new(lane),
             acknowledged: None,
             exported: None,
+            has_failed_export: false,
         }
     }
 }
@@ -245,15 +250,29 @@ impl NetSnapshot<TypeConfig> for Client {
         _option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
         let Network { dialer, taken, machine, blocking, .. } = &self.network;
-        let (target, exported) = (&self.target, &mut self.exported);
+        let Self { target, exported, has_failed_export, .. } = self;
         let sending = async {
             let Snapshot { meta, snapshot: file } = snapshot;
-            if exported.as_ref().is_none_or(|exported| exported.0 != file.path()) {
+            if exported.as_ref().is_none_or(|exported| exported.of != file.path()) {
+                *exported = None;
                 // An unreachable peer needs no copy.
                 drop(dialer.dial(target, Channel::Snapshot).await?);
-                *exported = Some((file.path(), machine.export(file.clone()).await?));
+                match machine.export(file.clone()).await {
+                    Ok(export) => (*exported, *has_failed_export) = (Some(export), false),
+                    Err(error) => {
+                        if !mem::replace(has_failed_export, true) {
+                            let peer = &target.label;
+                            tracing::warn!(peer, %error, "cannot copy the state for another server yet; trying again");
+                        }
+                        if error.kind() == io::ErrorKind::InvalidData {
+                            machine.mend_snapshot(file).await;
+                        }
+                        sleep(EXPORT_PAUSE).await;
+                        return Err(error.into());
+                    }
+                }
             }
-            let copy = exported.as_ref().map_or(&file, |exported| &exported.1).clone();
+            let copy = exported.as_ref().map_or(&file, |exported| &exported.copy).clone();
             let snapshot = Snapshot { meta, snapshot: copy };
             let sent =
                 snapshot_client::send(dialer, target, taken, *blocking, vote, snapshot).await;
@@ -262,8 +281,10 @@ impl NetSnapshot<TypeConfig> for Client {
                     *exported = None;
                     machine.mend_snapshot(file).await;
                 }
-                Err(SendError::Unreachable(_) | SendError::Lost(_)) => {}
-                Ok(_) => *exported = None,
+                // The peer may have declined for lack of room, and a newer snapshot may be smaller.
+                Err(SendError::Lost(_)) => machine.want_room(),
+                Err(SendError::Unreachable(_)) if !machine.is_short() => {}
+                Err(SendError::Unreachable(_)) | Ok(_) => *exported = None,
             }
             sent
         };

@@ -75,3 +75,11 @@ impl fmt::Debug for Answer {
         formatter.write_str("Answer")
     }
 }
+
+/// Returns the length of the machine's command in an entry, bytes; 0 for other entries.
+pub(crate) fn command_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        openraft::EntryPayload::Normal(command) => command.0.len(),
+        openraft::EntryPayload::Blank | openraft::EntryPayload::Membership(_) => 0,
+    }
+}

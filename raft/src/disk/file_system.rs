@@ -39,6 +39,38 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     fn delay(&self) -> Duration {
         Duration::ZERO
     }
+    /// Returns the disk's room, without blocking. With `None`, the replica writes without looking, and stops when the disk is full.
+    fn room(&self) -> Option<Room> {
+        None
+    }
+}
+
+/// The room of a disk at one moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Room {
+    /// The bytes that may still be written.
+    pub free_bytes: u64,
+    /// The free bytes and those of this replica's own files.
+    pub total_bytes: u64,
+    /// The free space below which only what frees the disk should be written, bytes.
+    pub reserve_bytes: u64,
+}
+
+impl Room {
+    /// The free space that entries leave, for votes and purges of the log, bytes.
+    pub const fn log_floor_bytes(self) -> u64 {
+        self.reserve_bytes / 16
+    }
+
+    /// The free space that snapshots and the machine's files leave, for the log, bytes.
+    pub const fn floor_bytes(self) -> u64 {
+        self.reserve_bytes / 8
+    }
+
+    /// The free space beyond this many bytes and a quarter of the reserve.
+    pub const fn beyond(self, bytes: u64) -> u64 {
+        self.free_bytes.saturating_sub(bytes.saturating_add(self.reserve_bytes / 4))
+    }
 }
 
 /// An open file.

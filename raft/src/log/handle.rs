@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::{
     recovery,
     shared::{Durable, Read, Shared},
-    writer::Writer,
+    writer::{SEGMENT_BYTES_MAX, Writer},
 };
 use crate::{Disk, OpenError, Options, Timings};
 
@@ -22,8 +22,7 @@ use crate::{Disk, OpenError, Options, Timings};
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// The most bytes that may wait for the disk, unless a single write is larger. A disk that falls further behind
-/// counts as failed, and the write that would exceed the limit poisons the log. The limits for proposals
-/// ([`Options::in_flight_bytes`]) and for data in flight from a leader (`WINDOW_BYTES`) are far lower.
+/// counts as failed, and the write that would exceed the limit poisons the log. A replica lets its entries wait at half of it.
 pub const BACKLOG_BYTES_MAX: u64 = 256 << 20;
 
 /// One entry: its index, and the bytes that the log's owner encodes (log id and payload).
@@ -129,7 +128,7 @@ impl Log {
         dir: &Path,
         options: LogOptions,
     ) -> Result<(Self, Recovered), OpenError> {
-        if options.segment_bytes > 1 << 30 {
+        if options.segment_bytes > SEGMENT_BYTES_MAX {
             let reason = format!("a log segment of {} bytes exceeds 1 GiB", options.segment_bytes);
             return Err(OpenError::Options(reason));
         }
@@ -205,6 +204,16 @@ impl Log {
     /// Returns about how many bytes the log has after entry `index`.
     pub fn bytes_since(&self, index: u64) -> u64 {
         self.inner.shared.bytes_since(index)
+    }
+
+    /// Returns the lowest index that wasn't purged.
+    pub fn first_index(&self) -> u64 {
+        self.inner.shared.first_index()
+    }
+
+    /// Returns the size of the records in the log's files, bytes. Purged records count until their segment is deleted.
+    pub fn disk_bytes(&self) -> u64 {
+        self.inner.shared.disk_bytes()
     }
 
     /// Returns the last index that is durable or was purged, or 0 if there is none.

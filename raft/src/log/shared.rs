@@ -183,6 +183,19 @@ impl Shared {
         }
     }
 
+    pub(super) fn first_index(&self) -> u64 {
+        self.lock().extent.first
+    }
+
+    pub(super) fn disk_bytes(&self) -> u64 {
+        let state = self.lock();
+        state.end - state.segments.values().next().map_or(state.end, |oldest| oldest.base)
+    }
+
+    pub(super) fn segment_count(&self) -> usize {
+        self.lock().segments.len()
+    }
+
     pub(super) fn synced_index(&self) -> u64 {
         let state = self.lock();
         let purged = state.extent.first.saturating_sub(1);

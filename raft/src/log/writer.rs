@@ -21,11 +21,17 @@ use crate::Disk;
 /// Zeros that are written ahead of the records. If a sync doesn't change the file's size, the file
 /// system doesn't have to journal it (measured with 16 entries a batch: 110 µs instead of 235 µs).
 static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
+/// The greatest size of a segment, bytes.
+pub(super) const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+/// Each segment takes a file descriptor. So on a disk whose room is known, their size doubles with every this many segments.
+const SEGMENTS_OF_A_SIZE: usize = 16;
 
 /// The owner of the files for writing.
 pub(super) struct Writer {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
+    /// The size of a segment in the options, and the size of the current segment.
+    least_segment_bytes: u64,
     segment_bytes: u64,
     shared: Arc<Shared>,
     segment: Arc<Segment>,
@@ -94,6 +100,7 @@ impl Writer {
         Self {
             disk,
             dir: dir.to_owned(),
+            least_segment_bytes: options.segment_bytes,
             segment_bytes: options.segment_bytes,
             shared,
             segment: Arc::clone(opened.segments.last().expect("an open log has a segment")),
@@ -230,6 +237,10 @@ impl Writer {
         let (segment, begin) = create_segment(self.disk.as_ref(), &self.dir, &header)?;
         self.segment = Arc::new(segment);
         self.shared.add_segment(Arc::clone(&self.segment));
+        if self.disk.room().is_some() {
+            let doublings = (self.shared.segment_count() / SEGMENTS_OF_A_SIZE).min(30);
+            self.segment_bytes = (self.least_segment_bytes << doublings).min(SEGMENT_BYTES_MAX);
+        }
         self.begin = begin;
         self.end = begin;
         self.synced = begin;
@@ -266,7 +277,25 @@ impl Writer {
 
     fn tidy(&mut self) -> io::Result<()> {
         self.mark()?;
-        if mem::take(&mut self.may_free_segments) { self.free_segments() } else { Ok(()) }
+        if !mem::take(&mut self.may_free_segments) {
+            return Ok(());
+        }
+        self.free_segments()?;
+        if self.should_end_early() {
+            self.roll()?;
+            self.free_segments()?;
+        }
+        Ok(())
+    }
+
+    /// Whether a purge has reached the current segment. Its purged records can only be deleted once it has ended, and a small disk
+    /// can't wait until it is full.
+    fn should_end_early(&self) -> bool {
+        let least_bytes = ZEROS.len() as u64;
+        self.state.extent.purged.is_some()
+            && self.end > least_bytes
+            && self.shared.segment_count() == 1
+            && self.disk.room().is_some_and(|room| room.free_bytes > 2 * least_bytes)
     }
 
     /// Records that the last sync has succeeded. The mark itself becomes durable with the next sync.

@@ -34,7 +34,8 @@ pub fn snapshot_files(bytes: &[u8]) {
     };
     let store = SnapshotStore::open(disk, Path::new("/received")).expect("the folder is empty");
     let meta = opened.as_ref().map(|snapshot| snapshot.meta.clone()).unwrap_or_default();
-    let mut incoming = store.receive(meta.clone()).expect("the metadata has a file");
+    let mut incoming =
+        store.receive(meta.clone(), bytes.len() as u64).expect("the metadata has a file");
     incoming.write_raw(0, &bytes).expect("this disk works");
     let received = incoming.finish();
     let Some(opened) = opened else {

@@ -17,6 +17,7 @@
 mod format;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
+mod pieces;
 mod reader;
 mod receiver;
 mod store;

@@ -44,16 +44,12 @@ impl SnapshotReceiver {
         Ok(())
     }
 
-    /// Checks every byte of the file and syncs it. It reads the whole file, so call it on a blocking
-    /// thread. The snapshot becomes the newest only with [`SnapshotStore::keep`], and is removed if
-    /// that is never called. Raft decides whether a peer's snapshot is wanted, because an older one
-    /// must not replace this replica's own.
+    /// Checks every byte of the file. It reads the whole file, so call it on a blocking thread. The snapshot is removed when it is
+    /// dropped: a replica that installs it writes a snapshot of its own.
     ///
     /// # Errors
     /// `InvalidData` if the file isn't a complete snapshot with the announced metadata, and the
     /// disk's own errors. The file is removed then.
-    ///
-    /// [`SnapshotStore::keep`]: super::SnapshotStore::keep
     pub fn finish(self) -> io::Result<SnapshotFile> {
         let (meta, mut reader) = SnapshotReader::open(self.stored.file().clone())?;
         if meta != self.meta {

@@ -10,10 +10,10 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    format::META_BYTES_MAX, reader::SnapshotReader, receiver::SnapshotReceiver,
+    format::META_BYTES_MAX, pieces::Pieces, reader::SnapshotReader, receiver::SnapshotReceiver,
     writer::SnapshotWriter,
 };
-use crate::{Disk, File, OpenError, disk::read_exact_at, error::REMEDY};
+use crate::{Disk, File, OpenError, Room, disk::read_exact_at, error::REMEDY};
 
 /// The snapshots of one replica. Clones share them.
 #[derive(Debug, Clone)]
@@ -51,6 +51,8 @@ pub struct SnapshotFile {
 pub(super) struct Stored {
     disk: Arc<dyn Disk>,
     file: Arc<dyn File>,
+    /// The same file, if it came from a peer.
+    pieces: Option<Arc<Pieces>>,
     place: Mutex<Place>,
 }
 
@@ -60,6 +62,8 @@ enum Place {
     Partial(PathBuf),
     /// The file has its final name.
     Kept(PathBuf),
+    /// The file came from a peer. It is in pieces that remove themselves, and can't be kept.
+    Received(PathBuf),
 }
 
 impl Stored {
@@ -91,7 +95,7 @@ impl SnapshotFile {
     /// Returns the current path of the file.
     pub fn path(&self) -> PathBuf {
         match &*self.stored.place() {
-            Place::Partial(path) | Place::Kept(path) => path.clone(),
+            Place::Partial(path) | Place::Kept(path) | Place::Received(path) => path.clone(),
         }
     }
 
@@ -101,6 +105,14 @@ impl SnapshotFile {
     /// `InvalidData` for damage, and the disk's own errors.
     pub fn reader(&self) -> io::Result<SnapshotReader> {
         SnapshotReader::open(Arc::clone(&self.stored.file)).map(|(_, reader)| reader)
+    }
+
+    /// Like [`SnapshotFile::reader`], for the last read of a snapshot from a peer. It deletes what it has read.
+    pub fn last_reader(&self) -> io::Result<SnapshotReader> {
+        if let Some(pieces) = &self.stored.pieces {
+            pieces.read_once();
+        }
+        self.reader()
     }
 
     /// Returns up to `len` bytes of the file from `offset` on. They aren't checked here; the receiver
@@ -147,6 +159,11 @@ impl SnapshotStore {
         self.inner.lock().latest.clone()
     }
 
+    /// Returns the room of the disk, if it is known.
+    pub fn room(&self) -> Option<Room> {
+        self.inner.disk.room()
+    }
+
     /// Starts a snapshot with this metadata (at most 1 MiB). It is written at no more than
     /// `bytes_per_second`, or as fast as the disk allows if that is `None`.
     ///
@@ -161,20 +178,23 @@ impl SnapshotStore {
         SnapshotWriter::begin(self.inner.create_partial()?, meta, bytes_per_second)
     }
 
-    /// Starts to receive a peer's snapshot file with this metadata.
+    /// Starts to receive a peer's snapshot file with this metadata and about this length, bytes.
     ///
     /// # Errors
-    /// The disk's own errors. At most an unfinished file remains.
-    pub fn receive(&self, meta: Bytes) -> io::Result<SnapshotReceiver> {
+    /// `InvalidInput` if the metadata is too long.
+    pub fn receive(&self, meta: Bytes, length: u64) -> io::Result<SnapshotReceiver> {
         check_meta(&meta)?;
-        Ok(SnapshotReceiver::new(self.inner.create_partial()?, meta))
+        let (disk, path) = (Arc::clone(&self.inner.disk), self.inner.next_partial());
+        let pieces = Arc::new(Pieces::new(Arc::clone(&disk), path.clone(), length));
+        let (file, place) = (Arc::clone(&pieces) as _, Mutex::new(Place::Received(path)));
+        Ok(SnapshotReceiver::new(Stored { disk, file, pieces: Some(pieces), place }, meta))
     }
 
     /// Makes a finished snapshot the newest, durably, and removes the previous one. It does nothing if
     /// the snapshot is already the newest.
     ///
     /// # Errors
-    /// `NotFound` if it was the newest before but has been replaced, and the disk's own errors. After
+    /// `NotFound` if it came from a peer, or was the newest before but has been replaced; and the disk's own errors. After
     /// these the previous snapshot stays the newest, unless the last step failed, the sync of the
     /// directory.
     pub fn keep(&self, snapshot: &SnapshotFile) -> io::Result<()> {
@@ -183,7 +203,7 @@ impl SnapshotStore {
         let mut place = snapshot.stored.place();
         let partial = match &*place {
             Place::Partial(path) => path.clone(),
-            Place::Kept(_) => return state.check_newest(snapshot),
+            Place::Kept(_) | Place::Received(_) => return state.check_newest(snapshot),
         };
         // The final number is assigned only now, so that the snapshot kept last is also the newest
         // after a restart.
@@ -207,14 +227,17 @@ impl Inner {
         self.state.lock().expect("nothing panics while it holds this lock")
     }
 
+    fn next_partial(&self) -> PathBuf {
+        self.dir.join(format!("{:020}.partial", self.lock().take_number()))
+    }
+
     fn create_partial(&self) -> io::Result<Stored> {
-        let number = self.lock().take_number();
-        let path = self.dir.join(format!("{number:020}.partial"));
+        let path = self.next_partial();
         let file: Arc<dyn File> = Arc::from(self.disk.open(&path)?);
         // A removed file with this name may have come back after a power cut.
         file.set_len(0)?;
         let place = Mutex::new(Place::Partial(path));
-        Ok(Stored { disk: Arc::clone(&self.disk), file, place })
+        Ok(Stored { disk: Arc::clone(&self.disk), file, pieces: None, place })
     }
 
     /// Removes all snapshots in `files` except the newest, including unfinished ones.
@@ -261,7 +284,8 @@ fn verify(disk: &Arc<dyn Disk>, path: &Path) -> Result<SnapshotFile, OpenError> 
     let (meta, mut reader) = opened.map_err(|error| failed(0, error))?;
     reader.verify().map_err(|error| failed(reader.offset(), error))?;
     let place = Mutex::new(Place::Kept(path.to_owned()));
-    Ok(SnapshotFile { meta, len, stored: Arc::new(Stored { disk: Arc::clone(disk), file, place }) })
+    let stored = Stored { disk: Arc::clone(disk), file, pieces: None, place };
+    Ok(SnapshotFile { meta, len, stored: Arc::new(stored) })
 }
 
 fn number_of(path: &Path) -> Option<u64> {

@@ -11,9 +11,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, Stream, StreamExt, stream::BoxStream};
 use tokio::{
-    sync::{Semaphore, watch},
+    sync::{Semaphore, mpsc, watch},
     task::{JoinHandle, JoinSet},
     time::{Instant, sleep, timeout, timeout_at},
 };
@@ -22,9 +22,13 @@ use crate::{
     CallHandler, Connection, Listener, Net, PeerId,
     bootstrap::Bootstrapper,
     codec,
-    consensus::{self, Raft, in_scope},
+    consensus::{
+        self, Raft, in_scope,
+        types::{AppendRequest, AppendResult, command_bytes},
+    },
     layout::{self, Layout},
     lifeline::Lifelines,
+    room::Keeper,
     transport::{
         append_server::{self, Lanes},
         caller::CallBody,
@@ -63,6 +67,7 @@ pub(crate) struct Server {
     pub(crate) bootstrapper: Arc<Bootstrapper>,
     pub(crate) calls: Arc<dyn CallHandler>,
     pub(crate) snapshots: SnapshotIntake,
+    pub(crate) keeper: Arc<Keeper>,
     pub(crate) lanes: Lanes,
     /// The lifelines, or `None` if they are switched off.
     pub(crate) lifelines: Option<Arc<Lifelines>>,
@@ -274,14 +279,14 @@ impl Server {
                     let requests = requests.inspect(move |_| {
                         heard.note(from, Instant::now());
                     });
-                    self.raft.stream_append(requests).map(Result::ok)
+                    self.append_with_room(requests.boxed())
                 })
                 .await
             }
             Channel::Snapshot => {
                 // A sender that hangs must not block a new leader's snapshot.
                 reader.trust(CHUNK_DEADLINE);
-                self.snapshots.serve(hello.from.id, &mut reader, &mut writer).await
+                self.snapshots.serve(hello.from.id, reader, writer).await
             }
             Channel::Lifeline => {
                 let lifelines = self.lifelines.clone().ok_or(FrameError::Closed)?;
@@ -304,6 +309,35 @@ impl Server {
                 self.serve_requests(hello, &mut reader, &mut writer).await
             }
         }
+    }
+
+    /// Passes appends to Raft, each once the disk has room for it. Its room stays taken until it is answered.
+    fn append_with_room(
+        &self,
+        requests: BoxStream<'static, AppendRequest>,
+    ) -> impl Stream<Item = Option<AppendResult>> + Send {
+        // No more appends are unanswered than the sender's window allows.
+        let (entered, mut answered) = mpsc::unbounded_channel();
+        let keeper = Arc::clone(&self.keeper);
+        let requests = requests.then(move |request| {
+            let (keeper, entered) = (Arc::clone(&keeper), entered.clone());
+            async move {
+                let room = match request.entries.last() {
+                    None => None,
+                    Some(last) => {
+                        let bytes = request.entries.iter().map(command_bytes).sum::<usize>();
+                        let are_committed = request.leader_commit >= Some(last.log_id);
+                        Some(keeper.enter(bytes as u64, are_committed).await)
+                    }
+                };
+                drop(entered.send(room));
+                request
+            }
+        });
+        self.raft.stream_append(requests.boxed()).map(move |result| {
+            drop(answered.try_recv());
+            result.ok()
+        })
     }
 
     /// Serves requests in parallel. Each is answered, or reported as expired, by its deadline.

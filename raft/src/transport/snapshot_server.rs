@@ -1,31 +1,31 @@
 //! Receives a snapshot and passes it to openraft for installation. [`super::snapshot_client`] has a
 //! diagram of the protocol.
 
-use std::io;
+use std::{io, time::Duration};
 
-use tokio::sync::{Mutex, watch};
+use tokio::{sync::Mutex, time::sleep};
 
 use crate::{
     PeerId, codec,
-    consensus::{Raft, blocking::Blocking, types::Snapshot},
+    consensus::{Raft, blocking::Blocking, machine_store::MachineStore, types::Snapshot},
     layout,
-    snapshots::{SnapshotReceiver, SnapshotStore},
+    snapshots::SnapshotReceiver,
     transport::{
         frame::{Frame, FrameError, FrameReader, FrameWriter, Kind},
         snapshot_client::SnapshotBegin,
     },
 };
 
+/// How long the received part of a snapshot waits for its sender to continue.
+const PARTIAL_KEPT: Duration = Duration::from_secs(30);
+
 /// Receives one snapshot at a time. A second sender waits for the first.
 pub(crate) struct SnapshotIntake {
-    pub(crate) raft: Raft,
-    pub(crate) snapshots: SnapshotStore,
-    pub(crate) blocking: Blocking,
+    raft: Raft,
+    machine: MachineStore,
+    blocking: Blocking,
     /// The received part of a snapshot whose connection broke.
     partial: Mutex<Option<Partial>>,
-    /// Receives the reason when the disk fails to sync a complete snapshot. The sync isn't tried
-    /// again.
-    failure: watch::Sender<Option<String>>,
 }
 
 struct Partial {
@@ -44,17 +44,35 @@ impl Partial {
 }
 
 impl SnapshotIntake {
-    pub(crate) fn new(
-        raft: Raft,
-        snapshots: SnapshotStore,
-        blocking: Blocking,
-        failure: watch::Sender<Option<String>>,
-    ) -> Self {
-        Self { raft, snapshots, blocking, partial: Mutex::new(None), failure }
+    pub(crate) fn new(raft: Raft, machine: MachineStore, blocking: Blocking) -> Self {
+        Self { raft, machine, blocking, partial: Mutex::new(None) }
     }
 
     /// Serves one connection, which transfers one snapshot.
     pub(crate) async fn serve(
+        &self,
+        from: PeerId,
+        mut reader: FrameReader,
+        mut writer: FrameWriter,
+    ) -> Result<(), FrameError> {
+        let received =
+            |partial: &Option<Partial>| partial.as_ref().map(|it| it.incoming.received());
+        let before = received(&*self.partial.lock().await);
+        let served = self.receive(from, &mut reader, &mut writer).await;
+        drop((reader, writer));
+        let after = received(&*self.partial.lock().await);
+        if after.is_some() && after != before {
+            // The sender may never come back, and the part takes room.
+            sleep(PARTIAL_KEPT).await;
+            let mut partial = self.partial.lock().await;
+            if received(&partial) == after {
+                *partial = None;
+            }
+        }
+        served
+    }
+
+    async fn receive(
         &self,
         from: PeerId,
         reader: &mut FrameReader,
@@ -67,7 +85,8 @@ impl SnapshotIntake {
         let begin: SnapshotBegin = codec::decode(&frame.body)?;
         let mut partial = self.partial.lock().await;
         if !partial.as_ref().is_some_and(|partial| partial.is_of(from, &begin)) {
-            let incoming = self.snapshots.receive(codec::encode(&begin.meta).into())?;
+            *partial = None;
+            let incoming = self.machine.receive(codec::encode(&begin.meta).into(), begin.length)?;
             let SnapshotBegin { meta, length, .. } = begin.clone();
             *partial = Some(Partial { from, meta, length, incoming });
         }
@@ -111,14 +130,7 @@ impl SnapshotIntake {
         // A snapshot that arrived damaged is requested again. openraft isn't told, because it would
         // treat that as a failed disk. The snapshot becomes the newest only when openraft installs
         // it, because an old leader's snapshot must not replace a newer one.
-        let finished = self.blocking.run(move || incoming.finish()).await;
-        let snapshot = finished.inspect_err(|error| {
-            if error.kind() != io::ErrorKind::InvalidData {
-                tracing::error!(%error, "cannot sync a snapshot to the disk");
-                let reason = format!("cannot sync a snapshot to the disk: {error}");
-                self.failure.send_replace(Some(reason));
-            }
-        })?;
+        let snapshot = self.blocking.run(move || incoming.finish()).await?;
         let snapshot = Snapshot { meta, snapshot };
         let installed = self.raft.install_full_snapshot(vote.into(), snapshot).await;
         let response = installed.map_err(|fatal| io::Error::other(fatal.to_string()))?;

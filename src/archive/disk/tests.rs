@@ -130,6 +130,26 @@ fn nothing_is_written_while_the_disk_has_less_than_its_reserve() {
 }
 
 #[test]
+fn the_archive_takes_only_the_room_that_it_is_allowed_and_gives_it_back() {
+    let parent = tempfile::tempdir().unwrap();
+    let archive = started(options(&parent));
+    archive.offer(samples::offered(samples::departed(2)));
+    until(&archive, |status| status.jobs == 2);
+    archive.allow(0);
+    archive.offer(samples::offered(samples::departed(3)));
+    until(&archive, |status| status.dropped == 3);
+    assert!(archive.disk_bytes() > 0);
+    archive.clear();
+    until(&archive, |status| status.jobs == 0 && status.is_available);
+    archive.allow(1 << 20);
+    archive.offer(samples::offered(samples::departed(1)));
+    until(&archive, |status| status.jobs == 1);
+    assert!(archive.close(PATIENCE));
+    archive.clear();
+    assert_eq!(archive.disk_bytes(), 0, "it needs no writer for that");
+}
+
+#[test]
 fn an_archive_that_cannot_be_had_is_off_says_why_and_takes_nothing() {
     let parent = tempfile::tempdir().unwrap();
     let first = started(options(&parent));

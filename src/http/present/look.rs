@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::{json, lost, payload};
+use super::{json, lost};
 use crate::{
     node::{Ages, Asker},
     queue::{
@@ -337,7 +337,8 @@ pub(in crate::http) fn whole(view: JobView, now: WallMs) -> Job {
         state: view.state,
         queue: Some(view.queue),
         work_type: Some(view.work_type),
-        payload: Some(payload(&view.payload)),
+        // A damaged payload without a good copy is left out.
+        payload: view.payload.bytes.here().map(|bytes| json(bytes)),
         priority: Some(view.priority),
         attempt: Some(view.attempts_used),
         max_attempts: Some(view.max_attempts),

@@ -25,8 +25,8 @@ pub enum Reason {
     /// This node is stopping.
     #[error("this node is shutting down")]
     ShuttingDown,
-    /// The leader's disk is full or nearly full, so adds are refused.
-    #[error("the disk is full")]
+    /// A voter's disk is full or nearly full, so adds are refused, and perhaps long results.
+    #[error("a voter's disk has no room for this")]
     DiskFull,
     /// A voter is short of memory, so adds are refused, and perhaps long results.
     #[error("a voter is short of memory")]

@@ -110,6 +110,7 @@ impl Claims {
         may_come_again: bool,
     ) -> Result<Outcome, Unavailable> {
         let work = Work::one(&asked.command());
+        self.requests.check_memory(&work)?;
         let permit = self.requests.admission().admit_claim(work.bytes);
         let _permit = permit.map_err(Unavailable::NotApplied)?;
         let asked = Arc::new(asked);
@@ -173,7 +174,9 @@ impl Claims {
         let commands: Vec<Command> = ends.iter().cloned().chain([asked.command()]).collect();
         let mut ended = match self.requests.submit(&commands, deadline).await {
             // The end of a job is never refused because of a claim.
-            Err(Unavailable::NotApplied(Reason::Overloaded { .. })) => {
+            Err(Unavailable::NotApplied(
+                Reason::Overloaded { .. } | Reason::DiskFull | Reason::MemoryFull,
+            )) => {
                 let ended = self.requests.submit(&ends, deadline).await?;
                 let rev = ended.last().map_or(Rev(0), |last| last.rev);
                 return Ok((ended, Outcome { rev, result: Ok(Answer::Claimed(Vec::new())) }));
@@ -239,7 +242,7 @@ impl Claims {
                 (held_since, pace) = (Instant::now(), Pace::default());
             }
             if self.is_over(claimant, *tries, held_since) {
-                return Err(self.requests.give_up(*tries));
+                return Err(self.requests.give_up_on(&claimant.work, *tries));
             }
             pace.pause(&self.routing, &route).await;
         }

@@ -17,15 +17,13 @@ use crate::{
         basics::Lifecycle,
         peers::Setback,
         request::{Requests, Work},
+        state::{ANSWER_BYTES, answer_bytes, fitting},
     },
     queue::{Answer, Claimed, Command, Grant, Holding, Outcome, Release},
 };
 
 /// How long to try to give back a job that nobody took.
 const GIVE_BACK_PATIENCE: Duration = Duration::from_secs(10);
-/// The most bytes of payloads and tags in one answer; a single job may have more. Granted jobs beyond this are given
-/// back.
-const ANSWER_BYTES: usize = 8 << 20;
 
 /// Delivers granted jobs, or gives them back.
 #[derive(Debug)]
@@ -224,23 +222,9 @@ impl AnswerRoom {
     }
 }
 
-/// The approximate size of a granted job in an answer, bytes.
-fn answer_bytes(grant: &Grant) -> usize {
-    let tags = grant.tags.iter().map(|(key, value)| key.len() + value.len());
-    grant.payload.bytes.len() + tags.sum::<usize>()
-}
-
 /// Cuts off the jobs that don't fit into one answer, and returns them.
 fn split_excess(jobs: &mut Vec<Claimed>) -> Vec<Claimed> {
-    let mut bytes = 0;
-    let fits = |job: &&Claimed| {
-        if let Claimed::Granted(grant) = job {
-            bytes += answer_bytes(grant);
-        }
-        bytes <= ANSWER_BYTES
-    };
-    let fitting = jobs.iter().take_while(fits).count();
-    jobs.split_off(fitting.max(1).min(jobs.len()))
+    jobs.split_off(fitting(jobs))
 }
 
 #[cfg(test)]

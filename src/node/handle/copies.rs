@@ -6,26 +6,24 @@ use super::{Consistency, Handle, View};
 use crate::{
     node::{
         basics::{Reason, Unavailable},
-        state::{
-            ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, Machine, PayloadStore,
-            Statistics,
-        },
+        state::{ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, Machine, Statistics},
     },
-    queue::{Filter, JobId, JobNumber, JobView, PayloadBytes, State},
+    queue::{Filter, JobId, JobNumber, JobView, PayloadBytes, State, StoredPayload},
 };
 
 /// Reads the payloads that this node stores in files.
 impl Handle {
-    /// Puts the bytes of payloads in their place that a read of the state has returned without them.
+    /// Puts the bytes of payloads in their place that a read of the state has returned without them. A damaged payload without a
+    /// good copy stays as it is.
     ///
     /// # Errors
-    /// [`Reason::NotReady`] if a job no longer needs its payload or the disk fails. The caller can
+    /// [`Reason::NotReady`] if a job no longer needs its payload, or other answers take the memory. The caller can
     /// read the state again.
     pub async fn fill_payloads<'a>(
         &self,
         payloads: impl Iterator<Item = &'a mut PayloadBytes> + Send,
     ) -> Result<(), Unavailable> {
-        self.payloads().fill(payloads).await.map_err(not_ready)
+        self.node().payloads.fill(payloads).await.map(drop).map_err(not_ready)
     }
 
     /// Reads the state with a filter. The first read finds the long payloads that may have the filter's text, and the second read
@@ -48,7 +46,7 @@ impl Handle {
             consistency = Consistency::Stale;
             filter.searched.clear();
             if !payloads.is_empty() {
-                let searched = self.payloads().search(payloads, filter.clone()).await;
+                let searched = self.node().payloads.search(payloads, filter).await;
                 filter.searched = searched.map_err(not_ready)?;
             }
         }
@@ -56,8 +54,11 @@ impl Handle {
         self.read(consistency, hold, |state| view(state, filter)).await
     }
 
-    fn payloads(&self) -> Arc<PayloadStore> {
-        self.shared().replica.look(|machine| Arc::clone(machine.payloads()))
+    /// Mends the damaged payloads that this node knows of. Returns how many have no good copy, and up to `most` of their jobs.
+    pub async fn unmended_payloads(&self, most: usize) -> (usize, Vec<JobId>) {
+        let payloads = &self.node().payloads;
+        payloads.mend_known().await;
+        payloads.store().unmended(most)
     }
 }
 
@@ -113,6 +114,10 @@ impl Handle {
         let freeze = |machine: &Machine| (machine.state().freeze(), machine.statistics().clone());
         let frozen = self.read_machine(consistency, hold, freeze).await?;
         let runtime = self.shared().lifecycle.runtime();
-        Ok(Backup::of(frozen.value, self.payloads(), frozen.rev, place, runtime))
+        let (payloads, mending) = (Arc::clone(&self.node().payloads), runtime.clone());
+        let (store, damaged) = (payloads.store(), payloads.store());
+        let mend =
+            move |payload: &StoredPayload| mending.block_on(payloads.read(&damaged, *payload)).ok();
+        Ok(Backup::of(frozen.value, store, mend, frozen.rev, place, runtime))
     }
 }

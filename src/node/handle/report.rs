@@ -58,7 +58,7 @@ impl Handle {
         all.filter_map(|(label, said)| Some((label, said.free_bytes?))).collect()
     }
 
-    /// The lack of disk space that makes the leader refuse adds, as far as this node knows.
+    /// The lack of disk space that makes the cluster refuse adds, as far as this node knows.
     pub fn shortage(&self) -> Option<Shortage> {
         Shortage::of(self.node())
     }

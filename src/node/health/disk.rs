@@ -1,16 +1,13 @@
-//! Checks the free space on the disk. A leader with little space hands over to a voter with more (`leader/relief.rs`), and
-//! adds wait for the new leader. While there is no such voter, adds are refused and everything else continues: claims and
-//! the calls of holders write little, and without them the queue could never get shorter.
-//!
-//! A follower with a full disk stops at a failed write, as it would without this check. Its lack of space shows in its own
-//! `/ready`, and among the troubles of every node.
+//! Measures this node's disk: its free space, and the space that the node could have in all. `budget.rs` says what follows from it.
+
+mod counted;
 
 use std::{
     fmt, io,
     path::{Path, PathBuf},
     sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -18,15 +15,33 @@ use std::{
 use raft::Replica;
 use tokio::{task::spawn_blocking, time::sleep};
 
-use crate::node::state::Machine;
+use self::counted::{CountedDisk, Counts};
+use super::{
+    Health,
+    budget::{RESERVE_BYTES_USED, Step},
+};
+use crate::node::{
+    peers::{DiskRoom, Files},
+    state::{Archive, Footprint, Machine},
+};
 
-/// How often to check the free space.
+/// How often to measure the disk, and how often while it is nearly short.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOOK_CLOSELY_EVERY: Duration = Duration::from_millis(200);
+/// A file system with fewer free inodes is short.
+const INODES_MIN: u64 = 256;
+/// An archive of up to this size isn't worth deleting, bytes.
+const SMALL_ARCHIVE_BYTES: u64 = 2 << 20;
 
 /// Tells how much free space a disk has.
 pub trait Space: fmt::Debug + Send + Sync {
     /// The bytes that this process may still write to the file system of `directory`. May block.
     fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
+
+    /// How many more files this process may create there; `None` without a limit. May block.
+    fn free_inodes(&self, _directory: &Path) -> Option<u64> {
+        None
+    }
 }
 
 /// The file system of the machine.
@@ -39,143 +54,291 @@ impl Space for FileSystem {
         // Excludes the space that is reserved for the superuser.
         Ok(file_system.f_bavail.saturating_mul(file_system.f_frsize))
     }
+
+    fn free_inodes(&self, directory: &Path) -> Option<u64> {
+        let file_system = rustix::fs::statvfs(directory).ok()?;
+        // btrfs has no limit, and reports a total of 0.
+        (file_system.f_files > 0).then_some(file_system.f_favail)
+    }
 }
 
-/// The free space on this node's disk, as far as it is known.
+/// This node's disk, as far as it is known.
 #[derive(Debug)]
 pub(crate) struct Disk {
     space: Arc<dyn Space>,
     directory: PathBuf,
+    /// The setting `disk_reserve_bytes`; 0 turns all checks off.
     reserve_bytes: u64,
-    /// The free space at the last check. Before the first check there is enough.
-    free_bytes: AtomicU64,
-    /// The most that the next snapshot may take in addition to the newest, bytes, as of the last check.
-    snapshot_bytes: AtomicU64,
-    /// Whether adds are refused while there is too little space, because no other voter could take them. Until
+    /// [`crate::node::Limits::open_files`].
+    open_files_max: u64,
+    is_threaded: bool,
+    counts: Arc<Counts>,
+    archive: Arc<dyn Archive>,
+    /// The result of the last measurement.
+    measured: Mutex<Option<Measured>>,
+    is_stalled: AtomicBool,
+    /// Whether adds are refused while this disk is short, because no other voter could take over. Until
     /// that is known, adds wait. Has no meaning while this node doesn't lead.
     is_refusing: AtomicBool,
 }
 
-/// The disk has less free space than the reserve and the next snapshot need.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Lack {
-    /// The free space.
-    pub(crate) free_bytes: u64,
-    /// The space that should be free.
-    pub(crate) wanted_bytes: u64,
-}
-
-impl fmt::Display for Lack {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { free_bytes, wanted_bytes } = self;
-        write!(
-            f,
-            "{free_bytes} bytes are free, but the reserve and the next snapshot need {wanted_bytes}: this node leads \
-             only while no other voter has more space, and then refuses new jobs"
-        )
-    }
+#[derive(Debug, Clone, Copy)]
+struct Measured {
+    room: raft::Room,
+    archive_bytes: u64,
+    lacks_files: Option<Files>,
 }
 
 impl Disk {
-    pub(crate) fn new(space: Arc<dyn Space>, directory: &Path, reserve_bytes: u64) -> Self {
-        let free_bytes = AtomicU64::new(u64::MAX);
-        let (directory, snapshot_bytes) = (directory.to_owned(), AtomicU64::new(0));
-        let is_refusing = AtomicBool::new(false);
-        Self { space, directory, reserve_bytes, free_bytes, snapshot_bytes, is_refusing }
+    /// Watches the disk of `directory`. Also returns `disk` as the node must use it, so that its files are counted.
+    pub(crate) fn new(
+        (disk, space): (Arc<dyn raft::Disk>, Arc<dyn Space>),
+        directory: &Path,
+        archive: Arc<dyn Archive>,
+        reserve_bytes: u64,
+        open_files_max: u64,
+    ) -> (Arc<Self>, Arc<dyn raft::Disk>) {
+        let counts = Arc::new(Counts::new(reserve_bytes.min(RESERVE_BYTES_USED)));
+        let (measured, is_stalled, is_refusing) = Default::default();
+        let watched = Arc::new(Self {
+            space,
+            directory: directory.to_owned(),
+            reserve_bytes,
+            open_files_max,
+            is_threaded: disk.is_threaded(),
+            counts: Arc::clone(&counts),
+            archive,
+            measured,
+            is_stalled,
+            is_refusing,
+        });
+        (watched, Arc::new(CountedDisk::new(disk, counts)))
     }
 
-    /// The free space at the last check; `None` before the first check.
+    /// The free space at the last measurement; `None` before the first.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
-        Some(self.free_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes != u64::MAX)
+        self.measured().map(|measured| measured.room.free_bytes)
     }
 
-    /// The free space that is needed to accept adds.
-    pub(crate) fn wanted_bytes(&self) -> u64 {
-        self.reserve_bytes.saturating_add(self.snapshot_bytes.load(Ordering::Relaxed))
+    /// The room at the last measurement; `None` before the first. The archive counts as the node's own, because it can be deleted.
+    pub(crate) fn room(&self) -> Option<DiskRoom> {
+        let Measured { room, archive_bytes, lacks_files } = (*self.measured())?;
+        Some(DiskRoom {
+            free_bytes: room.free_bytes,
+            total_bytes: room.total_bytes + archive_bytes,
+            reserve_bytes: self.reserve_bytes,
+            lacks_files,
+            is_stalled: self.is_stalled.load(Ordering::Relaxed),
+        })
     }
 
-    /// Whether the disk keeps enough free space when a file of this size is written.
-    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
-        self.free_bytes().is_none_or(|free| free >= self.wanted_bytes().saturating_add(bytes))
-    }
-
-    /// The lack of space; `None` if there is enough.
-    pub(crate) fn lack(&self) -> Option<Lack> {
-        let free_bytes = self.free_bytes.load(Ordering::Relaxed);
-        let wanted_bytes = self.wanted_bytes();
-        (free_bytes < wanted_bytes).then_some(Lack { free_bytes, wanted_bytes })
-    }
-
-    /// Whether adds should be refused while there is too little space. Until that is known, they wait for a leader with
+    /// Whether adds should be refused while this disk is short. Until that is known, they wait for a leader with
     /// more space.
     pub(crate) fn is_refusing(&self) -> bool {
         self.is_refusing.load(Ordering::Relaxed)
     }
 
-    /// Sets whether adds should be refused while there is too little space.
+    /// Sets whether adds should be refused while this disk is short.
     pub(crate) fn refuse(&self, is_refusing: bool) {
         self.is_refusing.store(is_refusing, Ordering::Relaxed);
     }
 
-    /// Checks the free space. If the disk doesn't answer, the last known value stays, and no second thread waits
-    /// for the disk. A snapshot is due when the log is longer than the last snapshot, so the next is at most about
-    /// twice as long. A snapshot that fails for lack of space stops the node.
-    pub(crate) async fn look(&self, newest_snapshot_bytes: u64) -> io::Result<()> {
-        if self.reserve_bytes == 0 {
-            return Ok(());
+    /// Measures the disk. If it doesn't answer, the last known values stay.
+    pub(crate) async fn look(self: &Arc<Self>) -> io::Result<()> {
+        match (self.reserve_bytes, self.is_threaded) {
+            (0, _) => Ok(()),
+            (_, false) => self.measure(),
+            (_, true) => {
+                let disk = Arc::clone(self);
+                spawn_blocking(move || disk.measure()).await?
+            }
         }
-        self.snapshot_bytes.store(newest_snapshot_bytes.saturating_mul(2), Ordering::Relaxed);
-        let (space, directory) = (Arc::clone(&self.space), self.directory.clone());
-        let free_bytes = spawn_blocking(move || space.free_bytes(&directory)).await??;
-        self.free_bytes.store(free_bytes, Ordering::Relaxed);
+    }
+
+    fn measure(&self) -> io::Result<()> {
+        let archive_bytes = self.archive.disk_bytes();
+        self.counts.measure(|| self.space.free_bytes(&self.directory))?;
+        let room = self.counts.room();
+        let lacks_inodes =
+            self.space.free_inodes(&self.directory).is_some_and(|it| it < INODES_MIN);
+        let lacks_files = match (lacks_inodes, self.counts.open_files() >= self.open_files_max) {
+            (true, _) => Some(Files::Inodes),
+            (false, true) => Some(Files::Descriptors),
+            (false, false) => None,
+        };
+        *self.measured() = room.map(|room| Measured { room, archive_bytes, lacks_files });
         Ok(())
+    }
+
+    /// Measures the disk while a replica opens, which may wait for room. Deletes the archive if it has the only room.
+    pub(crate) async fn watch_while<T>(self: &Arc<Self>, opening: impl Future<Output = T>) -> T {
+        // The directory may not exist yet.
+        drop(self.look().await);
+        let opened = tokio::select! { biased;
+            opened = opening => opened,
+            never = self.watch_opening() => match never {},
+        };
+        drop(self.look().await);
+        opened
+    }
+
+    async fn watch_opening(self: &Arc<Self>) -> std::convert::Infallible {
+        loop {
+            sleep(LOOK_CLOSELY_EVERY).await;
+            drop(self.look().await);
+            // With open files, the replica has the directory to itself.
+            let is_in_the_way =
+                |it: Measured| it.room.beyond(0) == 0 && it.archive_bytes > SMALL_ARCHIVE_BYTES;
+            if self.counts.open_files() > 0 && self.measured().is_some_and(is_in_the_way) {
+                self.archive.clear();
+            }
+        }
+    }
+
+    /// Lets the archive grow only into the space that the queue doesn't need. Deletes it when the queue needs its space.
+    fn keep_archive_out(&self, state: Footprint) {
+        let (Some(with), Some(Measured { archive_bytes, .. })) = (self.room(), *self.measured())
+        else {
+            return;
+        };
+        let without = DiskRoom { total_bytes: with.total_bytes - archive_bytes, ..with };
+        let spare_bytes = without.total_bytes.saturating_sub(with.needed_bytes(state));
+        let free_bytes = with.free_bytes.saturating_sub(self.reserve_bytes + state.snapshot_bytes);
+        self.archive.allow(spare_bytes.min(free_bytes) / 2);
+        // Between two measurements, the queue may have grown a little beyond the budget.
+        let ends_shortage = spare_bytes == 0
+            && with.needed_bytes(state) <= with.total_bytes + self.reserve_bytes / 2;
+        let is_tight = without.step(state, 0) >= Step::Tight;
+        if archive_bytes > SMALL_ARCHIVE_BYTES && (ends_shortage || is_tight) {
+            self.archive.clear();
+        }
+    }
+
+    fn measured(&self) -> MutexGuard<'_, Option<Measured>> {
+        self.measured.lock().expect("nothing panics while the measurement is locked")
     }
 }
 
-/// Checks the disk repeatedly until the future is dropped. Logs each change once.
-pub(super) async fn watch(disk: Arc<Disk>, replica: Replica<Machine>) {
+/// Measures the disk repeatedly until the future is dropped. Logs each change once.
+pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
+    let disk = health.disk();
     if disk.reserve_bytes == 0 {
         return;
     }
-    let (mut lacked, mut was_readable) = (false, true);
+    let (mut was_short, mut was_readable) = (false, true);
     loop {
-        let looked = disk.look(replica.snapshot_bytes()).await;
+        disk.is_stalled.store(replica.is_stalled(), Ordering::Relaxed);
+        let looked = disk.look().await;
         if let Err(error) = &looked
             && was_readable
         {
             tracing::warn!(%error, "cannot read how much space the disk has");
         }
         was_readable = looked.is_ok();
-        match disk.lack() {
-            Some(lack) if !lacked => tracing::warn!("the disk is nearly full: {lack}"),
-            None if lacked => tracing::info!("the disk has enough space again"),
-            Some(_) | None => {}
+        health.draw_up_budget();
+        disk.keep_archive_out(health.footprint());
+        let step = health.own_disk_step();
+        if disk.room().is_some_and(|room| room.lacks_files.is_some()) {
+            replica.want_room();
         }
-        lacked = disk.lack().is_some();
-        sleep(LOOK_EVERY).await;
+        match (was_short, step >= Step::Short) {
+            (false, true) => {
+                let (free_bytes, wanted_bytes) = (disk.free_bytes(), health.own().wanted_bytes);
+                tracing::warn!(free_bytes, wanted_bytes, "the disk is nearly full");
+            }
+            (true, false) => tracing::info!("the disk has enough space again"),
+            _ => {}
+        }
+        was_short = step >= Step::Short;
+        sleep(if step == Step::Roomy { LOOK_EVERY } else { LOOK_CLOSELY_EVERY }).await;
     }
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use super::*;
+mod tests {
+    use raft::disk::OsDisk;
 
-    /// A disk with this much free space; `None`: a disk that doesn't answer.
+    use super::*;
+    use crate::node::{ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, NoArchive};
+    use crate::queue::{JobId, JobView};
+
+    const MB: u64 = 1 << 20;
+
+    /// A disk with this much free space and so many free inodes; `None`: a disk that doesn't answer.
     #[derive(Debug)]
-    pub(crate) struct Fixed(pub(crate) Option<u64>);
+    struct Fixed(Mutex<Option<(u64, u64)>>);
 
     impl Space for Fixed {
         fn free_bytes(&self, _: &Path) -> io::Result<u64> {
-            self.0.ok_or_else(|| io::ErrorKind::TimedOut.into())
+            self.0.lock().unwrap().map(|free| free.0).ok_or(io::ErrorKind::TimedOut.into())
         }
+
+        fn free_inodes(&self, _: &Path) -> Option<u64> {
+            self.0.lock().unwrap().map(|free| free.1)
+        }
+    }
+
+    /// An archive of 100 MB that remembers how much it may write, and whether it was deleted.
+    #[derive(Debug, Default)]
+    struct Told(Mutex<(u64, bool)>);
+
+    impl Archive for Told {
+        fn offer(&self, _: Vec<DepartedJob>) {}
+
+        fn find(&self, id: &JobId) -> Result<Option<JobView>, ArchiveUnavailable> {
+            NoArchive.find(id)
+        }
+
+        fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable> {
+            NoArchive.history(wanted)
+        }
+
+        fn status(&self) -> ArchiveStatus {
+            NoArchive.status()
+        }
+
+        fn disk_bytes(&self) -> u64 {
+            100 * MB
+        }
+
+        fn allow(&self, bytes: u64) {
+            *self.0.lock().unwrap() = (bytes / MB, false);
+        }
+
+        fn clear(&self) {
+            self.0.lock().unwrap().1 = true;
+        }
+    }
+
+    fn disk(space: &Arc<Fixed>, archive: Arc<dyn Archive>) -> Arc<Disk> {
+        Disk::new((Arc::new(OsDisk), Arc::clone(space) as _), Path::new("/d"), archive, 100 * MB, 9)
+            .0
     }
 
     #[tokio::test]
     async fn a_look_that_fails_keeps_what_was_known() {
-        let silent = Disk::new(Arc::new(Fixed(None)), Path::new("/d"), 100);
-        silent.free_bytes.store(5, Ordering::Relaxed);
-        assert!(silent.look(0).await.is_err());
-        assert_eq!(silent.lack(), Some(Lack { free_bytes: 5, wanted_bytes: 100 }));
+        let space = Arc::new(Fixed(Mutex::new(Some((5, INODES_MIN - 1)))));
+        let disk = disk(&space, Arc::new(NoArchive));
+        assert_eq!(disk.room(), None);
+        disk.look().await.unwrap();
+        *space.0.lock().unwrap() = None;
+        assert!(disk.look().await.is_err());
+        let room = disk.room().unwrap();
+        assert_eq!((room.free_bytes, room.lacks_files), (5, Some(Files::Inodes)));
+    }
+
+    #[tokio::test]
+    async fn the_archive_is_deleted_only_if_that_ends_the_shortage_or_the_disk_is_tight() {
+        let (space, archive) =
+            (Fixed(Mutex::new(Some((1500 * MB, 999)))), Arc::new(Told::default()));
+        let disk = disk(&Arc::new(space), Arc::clone(&archive) as _);
+        disk.look().await.unwrap();
+        let told = |payload_mb: u64| {
+            disk.keep_archive_out(Footprint { snapshot_bytes: 0, payload_bytes: payload_mb * MB });
+            *archive.0.lock().unwrap()
+        };
+        let expected = [(650, false), (1, false), (0, true), (0, false), (0, true)];
+        assert_eq!([0, 649, 651, 1000, 1460].map(told), expected);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Checks how much memory this node uses, so that no producer fills it until the system kills the process. A cluster holds only
 //! what its smallest voter holds: a voter that is short of memory tells the others, and all refuse new jobs meanwhile. Claims
-//! and the calls of holders continue, because they empty the queue. Results and other long texts are refused a little later.
+//! and the calls of holders continue, because they empty the queue. Later steps are those of the disk (`budget.rs`).
 
 use std::{
     fmt, fs, io,
@@ -38,6 +38,8 @@ const PART: u64 = 70;
 const SEVERE: u64 = 121;
 /// Long results are also refused when less than this is left up to the limit: so much may be on its way into the log.
 const IN_FLIGHT_BYTES: u64 = 128 << 20;
+/// Claims are refused when less than this is left up to the limit, or a 16th of the limit if that is more.
+const SPENT_BYTES: u64 = 40 << 20;
 /// A process uses about this much more than its jobs weigh.
 const BESIDE_JOBS_BYTES: u64 = 200 << 20;
 /// The machine should have this much available memory, or a twentieth of its memory if that is less.
@@ -97,14 +99,17 @@ fn limit_of(groups: &str, root: &Path) -> Option<u64> {
     let limits = groups.lines().flat_map(|line| {
         let mut fields = line.splitn(3, ':').skip(1);
         let (kinds, group) = (fields.next().unwrap_or(""), fields.next().unwrap_or("/"));
-        let (root, file) = match kinds {
-            "" => (root.to_owned(), "memory.max"),
-            _ => (root.join("memory"), "memory.limit_in_bytes"),
+        // Above `memory.high`, the system slows the process down to a crawl.
+        let (root, files): (_, &[&str]) = match kinds {
+            "" => (root.to_owned(), &["memory.max", "memory.high"]),
+            _ => (root.join("memory"), &["memory.limit_in_bytes"]),
         };
         let is_of_memory = kinds.is_empty() || kinds.split(',').any(|kind| kind == "memory");
         let above = Path::new(group).ancestors().filter(move |_| is_of_memory);
-        let path = move |group: &Path| Some(root.join(group.strip_prefix("/").ok()?).join(file));
-        above.filter_map(path).collect::<Vec<_>>()
+        let folders = above.filter_map(|group| Some(root.join(group.strip_prefix("/").ok()?)));
+        folders
+            .flat_map(|folder| files.iter().map(move |file| folder.join(file)))
+            .collect::<Vec<_>>()
     });
     // A group without a limit has the text `max` or a number that no machine reaches.
     limits.filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok()).min()
@@ -128,6 +133,7 @@ struct Known {
     /// `None` before the first check.
     use_now: Option<MemoryUse>,
     lack: Option<MemoryLack>,
+    is_spent: bool,
 }
 
 /// The memory that a node uses, and how much it may use before new jobs are refused.
@@ -160,9 +166,15 @@ impl Memory {
         self.lock().lack
     }
 
-    /// Notes that new jobs of this size are on their way into the state.
-    pub(crate) fn note_added(&self, bytes: usize) {
-        let added_bytes = self.added_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    /// Whether the system is about to end this process for lack of memory. That depends on its real limit, not on the setting, so
+    /// a backlog above the setting is worked off.
+    pub(super) fn is_spent(&self) -> bool {
+        self.lock().is_spent
+    }
+
+    /// Notes that this many bytes are on their way into the state.
+    pub(crate) fn note_added(&self, bytes: u64) {
+        let added_bytes = self.added_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if added_bytes >= LOOK_AFTER_BYTES {
             self.added_bytes.store(0, Ordering::Relaxed);
             self.look_now.notify_one();
@@ -191,6 +203,8 @@ impl Memory {
             limit_bytes.saturating_sub(IN_FLIGHT_BYTES).min(max_bytes / 100 * SEVERE);
         let is_severe = used_bytes >= severe_bytes;
         known.lack = lack(used_bytes, max_bytes, &now, was_short, is_severe);
+        known.is_spent =
+            used_bytes >= limit_bytes.saturating_sub(SPENT_BYTES.max(limit_bytes / 16));
         Ok(())
     }
 
@@ -326,6 +340,16 @@ mod tests {
     }
 
     #[test]
+    fn only_the_real_limit_stops_claims() {
+        let is_spent = |process_mb| {
+            let memory = memory(process_mb, 4000, Some(100 * MB));
+            degree(&memory, 5000);
+            memory.is_spent()
+        };
+        assert_eq!([937, 938].map(is_spent), [false, true]);
+    }
+
+    #[test]
     fn memory_that_a_purge_freed_counts_as_room() {
         let full = memory(900, 4000, None);
         assert_eq!(degree(&full, 700), Some(Severe));
@@ -353,6 +377,8 @@ mod tests {
         write("a/b/memory.max", "max\n");
         write("a/memory.max", "500\n");
         assert_eq!(limit("0::/a/b\n"), Some(500));
+        write("a/b/memory.high", "450\n");
+        assert_eq!(limit("0::/a/b\n"), Some(450));
         write("memory/memory.limit_in_bytes", "9223372036854771712\n");
         write("memory/c/memory.limit_in_bytes", "400\n");
         let groups = "5:cpu,cpuacct:/x\n4:memory:/c/of-the-host\n0::/\n";

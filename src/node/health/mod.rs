@@ -1,17 +1,20 @@
-//! The health of this node and of the other voters: their disks, memory, gossip and wall clocks, whether they keep up, the
-//! versions of the log that their builds know, and who calls unprotected. This part only looks: the leader acts on it.
+//! The health of this node and of the other voters: their disks, payloads, memory, gossip and wall clocks, whether they keep up, the
+//! versions of the log that their builds know, and who calls unprotected. This part never changes the queue: the leader acts on it.
 
+mod budget;
 mod disk;
 mod gossip;
 mod lagging;
 mod memory;
 mod open_callers;
+mod payloads;
 mod slow_disk;
 mod upgrade;
 mod voters;
 mod wall_clock;
 
-pub(crate) use disk::{Disk, Lack};
+pub(crate) use budget::Step;
+pub(crate) use disk::Disk;
 pub use disk::{FileSystem, Space};
 pub(crate) use gossip::{GossipFaults, GossipWatch};
 pub use lagging::LaggingVoter;
@@ -19,10 +22,8 @@ pub(crate) use lagging::LaggingVoters;
 pub(crate) use memory::Memory;
 pub use memory::{MachineMemory, MemoryMeter, MemoryNow, MemoryUse};
 pub(crate) use open_callers::OpenCallers;
+pub(crate) use payloads::{NoCopy, Payloads};
 pub use upgrade::LogVersion;
 pub(crate) use upgrade::Upgrade;
 pub(crate) use voters::Health;
 pub use wall_clock::WallClock;
-
-#[cfg(test)]
-pub(crate) use disk::tests::Fixed;

@@ -1,37 +1,44 @@
 //! The health of the voters: whether they answer, and what each reports about its disk and clock. Every node asks them,
-//! so that every node can say which voter is in trouble. A leader whose disk is nearly full chooses its successor by
-//! this.
-//!
-//! Like gossip, this is only advice: no promise depends on it.
+//! so that every node can say which voter is in trouble, and a new leader knows the disk budget at once. A leader whose disk is
+//! nearly full chooses its successor by this.
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
 use raft::{Peer, PeerId};
 use tokio::{
     sync::{Notify, watch},
+    task::JoinSet,
     time::{Instant, sleep, timeout_at},
 };
 
 use super::{
+    budget::{Budget, Step},
     disk::{self, Disk},
     memory::{self, Memory},
     slow_disk,
     wall_clock::{self, WallClock, WallClocks},
 };
 use crate::node::{
-    peers::{MemoryDegree, MemoryLack, NoAnswer, Peers, Request, Response, VoterHealth},
+    peers::{
+        DiskRoom, MemoryDegree, MemoryLack, NoAnswer, Peers, Request, Response, VoterHealth,
+        VoterRoom,
+    },
     shared::Shared,
+    state::{Footprint, Observers},
 };
 
 /// How often to ask the other voters, and how long each may take to answer.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
-/// The time after which a node that didn't know the question is asked again. It may have been upgraded.
-const ASK_AGAIN: Duration = Duration::from_mins(1);
+/// The time after which a node that didn't know the question is asked again. It may have been upgraded, or was still opening.
+const ASK_AGAIN: Duration = Duration::from_secs(3);
 
 /// A voter that hasn't answered for this long is in trouble.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -46,7 +53,9 @@ pub(crate) struct Known {
     heard_at: Instant,
     /// The voter's last report. Once the voter has fallen silent, the report no longer counts.
     pub(crate) said: Option<VoterHealth>,
-    /// The time at which the voter said that it doesn't know the question.
+    /// The same for its room.
+    pub(crate) room: VoterRoom,
+    /// The time at which the voter said that it doesn't know [`Request::Room`]. Its build is older, and is asked for less.
     declined_at: Option<Instant>,
     /// How far the voter's wall clock is ahead of this node's, ms.
     pub(crate) clock_ms: Option<i64>,
@@ -54,7 +63,13 @@ pub(crate) struct Known {
 
 impl Known {
     fn new(now: Instant) -> Self {
-        Self { heard_at: now, said: None, declined_at: None, clock_ms: None }
+        Self {
+            heard_at: now,
+            said: None,
+            room: VoterRoom::default(),
+            declined_at: None,
+            clock_ms: None,
+        }
     }
 
     /// The voter's last report, unless the voter has been silent for too long.
@@ -72,15 +87,35 @@ impl Known {
         self.says().filter(|said| !said.is_aside)?.has_room()
     }
 
-    fn is_to_be_asked(&self) -> bool {
-        self.declined_at.is_none_or(|at| at.elapsed() >= ASK_AGAIN)
+    fn question(&self) -> Request {
+        let is_older = self.declined_at.is_some_and(|at| at.elapsed() < ASK_AGAIN);
+        if is_older { Request::Health } else { Request::Room }
     }
 
-    /// Notes an answer; `None` means that the voter doesn't know the question.
-    fn hear(&mut self, said: Option<VoterHealth>, now: Instant) {
+    /// Notes an answer. An older build says only how much is free, so its own files are taken to be those of `state`.
+    fn hear(&mut self, answer: Option<&Response>, state: Footprint, now: Instant) {
         self.heard_at = now;
-        self.declined_at = said.is_none().then_some(now);
-        self.said = said;
+        (self.said, self.room) = match answer {
+            Some(Response::Room(health, room)) => (Some(*health), *room),
+            Some(Response::Health(health)) => {
+                let disk = health.free_bytes.map(|free_bytes| DiskRoom {
+                    free_bytes,
+                    total_bytes: free_bytes + state.snapshot_bytes + state.payload_bytes,
+                    reserve_bytes: health.wanted_bytes,
+                    ..DiskRoom::default()
+                });
+                (Some(*health), VoterRoom { disk, is_memory_spent: false })
+            }
+            _ if self.question() == Request::Room => {
+                self.declined_at = Some(now);
+                return;
+            }
+            // A node that is still opening declines everything, so it may know the first question after all.
+            _ => {
+                self.declined_at = None;
+                (None, VoterRoom::default())
+            }
+        };
     }
 }
 
@@ -88,8 +123,13 @@ impl Known {
 #[derive(Debug)]
 pub(crate) struct Health {
     pub(super) peers: Peers,
+    observers: Arc<Observers>,
     disk: Arc<Disk>,
+    /// The disks that limit the queue, as of the last measurements and reports.
+    budget: Mutex<Budget>,
     memory: Memory,
+    /// Whether another voter reports [`VoterRoom::is_memory_spent`].
+    is_memory_spent: AtomicBool,
     wall_clock: watch::Sender<WallClock>,
     /// How far each other voter's clock was ahead of this node's in the last comparison, ms; `None` if it wasn't heard.
     compared: watch::Sender<Vec<Option<i64>>>,
@@ -102,11 +142,14 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub(crate) fn new(peers: Peers, disk: Arc<Disk>, memory: Memory) -> Self {
+    pub(crate) fn new(shared: &Shared, disk: Arc<Disk>, memory: Memory) -> Self {
         Self {
-            peers,
+            peers: shared.peers.clone(),
+            observers: Arc::clone(&shared.observers),
             disk,
+            budget: Mutex::default(),
             memory,
+            is_memory_spent: AtomicBool::default(),
             wall_clock: watch::Sender::default(),
             compared: watch::Sender::default(),
             clock_wanted: Notify::new(),
@@ -118,8 +161,9 @@ impl Health {
 
     /// Starts to watch the disk, the clock and the other voters.
     pub(crate) fn start(self: &Arc<Self>, shared: &Shared) {
-        let (lifecycle, disk) = (&shared.lifecycle, Arc::clone(&self.disk));
-        lifecycle.spawn_until_stopped(disk::watch(disk, shared.replica.clone()));
+        let lifecycle = &shared.lifecycle;
+        self.draw_up_budget();
+        lifecycle.spawn_until_stopped(disk::watch(Arc::clone(self), shared.replica.clone()));
         lifecycle.spawn_until_stopped(WallClocks::new(shared, Arc::clone(self)).watch());
         lifecycle.spawn_until_stopped(watch(Arc::clone(self)));
         let replica = shared.replica.clone();
@@ -142,10 +186,68 @@ impl Health {
         let wall_clock = self.wall_clock();
         VoterHealth {
             free_bytes: self.disk.free_bytes(),
-            wanted_bytes: self.disk.wanted_bytes(),
+            wanted_bytes: self.disk.room().map_or(0, |room| room.wanted_bytes(self.footprint())),
             ahead_ms: wall_clock.ahead_ms,
             is_aside: wall_clock.is_aside,
         }
+    }
+
+    /// The room that this node reports about itself.
+    pub(crate) fn own_room(&self) -> VoterRoom {
+        VoterRoom { disk: self.disk.room(), is_memory_spent: self.memory.is_spent() }
+    }
+
+    /// The room that the queue takes on a disk.
+    pub(crate) fn footprint(&self) -> Footprint {
+        self.observers.footprint()
+    }
+
+    /// How short this node's own disk is.
+    pub(crate) fn own_disk_step(&self) -> Step {
+        self.disk.room().map_or(Step::Roomy, |room| room.step(self.footprint(), 0))
+    }
+
+    /// How short the shortest disk that counts is, with `more_bytes` on their way into the state.
+    pub(crate) fn disk_step(&self, more_bytes: u64) -> Step {
+        self.budget().step(self.footprint(), more_bytes)
+    }
+
+    /// The voters whose disks make the cluster refuse new jobs, the shortest last.
+    pub(crate) fn short_of_disk(&self) -> Vec<(Peer, DiskRoom)> {
+        self.budget().short(self.footprint())
+    }
+
+    /// Whether others have filled this node's disk, and it isn't known yet that no other voter can lead instead.
+    pub(crate) fn may_hand_over_for_disk(&self) -> bool {
+        !self.disk.is_refusing() && self.disk.room().is_some_and(|room| room.is_crowded())
+    }
+
+    /// Whether another voter can't follow for lack of disk.
+    pub(crate) fn knows_stalled_voter(&self) -> bool {
+        let is_stalled = |known: &Known| known.room.disk.is_some_and(|disk| disk.is_stalled);
+        self.lock().values().any(|known| !known.is_silent() && is_stalled(known))
+    }
+
+    /// Chooses the disks that limit the queue anew.
+    pub(crate) fn draw_up_budget(&self) {
+        let ((me, voters), leader) = (self.peers.me_and_voters(), self.peers.leader());
+        let (count, mut is_memory_spent) = (voters.len(), false);
+        let answering = voters.into_iter().filter_map(|voter| {
+            let room = match self.of(voter.id) {
+                _ if voter.id == me => VoterRoom { disk: self.disk.room(), is_memory_spent: false },
+                Some(known) if known.is_silent() => return None,
+                known => known.map(|known| known.room).unwrap_or_default(),
+            };
+            is_memory_spent |= room.is_memory_spent;
+            Some((voter, room.disk))
+        });
+        let budget = Budget::of(answering.collect(), count, leader.as_ref());
+        *self.budget() = budget;
+        self.is_memory_spent.store(is_memory_spent, Ordering::Relaxed);
+    }
+
+    fn budget(&self) -> MutexGuard<'_, Budget> {
+        self.budget.lock().expect("nothing panics while the budget is locked")
     }
 
     /// The difference between this node's wall clock and the voters' clocks.
@@ -218,26 +320,27 @@ impl Health {
 
     /// Asks every other voter about its health.
     pub(crate) async fn ask_voters(&self) {
-        let mut others = self.peers.voters();
-        let now = Instant::now();
+        let (others, now) = (self.peers.voters(), Instant::now());
+        let mut asked = JoinSet::new();
         {
             let mut known = self.lock();
             known.retain(|id, _| others.iter().any(|peer| peer.id == *id));
-            others.retain(|peer| {
-                known.entry(peer.id).or_insert_with(|| Known::new(now)).is_to_be_asked()
-            });
-        }
-        let mut asked = self.peers.ask_each(others, &Request::Health.encode(), ANSWER_WITHIN);
-        while let Some(Ok((peer, answer))) = asked.join_next().await {
-            let said = match answer {
-                Ok(Response::Health(health)) => Some(health),
-                Ok(_) | Err(NoAnswer::Unreadable(_)) => None,
-                Err(NoAnswer::Unreachable | NoAnswer::Lost) => continue,
-            };
-            if let Some(known) = self.lock().get_mut(&peer.id) {
-                known.hear(said, Instant::now());
+            for peer in others {
+                let question = known.entry(peer.id).or_insert_with(|| Known::new(now)).question();
+                let peers = self.peers.clone();
+                asked.spawn(async move {
+                    (peer.id, peers.ask(&peer, question.encode(), ANSWER_WITHIN).await)
+                });
             }
         }
+        while let Some(Ok((id, answer))) = asked.join_next().await {
+            if !matches!(answer, Err(NoAnswer::Unreachable | NoAnswer::Lost))
+                && let Some(known) = self.lock().get_mut(&id)
+            {
+                known.hear(answer.ok().as_ref(), self.footprint(), Instant::now());
+            }
+        }
+        self.draw_up_budget();
     }
 
     /// Notes that a voter's disk takes this long to sync the log.
@@ -266,9 +369,19 @@ impl Health {
         lacks.extend(lack.map(|lack| (node, (Instant::now(), lack))));
     }
 
-    /// How short of memory the voter with the least room is; `None` if all have enough.
-    pub(crate) fn needs_memory(&self) -> Option<MemoryDegree> {
-        self.memory_lacks_of(MemoryDegree::Nearly).iter().map(|(_, lack)| lack.degree).max()
+    /// How short of memory the voter with the least room is.
+    pub(crate) fn memory_step(&self) -> Step {
+        let lacks = self.memory_lacks_of(MemoryDegree::Nearly);
+        match lacks.iter().map(|(_, lack)| lack.degree).max() {
+            None => Step::Roomy,
+            Some(MemoryDegree::Nearly) => Step::Nearly,
+            Some(MemoryDegree::Short) => Step::Short,
+            Some(MemoryDegree::Severe) => {
+                let is_spent =
+                    self.memory.is_spent() || self.is_memory_spent.load(Ordering::Relaxed);
+                if is_spent { Step::Spent } else { Step::Tight }
+            }
+        }
     }
 
     /// The voters that are short of memory, this node included.
@@ -327,12 +440,19 @@ mod tests {
     }
 
     #[test]
-    fn an_older_build_is_not_asked_again_at_once() {
-        let mut known = Known::new(Instant::now());
-        assert!(known.is_to_be_asked());
-        known.hear(None, Instant::now());
-        assert!(!known.is_to_be_asked());
-        known.hear(Some(VoterHealth::default()), Instant::now());
-        assert!(known.is_to_be_asked());
+    fn an_older_build_is_asked_what_it_knows() {
+        let (mut known, now) = (Known::new(Instant::now()), Instant::now());
+        let state = Footprint { snapshot_bytes: 1, payload_bytes: 20 };
+        assert_eq!(known.question(), Request::Room);
+        known.hear(Some(&Response::Declined), state, now);
+        assert_eq!(known.question(), Request::Health);
+        let health = VoterHealth { free_bytes: Some(300), ..VoterHealth::default() };
+        known.hear(Some(&Response::Health(health)), state, now);
+        assert_eq!(
+            (known.question(), known.room.disk.unwrap().total_bytes),
+            (Request::Health, 321)
+        );
+        known.hear(Some(&Response::Declined), state, now);
+        assert_eq!((known.question(), known.room.disk), (Request::Room, None));
     }
 }

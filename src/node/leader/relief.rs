@@ -6,14 +6,13 @@ use std::{
     time::Duration,
 };
 
-use raft::Replica;
 use tokio::{
     sync::Mutex as AsyncMutex,
     time::{Instant, sleep},
 };
 
 use super::hand_over::{HandOver, TRY_PATIENCE};
-use crate::node::{health::Health, shared::Shared, state::Machine};
+use crate::node::health::{Health, Step};
 
 /// How often a leader checks its disk.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -25,7 +24,6 @@ const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
 /// ends the term.
 #[derive(Debug)]
 pub(in crate::node) struct Relief {
-    replica: Replica<Machine>,
     health: Arc<Health>,
     hand_over: HandOver,
     /// The last time that a full disk was the reason.
@@ -35,13 +33,8 @@ pub(in crate::node) struct Relief {
 }
 
 impl Relief {
-    pub(in crate::node) fn new(
-        shared: &Shared,
-        health: &Arc<Health>,
-        hand_over: &HandOver,
-    ) -> Self {
+    pub(in crate::node) fn new(health: &Arc<Health>, hand_over: &HandOver) -> Self {
         Self {
-            replica: shared.replica.clone(),
             health: Arc::clone(health),
             hand_over: hand_over.clone(),
             tried_at: Mutex::default(),
@@ -54,9 +47,8 @@ impl Relief {
     pub(super) async fn watch_disk(self: Arc<Self>) {
         let disk = self.health.disk();
         loop {
-            // `Health` logs a disk that can't be read.
-            drop(disk.look(self.replica.snapshot_bytes()).await);
-            if disk.lack().is_some() {
+            self.health.draw_up_budget();
+            if self.health.own_disk_step() >= Step::Short {
                 self.find_disk_space().await;
             } else {
                 disk.refuse(false);

@@ -1,5 +1,5 @@
-//! Removes finished jobs before the end of their retention while a voter is nearly short of memory or the leader's disk is nearly
-//! full, so that the cluster needn't refuse new jobs.
+//! Removes finished jobs before the end of their retention while a voter is nearly short of memory or disk,
+//! so that the cluster needn't refuse new jobs.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,8 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     node::{
-        health::Health,
-        peers::MemoryDegree,
+        health::{Health, Step},
         request::{Requests, Work},
         shared::Shared,
         state::Machine,
@@ -53,12 +52,21 @@ impl Room {
 
     /// Removes some jobs if a voter needs that. Returns `false` if nothing was removed.
     async fn has_removed(&self) -> bool {
-        let degree = self.health.needs_memory();
-        if degree.is_none() && self.health.disk().lack().is_none() {
+        if self.health.knows_stalled_voter() {
+            // That voter can't work through the log, but it may have room for a snapshot of the state as it is now.
+            self.replica.want_room();
+        }
+        let disk = if self.health.may_hand_over_for_disk() {
+            Step::Roomy
+        } else {
+            self.health.disk_step(0)
+        };
+        let step = disk.max(self.health.memory_step());
+        if step == Step::Roomy {
             return false;
         }
-        // Callers may still wait for results. These only go when the cluster refuses new jobs otherwise. They take no disk space.
-        let with_results = degree >= Some(MemoryDegree::Short);
+        // Callers may still wait for results. These only go when the cluster refuses new jobs otherwise.
+        let with_results = step >= Step::Short;
         let command = &Command::MakeRoom(MakeRoom { most: JOBS_MAX, with_results });
         if self.replica.look(|machine| machine.state().version()) < command.since() {
             return false;

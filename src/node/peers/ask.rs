@@ -85,6 +85,11 @@ impl Peers {
         (status.me.id, status.voters.clone())
     }
 
+    /// The leader, if this node knows one.
+    pub(crate) fn leader(&self) -> Option<Peer> {
+        self.replica.status().borrow().leader.clone()
+    }
+
     /// The other voters and learners.
     pub(crate) fn all(&self) -> Vec<Peer> {
         let status = self.replica.status().borrow().clone();

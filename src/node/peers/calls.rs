@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Asker, Cause, Contact, ForwardedClaim, ForwardedClaimWith, Hearing, MemoryLack, OpenTo,
-    Readiness, Setback, Settlement, Verdict, VoterHealth, Withdrawal,
+    PayloadCopy, Readiness, Setback, Settlement, Verdict, VoterHealth, VoterRoom, Withdrawal,
 };
 use crate::{
     node::basics::codec::{self, CodecError, GROUP},
-    queue::{Outcome, WorkerId},
+    queue::{Outcome, StoredPayload, WorkerId},
 };
 
 /// The version of the layout of requests and responses.
@@ -101,6 +101,10 @@ pub(crate) enum Request {
     Callers,
     /// Requests the receiver's contact with the other voters.
     Contact,
+    /// Like [`Request::Health`], with the receiver's room.
+    Room,
+    /// Requests the receiver's copy of a payload, because the sender's is damaged.
+    Payload(StoredPayload),
 }
 
 /// The commands of one caller.
@@ -162,6 +166,10 @@ pub(crate) enum Response {
     Callers(OpenTo),
     /// The answer to [`Request::Contact`].
     Contact(Contact),
+    /// The answer to [`Request::Room`].
+    Room(VoterHealth, VoterRoom),
+    /// The answer to [`Request::Payload`].
+    Payload(PayloadCopy),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, fmt, net::IpAddr};
 
+use bytes::Bytes;
 use raft::Suspicion;
 use serde::{Deserialize, Serialize};
 
@@ -32,7 +33,7 @@ pub(crate) enum Setback {
     },
     /// Possibly proposed: the request may be applied now or later. Repeating it is safe.
     Unknown,
-    /// Certainly not proposed: the leader's disk is (nearly) full.
+    /// Certainly not proposed: a voter's disk is (nearly) full.
     DiskFull,
 }
 
@@ -219,6 +220,50 @@ impl VoterHealth {
         let ample_bytes = self.wanted_bytes.saturating_add(self.wanted_bytes / 4);
         (free_bytes >= ample_bytes).then_some(true)
     }
+}
+
+/// The room that a voter reports about itself.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct VoterRoom {
+    /// Its disk; `None` if the voter doesn't check.
+    pub(crate) disk: Option<DiskRoom>,
+    /// Whether the system is about to end the voter for lack of memory.
+    pub(crate) is_memory_spent: bool,
+}
+
+/// The room on a voter's disk. `health/budget.rs` says what follows from it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DiskRoom {
+    /// The free space, bytes.
+    pub(crate) free_bytes: u64,
+    /// The free space and the voter's own files, bytes.
+    pub(crate) total_bytes: u64,
+    /// The voter's `disk_reserve_bytes`.
+    pub(crate) reserve_bytes: u64,
+    /// What the voter lacks for more files, if anything.
+    pub(crate) lacks_files: Option<Files>,
+    /// Whether the voter can't follow the leader, because its disk has no room for the changes that it has missed.
+    pub(crate) is_stalled: bool,
+}
+
+/// What a file needs beside space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Files {
+    /// An inode of the file system.
+    Inodes,
+    /// A file descriptor of the process.
+    Descriptors,
+}
+
+/// A voter's copy of a payload.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum PayloadCopy {
+    /// The bytes.
+    Here(Bytes),
+    /// The voter has applied the payload's revision, and its bytes are wrong or gone.
+    Lacking,
+    /// The voter hasn't got that far, or its disk failed in another way.
+    Unknown,
 }
 
 /// A node's shortage of memory.

@@ -11,7 +11,8 @@ pub(crate) use calls::{Request, Response, Submitted};
 pub(crate) use inbox::{Answer, Inbox};
 pub use messages::{Asker, Cause, Contact, MEMORY_RETRY_AFTER_MS, OpenCaller, PeerProgress};
 pub(crate) use messages::{
-    ForwardedClaim, ForwardedClaimWith, Heard, Hearing, MemoryDegree, MemoryLack, OpenTo,
-    Readiness, Setback, Settlement, Verdict, VoterHealth, Withdrawal,
+    DiskRoom, Files, ForwardedClaim, ForwardedClaimWith, Heard, Hearing, MemoryDegree, MemoryLack,
+    OpenTo, PayloadCopy, Readiness, Setback, Settlement, Verdict, VoterHealth, VoterRoom,
+    Withdrawal,
 };
 pub use tls_net::TlsNet;

@@ -2,14 +2,10 @@
 
 use raft::{Obstacle, Peer, Role};
 
+use super::Shortage;
 use super::troubles::words::count;
 use crate::{
-    node::{
-        health::{Lack, WallClock},
-        parts::Node,
-        peers::MemoryLack,
-        routing::LeaderChange,
-    },
+    node::{health::WallClock, parts::Node, peers::MemoryLack, routing::LeaderChange},
     queue::Rev,
 };
 
@@ -71,7 +67,7 @@ impl Status {
             bootstrapped(&raft, replica.namesake().as_ref(), replica.obstacle()),
             leader_known(&raft),
             caught_up(&raft, node.routing.has_caught_up(), is_whole),
-            disk(&raft, node.health.disk().lack()),
+            disk(&raft, Shortage::of_own(node, &raft.me.label).as_ref()),
             memory(node.health.memory().lack()),
             wall_clock(node.health.wall_clock()),
         ];
@@ -167,7 +163,7 @@ fn caught_up(raft: &raft::Status, has_caught_up: bool, is_whole: bool) -> Check 
     Check { name: "caught_up", is_ok: is_whole && has_caught_up && lag <= LAG_MAX, detail }
 }
 
-fn disk(raft: &raft::Status, lack: Option<Lack>) -> Check {
+fn disk(raft: &raft::Status, lack: Option<&Shortage>) -> Check {
     let detail = match (&raft.failure, lack) {
         (Some(failure), _) => failure.clone(),
         (None, Some(lack)) => lack.to_string(),

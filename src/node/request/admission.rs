@@ -37,6 +37,8 @@ pub struct Limits {
     pub listeners: usize,
     /// Past events that are kept for the event streams, at least 1.
     pub events: usize,
+    /// Open files of the log, of snapshots and of payloads. A node with this many refuses new jobs.
+    pub open_files: u64,
 }
 
 impl Default for Limits {
@@ -50,6 +52,7 @@ impl Default for Limits {
             reads: 50_000,
             listeners: 64,
             events: 4096,
+            open_files: u64::MAX,
         }
     }
 }

@@ -52,15 +52,18 @@ pub(super) fn answer_all(batch: Vec<Submission>, setback: Setback) {
     }
 }
 
-/// Returns a batch's outcomes, to each submission its own.
-pub(super) fn hand_back(batch: Vec<Submission>, outcomes: Vec<Outcome>) {
+/// Pairs each submission of a batch with its own outcomes.
+pub(super) fn with_outcomes(
+    batch: Vec<Submission>,
+    outcomes: Vec<Outcome>,
+) -> impl Iterator<Item = (Submission, Vec<Outcome>)> {
     let expected: usize = batch.iter().map(|submission| submission.work.commands.len()).sum();
     assert_eq!(outcomes.len(), expected, "an entry answers each of its commands");
     let mut outcomes = outcomes.into_iter();
-    for submission in batch {
+    batch.into_iter().map(move |submission| {
         let own = outcomes.by_ref().take(submission.work.commands.len()).collect();
-        submission.answer(Ok(own));
-    }
+        (submission, own)
+    })
 }
 
 /// The waiting submissions, by lane.
@@ -104,7 +107,8 @@ impl Waiting {
         for lane in &mut self.lanes {
             while let Some(next) = lane.front() {
                 let is_dead = next.deadline <= now || next.reply.is_closed();
-                let has_room = load.has_room(next.work.steps, next.work.bytes) && adds < adds_max;
+                let bytes = next.work.bytes + next.work.copied_bytes;
+                let has_room = load.has_room(next.work.steps, bytes) && adds < adds_max;
                 if !is_dead && !batch.is_empty() && !has_room {
                     return batch;
                 }
@@ -118,7 +122,7 @@ impl Waiting {
                     continue;
                 }
                 load.steps += next.work.steps;
-                load.bytes += next.work.bytes;
+                load.bytes += bytes;
                 next.was_taken.store(true, Ordering::Relaxed);
                 batch.push(next);
             }

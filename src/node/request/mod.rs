@@ -2,16 +2,19 @@
 //! the request's deadline.
 //!
 //! ```text
-//!   submit ─▶ Admission ─▶ Requests ── this node leads ──▶ Batcher ─▶ Proposer ── one entry ──▶ raft
+//!   submit ─▶ Admission ─▶ Requests ── this node leads ──▶ Guard ─▶ Batcher ─▶ Proposer ── one entry ──▶ raft
 //!                             └────── another leads ─────▶ Batcher ─▶ forwarder ── one call ──▶ the leader
 //!   read ───▶ Reads (ReadIndex)  ───────▶ an index of the leader ─▶ this node's state
 //! ```
 
 mod admission;
+mod answering;
 mod backlog;
 mod batcher;
 mod cluster_clock;
+mod demand;
 mod forwarder;
+mod guard;
 mod proposer;
 mod reads;
 mod requests;

@@ -7,15 +7,15 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     ClusterClock, Lane,
-    batcher::{Batcher, Submission, answer_all, hand_back},
+    answering::Answering,
+    batcher::{Batcher, Submission, answer_all},
 };
 use crate::node::{
     basics::codec,
     peers::Setback,
     routing::{Route, Routing},
-    state::{Machine, granted},
+    state::Machine,
 };
-use crate::queue::{Outcome, PayloadBytes};
 
 /// How many entries may be in flight. Meanwhile the next entry fills. Two keep the log's fsync and the network
 /// busy at once, and still let entries grow under load. With four, an entry carried 21 requests instead of 38,
@@ -35,16 +35,18 @@ pub(crate) struct Proposer {
     routing: Arc<Routing>,
     cluster_clock: Arc<ClusterClock>,
     adds: Arc<Timer>,
+    answering: Answering,
 }
 
 impl Proposer {
-    pub(crate) fn new(
+    pub(super) fn new(
         replica: Replica<Machine>,
         routing: Arc<Routing>,
         cluster_clock: Arc<ClusterClock>,
         adds: Arc<Timer>,
+        answering: Answering,
     ) -> Self {
-        Self { replica, routing, cluster_clock, adds }
+        Self { replica, routing, cluster_clock, adds, answering }
     }
 
     /// Proposes batches until the future is dropped.
@@ -83,7 +85,7 @@ impl Proposer {
                 for add in batch.iter().filter(|submission| submission.work.lane == Lane::Add) {
                     self.adds.note(now - add.arrived);
                 }
-                self.answer(batch, outcomes);
+                self.answering.answer(batch, outcomes);
             }
             Err(
                 ProposeError::NotLeader { .. }
@@ -92,27 +94,6 @@ impl Proposer {
             ) => answer_all(batch, Setback::NotProposed),
             Err(ProposeError::Unknown) => answer_all(batch, Setback::Unknown),
         }
-    }
-
-    /// Answers the callers. Workers get the payloads of their jobs, which may be on the disk. The next entries don't wait for that.
-    fn answer(&self, batch: Vec<Submission>, mut outcomes: Vec<Outcome>) {
-        let has_stored = |payload: &mut PayloadBytes| payload.stored().is_some();
-        if !outcomes.iter_mut().flat_map(granted).any(has_stored) {
-            hand_back(batch, outcomes);
-            return;
-        }
-        let store = self.replica.look(|machine| Arc::clone(machine.payloads()));
-        if store.fill_recent(outcomes.iter_mut().flat_map(granted)) {
-            hand_back(batch, outcomes);
-            return;
-        }
-        tokio::spawn(async move {
-            match store.fill(outcomes.iter_mut().flat_map(granted)).await {
-                Ok(()) => hand_back(batch, outcomes),
-                // The worker repeats the claim. Another node has the payloads.
-                Err(_) => answer_all(batch, Setback::Unknown),
-            }
-        });
     }
 
     /// Returns when an entry in flight can no longer be expected to get its outcome.

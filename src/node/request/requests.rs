@@ -6,20 +6,22 @@ use raft::{Timer, Timings};
 use tokio::time::Instant;
 
 use super::{
-    ClusterClock, Lane, Limits,
+    ClusterClock, Limits,
     admission::Admission,
+    answering::Answering,
     batcher::{Batcher, Pending},
     forwarder,
+    guard::Guard,
     proposer::Proposer,
     reads::Reads,
     tries::{ATTEMPT_PATIENCE, Attempt, Pace, Tries},
-    work::{Brings, Work},
+    work::Work,
 };
 use crate::{
     node::{
         basics::{Lifecycle, OwnThreads, Phase, Reason, Unavailable},
-        health::{Disk, Health},
-        peers::{MemoryDegree, MemoryLack, Setback, Submitted},
+        health::{Health, Payloads},
+        peers::{Setback, Submitted},
         routing::{Route, Routing},
         shared::Shared,
     },
@@ -34,7 +36,7 @@ const ADD_BOUNDS_MS: [u64; 10] = [1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000, 
 pub(crate) struct Requests {
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
-    health: Arc<Health>,
+    guard: Guard,
     cluster_clock: Arc<ClusterClock>,
     admission: Arc<Admission>,
     /// Commands for this node's own log, while this node leads.
@@ -56,7 +58,7 @@ impl Requests {
         Self {
             lifecycle: shared.lifecycle.clone(),
             routing: Arc::clone(routing),
-            health: Arc::clone(health),
+            guard: Guard::new(shared.replica.clone(), Arc::clone(health)),
             cluster_clock: Arc::new(ClusterClock::new(Arc::clone(&shared.clock))),
             admission: Admission::new(limits),
             proposed: Arc::new(Batcher::shedding()),
@@ -67,11 +69,18 @@ impl Requests {
     }
 
     /// Starts the tasks that propose commands on Raft's threads, forward them to the leader, and serve reads.
-    pub(crate) fn start(&self, shared: &Shared, raft_threads: &OwnThreads) {
+    pub(crate) fn start(
+        &self,
+        shared: &Shared,
+        payloads: &Arc<Payloads>,
+        raft_threads: &OwnThreads,
+    ) {
         let (lifecycle, routing) = (&shared.lifecycle, || Arc::clone(&self.routing));
         let cluster_clock = Arc::clone(&self.cluster_clock);
         let (replica, adds) = (shared.replica.clone(), Arc::clone(&self.adds));
-        let proposer = Proposer::new(replica, routing(), cluster_clock, adds);
+        let answering =
+            Answering { payloads: Arc::clone(payloads), proposed: Arc::clone(&self.proposed) };
+        let proposer = Proposer::new(replica, routing(), cluster_clock, adds, answering);
         // The proposer runs on Raft's threads, because a message between two runtimes wakes a thread on
         // each side.
         let proposing = proposer.run(Arc::clone(&self.proposed));
@@ -112,7 +121,7 @@ impl Requests {
         let pieces: Vec<Work> =
             pieces.collect::<Result<_, _>>().map_err(Unavailable::NotApplied)?;
         for piece in &pieces {
-            self.admit_to_memory(piece).map_err(Unavailable::NotApplied)?;
+            self.check_memory(piece)?;
         }
         let mut outcomes = Vec::with_capacity(commands.len());
         for piece in pieces {
@@ -153,13 +162,12 @@ impl Requests {
             }
             pace.pause(&self.routing, &route).await;
         }
-        Err(self.give_up(tries))
+        Err(self.give_up_on(&work, tries))
     }
 
     /// Makes one attempt on this node, which leads.
     pub(crate) async fn propose(&self, work: Work, deadline: Instant) -> Attempt {
-        admit(self.health.disk(), work.lane)?;
-        self.proposed.submit(work, deadline).await
+        self.proposed.submit(self.guard.admit(work)?, deadline).await
     }
 
     /// Makes one attempt through another node, which leads.
@@ -182,25 +190,26 @@ impl Requests {
             tracing::warn!(%reason, "refused a peer's unreadable command");
             Setback::NotProposed
         })?;
-        admit(self.health.disk(), work.lane)?;
-        self.admit_to_memory(&work)?;
+        let work = self.guard.admit(work)?;
         Ok(self.proposed.enqueue(work.admit(&self.admission)?, deadline))
     }
 
-    /// Accepts commands that fill the memory of all voters only while each has enough. Every node knows the voters that are
-    /// short, and refuses its own clients. The leader refuses what other nodes don't know yet.
-    fn admit_to_memory(&self, work: &Work) -> Result<(), Reason> {
-        if work.brings == Brings::Little {
-            return Ok(());
+    /// Refuses work that a voter has no memory for.
+    pub(crate) fn check_memory(&self, work: &Work) -> Result<(), Unavailable> {
+        self.guard.check_memory(work).map_err(Unavailable::NotApplied)
+    }
+
+    /// The error for work whose deadline has passed. It may have waited for room on a disk.
+    pub(crate) fn give_up_on(&self, work: &Work, tries: Tries) -> Unavailable {
+        match self.give_up(tries) {
+            Unavailable::NotApplied(Reason::NoLeader)
+                if self.routing.route() != Route::Nowhere
+                    && self.guard.lacks_disk_for(work.refused_from) =>
+            {
+                Unavailable::NotApplied(Reason::DiskFull)
+            }
+            unavailable => unavailable,
         }
-        self.health.memory().note_added(work.bytes);
-        let short = self.health.short_of_memory();
-        let is_refused =
-            |lack: &MemoryLack| lack.degree == MemoryDegree::Severe || work.brings == Brings::Jobs;
-        if short.iter().any(|(_, lack)| is_refused(lack)) {
-            return Err(Reason::MemoryFull);
-        }
-        Ok(())
     }
 
     /// The error for a request whose deadline has passed.
@@ -220,43 +229,5 @@ impl Requests {
     pub(crate) fn close(&self) {
         self.proposed.close();
         self.forwarded.close();
-    }
-}
-
-/// Accepts claims and the calls of holders, and accepts adds only while the leader's disk has enough space. Without it,
-/// adds should be tried again, perhaps at the next leader, until it is known that no voter could take them.
-fn admit(disk: &Disk, lane: Lane) -> Result<(), Setback> {
-    match lane {
-        Lane::Add if disk.lack().is_some() => {
-            Err(if disk.is_refusing() { Setback::DiskFull } else { Setback::NotProposed })
-        }
-        Lane::Add | Lane::Holder | Lane::Claim => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use super::*;
-    use crate::node::health::Fixed;
-
-    #[tokio::test]
-    async fn only_adds_are_refused_and_only_below_the_reserve() {
-        let disk = |free| Disk::new(Arc::new(Fixed(Some(free))), Path::new("/d"), 100);
-        let low = disk(99);
-        assert_eq!(admit(&low, Lane::Add), Ok(()), "nobody has looked");
-        low.look(0).await.unwrap();
-        assert_eq!(admit(&low, Lane::Add), Err(Setback::NotProposed), "another may have room");
-        low.refuse(true);
-        assert_eq!(admit(&low, Lane::Add), Err(Setback::DiskFull));
-        assert_eq!((admit(&low, Lane::Holder), admit(&low, Lane::Claim)), (Ok(()), Ok(())));
-        let enough = disk(100);
-        enough.look(0).await.unwrap();
-        assert_eq!((admit(&enough, Lane::Add), enough.lack()), (Ok(()), None));
-        enough.refuse(true);
-        assert_eq!(admit(&enough, Lane::Add), Ok(()), "there is room");
-        enough.look(1).await.unwrap();
-        assert_eq!(admit(&enough, Lane::Add), Err(Setback::DiskFull), "the next snapshot too");
     }
 }

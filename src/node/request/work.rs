@@ -4,15 +4,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::admission::{Admission, Lane, Permit};
+use super::{
+    admission::{Admission, Lane, Permit},
+    demand,
+    guard::Charge,
+};
 use crate::{
-    node::basics::{
-        Reason,
-        codec::{self, CodecError},
+    node::{
+        basics::{
+            Reason,
+            codec::{self, CodecError},
+        },
+        health::Step,
     },
-    queue::{
-        Action, BulkAction, Claim, Command, Complete, DiscardJobs, JobChange, NewJob, RetryJobs,
-    },
+    queue::{Action, Claim, Command, DiscardJobs, NewJob, RetryJobs, ScheduleName},
 };
 
 /// The size limit of a batch, bytes. Only a batch of a single request may exceed it (guarantees, rule 9).
@@ -21,23 +26,6 @@ pub(super) const BATCH_BYTES: usize = 4 << 20;
 pub(super) const BATCH_STEPS: usize = 2_000;
 /// This many look-ups of a work type in a queue cost a claim about as much as one job.
 const LOOKS_A_STEP: usize = 50;
-
-/// A command with at most this many bytes of text, such as a result, brings little.
-const LITTLE_BYTES: usize = 4 << 10;
-
-/// About the size of a job without its payload.
-const JOB_BYTES: usize = 400;
-
-/// How much a command adds to the memory of every voter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Brings {
-    /// It frees memory, or needs little.
-    Little,
-    /// It has a long result or something like that, or adds the job of a schedule.
-    Much,
-    /// It adds jobs of a client.
-    Jobs,
-}
 
 /// Commands that travel together. They are encoded only once, so cloning is cheap.
 #[derive(Debug, Clone)]
@@ -50,8 +38,16 @@ pub(crate) struct Work {
     pub(crate) steps: usize,
     /// The lane of the least urgent command.
     pub(crate) lane: Lane,
-    /// How much the most demanding command adds to the memory.
-    pub(super) brings: Brings,
+    /// The step of a shortage from which one of the commands is refused.
+    pub(super) refused_from: Step,
+    /// Whether a command has a long error or progress, which it can do without.
+    pub(super) has_texts: bool,
+    /// The bytes that the commands give to jobs beyond their own size.
+    pub(super) copied_bytes: usize,
+    /// The schedules whose jobs the commands add, and how often. `copied_bytes` doesn't count them yet.
+    pub(super) schedules: Vec<(ScheduleName, usize)>,
+    /// Counts this work as on its way into the state, at the leader.
+    pub(super) charge: Option<Arc<Charge>>,
     /// The permit that counts this work as in progress. It belongs to the work, not to the caller, so that work in a
     /// queue still counts after its caller has gone.
     pub(super) permit: Option<Arc<Permit>>,
@@ -60,8 +56,18 @@ pub(crate) struct Work {
 impl Work {
     /// Work without commands: an entry that only advances the clock.
     pub(crate) fn tick() -> Self {
-        let (commands, lane, brings) = (Vec::new(), Lane::Holder, Brings::Little);
-        Self { commands, bytes: 0, steps: 0, lane, brings, permit: None }
+        Self {
+            commands: Vec::new(),
+            bytes: 0,
+            steps: 0,
+            lane: Lane::Holder,
+            refused_from: Step::Full,
+            has_texts: false,
+            copied_bytes: 0,
+            schedules: Vec::new(),
+            charge: None,
+            permit: None,
+        }
     }
 
     /// Work with a single command.
@@ -76,7 +82,9 @@ impl Work {
         let mut pieces: Vec<Self> = Vec::new();
         for command in commands {
             let encoded = codec::encode_command(command);
-            let has_room = |piece: &Self| piece.has_room(steps(command), encoded.len());
+            let has_room = |piece: &Self| {
+                piece.has_room(steps(command), encoded.len() + demand::copied_bytes(command))
+            };
             if !pieces.last().is_some_and(has_room) {
                 pieces.push(Self::tick());
             }
@@ -98,6 +106,18 @@ impl Work {
         Ok(work)
     }
 
+    /// The same work with short errors and without progress.
+    pub(super) fn with_short_texts(self) -> Self {
+        let mut work = Self { permit: self.permit, ..Self::tick() };
+        for encoded in &self.commands {
+            let mut command =
+                codec::decode_command(encoded).expect("it was encoded or decoded before");
+            demand::shorten(&mut command);
+            work.push(&command, codec::encode_command(&command));
+        }
+        work
+    }
+
     /// Counts the work as in progress until its last clone is dropped.
     pub(crate) fn admit(mut self, admission: &Arc<Admission>) -> Result<Self, Reason> {
         if self.bytes > codec::COMMAND_BYTES_MAX {
@@ -115,13 +135,16 @@ impl Work {
         self.bytes += encoded.len();
         self.steps += steps(command);
         self.lane = self.lane.max(Lane::of(command));
-        self.brings = self.brings.max(brings(command));
+        self.refused_from = self.refused_from.min(demand::refused_from(command));
+        self.has_texts |= demand::has_texts(command);
+        self.copied_bytes += demand::copied_bytes(command);
+        self.schedules.extend(demand::scheduled(command));
         self.commands.push(encoded);
     }
 
     /// Whether a batch with this work has space for this many more steps and bytes.
     pub(super) fn has_room(&self, steps: usize, bytes: usize) -> bool {
-        self.steps + steps <= BATCH_STEPS && self.bytes + bytes <= BATCH_BYTES
+        self.steps + steps <= BATCH_STEPS && self.bytes + self.copied_bytes + bytes <= BATCH_BYTES
     }
 }
 
@@ -153,48 +176,6 @@ fn steps(command: &Command) -> usize {
         Command::Fire(fire) => fire.times.len().max(1),
         Command::MakeRoom(room) => usize::try_from(room.most).unwrap_or(usize::MAX),
     }
-}
-
-/// How much a command adds to the memory.
-fn brings(command: &Command) -> Brings {
-    let payload = |change: &JobChange| change.payload.as_ref().map_or(0, |it| it.bytes.len());
-    let bytes = match command {
-        Command::Add(_) | Command::AddWith(_) => return Brings::Jobs,
-        Command::Fire(_) => return Brings::Much,
-        Command::Complete(complete) => completed_bytes(complete),
-        Command::CompleteWith(with) => completed_bytes(&with.complete),
-        Command::Fail(fail) => fail.error.as_ref().map_or(0, |error| error.len()),
-        Command::Heartbeat(heartbeat) => {
-            let progress = heartbeat.items.iter().filter_map(|beat| beat.progress.as_ref());
-            progress.map(Bytes::len).max().unwrap_or(0)
-        }
-        Command::Operate(operation) => match &operation.action {
-            Action::RunSchedule { .. } => return Brings::Much,
-            Action::SetSchedule(set) => set.job.payload.bytes.len(),
-            Action::ChangeJob(change) => payload(&change.change),
-            Action::OnJobs(on) => match &on.action {
-                BulkAction::Change(change) => payload(change),
-                BulkAction::Retry | BulkAction::Cancel | BulkAction::Discard => 0,
-            },
-            _ => 0,
-        },
-        Command::Claim(_)
-        | Command::ClaimWith(_)
-        | Command::Start(_)
-        | Command::Release(_)
-        | Command::Cancel(_)
-        | Command::WorkerDown(_)
-        | Command::Switch(_)
-        | Command::TakeOver(_)
-        | Command::MakeRoom(_) => 0,
-    };
-    if bytes > LITTLE_BYTES { Brings::Much } else { Brings::Little }
-}
-
-/// The size of a result and of the jobs that follow.
-fn completed_bytes(complete: &Complete) -> usize {
-    let jobs = complete.then.iter().map(|job| JOB_BYTES + job.payload.bytes.len());
-    complete.result.as_ref().map_or(0, Bytes::len) + jobs.sum::<usize>()
 }
 
 /// Each dependency counts like a job, because looking it up and recording it costs about as much.
@@ -246,27 +227,6 @@ mod tests {
         let wide = Command::Claim(Claim { queues, work_types, ..samples::claim("w", "r") });
         let narrow = Command::Claim(samples::claim("w", "r"));
         assert_eq!([narrow, wide].map(|claim| Work::one(&claim).steps), [1, 201]);
-    }
-
-    #[test]
-    fn only_commands_with_much_text_or_jobs_need_memory() {
-        let named = |command: &Command| Work::one(command).brings;
-        for (name, command) in samples::one_of_each() {
-            let expected = match name {
-                "add" | "add_with" => Brings::Jobs,
-                "fire" | "run_schedule" => Brings::Much,
-                _ => Brings::Little,
-            };
-            assert_eq!(named(&command), expected, "{name}");
-        }
-        let Command::Complete(complete) = samples::complete("j", 1) else { panic!("it is one") };
-        let with = |bytes: usize| Some(Bytes::from(vec![b'1'; bytes]));
-        let complete = |bytes| Complete { result: with(bytes), ..complete.clone() };
-        let of = |bytes| named(&Command::Complete(complete(bytes)));
-        assert_eq!([4096, 4097].map(of), [Brings::Little, Brings::Much]);
-        let then = (0..20).map(|number| samples::new_job(&format!("j{number}"))).collect();
-        let chained = Complete { then, ..complete(0) };
-        assert_eq!(named(&Command::Complete(chained)), Brings::Much);
     }
 
     #[test]

@@ -37,6 +37,17 @@ pub trait Archive: fmt::Debug + Send + Sync {
 
     /// The state of the archive. Does no IO.
     fn status(&self) -> ArchiveStatus;
+
+    /// The size of its files on the node's disk, bytes. Blocks on the disk.
+    fn disk_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Lets its files grow by this many bytes from now on. Further jobs are dropped. Does no IO.
+    fn allow(&self, _bytes: u64) {}
+
+    /// Has its files deleted soon, because the queue needs their space. Does no IO.
+    fn clear(&self) {}
 }
 
 /// A finished job that has left the replicated state.

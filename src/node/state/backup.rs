@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     node::basics::Reason,
-    queue::{Image, Rev},
+    queue::{Image, Rev, StoredPayload},
 };
 
 const MAGIC: &[u8; 8] = b"QUEUEBAK";
@@ -50,17 +50,20 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Starts to write the copy on a thread of its own.
+    /// Starts to write the copy on a thread of its own. There, `mend` is asked for the payloads that are damaged.
     pub(crate) fn of(
         (image, statistics): (Image, Statistics),
         payloads: Arc<PayloadStore>,
+        mend: impl Fn(&StoredPayload) -> Option<Bytes> + Send + 'static,
         rev: Rev,
         place: OwnedSemaphorePermit,
         runtime: &Handle,
     ) -> Self {
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         runtime.spawn_blocking(move || {
-            if let Err(error) = write(&image, &statistics, &payloads, Sealed::new(sender.clone())) {
+            if let Err(error) =
+                write(&image, &statistics, &payloads, mend, Sealed::new(sender.clone()))
+            {
                 // A client that still reads must learn that the backup is incomplete. Nobody receives the error if
                 // the client is gone.
                 drop(sender.blocking_send(Err(error)));
@@ -104,6 +107,7 @@ fn write(
     image: &Image,
     statistics: &Statistics,
     payloads: &Arc<PayloadStore>,
+    mend: impl Fn(&StoredPayload) -> Option<Bytes>,
     mut out: Sealed,
 ) -> io::Result<()> {
     let bytes_of = payloads.reader()?;
@@ -112,7 +116,9 @@ fn write(
     snapshot::write(
         image,
         statistics,
-        Payloads::Inside(&mut |payload| bytes_of(payload)),
+        Payloads::Inside(&mut |payload| {
+            bytes_of(payload).or_else(|error| mend(payload).ok_or(error))
+        }),
         &mut out,
     )?;
     out.seal()
@@ -230,6 +236,7 @@ mod tests {
             &State::default().freeze(),
             &Statistics::default(),
             &empty_store(),
+            |_| None,
             Sealed::new(sender),
         )
         .unwrap();
@@ -293,6 +300,7 @@ mod tests {
             &State::default().freeze(),
             &Statistics::default(),
             &empty_store(),
+            |_| None,
             Sealed::new(sender),
         );
         assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::BrokenPipe);

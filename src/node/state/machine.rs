@@ -1,13 +1,16 @@
 //! The queue as Raft's state machine: decodes and applies log entries, and notifies the parts of
 //! the node that wait for changes.
 
-use std::{fmt, io, sync::Arc};
+use std::{
+    fmt, io,
+    sync::{Arc, atomic::Ordering},
+};
 
 use bytes::Bytes;
 use raft::{Exporter, LogIndex, MachineError, OwnFiles, StateMachine};
 
 use super::{
-    Observers, Statistics,
+    Footprint, Observers, Statistics,
     payloads::{PayloadStore, Settled},
     snapshot::{self, Payloads},
 };
@@ -73,6 +76,16 @@ impl Machine {
         self.observers.idle_ms()
     }
 
+    fn footprint(&self) -> Footprint {
+        let statistics_bytes = self.observers.statistics_bytes.load(Ordering::Relaxed);
+        Footprint {
+            snapshot_bytes: self.state.snapshot_bytes()
+                + self.payloads.listing_bytes()
+                + statistics_bytes,
+            payload_bytes: self.state.stored_bytes(),
+        }
+    }
+
     /// Publishes the current deadlines without an entry.
     pub(crate) fn publish_deadlines(&self) {
         self.observers.publish(self.state.deadlines());
@@ -85,6 +98,8 @@ pub(crate) struct Frozen {
     image: Image,
     statistics: Statistics,
     payloads: Arc<PayloadStore>,
+    observers: Arc<Observers>,
+    snapshot_bytes: u64,
     settled: Settled,
 }
 
@@ -117,8 +132,10 @@ impl StateMachine for Machine {
         let losses = self.observers.losses();
         let orders = losses.expect(&entry);
         let (wall, audited) = (entry.stamp.wall, self.state.audit().last());
+        self.payloads.keep_spares(&entry);
         let (applied, transitions) = self.state.apply_watched(entry);
         self.payloads.take(applied.to_store);
+        self.observers.publish_footprint(self.footprint());
         if let Some(orders) = orders {
             losses.tell(&orders, &transitions);
         }
@@ -140,12 +157,22 @@ impl StateMachine for Machine {
     }
 
     fn freeze(&self) -> Frozen {
-        let (image, payloads) = (self.state.freeze(), Arc::clone(&self.payloads));
-        Frozen { image, statistics: self.statistics.clone(), payloads, settled: Settled::default() }
+        Frozen {
+            image: self.state.freeze(),
+            statistics: self.statistics.clone(),
+            payloads: Arc::clone(&self.payloads),
+            observers: Arc::clone(&self.observers),
+            snapshot_bytes: self.footprint().snapshot_bytes,
+            settled: Settled::default(),
+        }
     }
 
     fn write(frozen: &mut Frozen, out: &mut dyn io::Write) -> io::Result<()> {
-        frozen.settled = frozen.payloads.settle(&frozen.image)?;
+        frozen
+            .observers
+            .statistics_bytes
+            .store(frozen.statistics.snapshot_bytes(), Ordering::Relaxed);
+        frozen.settled = frozen.payloads.settle(&frozen.image, frozen.snapshot_bytes)?;
         snapshot::write(
             &frozen.image,
             &frozen.statistics,
@@ -161,14 +188,25 @@ impl StateMachine for Machine {
     fn exporter(&self) -> Option<Exporter> {
         let payloads = Arc::clone(&self.payloads);
         let export = move |source: &mut dyn io::Read, out: &mut dyn io::Write| {
-            payloads.check_room_for_copy()?;
-            snapshot::export(source, &payloads.reader()?, out)
+            if let Some(job) = payloads.unmended(1).1.first() {
+                let reason = format!("the payload of job {} is damaged", job.as_str());
+                return Err(io::Error::other(reason));
+            }
+            // Damage that is found now is mended before the next try. It isn't that of the snapshot.
+            let bytes_of = payloads.reader()?;
+            snapshot::export(source, &|payload| bytes_of(payload).map_err(io::Error::other), out)
         };
         self.payloads.has_files().then(|| Box::new(export) as Exporter)
     }
 
     fn own_files(&self) -> OwnFiles {
-        OwnFiles { bytes: self.payloads.bytes(), needed_bytes: self.state.stored_bytes() }
+        let Footprint { snapshot_bytes, payload_bytes: needed_bytes } = self.footprint();
+        let (bytes, unwritten_bytes) = (self.payloads.bytes(), self.payloads.unwritten_bytes());
+        OwnFiles { bytes, needed_bytes, unwritten_bytes, snapshot_bytes }
+    }
+
+    fn is_busy(&self) -> bool {
+        self.payloads.is_busy()
     }
 
     fn stand_in(&self) -> Self {
@@ -184,11 +222,13 @@ impl StateMachine for Machine {
             self.observers.listeners().on_snapshot(state.wall(), state.rev());
         }
         let observers = Arc::clone(&self.observers);
+        observers.statistics_bytes.store(statistics.snapshot_bytes(), Ordering::Relaxed);
         Ok(Self { state, statistics, payloads, observers, replaced: None })
     }
 
     fn installed(&self) {
         self.payloads.remove_others();
+        self.observers.publish_footprint(self.footprint());
         self.publish_deadlines();
         self.observers.publish_access(self.state.access());
         self.observers.job_ends().wake_all();

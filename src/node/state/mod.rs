@@ -25,8 +25,10 @@ pub use backup::{Backup, BackupCheck, BackupFault};
 pub(crate) use failures::Run;
 pub(crate) use losses::{LosingWorker, Losses, WORKER_GONE};
 pub(crate) use machine::Machine;
-pub(crate) use observers::{Listeners, Observers, Waiters};
-pub(crate) use payloads::{PayloadFolder, PayloadStore, granted};
+pub(crate) use observers::{Footprint, Listeners, Observers, Waiters};
+pub(crate) use payloads::{
+    ANSWER_BYTES, PayloadFolder, PayloadStore, answer_bytes, fitting, granted,
+};
 pub(crate) use queue_watch::{QueueWatch, QueueWork};
 pub use restore::{RestoreError, Restored, restore};
 pub use statistics::{

@@ -40,6 +40,15 @@ pub(crate) trait Listeners: fmt::Debug + Send + Sync {
     fn on_snapshot(&self, at: WallMs, rev: Rev);
 }
 
+/// The room that a state takes on the disk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Footprint {
+    /// The most that its next snapshot takes, bytes.
+    pub(crate) snapshot_bytes: u64,
+    /// The length of its stored payloads, bytes.
+    pub(crate) payload_bytes: u64,
+}
+
 /// The parts of the node that are notified of applied entries. None of them makes `apply` wait: a change
 /// wakes at most a few callers under a short lock, a new value replaces the previous value, and the archive
 /// drops jobs that it has no space for.
@@ -59,6 +68,10 @@ pub(crate) struct Observers {
     clock: Arc<dyn Clock>,
     /// The time of the last applied entry, by the machine's monotonic clock.
     applied_ms: AtomicU64,
+    /// The two fields of the [`Footprint`], so that requests needn't wait for the state's lock.
+    footprint: [AtomicU64; 2],
+    /// The size of the statistics in the last snapshot, bytes. They grow slowly.
+    pub(super) statistics_bytes: AtomicU64,
 }
 
 impl Observers {
@@ -84,7 +97,21 @@ impl Observers {
             is_closed,
             clock,
             applied_ms: AtomicU64::default(),
+            footprint: Default::default(),
+            statistics_bytes: AtomicU64::default(),
         }
+    }
+
+    /// The room that the state takes on the disk.
+    pub(crate) fn footprint(&self) -> Footprint {
+        let [snapshot_bytes, payload_bytes] =
+            self.footprint.each_ref().map(|bytes| bytes.load(Ordering::Relaxed));
+        Footprint { snapshot_bytes, payload_bytes }
+    }
+
+    pub(super) fn publish_footprint(&self, footprint: Footprint) {
+        self.footprint[0].store(footprint.snapshot_bytes, Ordering::Relaxed);
+        self.footprint[1].store(footprint.payload_bytes, Ordering::Relaxed);
     }
 
     /// The calls that wait for a job to end.

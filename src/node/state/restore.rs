@@ -3,16 +3,21 @@
 use std::{
     fs::File,
     io::{self, Read, Seek as _, SeekFrom},
+    mem,
+    sync::Arc,
 };
 
 use super::{
+    PayloadFolder, PayloadStore,
     backup::{BackupCheck, BackupFault, HEAD_BYTES},
     snapshot::{self, Payloads, SnapshotError},
 };
-use crate::queue::{self, Rev, StoredPayload, WallMs};
+use crate::queue::{self, Rev, WallMs};
 
 /// How many bytes are read at a time.
 const PIECE_BYTES: usize = 1 << 20;
+/// How many payloads are written at a time.
+const BATCH_PAYLOADS: usize = 16;
 
 /// The reasons why a backup can't be restored.
 #[derive(Debug, thiserror::Error)]
@@ -67,15 +72,20 @@ pub fn restore(
     let restored = Restored { rev: state.rev(), jobs: image.header().jobs };
     (&backup).seek(SeekFrom::Start(HEAD_BYTES as u64))?;
     let mut payloads = snapshot::payloads(&mut backup)
-        .map_err(|error| RestoreError::Refused(error.to_string()))?;
-    // The new state has the same jobs in the same order.
-    let mut bytes_of = |payload: &StoredPayload| match payloads.next() {
-        Some(Ok((rev, bytes))) if rev == payload.rev => Ok(bytes),
-        Some(Err(error)) => Err(io::Error::other(error)),
-        _ => Err(io::Error::other("the backup changed while it was read")),
-    };
+        .map_err(|error| RestoreError::Refused(error.to_string()))?
+        .peekable();
+    let store = PayloadStore::new(PayloadFolder::of(Arc::clone(&environment.disk), options));
     raft::begin_with_copy(options, environment, |out| {
-        snapshot::write(&image, &statistics, Payloads::Inside(&mut bytes_of), out)
+        // Only now the directory is known to be empty, and locked.
+        let mut batch = Vec::new();
+        while let Some(payload) = payloads.next() {
+            batch.push(payload.map_err(io::Error::other)?);
+            if batch.len() >= BATCH_PAYLOADS || payloads.peek().is_none() {
+                store.append(&mem::take(&mut batch))?;
+            }
+        }
+        let settled = store.settle(&image, 0)?;
+        snapshot::write(&image, &statistics, Payloads::Listed(&settled.listed), out)
     })?;
     Ok(restored)
 }

@@ -12,7 +12,10 @@ pub use rows::{Durations, Rates, Usage};
 use serde::{Deserialize, Serialize};
 pub use series::{Series, Stretch, Window};
 
-use crate::queue::{ShareName, Transition, WallMs};
+use crate::{
+    node::basics::codec,
+    queue::{ShareName, Transition, WallMs},
+};
 
 /// The first version of the log whose snapshots have statistics. Usage is counted from the switch to this version on, because
 /// only then all servers count the same entries.
@@ -153,6 +156,11 @@ impl Statistics {
             stored.map(move |(step_ms, from, stretch)| Part::Usage { key, step_ms, from, stretch })
         });
         [Part::Coverage(self.coverage.clone())].into_iter().chain(rates).chain(usage)
+    }
+
+    /// The size of these parts, bytes. Encodes them all.
+    pub(super) fn snapshot_bytes(&self) -> u64 {
+        self.parts().map(|part| 4 + codec::encode_bare(&part).len() as u64).sum()
     }
 
     /// Takes a part from a snapshot. Ignores stretches of a length that this build doesn't keep.

@@ -5,6 +5,7 @@ use super::{
     trouble::{MemoryShortage, Severity, Trouble, TroubleCode},
     words::{bytes, names, short, span},
 };
+use crate::{node::health::Step, queue::JobId};
 
 /// Wall clocks that differ by more than this are reported, ms.
 const APART_MS: u64 = 1_000;
@@ -14,7 +15,12 @@ pub(super) fn troubles(seen: &Seen) -> Vec<Trouble> {
     let clocks = seen.voters.iter().filter_map(clock);
     let clocks: Vec<_> = clocks.collect();
     let apart = if clocks.is_empty() { clocks_apart(seen) } else { None };
-    let alone = log(seen).into_iter().chain(slow_disks(seen)).chain(archive(seen)).chain(apart);
+    let alone = log(seen)
+        .into_iter()
+        .chain(slow_disks(seen))
+        .chain(archive(seen))
+        .chain(apart)
+        .chain(damaged_payloads(seen));
     let memory = seen.voters.iter().filter_map(|voter| memory(seen, voter));
     disks.chain(memory).chain(clocks).chain(alone).collect()
 }
@@ -29,30 +35,61 @@ fn log(seen: &Seen) -> Option<Trouble> {
 }
 
 fn disk(seen: &Seen, voter: &Voter) -> Option<Trouble> {
-    let said = voter.said?;
-    let free_bytes = said.free_bytes.filter(|free_bytes| *free_bytes < said.wanted_bytes)?;
+    let (shortage, is_counted) = voter.disk_lack.as_ref()?;
     let label = &voter.label;
-    let (free, wanted) = (bytes(free_bytes), bytes(said.wanted_bytes));
-    let leads = seen.leader.as_ref() == Some(label);
-    let (severity, so) = if leads {
-        let mut others = seen.voters.iter().filter(|other| other.label != *label);
-        let has_room = |other: &Voter| other.said.and_then(|said| said.has_room()) == Some(true);
-        let so = if others.any(has_room) {
+    let has_room = |other: &Voter| other.said.and_then(|said| said.has_room()) == Some(true);
+    let hands_over = seen.leader.as_ref() == Some(label)
+        && shortage.room.is_crowded()
+        && seen.voters.iter().any(has_room);
+    let so = match shortage.step {
+        _ if !is_counted => {
+            "The others go on without it, and it falls behind when the disk is full."
+        }
+        _ if hands_over => {
             "It leads and will hand over to a voter with enough space. New jobs wait until then."
-        } else {
-            "It leads, and no other voter has more space, so new jobs are refused."
-        };
-        (Severity::Critical, so)
-    } else {
-        (Severity::Warning, "It can't take over as the leader, and stops when the disk is full.")
+        }
+        Step::Full => "All changes are refused.",
+        Step::Spent => "New jobs, long results and claims are refused.",
+        Step::Tight => "New jobs and long results are refused.",
+        Step::Roomy | Step::Nearly | Step::Short => "New jobs are refused.",
     };
-    let text = format!("The disk of {label} has {free} free and needs {wanted}. {so}");
-    let mend = format!(
-        "Free space on the disk with {label}'s data directory. {wanted} are `disk_reserve_bytes` plus twice the \
-         size of the newest snapshot."
+    let severity = if *is_counted { Severity::Critical } else { Severity::Warning };
+    let text = format!("{shortage}. {so}").replacen("the disk", "The disk", 1);
+    let headline = if shortage.free_bytes < shortage.wanted_bytes {
+        format!("The disk of {} has only {} free", short(label), bytes(shortage.free_bytes))
+    } else {
+        format!("{} has no room for more data", short(label))
+    };
+    Some(Trouble::new(TroubleCode::DiskShort, severity, label, &headline, text, shortage.remedy()))
+}
+
+fn damaged_payloads(seen: &Seen) -> Option<Trouble> {
+    let ((count, jobs), me) = (&seen.unmended, &seen.me.label);
+    let first = jobs.first()?.as_str();
+    let more = match count - jobs.len() {
+        0 => String::new(),
+        more => format!(", and {more} more"),
+    };
+    let named = names(jobs.iter().map(JobId::as_str));
+    let (headline, payloads) = match count {
+        1 => (
+            format!("The payload of job {first} is damaged"),
+            format!("The payload of job {named} is"),
+        ),
+        _ => (
+            format!("The payloads of {count} jobs are damaged"),
+            format!("The payloads of the jobs {named}{more} are"),
+        ),
+    };
+    let text = format!(
+        "{payloads} damaged on {me}, and no voter that answers has a good copy. Such a job can't run, and {me} can make no \
+         backup and no copy for another server."
     );
-    let headline = format!("The disk of {} has only {free} free", short(label));
-    Some(Trouble::new(TroubleCode::DiskShort, severity, label, &headline, text, mend))
+    let mend = format!(
+        "Start the voters that are down. Or give each job its payload again (`queue change {first} --payload @FILE`), or discard \
+         it once it has failed (`queue discard {first}`). Check the disk of {me}."
+    );
+    Some(Trouble::new(TroubleCode::PayloadDamaged, Severity::Critical, me, &headline, text, mend))
 }
 
 fn memory(seen: &Seen, voter: &Voter) -> Option<Trouble> {
@@ -143,33 +180,46 @@ fn archive(seen: &Seen) -> Option<Trouble> {
 mod tests {
     use super::{super::seen::tests::seen_by, *};
     use crate::node::{
-        peers::{MemoryDegree, MemoryLack, VoterHealth},
-        state::ArchiveStatus,
+        Shortage,
+        peers::{DiskRoom, MemoryDegree, MemoryLack, VoterHealth},
+        state::{ArchiveStatus, Footprint},
     };
 
     fn texts(seen: &Seen) -> Vec<(Severity, String)> {
         troubles(seen).into_iter().map(|trouble| (trouble.severity, trouble.text)).collect()
     }
 
-    fn with_free(free_mb: [u64; 3]) -> Seen {
+    /// The first voter leads. Each has a reserve of 300 MB, and this much free beside its own files of 100 MB.
+    fn with_free(free_mb: [u64; 3], counted: usize) -> Seen {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
-        for (voter, free_mb) in seen.voters.iter_mut().zip(free_mb) {
-            let (free_bytes, wanted_bytes) = (Some(free_mb << 20), 300 << 20);
+        let state = Footprint { snapshot_bytes: 0, payload_bytes: 100 << 20 };
+        for (number, (voter, free_mb)) in seen.voters.iter_mut().zip(free_mb).enumerate() {
+            let (free_bytes, total_bytes) = (free_mb << 20, (free_mb + 100) << 20);
+            let room = DiskRoom {
+                free_bytes,
+                total_bytes,
+                reserve_bytes: 300 << 20,
+                ..DiskRoom::default()
+            };
+            let (free_bytes, wanted_bytes) = (Some(free_bytes), room.wanted_bytes(state));
             voter.said = Some(VoterHealth { free_bytes, wanted_bytes, ..VoterHealth::default() });
+            voter.disk_lack =
+                Shortage::of_voter(&voter.label, room, state).map(|lack| (lack, number == counted));
         }
         seen
     }
 
     #[test]
     fn a_voter_short_of_disk_is_named() {
-        assert_eq!(texts(&with_free([300, 300, 300])), []);
-        let [(severity, text)] = &texts(&with_free([250, 310, 310]))[..] else { panic!("one") };
-        assert_eq!(*severity, Severity::Critical);
-        assert!(text.starts_with("The disk of n1 has 250 MB free and needs 300 MB."), "{text}");
-        assert!(text.ends_with("so new jobs are refused."), "{text}");
-        let handing_over = &texts(&with_free([250, 310, 2_000]))[0];
+        assert_eq!(texts(&with_free([440, 440, 440], 0)), []);
+        let expected = "The disk of n2 has 380 MB free and needs 430 MB. New jobs are refused.";
+        assert_eq!(
+            texts(&with_free([2_000, 380, 2_000], 1)),
+            [(Severity::Critical, expected.to_owned())]
+        );
+        let handing_over = &texts(&with_free([100, 440, 2_000], 0))[0];
         assert!(handing_over.1.ends_with("New jobs wait until then."), "{handing_over:?}");
-        let follower = &texts(&with_free([2_000, 250, 2_000]))[0];
+        let follower = &texts(&with_free([2_000, 100, 2_000], 0))[0];
         assert_eq!(follower.0, Severity::Warning);
     }
 

@@ -2,6 +2,7 @@
 
 use raft::{Obstacle, Peer, Role};
 
+use super::trouble::Shortage;
 use crate::{
     node::{
         health::{GossipFaults, GossipWatch, LaggingVoter},
@@ -10,13 +11,15 @@ use crate::{
         routing::LeaderChange,
         state::{ArchiveStatus, QueueWork, Run},
     },
-    queue::{DeadLettersView, QueueName, ScheduleName, State, WallMs},
+    queue::{DeadLettersView, JobId, QueueName, ScheduleName, State, WallMs},
 };
 
 /// A schedule that is later than this is reported, ms. A new leader catches up sooner.
 const LATE_MS: u64 = 60_000;
 /// How many late schedules are examined.
 const LATE_MAX: usize = 100;
+/// How many jobs with a damaged payload are named.
+const UNMENDED_NAMED: usize = 5;
 
 /// A node's knowledge at one moment.
 #[derive(Debug, Clone, Default)]
@@ -53,6 +56,8 @@ pub(super) struct Seen {
     pub(super) late: Vec<Late>,
     /// The archive of finished jobs.
     pub(super) archive: ArchiveStatus,
+    /// The number of jobs whose payload has no good copy, and the first few of them.
+    pub(super) unmended: (usize, Vec<JobId>),
     /// The current time.
     pub(super) now: WallMs,
 }
@@ -83,6 +88,8 @@ pub(super) struct Voter {
     pub(super) clock_ms: Option<i64>,
     /// How long the voter's disk takes to sync the log, ms, if that is slow.
     pub(super) slow_sync_ms: Option<u64>,
+    /// The voter's shortage of disk, and whether the cluster refuses new jobs because of it.
+    pub(super) disk_lack: Option<(Shortage, bool)>,
     /// The voter's shortage of memory.
     pub(super) memory_lack: Option<MemoryLack>,
 }
@@ -92,10 +99,15 @@ impl Seen {
     pub(super) fn of(node: &Node) -> Self {
         let (shared, health, lagging) = (&node.shared, &node.health, &node.lagging);
         let status = shared.replica.status_now();
-        let short_of_memory = health.short_of_memory();
+        let (short_of_memory, short_of_disk) = (health.short_of_memory(), health.short_of_disk());
         let voter = |peer: &Peer| {
             let is_me = peer.id == status.me.id;
             let known = health.of(peer.id).filter(|_| !is_me);
+            let disk = if is_me {
+                health.disk().room()
+            } else {
+                known.filter(|it| !it.is_silent()).and_then(|it| it.room.disk)
+            };
             Voter {
                 label: peer.label.clone(),
                 is_me,
@@ -103,6 +115,9 @@ impl Seen {
                 said: if is_me { Some(health.own()) } else { known.and_then(|it| it.says()) },
                 clock_ms: known.and_then(|known| known.clock_ms),
                 slow_sync_ms: health.slow_sync_ms(peer.id),
+                disk_lack: disk
+                    .and_then(|room| Shortage::of_voter(&peer.label, room, health.footprint()))
+                    .map(|lack| (lack, short_of_disk.iter().any(|(short, _)| short.id == peer.id))),
                 memory_lack: short_of_memory
                     .iter()
                     .find(|(short, _)| short.id == peer.id)
@@ -134,6 +149,7 @@ impl Seen {
             dead_letters: Some(dead_letters),
             failing,
             archive: node.archive.status(),
+            unmended: node.payloads.store().unmended(UNMENDED_NAMED),
             late,
             now,
         }

@@ -8,7 +8,12 @@ use super::{
     work,
 };
 use crate::{
-    node::{parts::Node, peers::MemoryLack, routing::Route},
+    node::{
+        health::Step,
+        parts::Node,
+        peers::{DiskRoom, Files, MemoryLack},
+        state::Footprint,
+    },
     queue::WallMs,
 };
 
@@ -69,6 +74,7 @@ codes! {
     NoLeader "no_leader" "There is no leader.";
     DiskShort "disk_short" "A voter's disk is nearly full.";
     MemoryShort "memory_short" "A voter is short of memory, so new jobs are refused.";
+    PayloadDamaged "payload_damaged" "A job's payload is damaged on this node, and no voter that answers has a good copy.";
     VoterLagging "voter_lagging" "A voter is down, unreachable or behind.";
     DiskSlow "disk_slow" "A voter's disk syncs the log slowly.";
     ClockOff "clock_off" "The wall clocks of the voters differ.";
@@ -152,25 +158,33 @@ pub(super) fn troubles(seen: &Seen) -> Vec<Trouble> {
     troubles
 }
 
-/// The leader refuses adds because its disk is nearly full.
+/// A voter's disk is nearly full.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shortage {
-    /// The leader's name.
+    /// The voter's name.
     pub node: String,
     /// The free space on its disk, bytes.
     pub free_bytes: u64,
-    /// The free space that it requires, bytes.
+    /// The free space that it requires for new jobs, bytes.
     pub wanted_bytes: u64,
+    pub(super) room: DiskRoom,
+    pub(super) step: Step,
 }
 
 impl std::fmt::Display for Shortage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { node, free_bytes, wanted_bytes } = self;
-        let (free, wanted) = (bytes(*free_bytes), bytes(*wanted_bytes));
-        write!(
-            f,
-            "the disk of the leader, {node}, has {free} free and needs {wanted}, and no other voter has more space"
-        )
+        let (node, free, wanted) = (&self.node, bytes(self.free_bytes), bytes(self.wanted_bytes));
+        match self.room.lacks_files {
+            _ if self.free_bytes < self.wanted_bytes => {
+                write!(f, "the disk of {node} has {free} free and needs {wanted}")
+            }
+            Some(Files::Inodes) => write!(f, "the disk of {node} has almost no free inodes"),
+            Some(Files::Descriptors) => write!(f, "{node} may open almost no more files"),
+            None => write!(
+                f,
+                "the disk of {node} has {free} free, too little to catch up with the others"
+            ),
+        }
     }
 }
 
@@ -229,22 +243,47 @@ impl MemoryShortage {
 }
 
 impl Shortage {
-    /// The lack of disk space that makes the leader refuse adds, as far as this node knows.
+    /// The shortage of a voter's disk with this state; `None` if it has enough space.
+    pub(super) fn of_voter(node: &str, room: DiskRoom, state: Footprint) -> Option<Self> {
+        let (free_bytes, wanted_bytes, step) =
+            (room.free_bytes, room.wanted_bytes(state), room.step(state, 0));
+        (step >= Step::Short).then(|| Self {
+            node: node.to_owned(),
+            free_bytes,
+            wanted_bytes,
+            room,
+            step,
+        })
+    }
+
+    /// The shortage of this node's own disk. `label` is the node's name.
+    pub(in crate::node) fn of_own(node: &Node, label: &str) -> Option<Self> {
+        Self::of_voter(label, node.health.disk().room()?, node.health.footprint())
+    }
+
+    /// The shortage that makes the cluster refuse adds, as far as this node knows.
     pub(in crate::node) fn of(node: &Node) -> Option<Self> {
-        let (leader, free_bytes, wanted_bytes) = match node.routing.route() {
-            Route::Nowhere => return None,
-            Route::Here { .. } => {
-                let lack = node.health.disk().lack()?;
-                let me = node.shared.replica.status().borrow().me.clone();
-                (me, lack.free_bytes, lack.wanted_bytes)
+        let (voter, room) = node.health.short_of_disk().pop()?;
+        Self::of_voter(&voter.label, room, node.health.footprint())
+    }
+
+    /// The ways to fix it, as a sentence.
+    pub fn remedy(&self) -> String {
+        let node = &self.node;
+        match self.room.lacks_files.filter(|_| self.free_bytes >= self.wanted_bytes) {
+            Some(Files::Inodes) => {
+                format!("Delete other files on the disk with {node}'s data directory.")
             }
-            Route::There { leader, .. } => {
-                let said = node.health.of(leader.id)?.said?;
-                (leader, said.free_bytes?, said.wanted_bytes)
+            Some(Files::Descriptors) => format!(
+                "Raise the limit of open files of {node} (`ulimit -n`), or lower `max_connections`."
+            ),
+            None if self.room.is_crowded() => {
+                format!("Free space on the disk with {node}'s data directory, or enlarge it.")
             }
-        };
-        let node = leader.label;
-        (free_bytes < wanted_bytes).then_some(Self { node, free_bytes, wanted_bytes })
+            None => format!(
+                "Let workers finish jobs, cancel waiting jobs (`queue purge QUEUE`), or give {node} more disk space."
+            ),
+        }
     }
 }
 

@@ -227,3 +227,7 @@ async fn abandoned_work_is_counted_until_it_has_left_the_queue() {
     batcher.close();
     assert!(Work::one(&samples::add("b")).admit(&admission).is_ok());
 }
+
+fn hand_back(batch: Vec<Submission>, outcomes: Vec<Outcome>) {
+    with_outcomes(batch, outcomes).for_each(|(submission, own)| submission.answer(Ok(own)));
+}

@@ -13,6 +13,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::{Rev, StoredPayload};
 
+/// The size of a payload's place in a snapshot, bytes.
+pub(super) const LISTED_BYTES: u64 = 12;
+/// A file with this many payloads gets no more, so that its list fits into one record of a snapshot.
+pub(super) const PAYLOADS_MAX: u64 = 1_000_000;
+
 /// A file of payloads.
 #[derive(Debug)]
 pub(crate) struct PayloadFile {
@@ -50,17 +55,22 @@ impl PayloadFile {
         Ok(Self { number, path, file, places: RwLock::default() })
     }
 
-    /// Opens a file that a snapshot lists, and removes the payloads that came later: the log adds them again.
-    pub(super) fn reopen(disk: &dyn Disk, dir: &Path, listed: ListedFile) -> io::Result<Self> {
+    /// Opens a file that a snapshot lists, and removes the payloads that came later: the log adds them again. Also returns whether
+    /// the file had its length. If not, it is filled up with zeros.
+    pub(super) fn reopen(
+        disk: &dyn Disk,
+        dir: &Path,
+        listed: ListedFile,
+    ) -> io::Result<(Self, bool)> {
         let ListedFile { number, places } = listed;
         let path = path_of(dir, number);
-        let file = disk.open(&path)?;
-        if file.len()? < places.len.into() {
-            let reason = format!("{} is too short", path.display());
-            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-        }
-        file.set_len(places.len.into())?;
-        Ok(Self { number, path, file, places: RwLock::new(places) })
+        let named = |error: io::Error| {
+            io::Error::new(error.kind(), format!("cannot open {}: {error}", path.display()))
+        };
+        let file = disk.open(&path).map_err(named)?;
+        let is_whole = file.len().map_err(named)? >= places.len.into();
+        file.set_len(places.len.into()).map_err(named)?;
+        Ok((Self { number, path, file, places: RwLock::new(places) }, is_whole))
     }
 
     /// The file's number. Later files have higher numbers.
@@ -77,25 +87,36 @@ impl PayloadFile {
         self.places().len.into()
     }
 
+    /// The number of its payloads.
+    pub(super) fn count(&self) -> u64 {
+        self.places().revs.len() as u64
+    }
+
     /// The highest revision of its payloads.
     pub(super) fn last_rev(&self) -> Rev {
         self.places().revs.last().copied().unwrap_or_default()
     }
 
-    /// Adds payloads at the end, without syncing them.
-    pub(super) fn append(&self, payloads: &[(Rev, Bytes)]) -> io::Result<()> {
+    /// Adds payloads at the end, without syncing them. Returns their length, bytes.
+    pub(super) fn append(&self, payloads: &[(Rev, Bytes)]) -> io::Result<u64> {
         let bytes = payloads.iter().map(|payload| &payload.1[..]).collect::<Vec<_>>().concat();
         self.file.write_at(&bytes, self.len())?;
         let mut places = self.places.write().expect(UNPOISONED);
         for (rev, payload) in payloads {
             places.add(*rev, payload.len());
         }
-        Ok(())
+        Ok(bytes.len() as u64)
     }
 
-    /// Makes all payloads durable that were added before.
+    /// Writes the bytes of one of its payloads again, durably.
+    pub(super) fn write_anew(&self, payload: &StoredPayload, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_at(bytes, self.offset_of(payload)?)?;
+        self.sync()
+    }
+
+    /// Makes all payloads durable that were added before. An error is never `StorageFull`, because a sync must not be tried again.
     pub(super) fn sync(&self) -> io::Result<()> {
-        self.file.sync_data()
+        self.file.sync_data().map_err(io::Error::other)
     }
 
     /// Whether the file has this payload.
@@ -103,12 +124,18 @@ impl PayloadFile {
         self.places().offset_of(payload.rev).is_some()
     }
 
-    /// Reads a payload without checking it. `None` if the file doesn't have it.
-    pub(super) fn read(&self, payload: &StoredPayload) -> Option<io::Result<Bytes>> {
-        let offset = self.places().offset_of(payload.rev)?;
+    /// Reads one of its payloads. Fails with `InvalidData` if the bytes are wrong or gone.
+    pub(super) fn read(&self, payload: &StoredPayload) -> io::Result<Bytes> {
         let mut bytes = vec![0; payload.len as usize];
-        let read = read_exact_at(&*self.file, &mut bytes, offset.into());
-        Some(read.map(|()| bytes.into()))
+        match read_exact_at(&*self.file, &mut bytes, self.offset_of(payload)?) {
+            Ok(()) if payload.is_of(&bytes) => Ok(bytes.into()),
+            Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
+            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "a payload is damaged")),
+        }
+    }
+
+    fn offset_of(&self, payload: &StoredPayload) -> io::Result<u64> {
+        Ok(self.places().offset_of(payload.rev).ok_or(io::ErrorKind::NotFound)?.into())
     }
 
     /// Lists the payloads up to this revision. `None` if there are none.

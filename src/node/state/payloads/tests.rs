@@ -1,6 +1,9 @@
 use std::path::Path;
 
-use raft::disk::{Loss, MemoryDisk, OsDisk};
+use raft::{
+    Disk as _,
+    disk::{Loss, MemoryDisk, OsDisk},
+};
 
 use super::*;
 use crate::{
@@ -69,7 +72,7 @@ impl Node {
     /// Writes a snapshot, but doesn't keep it yet.
     fn write(&mut self) -> (Settled, Vec<u8>) {
         let image = self.state.freeze();
-        let settled = self.store.settle(&image).unwrap();
+        let settled = self.store.settle(&image, 0).unwrap();
         let mut snapshot = Vec::new();
         snapshot::write(
             &image,
@@ -116,13 +119,7 @@ fn store_on(disk: &Arc<MemoryDisk>) -> Arc<PayloadStore> {
 }
 
 fn store_with(disk: &Arc<MemoryDisk>, file_bytes: u64) -> Arc<PayloadStore> {
-    PayloadStore::new(PayloadFolder::new(
-        Arc::clone(disk) as _,
-        DIR.into(),
-        file_bytes,
-        1 << 20,
-        Box::new(|_| true),
-    ))
+    PayloadStore::new(PayloadFolder::new(Arc::clone(disk) as _, DIR.into(), file_bytes, 1 << 20))
 }
 
 /// A store without payloads.
@@ -209,8 +206,7 @@ fn outdated_files_go_and_their_last_payloads_move() {
 #[test]
 fn a_reader_keeps_its_files() {
     let dir = tempfile::tempdir().unwrap();
-    let folder =
-        PayloadFolder::new(Arc::new(OsDisk), dir.path().to_owned(), FILE, 0, Box::new(|_| true));
+    let folder = PayloadFolder::new(Arc::new(OsDisk), dir.path().to_owned(), FILE, 0);
     let store = PayloadStore::new(folder);
     let mut node = Node::new();
     node.add(&["a"]);
@@ -241,28 +237,67 @@ fn a_purge_frees_the_disk() {
 }
 
 #[test]
-fn a_damaged_payload_ends_the_node() {
+fn a_damaged_payload_is_noted_and_mended_in_place() {
     let mut node = Node::new();
     node.add(&["a", "b", "c", "d"]);
     node.snapshot();
-    node.restart();
     let file = node.disk.list(Path::new(DIR)).unwrap().remove(0);
     node.disk.open(&file).unwrap().write_at(b"!", 5).unwrap();
+    node.disk.open(&file).unwrap().sync_data().unwrap();
+    node.restart();
     assert_eq!(node.read("a").unwrap_err().kind(), io::ErrorKind::InvalidData);
-    assert!(node.store.folder.failure.borrow().as_ref().unwrap().contains("damaged"));
-    let refused = snapshot::read(&mut &node.snapshot[..], Some(&store_on(&node.disk)));
-    assert!(refused.unwrap_err().to_string().contains("damaged"));
+    node.has(&["b", "c", "d"]);
+    let stored: Vec<_> = node.state.freeze().stored_payloads().copied().collect();
+    let suspects = node.store.take_suspects();
+    assert_eq!(
+        stored.iter().map(|it| suspects.has(it)).collect::<Vec<_>>(),
+        [true, true, true, false]
+    );
+    node.store.mend(&stored[0], &payload("a")).unwrap();
+    assert!(!node.store.has_damage());
+    node.restart();
+    node.has(&["a", "b", "c", "d"]);
 }
 
 #[test]
-fn a_file_that_lost_its_end_is_refused() {
+fn a_file_that_lost_its_end_is_opened_and_suspected() {
     let mut node = Node::new();
     node.add(&["a", "b", "c", "d"]);
     node.snapshot();
     let file = node.disk.list(Path::new(DIR)).unwrap().remove(0);
-    node.disk.open(&file).unwrap().set_len(899).unwrap();
-    let refused = snapshot::read(&mut &node.snapshot[..], Some(&store_on(&node.disk)));
-    assert!(refused.unwrap_err().to_string().contains("too short"));
+    let file = node.disk.open(&file).unwrap();
+    file.set_len(899).and_then(|()| file.sync_data()).unwrap();
+    node.restart();
+    assert!(!node.store.take_suspects().is_empty());
+    node.has(&["a", "b", "d"]);
+    assert_eq!(node.read("c").unwrap_err().kind(), io::ErrorKind::InvalidData);
+}
+
+#[test]
+fn a_file_with_a_damaged_payload_is_not_compacted() {
+    let mut node = Node::new();
+    node.add(&["a", "b", "c", "d"]);
+    node.snapshot();
+    node.finish("a");
+    node.finish("b");
+    let file = node.disk.list(Path::new(DIR)).unwrap().remove(0);
+    node.disk.open(&file).unwrap().write_at(b"!", 605).unwrap();
+    node.snapshot();
+    assert!(node.disk.list(Path::new(DIR)).unwrap().contains(&file));
+    assert!(node.store.has_damage());
+}
+
+// Claim: a start without a snapshot writes all payloads again, but not beside the old files.
+#[test]
+fn the_files_of_an_earlier_process_go_before_the_first_new_one_comes() {
+    let mut node = Node::new();
+    node.add(&["a", "b", "c", "d"]);
+    let files = node.files();
+    let mut again = Node::new();
+    (again.store, again.disk) = (store_on(&node.disk), node.disk);
+    again.add(&["a", "b", "c", "d"]);
+    assert_eq!(again.files(), files);
+    again.has(&["a", "d"]);
 }
 
 // Claim: another node gets all payloads, and then has the same state.

@@ -1,0 +1,267 @@
+//! Writes and installs the machine's snapshots, one at a time, and copies them for peers.
+
+use std::{
+    io,
+    num::NonZeroU64,
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, Weak},
+};
+
+use bytes::Bytes;
+use openraft::storage::RaftSnapshotBuilder;
+use tokio::{sync::Mutex as AsyncMutex, time::Instant};
+
+use super::{Applied, MachineStore, PanicWatch, stock::Notes};
+use crate::{
+    codec,
+    consensus::{
+        blocking::Blocking,
+        types::{LogId, Snapshot, SnapshotMeta, TypeConfig},
+    },
+    layout,
+    machine::AnyImage,
+    snapshots::{SnapshotFile, SnapshotReceiver, SnapshotStore},
+};
+
+/// The maximum speed of writing a snapshot, bytes per second. The disk is shared with the log, whose syncs must
+/// not be delayed.
+const BYTES_PER_SECOND: Option<NonZeroU64> = NonZeroU64::new(64 << 20);
+
+/// The snapshots of a machine.
+#[derive(Debug)]
+pub(super) struct Snapshots {
+    pub(super) store: SnapshotStore,
+    /// Held while a snapshot is written or installed.
+    turn: Arc<AsyncMutex<()>>,
+    /// Held while a copy for peers is written.
+    exporting: AsyncMutex<()>,
+    notes: Mutex<Notes>,
+}
+
+/// A copy of a snapshot that peers can read. It is removed when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Export {
+    /// The path of the snapshot.
+    pub(crate) of: PathBuf,
+    /// The copy, or the snapshot itself if peers can read that.
+    pub(crate) copy: SnapshotFile,
+}
+
+impl Snapshots {
+    pub(super) fn new(store: SnapshotStore) -> Self {
+        let (turn, exporting, notes) = Default::default();
+        Self { store, turn, exporting, notes }
+    }
+
+    pub(super) fn newest(&self) -> Option<SnapshotFile> {
+        self.store.latest()
+    }
+
+    pub(super) fn notes(&self) -> MutexGuard<'_, Notes> {
+        self.notes.lock().expect("no holder of this lock panics")
+    }
+
+    /// Writes a frozen state, and makes it the newest snapshot. Blocks on the disk.
+    fn write(
+        &self,
+        mut image: Box<dyn AnyImage>,
+        meta: &SnapshotMeta,
+        rate: Option<NonZeroU64>,
+    ) -> io::Result<()> {
+        let announced = codec::encode(&layout::SnapshotMeta::from(meta));
+        let mut writer = self.store.begin(announced.into(), rate)?;
+        image.write(&mut writer)?;
+        let file = writer.finish()?;
+        // Whether the old or the new snapshot is the newest is unknown after a failure here, so it is never tried again.
+        self.store.keep(&file).map_err(io::Error::other)?;
+        image.kept();
+        let index = meta.last_log_id.map_or(0, |id| id.index);
+        self.notes().taken = (index, file.len);
+        tracing::info!(index, bytes = file.len, "wrote a snapshot");
+        Ok(())
+    }
+}
+
+impl MachineStore {
+    /// Returns the id of the last entry in the newest snapshot.
+    pub(crate) fn snapshot_id(&self) -> io::Result<Option<LogId>> {
+        let newest = self.snapshots.newest().map(with_meta).transpose()?;
+        Ok(newest.and_then(|newest| newest.meta.last_log_id))
+    }
+
+    /// Writes a snapshot of the current state. Returns `false` if the disk has no room for it.
+    ///
+    /// # Errors
+    /// Any other failure of the disk, which also stops the replica.
+    pub(crate) async fn write_snapshot(&self) -> io::Result<bool> {
+        let turn = Arc::clone(&self.snapshots.turn).lock_owned().await;
+        if self.has_ended() {
+            return Err(io::Error::other("the replica has stopped"));
+        }
+        let (image, meta, files) = {
+            let _watch = PanicWatch { failure: &self.failure, doing: "freeze" };
+            let applied = self.read();
+            let (last_log_id, last_membership) = (applied.last, applied.membership.clone());
+            let meta = SnapshotMeta { last_log_id, last_membership };
+            (applied.machine.freeze(), meta, applied.machine.own_files())
+        };
+        let (store, rate) = (self.clone(), self.rate());
+        let write = move || {
+            let _turn = turn;
+            store.snapshots.write(image, &meta, rate)?;
+            store.note_written(files);
+            Ok(())
+        };
+        match self.blocking.run(write).await {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                tracing::warn!("the disk has no room for a snapshot; trying again later");
+                self.snapshots.notes().lacked_at = Some(Instant::now());
+                Ok(false)
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot write a snapshot");
+                self.fail(format!("cannot write a snapshot: {error}"));
+                Err(error)
+            }
+        }
+    }
+
+    /// Restores the machine from this replica's newest snapshot, if there is one.
+    pub(crate) async fn restore_newest(&self) -> io::Result<()> {
+        match self.snapshots.newest().map(with_meta).transpose()? {
+            Some(Snapshot { meta, snapshot }) => self.install(meta, snapshot).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Replaces the machine by the one in `file`. Unless that is this replica's newest snapshot, the machine then writes a snapshot
+    /// of its own, which may be much smaller because the machine has its own files.
+    pub(super) async fn install(&self, meta: SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
+        let (store, turn) = (self.clone(), Arc::clone(&self.snapshots.turn).lock_owned().await);
+        let installed = move || {
+            let _turn = turn;
+            let (index, bytes) = (meta.last_log_id.map_or(0, |id| id.index), file.len);
+            let is_newest = store.snapshots.newest().is_some_and(|it| it.path() == file.path());
+            store.drop_state();
+            // Other readers share this lock, and no entry is applied while openraft installs a snapshot. If the snapshot
+            // can't be read, the replica stops, and its files are still those of the old state.
+            let machine =
+                store.read().machine.restore(&mut file.last_reader()?).map_err(invalid)?;
+            drop(file);
+            if is_newest {
+                store.snapshots.notes().taken = (index, bytes);
+            } else {
+                store.snapshots.write(machine.freeze(), &meta, None)?;
+            }
+            *store.write() =
+                Applied { machine, last: meta.last_log_id, membership: meta.last_membership };
+            store.snapshots.notes().left_bytes = 0;
+            store.note_version(store.read().machine.version());
+            store.read().machine.installed();
+            store.index.send_replace(index);
+            tracing::info!(index, bytes, "installed a snapshot");
+            Ok(())
+        };
+        self.blocking.run(installed).await
+    }
+
+    /// Starts to receive a peer's snapshot of this length, bytes.
+    ///
+    /// # Errors
+    /// `StorageFull` if the disk has no room to install it. The replica then frees what it can.
+    pub(crate) fn receive(&self, meta: Bytes, length: u64) -> io::Result<SnapshotReceiver> {
+        // Beside what was read already, there is one piece of the file, and the machine lists the places of its own files' contents.
+        let needed_bytes = length.saturating_add(length / 16);
+        if self.snapshots.store.room().is_some_and(|room| room.beyond(0) < needed_bytes) {
+            self.want_room();
+            self.note_stall();
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.snapshots.store.receive(meta, length)
+    }
+
+    /// Returns a copy of this replica's snapshot that a peer can read. Peers that need it at the same time share it.
+    ///
+    /// # Errors
+    /// `StorageFull` if the disk has no room for it; the replica then frees what it can. `InvalidData` if the snapshot is damaged.
+    /// Also the errors of the machine's files.
+    pub(crate) async fn export(&self, file: SnapshotFile) -> io::Result<Arc<Export>> {
+        let of = file.path();
+        let Some(export) = self.read().machine.exporter() else {
+            return Ok(Arc::new(Export { of, copy: file }));
+        };
+        let _exporting = self.snapshots.exporting.lock().await;
+        let shared = Weak::upgrade(&self.snapshots.notes().export);
+        if let Some(shared) = shared.filter(|shared| shared.of == of) {
+            return Ok(shared);
+        }
+        let bytes = file.len + self.own_files().bytes;
+        if self.stock().is_some_and(|stock| stock.headroom_bytes() < bytes) {
+            self.want_room();
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let (store, rate) = (self.snapshots.store.clone(), self.rate());
+        let write = move || {
+            let mut writer = store.begin(file.meta.clone(), rate)?;
+            export(&mut file.reader()?, &mut writer)?;
+            writer.finish()
+        };
+        let export = Arc::new(Export { of, copy: self.blocking.run(write).await? });
+        self.snapshots.notes().export = Arc::downgrade(&export);
+        Ok(export)
+    }
+
+    /// Checks a snapshot, and writes a new one if this is the newest and is damaged. The machine has the complete
+    /// state, and without a new snapshot a peer would be sent the same damaged bytes forever.
+    pub(crate) async fn mend_snapshot(&self, file: SnapshotFile) {
+        let path = file.path();
+        let read = move || io::copy(&mut file.reader()?, &mut io::sink());
+        let Err(damage) = self.blocking.run(read).await else { return };
+        if self.snapshots.newest().is_some_and(|newest| newest.path() == path) {
+            tracing::error!(path = %path.display(), %damage, "the disk damaged a snapshot; writing a new one");
+            // A failure is reported there.
+            drop(self.write_snapshot().await);
+        }
+    }
+
+    fn rate(&self) -> Option<NonZeroU64> {
+        match self.blocking {
+            Blocking::Threads => BYTES_PER_SECOND,
+            Blocking::Inline => None,
+        }
+    }
+}
+
+/// Gives openraft a snapshot.
+pub(crate) enum Builder {
+    /// This snapshot.
+    Written(SnapshotFile),
+    /// A new snapshot of this machine.
+    Unwritten(MachineStore),
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for Builder {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let file = match self {
+            Self::Written(file) => Some(file.clone()),
+            Self::Unwritten(machine) => {
+                let is_written = machine.write_snapshot().await?;
+                machine.snapshots.newest().filter(|_| is_written)
+            }
+        };
+        with_meta(file.ok_or(io::ErrorKind::StorageFull)?)
+    }
+}
+
+/// Decodes the metadata of a snapshot.
+pub(super) fn with_meta(file: SnapshotFile) -> io::Result<Snapshot> {
+    let meta = codec::decode::<layout::SnapshotMeta>(&file.meta).and_then(SnapshotMeta::try_from);
+    Ok(Snapshot { meta: meta.map_err(invalid)?, snapshot: file })
+}
+
+fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}

@@ -1,0 +1,184 @@
+//! Takes stock of the machine's room on the disk, and lets entries wait for the machine's files.
+
+use std::{io, sync::Weak, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use super::{Export, MachineStore};
+use crate::{
+    ENTRY_BYTES_MAX, LogIndex, OwnFiles, Room,
+    room::{GAIN_BYTES_MIN, WAITING_CHECK},
+};
+
+/// How long a wish for room or a stall counts, and the pause after a snapshot that lacked room.
+const A_WHILE: Duration = Duration::from_secs(3);
+
+/// The facts about earlier snapshots and wishes for room.
+#[derive(Debug, Default)]
+pub(super) struct Notes {
+    /// The last index in the newest snapshot, and its length in bytes.
+    pub(super) taken: (LogIndex, u64),
+    /// The outdated bytes of the machine's files that the last snapshot couldn't free.
+    pub(super) left_bytes: u64,
+    pub(super) export: Weak<Export>,
+    pub(super) lacked_at: Option<Instant>,
+    written_at: Option<Instant>,
+    wanted_at: Option<Instant>,
+    stalled_at: Option<Instant>,
+    is_stopped: bool,
+}
+
+/// The machine and its disk at one moment.
+#[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
+pub(crate) struct Stock {
+    pub(crate) room: Room,
+    pub(crate) files: OwnFiles,
+    /// The last index in the newest snapshot.
+    pub(crate) taken: LogIndex,
+    /// The last applied index.
+    pub(crate) applied: LogIndex,
+    /// What a snapshot would free of the machine's files and the newest snapshot, bytes.
+    pub(crate) gain_bytes: u64,
+    /// Whether a snapshot is worth a try.
+    pub(crate) may_write: bool,
+    /// Whether something waits for room that the replica should free.
+    pub(crate) is_wanted: bool,
+    /// Whether a copy of a snapshot is on its way to a peer.
+    pub(crate) is_copied: bool,
+    was_just_written: bool,
+}
+
+impl Stock {
+    /// The free space beyond the machine's next writes and a quarter of the reserve, bytes.
+    pub(crate) fn headroom_bytes(&self) -> u64 {
+        self.room.beyond(self.files.unwritten_bytes + self.files.snapshot_bytes)
+    }
+
+    /// Whether the next snapshot is sure to fit.
+    pub(crate) fn has_snapshot_room(&self) -> bool {
+        let OwnFiles { unwritten_bytes, snapshot_bytes, .. } = self.files;
+        self.room.free_bytes >= unwritten_bytes + snapshot_bytes + self.room.floor_bytes()
+    }
+
+    /// How many bytes a snapshot or purge must free on a short disk with this headroom. The less room is left, the more often they
+    /// come.
+    pub(crate) fn least_gain_bytes(&self, headroom_bytes: u64) -> u64 {
+        let least_bytes = match (self.is_wanted, self.was_just_written) {
+            (true, false) => 0,
+            (true, true) => self.room.log_floor_bytes(),
+            (false, _) => self.room.log_floor_bytes().max(headroom_bytes / 4),
+        };
+        least_bytes.max(GAIN_BYTES_MIN)
+    }
+}
+
+fn is_recent(at: Option<Instant>) -> bool {
+    at.is_some_and(|at| at.elapsed() < A_WHILE)
+}
+
+impl MachineStore {
+    /// Takes stock; `None` if the disk's room is unknown.
+    pub(crate) fn stock(&self) -> Option<Stock> {
+        let (room, files) = (self.snapshots.store.room()?, self.own_files());
+        let (outdated_bytes, applied) = (self.outdated_bytes(files), *self.index.borrow());
+        let notes = self.snapshots.notes();
+        let (taken, taken_bytes) = notes.taken;
+        let shrunk_bytes = match files.snapshot_bytes {
+            0 => 0,
+            bytes => taken_bytes.saturating_sub(bytes),
+        };
+        // The size of the snapshot is an upper bound, so it may fit into less.
+        let least_bytes = files.unwritten_bytes + files.snapshot_bytes / 2 + room.floor_bytes();
+        Some(Stock {
+            room,
+            files,
+            taken,
+            applied,
+            gain_bytes: outdated_bytes + shrunk_bytes,
+            may_write: room.free_bytes >= least_bytes && !is_recent(notes.lacked_at),
+            is_wanted: is_recent(notes.wanted_at),
+            is_copied: notes.export.strong_count() > 0,
+            was_just_written: is_recent(notes.written_at),
+        })
+    }
+
+    /// Returns whether the disk has less headroom than its reserve.
+    pub(crate) fn is_short(&self) -> bool {
+        self.stock().is_some_and(|stock| stock.headroom_bytes() < stock.room.reserve_bytes)
+    }
+
+    /// Returns the last index in the newest snapshot, and the last applied index.
+    pub(crate) fn indexes(&self) -> (LogIndex, LogIndex) {
+        (self.snapshots.notes().taken.0, *self.index.borrow())
+    }
+
+    /// Returns the length of the newest snapshot, bytes, or 0 if there is none.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        self.snapshots.notes().taken.1
+    }
+
+    /// Returns how much of the machine's files has become outdated since a snapshot last freed all that it could, bytes.
+    pub(crate) fn outdated_bytes(&self, files: OwnFiles) -> u64 {
+        files.bytes.saturating_sub(files.needed_bytes + self.snapshots.notes().left_bytes)
+    }
+
+    /// Notes that a snapshot was kept of a state that had these files.
+    pub(super) fn note_written(&self, before: OwnFiles) {
+        let outdated = |files: OwnFiles| files.bytes.saturating_sub(files.needed_bytes);
+        let (before, after) = (outdated(before), outdated(self.own_files()));
+        let mut notes = self.snapshots.notes();
+        // The room that a snapshot has freed may let the next one free more.
+        notes.left_bytes = if after + GAIN_BYTES_MIN <= before { 0 } else { before.min(after) };
+        notes.written_at = Some(Instant::now());
+    }
+
+    /// Has the replica free what it can for a while.
+    pub(crate) fn want_room(&self) {
+        self.snapshots.notes().wanted_at = Some(Instant::now());
+    }
+
+    /// Notes that entries or a snapshot were refused for lack of room.
+    pub(crate) fn note_stall(&self) {
+        if !is_recent(self.snapshots.notes().stalled_at.replace(Instant::now())) {
+            tracing::warn!("the disk has no room for the cluster's next changes; waiting for room");
+        }
+    }
+
+    /// Returns whether that has just happened.
+    pub(crate) fn is_stalled(&self) -> bool {
+        is_recent(self.snapshots.notes().stalled_at)
+    }
+
+    /// Notes that the replica stops: no snapshot begins any more, and nothing waits for room.
+    pub(crate) fn end(&self) {
+        self.snapshots.notes().is_stopped = true;
+    }
+
+    /// Returns whether the replica has stopped or failed.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.snapshots.notes().is_stopped || self.failure.borrow().is_some()
+    }
+
+    /// Waits until the machine's files can take another entry. A short entry may make the machine write much, so outdated files go
+    /// first if the disk is short.
+    pub(super) async fn wait_for_files(&self) -> io::Result<()> {
+        loop {
+            let stock = self.stock().filter(|it| it.headroom_bytes() < ENTRY_BYTES_MAX as u64);
+            let helps = |it: Stock| it.gain_bytes >= it.least_gain_bytes(it.headroom_bytes());
+            if stock.is_some_and(|stock| stock.may_write && helps(stock)) {
+                self.write_snapshot().await?;
+            }
+            if !self.read().machine.is_busy() {
+                return Ok(());
+            }
+            if self.has_ended() {
+                return Err(io::Error::other("the replica has stopped"));
+            }
+            if stock.is_some_and(|stock| stock.headroom_bytes() == 0) {
+                self.note_stall();
+            }
+            sleep(WAITING_CHECK).await;
+        }
+    }
+}

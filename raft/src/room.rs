@@ -1,0 +1,292 @@
+//! Keeps room on the disk. It writes snapshots and purges the log when they are due or the disk runs short, and lets entries wait
+//! until they fit.
+//!
+//! ```text
+//!   entry ──▶ Keeper::enter ──▶ log ──▶ machine ──▶ the machine's files
+//!                 ▲ waits                                   │ outdated
+//!                 └────────── Keeper::run: snapshot, purge ◀┘
+//! ```
+//! The *headroom* is the free space that is left after everything on its way, the next snapshot and a quarter of the reserve. An
+//! entry counts twice, because it is written to the log and then to a snapshot or the machine's files. So there is always room for
+//! the snapshot that frees the log. The owner of the replica must keep the state itself small enough for the disk.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use openraft::async_runtime::WatchReceiver;
+use tokio::{
+    sync::{Mutex, Notify},
+    time::{sleep, timeout},
+};
+
+use crate::{
+    ENTRY_BYTES_MAX, LogIndex,
+    consensus::{
+        Raft,
+        log_store::LogStore,
+        machine_store::{MachineStore, Stock},
+    },
+    log::{BACKLOG_BYTES_MAX, Log},
+};
+
+/// The time between two checks of the log's size.
+const DUE_CHECK: Duration = Duration::from_millis(500);
+/// The time between two checks while something waits for room.
+pub(crate) const WAITING_CHECK: Duration = Duration::from_millis(10);
+/// The size of outdated files of the machine that is acceptable on a roomy disk, bytes.
+const OUTDATED_BYTES_MAX: u64 = 512 << 20;
+/// A snapshot or purge that frees less than this is never worth it, bytes.
+pub(crate) const GAIN_BYTES_MIN: u64 = 512 << 10;
+
+/// Keeps room on the disk of one replica.
+#[derive(Debug)]
+pub(crate) struct Keeper {
+    log: Log,
+    machine: MachineStore,
+    /// [`crate::Options::snapshot_log_bytes`].
+    log_bytes: u64,
+    /// Held by the first of the entries that wait, so they keep their order.
+    line: Mutex<()>,
+    /// Twice the size of the entries that have entered and aren't answered yet.
+    entered_bytes: Arc<AtomicU64>,
+    /// While a snapshot is written: the most that [`Look::used_bytes`] may grow to. Otherwise `u64::MAX`.
+    used_bytes_max: AtomicU64,
+    wake: Notify,
+}
+
+/// The room of entries on their way into the log, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Entered(Arc<AtomicU64>, u64);
+
+impl Drop for Entered {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+/// The disk at one moment.
+struct Look {
+    stock: Stock,
+    /// See the module's documentation. 0 if even the next snapshot lacks room.
+    headroom_bytes: u64,
+    /// The size of the log, the machine's files and the entries on their way.
+    used_bytes: u64,
+    /// Whether the disk is short, and a snapshot would free enough to be worth it.
+    snapshot_helps: bool,
+    /// The same for a purge of the log up to the newest snapshot.
+    purge_helps: bool,
+}
+
+impl Keeper {
+    pub(crate) fn new(log: Log, machine: MachineStore, log_bytes: u64) -> Self {
+        let (line, entered_bytes, wake) = Default::default();
+        let used_bytes_max = AtomicU64::new(u64::MAX);
+        Self { log, machine, log_bytes, line, entered_bytes, used_bytes_max, wake }
+    }
+
+    /// Waits until entries of this size may be written to the log. `are_committed` says that the cluster doesn't need this replica
+    /// for them. It has no time limit: a disk that others have filled may never have room again.
+    pub(crate) async fn enter(&self, bytes: u64, are_committed: bool) -> Entered {
+        let _first = self.line.lock().await;
+        while !self.has_room(bytes, are_committed) && !self.machine.has_ended() {
+            sleep(WAITING_CHECK).await;
+        }
+        self.entered_bytes.fetch_add(2 * bytes, Ordering::Relaxed);
+        Entered(Arc::clone(&self.entered_bytes), 2 * bytes)
+    }
+
+    fn has_room(&self, bytes: u64, are_committed: bool) -> bool {
+        let entered_bytes = self.entered_bytes.load(Ordering::Relaxed);
+        // A slow disk takes no more than the log may keep in memory.
+        if entered_bytes > 0 && entered_bytes + 2 * bytes > BACKLOG_BYTES_MAX {
+            return false;
+        }
+        let Some(look) = self.look(None) else { return true };
+        let Stock { room, .. } = look.stock;
+        let fits = room.free_bytes >= entered_bytes / 2 + bytes + room.log_floor_bytes();
+        let used_bytes_max = self.used_bytes_max.load(Ordering::Relaxed);
+        if used_bytes_max != u64::MAX {
+            return fits && look.used_bytes + 2 * bytes <= used_bytes_max;
+        }
+        let can_free = look.snapshot_helps || look.purge_helps;
+        if can_free {
+            self.wake.notify_one();
+        }
+        if 2 * bytes <= look.headroom_bytes {
+            return true;
+        }
+        if can_free || entered_bytes > 0 {
+            return false;
+        }
+        // Nothing can be freed, so only entries can make the state smaller. But a replica that catches up with a state that is too
+        // large for it keeps the room for its own snapshot, and waits until the leader sends it a smaller state.
+        let is_too_large =
+            are_committed && bytes > GAIN_BYTES_MIN && look.stock.has_snapshot_room();
+        let has_room = fits && !is_too_large;
+        if !has_room {
+            self.machine.note_stall();
+        }
+        has_room
+    }
+
+    /// Looks at the disk; `None` if its room is unknown. `coming_bytes` is what the machine may be given next; by default, the
+    /// entries in the log that it hasn't applied.
+    fn look(&self, coming_bytes: Option<u64>) -> Option<Look> {
+        let stock = self.machine.stock()?;
+        let Stock { room, files, taken, applied, .. } = stock;
+        let (log_bytes, unapplied_bytes) = (self.log.disk_bytes(), self.log.bytes_since(applied));
+        let entered_bytes = self.entered_bytes.load(Ordering::Relaxed);
+        let coming_bytes = entered_bytes + coming_bytes.unwrap_or(unapplied_bytes);
+        let headroom_bytes = stock.headroom_bytes().saturating_sub(coming_bytes);
+        let short_bytes = room.reserve_bytes + ENTRY_BYTES_MAX as u64 + room.total_bytes / 4;
+        let is_short = stock.is_wanted || headroom_bytes < short_bytes;
+        let least_bytes = stock.least_gain_bytes(headroom_bytes);
+        let untaken_bytes = self.log.bytes_since(taken);
+        // A peer that gets a copy of the snapshot needs the log after it.
+        let is_needed = stock.is_copied && headroom_bytes > room.reserve_bytes / 4;
+        let can_purge = is_short && !is_needed;
+        let purge_helps = can_purge
+            && self.log.first_index() <= taken
+            && log_bytes.saturating_sub(untaken_bytes) >= least_bytes;
+        let log_gain_bytes = match (can_purge && applied > taken, purge_helps) {
+            (false, _) => 0,
+            (true, false) => log_bytes.saturating_sub(unapplied_bytes),
+            (true, true) => untaken_bytes.saturating_sub(unapplied_bytes),
+        };
+        let snapshot_helps =
+            is_short && stock.may_write && stock.gain_bytes + log_gain_bytes >= least_bytes;
+        let used_bytes = log_bytes + files.bytes + entered_bytes;
+        Some(Look { stock, headroom_bytes, used_bytes, snapshot_helps, purge_helps })
+    }
+
+    /// Restores the machine and applies the committed entries, before openraft starts. openraft would do that, too, but it reads
+    /// 64 entries at once, however large, and can't free the disk meanwhile.
+    ///
+    /// # Errors
+    /// If the snapshot or the log can't be read, or the disk fails.
+    pub(crate) async fn replay(&self, log_store: &mut LogStore) -> io::Result<()> {
+        self.machine.restore_newest().await?;
+        loop {
+            let look = self.look(Some(ENTRY_BYTES_MAX as u64));
+            if let Some(look) = look.filter(|look| look.headroom_bytes == 0) {
+                let Stock { taken, applied, files, .. } = look.stock;
+                let read_bytes =
+                    self.log.bytes_since(taken).saturating_sub(self.log.bytes_since(applied));
+                if look.snapshot_helps && read_bytes >= files.snapshot_bytes.max(GAIN_BYTES_MIN) {
+                    self.machine.write_snapshot().await?;
+                }
+                log_store.purge_through(self.machine.snapshot_id()?).await?;
+            }
+            let entries = log_store.committed_after(self.machine.last_applied()).await?;
+            if entries.is_empty() {
+                return Ok(());
+            }
+            self.machine.apply_again(entries).await?;
+        }
+    }
+
+    /// Writes snapshots and purges the log until openraft stops.
+    ///
+    /// On a roomy disk, a snapshot is due when the log since the last is larger than both `log_bytes` and that snapshot. So writing
+    /// snapshots never costs more than writing the log. One is also due when most of the machine's files or of the last snapshot is
+    /// outdated. The part of the log that is kept for lagging followers has the same size limit, because a larger part would cost
+    /// more to send than the snapshot. Since a peer would also be sent the machine's files, a quarter of their size is added. With
+    /// more, a start would take too long, because it reads the log.
+    pub(crate) async fn run(self: Arc<Self>, raft: Raft) {
+        loop {
+            _ = timeout(DUE_CHECK, self.wake.notified()).await;
+            if self.is_due() {
+                // The machine reports a disk that fails. A snapshot without room is tried again later.
+                drop(self.write_snapshot().await);
+            }
+            if self.purge(&raft).await.is_none() {
+                return;
+            }
+            sleep(WAITING_CHECK).await;
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        let look = self.look(None);
+        if look.as_ref().is_some_and(|look| look.snapshot_helps || !look.stock.may_write) {
+            return look.is_some_and(|look| look.snapshot_helps);
+        }
+        let (files, snapshot_bytes) = (self.machine.own_files(), self.machine.snapshot_bytes());
+        let (taken, applied) = self.machine.indexes();
+        let log_bytes = self.log.bytes_since(taken).saturating_sub(self.log.bytes_since(applied));
+        log_bytes > snapshot_bytes.max(self.log_bytes)
+            || self.machine.outdated_bytes(files) > files.needed_bytes + OUTDATED_BYTES_MAX
+            || files.snapshot_bytes > 0
+                && snapshot_bytes > 2 * files.snapshot_bytes + GAIN_BYTES_MIN
+    }
+
+    /// Writes a snapshot. Meanwhile entries may take half of the headroom. The other half is the machine's, to copy the last
+    /// contents of files that are mostly outdated.
+    async fn write_snapshot(&self) -> io::Result<bool> {
+        if let Some(Look { stock, headroom_bytes, used_bytes, .. }) = self.look(None) {
+            let bytes = (headroom_bytes / 2).max(stock.room.log_floor_bytes());
+            self.used_bytes_max.store(used_bytes + bytes, Ordering::Relaxed);
+        }
+        let written = self.machine.write_snapshot().await;
+        self.used_bytes_max.store(u64::MAX, Ordering::Relaxed);
+        written
+    }
+
+    /// Tells openraft of the newest snapshot, and has it purge the log that isn't to be kept. `None` if openraft has stopped.
+    async fn purge(&self, raft: &Raft) -> Option<()> {
+        let (taken, _) = self.machine.indexes();
+        if timeout(DUE_CHECK, announce(raft, taken)).await == Ok(None) {
+            return None;
+        }
+        let own_bytes = self.machine.own_files().needed_bytes;
+        let kept_bytes = self.machine.snapshot_bytes().max(self.log_bytes) + own_bytes / 4;
+        let index = match self.look(None) {
+            Some(look) if look.purge_helps => Some(taken),
+            _ => last_to_purge(&self.log, taken, kept_bytes),
+        };
+        // A leader purges only when it no longer sends these entries to a follower.
+        if let Some(index) = index {
+            raft.trigger().purge_log(index).await.ok()?;
+        }
+        Some(())
+    }
+}
+
+/// Waits until openraft knows a snapshot that includes this index. `None` if it has stopped.
+pub(crate) async fn announce(raft: &Raft, taken: LogIndex) -> Option<()> {
+    let mut metrics = raft.metrics();
+    loop {
+        let (known, is_running) = {
+            let metrics = metrics.borrow_watched();
+            (metrics.snapshot.map_or(0, |id| id.index), metrics.running_state.is_ok())
+        };
+        if known >= taken || !is_running {
+            return is_running.then_some(());
+        }
+        // This only makes openraft ask for the newest snapshot (`try_create_snapshot_builder`).
+        raft.trigger().snapshot().await.ok()?;
+        metrics.changed().await.ok()?;
+    }
+}
+
+/// Returns the index up to which the log must be purged, so that at most `bytes_max` bytes remain before the end of the
+/// last snapshot, `taken`. Returns `None` if no purge is needed.
+fn last_to_purge(log: &Log, taken: LogIndex, bytes_max: u64) -> Option<LogIndex> {
+    let behind = log.bytes_since(taken);
+    let has_room = |index| log.bytes_since(index).saturating_sub(behind) <= bytes_max;
+    if has_room(0) {
+        return None;
+    }
+    let (mut too_low, mut least) = (0, taken);
+    while least - too_low > 1 {
+        let middle = too_low.midpoint(least);
+        *(if has_room(middle) { &mut least } else { &mut too_low }) = middle;
+    }
+    Some(least)
+}

@@ -1,0 +1,185 @@
+//! The disk budget: how large the queue may be on a voter's disk, and what is refused beyond that.
+//!
+//! The budget compares the state, which all voters share, with the space that a voter has in all: its free space and its own files.
+//! Outdated files don't count, because each replica deletes them by itself before they are in the way (`raft/src/room.rs`). With S
+//! for the next snapshot and P for the long payloads, a voter needs:
+//!
+//! | for | space |
+//! |---|---|
+//! | new jobs | the reserve + 3 S + 2 P + a 16th of the space: its own S and P, its next snapshot, and a copy for or from a peer |
+//! | long results | half of the reserve + 2 S + P |
+//! | claims | a quarter of the reserve, free |
+//! | anything | a 16th of the reserve, free |
+//!
+//! In the last three, the reserve counts up to [`RESERVE_BYTES_USED`].
+
+use std::sync::Arc;
+
+use raft::Peer;
+
+use crate::node::{
+    peers::{DiskRoom, Files},
+    state::Footprint,
+};
+
+/// The part of a larger reserve that calls other than adds leave alone, bytes.
+pub(super) const RESERVE_BYTES_USED: u64 = 256 << 20;
+
+/// How short of disk or memory a voter is. Each step includes those before it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Step {
+    /// Everything is accepted.
+    #[default]
+    Roomy,
+    /// Finished jobs leave early.
+    Nearly,
+    /// Their results leave, too. New jobs, payloads, tags and schedules are refused.
+    Short,
+    /// Long results, `then` and the operations that remove nothing are refused. Errors are cut, and progress is dropped.
+    Tight,
+    /// Claims are refused.
+    Spent,
+    /// Everything is refused, because the log has no room.
+    Full,
+}
+
+impl DiskRoom {
+    /// The step at which this disk is with this state, and with `more_bytes` on their way into it.
+    pub(crate) fn step(&self, state: Footprint, more_bytes: u64) -> Step {
+        let reserve_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED);
+        // The reserve has room for a few requests, so these are refused exactly while the disk is reported as short.
+        let snapshot_bytes = state.snapshot_bytes + more_bytes.saturating_sub(reserve_bytes / 16);
+        let state = Footprint { snapshot_bytes, ..state };
+        let needed_bytes = self.needed_bytes(state);
+        if self.free_bytes < reserve_bytes / 16 {
+            Step::Full
+        } else if self.free_bytes < reserve_bytes / 4 {
+            Step::Spent
+        } else if self.total_bytes < reserve_bytes / 2 + 2 * snapshot_bytes + state.payload_bytes {
+            Step::Tight
+        } else if self.total_bytes < needed_bytes || self.lacks_files.is_some() || self.is_stalled {
+            Step::Short
+        } else if self.total_bytes - needed_bytes < (self.total_bytes - self.reserve_bytes) / 8 {
+            Step::Nearly
+        } else {
+            Step::Roomy
+        }
+    }
+
+    /// The space in all that the voter needs to accept new jobs, bytes.
+    pub(crate) fn needed_bytes(&self, state: Footprint) -> u64 {
+        self.reserve_bytes
+            + 3 * state.snapshot_bytes
+            + 2 * state.payload_bytes
+            + self.total_bytes / 16
+    }
+
+    /// The free space that the voter needs to accept new jobs, beside the files that it has now, bytes.
+    pub(crate) fn wanted_bytes(&self, state: Footprint) -> u64 {
+        let own_bytes = self.total_bytes.saturating_sub(self.free_bytes);
+        let least_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED) / 4;
+        self.needed_bytes(state).saturating_sub(own_bytes).max(least_bytes)
+    }
+
+    /// Whether others have filled the disk: it would be short even without any jobs, or has less free than the voter itself leaves.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.total_bytes < self.needed_bytes(Footprint::default())
+            || self.free_bytes < self.reserve_bytes.min(RESERVE_BYTES_USED) / 8
+            || self.lacks_files == Some(Files::Inodes)
+    }
+}
+
+/// The disks that limit the queue.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Budget(Arc<[(Peer, DiskRoom)]>);
+
+impl Budget {
+    /// Chooses among the voters that answer, each with its disk if that is known. Voters whose disks others have filled only count
+    /// if one of them leads, or if a majority of all `voters` needs them.
+    pub(super) fn of(
+        answering: Vec<(Peer, Option<DiskRoom>)>,
+        voters: usize,
+        leader: Option<&Peer>,
+    ) -> Self {
+        let count = answering.len();
+        let known = answering.into_iter().filter_map(|(voter, room)| Some((voter, room?)));
+        let (mut crowded, mut counted): (Vec<_>, Vec<_>) =
+            known.partition(|(voter, room)| room.is_crowded() && leader != Some(voter));
+        let lacking = (voters / 2 + 1).saturating_sub(count - crowded.len());
+        crowded.sort_by_key(|(_, room)| std::cmp::Reverse(room.free_bytes));
+        counted.extend(crowded.into_iter().take(lacking));
+        // Of voters that are equally short, the leader is named.
+        counted.sort_by_key(|(voter, _)| leader == Some(voter));
+        Self(counted.into())
+    }
+
+    /// The step of the cluster with this state, and with `more_bytes` on their way into it.
+    pub(crate) fn step(&self, state: Footprint, more_bytes: u64) -> Step {
+        self.0.iter().map(|(_, room)| room.step(state, more_bytes)).max().unwrap_or_default()
+    }
+
+    /// The voters that make the cluster refuse new jobs, the shortest last.
+    pub(crate) fn short(&self, state: Footprint) -> Vec<(Peer, DiskRoom)> {
+        let mut short = self.0.to_vec();
+        short.retain(|(_, room)| room.step(state, 0) >= Step::Short);
+        short.sort_by_key(|(_, room)| room.step(state, 0));
+        short
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1 << 20;
+
+    fn disk(free_mb: u64, total_mb: u64) -> DiskRoom {
+        let (free_bytes, total_bytes) = (free_mb * MB, total_mb * MB);
+        DiskRoom { free_bytes, total_bytes, reserve_bytes: 256 * MB, ..DiskRoom::default() }
+    }
+
+    fn state(snapshot_mb: u64, payload_mb: u64) -> Footprint {
+        Footprint { snapshot_bytes: snapshot_mb * MB, payload_bytes: payload_mb * MB }
+    }
+
+    #[test]
+    fn the_steps_follow_the_state_and_not_the_outdated_files() {
+        use Step::{Full, Nearly, Roomy, Short, Spent, Tight};
+        for free_mb in [100, 1000] {
+            let of = |payload_mb| disk(free_mb, 1600).step(state(10, payload_mb), 0);
+            assert_eq!([0, 523, 524, 607, 608].map(of), [Roomy, Roomy, Nearly, Nearly, Short]);
+            assert_eq!([1452, 1453].map(of), [Short, Tight]);
+        }
+        let of = |free_mb| disk(free_mb, 1600).step(state(0, 0), 0);
+        assert_eq!([64, 63, 16, 15].map(of), [Roomy, Spent, Spent, Full]);
+        let with = |more_mb| disk(1000, 1600).step(state(10, 607), more_mb * MB);
+        assert_eq!([16, 17].map(with), [Nearly, Short]);
+    }
+
+    #[test]
+    fn the_wanted_space_exceeds_the_free_space_exactly_while_the_disk_is_short() {
+        for (free_mb, payload_mb) in [(900, 607), (900, 608), (100, 607), (100, 608), (63, 0)] {
+            let (disk, state) = (disk(free_mb, 1600), state(10, payload_mb));
+            let is_short = disk.step(state, 0) >= Step::Short;
+            assert_eq!(disk.wanted_bytes(state) > disk.free_bytes, is_short);
+        }
+    }
+
+    #[test]
+    fn a_disk_that_others_filled_counts_only_when_it_is_needed() {
+        let peer = |id| Peer { id, ..Peer::default() };
+        let short = |disks: &[DiskRoom], leader| {
+            let answering = (1..).zip(disks).map(|(id, disk)| (peer(id), Some(*disk))).collect();
+            let budget = Budget::of(answering, 3, Some(&peer(leader)));
+            budget.short(state(0, 200)).iter().map(|(voter, _)| voter.id).collect::<Vec<_>>()
+        };
+        let (roomy, small) = (disk(5000, 5200), disk(400, 600));
+        let (filled, tiny) = (disk(0, 400), disk(50, 250));
+        assert_eq!(short(&[roomy, roomy, small], 1), [3], "a small disk limits the queue");
+        assert_eq!(short(&[roomy, roomy, filled], 1), [0; 0]);
+        assert_eq!(short(&[roomy, roomy, tiny], 1), [0; 0]);
+        assert_eq!(short(&[roomy, roomy, filled], 3), [3], "it leads");
+        assert_eq!(short(&[roomy, filled], 1), [2], "the third is down");
+        assert_eq!(short(&[roomy, filled, tiny], 1), [3], "the roomier one makes the majority");
+    }
+}

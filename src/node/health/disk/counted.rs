@@ -1,0 +1,247 @@
+//! A disk that counts the bytes of this node's files. So the free space is known between two measurements, and so is the part of the
+//! used space that the node could free itself.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use raft::{Disk, File, Room, disk::DirectoryLock};
+
+/// Files in these folders leave the last free bytes to the log. Their writes fail with `StorageFull` before, and are tried again.
+const SPARING_FOLDERS: [&str; 2] = ["payloads", "snapshots"];
+
+/// Counts what is written to another disk.
+#[derive(Debug)]
+pub(super) struct CountedDisk {
+    disk: Arc<dyn Disk>,
+    counts: Arc<Counts>,
+    /// The files that were opened and aren't removed.
+    lengths: Mutex<BTreeMap<PathBuf, Arc<Length>>>,
+}
+
+/// The totals of all files.
+#[derive(Debug, Default)]
+pub(super) struct Counts {
+    /// [`Room::reserve_bytes`].
+    reserve_bytes: u64,
+    is_measured: AtomicBool,
+    free_bytes: AtomicI64,
+    own_bytes: AtomicI64,
+    /// The bytes by which files have ever grown.
+    grown_bytes: AtomicU64,
+    open_files: AtomicU64,
+}
+
+/// The length of a file. It counts until the file is removed and closed.
+#[derive(Debug)]
+struct Length {
+    bytes: AtomicU64,
+    counts: Arc<Counts>,
+}
+
+#[derive(Debug)]
+struct CountedFile {
+    file: Box<dyn File>,
+    length: Arc<Length>,
+    is_sparing: bool,
+}
+
+impl Counts {
+    pub(super) fn new(reserve_bytes: u64) -> Self {
+        Self { reserve_bytes, ..Self::default() }
+    }
+
+    /// The room now; `None` before the first measurement.
+    pub(super) fn room(&self) -> Option<Room> {
+        let bytes = |count: &AtomicI64| count.load(Relaxed).max(0).cast_unsigned();
+        let (free_bytes, own_bytes) = (bytes(&self.free_bytes), bytes(&self.own_bytes));
+        let (total_bytes, reserve_bytes) = (free_bytes + own_bytes, self.reserve_bytes);
+        self.is_measured.load(Relaxed).then_some(Room { free_bytes, total_bytes, reserve_bytes })
+    }
+
+    /// The number of file descriptors that the files take.
+    pub(super) fn open_files(&self) -> u64 {
+        self.open_files.load(Relaxed)
+    }
+
+    /// Measures the free bytes with this function, and counts on from there.
+    pub(super) fn measure(&self, free_bytes: impl FnOnce() -> io::Result<u64>) -> io::Result<()> {
+        let before = self.grown_bytes.load(Relaxed);
+        // A quarter of the range leaves room for sums, and no disk has more.
+        let free_bytes = free_bytes()?.min(u64::MAX / 16);
+        let free_bytes = free_bytes.saturating_sub(self.grown_bytes.load(Relaxed) - before);
+        self.free_bytes.store(free_bytes.cast_signed(), Relaxed);
+        self.is_measured.store(true, Relaxed);
+        Ok(())
+    }
+
+    fn count(&self, before: u64, after: u64) {
+        if before != after {
+            let change = after.cast_signed() - before.cast_signed();
+            self.own_bytes.fetch_add(change, Relaxed);
+            self.free_bytes.fetch_sub(change, Relaxed);
+            self.grown_bytes.fetch_add(after.saturating_sub(before), Relaxed);
+        }
+    }
+}
+
+impl Drop for Length {
+    fn drop(&mut self) {
+        self.counts.count(*self.bytes.get_mut(), 0);
+    }
+}
+
+impl CountedDisk {
+    pub(super) fn new(disk: Arc<dyn Disk>, counts: Arc<Counts>) -> Self {
+        Self { disk, counts, lengths: Mutex::default() }
+    }
+
+    fn lengths(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Arc<Length>>> {
+        self.lengths.lock().expect("nothing panics while the lengths are locked")
+    }
+}
+
+impl Disk for CountedDisk {
+    fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        let file = self.disk.open(path)?;
+        let (bytes, counts) = (file.len()?, &self.counts);
+        let length = Arc::clone(self.lengths().entry(path.to_owned()).or_insert_with(|| {
+            // The file's bytes weren't free before.
+            counts.own_bytes.fetch_add(bytes.cast_signed(), Relaxed);
+            Arc::new(Length { bytes: bytes.into(), counts: Arc::clone(counts) })
+        }));
+        counts.open_files.fetch_add(1, Relaxed);
+        let is_in = |folder| path.parent().is_some_and(|parent| parent.ends_with(folder));
+        Ok(Box::new(CountedFile { file, length, is_sparing: SPARING_FOLDERS.iter().any(is_in) }))
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.disk.create_dir_all(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        self.disk.list(dir)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk.rename(from, to)?;
+        let mut lengths = self.lengths();
+        lengths.remove(to);
+        if let Some(length) = lengths.remove(from) {
+            lengths.insert(to.to_owned(), length);
+        }
+        Ok(())
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        if !self.lengths().contains_key(path)
+            && self.disk.list(path.parent().unwrap_or(path))?.iter().any(|it| it == path)
+        {
+            // An earlier process left this file. Its room is needed before the next measurement.
+            drop(self.open(path));
+        }
+        self.disk.remove(path)?;
+        self.lengths().remove(path);
+        Ok(())
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.disk.sync_dir(dir)
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<DirectoryLock> {
+        self.disk.lock(path)
+    }
+
+    fn is_threaded(&self) -> bool {
+        self.disk.is_threaded()
+    }
+
+    fn delay(&self) -> Duration {
+        self.disk.delay()
+    }
+
+    fn room(&self) -> Option<Room> {
+        self.counts.room()
+    }
+}
+
+impl File for CountedFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.file.read_at(buffer, offset)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let (Length { bytes: length, counts }, end) = (&*self.length, offset + bytes.len() as u64);
+        let growth = end.saturating_sub(length.load(Relaxed));
+        let lacks_room = |room: Room| room.free_bytes < growth + room.floor_bytes();
+        if self.is_sparing && growth > 0 && counts.room().is_some_and(lacks_room) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.file.write_at(bytes, offset)?;
+        let before = length.fetch_max(end, Relaxed);
+        counts.count(before, before.max(end));
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)?;
+        self.length.counts.count(self.length.bytes.swap(len, Relaxed), len);
+        Ok(())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+}
+
+impl Drop for CountedFile {
+    fn drop(&mut self) {
+        self.length.counts.open_files.fetch_sub(1, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft::disk::{Loss, MemoryDisk};
+
+    use super::*;
+
+    #[test]
+    fn a_file_takes_room_until_it_is_removed_and_closed() {
+        let below = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+        let (log, payloads) = (Path::new("/log/1"), Path::new("/payloads/1"));
+        for folder in ["/log", "/payloads"] {
+            below.create_dir_all(Path::new(folder)).unwrap();
+        }
+        below.open(Path::new("/payloads/old")).unwrap().set_len(50).unwrap();
+        let counts = Arc::new(Counts::new(800));
+        let disk = CountedDisk::new(below, Arc::clone(&counts));
+        assert_eq!(disk.room(), None);
+        counts.measure(|| Ok(950)).unwrap();
+        let room = || disk.room().map(|room| (room.free_bytes, room.total_bytes)).unwrap();
+        disk.remove(Path::new("/payloads/old")).unwrap();
+        assert_eq!(room(), (1000, 1000));
+        let file = disk.open(payloads).unwrap();
+        file.write_at(&[1; 900], 0).unwrap();
+        assert_eq!(file.write_at(&[1], 900).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        file.write_at(&[2; 900], 0).unwrap();
+        disk.open(log).unwrap().write_at(&[1; 60], 0).unwrap();
+        assert_eq!((room(), counts.open_files()), ((40, 1000), 1), "the log may take the rest");
+        disk.remove(payloads).unwrap();
+        assert_eq!(room(), (40, 1000));
+        drop(file);
+        assert_eq!((room(), counts.open_files()), ((940, 1000), 0));
+    }
+}

@@ -1,0 +1,104 @@
+//! Answers the callers of an applied entry. Workers get the payloads of their jobs, which may be on the disk or damaged.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+
+use super::{
+    batcher::{Batcher, Submission, with_outcomes},
+    work::Work,
+};
+use crate::{
+    node::{
+        health::{NoCopy, Payloads},
+        peers::Setback,
+        state::{fitting, granted},
+    },
+    queue::{Answer, Claimed, Command, Fail, Holding, Outcome, PayloadBytes, Release, Retry, Rev},
+};
+
+/// How long a job waits while a voter that may have its payload doesn't answer, ms.
+const UNKNOWN_DELAY_MS: u64 = 60_000;
+/// How long it may take to take jobs without a payload back.
+const TAKE_BACK_PATIENCE: Duration = Duration::from_secs(5);
+/// The error of a job whose payload is lost.
+const LOST: &str = "the payload is damaged on every server: give the job a new one with `queue change --payload`, and retry it";
+
+/// Answers callers, while this node leads.
+#[derive(Debug, Clone)]
+pub(super) struct Answering {
+    pub(super) payloads: Arc<Payloads>,
+    /// The commands for this node's own log.
+    pub(super) proposed: Arc<Batcher>,
+}
+
+impl Answering {
+    /// Gives each submission its own outcomes. Neither other callers nor the next entries wait for the disk.
+    pub(super) fn answer(&self, batch: Vec<Submission>, outcomes: Vec<Outcome>) {
+        let mut store = None;
+        for (submission, mut outcomes) in with_outcomes(batch, outcomes) {
+            let is_stored = |payload: &mut PayloadBytes| payload.stored().is_some();
+            if !outcomes.iter_mut().flat_map(granted).any(is_stored)
+                || store
+                    .get_or_insert_with(|| self.payloads.store())
+                    .fill_recent(outcomes.iter_mut().flat_map(granted))
+            {
+                submission.answer(Ok(outcomes));
+                continue;
+            }
+            let answering = self.clone();
+            tokio::spawn(async move {
+                let filled = answering.fill(&mut outcomes).await;
+                submission.answer(filled.map(|()| outcomes));
+            });
+        }
+    }
+
+    /// After an error the worker repeats its claim, and gets the same jobs.
+    async fn fill(&self, outcomes: &mut [Outcome]) -> Result<(), Setback> {
+        for outcome in outcomes {
+            let filled = self.payloads.fill(granted(outcome)).await;
+            let missing = filled.map_err(|_| Setback::Unknown)?;
+            if granted(outcome).any(|payload| payload.stored().is_some()) {
+                self.take_back(outcome, &missing).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the jobs without a payload out of a claim's outcome, and ends their leases.
+    async fn take_back(
+        &self,
+        outcome: &mut Outcome,
+        missing: &[(Rev, NoCopy)],
+    ) -> Result<(), Setback> {
+        let Ok(Answer::Claimed(jobs)) = &mut outcome.result else { return Ok(()) };
+        let mut ends = Vec::new();
+        // Without these, more jobs would fit into the answer, whose payloads weren't read.
+        let excess = jobs.split_off(fitting(jobs));
+        let mut take = |job: &Claimed, is_excess: bool| {
+            let Claimed::Granted(grant) = job else { return is_excess };
+            let rev = grant.payload.bytes.stored().map(|payload| payload.rev);
+            let holding = Holding { job: grant.job.clone(), token: grant.token };
+            let reason = missing.iter().find(|(it, _)| Some(*it) == rev).map(|(_, reason)| reason);
+            ends.push(match reason {
+                None if rev.is_none() && !is_excess => return false,
+                None => Command::Release(Release { holding, delay_ms: 0 }),
+                Some(NoCopy::Unknown) => {
+                    Command::Release(Release { holding, delay_ms: UNKNOWN_DELAY_MS })
+                }
+                Some(NoCopy::Lost) => {
+                    Command::Fail(Fail { holding, error: Some(LOST.into()), retry: Retry::Never })
+                }
+            });
+            true
+        };
+        jobs.retain(|job| !take(job, false));
+        excess.iter().for_each(|job| _ = take(job, true));
+        for work in Work::cut(&ends) {
+            let ended = self.proposed.submit(work, Instant::now() + TAKE_BACK_PATIENCE).await;
+            ended.map_err(|_| Setback::Unknown)?;
+        }
+        Ok(())
+    }
+}

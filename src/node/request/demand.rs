@@ -1,0 +1,203 @@
+//! What a command demands of the disk and the memory of every voter.
+
+use super::work::Work;
+use crate::{
+    node::health::Step,
+    queue::{Action, BulkAction, Command, Complete, JobChange, ScheduleName, State},
+};
+
+/// A result or an error of up to this many bytes is always accepted.
+const SHORT_BYTES: usize = 256;
+/// About what a job takes beside its own texts, bytes.
+const JOB_BYTES: usize = 200;
+
+/// The step of a shortage from which a command is refused.
+pub(super) fn refused_from(command: &Command) -> Step {
+    match command {
+        Command::Add(_) | Command::AddWith(_) | Command::Fire(_) => Step::Short,
+        Command::Complete(complete) => completion_refused_from(complete),
+        Command::CompleteWith(with) => completion_refused_from(&with.complete),
+        Command::Claim(_) | Command::ClaimWith(_) => Step::Spent,
+        Command::Operate(operation) => action_refused_from(&operation.action),
+        Command::Start(_)
+        | Command::Heartbeat(_)
+        | Command::Fail(_)
+        | Command::Release(_)
+        | Command::Cancel(_)
+        | Command::WorkerDown(_)
+        | Command::Switch(_)
+        | Command::TakeOver(_)
+        | Command::MakeRoom(_) => Step::Full,
+    }
+}
+
+fn completion_refused_from(complete: &Complete) -> Step {
+    let is_long = complete.result.as_ref().is_some_and(|result| result.len() > SHORT_BYTES);
+    if is_long || !complete.then.is_empty() { Step::Tight } else { Step::Full }
+}
+
+fn action_refused_from(action: &Action) -> Step {
+    let of_change = |change| if added_bytes(change) > 0 { Step::Short } else { Step::Tight };
+    match action {
+        Action::SetSchedule(_) | Action::RunSchedule { .. } => Step::Short,
+        Action::ChangeJob(one) => of_change(&one.change),
+        Action::OnJobs(on) => match &on.action {
+            BulkAction::Change(change) => of_change(change),
+            BulkAction::Retry => Step::Tight,
+            BulkAction::Cancel | BulkAction::Discard => Step::Full,
+        },
+        // An operator may need these to get a backlog going, but there is no limit to the queues and workers that they create.
+        Action::RetryJob(_)
+        | Action::RetryJobs(_)
+        | Action::SetQueue(_)
+        | Action::PlaceQueue { .. }
+        | Action::DrainWorker { .. } => Step::Tight,
+        Action::PauseQueue { .. }
+        | Action::PurgeQueue(_)
+        | Action::DeleteQueue(_)
+        | Action::DiscardJob(_)
+        | Action::DiscardJobs(_)
+        | Action::BoundDeadLetters(_)
+        | Action::PauseSchedule { .. }
+        | Action::DeleteSchedule(_)
+        | Action::CreateToken(_)
+        | Action::RevokeToken(_)
+        | Action::CloseCluster { .. }
+        | Action::Audit(_)
+        | Action::NoteTokenUse { .. } => Step::Full,
+    }
+}
+
+/// The size of the payload and the tags that a change gives to a job, bytes.
+fn added_bytes(change: &JobChange) -> usize {
+    let tags =
+        change.tags.iter().filter_map(|(name, value)| Some(name.len() + value.as_ref()?.len()));
+    change.payload.as_ref().map_or(0, |payload| payload.bytes.len()) + tags.sum::<usize>()
+}
+
+/// The bytes that a command gives to many jobs although it has them only once.
+pub(super) fn copied_bytes(command: &Command) -> usize {
+    if let Command::Operate(operation) = command
+        && let Action::OnJobs(on) = &operation.action
+        && let BulkAction::Change(change) = &on.action
+    {
+        return on.jobs.len() * added_bytes(change);
+    }
+    0
+}
+
+/// The schedule whose job a command adds, and how often.
+pub(super) fn scheduled(command: &Command) -> Option<(ScheduleName, usize)> {
+    match command {
+        Command::Fire(fire) => Some((fire.schedule.clone(), fire.times.len())),
+        Command::Operate(operation) => match &operation.action {
+            Action::RunSchedule { schedule, .. } => Some((schedule.clone(), 1)),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Whether a command that is always accepted has texts that it can do without.
+pub(super) fn has_texts(command: &Command) -> bool {
+    match command {
+        Command::Fail(fail) => fail.error.as_ref().is_some_and(|error| error.len() > SHORT_BYTES),
+        Command::Heartbeat(heartbeat) => heartbeat.items.iter().any(|it| it.progress.is_some()),
+        _ => false,
+    }
+}
+
+/// Cuts an error, and drops progress.
+pub(super) fn shorten(command: &mut Command) {
+    match command {
+        Command::Fail(fail) => {
+            if let Some(error) = &mut fail.error {
+                *error = error[..error.floor_char_boundary(SHORT_BYTES)].into();
+            }
+        }
+        Command::Heartbeat(heartbeat) => {
+            heartbeat.items.iter_mut().for_each(|it| it.progress = None)
+        }
+        _ => {}
+    }
+}
+
+impl Work {
+    /// About how much the state and the stored payloads grow by this work at most, bytes.
+    pub(super) fn made_bytes(&self) -> u64 {
+        (self.bytes + self.copied_bytes + JOB_BYTES * self.steps) as u64
+    }
+
+    /// Counts the jobs that schedules add as copied bytes. Only the state knows their size.
+    pub(super) fn count_schedules(&mut self, state: &State) {
+        for (name, times) in self.schedules.drain(..) {
+            let Some(schedule) = state.schedule(&name) else { continue };
+            let tags = schedule.job.tags.iter().map(|(name, value)| name.len() + value.len());
+            self.copied_bytes += times * (schedule.job.payload.bytes.len() + tags.sum::<usize>());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::{
+        node::{basics::codec, samples},
+        queue::{Fail, JobNumber, OnJobs, Operation, RequestId, Retry},
+    };
+
+    #[test]
+    fn only_what_ends_or_removes_jobs_is_always_accepted() {
+        for (name, command) in samples::one_of_each() {
+            let step = Work::one(&command).refused_from;
+            match name {
+                "add" | "add_with" | "fire" | "run_schedule" | "set_schedule" => {
+                    assert_eq!(step, Step::Short, "{name}");
+                }
+                "claim" | "claim_with" => assert_eq!(step, Step::Spent, "{name}"),
+                "start" | "heartbeat" | "fail" | "release" | "cancel" | "purge_queue" => {
+                    assert_eq!(step, Step::Full, "{name}");
+                }
+                _ => {}
+            }
+        }
+        let Command::Complete(complete) = samples::complete("j", 1) else { panic!("it is one") };
+        let of = |(bytes, then)| {
+            let result = Some(Bytes::from(vec![b'1'; bytes]));
+            refused_from(&Command::Complete(Complete { result, then, ..complete.clone() }))
+        };
+        let completions = [(256, vec![]), (257, vec![]), (0, vec![samples::new_job("k")])];
+        assert_eq!(completions.map(of), [Step::Full, Step::Tight, Step::Tight]);
+    }
+
+    #[test]
+    fn a_bulk_change_counts_once_for_each_job() {
+        let tags = [("k".to_owned(), Some("v".repeat(99))), ("gone".to_owned(), None)].into();
+        let on = OnJobs {
+            asked: "".into(),
+            jobs: (1..=50).map(JobNumber).collect(),
+            states: Vec::new(),
+            action: BulkAction::Change(JobChange { tags, ..JobChange::default() }),
+            by: None,
+            next: None,
+        };
+        let (request_id, action) = (RequestId::parse("r").unwrap(), Action::OnJobs(Box::new(on)));
+        let work = Work::one(&Command::Operate(Operation { request_id, action }));
+        assert_eq!((work.refused_from, work.copied_bytes), (Step::Short, 5000));
+    }
+
+    #[test]
+    fn an_error_is_cut_between_two_characters() {
+        let Command::Complete(complete) = samples::complete("j", 1) else { panic!("it is one") };
+        let fail = |error: String| {
+            let holding = complete.holding.clone();
+            Command::Fail(Fail { holding, error: Some(error.into()), retry: Retry::Never })
+        };
+        let work = Work::one(&fail("€".repeat(1000)));
+        assert!(work.has_texts);
+        let short = work.with_short_texts();
+        assert_eq!(codec::decode_command(&short.commands[0]).unwrap(), fail("€".repeat(85)));
+    }
+}

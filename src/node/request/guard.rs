@@ -1,0 +1,114 @@
+//! Refuses or shortens work that a voter has no disk or memory for. Every replica applies every entry, so this is the only place
+//! where that can be decided.
+
+use std::{
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use raft::Replica;
+use tokio::time::Instant;
+
+use super::work::Work;
+use crate::node::{
+    basics::Reason,
+    health::{Health, Step},
+    peers::Setback,
+    state::Machine,
+};
+
+/// For this long after a disk became short, work waits instead of being refused. The leader removes finished jobs meanwhile.
+const MAKING_ROOM: Duration = Duration::from_millis(1_500);
+/// Work that makes more than its own size waits while this many bytes are on their way into the state. Nothing else limits it, and
+/// the memory is measured only after it is applied.
+const COPIED_BYTES_MAX: u64 = 16 << 20;
+
+/// Decides which work may enter the log.
+#[derive(Debug)]
+pub(super) struct Guard {
+    replica: Replica<Machine>,
+    health: Arc<Health>,
+    /// The size of the work that was let in and isn't applied yet.
+    coming_bytes: Arc<AtomicU64>,
+    /// When work was first refused for lack of disk, since new jobs were last let in.
+    short_since: Mutex<Option<Instant>>,
+}
+
+/// Counts work as on its way into the state, until it is dropped.
+#[derive(Debug)]
+pub(super) struct Charge(Arc<AtomicU64>, u64);
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Ordering::Relaxed);
+    }
+}
+
+impl Guard {
+    pub(super) fn new(replica: Replica<Machine>, health: Arc<Health>) -> Self {
+        Self { replica, health, coming_bytes: Arc::default(), short_since: Mutex::default() }
+    }
+
+    /// Refuses work that a voter has no memory for. Every node knows the voters that are short, and refuses its own clients. The
+    /// leader refuses what other nodes don't know yet.
+    pub(super) fn check_memory(&self, work: &Work) -> Result<(), Reason> {
+        if work.refused_from < Step::Full && self.health.memory_step() >= work.refused_from {
+            return Err(Reason::MemoryFull);
+        }
+        Ok(())
+    }
+
+    /// Whether work waits because a disk is short.
+    pub(super) fn lacks_disk_for(&self, refused_from: Step) -> bool {
+        self.health.disk_step(0) >= refused_from
+    }
+
+    /// Lets work into this node's log, if need be with shorter texts. After [`Setback::NotProposed`] it may be let in a moment later.
+    pub(super) fn admit(&self, mut work: Work) -> Result<Work, Setback> {
+        self.check_memory(&work)?;
+        if !work.schedules.is_empty() {
+            self.replica.look(|machine| work.count_schedules(machine.state()));
+        }
+        let coming_bytes = self.coming_bytes.load(Ordering::Relaxed);
+        let mut step = self.health.disk_step(coming_bytes + work.made_bytes());
+        if work.has_texts && step.max(self.health.memory_step()) >= Step::Tight {
+            work = work.with_short_texts();
+        }
+        if step >= work.refused_from {
+            step = self.health.disk_step(work.made_bytes());
+            return Err(if step >= work.refused_from {
+                self.refusal()
+            } else {
+                Setback::NotProposed
+            });
+        }
+        if work.copied_bytes > 0 && coming_bytes >= COPIED_BYTES_MAX {
+            return Err(Setback::NotProposed);
+        }
+        if work.refused_from == Step::Short {
+            *self.short_since.lock().expect(UNPOISONED) = None;
+        }
+        if work.has_texts || work.refused_from <= Step::Tight {
+            let bytes = work.made_bytes();
+            self.health.memory().note_added(bytes);
+            self.coming_bytes.fetch_add(bytes, Ordering::Relaxed);
+            work.charge = Some(Arc::new(Charge(Arc::clone(&self.coming_bytes), bytes)));
+        }
+        Ok(work)
+    }
+
+    /// Work waits while the leader may still make room, or hand over to a voter with more.
+    fn refusal(&self) -> Setback {
+        let since = *self.short_since.lock().expect(UNPOISONED).get_or_insert_with(Instant::now);
+        if since.elapsed() < MAKING_ROOM || self.health.may_hand_over_for_disk() {
+            Setback::NotProposed
+        } else {
+            Setback::DiskFull
+        }
+    }
+}
+
+const UNPOISONED: &str = "nothing panics while the time is locked";

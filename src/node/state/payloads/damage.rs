@@ -1,0 +1,157 @@
+//! Remembers the payloads that couldn't be read, until they are written anew or no job has them any more.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io, mem,
+    sync::MutexGuard,
+};
+
+use bytes::Bytes;
+
+use super::{PayloadStore, UNPOISONED, file::PayloadFile};
+use crate::queue::{Action, BulkAction, Command, Entry, JobId, Rev, StoredPayload};
+
+/// The known damage of a store.
+#[derive(Debug, Default)]
+pub(super) struct Damage {
+    payloads: BTreeMap<Rev, Damaged>,
+    /// The numbers of the files in which damage was found. They may have more.
+    files: BTreeSet<u64>,
+}
+
+/// A payload that couldn't be read.
+#[derive(Debug)]
+struct Damaged {
+    payload: StoredPayload,
+    /// The job that has it, once no voter could send a good copy.
+    job: Option<JobId>,
+    /// The right bytes, if a client has sent them again.
+    spare: Option<Bytes>,
+}
+
+/// The payloads that may be damaged.
+#[derive(Debug)]
+pub(crate) struct Suspects {
+    /// The payloads that couldn't be read.
+    pub(crate) revs: BTreeSet<Rev>,
+    files: Vec<std::sync::Arc<PayloadFile>>,
+}
+
+impl Suspects {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.revs.is_empty() && self.files.is_empty()
+    }
+
+    pub(crate) fn has(&self, payload: &StoredPayload) -> bool {
+        self.revs.contains(&payload.rev) || self.files.iter().any(|file| file.has(payload))
+    }
+}
+
+impl PayloadStore {
+    pub(super) fn note_damage(
+        &self,
+        file: &PayloadFile,
+        payload: &StoredPayload,
+        error: &io::Error,
+    ) {
+        let mut damage = self.damage();
+        if damage.payloads.contains_key(&payload.rev) {
+            return;
+        }
+        if damage.payloads.is_empty() {
+            tracing::warn!(path = %file.path().display(), %error, "cannot read a payload");
+        }
+        damage.payloads.insert(payload.rev, Damaged { payload: *payload, job: None, spare: None });
+        drop(damage);
+        self.suspect(file);
+    }
+
+    /// Has all payloads of a file checked soon.
+    pub(super) fn suspect(&self, file: &PayloadFile) {
+        self.damage().files.insert(file.number());
+        self.folder.damaged.notify_one();
+    }
+
+    /// Returns the payloads to check now. A file is only returned once.
+    pub(crate) fn take_suspects(&self) -> Suspects {
+        let (revs, numbers) = {
+            let mut damage = self.damage();
+            (damage.payloads.keys().copied().collect(), mem::take(&mut damage.files))
+        };
+        let mut files = self.files().to_vec();
+        files.retain(|file| numbers.contains(&file.number()));
+        Suspects { revs, files }
+    }
+
+    /// Writes the right bytes of a damaged payload in its place, durably. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The disk's own errors. Unless only room is lacking, they end this node.
+    pub(crate) fn mend(&self, payload: &StoredPayload, bytes: &[u8]) -> io::Result<()> {
+        for file in self.files().iter().filter(|file| file.has(payload)) {
+            file.write_anew(payload, bytes).inspect_err(|error| self.folder.fail(error))?;
+        }
+        self.forget_damage(payload.rev);
+        Ok(())
+    }
+
+    /// Notes that this job's payload has no good copy. Returns whether that is new.
+    pub(crate) fn note_unmended(&self, rev: Rev, job: &JobId) -> bool {
+        let mut damage = self.damage();
+        damage.payloads.get_mut(&rev).is_some_and(|it| it.job.replace(job.clone()).is_none())
+    }
+
+    /// Forgets the damage of a payload that can be read again, or that no job has any more.
+    pub(crate) fn forget_damage(&self, rev: Rev) {
+        self.damage().payloads.remove(&rev);
+    }
+
+    /// The number of jobs whose payload has no good copy, and the first few of them.
+    pub(crate) fn unmended(&self, most: usize) -> (usize, Vec<JobId>) {
+        let damage = self.damage();
+        let jobs = || damage.payloads.values().filter_map(|damaged| damaged.job.as_ref());
+        (jobs().count(), jobs().take(most).cloned().collect())
+    }
+
+    /// Whether any payload is known to be damaged.
+    pub(crate) fn has_damage(&self) -> bool {
+        !self.damage().payloads.is_empty()
+    }
+
+    /// Keeps the bytes of damaged payloads that an entry brings again. To the rules, such a change changes nothing.
+    pub(crate) fn keep_spares(&self, entry: &Entry) {
+        let mut damage = self.damage();
+        if damage.payloads.is_empty() {
+            return;
+        }
+        for bytes in entry.commands.iter().filter_map(changed_payload) {
+            for damaged in damage.payloads.values_mut().filter(|it| it.payload.is_of(bytes)) {
+                damaged.spare = Some(bytes.clone());
+            }
+            self.folder.damaged.notify_one();
+        }
+    }
+
+    /// The right bytes of a damaged payload, if a client has sent them again.
+    pub(crate) fn spare(&self, rev: Rev) -> Option<Bytes> {
+        self.damage().payloads.get(&rev)?.spare.clone()
+    }
+
+    fn damage(&self) -> MutexGuard<'_, Damage> {
+        self.damage.lock().expect(UNPOISONED)
+    }
+}
+
+/// The new payload in a command that changes jobs.
+fn changed_payload(command: &Command) -> Option<&Bytes> {
+    let Command::Operate(operation) = command else { return None };
+    let change = match &operation.action {
+        Action::ChangeJob(one) => &one.change,
+        Action::OnJobs(on) => match &on.action {
+            BulkAction::Change(change) => change,
+            BulkAction::Retry | BulkAction::Cancel | BulkAction::Discard => return None,
+        },
+        _ => return None,
+    };
+    change.payload.as_ref()?.bytes.here()
+}

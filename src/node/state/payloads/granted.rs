@@ -1,0 +1,37 @@
+//! The payloads that an answer to a claim carries.
+
+use crate::queue::{Answer, Claimed, Grant, Outcome, PayloadBytes};
+
+/// The most bytes of payloads and tags in one answer; a single job may have more.
+pub(crate) const ANSWER_BYTES: usize = 8 << 20;
+
+/// The approximate size of a granted job in an answer, bytes.
+pub(crate) fn answer_bytes(grant: &Grant) -> usize {
+    let tags = grant.tags.iter().map(|(key, value)| key.len() + value.len());
+    grant.payload.bytes.len() + tags.sum::<usize>()
+}
+
+/// How many of a claim's jobs fit into one answer. The first always does.
+pub(crate) fn fitting(jobs: &[Claimed]) -> usize {
+    let mut bytes = 0;
+    let fits = |job: &&Claimed| {
+        if let Claimed::Granted(grant) = job {
+            bytes += answer_bytes(grant);
+        }
+        bytes <= ANSWER_BYTES
+    };
+    jobs.iter().take_while(fits).count().max(1).min(jobs.len())
+}
+
+/// The payloads of the jobs that an outcome grants, as far as they fit into one answer.
+pub(crate) fn granted(outcome: &mut Outcome) -> impl Iterator<Item = &mut PayloadBytes> {
+    let claimed = match &mut outcome.result {
+        Ok(Answer::Claimed(claimed)) => claimed.as_mut_slice(),
+        _ => &mut [],
+    };
+    let fitting = fitting(claimed);
+    claimed[..fitting].iter_mut().filter_map(|claimed| match claimed {
+        Claimed::Granted(grant) => Some(&mut grant.payload.bytes),
+        Claimed::Lost { .. } => None,
+    })
+}

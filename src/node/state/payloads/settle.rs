@@ -1,0 +1,231 @@
+//! Prepares the files for a snapshot: makes them durable, and compacts those that are mostly outdated. The previous snapshot still
+//! refers to the old files, so they go only when the new snapshot is kept.
+
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+};
+
+use super::{Files, ListedFile, PayloadStore, file::PayloadFile};
+use crate::queue::{Image, Rev, StoredPayload};
+
+/// Even on a short disk, a file is only compacted if this part of it is outdated, a 64th.
+const OUTDATED_PART_MIN: u64 = 64;
+/// How many bytes are copied at once.
+const COPY_BYTES: u64 = 4 << 20;
+
+/// The files with the payloads of a frozen state.
+#[derive(Debug, Default)]
+pub(crate) struct Settled {
+    /// The files that its snapshot must list.
+    pub(crate) listed: Vec<ListedFile>,
+    /// The files that only earlier snapshots list.
+    pub(super) outdated: Vec<Arc<PayloadFile>>,
+}
+
+/// How far files may be compacted.
+#[derive(Debug, Clone, Copy)]
+struct Allowance {
+    /// The most bytes to copy.
+    copied_bytes: u64,
+    /// The outdated bytes that may stay in files that are mostly needed.
+    outdated_bytes: u64,
+}
+
+impl PayloadStore {
+    /// Makes all payloads of a frozen state durable, and copies those that are in mostly outdated files, as far as the disk has room
+    /// beside a snapshot of this size. Blocks on the disk.
+    ///
+    /// # Errors
+    /// `StorageFull` if the disk has no room for the newest payloads, and the disk's other errors.
+    pub(crate) fn settle(&self, image: &Image, snapshot_bytes: u64) -> io::Result<Settled> {
+        let rev = image.header().rev;
+        let payload_bytes = image.stored_payloads().map(|payload| u64::from(payload.len)).sum();
+        self.write_waiting()?;
+        let allowance = self.allowance(payload_bytes, snapshot_bytes);
+        let (files, last) = {
+            let mut last = self.last();
+            last.sync().inspect_err(|error| self.folder.fail(error))?;
+            // Only a file that has ended can be compacted.
+            last.file.take_if(|file| {
+                let outdated_bytes = self.bytes().saturating_sub(payload_bytes);
+                outdated_bytes > allowance.outdated_bytes || self.is_full(file)
+            });
+            (self.files(), last.file.as_ref().map(|file| file.number()))
+        };
+        self.folder.check()?;
+        let mut needed_bytes = vec![0; files.len()];
+        place(image, &files, |place, payload| needed_bytes[place] += u64::from(payload.len))?;
+        // The frozen state doesn't know the payloads that came later.
+        let is_complete =
+            |file: &PayloadFile| Some(file.number()) != last && file.last_rev() <= rev;
+        let sizes = files.iter().zip(&needed_bytes).enumerate();
+        let sizes = sizes.filter(|(_, (file, _))| is_complete(file));
+        let sizes = sizes.map(|(place, (file, needed))| (place, file.len(), *needed));
+        let mut is_outdated = vec![false; files.len()];
+        for place in choose(sizes.collect(), allowance) {
+            is_outdated[place] = true;
+        }
+        let mut to_copy = Vec::new();
+        if is_outdated.contains(&true) {
+            place(image, &files, |place, payload| {
+                to_copy.extend(is_outdated[place].then_some((place, *payload)));
+            })?;
+        }
+        to_copy.sort_unstable_by_key(|(_, payload)| payload.rev);
+        let copies = self.compact(&to_copy, &mut is_outdated)?;
+        let (mut listed, mut outdated) = (Vec::new(), Vec::new());
+        for (file, is_outdated) in files.iter().zip(is_outdated) {
+            if is_outdated {
+                outdated.push(Arc::clone(file));
+            } else {
+                listed.extend(file.listed(rev));
+            }
+        }
+        listed.extend(copies.iter().filter_map(|file| file.listed(rev)));
+        if !listed.is_empty() {
+            self.folder.disk.sync_dir(&self.folder.dir).map_err(io::Error::other)?;
+        }
+        Ok(Settled { listed, outdated })
+    }
+
+    fn allowance(&self, payload_bytes: u64, snapshot_bytes: u64) -> Allowance {
+        let Some(room) = self.folder.disk.room() else {
+            return Allowance { copied_bytes: u64::MAX, outdated_bytes: u64::MAX };
+        };
+        // Outdated payloads mustn't take the room for a copy of the queue, which another server may need.
+        let wanted_bytes = 2 * payload_bytes + 3 * snapshot_bytes + room.reserve_bytes / 2;
+        Allowance {
+            // New entries may take the other half meanwhile.
+            copied_bytes: room.beyond(snapshot_bytes) / 2,
+            outdated_bytes: room.total_bytes.saturating_sub(wanted_bytes) / 2,
+        }
+    }
+
+    /// Copies payloads, each with the place of its file, to new files. A file stays, and is no longer outdated, if one of its
+    /// payloads is damaged or finds no room.
+    fn compact(
+        &self,
+        payloads: &[(usize, StoredPayload)],
+        is_outdated: &mut [bool],
+    ) -> io::Result<Vec<Arc<PayloadFile>>> {
+        let mut copies = Vec::new();
+        if let Err(error) = self.copy(payloads, is_outdated, &mut copies) {
+            copies.drain(..).for_each(|copy| self.folder.remove(copy.path()));
+            payloads.iter().for_each(|(place, _)| is_outdated[*place] = false);
+            if error.kind() != io::ErrorKind::StorageFull {
+                return Err(error);
+            }
+        }
+        if !copies.is_empty() {
+            let bytes: u64 = copies.iter().map(|copy| copy.len()).sum();
+            tracing::info!(bytes, "compacted files of payloads");
+        }
+        self.adopt(&copies);
+        Ok(copies)
+    }
+
+    fn copy(
+        &self,
+        mut payloads: &[(usize, StoredPayload)],
+        is_outdated: &mut [bool],
+        copies: &mut Vec<Arc<PayloadFile>>,
+    ) -> io::Result<()> {
+        loop {
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            while let Some(((place, next), rest)) = payloads.split_first()
+                && bytes < COPY_BYTES.min(self.folder.file_bytes_beside(0))
+            {
+                payloads = rest;
+                match is_outdated[*place].then(|| self.read(next)) {
+                    Some(Ok(read)) => {
+                        batch.push((next.rev, read));
+                        bytes += u64::from(next.len);
+                    }
+                    Some(Err(_)) | None => is_outdated[*place] = false,
+                }
+            }
+            if batch.is_empty() {
+                return Ok(());
+            }
+            let file = match copies.last() {
+                Some(file) if !self.is_full(file) => file,
+                _ => copies.push_mut(self.folder.create_file()?),
+            };
+            file.append(&batch)?;
+            file.sync()?;
+        }
+    }
+
+    /// Deletes the files that no snapshot lists any more, after the snapshot was kept.
+    pub(crate) fn on_kept(&self, settled: &Settled) {
+        let is_outdated = |file: &Arc<PayloadFile>| {
+            settled.outdated.iter().any(|it| it.number() == file.number())
+        };
+        Arc::make_mut(&mut *self.files_mut()).retain(|file| !is_outdated(file));
+        for file in &settled.outdated {
+            self.file_bytes.fetch_sub(file.len(), Ordering::Relaxed);
+            self.file_payloads.fetch_sub(file.count(), Ordering::Relaxed);
+            self.folder.remove(file.path());
+        }
+    }
+}
+
+/// Chooses the files to delete or compact, the emptiest first. Takes the place, the length and the needed bytes of each file, and
+/// returns places.
+fn choose(mut files: Vec<(usize, u64, u64)>, allowance: Allowance) -> Vec<usize> {
+    files.sort_by_key(|(_, len, needed)| (needed << 10) / (*len).max(1));
+    let mut outdated_bytes: u64 = files.iter().map(|(_, len, needed)| len - needed).sum();
+    let mut left_bytes = allowance.copied_bytes;
+    let is_chosen = |(_, len, needed): &(usize, u64, u64)| {
+        let is_needed_room = outdated_bytes > allowance.outdated_bytes;
+        let is_worth_it = *needed == 0
+            || *needed < len / 2
+            || is_needed_room && len - needed > len / OUTDATED_PART_MIN;
+        let is_chosen = is_worth_it && *needed <= left_bytes;
+        if is_chosen {
+            left_bytes -= needed;
+            outdated_bytes -= len - needed;
+        }
+        is_chosen
+    };
+    files.into_iter().filter(is_chosen).map(|(place, ..)| place).collect()
+}
+
+/// Finds the file of each payload of a frozen state.
+fn place(
+    image: &Image,
+    files: &Files,
+    mut on_found: impl FnMut(usize, &StoredPayload),
+) -> io::Result<()> {
+    let mut place = 0;
+    for payload in image.stored_payloads() {
+        // The payloads of consecutive jobs are usually in the same file.
+        if !files.get(place).is_some_and(|file| file.has(payload)) {
+            let Rev(rev) = payload.rev;
+            let lost = || io::Error::other(format!("the payload of revision {rev} is lost"));
+            place = files.iter().rposition(|file| file.has(payload)).ok_or_else(lost)?;
+        }
+        on_found(place, payload);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_emptiest_files_that_fit_are_chosen() {
+        let needed = [900, 0, 400, 100, 990, 700];
+        let chosen = |copied_bytes, outdated_bytes| {
+            let files = needed.iter().enumerate().map(|(place, needed)| (place, 1000, *needed));
+            choose(files.collect(), Allowance { copied_bytes, outdated_bytes })
+        };
+        assert_eq!(chosen(u64::MAX, u64::MAX), [1, 3, 2]);
+        assert_eq!(chosen(499, u64::MAX), [1, 3]);
+        assert_eq!(chosen(0, 0), [1], "a file without needed payloads takes no room");
+        assert_eq!(chosen(u64::MAX, 200), [1, 3, 2, 5]);
+        assert_eq!(chosen(u64::MAX, 0), [1, 3, 2, 5, 0]);
+    }
+}
