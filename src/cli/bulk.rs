@@ -14,10 +14,10 @@ use super::{
 };
 use crate::{
     client::ListRequest,
-    queue::{JOBS_AT_ONCE, JobId, JobState},
+    queue::{JOBS_AT_ONCE, JobId, JobState, MADE_BYTES_MAX},
     wire::{
         BATCH_ITEMS_MAX, BulkAmong, BulkDeed, BulkRequest, BulkResponse, Cursor, JobChanges,
-        JobFilter, PAGE_MAX,
+        JobFilter,
     },
 };
 
@@ -171,7 +171,7 @@ impl Bulk {
         let mut request = self.request(false);
         let mut bar = None;
         loop {
-            request.limit = page_size(most - count.get());
+            request.limit = page_size(most - count.get()).min(self.round_max());
             let round = session.client.bulk(request.clone()).await?.value;
             count.set(count.get() + round.count);
             let is_over = round.next.is_none() || round.stopped.is_some() || count.get() >= most;
@@ -198,12 +198,19 @@ impl Bulk {
         self.end(session, &found, Exit::OK)
     }
 
+    /// The most jobs in a round. With a long payload these are few, so that a round ends within the command's timeout.
+    fn round_max(&self) -> u32 {
+        let payload = self.change.as_ref().and_then(|change| change.payload.as_ref());
+        let fitting = MADE_BYTES_MAX / payload.map_or(1, |payload| payload.get().len());
+        page_size(fitting.max(1) as u64)
+    }
+
     fn request(&self, dry_run: bool) -> BulkRequest {
         BulkRequest {
             deed: self.deed,
             filter: self.filter.clone(),
             change: self.change.clone(),
-            limit: PAGE_MAX,
+            limit: self.round_max(),
             after: None,
             dry_run,
             by: self.by.clone(),

@@ -12,12 +12,13 @@ use super::{
     call::Call,
     command,
     read::consistency,
+    steps::{self, Cost, Plan, Steps},
 };
 use crate::{
     node::{Consistency, View},
     queue::{
-        self, Action, BulkAction, ChangeJob, ErrorGroups, Filter, JOBS_AT_ONCE, JobId, JobNumber,
-        JobState, OnJobs, Rev, State,
+        self, Action, BulkAction, ChangeJob, ErrorGroups, Filter, JOBS_AT_ONCE, JobChange, JobId,
+        JobNumber, JobState, OnJobs, Rev, State,
     },
     wire::{
         BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, ChangeRequest, ChangeResponse,
@@ -65,8 +66,9 @@ pub(super) async fn bulk(mut call: Call) -> Result<Answer, Failure> {
     }
     let after = request.after.map(|Cursor(number)| number);
     let limit = request.limit.min(JOBS_AT_ONCE) as usize;
-    let found = find(&call, &mut filter, after, limit).await?;
-    if request.dry_run || found.jobs.is_empty() && request_id.is_none() {
+    let mut found = find(&call, &mut filter, after, limit).await?;
+    let has_key = request_id.is_some() || call.idempotency_key.is_some();
+    if request.dry_run || found.jobs.is_empty() && !has_key {
         let ids = if request.dry_run { found.named } else { Vec::new() };
         let body = BulkResponse {
             status,
@@ -80,15 +82,32 @@ pub(super) async fn bulk(mut call: Call) -> Result<Answer, Failure> {
         };
         return Ok(Answer::ok(&body).at(found.rev));
     }
+    let mut steps = Steps::new(&call, request_id, &asked)?;
     let on = OnJobs {
         asked: asked.into(),
-        jobs: found.jobs,
-        states: filter.states,
+        jobs: Vec::new(),
+        states: filter.states.clone(),
         action,
         by: request.by.map(Arc::from),
-        next: found.next,
+        next: None,
     };
-    let (done, rev) = call.operate(request_id, Action::OnJobs(Box::new(on))).await?;
+    let mut plan = plan_of(&on, &found);
+    let (done, rev) = loop {
+        if let Some(done) = steps.carry_out(plan).await? {
+            break done;
+        }
+        let left = limit.saturating_sub(usize::try_from(steps.count()).unwrap_or(usize::MAX));
+        let (after, is_over) = match steps.done().next_back() {
+            Some(last) => (last.next, last.next.is_none() || last.stopped.is_some() || left == 0),
+            None => (after, false),
+        };
+        if is_over {
+            plan = Plan { steps: Vec::new(), ..plan_of(&on, &found) };
+        } else {
+            found = find(&call, &mut filter, after, left).await.map_err(|it| steps.failed(it))?;
+            plan = plan_of(&on, &found);
+        }
+    };
     let body = BulkResponse {
         status,
         count: done.count.unwrap_or_default(),
@@ -100,6 +119,31 @@ pub(super) async fn bulk(mut call: Call) -> Result<Answer, Failure> {
         rev,
     };
     Ok(Answer::ok(&body).at(rev))
+}
+
+/// Divides an action among the jobs that were found.
+fn plan_of(on: &OnJobs, found: &Found) -> Plan {
+    let cost = |dependencies| match &on.action {
+        BulkAction::Retry | BulkAction::Cancel => Cost { bytes: 0, dependencies },
+        BulkAction::Discard => Cost::default(),
+        BulkAction::Change(change) => Cost { bytes: bytes_of(change), dependencies: 0 },
+    };
+    let cut = steps::cut(found.jobs.iter().map(|(job, dependencies)| (*job, cost(*dependencies))));
+    let step = |place: usize, asked: &Arc<str>| {
+        let jobs = cut[place].clone();
+        let next = if place + 1 == cut.len() { found.next } else { jobs.last().copied() };
+        Action::OnJobs(Box::new(OnJobs { asked: Arc::clone(asked), jobs, next, ..on.clone() }))
+    };
+    // The request id of a step already depends on the request, whose text has the payload a second time.
+    let steps = (0..cut.len()).map(|place| vec![step(place, &Arc::default())]).collect();
+    Plan { whole: step(0, &on.asked), steps }
+}
+
+/// The bytes that a change writes into each job.
+fn bytes_of(change: &JobChange) -> usize {
+    let tags =
+        change.tags.iter().map(|(name, value)| name.len() + value.as_deref().map_or(0, str::len));
+    change.payload.as_ref().map_or(0, |payload| payload.bytes.len()) + tags.sum::<usize>()
 }
 
 fn action_of(request: &BulkRequest) -> (BulkAction, BulkDone) {
@@ -114,7 +158,8 @@ fn action_of(request: &BulkRequest) -> (BulkAction, BulkDone) {
 
 /// The result of a search.
 struct Found {
-    jobs: Vec<JobNumber>,
+    /// The jobs, each with the number of its dependencies.
+    jobs: Vec<(JobNumber, usize)>,
     /// The ids of the first found jobs.
     named: Vec<JobId>,
     next: Option<JobNumber>,
@@ -137,6 +182,8 @@ async fn find(
             let (found, next) = state.numbers(filter, after, left);
             let ids = found.iter().take(unnamed).filter_map(|number| state.id_of(*number));
             let ids: Vec<JobId> = ids.cloned().collect();
+            let count = |job| state.id_of(job).map_or(0, |id| state.dependency_count(id));
+            let found: Vec<_> = found.into_iter().map(|job| (job, count(job))).collect();
             (found, ids, next)
         };
         let handle = &call.site.handle;

@@ -159,6 +159,12 @@ impl Call {
         RequestId::parse(&self.site.handle.fresh_id()).expect("a fresh id is a name")
     }
 
+    /// The request id in the body (`named`) or in the header, or else a new one.
+    pub(super) fn request_id(&self, named: Option<RequestId>) -> Result<RequestId, ApiError> {
+        let given = one_of(named, self.idempotency_key.clone())?;
+        Ok(given.unwrap_or_else(|| self.fresh_request_id()))
+    }
+
     /// Proposes an operation under the request id in its body (`named`) or in the header. Without either, the operation
     /// gets a new id: the cluster then recognizes a repetition by a node, but not by the client.
     pub(super) async fn operate(
@@ -166,8 +172,7 @@ impl Call {
         named: Option<RequestId>,
         action: Action,
     ) -> Result<(Operated, Rev), Failure> {
-        let given = one_of(named, self.idempotency_key.clone())?;
-        let request_id = given.unwrap_or_else(|| self.fresh_request_id());
+        let request_id = self.request_id(named)?;
         let command = Command::Operate(Operation { request_id, action });
         let outcome = self.submit_one(command).await?;
         accepted(outcome, Place::Alone, present::operated)

@@ -10,6 +10,7 @@ use super::{
     delivery::Grants,
     failure::{Place, accepted},
     present,
+    steps::DEPENDENCIES_A_STEP,
 };
 use crate::{
     node::{Consistency, Handle, Unavailable},
@@ -166,13 +167,26 @@ async fn dependencies(
             Claimed::Lost { .. } => None,
         })
         .collect();
-    let looked = |state: &State| {
-        let of = |job: &JobId| Some((job.clone(), state.dependencies(job)?));
-        jobs.iter().filter_map(of).collect()
-    };
-    let view = handle.read(Consistency::Linearizable, hold, looked).await;
-    // The jobs are already granted, so the error "certainly not applied" would be wrong.
-    view.map(|view| view.value).map_err(|_| Unavailable::OutcomeUnknown)
+    let (mut known, mut jobs) = (BTreeMap::new(), jobs.into_iter());
+    let mut consistency = Consistency::Linearizable;
+    // Writes wait during a read, and a thousand jobs may have a million dependencies.
+    while jobs.len() > 0 {
+        let looked = |state: &State| {
+            let mut count = 0;
+            while count < DEPENDENCIES_A_STEP
+                && let Some(job) = jobs.next()
+            {
+                let dependencies = state.dependencies(&job).unwrap_or_default();
+                count += dependencies.len();
+                known.insert(job, dependencies);
+            }
+        };
+        // The jobs are already granted, so the error "certainly not applied" would be wrong.
+        handle.read(consistency, hold, looked).await.map_err(|_| Unavailable::OutcomeUnknown)?;
+        consistency = Consistency::Stale;
+        tokio::task::yield_now().await;
+    }
+    Ok(known)
 }
 
 fn tell_dependencies(work: &mut [Work], mut known: BTreeMap<JobId, Vec<DependencyView>>) {

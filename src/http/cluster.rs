@@ -119,7 +119,7 @@ impl Taken for Scoped {
 
 pub(super) async fn status(Scoped { call, scopes }: Scoped) -> Result<Answer, Failure> {
     let query = StatusQuery::parse(call.query.as_deref())?;
-    let (mut work, rev) = read::totals(&call, Consistency::Stale).await?;
+    let (mut work, rev) = read::totals(&call, Consistency::Stale, read::QUEUES_A_READ).await?;
     let overview = call.site.overview();
     work.queue_count = Some(work.queues.len());
     if let Some(most) = query.queues {

@@ -12,14 +12,14 @@ use prometheus_client::{
 use super::{
     answer::{self, Failure, Response},
     call::Call,
-    process,
+    process, read,
 };
 use crate::{
     node::{
         Ages, Consistency, EventFigures, Figures, GossipFigures, Handle, JobCounts, JobFigures,
         Kind, MemberState, MemoryUse, Status, Timings, Trouble, TroubleCode,
     },
-    queue::{DeadLettersView, JobState, QueueName, QueueTotals, Rev, Totals, WallMs},
+    queue::{DeadLettersView, JobState, QueueName, QueueTotals, Rev, State, Totals, WallMs},
 };
 
 /// The media type of `GET /metrics`.
@@ -39,13 +39,11 @@ type Decimal = Gauge<f64, AtomicU64>;
 pub(super) async fn metrics(call: Call) -> Result<Response, Failure> {
     call.no_query()?;
     let handle = &call.site.handle;
-    let seen = handle.read(Consistency::Stale, call.hold, |state| {
-        (state.totals(), state.wall(), state.dead_letters())
-    });
-    let view = seen.await?;
+    let view = read::count_all(&call, Consistency::Stale, read::QUEUES_A_READ).await?;
+    let dead_letters = handle.read(Consistency::Stale, call.hold, State::dead_letters).await?.value;
     let mut registry = Registry::with_prefix("queue");
     register_node(&mut registry, handle);
-    let (totals, wall, dead_letters) = view.value;
+    let (totals, wall) = view.value;
     register_jobs(&mut registry, totals, &Waits { ages: handle.ages(), wall }, view.rev);
     register_dead_letters(&mut registry, &dead_letters);
     register_troubles(&mut registry, &call.site.overview().troubles);

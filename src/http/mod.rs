@@ -58,6 +58,7 @@ mod settle;
 mod shares;
 mod socket;
 mod statistics;
+mod steps;
 mod stream;
 mod token_use;
 mod tokens;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::{task::yield_now, time::Instant};
 
 use super::{
     answer::{Answer, Failure},
@@ -14,10 +14,12 @@ use super::{
 };
 use crate::{
     node::{Consistency, View},
-    queue::{JobId, JobOutline, Rev, State, WorkerId},
+    queue::{JobId, JobOutline, Rev, State, Totals, WallMs, WorkerId},
     wire::{ForNodeResponse, Freshness, GetQuery, GetResponse, Job, RelatedJob, WorkStatus},
 };
 
+/// How many queues and types monitoring reads at a time.
+pub(super) const QUEUES_A_READ: usize = 1000;
 /// The most dependents in an answer.
 const DEPENDENTS_MAX: usize = 100;
 /// The most dependents that are checked for that, because the caller may not see all of them.
@@ -87,7 +89,8 @@ async fn when_ended(
 
 pub(super) async fn status(call: Call) -> Result<Answer, Failure> {
     let freshness = Freshness::parse(call.query.as_deref())?;
-    let (body, rev) = totals(&call, consistency(freshness)).await?;
+    // These counts must add up (S14), so they come from one read.
+    let (body, rev) = totals(&call, consistency(freshness), usize::MAX).await?;
     Ok(Answer::ok(&body).at(rev).seen(freshness))
 }
 
@@ -95,18 +98,36 @@ pub(super) async fn status(call: Call) -> Result<Answer, Failure> {
 pub(super) async fn totals(
     call: &Call,
     consistency: Consistency,
+    at_a_time: usize,
 ) -> Result<(WorkStatus, Rev), Failure> {
-    let ages = call.site.handle.ages();
-    let looked = |state: &State| look::totals(state, &ages);
-    let view = call.site.handle.read(consistency, call.hold, looked).await?;
+    let View { value: (totals, wall), rev } = count_all(call, consistency, at_a_time).await?;
     let raft = call.site.handle.status().raft;
     let body = WorkStatus {
         is_leader: raft.leader.as_ref().is_some_and(|leader| leader.id == raft.me.id),
         leader_id: raft.leader.map(|leader| leader.label),
-        rev: view.rev,
-        ..view.value
+        rev,
+        ..look::totals(totals, wall, &call.site.handle.ages())
     };
-    Ok((body, view.rev))
+    Ok((body, rev))
+}
+
+/// Reads the counts of jobs, and the state's wall clock. Writes wait during a read, so each takes at most `at_a_time` queues and
+/// types. The revision is that of the last read.
+pub(super) async fn count_all(
+    call: &Call,
+    consistency: Consistency,
+    at_a_time: usize,
+) -> Result<View<(Totals, WallMs)>, Failure> {
+    let mut totals = Totals::default();
+    loop {
+        let looked = |state: &State| (state.totals_after(&totals, at_a_time), state.wall());
+        let View { value: (page, wall), rev } =
+            call.site.handle.read(consistency, call.hold, looked).await?;
+        if totals.add(page) < at_a_time {
+            return Ok(View { value: (totals, wall), rev });
+        }
+        yield_now().await;
+    }
 }
 
 pub(super) async fn for_node(call: Call) -> Result<Answer, Failure> {

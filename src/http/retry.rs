@@ -1,14 +1,18 @@
 //! `POST /work/retry`.
 
+use std::collections::BTreeSet;
+
 use super::{
     answer::{Answer, Failure},
     call::Call,
     command,
     failure::refused,
+    present::Operated,
+    steps::{self, Cost, Plan, Steps},
 };
 use crate::{
     node::{Consistency, View},
-    queue::{Action, JobId, Rejection, RequestId, State},
+    queue::{Action, JobId, Rejection, RequestId, RetryJobs, Rev, State},
     wire::{Done, Retried, RetriedJobs, RetryRequest, RetryResponse},
 };
 
@@ -28,11 +32,10 @@ async fn retry_now(
     which: Retried,
     request_id: Option<RequestId>,
 ) -> Result<RetryResponse, Failure> {
-    let action = match which.clone() {
-        Retried::Job { work_id } => Action::RetryJob(work_id),
-        Retried::Jobs(jobs) => Action::RetryJobs(command::retry_jobs(jobs)),
+    let (done, rev) = match which.clone() {
+        Retried::Job { work_id } => call.operate(request_id, Action::RetryJob(work_id)).await?,
+        Retried::Jobs(jobs) => retry_jobs(call, command::retry_jobs(jobs), request_id).await?,
     };
-    let (done, rev) = call.operate(request_id, action).await?;
     Ok(RetryResponse {
         status: Done::Retried,
         count: done.jobs.len(),
@@ -42,6 +45,38 @@ async fn retry_now(
         duplicate: done.duplicate,
         rev,
     })
+}
+
+/// Retries jobs of a queue. If they have very many dependencies, the call goes in steps. These name their jobs, because a job
+/// of the first step may have failed again before the second.
+async fn retry_jobs(
+    call: &Call,
+    retry: RetryJobs,
+    request_id: Option<RequestId>,
+) -> Result<(Operated, Rev), Failure> {
+    let RetryJobs { queue, state, limit } = &retry;
+    let mut steps =
+        Steps::new(call, request_id, &format!("retry {queue} {} {limit}", state.as_str()))?;
+    loop {
+        let done: BTreeSet<&JobId> = steps.done().flat_map(|done| &done.jobs).collect();
+        let looked = |state: &State| {
+            let left = state.retriable(&retry).into_iter().filter(|job| !done.contains(job));
+            // Before version 4, the log lacks the operation that ends a call in steps.
+            let count =
+                |job: &JobId| if state.version() < 4 { 0 } else { state.dependency_count(job) };
+            let left = left.take((*limit as usize).saturating_sub(done.len())).map(|job| {
+                let cost = Cost { bytes: 0, dependencies: count(&job) };
+                (Action::RetryJob(job), cost)
+            });
+            steps::cut(left)
+        };
+        let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await;
+        let view = view.map_err(|fault| steps.failed(fault.into()))?;
+        let plan = Plan { whole: Action::RetryJobs(retry.clone()), steps: view.value };
+        if let Some(done) = steps.carry_out(plan).await? {
+            return Ok(done);
+        }
+    }
 }
 
 /// Whether jobs are left after a bulk retry. `false` if that is unknown: the retry is already done,

@@ -25,6 +25,9 @@ use crate::{
     },
 };
 
+/// A page ends before its schedules have more bytes than this. One schedule has little more than 1 MiB.
+const PAGE_BYTES_MAX: usize = 32 << 20;
+
 pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
     let SchedulesQuery { names: query, shown: wanted, .. } =
         SchedulesQuery::parse(call.query.as_deref())?;
@@ -32,13 +35,18 @@ pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
     let looked = move |state: &State| {
         let is_later =
             |schedule: &&queue::Schedule| after.as_ref().is_none_or(|after| schedule.name > *after);
-        let page = state.schedules().filter(is_later).take(limit + 1);
-        page.map(|schedule| with_last(state, schedule)).collect::<Vec<_>>()
+        let (mut later, mut page, mut bytes) =
+            (state.schedules().filter(is_later).peekable(), Vec::new(), 0);
+        while let Some(schedule) =
+            later.next_if(|it| page.len() < limit && bytes + it.job_bytes() <= PAGE_BYTES_MAX)
+        {
+            bytes += schedule.job_bytes();
+            page.push(with_last(state, schedule));
+        }
+        (page, later.peek().is_some())
     };
     let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
-    let (mut found, rev) = (view.value, view.rev);
-    let is_more = found.len() > limit;
-    found.truncate(limit);
+    let View { value: (found, is_more), rev } = view;
     let next = found.last().filter(|_| is_more).map(|(last, _)| last.name.clone());
     let now = WallMs(call.site.handle.agreed_wall_ms());
     let mut schedules = Vec::with_capacity(found.len());

@@ -25,6 +25,8 @@ pub const TAGS_MAX: usize = 16;
 pub const RETRY_MAX: u32 = 1000;
 /// The maximum number of jobs that a server changes with one bulk operation. All other commands wait meanwhile, at most 5 ms.
 pub const JOBS_AT_ONCE: u32 = 300;
+/// The most bytes that a server lets one bulk change, or the schedules that are due, write into jobs with one entry.
+pub const MADE_BYTES_MAX: usize = 8 << 20;
 /// The highest value of a limit that users can set: JSON represents higher numbers inexactly.
 pub const LIMIT_MAX: u64 = (1 << 53) - 1;
 /// How many dead letters stay after their retention, by default.

@@ -60,6 +60,19 @@ impl Memories {
 }
 
 impl State {
+    /// Whether the state remembers an operation with this request id.
+    pub fn remembers(&self, request_id: &RequestId) -> bool {
+        self.memory.contains_key(request_id)
+    }
+
+    /// The remembered operations whose request ids begin with `prefix`, in the order of these ids: the rest of each id, and the
+    /// answer.
+    pub fn answers_under(&self, prefix: &RequestId) -> impl Iterator<Item = (&str, &Answer)> {
+        self.memory.range(prefix.clone()..).map_while(|(request_id, known)| {
+            Some((request_id.as_str().strip_prefix(prefix.as_str())?, &known.answer))
+        })
+    }
+
     /// Executes an operation, unless it was executed before.
     pub(super) fn operate(
         &mut self,

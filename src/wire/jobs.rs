@@ -23,6 +23,9 @@ use crate::queue::{
 pub(super) const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
 /// The most jobs that one job may wait for.
 pub const DEPENDENCIES_MAX: usize = 1000;
+/// The most dependencies that the jobs of an atomic batch, or of a `then`, may have in all. All other calls wait while the
+/// servers look them up.
+pub const BATCH_DEPENDENCIES_MAX: usize = 100_000;
 
 /// `POST /work/add`, and one item of `add_batch` and of `then`. Every field is optional.
 #[derive(Debug, Clone, Default, Serialize, JsonSchema)]
@@ -380,10 +383,14 @@ impl AddBatchRequest<Result<AddRequest, ApiError>> {
         let request_id = fields.name("request_id", RequestId::parse)?;
         fields.finish_of::<Self>()?;
         let items: Vec<_> = items.into_iter().enumerate().map(add_item).collect();
-        match items.iter().find_map(|item| item.as_ref().err()) {
-            Some(fault) if atomic => Err(fault.clone()),
-            _ => Ok(Self { items, atomic, request_id }),
+        if atomic {
+            if let Some(fault) = items.iter().find_map(|item| item.as_ref().err()) {
+                return Err(fault.clone());
+            }
+            let way_out = "Send several batches, or set `atomic` to false";
+            check_dependencies("items", items.iter().flatten(), way_out)?;
         }
+        Ok(Self { items, atomic, request_id })
     }
 }
 
@@ -407,7 +414,28 @@ pub(super) fn then_items(fields: &mut Fields<'_>) -> Result<Vec<AddRequest>, Api
         let job = Fields::of_raw(raw).and_then(AddRequest::of_fields);
         job.map_err(|fault| fault.at("then", index))
     });
-    jobs.collect()
+    let jobs: Vec<AddRequest> = jobs.collect::<Result<_, _>>()?;
+    check_dependencies(
+        "then",
+        &jobs,
+        "Add the jobs in several batches before you complete this one",
+    )?;
+    Ok(jobs)
+}
+
+/// Checks the dependencies of jobs that are added in one step.
+fn check_dependencies<'job>(
+    field: &str,
+    jobs: impl IntoIterator<Item = &'job AddRequest>,
+    way_out: &str,
+) -> Result<(), ApiError> {
+    let count: usize = jobs.into_iter().map(|job| job.depends_on.len()).sum();
+    if count <= BATCH_DEPENDENCIES_MAX {
+        return Ok(());
+    }
+    let reason =
+        format!("has {count} dependencies in all; the most is {BATCH_DEPENDENCIES_MAX}. {way_out}");
+    Err(ApiError::invalid(field, reason))
 }
 
 /// The answer to `add_batch`.

@@ -46,6 +46,7 @@ mod rust_client;
 mod schedules;
 mod schemas;
 mod statistics;
+mod steps;
 mod support;
 mod table;
 mod tls;

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     queue::JobId,
-    wire::{AddRequest, BATCH_ITEMS_MAX},
+    wire::{AddRequest, BATCH_DEPENDENCIES_MAX, BATCH_ITEMS_MAX},
 };
 
 /// The most bytes of job texts in a batch: half the limit of a request, so that the added ids always fit.
@@ -21,15 +21,23 @@ pub(super) struct Batch {
     pub(super) lines: Vec<u64>,
     /// The total length of their texts.
     bytes: usize,
+    /// The total number of their dependencies.
+    dependencies: usize,
 }
 
 impl Batch {
     /// Whether a job depends on another, which may be in an earlier batch.
     pub(super) fn has_dependencies(&self) -> bool {
-        self.jobs.iter().any(|job| !job.depends_on.is_empty())
+        self.dependencies > 0
+    }
+
+    fn has_room_for(&self, found: &Found) -> bool {
+        self.bytes + found.bytes <= BATCH_BYTES_MAX
+            && self.dependencies + found.job.depends_on.len() <= BATCH_DEPENDENCIES_MAX
     }
 
     fn push(&mut self, found: Found) {
+        self.dependencies += found.job.depends_on.len();
         self.jobs.push(found.job);
         self.lines.push(found.line);
         self.bytes += found.bytes;
@@ -77,7 +85,7 @@ impl Batches {
         while batch.jobs.len() < BATCH_ITEMS_MAX {
             match self.next_job() {
                 Ok(None) => break,
-                Ok(Some(found)) if batch.bytes + found.bytes > BATCH_BYTES_MAX => {
+                Ok(Some(found)) if !batch.has_room_for(&found) => {
                     self.left_over = Some(found);
                     break;
                 }

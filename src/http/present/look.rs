@@ -12,7 +12,7 @@ use crate::{
     queue::{
         AttemptView, Capacity, Conditions, Edit, Edited, Filter, Found, Has, JobId, JobNumber,
         JobOutline, JobState, JobView, Need, PayloadBytes, Placement, QueueName, QueueSettings,
-        QueueTotals, QueueView, State, TombstoneView, WallMs, WorkerId, WorkerView,
+        QueueTotals, QueueView, State, TombstoneView, Totals, WallMs, WorkerId, WorkerView,
     },
     wire::{
         self, Attempt, ErrorGroupId, Job, JobEdit, ListForm, Queue, QueueStatus, RelatedJob,
@@ -143,8 +143,8 @@ pub(in crate::http) fn job((found, now): Seen) -> Job {
 }
 
 /// The state's counts of jobs. The caller fills in the leader and the revision.
-pub(in crate::http) fn totals(state: &State, ages: &Ages) -> WorkStatus {
-    let (totals, now) = (state.totals(), ages.now(state.wall()));
+pub(in crate::http) fn totals(totals: Totals, wall: WallMs, ages: &Ages) -> WorkStatus {
+    let now = ages.now(wall);
     let queues = totals.queues.into_iter();
     let status = |name: QueueName, totals| {
         let status = queue_status(&name, totals, ages, now);

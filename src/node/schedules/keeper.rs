@@ -15,7 +15,9 @@ use super::{
 };
 use crate::{
     node::{request::Requests, state::Machine},
-    queue::{Command, Fire, JobId, Missed, Schedule, ScheduleName, WallMs},
+    queue::{
+        Command, Fire, JobId, MADE_BYTES_MAX, Missed, Overlap, Schedule, ScheduleName, WallMs,
+    },
 };
 
 /// The pause between two checks, unless a schedule is due earlier. A schedule that is set meanwhile is
@@ -82,18 +84,17 @@ impl Keeper {
         };
         let limit = DUE_MAX + refused.len();
         let due = self.replica.look(|machine| machine.state().due_schedules(now, limit));
-        let fires: Vec<Fire> = due
-            .iter()
-            .filter(|schedule| !refused.contains_key(&schedule.name))
-            .filter_map(|schedule| {
+        let fires = due.iter().filter(|schedule| !refused.contains_key(&schedule.name)).filter_map(
+            |schedule| {
                 let fire = fire_of(schedule, now);
                 if fire.is_none() {
                     let again_at = Instant::now() + FAULT_PAUSE;
                     self.refused().insert(schedule.name.clone(), again_at);
                 }
-                fire
-            })
-            .collect();
+                Some((schedule, fire?))
+            },
+        );
+        let fires = within_one_entry(fires);
         if fires.is_empty() {
             return;
         }
@@ -113,6 +114,28 @@ impl Keeper {
     fn refused(&self) -> MutexGuard<'_, BTreeMap<ScheduleName, Instant>> {
         self.refused.lock().expect("nothing panics while the schedules are locked")
     }
+}
+
+/// The first of these commands, as far as their jobs fit one entry. The last one may end before its schedule has caught up. The
+/// next check does the rest.
+fn within_one_entry<'due>(due: impl Iterator<Item = (&'due Schedule, Fire)>) -> Vec<Fire> {
+    let (mut fires, mut room) = (Vec::new(), MADE_BYTES_MAX);
+    for (schedule, mut fire) in due {
+        let jobs = match schedule.overlap {
+            Overlap::Add => fire.times.len(),
+            Overlap::Skip => fire.times.len().min(1),
+        };
+        let fitting = (room / schedule.job_bytes()).max(usize::from(fires.is_empty()));
+        if jobs > fitting {
+            fire.next = Some(fire.times[fitting].0);
+            fire.times.truncate(fitting);
+            fires.extend((fitting > 0).then_some(fire));
+            break;
+        }
+        room = room.saturating_sub(jobs * schedule.job_bytes());
+        fires.push(fire);
+    }
+    fires
 }
 
 /// The command for a schedule that is due; `None` if its times can't be computed.
@@ -155,7 +178,7 @@ fn fire_of(schedule: &Schedule, now: WallMs) -> Option<Fire> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::{Conditions, NewJob, Overlap, Times};
+    use crate::queue::{Conditions, NewJob, Times};
 
     fn schedule(missed: Missed) -> Schedule {
         Schedule {
@@ -200,5 +223,35 @@ mod tests {
     fn a_clock_that_has_gone_back_since_makes_no_time_twice() {
         let fire = fire_of(&schedule(Missed::All(9)), WallMs(100_000)).unwrap();
         assert_eq!((fire.times.len(), fire.next), (1, Some(WallMs(110_000))));
+    }
+
+    fn with_long_payload(missed: Missed) -> Schedule {
+        let mut schedule = schedule(missed);
+        schedule.job.payload.bytes = vec![b'7'; 1_000_000].into();
+        schedule
+    }
+
+    #[test]
+    fn long_payloads_catch_up_in_steps_and_lose_no_time() {
+        let (mut schedule, now) = (with_long_payload(Missed::All(20)), WallMs(345_000));
+        let whole = fire_of(&schedule, now).unwrap();
+        let mut fires = Vec::new();
+        while schedule.next <= Some(now) {
+            let fire = fire_of(&schedule, now).unwrap();
+            fires.extend(within_one_entry([(&schedule, fire)].into_iter()));
+            schedule.next = fires.last().unwrap().next;
+        }
+        let steps = fires.iter().map(|fire| (fire.times.len(), fire.missed));
+        assert_eq!(steps.collect::<Vec<_>>(), [(8, 5), (8, 0), (4, 0)]);
+        assert!(fires.iter().flat_map(|fire| &fire.times).eq(&whole.times));
+        assert_eq!(schedule.next, whole.next);
+    }
+
+    #[test]
+    fn schedules_that_are_due_together_share_the_limit() {
+        let skipping = Schedule { overlap: Overlap::Skip, ..with_long_payload(Missed::All(20)) };
+        let fire = fire_of(&skipping, WallMs(345_000)).unwrap();
+        let due = std::iter::repeat_n((&skipping, fire.clone()), 20);
+        assert_eq!(within_one_entry(due), vec![fire; 8], "each adds one job");
     }
 }
