@@ -298,7 +298,7 @@ const WORKED_ON: &[Shape] = &[
     ("dead letters", |fed| fed.plain().fail(20, Retry::Never).pass(3_600_000)),
     ("tombstones", |fed| fed.plain().complete(0, 0).make_room()),
     ("long tombstones", |fed| {
-        fed.add(|n, job, _| job.id = named(n, 128)).complete(0, 0).make_room()
+        fed.add(|n, job, _| job.id = named(n, 128)).complete(0, 0).make_room();
     }),
     ("short results that stay", |fed| fed.plain().complete(10, 0).make_room()),
     ("long results that stay", |fed| fed.plain().complete(4000, 1).make_room()),
