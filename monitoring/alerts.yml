@@ -56,8 +56,8 @@ groups:
           summary: >-
             The disk of a server of the queue is {{ if eq $labels.code "disk_slow" }}slow{{ else }}nearly full{{ end }}.
           description: >-
-            `queue status` names the server. New jobs are refused once no server has enough space, and every change is slow
-            while most disks are.
+            `queue status` names the server. New jobs are refused while the smallest disk has no room for them, and every
+            change is slow while most disks are.
       - alert: QuorateMemory
         expr: max by (job) (queue_troubles{code="memory_short"}) > 0
         for: 5m

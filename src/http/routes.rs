@@ -53,8 +53,15 @@ const ADDS: &[Code] = &[
     Code::MemoryFull,
 ];
 /// The typical errors of changing a job.
-const CHANGES: &[Code] =
-    &[Code::NotFound, Code::WrongState, Code::IdConflict, Code::PayloadTooLarge, Code::QueueFull];
+const CHANGES: &[Code] = &[
+    Code::NotFound,
+    Code::WrongState,
+    Code::IdConflict,
+    Code::PayloadTooLarge,
+    Code::QueueFull,
+    Code::DiskFull,
+    Code::MemoryFull,
+];
 /// The fields that a claim also accepts in its query.
 const CLAIM_QUERY: &[&str] =
     &["node_id", "session", "queues", "work_types", "lease_ms", "wait_ms", "request_id"];
@@ -260,7 +267,7 @@ fn jobs() -> Vec<Route> {
             .answers::<ChangeResponse>(),
         Route::new(Method::POST, "/work/bulk", MANAGE, bulk::bulk)
             .audits(BULK_AUDIT)
-            .fails(&[Code::IdConflict, Code::WrongState])
+            .fails(&[Code::IdConflict, Code::WrongState, Code::DiskFull, Code::MemoryFull])
             .says("Retries, cancels, discards or changes all jobs that meet the conditions.")
             .takes::<BulkRequest>()
             .takes_idempotency_key()
@@ -337,6 +344,8 @@ fn leases() -> Vec<Route> {
             .answers::<HeartbeatResponse>(),
         Route::new(Method::POST, "/work/complete", CLAIM, settle::complete)
             .fails(&[
+                Code::DiskFull,
+                Code::MemoryFull,
                 Code::NotFound,
                 Code::StaleToken,
                 Code::IdConflict,
@@ -347,7 +356,7 @@ fn leases() -> Vec<Route> {
             .takes::<CompleteRequest>()
             .answers::<SettleResponse>(),
         Route::new(Method::POST, "/work/complete_batch", CLAIM, settle::complete_batch)
-            .fails(&[Code::PayloadTooLarge])
+            .fails(&[Code::PayloadTooLarge, Code::DiskFull, Code::MemoryFull])
             .says("Completes up to 1000 jobs, each independently.")
             .takes::<CompleteBatchRequest>()
             .answers::<CompleteBatchResponse>(),

@@ -101,9 +101,9 @@ codes! {
     ShuttingDown "shutting_down" 503 Later No
         "This node is stopping. Send the request to another node.";
     DiskFull "disk_full" 503 Later No
-        "The leader's disk is nearly full, so the cluster accepts no new jobs. Workers can still finish their jobs. `queue status` shows the node.";
+        "A voter's disk is nearly full, so the cluster accepts no new jobs, and perhaps no long results. Workers can still finish their jobs. `queue status` shows the node.";
     MemoryFull "memory_full" 503 Later No
-        "A voter is short of memory, so the cluster accepts no new jobs. Workers can still finish their jobs; results and other texts above 4 KiB are refused if it gets worse. `details.node_id` names the voter.";
+        "A voter is short of memory, so the cluster accepts no new jobs. Workers can still finish their jobs; `then` and results above 256 bytes are refused if it gets worse. `details.node_id` names the voter.";
     OutcomeUnknown "outcome_unknown" 504 Later Unknown
         "The request may or may not have been applied. Retry with the same `work_id`, `request_id` or token.";
 }

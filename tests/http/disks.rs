@@ -8,6 +8,46 @@ use std::{
 
 use quorate::node::{MemoryMeter, MemoryNow, Space};
 
+/// The reserve of tests with a [`Gauge`], bytes. `ROOMY` is enough free space beside it, and `CROWDED` is too little for new jobs, but
+/// enough for all else.
+pub(crate) const RESERVE: u64 = 100 << 20;
+pub(crate) const ROOMY: u64 = 500 << 20;
+pub(crate) const CROWDED: u64 = 80 << 20;
+
+/// A disk of this size, bytes, that has nothing but a node's directory. It notes how full it has been.
+#[derive(Debug)]
+pub(crate) struct Small {
+    bytes: u64,
+    most_used_bytes: AtomicU64,
+}
+
+impl Small {
+    pub(crate) fn of(bytes: u64) -> Self {
+        Self { bytes, most_used_bytes: AtomicU64::new(0) }
+    }
+
+    pub(crate) fn has_overflowed(&self) -> bool {
+        self.most_used_bytes.load(Ordering::Relaxed) > self.bytes
+    }
+}
+
+impl Space for Small {
+    fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
+        let used_bytes = bytes_in(directory);
+        self.most_used_bytes.fetch_max(used_bytes, Ordering::Relaxed);
+        Ok(self.bytes.saturating_sub(used_bytes))
+    }
+}
+
+fn bytes_in(folder: &Path) -> u64 {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let sizes = entries.filter_map(|entry| {
+        let found = entry.metadata().ok()?;
+        Some(if found.is_dir() { bytes_in(&entry.path()) } else { found.len() })
+    });
+    sizes.sum()
+}
+
 /// A disk with the free space that a test sets.
 #[derive(Debug)]
 pub(crate) struct Gauge(AtomicU64);

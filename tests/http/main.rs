@@ -28,6 +28,7 @@ mod errors;
 mod events;
 mod farewell;
 mod finding;
+mod full_disk;
 mod history;
 mod hostile;
 mod lease;

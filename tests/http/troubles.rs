@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::{
-    disks::Gauge,
+    disks::{CROWDED, Gauge, RESERVE, ROOMY},
     overview::fail,
     support::{PATIENCE, Setup, Site, cluster, poll},
 };
@@ -74,12 +74,12 @@ async fn oldest(site: &Site, queue: &str) -> u64 {
     status["work"]["queues"][queue]["oldest_pending_ms"].as_u64().expect("a job is pending")
 }
 
-/// Three voters whose disks have exactly the required 1000 free bytes, and the disks.
+/// Three voters whose disks have this many free bytes, and the disks.
 async fn with_disks(free_bytes: u64) -> (Vec<Site>, Vec<Arc<Gauge>>) {
     let mut setups = Setup::three();
     let gauges: Vec<_> = setups.iter().map(|_| Arc::new(Gauge::with(free_bytes))).collect();
     for (setup, gauge) in setups.iter_mut().zip(&gauges) {
-        (setup.space, setup.disk_reserve_bytes) = (gauge.clone(), 1000);
+        (setup.space, setup.disk_reserve_bytes) = (gauge.clone(), RESERVE);
     }
     (cluster(setups).await, gauges)
 }
@@ -95,10 +95,10 @@ async fn leader_of(sites: &[Site]) -> usize {
 // meanwhile at any node, and every node names the disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_short_of_disk_hands_over_and_no_add_is_refused() {
-    let (sites, gauges) = with_disks(5000).await;
+    let (sites, gauges) = with_disks(ROOMY).await;
     let short = leader_of(&sites).await;
     let label = sites[short].handle.status().raft.me.label;
-    gauges[short].set(10);
+    gauges[short].set(CROWDED);
     until("another leads", async || {
         for site in &sites {
             site.done("/work/add", "{}").await;
@@ -117,24 +117,24 @@ async fn a_leader_that_is_short_of_disk_hands_over_and_no_add_is_refused() {
 // some seconds, instead of costing another election.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_handed_over_moments_ago_refuses_adds_at_first() {
-    let (sites, gauges) = with_disks(5000).await;
+    let (sites, gauges) = with_disks(ROOMY).await;
     // On a busy machine, an election may come between.
     let mut tries = 3;
     loop {
         tries -= 1;
         let first = leader_of(&sites).await;
         let [second, third] = [(first + 1) % 3, (first + 2) % 3];
-        gauges[third].set(10);
+        gauges[third].set(CROWDED);
         let began = Instant::now();
         for (from, to) in [(first, second), (second, first)] {
-            gauges[to].set(5000);
-            gauges[from].set(10);
+            gauges[to].set(ROOMY);
+            gauges[from].set(CROWDED);
             let leads =
                 || sites[to].handle.leader() == Some(sites[to].handle.status().raft.me.label);
             until("the other leads", async || leads()).await;
         }
-        gauges[second].set(5000);
-        gauges[first].set(10);
+        gauges[second].set(ROOMY);
+        gauges[first].set(CROWDED);
         let mut refusal = sites[first].post("/work/add", "{}").await;
         while refusal.status != 503 && began.elapsed() < Duration::from_secs(8) {
             refusal = sites[first].post("/work/add", "{}").await;
@@ -145,7 +145,7 @@ async fn a_node_that_handed_over_moments_ago_refuses_adds_at_first() {
             refusal.failed(503, "disk_full");
             return;
         }
-        gauges[third].set(5000);
+        gauges[third].set(ROOMY);
     }
 }
 
@@ -153,11 +153,11 @@ async fn a_node_that_handed_over_moments_ago_refuses_adds_at_first() {
 // missing space.
 #[tokio::test(flavor = "multi_thread")]
 async fn while_all_disks_are_short_adds_are_refused_by_name() {
-    let (sites, gauges) = with_disks(1000).await;
+    let (sites, gauges) = with_disks(CROWDED + RESERVE / 3).await;
     let leader = leader_of(&sites).await;
     let before = sites[leader].handle.status().raft;
     for gauge in &gauges {
-        gauge.set(10);
+        gauge.set(CROWDED);
     }
     for site in &sites {
         let all = ["n1", "n2", "n3"];
@@ -171,10 +171,13 @@ async fn while_all_disks_are_short_adds_are_refused_by_name() {
     for site in &sites {
         let refusal = site.post("/work/add", "{}").await;
         let details = refusal.failed(503, "disk_full");
-        let named = json!([details["node_id"], details["free_bytes"], details["wanted_bytes"]]);
-        assert_eq!(named, json!([before.me.label, 10, 1000]));
+        assert_eq!(
+            json!([details["node_id"], details["free_bytes"]]),
+            json!([before.me.label, CROWDED])
+        );
+        assert!(details["wanted_bytes"].as_u64().unwrap() > RESERVE, "{details}");
         let error = refusal.json()["error"].as_str().unwrap().to_owned();
-        assert!(error.contains("has 10 bytes free and needs 1000 bytes"), "{error}");
+        assert!(error.contains("has 80 MB free and needs 10"), "{error}");
     }
     let after = sites[leader].handle.status().raft;
     assert_eq!((after.term, after.leader), (before.term, before.leader), "nobody was elected");

@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
 use crate::{
-    disks::{Gauge, MemoryGauge},
+    disks::{CROWDED, Gauge, MemoryGauge, RESERVE, ROOMY},
     support::{PATIENCE, Reply, Setup, Site, cluster, read_reply},
 };
 
 /// Polls until `condition` returns a value.
-async fn eventually<T>(what: &str, condition: impl AsyncFn() -> Option<T>) -> T {
+pub(crate) async fn eventually<T>(what: &str, condition: impl AsyncFn() -> Option<T>) -> T {
     let polled = async {
         loop {
             if let Some(found) = condition().await {
@@ -175,15 +175,18 @@ async fn until_it_has_room(site: &Site, has_room: bool) {
 /// api 1.error.503.disk-full
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nearly_full_disk_refuses_adds_and_nothing_else() {
-    let gauge = Arc::new(Gauge::with(1000));
-    let setup = Setup { space: gauge.clone(), disk_reserve_bytes: 1000, ..Setup::default() };
+    let gauge = Arc::new(Gauge::with(ROOMY));
+    let setup = Setup { space: gauge.clone(), disk_reserve_bytes: RESERVE, ..Setup::default() };
     let site = setup.start().await;
     site.until_ready().await;
     site.done("/work/add_batch", r#"{"items":[{"work_id":"a"},{"work_id":"b"}]}"#).await;
-    gauge.set(999);
+    gauge.set(CROWDED);
     until_it_has_room(&site, false).await;
     let detail = disk_check(&site).await["detail"].clone();
-    assert!(detail.as_str().unwrap().starts_with("999 bytes are free"), "{detail}");
+    assert!(
+        detail.as_str().unwrap().starts_with("the disk of n1 has 80 MB free and needs 10"),
+        "{detail}"
+    );
     assert_refused(&site.post("/work/add", "{}").await, 503, "disk_full");
     assert_refused(&site.post("/work/add_batch", r#"{"items":[{}]}"#).await, 503, "disk_full");
     let claim = site.done("/work/claim", r#"{"node_id":"w"}"#).await["work"].clone();
@@ -197,7 +200,7 @@ async fn a_nearly_full_disk_refuses_adds_and_nothing_else() {
     site.done("/work/complete", &done).await;
     site.done("/work/cancel", r#"{"work_id":"b"}"#).await;
     assert_eq!(site.state_of("c").await, "pending");
-    gauge.set(1000);
+    gauge.set(ROOMY);
     until_it_has_room(&site, true).await;
     site.done("/work/add", "{}").await;
 }
@@ -278,30 +281,42 @@ async fn a_voter_short_of_memory_refuses_adds_everywhere_and_nothing_else() {
     }
 }
 
-// Situation: one of three disks is nearly full. Claim: adds fail at all nodes exactly while that disk is the leader's.
+// Situation: others fill the disks of three voters, one after the other. Claim: adds fail at all nodes only once no majority has
+// room, and claims go on.
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_leaders_disk_is_asked_and_every_node_says_so() {
+async fn a_disk_that_others_filled_holds_up_nobody_while_a_majority_has_room() {
     let mut setups = Setup::three();
-    let gauges: Vec<_> = setups.iter().map(|_| Arc::new(Gauge::with(1000))).collect();
+    let gauges: Vec<_> = setups.iter().map(|_| Arc::new(Gauge::with(ROOMY))).collect();
     for (setup, gauge) in setups.iter_mut().zip(&gauges) {
-        (setup.space, setup.disk_reserve_bytes) = (gauge.clone(), 1000);
+        (setup.space, setup.disk_reserve_bytes) = (gauge.clone(), RESERVE);
     }
     let sites = cluster(setups).await;
     let leader = leader_of(&sites).await;
-    let follower = (leader + 1) % sites.len();
-    gauges[follower].set(0);
-    until_it_has_room(&sites[follower], false).await;
-    sites[follower].done("/work/add", "{}").await;
-    gauges[follower].set(1000);
-    gauges[leader].set(0);
-    until_it_has_room(&sites[leader], false).await;
+    let [first, second] = [1, 2].map(|next| (leader + next) % sites.len());
+    gauges[first].set(0);
+    let knows_it = async || {
+        let troubles = sites[leader].get("/status").await.json()["troubles"].clone();
+        troubles.as_array().unwrap().iter().any(|it| it["code"] == "disk_short").then_some(())
+    };
+    eventually("the leader knows the full disk", knows_it).await;
+    for site in &sites {
+        site.done("/work/add", &json!({"payload": "x".repeat(1000)}).to_string()).await;
+    }
+    gauges[second].set(CROWDED);
+    eventually("adds are refused", async || {
+        (sites[leader].post("/work/add", "{}").await.status == 503).then_some(())
+    })
+    .await;
     for site in &sites {
         assert_refused(&site.post("/work/add", "{}").await, 503, "disk_full");
     }
-    assert_eq!(
-        sites[follower].done("/work/claim", r#"{"node_id":"w"}"#).await["status"],
-        "claimed"
-    );
+    assert_eq!(sites[second].done("/work/claim", r#"{"node_id":"w"}"#).await["status"], "claimed");
+    gauges[first].set(ROOMY);
+    eventually("the voter with the full disk catches up", async || {
+        let counted = sites[first].get("/work/count?state=claimed&consistency=stale").await;
+        (counted.json()["count"] == 1).then_some(())
+    })
+    .await;
 }
 
 // Situation: a voter was removed, but its process still runs. Claim: it refuses requests at once instead of waiting for a

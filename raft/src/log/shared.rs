@@ -189,7 +189,8 @@ impl Shared {
 
     pub(super) fn disk_bytes(&self) -> u64 {
         let state = self.lock();
-        state.end - state.segments.values().next().map_or(state.end, |oldest| oldest.base)
+        // A segment that was begun after a purge starts beyond the last written record.
+        state.segments.values().next().map_or(0, |oldest| state.end.saturating_sub(oldest.base))
     }
 
     pub(super) fn segment_count(&self) -> usize {

@@ -1,4 +1,7 @@
-use std::fs::File;
+use std::{
+    fs::{self, File},
+    os::unix::fs::FileExt as _,
+};
 
 use super::{super::*, cluster::*};
 use crate::{
@@ -6,7 +9,10 @@ use crate::{
         Environment, restore,
         samples::{self, claim},
     },
-    queue::{self, Add, Filter, JobView, NewJob, WallMs},
+    queue::{
+        self, Action, Add, ChangeJob, Filter, JobChange, JobState, JobView, NewJob, Operation,
+        Payload, WallMs,
+    },
 };
 
 const JOBS: u64 = 30;
@@ -100,14 +106,109 @@ async fn a_backup_has_the_payloads() {
     cluster.crash(0).await;
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup");
-    std::fs::write(&file, bytes).unwrap();
+    fs::write(&file, bytes).unwrap();
     let options = cluster.raft_options(0);
-    std::fs::remove_dir_all(&options.data_dir).unwrap();
+    fs::remove_dir_all(&options.data_dir).unwrap();
     let environment = Environment::of_machine().raft;
     let restored = restore(File::open(&file).unwrap(), options, environment, WallMs(1)).unwrap();
     assert_eq!(restored.jobs, JOBS);
     cluster.start(0).await;
     cluster.ready().await;
     has_all(cluster.node(0)).await;
+    cluster.end().await;
+}
+
+/// Flips a byte in a node's copy of a job's payload, while the node runs.
+async fn damage(cluster: &Cluster, node: usize, number: u64) {
+    has_all(cluster.node(node)).await;
+    damage_unread(cluster, node, number).await;
+}
+
+async fn damage_unread(cluster: &Cluster, node: usize, number: u64) {
+    cluster.node(node).snapshot().await.unwrap();
+    let start = format!("\"payload {number} ");
+    for file in fs::read_dir(cluster.raft_options(node).data_dir.join("payloads")).unwrap() {
+        let path = file.unwrap().path();
+        let bytes = fs::read(&path).unwrap();
+        if let Some(at) = bytes.windows(start.len()).position(|it| it == start.as_bytes()) {
+            let file = File::options().write(true).open(path).unwrap();
+            return file.write_all_at(b"!", at as u64 + 100).unwrap();
+        }
+    }
+    panic!("no file has the payload");
+}
+
+/// A cluster that keeps hardly any payload in memory.
+async fn forgetful(voters: usize) -> Cluster {
+    let cluster = Cluster::with(voters, |options| options.raft.segment_bytes = 4 << 10).await;
+    add_jobs(&cluster).await;
+    cluster
+}
+
+// Situation: each voter has another damaged payload, and one has lost all its files. Claim: readers and workers get the right bytes,
+// and each voter has them on its own disk afterwards.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_payload_is_mended_from_another_voter() {
+    let mut cluster = forgetful(3).await;
+    let (leader, followers) = (cluster.leader().await, cluster.followers().await);
+    damage(&cluster, leader, 0).await;
+    damage(&cluster, followers[0], 1).await;
+    let grant = claim_one(cluster.node(leader), claim("w", "r"), NO_WAIT).await;
+    assert_eq!(grant.payload.bytes, payload(0).into());
+    has_all(cluster.node(followers[1])).await;
+    cluster.node(followers[1]).snapshot().await.unwrap();
+    cluster.crash(followers[1]).await;
+    fs::remove_dir_all(cluster.raft_options(followers[1]).data_dir.join("payloads")).unwrap();
+    cluster.start(followers[1]).await;
+    cluster.ready().await;
+    // Nobody reads them here, so the nodes must find the damage themselves.
+    for node in cluster.running() {
+        let (payloads, _) =
+            node.shared().replica.look(|machine| machine.state().stored_after(None, 100)).unwrap();
+        let dir = &cluster.raft_options(node.status().raft.me.label[1..].parse().unwrap()).data_dir;
+        eventually("its files have all payloads", async || {
+            let files = fs::read_dir(dir.join("payloads")).unwrap();
+            let bytes: Vec<u8> =
+                files.flat_map(|file| fs::read(file.unwrap().path()).unwrap()).collect();
+            payloads.len() == 30 && !bytes.contains(&b'!') && !bytes.contains(&0)
+        })
+        .await;
+    }
+    cluster.end().await;
+}
+
+// Situation: a payload is damaged on every voter. Claim: only its job fails, a problem names it, and the same payload sent again mends
+// every copy.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_good_copy_only_that_job_suffers() {
+    let cluster = forgetful(3).await;
+    for node in cluster.running() {
+        has_all(node).await;
+    }
+    for node in 0..3 {
+        damage_unread(&cluster, node, 0).await;
+    }
+    let node = cluster.node(cluster.leader().await);
+    let grant = claim_one(node, claim("w", "r"), HOLD).await;
+    assert_eq!(grant.payload.bytes, payload(1).into());
+    let job = samples::id("j0");
+    let state = node.read(Consistency::Linearizable, HOLD, |state| state.outline(&job)).await;
+    assert_eq!(state.unwrap().value.unwrap().state, JobState::Failed);
+    assert_eq!(node.unmended_payloads(5).await, (1, vec![job.clone()]));
+    let trouble = node.troubles().remove(0);
+    assert_eq!(
+        (trouble.code.as_str(), &*trouble.headline),
+        ("payload_damaged", "The payload of job j0 is damaged")
+    );
+    let payload =
+        Some(Payload { bytes: payload(0).into(), content_type: "application/json".into() });
+    let change = ChangeJob { job, change: JobChange { payload, ..JobChange::default() }, by: None };
+    let (request_id, action) =
+        (RequestId::parse("c").unwrap(), Action::ChangeJob(Box::new(change)));
+    submit(node, Command::Operate(Operation { request_id, action })).await;
+    for node in cluster.running() {
+        eventually("it is mended", async || node.unmended_payloads(1).await.0 == 0).await;
+        has_all(node).await;
+    }
     cluster.end().await;
 }

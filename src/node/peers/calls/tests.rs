@@ -1,4 +1,7 @@
-use super::*;
+use super::{
+    super::{DiskRoom, Files},
+    *,
+};
 use crate::{
     node::{
         basics::codec::tests::assert_golden,
@@ -294,6 +297,8 @@ fn requests_keep_the_bytes_of_their_format() {
         ("memory_lack", Request::MemoryLack(Some(lack))),
         ("callers", Request::Callers),
         ("contact", Request::Contact),
+        ("room", Request::Room),
+        ("payload", Request::Payload(StoredPayload { rev: Rev(7), len: 300, hash: 9 })),
     ];
     let encoded = requests.each_ref().map(|(name, it)| ((*name).to_owned(), it.encode()));
     assert_golden("peers/calls/golden_requests.txt", &encoded);
@@ -347,6 +352,13 @@ fn responses_keep_the_bytes_of_their_format() {
     let heard = [Heard::Nothing, Heard::Waits, Heard::Something];
     let address = [10, 0, 0, 1].into();
     let caller = OpenCaller { address, has_token: true, is_encrypted: false, ms_ago: 5 };
+    let disk = DiskRoom {
+        free_bytes: 1,
+        total_bytes: 2,
+        reserve_bytes: 3,
+        lacks_files: Some(Files::Descriptors),
+        is_stalled: true,
+    };
     let since_2 = [
         ("readiness", Response::Readiness(Readiness { newest: 2, is_held: false })),
         ("operated_since_2", Response::Submitted(vec![Ok(outcomes_since_2())])),
@@ -355,6 +367,10 @@ fn responses_keep_the_bytes_of_their_format() {
         ("hearing", Response::Hearing(Hearing { heard: heard.into(), present: 7 })),
         ("callers", Response::Callers(OpenTo { has_cluster_key: true, callers: vec![caller] })),
         ("contact", Response::Contact(contact())),
+        ("room", Response::Room(health(), VoterRoom { disk: Some(disk), is_memory_spent: true })),
+        ("payload", Response::Payload(PayloadCopy::Here(Bytes::from_static(b"abc")))),
+        ("payload_lacking", Response::Payload(PayloadCopy::Lacking)),
+        ("payload_unknown", Response::Payload(PayloadCopy::Unknown)),
     ];
 
     let responses = responses.into_iter().chain(causes).chain(ended).chain(since_2);

@@ -1,0 +1,111 @@
+//! A cluster whose own jobs fill its disks.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::{
+    disks::Small,
+    support::{Setup, Site, cluster},
+    unavailable::eventually,
+};
+
+const MB: u64 = 1 << 20;
+const PAYLOAD_BYTES: usize = 200_000;
+
+/// Three voters with a reserve of 8 MB, and disks of 40, 48 and 96 MB.
+async fn small_cluster() -> (Vec<Site>, [Arc<Small>; 3]) {
+    let (mut setups, disks) = (Setup::three(), [40, 48, 96].map(|mb| Arc::new(Small::of(mb * MB))));
+    for (setup, disk) in setups.iter_mut().zip(&disks) {
+        (setup.space, setup.disk_reserve_bytes) = (disk.clone(), 8 * MB);
+    }
+    let sites = cluster(setups).await;
+    for site in &sites {
+        site.until_upgraded().await;
+        eventually("it knows all disks", async || {
+            (site.handle.free_bytes().len() == 3).then_some(())
+        })
+        .await;
+    }
+    (sites, disks)
+}
+
+/// Adds jobs until they are refused, and returns their number.
+async fn fill(site: &Site) -> u64 {
+    let job = json!({"payload": "x".repeat(PAYLOAD_BYTES)}).to_string();
+    for added in 0..1000 {
+        let answer = site.post("/work/add", &job).await;
+        if answer.status >= 300 {
+            assert_eq!(answer.json()["code"], "disk_full", "{answer:?}");
+            return added;
+        }
+    }
+    panic!("nothing was refused");
+}
+
+fn holding(job: &Value, more: Value) -> String {
+    let Value::Object(mut fields) = more else { panic!("{more}") };
+    fields.extend(["work_id", "token"].map(|name| (name.to_owned(), job[name].clone())));
+    Value::Object(fields).to_string()
+}
+
+// Situation: producers fill the cluster and workers drain it, three times. Claim: the smallest disk limits the backlog, no disk
+// overflows, and the room comes back.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_smallest_disk_limits_the_backlog_and_its_room_comes_back() {
+    let (sites, disks) = small_cluster().await;
+    let mut rounds = Vec::new();
+    for site in &sites {
+        let added = fill(site).await;
+        rounds.push(added);
+        for _ in 0..added {
+            let job = site.claim().await;
+            assert_eq!(job["payload"].as_str().map(str::len), Some(PAYLOAD_BYTES));
+            site.done("/work/complete", &holding(&job, json!({"result": "ok"}))).await;
+        }
+        // Finished jobs stay for a second at least.
+        eventually("no disk is short", async || site.handle.shortage().is_none().then_some(()))
+            .await;
+    }
+    // (40 MB - 8 MB - 2.5 MB) / 2 have room for 77 jobs.
+    assert!(rounds.iter().all(|added| (70..=80).contains(added)), "{rounds:?}");
+    assert!(!disks.iter().any(|disk| disk.has_overflowed()), "{disks:?}");
+}
+
+// Situation: adds are refused, and a worker goes on bringing bytes. Claim: its long results are refused in time, it keeps its lease,
+// and its other texts are shortened.
+#[tokio::test(flavor = "multi_thread")]
+async fn workers_can_end_their_jobs_but_not_fill_the_disk() {
+    let (sites, disks) = small_cluster().await;
+    let site = &sites[2];
+    let jobs = vec![json!({"priority": 90, "lease_ms": "10m"}); 300];
+    site.done("/work/add_batch", &json!({"items": jobs}).to_string()).await;
+    fill(site).await;
+    let change =
+        json!({"do": "change", "where": {"queue": "default"}, "change": {"tags": {"k": "v"}}});
+    site.post("/work/bulk", &change.to_string()).await.failed(503, "disk_full");
+    let then = json!({"then": [{"payload": "x".repeat(PAYLOAD_BYTES)}]});
+    let job = loop {
+        let job = site.claim().await;
+        let answer = site.post("/work/complete", &holding(&job, then.clone())).await;
+        if answer.status != 200 {
+            answer.failed(503, "disk_full");
+            break job;
+        }
+    };
+    let long = json!({"result": "x".repeat(300)});
+    site.post("/work/complete", &holding(&job, long)).await.failed(503, "disk_full");
+    let beat = site.done("/work/heartbeat", &holding(&job, json!({"progress": "half"}))).await;
+    assert_eq!(beat["items"][0]["status"], "extended", "{beat}");
+    site.done("/work/fail", &holding(&job, json!({"error": "e".repeat(4000), "retry": false})))
+        .await;
+    let failed = site.job(job["work_id"].as_str().unwrap()).await;
+    assert_eq!((&failed["progress"], &failed["error"]), (&Value::Null, &json!("e".repeat(256))));
+    site.done("/work/complete", &holding(&site.claim().await, json!({"result": "ok"}))).await;
+    site.done("/queues/default/purge", "{}").await;
+    eventually("adds are taken again", async || {
+        (site.post("/work/add", "{}").await.status < 300).then_some(())
+    })
+    .await;
+    assert!(!disks.iter().any(|disk| disk.has_overflowed()), "{disks:?}");
+}
