@@ -20,16 +20,16 @@ const SMALL_SETTINGS: [(&str, &str); 3] = [
 ];
 const SMALL_RESERVE: (&str, &str) = ("QUEUE_DISK_RESERVE_BYTES", "33554432");
 /// The reserve and the smallest disk, bytes: with these settings, and with the server's defaults.
-const SMALL_DISK: (u64, u64) = (32 * MIB, 144 * MIB);
+const SMALL_DISK: (u64, u64) = (32 * MIB, 128 * MIB);
 const DEFAULT_DISK: (u64, u64) = (256 * MIB, 768 * MIB);
 /// The disks have five sizes, this far apart.
 const DISK_STEP: u64 = 24 * MIB;
 const MEMORY: u64 = 512 * MIB;
 /// Disks and memory grow by this for each operation of the clients, bytes. The checkers need every finished job, so no
 /// node may run short before the final read.
-const OPERATION_BYTES: u64 = 1_000;
+const OPERATION_BYTES: u64 = 2_000;
 /// The most that they grow. The disks take the machine's memory.
-const GROWTH_MAX: u64 = 1_024 * MIB;
+const GROWTH_MAX: u64 = 2_048 * MIB;
 
 /// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -142,7 +142,7 @@ impl Hardships {
         let growth = growth(arguments.time, arguments.rate).next_multiple_of(MIB);
         let size = |node| self.disk_bytes().1 + growth + (seed % 5 + node) % 5 * DISK_STEP;
         let disks = (0..5).map(size).filter(|_| self.has(Hardship::DiskLimit)).collect();
-        let memory = self.has(Hardship::MemoryLimit).then_some(MEMORY + 2 * growth);
+        let memory = self.has(Hardship::MemoryLimit).then_some(MEMORY + growth);
         plan.sizes = Sizes { disks, memory };
     }
 }

@@ -233,9 +233,8 @@ impl Filler<'_> {
 
     fn lose_the_disks(&mut self) -> Result<String, Failure> {
         self.under_fault(Class::DiskFull, |filler, _| {
-            // With three nodes or more, this is written to the disk that has no byte left.
-            let held = if filler.cluster.nodes.len() > 2 { filler.hold(1)? } else { vec![] };
-            held.iter().try_for_each(|job| filler.complete(job, SHORT, &[]).map(drop))
+            // The claim's entry goes to the disk without a byte left, too. It needs a majority without that node.
+            if filler.cluster.nodes.len() > 2 { filler.hold(1).map(drop) } else { Ok(()) }
         })?;
         self.await_room().map(|()| "adds are accepted again".to_owned())
     }
