@@ -51,9 +51,9 @@ pub trait StateMachine: Send + Sync + 'static {
         drop(image);
     }
 
-    /// Returns a function that turns this replica's newest snapshot into a snapshot that doesn't refer to files of this replica.
-    /// `None` if snapshots never do.
-    fn exporter(&self) -> Option<Exporter> {
+    /// Returns a function that turns a snapshot of this replica into a snapshot that doesn't refer to files of this replica.
+    /// `None` if it doesn't anyway. `head` has its first 64 bytes.
+    fn exporter(&self, _head: &[u8]) -> Option<Exporter> {
         None
     }
 
@@ -125,7 +125,7 @@ pub(crate) trait AnyMachine: Send + Sync {
     fn stand_in(&self) -> Box<dyn AnyMachine>;
     fn restore(&self, source: &mut dyn io::Read) -> Result<Box<dyn AnyMachine>, MachineError>;
     fn installed(&self);
-    fn exporter(&self) -> Option<Exporter>;
+    fn exporter(&self, head: &[u8]) -> Option<Exporter>;
     fn own_files(&self) -> OwnFiles;
     fn is_busy(&self) -> bool;
     fn as_any(&self) -> &dyn Any;
@@ -191,8 +191,8 @@ impl<S: StateMachine> AnyMachine for S {
         StateMachine::installed(self);
     }
 
-    fn exporter(&self) -> Option<Exporter> {
-        StateMachine::exporter(self)
+    fn exporter(&self, head: &[u8]) -> Option<Exporter> {
+        StateMachine::exporter(self, head)
     }
 
     fn own_files(&self) -> OwnFiles {

@@ -46,7 +46,7 @@ use crate::{
     lifeline::Lifelines,
     log::{Log, LogFigures},
     open,
-    room::{Entered, Keeper},
+    room::{Entered, Keeper, Source},
     tasks,
     transport::{
         caller::{Callers, call_body},
@@ -164,7 +164,7 @@ impl<S: StateMachine> Replica<S> {
         let room = room.map_err(|_| ProposeError::Stopped)?;
         let on_disk = match entry.len() {
             ..=TINY_BYTES => None,
-            bytes => Some(self.inner.keeper.enter(bytes as u64, false).await),
+            bytes => Some(self.inner.keeper.enter(bytes as u64, Source::Own).await),
         };
         let room = Held { _in_memory: room, _on_disk: on_disk };
         let (responder, answer) = ProgressResponder::complete_only();

@@ -53,11 +53,23 @@ pub(crate) struct Keeper {
     log_bytes: u64,
     /// Held by the first of the entries that wait, so they keep their order.
     line: Mutex<()>,
-    /// Twice the size of the entries that have entered and aren't answered yet.
-    entered_bytes: Arc<AtomicU64>,
+    /// Twice the size of the entries that have entered and aren't answered yet: those that this replica has proposed, and those from
+    /// a leader. The first may only be answered once the second have replaced them.
+    entered_bytes: [Arc<AtomicU64>; 2],
     /// While a snapshot is written: the most that [`Look::used_bytes`] may grow to. Otherwise `u64::MAX`.
     used_bytes_max: AtomicU64,
     wake: Notify,
+}
+
+/// Where entries come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// This replica proposes them.
+    Own,
+    /// A leader sends them, and needs this replica or another to commit them.
+    Leader,
+    /// A leader has committed them without this replica.
+    Committed,
 }
 
 /// The room of entries on their way into the log, until it is dropped.
@@ -90,19 +102,24 @@ impl Keeper {
         Self { log, machine, log_bytes, line, entered_bytes, used_bytes_max, wake }
     }
 
-    /// Waits until entries of this size may be written to the log. `are_committed` says that the cluster doesn't need this replica
-    /// for them. It has no time limit: a disk that others have filled may never have room again.
-    pub(crate) async fn enter(&self, bytes: u64, are_committed: bool) -> Entered {
+    /// Waits until entries of this size may be written to the log. It has no time limit: a disk that others have filled may never
+    /// have room again.
+    pub(crate) async fn enter(&self, bytes: u64, source: Source) -> Entered {
         let _first = self.line.lock().await;
-        while !self.has_room(bytes, are_committed) && !self.machine.has_ended() {
+        while !self.has_room(bytes, source) && !self.machine.has_ended() {
             sleep(WAITING_CHECK).await;
         }
-        self.entered_bytes.fetch_add(2 * bytes, Ordering::Relaxed);
-        Entered(Arc::clone(&self.entered_bytes), 2 * bytes)
+        let entered_bytes = Arc::clone(self.entered_from(source));
+        entered_bytes.fetch_add(2 * bytes, Ordering::Relaxed);
+        Entered(entered_bytes, 2 * bytes)
     }
 
-    fn has_room(&self, bytes: u64, are_committed: bool) -> bool {
-        let entered_bytes = self.entered_bytes.load(Ordering::Relaxed);
+    fn entered_from(&self, source: Source) -> &Arc<AtomicU64> {
+        &self.entered_bytes[usize::from(source != Source::Own)]
+    }
+
+    fn has_room(&self, bytes: u64, source: Source) -> bool {
+        let entered_bytes = self.entered_from(source).load(Ordering::Relaxed);
         // A slow disk takes no more than the log may keep in memory.
         if entered_bytes > 0 && entered_bytes + 2 * bytes > BACKLOG_BYTES_MAX {
             return false;
@@ -127,7 +144,7 @@ impl Keeper {
         // Nothing can be freed, so only entries can make the state smaller. But a replica that catches up with a state that is too
         // large for it keeps the room for its own snapshot, and waits until the leader sends it a smaller state.
         let is_too_large =
-            are_committed && bytes > GAIN_BYTES_MIN && look.stock.has_snapshot_room();
+            source == Source::Committed && bytes > GAIN_BYTES_MIN && look.stock.has_snapshot_room();
         let has_room = fits && !is_too_large;
         if !has_room {
             self.machine.note_stall();
@@ -141,15 +158,19 @@ impl Keeper {
         let stock = self.machine.stock()?;
         let Stock { room, files, taken, applied, .. } = stock;
         let (log_bytes, unapplied_bytes) = (self.log.disk_bytes(), self.log.bytes_since(applied));
-        let entered_bytes = self.entered_bytes.load(Ordering::Relaxed);
+        let entered_bytes: u64 =
+            self.entered_bytes.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
         let coming_bytes = entered_bytes + coming_bytes.unwrap_or(unapplied_bytes);
         let headroom_bytes = stock.headroom_bytes().saturating_sub(coming_bytes);
         let short_bytes = room.reserve_bytes + ENTRY_BYTES_MAX as u64 + room.total_bytes / 4;
         let is_short = stock.is_wanted || headroom_bytes < short_bytes;
         let least_bytes = stock.least_gain_bytes(headroom_bytes);
         let untaken_bytes = self.log.bytes_since(taken);
-        // A peer that gets a copy of the snapshot needs the log after it.
-        let is_needed = stock.is_copied && headroom_bytes > room.reserve_bytes / 4;
+        // A peer that gets a copy of the snapshot needs the log after it. And without room for a copy, the log is the only way for a
+        // peer to catch up.
+        let copy_bytes = 2 * files.needed_bytes + 3 * files.snapshot_bytes + room.reserve_bytes / 4;
+        let is_needed = (stock.is_copied || room.total_bytes < copy_bytes)
+            && headroom_bytes > room.reserve_bytes / 2;
         let can_purge = is_short && !is_needed;
         let purge_helps = can_purge
             && self.log.first_index() <= taken

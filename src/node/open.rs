@@ -1,6 +1,9 @@
 //! Opens a node: creates its parts in the order in which they depend on each other.
 
-use std::sync::{Arc, Mutex, atomic::Ordering};
+use std::{
+    io,
+    sync::{Arc, Mutex, atomic::Ordering},
+};
 
 use raft::{Bootstrap, Replica};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
@@ -85,7 +88,13 @@ impl Node {
         let machine = Machine::new(Arc::clone(&observers), PayloadStore::new(Arc::clone(&folder)));
         let calls = Arc::clone(&inbox);
         let replica = Replica::open(options.raft, stands_on, machine, calls);
-        let replica = disk.watch_while(raft_threads.run(replica)).await?;
+        let replica = tokio::select! { biased;
+            // The replica would wait for the payloads for ever.
+            failure = folder.failed() => {
+                Err(raft::OpenError::Io { action: "recover".to_owned(), source: io::Error::other(failure) })
+            }
+            replica = disk.watch_while(raft_threads.run(replica)) => replica,
+        }?;
         replica.look(|machine| Arc::clone(machine.payloads())).clear_folder();
         let gossip = match options.gossip.zip(member) {
             None => None,

@@ -255,8 +255,11 @@ impl NetSnapshot<TypeConfig> for Client {
             let Snapshot { meta, snapshot: file } = snapshot;
             if exported.as_ref().is_none_or(|exported| exported.of != file.path()) {
                 *exported = None;
-                // An unreachable peer needs no copy.
-                drop(dialer.dial(target, Channel::Snapshot).await?);
+                // A peer that is unreachable or lacks room needs no copy. Without a copy to make, the offer would only end a transfer
+                // that can be continued.
+                if let bytes @ 1.. = machine.own_files().needed_bytes {
+                    snapshot_client::offer(dialer, target, vote, &meta, file.len + bytes).await?;
+                }
                 match machine.export(file.clone()).await {
                     Ok(export) => (*exported, *has_failed_export) = (Some(export), false),
                     Err(error) => {
@@ -281,8 +284,7 @@ impl NetSnapshot<TypeConfig> for Client {
                     *exported = None;
                     machine.mend_snapshot(file).await;
                 }
-                // The peer may have declined for lack of room, and a newer snapshot may be smaller.
-                Err(SendError::Lost(_)) => machine.want_room(),
+                Err(SendError::Lost(_) | SendError::Declined(_)) => {}
                 Err(SendError::Unreachable(_)) if !machine.is_short() => {}
                 Err(SendError::Unreachable(_)) | Ok(_) => *exported = None,
             }
@@ -292,6 +294,11 @@ impl NetSnapshot<TypeConfig> for Client {
             closed = cancel => Err(closed.into()),
             sent = sending => sent.map_err(|error| match error {
                 SendError::Unreachable(error) => Unreachable::new(&error).into(),
+                SendError::Declined(_) => {
+                    // A newer snapshot may be small enough for the peer.
+                    machine.want_room();
+                    Unreachable::new(&error).into()
+                }
                 SendError::Lost(_) | SendError::Refused(_) | SendError::Disk(_) => {
                     NetworkError::new(&error).into()
                 }

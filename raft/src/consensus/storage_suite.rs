@@ -150,6 +150,7 @@ async fn a_snapshot_that_cannot_be_read_does_not_become_the_newest() {
     let good = store.get_snapshot_builder().await.build_snapshot().await.unwrap();
     let empty = snapshots.begin(good.snapshot.meta.clone(), None).unwrap().finish().unwrap();
     assert!(store.install_snapshot(&good.meta, empty).await.is_err());
+    assert!(store.write_snapshot().await.is_err(), "the machine is empty now");
     let newest = |store: &SnapshotStore| store.latest().unwrap().path();
     assert_eq!(newest(&snapshots), good.snapshot.path());
     drop((store, snapshots));

@@ -28,7 +28,7 @@ use crate::{
     },
     layout::{self, Layout},
     lifeline::Lifelines,
-    room::Keeper,
+    room::{Keeper, Source},
     transport::{
         append_server::{self, Lanes},
         caller::CallBody,
@@ -327,7 +327,8 @@ impl Server {
                     Some(last) => {
                         let bytes = request.entries.iter().map(command_bytes).sum::<usize>();
                         let are_committed = request.leader_commit >= Some(last.log_id);
-                        Some(keeper.enter(bytes as u64, are_committed).await)
+                        let source = if are_committed { Source::Committed } else { Source::Leader };
+                        Some(keeper.enter(bytes as u64, source).await)
                     }
                 };
                 drop(entered.send(room));

@@ -18,13 +18,13 @@ use std::{collections::BTreeMap, io, sync::Mutex, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::{
     LogIndex, Peer, PeerId, codec,
     consensus::{
         blocking::Blocking,
-        types::{Snapshot, SnapshotResponse, Vote},
+        types::{Snapshot, SnapshotMeta, SnapshotResponse, Vote},
     },
     layout,
     snapshots::SnapshotFile,
@@ -63,6 +63,9 @@ pub(crate) enum SendError {
     Unreachable(#[from] DialError),
     #[error(transparent)]
     Lost(#[from] FrameError),
+    /// The peer closed the connection before it took a byte. It may lack room.
+    #[error("the snapshot was declined: {0}")]
+    Declined(FrameError),
     /// The peer received the whole snapshot but didn't install it. It may have arrived damaged.
     #[error("the snapshot wasn't installed: {0}")]
     Refused(FrameError),
@@ -95,6 +98,33 @@ impl Taken {
     }
 }
 
+/// Asks whether the peer would take a snapshot of about this length, bytes, and sends none.
+pub(crate) async fn offer(
+    dialer: &Dialer,
+    target: &Peer,
+    vote: Vote,
+    meta: &SnapshotMeta,
+    length: u64,
+) -> Result<(), SendError> {
+    let mut link = announce(dialer, target, vote, meta, length).await?;
+    let answer = timeout(CHUNK_DEADLINE, link.reader.next()).await;
+    answer.map_err(|_| FrameError::Stalled)?.map(drop).map_err(SendError::Declined)
+}
+
+async fn announce(
+    dialer: &Dialer,
+    target: &Peer,
+    vote: Vote,
+    meta: &SnapshotMeta,
+    length: u64,
+) -> Result<Link, SendError> {
+    let mut link = dialer.dial(target, Channel::Snapshot).await?;
+    let begin = SnapshotBegin { vote: vote.into(), meta: meta.into(), length };
+    link.writer.queue(Kind::SnapshotBegin, 0, &begin)?;
+    link.writer.flush().await?;
+    Ok(link)
+}
+
 /// Sends a snapshot and waits until it is installed, or refused because of a higher vote.
 pub(crate) async fn send(
     dialer: &Dialer,
@@ -107,11 +137,7 @@ pub(crate) async fn send(
     let Snapshot { meta, snapshot: file } = snapshot;
     let length = file.len;
     let index = meta.last_log_id.map_or(0, |id| id.index);
-    let mut link = dialer.dial(target, Channel::Snapshot).await?;
-    let meta = layout::SnapshotMeta::from(&meta);
-    let begin = SnapshotBegin { vote: vote.into(), meta, length };
-    link.writer.queue(Kind::SnapshotBegin, 0, &begin)?;
-    link.writer.flush().await?;
+    let mut link = announce(dialer, target, vote, &meta, length).await?;
     let mut progress = Progress { sent: None, received: 0, length };
     let mut heard = Instant::now();
     let install_deadline =
@@ -131,6 +157,7 @@ pub(crate) async fn send(
                 heard = Instant::now();
                 let frame = match frame {
                     Err(error) if is_complete => return Err(SendError::Refused(error)),
+                    Err(error) if progress.sent.is_none() => return Err(SendError::Declined(error)),
                     frame => frame?,
                 };
                 if let Some(response) = progress.take(&frame)? {

@@ -7,7 +7,7 @@
 //! | for | space |
 //! |---|---|
 //! | new jobs | the reserve + 3 S + 2 P + a 16th of the space: its own S and P, its next snapshot, and a copy for or from a peer |
-//! | long results | half of the reserve + 2 S + P |
+//! | long results | half of the reserve + 2 S + P; and half of the reserve + S free, because outdated payloads can only be freed with some room |
 //! | claims | a quarter of the reserve, free |
 //! | anything | a 16th of the reserve, free |
 //!
@@ -48,14 +48,17 @@ impl DiskRoom {
     pub(crate) fn step(&self, state: Footprint, more_bytes: u64) -> Step {
         let reserve_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED);
         // The reserve has room for a few requests, so these are refused exactly while the disk is reported as short.
-        let snapshot_bytes = state.snapshot_bytes + more_bytes.saturating_sub(reserve_bytes / 16);
+        let coming_bytes = more_bytes.saturating_sub(reserve_bytes / 16);
+        let snapshot_bytes = state.snapshot_bytes + coming_bytes;
         let state = Footprint { snapshot_bytes, ..state };
         let needed_bytes = self.needed_bytes(state);
         if self.free_bytes < reserve_bytes / 16 {
             Step::Full
         } else if self.free_bytes < reserve_bytes / 4 {
             Step::Spent
-        } else if self.total_bytes < reserve_bytes / 2 + 2 * snapshot_bytes + state.payload_bytes {
+        } else if self.total_bytes < reserve_bytes / 2 + 2 * snapshot_bytes + state.payload_bytes
+            || self.free_bytes < reserve_bytes / 2 + state.snapshot_bytes - coming_bytes
+        {
             Step::Tight
         } else if self.total_bytes < needed_bytes || self.lacks_files.is_some() || self.is_stalled {
             Step::Short
@@ -77,7 +80,7 @@ impl DiskRoom {
     /// The free space that the voter needs to accept new jobs, beside the files that it has now, bytes.
     pub(crate) fn wanted_bytes(&self, state: Footprint) -> u64 {
         let own_bytes = self.total_bytes.saturating_sub(self.free_bytes);
-        let least_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED) / 4;
+        let least_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED) / 2 + state.snapshot_bytes;
         self.needed_bytes(state).saturating_sub(own_bytes).max(least_bytes)
     }
 
@@ -145,20 +148,20 @@ mod tests {
     #[test]
     fn the_steps_follow_the_state_and_not_the_outdated_files() {
         use Step::{Full, Nearly, Roomy, Short, Spent, Tight};
-        for free_mb in [100, 1000] {
+        for free_mb in [138, 1000] {
             let of = |payload_mb| disk(free_mb, 1600).step(state(10, payload_mb), 0);
             assert_eq!([0, 523, 524, 607, 608].map(of), [Roomy, Roomy, Nearly, Nearly, Short]);
             assert_eq!([1452, 1453].map(of), [Short, Tight]);
         }
         let of = |free_mb| disk(free_mb, 1600).step(state(0, 0), 0);
-        assert_eq!([64, 63, 16, 15].map(of), [Roomy, Spent, Spent, Full]);
+        assert_eq!([128, 127, 64, 63, 16, 15].map(of), [Roomy, Tight, Tight, Spent, Spent, Full]);
         let with = |more_mb| disk(1000, 1600).step(state(10, 607), more_mb * MB);
         assert_eq!([16, 17].map(with), [Nearly, Short]);
     }
 
     #[test]
     fn the_wanted_space_exceeds_the_free_space_exactly_while_the_disk_is_short() {
-        for (free_mb, payload_mb) in [(900, 607), (900, 608), (100, 607), (100, 608), (63, 0)] {
+        for (free_mb, payload_mb) in [(900, 607), (900, 608), (138, 607), (138, 608), (137, 0)] {
             let (disk, state) = (disk(free_mb, 1600), state(10, payload_mb));
             let is_short = disk.step(state, 0) >= Step::Short;
             assert_eq!(disk.wanted_bytes(state) > disk.free_bytes, is_short);

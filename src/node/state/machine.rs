@@ -185,7 +185,7 @@ impl StateMachine for Machine {
         frozen.payloads.on_kept(&frozen.settled);
     }
 
-    fn exporter(&self) -> Option<Exporter> {
+    fn exporter(&self, head: &[u8]) -> Option<Exporter> {
         let payloads = Arc::clone(&self.payloads);
         let export = move |source: &mut dyn io::Read, out: &mut dyn io::Write| {
             if let Some(job) = payloads.unmended(1).1.first() {
@@ -196,7 +196,7 @@ impl StateMachine for Machine {
             let bytes_of = payloads.reader()?;
             snapshot::export(source, &|payload| bytes_of(payload).map_err(io::Error::other), out)
         };
-        self.payloads.has_files().then(|| Box::new(export) as Exporter)
+        snapshot::lists_files(head).then(|| Box::new(export) as Exporter)
     }
 
     fn own_files(&self) -> OwnFiles {

@@ -105,11 +105,6 @@ impl PayloadStore {
         (payloads + self.recent().waiting_count() as u64) * file::LISTED_BYTES
     }
 
-    /// Whether any payload is in a file.
-    pub(crate) fn has_files(&self) -> bool {
-        !self.files_mut().is_empty()
-    }
-
     /// Takes the payloads of an entry. Never waits for the disk, except for disks without threads.
     pub(crate) fn take(self: &Arc<Self>, payloads: ToStore) {
         if !payloads.0.is_empty() && self.recent().add(payloads.0) >= self.folder.batch_bytes() {

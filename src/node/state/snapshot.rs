@@ -111,6 +111,11 @@ pub(crate) fn write(
     out.flush()
 }
 
+/// Whether the snapshot that begins with these bytes lists files of this node.
+pub(crate) fn lists_files(mut head: &[u8]) -> bool {
+    read_head(&mut head).is_ok_and(|format| format == LISTING_FORMAT)
+}
+
 /// Reads a snapshot of this node, and writes the same state with all payloads, for another node.
 pub(crate) fn export(
     source: &mut dyn Read,

@@ -1,7 +1,7 @@
 //! Writes and installs the machine's snapshots, one at a time, and copies them for peers.
 
 use std::{
-    io,
+    io::{self, Read as _},
     num::NonZeroU64,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, Weak},
@@ -26,6 +26,8 @@ use crate::{
 /// The maximum speed of writing a snapshot, bytes per second. The disk is shared with the log, whose syncs must
 /// not be delayed.
 const BYTES_PER_SECOND: Option<NonZeroU64> = NonZeroU64::new(64 << 20);
+/// How many bytes of a snapshot [`crate::StateMachine::exporter`] gets.
+const HEAD_BYTES: u64 = 64;
 
 /// The snapshots of a machine.
 #[derive(Debug)]
@@ -141,29 +143,36 @@ impl MachineStore {
         let (store, turn) = (self.clone(), Arc::clone(&self.snapshots.turn).lock_owned().await);
         let installed = move || {
             let _turn = turn;
-            let (index, bytes) = (meta.last_log_id.map_or(0, |id| id.index), file.len);
-            let is_newest = store.snapshots.newest().is_some_and(|it| it.path() == file.path());
-            store.drop_state();
-            // Other readers share this lock, and no entry is applied while openraft installs a snapshot. If the snapshot
-            // can't be read, the replica stops, and its files are still those of the old state.
-            let machine =
-                store.read().machine.restore(&mut file.last_reader()?).map_err(invalid)?;
-            drop(file);
-            if is_newest {
-                store.snapshots.notes().taken = (index, bytes);
-            } else {
-                store.snapshots.write(machine.freeze(), &meta, None)?;
-            }
-            *store.write() =
-                Applied { machine, last: meta.last_log_id, membership: meta.last_membership };
-            store.snapshots.notes().left_bytes = 0;
-            store.note_version(store.read().machine.version());
-            store.read().machine.installed();
-            store.index.send_replace(index);
-            tracing::info!(index, bytes, "installed a snapshot");
-            Ok(())
+            // The machine is empty after a failure, and the next to have its turn must not write a snapshot of that.
+            let fail =
+                |error: &io::Error| store.fail(format!("cannot install a snapshot: {error}"));
+            store.replace_machine(meta, file).inspect_err(fail)
         };
         self.blocking.run(installed).await
+    }
+
+    fn replace_machine(&self, meta: SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
+        let _watch = PanicWatch { failure: &self.failure, doing: "read a snapshot" };
+        let (index, bytes) = (meta.last_log_id.map_or(0, |id| id.index), file.len);
+        let is_newest = self.snapshots.newest().is_some_and(|it| it.path() == file.path());
+        self.drop_state();
+        // Other readers share this lock, and no entry is applied while openraft installs a snapshot. If the snapshot
+        // can't be read, the replica stops, and its files are still those of the old state.
+        let machine = self.read().machine.restore(&mut file.last_reader()?).map_err(invalid)?;
+        drop(file);
+        if is_newest {
+            self.snapshots.notes().taken = (index, bytes);
+        } else {
+            self.snapshots.write(machine.freeze(), &meta, None)?;
+        }
+        *self.write() =
+            Applied { machine, last: meta.last_log_id, membership: meta.last_membership };
+        self.snapshots.notes().left_bytes = 0;
+        self.note_version(self.read().machine.version());
+        self.read().machine.installed();
+        self.index.send_replace(index);
+        tracing::info!(index, bytes, "installed a snapshot");
+        Ok(())
     }
 
     /// Starts to receive a peer's snapshot of this length, bytes.
@@ -188,7 +197,10 @@ impl MachineStore {
     /// Also the errors of the machine's files.
     pub(crate) async fn export(&self, file: SnapshotFile) -> io::Result<Arc<Export>> {
         let of = file.path();
-        let Some(export) = self.read().machine.exporter() else {
+        let (source, mut head) = (file.clone(), Vec::new());
+        let read = move || source.reader()?.take(HEAD_BYTES).read_to_end(&mut head).map(|_| head);
+        let head = self.blocking.run(read).await?;
+        let Some(export) = self.read().machine.exporter(&head) else {
             return Ok(Arc::new(Export { of, copy: file }));
         };
         let _exporting = self.snapshots.exporting.lock().await;
