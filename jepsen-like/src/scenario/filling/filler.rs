@@ -120,7 +120,8 @@ impl<'a> Filler<'a> {
             let answer = control.call(node.http, method.clone(), path, body.clone(), CALL_LIMIT);
             let answer = answer.inspect_err(|why| last = format!("{why:?}")).ok()?;
             let json = answer.json();
-            let reply = match json["code"].as_str() {
+            // A bulk call that is refused after its first steps has an unknown outcome, and names the cause.
+            let reply = match json["details"]["cause"].as_str().or(json["code"].as_str()) {
                 _ if answer.is_ok() => Reply::Done(json),
                 Some("disk_full") => Reply::Full(Condition::DiskFull),
                 Some("memory_full") => Reply::Full(Condition::MemoryFull),
