@@ -92,7 +92,7 @@ async fn begin(
 
     let log_store = LogStore::new(log.clone(), &recovered, blocking);
     let mut log_store = log_store.map_err(|source| cannot("read the log", source))?;
-    let keeper = Arc::new(Keeper::new(log.clone(), machine.clone(), options.snapshot_log_bytes));
+    let keeper = Arc::new(Keeper::new(log.clone(), machine.clone(), &options));
     keeper.replay(&mut log_store).await.map_err(|source| cannot("recover", source))?;
     let opened_in = log_store.voted_term();
     let tail = last_index(&recovered);

@@ -488,7 +488,7 @@ impl Inner {
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<LogIndex, ReadError>> {
-        self.in_scope(tasks::snapshot(&self.raft, &self.machine)).boxed()
+        self.in_scope(self.keeper.snapshot(&self.raft)).boxed()
     }
 
     fn begin_change(&self, change: Change, place: Place) {

@@ -22,11 +22,11 @@ use std::{
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     sync::{Mutex, Notify},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
-    ENTRY_BYTES_MAX, LogIndex,
+    ENTRY_BYTES_MAX, LogIndex, Options, ReadError,
     consensus::{
         Raft,
         log_store::LogStore,
@@ -39,6 +39,9 @@ use crate::{
 const DUE_CHECK: Duration = Duration::from_millis(500);
 /// The time between two checks while something waits for room.
 pub(crate) const WAITING_CHECK: Duration = Duration::from_millis(10);
+/// A leader postpones a purge while a follower reads that part of the log, and forgets it if it stops leading meanwhile. After this
+/// time, only another snapshot is expected to help.
+const PURGE_PATIENCE: Duration = Duration::from_secs(2);
 /// The size of outdated files of the machine that is acceptable on a roomy disk, bytes.
 const OUTDATED_BYTES_MAX: u64 = 512 << 20;
 /// A snapshot or purge that frees less than this is never worth it, bytes.
@@ -49,8 +52,12 @@ pub(crate) const GAIN_BYTES_MIN: u64 = 512 << 10;
 pub(crate) struct Keeper {
     log: Log,
     machine: MachineStore,
-    /// [`crate::Options::snapshot_log_bytes`].
+    /// [`Options::snapshot_log_bytes`].
     log_bytes: u64,
+    /// [`Options::kept_entries`].
+    kept_entries: u64,
+    /// The last snapshot up to which the whole log was to be purged, and when.
+    purge_asked: std::sync::Mutex<Option<(LogIndex, Instant)>>,
     /// Held by the first of the entries that wait, so they keep their order.
     line: Mutex<()>,
     /// Twice the size of the entries that have entered and aren't answered yet: those that this replica has proposed, and those from
@@ -93,13 +100,23 @@ struct Look {
     snapshot_helps: bool,
     /// The same for a purge of the log up to the newest snapshot.
     purge_helps: bool,
+    /// Whether that purge was asked for in vain.
+    is_purge_late: bool,
 }
 
 impl Keeper {
-    pub(crate) fn new(log: Log, machine: MachineStore, log_bytes: u64) -> Self {
-        let (line, entered_bytes, wake) = Default::default();
-        let used_bytes_max = AtomicU64::new(u64::MAX);
-        Self { log, machine, log_bytes, line, entered_bytes, used_bytes_max, wake }
+    pub(crate) fn new(log: Log, machine: MachineStore, options: &Options) -> Self {
+        Self {
+            log,
+            machine,
+            log_bytes: options.snapshot_log_bytes,
+            kept_entries: options.kept_entries,
+            purge_asked: std::sync::Mutex::default(),
+            line: Mutex::default(),
+            entered_bytes: Default::default(),
+            used_bytes_max: AtomicU64::new(u64::MAX),
+            wake: Notify::new(),
+        }
     }
 
     /// Waits until entries of this size may be written to the log. It has no time limit: a disk that others have filled may never
@@ -143,8 +160,10 @@ impl Keeper {
         }
         // Nothing can be freed, so only entries can make the state smaller. But a replica that catches up with a state that is too
         // large for it keeps the room for its own snapshot, and waits until the leader sends it a smaller state.
-        let is_too_large =
-            source == Source::Committed && bytes > GAIN_BYTES_MIN && look.stock.has_snapshot_room();
+        let is_too_large = source == Source::Committed
+            && bytes > GAIN_BYTES_MIN
+            && look.stock.has_snapshot_room()
+            && !look.is_purge_late;
         let has_room = fits && !is_too_large;
         if !has_room {
             self.machine.note_stall();
@@ -172,8 +191,13 @@ impl Keeper {
         let is_needed = (stock.is_copied || room.total_bytes < copy_bytes)
             && headroom_bytes > room.reserve_bytes / 2;
         let can_purge = is_short && !is_needed;
+        let has_taken_log = self.log.first_index() <= taken;
+        let is_late =
+            |(index, at): (LogIndex, Instant)| index == taken && at.elapsed() >= PURGE_PATIENCE;
+        let is_purge_late = has_taken_log && self.purge_asked().is_some_and(is_late);
         let purge_helps = can_purge
-            && self.log.first_index() <= taken
+            && has_taken_log
+            && !is_purge_late
             && log_bytes.saturating_sub(untaken_bytes) >= least_bytes;
         let log_gain_bytes = match (can_purge && applied > taken, purge_helps) {
             (false, _) => 0,
@@ -183,7 +207,11 @@ impl Keeper {
         let snapshot_helps =
             is_short && stock.may_write && stock.gain_bytes + log_gain_bytes >= least_bytes;
         let used_bytes = log_bytes + files.bytes + entered_bytes;
-        Some(Look { stock, headroom_bytes, used_bytes, snapshot_helps, purge_helps })
+        Some(Look { stock, headroom_bytes, used_bytes, snapshot_helps, purge_helps, is_purge_late })
+    }
+
+    fn purge_asked(&self) -> std::sync::MutexGuard<'_, Option<(LogIndex, Instant)>> {
+        self.purge_asked.lock().expect("no holder of this lock panics")
     }
 
     /// Restores the machine and applies the committed entries, before openraft starts. openraft would do that, too, but it reads
@@ -259,6 +287,19 @@ impl Keeper {
         written
     }
 
+    /// Writes a snapshot that includes everything applied before this call, and returns its last index.
+    pub(crate) async fn snapshot(&self, raft: &Raft) -> Result<LogIndex, ReadError> {
+        self.machine.last_applied().ok_or(ReadError::NoQuorum)?;
+        match self.machine.write_snapshot().await {
+            Ok(true) => {}
+            Ok(false) => return Err(ReadError::NoRoom),
+            Err(_) => return Err(ReadError::Stopped),
+        }
+        let (taken, _) = self.machine.indexes();
+        announce(raft, taken).await.ok_or(ReadError::Stopped)?;
+        self.purge(raft).await.map(|()| taken).ok_or(ReadError::Stopped)
+    }
+
     /// Tells openraft of the newest snapshot, and has it purge the log that isn't to be kept. `None` if openraft has stopped.
     async fn purge(&self, raft: &Raft) -> Option<()> {
         let (taken, _) = self.machine.indexes();
@@ -268,11 +309,21 @@ impl Keeper {
         let own_bytes = self.machine.own_files().needed_bytes;
         let kept_bytes = self.machine.snapshot_bytes().max(self.log_bytes) + own_bytes / 4;
         let index = match self.look(None) {
-            Some(look) if look.purge_helps => Some(taken),
-            _ => last_to_purge(&self.log, taken, kept_bytes),
+            Some(look) if look.purge_helps => {
+                let mut asked = self.purge_asked();
+                *asked =
+                    asked.filter(|(index, _)| *index == taken).or(Some((taken, Instant::now())));
+                Some(taken)
+            }
+            _ => {
+                let by_count = taken
+                    .checked_sub(self.kept_entries)
+                    .filter(|_| self.machine.snapshot_bytes() > 0);
+                last_to_purge(&self.log, taken, kept_bytes).max(by_count)
+            }
         };
         // A leader purges only when it no longer sends these entries to a follower.
-        if let Some(index) = index {
+        if let Some(index) = index.filter(|index| *index >= self.log.first_index()) {
             raft.trigger().purge_log(index).await.ok()?;
         }
         Some(())
@@ -280,7 +331,7 @@ impl Keeper {
 }
 
 /// Waits until openraft knows a snapshot that includes this index. `None` if it has stopped.
-pub(crate) async fn announce(raft: &Raft, taken: LogIndex) -> Option<()> {
+async fn announce(raft: &Raft, taken: LogIndex) -> Option<()> {
     let mut metrics = raft.metrics();
     loop {
         let (known, is_running) = {

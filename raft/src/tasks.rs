@@ -1,4 +1,4 @@
-//! The tasks that a replica runs besides openraft: status updates, bootstrap, requested snapshots and leadership transfers.
+//! The tasks that a replica runs besides openraft: status updates, bootstrap and leadership transfers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,15 +15,12 @@ use tokio::{
 };
 
 use crate::{
-    LogIndex, PeerId, ReadError, Status, Stood,
+    LogIndex, PeerId, Status, Stood,
     bootstrap::{Bootstrapper, Ended},
     consensus::{
-        Raft,
-        machine_store::MachineStore,
-        observe, spawn,
+        Raft, observe, spawn,
         types::{TypeConfig, Vote, VoteRequest},
     },
-    room,
     transport::{caller::Callers, link::Identity},
 };
 
@@ -204,21 +201,6 @@ async fn stand_if_alone(raft: &Raft) {
     if let Ok(1) = raft.with_raft_state(voters).await {
         drop(raft.trigger().elect(true).await);
     }
-}
-
-/// Writes a snapshot that includes everything applied before this call.
-pub(crate) async fn snapshot(raft: &Raft, machine: &MachineStore) -> Result<LogIndex, ReadError> {
-    machine.last_applied().ok_or(ReadError::NoQuorum)?;
-    // In a task of its own, because a caller that goes away must not let a second snapshot begin beside this one.
-    let writer = machine.clone();
-    let written = spawn(async move { writer.write_snapshot().await }).await;
-    match written {
-        Ok(Ok(true)) => {}
-        Ok(Ok(false)) => return Err(ReadError::NoRoom),
-        Ok(Err(_)) | Err(_) => return Err(ReadError::Stopped),
-    }
-    let (taken, _) = machine.indexes();
-    room::announce(raft, taken).await.map(|()| taken).ok_or(ReadError::Stopped)
 }
 
 /// Hands over leadership; see [`crate::Replica::hand_over`]. If `to` names a voter, this waits until that voter is able

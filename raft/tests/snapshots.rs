@@ -160,11 +160,11 @@ fn a_streamed_copy_is_equal_and_a_damaged_one_is_refused() {
             assert!(store.latest().is_none());
             assert_eq!(disk.list(dir()).unwrap(), Vec::<PathBuf>::new());
         } else {
-            let received = finished.unwrap();
-            assert_eq!(read(&received), large());
+            let copy = finished.unwrap();
+            assert_eq!(read(&copy), large());
             let pieces = disk.list(dir()).unwrap().len();
             let mut data = Vec::new();
-            received.last_reader().unwrap().read_to_end(&mut data).unwrap();
+            copy.last_reader().unwrap().read_to_end(&mut data).unwrap();
             assert_eq!(data, large());
             assert!(pieces > 4 && disk.list(dir()).unwrap().len() == 1, "what was read is deleted");
         }

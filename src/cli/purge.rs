@@ -13,7 +13,8 @@ use crate::{client::Answer, wire::QueueResponse};
 
 const NOTES: &str = "\
 Workers that run one of the jobs are told at their next heartbeat. Jobs added later are not
-affected. To undo it, run `queue retry --queue QUEUE --state cancelled --all`.";
+affected. To undo it, run `queue retry --queue QUEUE --state cancelled --all`. While the
+cluster is short of disk or memory, cancelled jobs are removed at once, and that can't be undone.";
 
 /// Cancel all unfinished jobs of a queue, without asking for confirmation; prints how many.
 #[derive(Debug, Args)]

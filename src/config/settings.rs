@@ -260,8 +260,8 @@ server_settings! {
     /// Number of log entries to keep behind a snapshot, for followers that lag. If the entries are large, fewer are kept:
     /// at most `snapshot_log_bytes`.
     kept_entries: u64 = Is("10000"), Number(0, 10_000_000);
-    /// Reject new jobs (`disk_full`) if the leader's disk has less free space than this plus twice its newest snapshot, in
-    /// bytes; 0 never rejects them. Other calls still work. A server with less free space than this archives no jobs.
+    /// Disk space that jobs may not take, in bytes. New jobs are rejected (`disk_full`) while they would fill more than about
+    /// half of the rest; 0 never rejects them, and a full disk then stops the server.
     disk_reserve_bytes: u64 = Is("268435456"), Number(0, 1 << 40);
     /// Reject new jobs (`memory_full`) while this server uses more memory than this, in bytes; 0 never rejects them. By
     /// default 70 % of the memory of its machine or container.

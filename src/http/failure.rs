@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::answer::Failure;
 use crate::{
-    node::{MEMORY_RETRY_AFTER_MS, Reason, Unavailable},
+    node::{Reason, SHORTAGE_RETRY_AFTER_MS, Unavailable},
     queue::{Answer, Outcome, Rejection, Rev},
     wire::{ApiError, Code},
 };
@@ -154,8 +154,8 @@ impl From<Unavailable> for Failure {
             Reason::NoLeader => (Code::NoLeader, 500),
             Reason::NotReady => (Code::NotReady, 1000),
             Reason::ShuttingDown => (Code::ShuttingDown, 1000),
-            Reason::DiskFull => (Code::DiskFull, 10_000),
-            Reason::MemoryFull => (Code::MemoryFull, MEMORY_RETRY_AFTER_MS),
+            Reason::DiskFull => (Code::DiskFull, SHORTAGE_RETRY_AFTER_MS),
+            Reason::MemoryFull => (Code::MemoryFull, SHORTAGE_RETRY_AFTER_MS),
             Reason::TooLarge { bytes, bytes_max } => {
                 let error = format!(
                     "This call takes {bytes} bytes in the log, and the most is {bytes_max}. Send fewer jobs at a time."

@@ -88,14 +88,7 @@ impl Node {
         let machine = Machine::new(Arc::clone(&observers), PayloadStore::new(Arc::clone(&folder)));
         let calls = Arc::clone(&inbox);
         let replica = Replica::open(options.raft, stands_on, machine, calls);
-        let replica = tokio::select! { biased;
-            // The replica would wait for the payloads for ever.
-            failure = folder.failed() => {
-                Err(raft::OpenError::Io { action: "recover".to_owned(), source: io::Error::other(failure) })
-            }
-            replica = disk.watch_while(raft_threads.run(replica)) => replica,
-        }?;
-        replica.look(|machine| Arc::clone(machine.payloads())).clear_folder();
+        let replica = recover(raft_threads.run(replica), &disk, &folder).await?;
         let gossip = match options.gossip.zip(member) {
             None => None,
             Some(gossip) => {
@@ -147,6 +140,24 @@ impl Node {
         start(&node, folder);
         Ok(Handle::new(node))
     }
+}
+
+/// Waits until a replica has opened, and deletes the files of payloads that it doesn't need.
+async fn recover(
+    opening: impl Future<Output = Result<Replica<Machine>, raft::OpenError>>,
+    disk: &Arc<Disk>,
+    folder: &PayloadFolder,
+) -> Result<Replica<Machine>, raft::OpenError> {
+    let replica = tokio::select! { biased;
+        // The replica would wait for the payloads for ever.
+        failure = folder.failed() => {
+            let (action, source) = ("recover".to_owned(), io::Error::other(failure));
+            Err(raft::OpenError::Io { action, source })
+        }
+        replica = disk.watch_while(opening) => replica,
+    }?;
+    replica.look(|machine| Arc::clone(machine.payloads())).clear_folder();
+    Ok(replica)
 }
 
 /// Starts the background tasks of all parts.

@@ -15,12 +15,12 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
 }
 
 async fn add_all(site: &Site, names: &[String], job: &Value) {
-    let named = |name: &String| {
+    let with_id = |name: &String| {
         let mut job = job.clone();
         job["work_id"] = json!(name);
         job
     };
-    site.call("/work/add_batch", json!({"items": names.iter().map(named).collect::<Vec<_>>()}))
+    site.call("/work/add_batch", json!({"items": names.iter().map(with_id).collect::<Vec<_>>()}))
         .await;
 }
 

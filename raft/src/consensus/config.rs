@@ -32,7 +32,8 @@ pub(crate) fn config(options: &Options) -> Result<Arc<Config>, OpenError> {
         // This crate decides when to write snapshots, by the size of the log. With openraft's
         // defaults, any pause would cause a full transfer.
         snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: options.kept_entries,
+        // It also decides what to purge. openraft's own rule would take back a purge that it has postponed for a follower.
+        max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: options.kept_entries.max(1),
         install_snapshot_timeout: 60_000,
         ..Config::default()

@@ -338,7 +338,7 @@ pub(in crate::http) fn whole(view: JobView, now: WallMs) -> Job {
         queue: Some(view.queue),
         work_type: Some(view.work_type),
         // A damaged payload without a good copy is left out.
-        payload: view.payload.bytes.here().map(|bytes| json(bytes)),
+        payload: view.payload.bytes.here().map(json),
         priority: Some(view.priority),
         attempt: Some(view.attempts_used),
         max_attempts: Some(view.max_attempts),

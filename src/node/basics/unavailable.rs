@@ -26,7 +26,7 @@ pub enum Reason {
     #[error("this node is shutting down")]
     ShuttingDown,
     /// A voter's disk is full or nearly full, so adds are refused, and perhaps long results.
-    #[error("a voter's disk has no room for this")]
+    #[error("a voter's disk has no room for a request of this size; a smaller one may fit")]
     DiskFull,
     /// A voter is short of memory, so adds are refused, and perhaps long results.
     #[error("a voter is short of memory")]

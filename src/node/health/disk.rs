@@ -244,7 +244,13 @@ pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
         match (was_short, step >= Step::Short) {
             (false, true) => {
                 let (free_bytes, wanted_bytes) = (disk.free_bytes(), health.own().wanted_bytes);
-                tracing::warn!(free_bytes, wanted_bytes, "the disk is nearly full");
+                let lacks = disk.room().and_then(|room| room.lacks_files);
+                tracing::warn!(
+                    free_bytes,
+                    wanted_bytes,
+                    lacks = lacks.map(tracing::field::debug),
+                    "the disk is nearly full"
+                );
             }
             (true, false) => tracing::info!("the disk has enough space again"),
             _ => {}

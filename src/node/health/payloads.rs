@@ -208,7 +208,9 @@ impl Payloads {
         if !unneeded.is_empty() {
             // The newest snapshot may still have these payloads, and then can't be copied for another server.
             drop(self.replica.snapshot().await);
-            unneeded.into_iter().for_each(|rev| store.forget_damage(rev));
+            for rev in unneeded {
+                store.forget_damage(rev);
+            }
         }
     }
 

@@ -12,8 +12,8 @@ use crate::{
     queue::{Capacity, Claim, Outcome, QueueName, WorkType, WorkerId},
 };
 
-/// How long clients should wait before they try again while a voter is short of memory, ms.
-pub const MEMORY_RETRY_AFTER_MS: u64 = 2_000;
+/// How long clients should wait before they try again while a voter is short of memory or disk, ms.
+pub const SHORTAGE_RETRY_AFTER_MS: u64 = 2_000;
 
 /// The reasons why an attempt had no outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +44,7 @@ impl From<Reason> for Setback {
             Reason::TooManyWaiters { retry_after_ms } => Self::TooManyWaiters { retry_after_ms },
             Reason::DiskFull => Self::DiskFull,
             // Older builds know no setback for memory.
-            Reason::MemoryFull => Self::Overloaded { retry_after_ms: MEMORY_RETRY_AFTER_MS },
+            Reason::MemoryFull => Self::Overloaded { retry_after_ms: SHORTAGE_RETRY_AFTER_MS },
             Reason::NoLeader
             | Reason::NotReady
             | Reason::ShuttingDown

@@ -9,7 +9,7 @@ mod tls_net;
 pub(crate) use ask::{NoAnswer, Peers};
 pub(crate) use calls::{Request, Response, Submitted};
 pub(crate) use inbox::{Answer, Inbox};
-pub use messages::{Asker, Cause, Contact, MEMORY_RETRY_AFTER_MS, OpenCaller, PeerProgress};
+pub use messages::{Asker, Cause, Contact, OpenCaller, PeerProgress, SHORTAGE_RETRY_AFTER_MS};
 pub(crate) use messages::{
     DiskRoom, Files, ForwardedClaim, ForwardedClaimWith, Heard, Hearing, MemoryDegree, MemoryLack,
     OpenTo, PayloadCopy, Readiness, Setback, Settlement, Verdict, VoterHealth, VoterRoom,

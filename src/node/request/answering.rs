@@ -94,7 +94,9 @@ impl Answering {
             true
         };
         jobs.retain(|job| !take(job, false));
-        excess.iter().for_each(|job| _ = take(job, true));
+        for job in &excess {
+            take(job, true);
+        }
         for work in Work::cut(&ends) {
             let ended = self.proposed.submit(work, Instant::now() + TAKE_BACK_PATIENCE).await;
             ended.map_err(|_| Setback::Unknown)?;

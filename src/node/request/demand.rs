@@ -116,7 +116,7 @@ pub(super) fn shorten(command: &mut Command) {
             }
         }
         Command::Heartbeat(heartbeat) => {
-            heartbeat.items.iter_mut().for_each(|it| it.progress = None)
+            heartbeat.items.iter_mut().for_each(|it| it.progress = None);
         }
         _ => {}
     }

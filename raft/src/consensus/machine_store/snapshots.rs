@@ -109,24 +109,28 @@ impl MachineStore {
         };
         let (store, rate) = (self.clone(), self.rate());
         let write = move || {
+            // The caller may go away, so all that must happen does so here.
             let _turn = turn;
-            store.snapshots.write(image, &meta, rate)?;
-            store.note_written(files);
-            Ok(())
+            match store.snapshots.write(image, &meta, rate) {
+                Ok(()) => {
+                    store.note_written(files);
+                    Ok(true)
+                }
+                Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                    tracing::warn!("the disk has no room for a snapshot; trying again later");
+                    store.snapshots.notes().lacked_at = Some(Instant::now());
+                    Ok(false)
+                }
+                Err(error) => {
+                    tracing::error!(%error, "cannot write a snapshot");
+                    store.fail(format!("cannot write a snapshot: {error}"));
+                    Err(error)
+                }
+            }
         };
-        match self.blocking.run(write).await {
-            Ok(()) => Ok(true),
-            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                tracing::warn!("the disk has no room for a snapshot; trying again later");
-                self.snapshots.notes().lacked_at = Some(Instant::now());
-                Ok(false)
-            }
-            Err(error) => {
-                tracing::error!(%error, "cannot write a snapshot");
-                self.fail(format!("cannot write a snapshot: {error}"));
-                Err(error)
-            }
-        }
+        // An error here may also be a panic there.
+        let written = self.blocking.run(write).await;
+        written.inspect_err(|error| self.fail(format!("cannot write a snapshot: {error}")))
     }
 
     /// Restores the machine from this replica's newest snapshot, if there is one.

@@ -224,7 +224,7 @@ impl MemoryShortage {
     /// The ways to fix it, as a sentence.
     pub fn remedy(&self) -> String {
         let node = &self.node;
-        let purge = "Cancel waiting jobs (`queue purge QUEUE`)";
+        let purge = "Cancel waiting jobs for good (`queue purge QUEUE`)";
         if self.is_only_voter {
             format!("{purge}, or give {node} more memory.")
         } else {
@@ -281,7 +281,7 @@ impl Shortage {
                 format!("Free space on the disk with {node}'s data directory, or enlarge it.")
             }
             None => format!(
-                "Let workers finish jobs, cancel waiting jobs (`queue purge QUEUE`), or give {node} more disk space."
+                "Let workers finish jobs, cancel waiting jobs for good (`queue purge QUEUE`), or give {node} more disk space."
             ),
         }
     }

@@ -112,7 +112,9 @@ impl PayloadStore {
         let mut copies = Vec::new();
         if let Err(error) = self.copy(payloads, is_outdated, &mut copies) {
             copies.drain(..).for_each(|copy| self.folder.remove(copy.path()));
-            payloads.iter().for_each(|(place, _)| is_outdated[*place] = false);
+            for (place, _) in payloads {
+                is_outdated[*place] = false;
+            }
             if error.kind() != io::ErrorKind::StorageFull {
                 return Err(error);
             }
