@@ -51,10 +51,19 @@ pub trait StateMachine: Send + Sync + 'static {
         drop(image);
     }
 
-    /// Returns a function that turns a snapshot of this replica into a snapshot that doesn't refer to files of this replica.
+    /// Returns what turns a snapshot of this replica into a snapshot that doesn't refer to files of this replica.
     /// `None` if it doesn't anyway. `head` has its first 64 bytes.
-    fn exporter(&self, _head: &[u8]) -> Option<Exporter> {
+    fn exporter(&self, _head: &[u8]) -> Option<Box<dyn Exporter>> {
         None
+    }
+
+    /// Frees the room of the machine's own files, to make room for a newer snapshot that a majority without this replica has
+    /// committed. The snapshot may never arrive, so the machine must be able to get their contents back. It runs on a blocking thread.
+    ///
+    /// # Errors
+    /// The disk's own errors.
+    fn shed(&self) -> io::Result<()> {
+        Ok(())
     }
 
     /// Returns the size of the files that the machine keeps beside its snapshots. It must be O(1).
@@ -97,8 +106,17 @@ pub trait StateMachine: Send + Sync + 'static {
     fn installed(&self) {}
 }
 
-/// Reads this replica's newest snapshot, and writes a snapshot for a peer. It runs on a blocking thread.
-pub type Exporter = Box<dyn FnOnce(&mut dyn io::Read, &mut dyn io::Write) -> io::Result<()> + Send>;
+/// Turns a snapshot of this replica into a snapshot for a peer. Both methods run on a blocking thread.
+pub trait Exporter: Send + Sync {
+    /// Returns the length of the snapshot for the peer, bytes.
+    ///
+    /// # Errors
+    /// Those of `snapshot`, and the reason if it is known that the machine's files can't be read.
+    fn length(&self, snapshot: &mut dyn io::Read) -> io::Result<u64>;
+
+    /// Returns the snapshot for the peer. It must have the same bytes each time.
+    fn open(&self, snapshot: Box<dyn io::Read + Send>) -> Box<dyn io::Read + Send>;
+}
 
 /// The files that a machine keeps beside its snapshots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -125,9 +143,10 @@ pub(crate) trait AnyMachine: Send + Sync {
     fn stand_in(&self) -> Box<dyn AnyMachine>;
     fn restore(&self, source: &mut dyn io::Read) -> Result<Box<dyn AnyMachine>, MachineError>;
     fn installed(&self);
-    fn exporter(&self, head: &[u8]) -> Option<Exporter>;
+    fn exporter(&self, head: &[u8]) -> Option<Box<dyn Exporter>>;
     fn own_files(&self) -> OwnFiles;
     fn is_busy(&self) -> bool;
+    fn shed(&self) -> io::Result<()>;
     fn as_any(&self) -> &dyn Any;
 }
 
@@ -191,7 +210,7 @@ impl<S: StateMachine> AnyMachine for S {
         StateMachine::installed(self);
     }
 
-    fn exporter(&self, head: &[u8]) -> Option<Exporter> {
+    fn exporter(&self, head: &[u8]) -> Option<Box<dyn Exporter>> {
         StateMachine::exporter(self, head)
     }
 
@@ -201,6 +220,10 @@ impl<S: StateMachine> AnyMachine for S {
 
     fn is_busy(&self) -> bool {
         StateMachine::is_busy(self)
+    }
+
+    fn shed(&self) -> io::Result<()> {
+        StateMachine::shed(self)
     }
 
     fn as_any(&self) -> &dyn Any {

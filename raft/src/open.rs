@@ -101,7 +101,7 @@ async fn begin(
     // and openraft panics.
     let allow_log_reversion = Some(cfg!(not(feature = "simulation")));
     let config = Arc::new(Config { allow_log_reversion, ..(*config(&options)?).clone() });
-    let raft = Raft::new(identity.me.id, config, network, log_store, machine.clone()).await;
+    let raft = Raft::new(identity.me.id, config, network, log_store.clone(), machine.clone()).await;
     let raft = raft.map_err(|fatal| cannot("recover", std::io::Error::other(fatal.to_string())))?;
     // Store the version only after recovery. If this build can't read the data, the directory must stay open
     // to the build that can.
@@ -142,6 +142,7 @@ async fn begin(
         bootstrapper,
         log,
         recovery,
+        log_store,
         keeper,
         failure,
         failed,
@@ -164,6 +165,7 @@ struct Parts {
     bootstrapper: Arc<Bootstrapper>,
     log: Log,
     recovery: tasks::Recovery,
+    log_store: LogStore,
     keeper: Arc<Keeper>,
     /// Receives the reason when this replica must stop.
     failure: watch::Sender<Option<String>>,
@@ -204,7 +206,7 @@ impl Parts {
             raft: raft.clone(),
             bootstrapper: bootstrapper.clone(),
             calls,
-            snapshots: SnapshotIntake::new(raft.clone(), machine.clone(), blocking),
+            snapshots: SnapshotIntake::new(raft.clone(), machine.clone(), self.log_store, blocking),
             keeper: keeper.clone(),
             lanes: Lanes::default(),
             lifelines: lifelines.clone(),

@@ -185,11 +185,9 @@ impl Keeper {
         let is_short = stock.is_wanted || headroom_bytes < short_bytes;
         let least_bytes = stock.least_gain_bytes(headroom_bytes);
         let untaken_bytes = self.log.bytes_since(taken);
-        // A peer that gets a copy of the snapshot needs the log after it. And without room for a copy, the log is the only way for a
-        // peer to catch up.
-        let copy_bytes = 2 * files.needed_bytes + 3 * files.snapshot_bytes + room.reserve_bytes / 4;
-        let is_needed = (stock.is_copied || room.total_bytes < copy_bytes)
-            && headroom_bytes > room.reserve_bytes / 2;
+        // A peer that gets a copy of the snapshot needs the log after it. One that waits for room needs a smaller snapshot instead.
+        let is_needed =
+            stock.is_copied && !stock.is_wanted && headroom_bytes > room.reserve_bytes / 2;
         let can_purge = is_short && !is_needed;
         let has_taken_log = self.log.first_index() <= taken;
         let is_late =

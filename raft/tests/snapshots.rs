@@ -12,7 +12,7 @@ use bytes::Bytes;
 use raft::{
     Disk, OpenError,
     disk::{Loss, MemoryDisk},
-    snapshots::{SnapshotFile, SnapshotStore},
+    snapshots::{Outgoing, SnapshotFile, SnapshotStore},
 };
 
 fn dir() -> &'static Path {
@@ -237,4 +237,36 @@ fn the_file_is_these_bytes() {
         b"c\xf3\xf3\xad",
     ];
     assert_eq!(disk.durable(&snapshot.path()).unwrap(), golden.concat());
+}
+
+/// Exports a snapshot as its data nine times.
+struct Repeating;
+
+impl raft::Exporter for Repeating {
+    fn length(&self, snapshot: &mut dyn Read) -> io::Result<u64> {
+        Ok(9 * io::copy(snapshot, &mut io::sink())?)
+    }
+
+    fn open(&self, mut snapshot: Box<dyn Read + Send>) -> Box<dyn Read + Send> {
+        let mut data = Vec::new();
+        snapshot.read_to_end(&mut data).unwrap();
+        Box::new(io::Cursor::new(data.repeat(9)))
+    }
+}
+
+#[test]
+fn a_file_that_is_made_while_it_is_sent_takes_no_room_and_can_be_read_from_anywhere() {
+    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let store = open(&disk).unwrap();
+    let expected = write(&store, "meta", &large().repeat(9)).unwrap();
+    let own = write(&store, "meta", &large()).unwrap();
+    let outgoing = Outgoing::new(own, Some(Box::new(Repeating))).unwrap();
+    assert_eq!((outgoing.len, disk.list(dir()).unwrap().len()), (expected.len, 1));
+    for mut offset in [expected.len - 100, expected.len - 3_000_000, 0] {
+        while offset < outgoing.len {
+            let bytes = outgoing.read(offset, 300_000).unwrap();
+            assert!(bytes == expected.read_raw(offset, bytes.len()).unwrap(), "at {offset}");
+            offset += bytes.len() as u64;
+        }
+    }
 }

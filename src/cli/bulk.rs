@@ -122,7 +122,10 @@ impl Bulk {
 
     /// Adds to a failure that `count` jobs were processed in earlier rounds.
     fn after(&self, failure: Failure, count: u64) -> Failure {
-        let so_far = self.so_far(count);
+        let mut so_far = self.so_far(count);
+        if failure.exit == Exit::UNAVAILABLE {
+            so_far.push_str(", and maybe some more");
+        }
         let told = failure
             .map_message(|why| format!("{why}\n{so_far}. To continue, run the same command again"));
         told.with("count", count)

@@ -81,6 +81,11 @@ impl LogStore {
         self.marks().vote.map_or(0, |vote| vote.leader_id.term)
     }
 
+    /// Returns the id of the log's last entry.
+    pub(crate) fn last_id(&self) -> Option<LogId> {
+        self.marks().last
+    }
+
     /// Returns the next few entries after `applied` that are known to be committed. Returns none if the log doesn't continue there.
     pub(crate) async fn committed_after(&self, applied: Option<LogId>) -> io::Result<Vec<Entry>> {
         let next = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);

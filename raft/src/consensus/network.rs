@@ -2,7 +2,7 @@
 
 use std::{
     future::Future,
-    io, mem,
+    mem,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -52,7 +52,7 @@ type BoxStream<'a, T> = stream::BoxStream<'a, T>;
 /// let a returning follower catch up quickly.
 const BACKOFF_MS: [u64; 2] = [20, 40];
 const BACKOFF_MAX_MS: u64 = 50;
-/// The pause after a snapshot couldn't be copied for a peer.
+/// The pause after a snapshot couldn't be read, or a peer didn't take it.
 const EXPORT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Creates the clients of one replica.
@@ -81,9 +81,9 @@ pub(crate) struct Client {
     lane: Mutex<AppendLane>,
     /// The last log id that the peer has acknowledged.
     acknowledged: Option<LogId>,
-    /// The snapshot that is being sent, and the copy of it that the peer can read. Another attempt continues with the same copy.
+    /// The snapshot that is being sent. Another attempt continues with it.
     exported: Option<Arc<Export>>,
-    /// Whether the last try to make that copy failed.
+    /// Whether a snapshot failed in this way since one arrived.
     has_failed_export: bool,
 }
 
@@ -251,58 +251,49 @@ impl NetSnapshot<TypeConfig> for Client {
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
         let Network { dialer, taken, machine, blocking, .. } = &self.network;
         let Self { target, exported, has_failed_export, .. } = self;
+        let Snapshot { meta, snapshot: file } = snapshot;
         let sending = async {
-            let Snapshot { meta, snapshot: file } = snapshot;
-            if exported.as_ref().is_none_or(|exported| exported.of != file.path()) {
-                *exported = None;
-                // A peer that is unreachable or lacks room needs no copy. Without a copy to make, the offer would only end a transfer
-                // that can be continued.
-                if let bytes @ 1.. = machine.own_files().needed_bytes {
-                    snapshot_client::offer(dialer, target, vote, &meta, file.len + bytes).await?;
-                }
-                match machine.export(file.clone()).await {
-                    Ok(export) => (*exported, *has_failed_export) = (Some(export), false),
-                    Err(error) => {
-                        if !mem::replace(has_failed_export, true) {
-                            let peer = &target.label;
-                            tracing::warn!(peer, %error, "cannot copy the state for another server yet; trying again");
-                        }
-                        if error.kind() == io::ErrorKind::InvalidData {
-                            machine.mend_snapshot(file).await;
-                        }
-                        sleep(EXPORT_PAUSE).await;
-                        return Err(error.into());
+            let sent = async {
+                let kept = exported.take().filter(|it| it.file.of.path() == file.path());
+                let export = if let Some(export) = kept {
+                    export
+                } else {
+                    // An unreachable peer needs no copy.
+                    drop(dialer.dial(target, Channel::Snapshot).await?);
+                    machine.export(file.clone()).await?
+                };
+                let snapshot = (&meta, &*exported.insert(export));
+                snapshot_client::send(dialer, target, taken, *blocking, vote, snapshot).await
+            };
+            let sent = sent.await;
+            // A copy keeps the machine's old files on the disk, so it only stays for a peer that is expected to go on.
+            exported.take_if(|_| !matches!(sent, Err(SendError::Lost(_))));
+            match &sent {
+                Err(error @ (SendError::Refused(_) | SendError::Disk(_))) => {
+                    if !mem::replace(has_failed_export, true) {
+                        tracing::warn!(peer = target.label, %error, "cannot send the state to another server; trying again");
                     }
-                }
-            }
-            let copy = exported.as_ref().map_or(&file, |exported| &exported.copy).clone();
-            let snapshot = Snapshot { meta, snapshot: copy };
-            let sent =
-                snapshot_client::send(dialer, target, taken, *blocking, vote, snapshot).await;
-            match sent {
-                Err(SendError::Refused(_) | SendError::Disk(_)) => {
-                    *exported = None;
                     machine.mend_snapshot(file).await;
+                    sleep(EXPORT_PAUSE).await;
                 }
-                Err(SendError::Lost(_) | SendError::Declined(_)) => {}
-                Err(SendError::Unreachable(_)) if !machine.is_short() => {}
-                Err(SendError::Unreachable(_)) | Ok(_) => *exported = None,
+                Err(SendError::Declined(_)) => {
+                    // A newer snapshot may be small enough for the peer.
+                    machine.want_room();
+                    sleep(EXPORT_PAUSE).await;
+                }
+                Err(SendError::Unreachable(_) | SendError::Lost(_)) => {}
+                Ok(_) => *has_failed_export = false,
             }
             sent
         };
         tokio::select! { biased;
-            closed = cancel => Err(closed.into()),
-            sent = sending => sent.map_err(|error| match error {
-                SendError::Unreachable(error) => Unreachable::new(&error).into(),
-                SendError::Declined(_) => {
-                    // A newer snapshot may be small enough for the peer.
-                    machine.want_room();
-                    Unreachable::new(&error).into()
+                    closed = cancel => Err(closed.into()),
+                    sent = sending => sent.map_err(|error| match error {
+                        SendError::Unreachable(error) => Unreachable::new(&error).into(),
+        SendError::Declined(_) | SendError::Lost(_) | SendError::Refused(_) | SendError::Disk(_) => {
+                            NetworkError::new(&error).into()
+                        }
+                    }),
                 }
-                SendError::Lost(_) | SendError::Refused(_) | SendError::Disk(_) => {
-                    NetworkError::new(&error).into()
-                }
-            }),
-        }
     }
 }

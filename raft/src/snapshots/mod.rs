@@ -17,12 +17,14 @@
 mod format;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
+mod outgoing;
 mod pieces;
 mod reader;
 mod receiver;
 mod store;
 mod writer;
 
+pub use outgoing::Outgoing;
 pub use reader::SnapshotReader;
 pub use receiver::SnapshotReceiver;
 pub use store::{SnapshotFile, SnapshotStore};

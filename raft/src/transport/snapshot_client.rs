@@ -14,20 +14,25 @@
 //!     │◀─────────────────────────────────────────────┤
 //! ```
 
-use std::{collections::BTreeMap, io, sync::Mutex, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use crate::{
     LogIndex, Peer, PeerId, codec,
     consensus::{
         blocking::Blocking,
-        types::{Snapshot, SnapshotMeta, SnapshotResponse, Vote},
+        machine_store::Export,
+        types::{SnapshotMeta, SnapshotResponse, Vote},
     },
     layout,
-    snapshots::SnapshotFile,
     transport::{
         frame::{Frame, FrameError, Kind},
         hello::Channel,
@@ -98,33 +103,6 @@ impl Taken {
     }
 }
 
-/// Asks whether the peer would take a snapshot of about this length, bytes, and sends none.
-pub(crate) async fn offer(
-    dialer: &Dialer,
-    target: &Peer,
-    vote: Vote,
-    meta: &SnapshotMeta,
-    length: u64,
-) -> Result<(), SendError> {
-    let mut link = announce(dialer, target, vote, meta, length).await?;
-    let answer = timeout(CHUNK_DEADLINE, link.reader.next()).await;
-    answer.map_err(|_| FrameError::Stalled)?.map(drop).map_err(SendError::Declined)
-}
-
-async fn announce(
-    dialer: &Dialer,
-    target: &Peer,
-    vote: Vote,
-    meta: &SnapshotMeta,
-    length: u64,
-) -> Result<Link, SendError> {
-    let mut link = dialer.dial(target, Channel::Snapshot).await?;
-    let begin = SnapshotBegin { vote: vote.into(), meta: meta.into(), length };
-    link.writer.queue(Kind::SnapshotBegin, 0, &begin)?;
-    link.writer.flush().await?;
-    Ok(link)
-}
-
 /// Sends a snapshot and waits until it is installed, or refused because of a higher vote.
 pub(crate) async fn send(
     dialer: &Dialer,
@@ -132,19 +110,21 @@ pub(crate) async fn send(
     taken: &Taken,
     blocking: Blocking,
     vote: Vote,
-    snapshot: Snapshot,
+    (meta, export): (&SnapshotMeta, &Arc<Export>),
 ) -> Result<SnapshotResponse, SendError> {
-    let Snapshot { meta, snapshot: file } = snapshot;
-    let length = file.len;
+    let length = export.file.len;
     let index = meta.last_log_id.map_or(0, |id| id.index);
-    let mut link = announce(dialer, target, vote, &meta, length).await?;
+    let mut link = dialer.dial(target, Channel::Snapshot).await?;
+    let begin = SnapshotBegin { vote: vote.into(), meta: meta.into(), length };
+    link.writer.queue(Kind::SnapshotBegin, 0, &begin)?;
+    link.writer.flush().await?;
     let mut progress = Progress { sent: None, received: 0, length };
     let mut heard = Instant::now();
     let install_deadline =
         INSTALL_DEADLINE + Duration::from_millis(length / INSTALLED_BYTES_PER_MS);
     loop {
         if let Some(offset) = progress.next_chunk() {
-            let chunk = read_chunk(&file, blocking, offset).await?;
+            let chunk = read_chunk(export, blocking, offset).await?;
             progress.sent = Some(offset + chunk.len() as u64);
             link.writer.queue_raw(Kind::SnapshotChunk, offset, &chunk)?;
         }
@@ -199,7 +179,7 @@ impl Progress {
     }
 }
 
-async fn read_chunk(file: &SnapshotFile, blocking: Blocking, offset: u64) -> io::Result<Bytes> {
-    let file = file.clone();
-    blocking.run(move || file.read_raw(offset, CHUNK)).await
+async fn read_chunk(export: &Arc<Export>, blocking: Blocking, offset: u64) -> io::Result<Bytes> {
+    let export = Arc::clone(export);
+    blocking.run(move || export.file.read(offset, CHUNK)).await
 }

@@ -7,7 +7,13 @@ use tokio::{sync::Mutex, time::sleep};
 
 use crate::{
     PeerId, codec,
-    consensus::{Raft, blocking::Blocking, machine_store::MachineStore, types::Snapshot},
+    consensus::{
+        Raft,
+        blocking::Blocking,
+        log_store::LogStore,
+        machine_store::MachineStore,
+        types::{Snapshot, SnapshotMeta},
+    },
     layout,
     snapshots::SnapshotReceiver,
     transport::{
@@ -23,6 +29,7 @@ const PARTIAL_KEPT: Duration = Duration::from_secs(30);
 pub(crate) struct SnapshotIntake {
     raft: Raft,
     machine: MachineStore,
+    log: LogStore,
     blocking: Blocking,
     /// The received part of a snapshot whose connection broke.
     partial: Mutex<Option<Partial>>,
@@ -44,8 +51,13 @@ impl Partial {
 }
 
 impl SnapshotIntake {
-    pub(crate) fn new(raft: Raft, machine: MachineStore, blocking: Blocking) -> Self {
-        Self { raft, machine, blocking, partial: Mutex::new(None) }
+    pub(crate) fn new(
+        raft: Raft,
+        machine: MachineStore,
+        log: LogStore,
+        blocking: Blocking,
+    ) -> Self {
+        Self { raft, machine, log, blocking, partial: Mutex::new(None) }
     }
 
     /// Serves one connection, which transfers one snapshot.
@@ -86,7 +98,12 @@ impl SnapshotIntake {
         let mut partial = self.partial.lock().await;
         if !partial.as_ref().is_some_and(|partial| partial.is_of(from, &begin)) {
             *partial = None;
-            let incoming = self.machine.receive(codec::encode(&begin.meta).into(), begin.length)?;
+            let is_ahead =
+                SnapshotMeta::try_from(begin.meta.clone())?.last_log_id > self.log.last_id();
+            let incoming = self
+                .machine
+                .receive(codec::encode(&begin.meta).into(), begin.length, is_ahead)
+                .await?;
             let SnapshotBegin { meta, length, .. } = begin.clone();
             *partial = Some(Partial { from, meta, length, incoming });
         }

@@ -6,7 +6,7 @@
 //!
 //! | for | space |
 //! |---|---|
-//! | new jobs | the reserve + 3 S + 2 P + a 16th of the space: its own S and P, its next snapshot, and a copy for or from a peer |
+//! | new jobs | the reserve + 3 S + 2 P + a 16th of the space: its own S and P, its next snapshot, and a copy from a peer |
 //! | long results | half of the reserve + 2 S + P; and half of the reserve + S free, because outdated payloads can only be freed with some room |
 //! | claims | a quarter of the reserve, free |
 //! | anything | a 16th of the reserve, free |

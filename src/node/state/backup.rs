@@ -110,7 +110,8 @@ fn write(
     mend: impl Fn(&StoredPayload) -> Option<Bytes>,
     mut out: Sealed,
 ) -> io::Result<()> {
-    let bytes_of = payloads.reader()?;
+    payloads.flush()?;
+    let bytes_of = payloads.reader();
     out.write_all(MAGIC)?;
     out.write_all(&BACKUP_FORMAT.to_le_bytes())?;
     snapshot::write(

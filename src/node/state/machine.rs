@@ -132,7 +132,7 @@ impl StateMachine for Machine {
         let losses = self.observers.losses();
         let orders = losses.expect(&entry);
         let (wall, audited) = (entry.stamp.wall, self.state.audit().last());
-        self.payloads.keep_spares(&entry);
+        self.payloads.before_entry(&entry);
         let (applied, transitions) = self.state.apply_watched(entry);
         self.payloads.take(applied.to_store);
         self.observers.publish_footprint(self.footprint());
@@ -185,18 +185,15 @@ impl StateMachine for Machine {
         frozen.payloads.on_kept(&frozen.settled);
     }
 
-    fn exporter(&self, head: &[u8]) -> Option<Exporter> {
-        let payloads = Arc::clone(&self.payloads);
-        let export = move |source: &mut dyn io::Read, out: &mut dyn io::Write| {
-            if let Some(job) = payloads.unmended(1).1.first() {
-                let reason = format!("the payload of job {} is damaged", job.as_str());
-                return Err(io::Error::other(reason));
-            }
-            // Damage that is found now is mended before the next try. It isn't that of the snapshot.
-            let bytes_of = payloads.reader()?;
-            snapshot::export(source, &|payload| bytes_of(payload).map_err(io::Error::other), out)
-        };
-        snapshot::lists_files(head).then(|| Box::new(export) as Exporter)
+    fn exporter(&self, head: &[u8]) -> Option<Box<dyn Exporter>> {
+        let (bytes_of, unmended) =
+            (Arc::new(self.payloads.reader()), self.payloads.unmended(1).1.pop());
+        snapshot::lists_files(head)
+            .then(|| Box::new(snapshot::Exporter { bytes_of, unmended }) as _)
+    }
+
+    fn shed(&self) -> io::Result<()> {
+        self.payloads.shed()
     }
 
     fn own_files(&self) -> OwnFiles {

@@ -13,6 +13,8 @@
 //!
 //! From version 5 of the log on, the statistics follow the last zero: records of their own, and another zero.
 
+mod export;
+
 use std::{
     io::{self, Read, Write},
     iter, mem,
@@ -23,6 +25,7 @@ use std::{
 
 use bytes::Bytes;
 
+pub(crate) use self::export::{Exporter, lists_files};
 use super::{
     Statistics,
     payloads::{ListedFile, PayloadStore},
@@ -47,8 +50,6 @@ const BATCH_RECORDS: usize = 1_000;
 const BATCHES_MAX: usize = 4;
 /// The length that shows the end of the records.
 const END: [u8; 4] = [0; 4];
-/// The most bytes of a record about a stored payload.
-const STORED_PAYLOAD_BYTES_MAX: usize = 32;
 
 /// The reasons why a snapshot can't be read. The state stays unchanged.
 #[derive(Debug, thiserror::Error)]
@@ -108,40 +109,6 @@ pub(crate) fn write(
         }
         out.write_all(&END)?;
     }
-    out.flush()
-}
-
-/// Whether the snapshot that begins with these bytes lists files of this node.
-pub(crate) fn lists_files(mut head: &[u8]) -> bool {
-    read_head(&mut head).is_ok_and(|format| format == LISTING_FORMAT)
-}
-
-/// Reads a snapshot of this node, and writes the same state with all payloads, for another node.
-pub(crate) fn export(
-    source: &mut dyn Read,
-    bytes_of: &dyn Fn(&StoredPayload) -> io::Result<Bytes>,
-    out: &mut dyn Write,
-) -> io::Result<()> {
-    let mut source = io::BufReader::with_capacity(BUFFER_BYTES, source);
-    let mut out = io::BufWriter::with_capacity(BUFFER_BYTES, out);
-    let format = read_head(&mut source).map_err(io::Error::other)?;
-    write_head(&mut out, SNAPSHOT_FORMAT)?;
-    if format == SNAPSHOT_FORMAT {
-        io::copy(&mut source, &mut out)?;
-        return out.flush();
-    }
-    while read_bytes(&mut source).map_err(io::Error::other)?.is_some() {}
-    while let Some(body) = read_bytes(&mut source).map_err(io::Error::other)? {
-        write_record(&mut out, &body)?;
-        // Only short records can be about a stored payload.
-        if body.len() <= STORED_PAYLOAD_BYTES_MAX
-            && let Ok(Record::StoredPayload(payload)) = codec::decode_bare(&body, RECORD_BYTES_MAX)
-        {
-            write_record(&mut out, &bytes_of(&payload)?)?;
-        }
-    }
-    out.write_all(&END)?;
-    io::copy(&mut source, &mut out)?;
     out.flush()
 }
 

@@ -3,8 +3,8 @@
 use std::{
     io::{self, Read as _},
     num::NonZeroU64,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, Weak},
+    sync::{Arc, Mutex, MutexGuard},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use crate::{
     },
     layout,
     machine::AnyImage,
-    snapshots::{SnapshotFile, SnapshotReceiver, SnapshotStore},
+    snapshots::{Outgoing, SnapshotFile, SnapshotReceiver, SnapshotStore},
 };
 
 /// The maximum speed of writing a snapshot, bytes per second. The disk is shared with the log, whose syncs must
@@ -28,6 +28,8 @@ use crate::{
 const BYTES_PER_SECOND: Option<NonZeroU64> = NonZeroU64::new(64 << 20);
 /// How many bytes of a snapshot [`crate::StateMachine::exporter`] gets.
 const HEAD_BYTES: u64 = 64;
+/// For this long, a replica without room for a peer's snapshot only frees what is outdated.
+const FREEING: Duration = Duration::from_secs(1);
 
 /// The snapshots of a machine.
 #[derive(Debug)]
@@ -35,24 +37,21 @@ pub(super) struct Snapshots {
     pub(super) store: SnapshotStore,
     /// Held while a snapshot is written or installed.
     turn: Arc<AsyncMutex<()>>,
-    /// Held while a copy for peers is written.
-    exporting: AsyncMutex<()>,
     notes: Mutex<Notes>,
 }
 
-/// A copy of a snapshot that peers can read. It is removed when it is dropped.
+/// A snapshot on its way to a peer.
 #[derive(Debug)]
 pub(crate) struct Export {
-    /// The path of the snapshot.
-    pub(crate) of: PathBuf,
-    /// The copy, or the snapshot itself if peers can read that.
-    pub(crate) copy: SnapshotFile,
+    pub(crate) file: Outgoing,
+    /// Counts it in [`Notes::exports`].
+    _counted: Arc<()>,
 }
 
 impl Snapshots {
     pub(super) fn new(store: SnapshotStore) -> Self {
-        let (turn, exporting, notes) = Default::default();
-        Self { store, turn, exporting, notes }
+        let (turn, notes) = Default::default();
+        Self { store, turn, notes }
     }
 
     pub(super) fn newest(&self) -> Option<SnapshotFile> {
@@ -179,53 +178,69 @@ impl MachineStore {
         Ok(())
     }
 
-    /// Starts to receive a peer's snapshot of this length, bytes.
+    /// Starts to receive a peer's snapshot of this length, bytes. `is_ahead` says that this replica's log lacks the snapshot's last
+    /// entry. Then a majority has the snapshot's state without this replica, and the machine's own files may go if there is no room
+    /// beside them.
     ///
     /// # Errors
     /// `StorageFull` if the disk has no room to install it. The replica then frees what it can.
-    pub(crate) fn receive(&self, meta: Bytes, length: u64) -> io::Result<SnapshotReceiver> {
+    pub(crate) async fn receive(
+        &self,
+        meta: Bytes,
+        length: u64,
+        is_ahead: bool,
+    ) -> io::Result<SnapshotReceiver> {
         // Beside what was read already, there is one piece of the file, and the machine lists the places of its own files' contents.
         let needed_bytes = length.saturating_add(length / 16);
-        if self.snapshots.store.room().is_some_and(|room| room.beyond(0) < needed_bytes) {
+        let spare_bytes = || self.snapshots.store.room().map_or(u64::MAX, |room| room.beyond(0));
+        if spare_bytes() < needed_bytes {
+            let was_stalled = self.is_stalled();
             self.want_room();
             self.note_stall();
-            return Err(io::ErrorKind::StorageFull.into());
+            let since = {
+                let mut notes = self.snapshots.notes();
+                notes.declined_since.take_if(|_| !was_stalled);
+                *notes.declined_since.get_or_insert_with(Instant::now)
+            };
+            if is_ahead
+                && since.elapsed() >= FREEING
+                && spare_bytes() + self.own_files().bytes >= needed_bytes
+            {
+                self.shed().await?;
+            }
+            if spare_bytes() < needed_bytes {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
         }
         self.snapshots.store.receive(meta, length)
     }
 
-    /// Returns a copy of this replica's snapshot that a peer can read. Peers that need it at the same time share it.
+    async fn shed(&self) -> io::Result<()> {
+        let (store, turn) = (self.clone(), Arc::clone(&self.snapshots.turn).lock_owned().await);
+        store.snapshots.notes().declined_since = None;
+        tracing::warn!(
+            "the disk has no room for the leader's state beside this server's older one; giving that up first"
+        );
+        let shed = move || {
+            let _turn = turn;
+            store.read().machine.shed()
+        };
+        self.blocking.run(shed).await
+    }
+
+    /// Prepares this replica's snapshot for a peer.
     ///
     /// # Errors
-    /// `StorageFull` if the disk has no room for it; the replica then frees what it can. `InvalidData` if the snapshot is damaged.
-    /// Also the errors of the machine's files.
+    /// `InvalidData` if the snapshot is damaged, and the errors of the machine's files.
     pub(crate) async fn export(&self, file: SnapshotFile) -> io::Result<Arc<Export>> {
-        let of = file.path();
-        let (source, mut head) = (file.clone(), Vec::new());
-        let read = move || source.reader()?.take(HEAD_BYTES).read_to_end(&mut head).map(|_| head);
-        let head = self.blocking.run(read).await?;
-        let Some(export) = self.read().machine.exporter(&head) else {
-            return Ok(Arc::new(Export { of, copy: file }));
+        let (store, counted) = (self.clone(), Arc::clone(&self.snapshots.notes().exports));
+        let prepare = move || {
+            let mut head = Vec::new();
+            file.reader()?.take(HEAD_BYTES).read_to_end(&mut head)?;
+            let exporter = store.read().machine.exporter(&head);
+            Ok(Arc::new(Export { file: Outgoing::new(file, exporter)?, _counted: counted }))
         };
-        let _exporting = self.snapshots.exporting.lock().await;
-        let shared = Weak::upgrade(&self.snapshots.notes().export);
-        if let Some(shared) = shared.filter(|shared| shared.of == of) {
-            return Ok(shared);
-        }
-        let bytes = file.len + self.own_files().bytes;
-        if self.stock().is_some_and(|stock| stock.headroom_bytes() < bytes) {
-            self.want_room();
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        let (store, rate) = (self.snapshots.store.clone(), self.rate());
-        let write = move || {
-            let mut writer = store.begin(file.meta.clone(), rate)?;
-            export(&mut file.reader()?, &mut writer)?;
-            writer.finish()
-        };
-        let export = Arc::new(Export { of, copy: self.blocking.run(write).await? });
-        self.snapshots.notes().export = Arc::downgrade(&export);
-        Ok(export)
+        self.blocking.run(prepare).await
     }
 
     /// Checks a snapshot, and writes a new one if this is the newest and is damaged. The machine has the complete

@@ -1,10 +1,10 @@
 //! Takes stock of the machine's room on the disk, and lets entries wait for the machine's files.
 
-use std::{io, sync::Weak, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
-use super::{Export, MachineStore};
+use super::MachineStore;
 use crate::{
     ENTRY_BYTES_MAX, LogIndex, OwnFiles, Room,
     room::{GAIN_BYTES_MIN, WAITING_CHECK},
@@ -20,7 +20,10 @@ pub(super) struct Notes {
     pub(super) taken: (LogIndex, u64),
     /// The outdated bytes of the machine's files that the last snapshot couldn't free.
     pub(super) left_bytes: u64,
-    pub(super) export: Weak<Export>,
+    /// Each snapshot on its way to a peer has a clone.
+    pub(super) exports: Arc<()>,
+    /// Since when this replica declines a peer's snapshot for lack of room.
+    pub(super) declined_since: Option<Instant>,
     pub(super) lacked_at: Option<Instant>,
     written_at: Option<Instant>,
     wanted_at: Option<Instant>,
@@ -98,14 +101,9 @@ impl MachineStore {
             gain_bytes: outdated_bytes + shrunk_bytes,
             may_write: room.free_bytes >= least_bytes && !is_recent(notes.lacked_at),
             is_wanted: is_recent(notes.wanted_at),
-            is_copied: notes.export.strong_count() > 0,
+            is_copied: Arc::strong_count(&notes.exports) > 1,
             was_just_written: is_recent(notes.written_at),
         })
-    }
-
-    /// Returns whether the disk has less headroom than its reserve.
-    pub(crate) fn is_short(&self) -> bool {
-        self.stock().is_some_and(|stock| stock.headroom_bytes() < stock.room.reserve_bytes)
     }
 
     /// Returns the last index in the newest snapshot, and the last applied index.

@@ -17,6 +17,8 @@ pub(super) struct Damage {
     payloads: BTreeMap<Rev, Damaged>,
     /// The numbers of the files in which damage was found. They may have more.
     files: BTreeSet<u64>,
+    /// Whether the files were emptied to make room for another state. Nothing is noted or mended then.
+    is_shed: bool,
 }
 
 /// A payload that couldn't be read.
@@ -55,7 +57,7 @@ impl PayloadStore {
         error: &io::Error,
     ) {
         let mut damage = self.damage();
-        if damage.payloads.contains_key(&payload.rev) {
+        if damage.is_shed || damage.payloads.contains_key(&payload.rev) {
             return;
         }
         if damage.payloads.is_empty() {
@@ -88,6 +90,9 @@ impl PayloadStore {
     /// # Errors
     /// The disk's own errors. Unless only room is lacking, they end this node.
     pub(crate) fn mend(&self, payload: &StoredPayload, bytes: &[u8]) -> io::Result<()> {
+        if self.damage().is_shed {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         for file in self.files().iter().filter(|file| file.has(payload)) {
             file.write_anew(payload, bytes).inspect_err(|error| self.folder.fail(error))?;
         }
@@ -118,9 +123,24 @@ impl PayloadStore {
         !self.damage().payloads.is_empty()
     }
 
-    /// Keeps the bytes of damaged payloads that an entry brings again. To the rules, such a change changes nothing.
-    pub(crate) fn keep_spares(&self, entry: &Entry) {
+    /// Empties all files, because a newer state is about to replace this one and the disk has no room for both. If this state goes on
+    /// after all, its payloads are damaged, and are mended like any others. Blocks on the disk.
+    pub(crate) fn shed(&self) -> io::Result<()> {
+        let mut last = self.last();
+        last.sync().inspect_err(|error| self.folder.fail(error))?;
+        last.file = None;
+        *self.damage() = Damage { is_shed: true, ..Damage::default() };
+        self.files().iter().try_for_each(|file| file.shed())
+    }
+
+    /// Prepares for an entry. Keeps the bytes of damaged payloads that it brings again, because to the rules such a change changes
+    /// nothing.
+    pub(crate) fn before_entry(&self, entry: &Entry) {
         let mut damage = self.damage();
+        if mem::take(&mut damage.is_shed) {
+            damage.files = self.files().iter().map(|file| file.number()).collect();
+            self.folder.damaged.notify_one();
+        }
         if damage.payloads.is_empty() {
             return;
         }

@@ -108,6 +108,11 @@ impl PayloadFile {
         Ok(bytes.len() as u64)
     }
 
+    /// Frees the room of all its payloads, but remembers their places.
+    pub(super) fn shed(&self) -> io::Result<()> {
+        self.file.set_len(0)
+    }
+
     /// Writes the bytes of one of its payloads again, durably.
     pub(super) fn write_anew(&self, payload: &StoredPayload, bytes: &[u8]) -> io::Result<()> {
         self.file.write_at(bytes, self.offset_of(payload)?)?;

@@ -43,16 +43,21 @@ impl PayloadStore {
         file.read(payload).inspect_err(|error| self.note_damage(&file, payload, error))
     }
 
-    /// Returns a function that reads the payloads which the current state needs, as long as the function exists. Blocks on the
+    /// Returns a function that reads the payloads that are in files now, as long as the function exists. That function blocks on the
     /// disk.
     pub(crate) fn reader(
         self: &Arc<Self>,
-    ) -> io::Result<impl Fn(&StoredPayload) -> io::Result<Bytes> + use<>> {
+    ) -> impl Fn(&StoredPayload) -> io::Result<Bytes> + Send + Sync + use<> {
+        let (store, files) = (Arc::clone(self), self.files());
+        move |payload: &StoredPayload| store.read_from(&files, payload)
+    }
+
+    /// Writes the payloads that wait for the disk, so that [`PayloadStore::reader`] has all that the current state needs. Blocks on the
+    /// disk.
+    pub(crate) fn flush(&self) -> io::Result<()> {
         // Payloads without room stay in memory, and can be read there.
         drop(self.write_waiting());
-        self.folder.check()?;
-        let (store, files) = (Arc::clone(self), self.files());
-        Ok(move |payload: &StoredPayload| store.read_from(&files, payload))
+        self.folder.check()
     }
 
     /// Puts the bytes of stored payloads in their place if they are still in memory. Returns whether all payloads have their bytes.

@@ -1,7 +1,7 @@
-use std::path::Path;
+use std::{io::Read as _, path::Path};
 
 use raft::{
-    Disk as _,
+    Disk as _, Exporter as _,
     disk::{Loss, MemoryDisk, OsDisk},
 };
 
@@ -212,7 +212,7 @@ fn a_reader_keeps_its_files() {
     node.add(&["a"]);
     let stored = *node.state.freeze().stored_payloads().next().unwrap();
     store.append(&[(stored.rev, payload("a"))]).unwrap();
-    let bytes_of = store.reader().unwrap();
+    let bytes_of = store.reader();
     let outdated = store.files().to_vec();
     store.on_kept(&Settled { outdated, ..Settled::default() });
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
@@ -307,16 +307,36 @@ fn a_snapshot_for_another_node_has_all_payloads() {
     node.add(&["a", "b", "c", "d", "e"]);
     node.snapshot();
     let mut exported = Vec::new();
-    let bytes_of = node.store.reader().unwrap();
-    snapshot::export(&mut &node.snapshot[..], &bytes_of, &mut exported).unwrap();
+    let maker = snapshot::Exporter { bytes_of: Arc::new(node.store.reader()), unmended: None };
+    maker
+        .open(Box::new(io::Cursor::new(node.snapshot.clone())))
+        .read_to_end(&mut exported)
+        .unwrap();
+    assert_eq!(maker.length(&mut &node.snapshot[..]).unwrap(), exported.len() as u64);
     let mut other = Node::new();
     other.state = snapshot::read(&mut &exported[..], Some(&other.store)).unwrap().0;
     assert_eq!(other.state, node.state);
     other.has(&["a", "b", "c", "d", "e"]);
-    let mut again = Vec::new();
-    snapshot::export(&mut &exported[..], &bytes_of, &mut again).unwrap();
-    assert_eq!(again, exported);
+    assert!(snapshot::lists_files(&node.snapshot) && !snapshot::lists_files(&exported));
     let at = exported.windows(300).position(|bytes| bytes == payload("c")).unwrap();
     exported[at] ^= 1;
     assert!(snapshot::read(&mut &exported[..], Some(&other.store)).is_err());
+}
+
+// Claim: files that were emptied for another state are only mended if this state goes on after all.
+#[test]
+fn shed_payloads_count_as_damaged_from_the_next_entry_on() {
+    let mut node = Node::new();
+    node.add(&["a", "b", "c", "d"]);
+    node.snapshot();
+    node.restart();
+    let stored = *node.state.freeze().stored_payloads().next().unwrap();
+    node.store.shed().unwrap();
+    assert!(node.read("a").is_err() && node.store.mend(&stored, &payload("a")).is_err());
+    assert!(node.store.take_suspects().is_empty());
+    node.store.before_entry(&entry(9, Vec::new()));
+    assert!(node.store.take_suspects().has(&stored));
+    node.store.mend(&stored, &payload("a")).unwrap();
+    node.add(&["e"]);
+    node.has(&["a", "e"]);
 }
