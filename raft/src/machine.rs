@@ -108,10 +108,10 @@ pub trait StateMachine: Send + Sync + 'static {
 
 /// Turns a snapshot of this replica into a snapshot for a peer. Both methods run on a blocking thread.
 pub trait Exporter: Send + Sync {
-    /// Returns the length of the snapshot for the peer, bytes.
+    /// Checks that all of the snapshot for the peer can be made, and returns its length, bytes.
     ///
     /// # Errors
-    /// Those of `snapshot`, and the reason if it is known that the machine's files can't be read.
+    /// Those of `snapshot` and of the machine's files.
     fn length(&self, snapshot: &mut dyn io::Read) -> io::Result<u64>;
 
     /// Returns the snapshot for the peer. It must have the same bytes each time.

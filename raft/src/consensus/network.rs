@@ -2,6 +2,7 @@
 
 use std::{
     future::Future,
+    io::ErrorKind,
     mem,
     sync::{Arc, Mutex},
     time::Duration,
@@ -267,33 +268,35 @@ impl NetSnapshot<TypeConfig> for Client {
             };
             let sent = sent.await;
             // A copy keeps the machine's old files on the disk, so it only stays for a peer that is expected to go on.
-            exported.take_if(|_| !matches!(sent, Err(SendError::Lost(_))));
+            exported.take_if(|_| !matches!(sent, Err(SendError::Lost(_) | SendError::Declined(_))));
             match &sent {
                 Err(error @ (SendError::Refused(_) | SendError::Disk(_))) => {
                     if !mem::replace(has_failed_export, true) {
                         tracing::warn!(peer = target.label, %error, "cannot send the state to another server; trying again");
                     }
-                    machine.mend_snapshot(file).await;
+                    if !matches!(error, SendError::Disk(error) if error.kind() != ErrorKind::InvalidData)
+                    {
+                        machine.mend_snapshot(file).await;
+                    }
                     sleep(EXPORT_PAUSE).await;
                 }
-                Err(SendError::Declined(_)) => {
-                    // A newer snapshot may be small enough for the peer.
-                    machine.want_room();
-                    sleep(EXPORT_PAUSE).await;
-                }
+                // A newer snapshot may be small enough for the peer.
+                Err(SendError::Declined(_)) => machine.want_room_for(EXPORT_PAUSE).await,
                 Err(SendError::Unreachable(_) | SendError::Lost(_)) => {}
                 Ok(_) => *has_failed_export = false,
             }
             sent
         };
-        tokio::select! { biased;
-                    closed = cancel => Err(closed.into()),
-                    sent = sending => sent.map_err(|error| match error {
-                        SendError::Unreachable(error) => Unreachable::new(&error).into(),
-        SendError::Declined(_) | SendError::Lost(_) | SendError::Refused(_) | SendError::Disk(_) => {
-                            NetworkError::new(&error).into()
-                        }
-                    }),
-                }
+        let sent = tokio::select! { biased;
+            closed = cancel => return Err(closed.into()),
+            sent = sending => sent,
+        };
+        sent.map_err(|error| match error {
+            SendError::Unreachable(error) => Unreachable::new(&error).into(),
+            SendError::Declined(_)
+            | SendError::Lost(_)
+            | SendError::Refused(_)
+            | SendError::Disk(_) => NetworkError::new(&error).into(),
+        })
     }
 }

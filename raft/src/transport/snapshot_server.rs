@@ -98,8 +98,8 @@ impl SnapshotIntake {
         let mut partial = self.partial.lock().await;
         if !partial.as_ref().is_some_and(|partial| partial.is_of(from, &begin)) {
             *partial = None;
-            let is_ahead =
-                SnapshotMeta::try_from(begin.meta.clone())?.last_log_id > self.log.last_id();
+            let last = SnapshotMeta::try_from(begin.meta.clone())?.last_log_id;
+            let is_ahead = || last > self.log.last_id();
             let incoming = self
                 .machine
                 .receive(codec::encode(&begin.meta).into(), begin.length, is_ahead)

@@ -201,16 +201,18 @@ impl PayloadStore {
         if !listed.is_empty() {
             disk.create_dir_all(dir)?;
         }
-        let mut opened = Vec::new();
+        let (mut opened, mut are_whole) = (Vec::new(), true);
         for file in listed {
             let (file, is_whole) = PayloadFile::reopen(&**disk, dir, file)?;
             if !is_whole {
                 tracing::warn!(path = %file.path().display(), "a file of payloads is missing or too short");
                 self.suspect(&file);
+                are_whole = false;
             }
             opened.push(Arc::new(file));
         }
-        self.last().file = opened.iter().max_by_key(|file| file.number()).cloned();
+        self.last().file =
+            opened.iter().max_by_key(|file| file.number()).filter(|_| are_whole).cloned();
         self.adopt(&opened);
         self.clear_folder();
         Ok(())

@@ -9,7 +9,10 @@ use std::{
 
 use bytes::Bytes;
 use openraft::storage::RaftSnapshotBuilder;
-use tokio::{sync::Mutex as AsyncMutex, time::Instant};
+use tokio::{
+    sync::{Mutex as AsyncMutex, OwnedMutexGuard},
+    time::Instant,
+};
 
 use super::{Applied, MachineStore, PanicWatch, stock::Notes};
 use crate::{
@@ -178,7 +181,7 @@ impl MachineStore {
         Ok(())
     }
 
-    /// Starts to receive a peer's snapshot of this length, bytes. `is_ahead` says that this replica's log lacks the snapshot's last
+    /// Starts to receive a peer's snapshot of this length, bytes. `is_ahead` says whether this replica's log lacks the snapshot's last
     /// entry. Then a majority has the snapshot's state without this replica, and the machine's own files may go if there is no room
     /// beside them.
     ///
@@ -188,25 +191,21 @@ impl MachineStore {
         &self,
         meta: Bytes,
         length: u64,
-        is_ahead: bool,
+        is_ahead: impl Fn() -> bool,
     ) -> io::Result<SnapshotReceiver> {
         // Beside what was read already, there is one piece of the file, and the machine lists the places of its own files' contents.
         let needed_bytes = length.saturating_add(length / 16);
         let spare_bytes = || self.snapshots.store.room().map_or(u64::MAX, |room| room.beyond(0));
         if spare_bytes() < needed_bytes {
-            let was_stalled = self.is_stalled();
             self.want_room();
             self.note_stall();
-            let since = {
-                let mut notes = self.snapshots.notes();
-                notes.declined_since.take_if(|_| !was_stalled);
-                *notes.declined_since.get_or_insert_with(Instant::now)
-            };
-            if is_ahead
-                && since.elapsed() >= FREEING
-                && spare_bytes() + self.own_files().bytes >= needed_bytes
-            {
-                self.shed().await?;
+            if self.declined_for() >= FREEING {
+                // A snapshot that is being written may free enough, and another leader may send entries meanwhile.
+                let turn = Arc::clone(&self.snapshots.turn).lock_owned().await;
+                let lacking_bytes = needed_bytes.saturating_sub(spare_bytes());
+                if is_ahead() && (1..=self.own_files().bytes).contains(&lacking_bytes) {
+                    self.shed(turn).await?;
+                }
             }
             if spare_bytes() < needed_bytes {
                 return Err(io::ErrorKind::StorageFull.into());
@@ -215,8 +214,16 @@ impl MachineStore {
         self.snapshots.store.receive(meta, length)
     }
 
-    async fn shed(&self) -> io::Result<()> {
-        let (store, turn) = (self.clone(), Arc::clone(&self.snapshots.turn).lock_owned().await);
+    /// Notes that a snapshot is declined. Returns the time since the first one that was declined at this applied index.
+    fn declined_for(&self) -> Duration {
+        let applied = *self.index.borrow();
+        let mut notes = self.snapshots.notes();
+        notes.declined_since.take_if(|(_, index)| *index != applied);
+        notes.declined_since.get_or_insert((Instant::now(), applied)).0.elapsed()
+    }
+
+    async fn shed(&self, turn: OwnedMutexGuard<()>) -> io::Result<()> {
+        let store = self.clone();
         store.snapshots.notes().declined_since = None;
         tracing::warn!(
             "the disk has no room for the leader's state beside this server's older one; giving that up first"

@@ -22,8 +22,8 @@ pub(super) struct Notes {
     pub(super) left_bytes: u64,
     /// Each snapshot on its way to a peer has a clone.
     pub(super) exports: Arc<()>,
-    /// Since when this replica declines a peer's snapshot for lack of room.
-    pub(super) declined_since: Option<Instant>,
+    /// Since when this replica declines a peer's snapshot for lack of room, and its applied index then.
+    pub(super) declined_since: Option<(Instant, LogIndex)>,
     pub(super) lacked_at: Option<Instant>,
     written_at: Option<Instant>,
     wanted_at: Option<Instant>,
@@ -134,6 +134,13 @@ impl MachineStore {
     /// Has the replica free what it can for a while.
     pub(crate) fn want_room(&self) {
         self.snapshots.notes().wanted_at = Some(Instant::now());
+    }
+
+    /// Has the replica free what it can during a pause, and no longer: afterwards, a peer may get a snapshot and need the log.
+    pub(crate) async fn want_room_for(&self, pause: Duration) {
+        self.want_room();
+        sleep(pause).await;
+        self.snapshots.notes().wanted_at = None;
     }
 
     /// Notes that entries or a snapshot were refused for lack of room.

@@ -56,7 +56,7 @@ impl PayloadFile {
     }
 
     /// Opens a file that a snapshot lists, and removes the payloads that came later: the log adds them again. Also returns whether
-    /// the file had its length. If not, it is filled up with zeros.
+    /// the file had its length. If not, it stays short, so that mending it counts as growth and stops when the disk is full.
     pub(super) fn reopen(
         disk: &dyn Disk,
         dir: &Path,
@@ -69,7 +69,9 @@ impl PayloadFile {
         };
         let file = disk.open(&path).map_err(named)?;
         let is_whole = file.len().map_err(named)? >= places.len.into();
-        file.set_len(places.len.into()).map_err(named)?;
+        if is_whole {
+            file.set_len(places.len.into()).map_err(named)?;
+        }
         Ok((Self { number, path, file, places: RwLock::new(places) }, is_whole))
     }
 

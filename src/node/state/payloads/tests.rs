@@ -323,6 +323,38 @@ fn a_snapshot_for_another_node_has_all_payloads() {
     assert!(snapshot::read(&mut &exported[..], Some(&other.store)).is_err());
 }
 
+// Claim: no peer is asked to make room for a snapshot that can't be sent.
+#[test]
+fn a_snapshot_with_an_unreadable_payload_has_no_length() {
+    let mut node = Node::new();
+    node.add(&["a", "b"]);
+    node.snapshot();
+    node.restart();
+    node.store.shed().unwrap();
+    let maker = snapshot::Exporter { bytes_of: Arc::new(node.store.reader()), unmended: None };
+    let error = maker.length(&mut &node.snapshot[..]).unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+}
+
+// Claim: a start doesn't take back the room that was freed for another state.
+#[test]
+fn emptied_files_stay_empty_after_a_start() {
+    let mut node = Node::new();
+    node.add(&["a", "b", "c", "d"]);
+    node.snapshot();
+    node.store.shed().unwrap();
+    let files = node.store.files();
+    files.iter().for_each(|file| file.sync().unwrap());
+    node.restart();
+    node.add(&["e"]);
+    node.snapshot();
+    node.has(&["e"]);
+    assert!(!files.is_empty());
+    for file in files.iter() {
+        assert_eq!(node.disk.open(file.path()).unwrap().len().unwrap(), 0);
+    }
+}
+
 // Claim: files that were emptied for another state are only mended if this state goes on after all.
 #[test]
 fn shed_payloads_count_as_damaged_from_the_next_entry_on() {

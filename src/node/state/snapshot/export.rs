@@ -48,8 +48,11 @@ impl raft::Exporter for Exporter {
             if part.is_empty() {
                 return Ok(length);
             }
-            let payload_bytes = payload.map_or(0, |it| END.len() as u64 + u64::from(it.len));
-            length += part.len() as u64 + payload_bytes;
+            length += part.len() as u64;
+            if let Some(payload) = payload {
+                // Damage must show while the peer still has its copy: it may give that up to make room for this snapshot.
+                length += (END.len() + (self.bytes_of)(&payload)?.len()) as u64;
+            }
         }
     }
 
