@@ -109,7 +109,10 @@ async fn a_leader_that_is_short_of_disk_hands_over_and_no_add_is_refused() {
     for site in &sites {
         site.done("/work/add", "{}").await;
         until("each node names it", async || subjects(site, "disk_short").await == [&*label]).await;
-        assert_eq!(told(site, "disk_short").await[0]["severity"], "warning", "it does not lead");
+        // A node learns of the new leader first, and draws up its budget at its next look at the disk.
+        let severity = async || told(site, "disk_short").await[0]["severity"].clone();
+        until("it is a warning, because it does not lead", async || severity().await == "warning")
+            .await;
     }
 }
 

@@ -48,9 +48,9 @@ pub(crate) const BETWEEN_SERVERS: &Varying = &[
     "text",
 ];
 
-/// What differs when a node goes on with another one's data. A restored cluster begins with a higher revision.
+/// What differs when a node goes on with another one's data, also in another build. A restored cluster begins with a higher revision.
 pub(crate) const AFTER_A_RESTART: &Varying =
-    &["rev", "*_in_ms", "*_ago", "oldest_pending_ms", "times_ms", "text"];
+    &["rev", "*_in_ms", "*_ago", "oldest_pending_ms", "times_ms", "text", "version"];
 
 /// What the document of the API asks of callers: one more of these breaks them.
 const LIMITS: [&str; 6] =
