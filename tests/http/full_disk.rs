@@ -67,8 +67,9 @@ async fn the_smallest_disk_limits_the_backlog_and_its_room_comes_back() {
         eventually("no disk is short", async || site.handle.shortage().is_none().then_some(()))
             .await;
     }
-    // (40 MB - 8 MB - 2.5 MB) / 2 have room for 77 jobs.
-    assert!(rounds.iter().all(|added| (70..=80).contains(added)), "{rounds:?}");
+    // (40 MB - 8 MB - 2.5 MB) / 2 have room for 77 jobs, and the next disk for 97. A file that is deleted while the disk is measured
+    // counts twice until the next measurement, so a few more may get in.
+    assert!(rounds.iter().all(|added| (70..=87).contains(added)), "{rounds:?}");
     assert!(!disks.iter().any(|disk| disk.has_overflowed()), "{disks:?}");
 }
 
