@@ -1,6 +1,9 @@
 //! An in-memory disk whose power a test can cut: a [`StagedDisk`] over a plain map of files, the
 //! platter. Data on the platter is durable. Faults of the platter itself, such as a full disk or a
 //! flipped bit, are simulated here.
+//!
+//! As on a real file system, a write takes its room at once, not at its sync, and a removed file keeps
+//! its room until it is closed.
 
 use std::{
     collections::BTreeMap,
@@ -13,13 +16,14 @@ use std::{
     time::Duration,
 };
 
-use super::{Disk, File, Loss, StagedDisk};
+use super::{Disk, File, Loss, StagedDisk, staged::is_hidden};
 
 /// An in-memory disk. The log runs on it without a separate thread, so that simulations are
 /// repeatable.
 pub struct MemoryDisk {
     platter: Platter,
     staged: Mutex<Arc<StagedDisk>>,
+    room: Arc<Room>,
     loss: Loss,
     /// The number of calls before the last power cut.
     calls_before: AtomicU64,
@@ -33,7 +37,8 @@ impl MemoryDisk {
         let platter = Platter::default();
         let staged = StagedDisk::new(Arc::new(platter.clone()), loss, seed);
         let staged = Mutex::new(Arc::new(staged));
-        Self { platter, staged, loss, calls_before: AtomicU64::new(0), delay_ms: AtomicU64::new(0) }
+        let (room, calls_before, delay_ms) = Default::default();
+        Self { platter, staged, room, loss, calls_before, delay_ms }
     }
 
     /// Cuts the power and restarts the machine. Unsynced changes are lost according to the loss
@@ -43,6 +48,7 @@ impl MemoryDisk {
         staged.cut_power_after(0);
         self.calls_before.fetch_add(staged.calls(), Ordering::Relaxed);
         *staged = Arc::new(StagedDisk::new(Arc::new(self.platter.clone()), self.loss, seed));
+        self.room.count_anew(&self.platter);
     }
 
     /// Returns the number of calls to this disk and its files.
@@ -82,17 +88,23 @@ impl MemoryDisk {
     /// Makes every write fail that would increase the total size of all files above `bytes`. `None`
     /// removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
-        self.platter.lock().capacity = bytes;
+        lock(&self.room.0).capacity = bytes;
     }
 
-    /// Returns the total size of all files, bytes.
+    /// Returns the total size of all files, bytes. That includes removed files that are still open.
     pub fn used(&self) -> u64 {
-        self.platter.lock().used()
+        lock(&self.room.0).used()
+    }
+
+    /// Returns how many more bytes the files may take; `u64::MAX` without a limit.
+    pub fn free(&self) -> u64 {
+        let ledger = lock(&self.room.0);
+        ledger.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(ledger.used()))
     }
 
     /// Returns the number of writes that failed because the disk was full.
     pub fn refused(&self) -> u64 {
-        self.platter.lock().refused
+        lock(&self.room.0).refused
     }
 
     /// Flips the bits of `mask` in one durable byte.
@@ -118,12 +130,14 @@ impl MemoryDisk {
 
     /// Replaces the disk with an empty one. No file may be open.
     pub fn erase(&self) {
-        self.platter.lock().contents.clear();
+        self.platter.lock().clear();
+        self.room.count_anew(&self.platter);
     }
 
     /// Puts a file directly on the platter, replacing any existing file.
     pub fn put(&self, path: &Path, bytes: Vec<u8>) {
-        self.platter.lock().contents.insert(path.to_owned(), Arc::new(Mutex::new(bytes)));
+        lock(&self.room.0).name(path).set(bytes.len() as u64);
+        self.platter.lock().insert(path.to_owned(), Arc::new(Mutex::new(bytes)));
     }
 
     fn staged(&self) -> Arc<StagedDisk> {
@@ -139,7 +153,10 @@ impl fmt::Debug for MemoryDisk {
 
 impl Disk for MemoryDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        self.staged().open(path)
+        let staged = self.staged();
+        let file = staged.open(path)?;
+        let extent = lock(&self.room.0).name(path);
+        Ok(Box::new(CountedFile { file, extent, room: Arc::clone(&self.room), staged }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -151,15 +168,15 @@ impl Disk for MemoryDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.staged().rename(from, to)
+        self.staged().rename(from, to).map(|()| lock(&self.room.0).rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.staged().remove(path)
+        self.staged().remove(path).map(|()| lock(&self.room.0).remove(path))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.staged().sync_dir(dir)
+        self.staged().sync_dir(dir).map(|()| _ = lock(&self.room.0).unsynced_removals.remove(dir))
     }
 
     fn is_threaded(&self) -> bool {
@@ -171,24 +188,145 @@ impl Disk for MemoryDisk {
     }
 }
 
+/// The room that the files take, and its limit.
+#[derive(Debug, Default)]
+struct Room(Mutex<Ledger>);
+
+#[derive(Debug, Default)]
+struct Ledger {
+    capacity: Option<u64>,
+    refused: u64,
+    /// The sum of all extents since the last power cut, bytes.
+    used: Arc<AtomicU64>,
+    names: BTreeMap<PathBuf, Arc<Extent>>,
+    /// For each directory, the size of the removed files that a power cut could bring back, bytes.
+    unsynced_removals: BTreeMap<PathBuf, u64>,
+}
+
+/// The room of one file. It is free again when the file has neither a name nor a handle.
+#[derive(Debug)]
+struct Extent {
+    len: AtomicU64,
+    used: Arc<AtomicU64>,
+}
+
+impl Room {
+    /// Forgets all handles, and counts the files that have a durable name.
+    fn count_anew(&self, platter: &Platter) {
+        let mut ledger = lock(&self.0);
+        let Ledger { capacity, refused, .. } = *ledger;
+        *ledger = Ledger { capacity, refused, ..Ledger::default() };
+        for (path, content) in platter.lock().iter().filter(|(path, _)| !is_hidden(path)) {
+            ledger.name(path).set(lock(content).len() as u64);
+        }
+    }
+
+    /// Checks that the files may grow by `more` bytes. If that needs the room of removed files, their
+    /// removal becomes durable first, as ext4 then commits its journal.
+    fn check(&self, more: u64, staged: &StagedDisk) -> io::Result<()> {
+        let mut ledger = lock(&self.0);
+        let Some(capacity) = ledger.capacity.filter(|_| more > 0) else { return Ok(()) };
+        let Some(left) = capacity.checked_sub(ledger.used() + more) else {
+            ledger.refused += 1;
+            return Err(io::ErrorKind::StorageFull.into());
+        };
+        if left < ledger.unsynced_removals.values().sum() {
+            while let Some((dir, _)) = ledger.unsynced_removals.pop_first() {
+                staged.sync_dir(&dir)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Ledger {
+    fn used(&self) -> u64 {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// Returns the extent of the file with this name, which may be new.
+    fn name(&mut self, path: &Path) -> Arc<Extent> {
+        let empty = || Arc::new(Extent { len: AtomicU64::new(0), used: Arc::clone(&self.used) });
+        Arc::clone(self.names.entry(path.to_owned()).or_insert_with(empty))
+    }
+
+    fn rename(&mut self, from: &Path, to: &Path) {
+        if let Some(extent) = self.names.remove(from) {
+            self.remove(to);
+            self.names.insert(to.to_owned(), extent);
+        }
+    }
+
+    fn remove(&mut self, path: &Path) {
+        if let Some((extent, dir)) = self.names.remove(path).zip(path.parent()) {
+            *self.unsynced_removals.entry(dir.to_owned()).or_default() += extent.len();
+        }
+    }
+}
+
+impl Extent {
+    fn len(&self) -> u64 {
+        self.len.load(Ordering::Relaxed)
+    }
+
+    fn set(&self, len: u64) {
+        self.used.fetch_add(len, Ordering::Relaxed);
+        self.used.fetch_sub(self.len.swap(len, Ordering::Relaxed), Ordering::Relaxed);
+    }
+}
+
+impl Drop for Extent {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// An open file that grows only while the disk has room.
+#[derive(Debug)]
+struct CountedFile {
+    file: Box<dyn File>,
+    extent: Arc<Extent>,
+    room: Arc<Room>,
+    staged: Arc<StagedDisk>,
+}
+
+impl CountedFile {
+    /// Makes a change after which the file has `len` bytes.
+    fn resize(&self, len: u64, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        self.room.check(len.saturating_sub(self.extent.len()), &self.staged)?;
+        change().map(|()| self.extent.set(len))
+    }
+}
+
+impl File for CountedFile {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.file.read_at(buffer, offset)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let len = self.extent.len().max(offset + bytes.len() as u64);
+        self.resize(len, || self.file.write_at(bytes, offset))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.resize(len, || self.file.set_len(len))
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+}
+
 /// The durable files. Clones share them. Directories aren't recorded, because every directory counts
 /// as existing.
 #[derive(Clone, Default)]
 struct Platter(Arc<Mutex<Files>>);
 
-#[derive(Default)]
-struct Files {
-    contents: BTreeMap<PathBuf, Content>,
-    capacity: Option<u64>,
-    refused: u64,
-}
-
-impl Files {
-    fn used(&self) -> u64 {
-        self.contents.values().map(|content| lock(content).len() as u64).sum()
-    }
-}
-
+type Files = BTreeMap<PathBuf, Content>;
 type Content = Arc<Mutex<Vec<u8>>>;
 
 impl Platter {
@@ -197,17 +335,7 @@ impl Platter {
     }
 
     fn content(&self, path: &Path) -> io::Result<Content> {
-        self.lock().contents.get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
-    }
-
-    fn check_room(&self, more: usize) -> io::Result<()> {
-        let mut files = self.lock();
-        let Some(capacity) = files.capacity else { return Ok(()) };
-        if files.used() + more as u64 <= capacity {
-            return Ok(());
-        }
-        files.refused += 1;
-        Err(io::ErrorKind::StorageFull.into())
+        self.lock().get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
 
@@ -219,8 +347,8 @@ impl fmt::Debug for Platter {
 
 impl Disk for Platter {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
-        let content = Arc::clone(self.lock().contents.entry(path.to_owned()).or_default());
-        Ok(Box::new(PlatterFile { content, platter: self.clone() }))
+        let content = Arc::clone(self.lock().entry(path.to_owned()).or_default());
+        Ok(Box::new(PlatterFile { content }))
     }
 
     fn create_dir_all(&self, _: &Path) -> io::Result<()> {
@@ -229,18 +357,18 @@ impl Disk for Platter {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
         let files = self.lock();
-        Ok(files.contents.keys().filter(|path| path.parent() == Some(dir)).cloned().collect())
+        Ok(files.keys().filter(|path| path.parent() == Some(dir)).cloned().collect())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut files = self.lock();
-        let content = files.contents.remove(from).ok_or(io::ErrorKind::NotFound)?;
-        files.contents.insert(to.to_owned(), content);
+        let content = files.remove(from).ok_or(io::ErrorKind::NotFound)?;
+        files.insert(to.to_owned(), content);
         Ok(())
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.lock().contents.remove(path).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.lock().remove(path).map(drop).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     fn sync_dir(&self, _: &Path) -> io::Result<()> {
@@ -256,19 +384,6 @@ impl Disk for Platter {
 #[derive(Debug)]
 struct PlatterFile {
     content: Content,
-    platter: Platter,
-}
-
-impl PlatterFile {
-    /// Extends the file to at least `len` bytes if the disk has room.
-    fn grow(&self, len: usize) -> io::Result<()> {
-        let more = len.saturating_sub(lock(&self.content).len());
-        if more > 0 {
-            self.platter.check_room(more)?;
-            lock(&self.content).resize(len, 0);
-        }
-        Ok(())
-    }
 }
 
 impl File for PlatterFile {
@@ -282,8 +397,13 @@ impl File for PlatterFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let start = position(offset)?;
-        self.grow(start + bytes.len())?;
-        lock(&self.content)[start..start + bytes.len()].copy_from_slice(bytes);
+        let mut content = lock(&self.content);
+        if content.len() < start {
+            resize(&mut content, start);
+        }
+        let (over, beyond) = bytes.split_at(bytes.len().min(content.len() - start));
+        content[start..start + over.len()].copy_from_slice(over);
+        content.extend_from_slice(beyond);
         Ok(())
     }
 
@@ -292,9 +412,7 @@ impl File for PlatterFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let len = position(len)?;
-        self.grow(len)?;
-        lock(&self.content).truncate(len);
+        resize(&mut lock(&self.content), position(len)?);
         Ok(())
     }
 
@@ -303,10 +421,63 @@ impl File for PlatterFile {
     }
 }
 
+/// Like `Vec::resize` with zeros, which takes a step for each byte in a build without optimization.
+fn resize(content: &mut Vec<u8>, len: usize) {
+    content.truncate(len);
+    content.extend_from_slice(&vec![0; len - content.len()]);
+}
+
 fn position(offset: u64) -> io::Result<usize> {
     usize::try_from(offset).map_err(|_| io::ErrorKind::FileTooLarge.into())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("nothing panics while it holds this lock")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn disk_with_a_file_of_60_bytes() -> (MemoryDisk, Box<dyn File>) {
+        let disk = MemoryDisk::new(Loss::Lose, 1);
+        disk.set_capacity(Some(100));
+        let file = disk.open(Path::new("/d/a")).unwrap();
+        file.write_at(&[1; 60], 0).unwrap();
+        (disk, file)
+    }
+
+    #[test]
+    fn a_write_takes_room_before_its_sync() {
+        let (disk, file) = disk_with_a_file_of_60_bytes();
+        assert_eq!(file.write_at(&[1; 41], 60).unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert_eq!((disk.free(), disk.refused()), (40, 1));
+        disk.crash(1);
+        drop(file);
+        assert_eq!(disk.free(), 100);
+    }
+
+    #[test]
+    fn a_removed_file_takes_room_until_it_is_closed() {
+        let (disk, file) = disk_with_a_file_of_60_bytes();
+        disk.remove(Path::new("/d/a")).unwrap();
+        assert_eq!(disk.free(), 40);
+        drop(file);
+        assert_eq!(disk.free(), 100);
+    }
+
+    #[test]
+    fn a_file_whose_room_was_used_again_stays_removed() {
+        let (disk, file) = disk_with_a_file_of_60_bytes();
+        file.sync_data().unwrap();
+        disk.sync_dir(Path::new("/d")).unwrap();
+        drop(file);
+        disk.remove(Path::new("/d/a")).unwrap();
+        disk.crash(1);
+        assert_eq!(disk.free(), 40, "its removal wasn't synced");
+        disk.remove(Path::new("/d/a")).unwrap();
+        disk.open(Path::new("/e/b")).unwrap().set_len(60).unwrap();
+        disk.crash(1);
+        assert_eq!(disk.free(), 100);
+    }
 }
