@@ -16,18 +16,24 @@ use raft::{
     log::notices_damage,
 };
 use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
+use tls::ClusterKey;
 use tokio::sync::watch;
 use turmoil::Sim;
 
 use crate::{
     clock::{EPOCH_MS, SimClock},
     datagrams::{SimDatagrams, Weather},
+    departed::Departed,
     host::{Body, Phase, Progress, peer},
     net::{Deliveries, Reach, SimNet},
     recorder::Recorder,
+    resources,
     schedule::{self, Cuts, Fault, HOSTS, Place, Planned, Victim},
     voters::{CHANGES, Order},
+    workload::Rounds,
 };
+
+mod disks;
 
 /// How much time passes between two looks at the hosts.
 const STEP: Duration = Duration::from_millis(1);
@@ -63,10 +69,37 @@ struct Host {
     down_until: Option<Duration>,
     /// It goes down in the first term after this one.
     ambushed_in: Option<u64>,
-    /// Its disk is slow or full until this time.
+    /// Its disk is slow until this time.
     disk_until: Option<Duration>,
+    /// The size of its disk, bytes.
+    disk_bytes: u64,
+    /// Others have taken space on its disk until this time.
+    taken_until: Option<Duration>,
+    /// How many of its writes had lacked room at the last step.
+    refused_writes: u64,
+    /// Whether a fault justifies that its process ends: a sync is to fail, or a write lacked room that others had taken.
+    may_stop: bool,
     /// A bit of its log that was flipped.
     flipped: Option<Flip>,
+}
+
+impl Host {
+    fn new(body: Body, disk_bytes: u64) -> Self {
+        body.disk.set_capacity(Some(disk_bytes));
+        Self {
+            body,
+            dies_at: None,
+            downtime: Duration::ZERO,
+            down_until: None,
+            ambushed_in: None,
+            disk_until: None,
+            disk_bytes,
+            taken_until: None,
+            refused_writes: 0,
+            may_stop: false,
+            flipped: None,
+        }
+    }
 }
 
 /// A byte of a file, and the bits of it that are not what they were.
@@ -130,6 +163,7 @@ pub struct Cluster<'a> {
     lost: Option<(Place, PeerId)>,
     deliveries: Deliveries,
     weather: Weather,
+    departed: Arc<Departed>,
     /// Until when the weather is bad.
     bad_until: Option<Duration>,
     recorder: Recorder,
@@ -160,6 +194,9 @@ impl Cluster<'_> {
         let (deliveries, weather) = (Deliveries::default(), Weather::default());
         let (orders, ordered) = watch::channel(None);
         let is_upgrade_held = Arc::new(AtomicBool::new(true));
+        let key = schedule::is_closed(seed).then(|| Arc::new(ClusterKey::derive(&rng.random())));
+        let (departed, rounds) = (Arc::new(Departed::default()), Arc::new(Rounds::new(seed)));
+        let memory_limit_bytes = resources::memory_limit_bytes(&mut rng);
         let mut hosts = Vec::new();
         for (place, name) in HOSTS.into_iter().take(size).enumerate() {
             let loss = [Loss::Lose, Loss::Keep, Loss::Tear][rng.random_range(0..3)];
@@ -169,14 +206,23 @@ impl Cluster<'_> {
                 timers: schedule::timers(seed),
                 is_upgrade_held: Arc::clone(&is_upgrade_held),
                 name,
-                net: SimNet { place, reach: reach.clone(), deliveries: deliveries.clone() },
+                net: SimNet {
+                    place,
+                    reach: reach.clone(),
+                    deliveries: deliveries.clone(),
+                    recorder: recorder.clone(),
+                },
+                key: key.clone(),
                 datagrams: SimDatagrams { weather: weather.clone(), seed: rng.random() },
                 has_gossip: schedule::has_gossip(seed),
                 disk: Arc::new(MemoryDisk::new(loss, rng.random())),
                 clock: SimClock::new(&mut rng),
                 seed: rng.random(),
                 lives: Arc::new(AtomicU64::new(0)),
-                has_exited: Arc::new(AtomicBool::new(false)),
+                exit: Arc::default(),
+                memory_limit_bytes,
+                departed: Arc::clone(&departed),
+                rounds: Arc::clone(&rounds),
                 is_flipped: Arc::new(AtomicBool::new(false)),
                 handle: Arc::new(Mutex::new(None)),
                 recorder: recorder.clone(),
@@ -186,15 +232,7 @@ impl Cluster<'_> {
             };
             let software = body.clone();
             sim.host(name, move || software.clone().live());
-            hosts.push(Host {
-                body,
-                dies_at: None,
-                downtime: Duration::ZERO,
-                down_until: None,
-                ambushed_in: None,
-                disk_until: None,
-                flipped: None,
-            });
+            hosts.push(Host::new(body, resources::disk_bytes(&mut rng)));
         }
         Self {
             sim,
@@ -213,6 +251,7 @@ impl Cluster<'_> {
             lost: None,
             deliveries,
             weather,
+            departed,
             bad_until: None,
             recorder: recorder.clone(),
             counts: Counts::default(),
@@ -222,15 +261,17 @@ impl Cluster<'_> {
     /// Ends and begins what is due, and lets one tick pass.
     ///
     /// # Errors
-    /// A host's software ended.
+    /// A host's software ended, a server stopped without a reason, or a client saw a promise broken.
     pub fn step(&mut self) -> Result<(), String> {
         for place in 0..self.size() {
-            self.crash_or_start(place);
+            self.crash_or_start(place)?;
         }
         self.apply_cuts();
         self.end_jumps();
         self.crash_leader_if_due();
-        self.sim.step().map(drop).map_err(|error| format!("a host stopped: {error}"))
+        self.sim.step().map_err(|error| format!("a host stopped: {error}"))?;
+        self.hosts.iter_mut().try_for_each(Host::check_room)?;
+        self.recorder.violation().map_or(Ok(()), Err)
     }
 
     /// How many hosts there are.
@@ -247,6 +288,28 @@ impl Cluster<'_> {
     /// How many writes failed because a disk was full.
     pub fn refused_writes(&self) -> u64 {
         self.hosts.iter().map(|host| host.body.disk.refused()).sum()
+    }
+
+    /// How many jobs of the checked history have left the state.
+    pub fn departed(&self) -> u64 {
+        self.departed.count()
+    }
+
+    /// Whether all hosts run, and know the cluster to be closed.
+    pub fn is_closed(&self) -> bool {
+        self.hosts.iter().all(|host| {
+            let handle = host.body.handle.lock().expect("nobody panics with a handle");
+            handle.as_ref().is_some_and(Handle::is_closed)
+        })
+    }
+
+    /// The room that each host's files take, and the size of its disk: `n1=9.5/24.0 MiB`.
+    pub fn disks(&self) -> String {
+        let mib = |bytes: u64| format!("{}.{}", bytes >> 20, (bytes % (1 << 20) * 10) >> 20);
+        let disk = |Host { body, disk_bytes, .. }: &Host| {
+            format!("{}={}/{}", body.name, mib(body.disk.used()), mib(*disk_bytes))
+        };
+        format!("{} MiB", self.hosts.iter().map(disk).collect::<Vec<_>>().join(" "))
     }
 
     /// Whether its hosts gossip.
@@ -338,6 +401,7 @@ impl Cluster<'_> {
         for host in &mut self.hosts {
             host.ambushed_in = None;
             host.disk_until = host.disk_until.map(|_| now);
+            host.taken_until = host.taken_until.map(|_| now);
             host.down_until = host.down_until.map(|until| until.min(now + RESTART));
         }
     }
@@ -406,6 +470,7 @@ impl Cluster<'_> {
                 self.note(&format!("the next sync of {} fails", HOSTS[place]));
                 self.counts.failed_syncs += 1;
                 self.hosts[place].body.disk.fail_sync_after(0);
+                self.hosts[place].may_stop = true;
             }
             Fault::Ambush(distance) => {
                 let place = (hit(Victim::Leader) + distance) % self.size();
@@ -434,13 +499,8 @@ impl Cluster<'_> {
                 self.note(&format!("the disks take {delays:?} ms for {lasts:?}"));
                 self.slow_disks(delays, lasts);
             }
-            Fault::FullDisk(victim) => {
-                let place = hit(victim);
-                self.note(&format!("the disk of {} is full for {lasts:?}", HOSTS[place]));
-                let disk = &self.hosts[place].body.disk;
-                disk.set_capacity(Some(disk.used()));
-                self.hosts[place].disk_until = Some(self.elapsed() + lasts);
-            }
+            Fault::FullDisk(victim, left_bytes) => self.take_space(hit(victim), left_bytes, lasts),
+            Fault::DamagePayloads(victim) => self.damage_payloads(hit(victim)),
             Fault::Flip(place) => self.flip(place, lasts),
             Fault::Change(victim) => {
                 let change = self.owed().or_else(|| {
@@ -518,18 +578,23 @@ impl Cluster<'_> {
         self.sim.crash(HOSTS[place]);
         host.body.disk.crash(seed);
         host.dies_at = None;
-        host.body.has_exited.store(false, Ordering::Relaxed);
+        host.may_stop = false;
+        host.refused_writes = host.body.disk.refused();
+        *host.body.exit.lock().expect("nothing panics in here") = None;
         host.down_until = Some(now + downtime);
     }
 
-    fn crash_or_start(&mut self, place: Place) {
+    fn crash_or_start(&mut self, place: Place) -> Result<(), String> {
         let now = self.elapsed();
         let is_due = |at: Option<Duration>| at.is_some_and(|at| at <= now);
         let host = &mut self.hosts[place];
         if is_due(host.disk_until) {
             host.disk_until = None;
             host.body.disk.set_delay(Duration::ZERO);
-            host.body.disk.set_capacity(None);
+        }
+        if is_due(host.taken_until) {
+            host.taken_until = None;
+            host.body.disk.set_capacity(Some(host.disk_bytes));
         }
         let host = &self.hosts[place];
         let downtime = host.downtime;
@@ -541,7 +606,7 @@ impl Cluster<'_> {
             self.crash(place, AMBUSH);
         } else if is_due(host.dies_at) {
             self.crash(place, downtime);
-        } else if host.dies_at.is_none() && host.body.has_exited.load(Ordering::Relaxed) {
+        } else if host.dies_at.is_none() && host.has_exited()? {
             self.crash(place, RESTART);
             self.mend(place);
         } else if is_due(host.down_until) {
@@ -550,6 +615,7 @@ impl Cluster<'_> {
             self.reach.set_down(place, false);
             self.sim.bounce(HOSTS[place]);
         }
+        Ok(())
     }
 
     /// Whether its voters change.

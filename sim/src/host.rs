@@ -12,26 +12,30 @@ use std::{
 };
 
 use jepsen_like::final_read::{JobLine, ReadEnd};
-use membership::Profile;
+use membership::{Keyring, Profile};
 use quorate::{
     node::{
-        Consistency, Environment, FileSystem, GossipOptions, Handle, Limits, MachineMemory,
-        MemberEnvironment, NoArchive, Node, NodeOptions, OpenError, RaftRuntime,
+        Consistency, Environment, GossipOptions, Handle, Limits, MemberEnvironment, Node,
+        NodeOptions, OpenError, RaftRuntime, TlsNet,
     },
     queue::{self, AttemptEnd, Filter, State},
 };
-use raft::{Bootstrap, Lifeline, Timing, disk::MemoryDisk};
+use raft::{Bootstrap, Lifeline, Net, Timing, disk::MemoryDisk};
+use tls::{ClusterKey, ServerIdentity};
 use tokio::sync::watch;
 
 use crate::{
     clock::SimClock,
+    conditions::{STARTS_FROM_SNAPSHOTS, STARTS_WHILE_FULL},
     datagrams::SimDatagrams,
+    departed::Departed,
     net::SimNet,
     recorder::Recorder,
+    resources::{RESERVE_BYTES, SimMemory, SimSpace},
     schedule::{HOSTS, Place},
     view::job_view,
     voters::{self, Order},
-    workload::{self, Clients, HANDED_ON},
+    workload::{self, Clients, HANDED_ON, Rounds},
 };
 
 /// What is counted of logs that were found to be corrupt.
@@ -51,7 +55,7 @@ const READ_HOLD: Duration = Duration::from_secs(20);
 pub enum Phase {
     /// Work.
     Run,
-    /// Invoke nothing more, but write once: a majority works, and the others do not.
+    /// Invoke nothing more, but purge until the longest payload is taken, and write once: a majority works, and the others do not.
     Core,
     /// Write once more, in the new term.
     Barrier,
@@ -90,20 +94,28 @@ pub struct Body {
     pub name: &'static str,
     /// Its network.
     pub net: SimNet,
+    /// The cluster key, if the cluster is closed.
+    pub key: Option<Arc<ClusterKey>>,
     /// Its gossip's network.
     pub datagrams: SimDatagrams,
     /// Whether it gossips, and has agents.
     pub has_gossip: bool,
     /// Its disk, which outlives it.
     pub disk: Arc<MemoryDisk>,
+    /// The memory limit of its process, bytes.
+    pub memory_limit_bytes: u64,
+    /// Where finished jobs go: the same for all.
+    pub departed: Arc<Departed>,
+    /// What the heavy clients do: the same for all.
+    pub rounds: Arc<Rounds>,
     /// Its clocks.
     pub clock: SimClock,
     /// What its choices follow from.
     pub seed: u64,
     /// How often it was started.
     pub lives: Arc<AtomicU64>,
-    /// Where it says that its process would have ended, because the node could not open or go on.
-    pub has_exited: Arc<AtomicBool>,
+    /// Where it says why its process would have ended, because the node could not open or go on.
+    pub exit: Arc<Mutex<Option<String>>>,
     /// Whether a bit of its log is not what it was.
     pub is_flipped: Arc<AtomicBool>,
     /// Where it shows its node.
@@ -123,21 +135,18 @@ impl Body {
     pub async fn live(mut self) -> turmoil::Result {
         let life = self.lives.fetch_add(1, Ordering::Relaxed);
         let seed = self.seed.wrapping_add(life.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let handle = match self.open(seed).await {
+        let memory = Arc::new(SimMemory::new(self.memory_limit_bytes));
+        let handle = match self.open(seed, Arc::clone(&memory)).await {
             Ok(handle) => handle,
             Err(OpenError::Raft(error @ raft::OpenError::Io { .. })) => {
-                let now = turmoil::sim_elapsed().unwrap_or_default();
-                self.recorder.note(now, &format!("{} does not start: {error}", self.name));
-                self.has_exited.store(true, Ordering::Relaxed);
+                self.end(format!("{} does not start: {error}", self.name));
                 return std::future::pending().await;
             }
             Err(OpenError::Raft(error @ raft::OpenError::Corrupt { .. }))
                 if self.is_flipped.load(Ordering::Relaxed) =>
             {
-                let now = turmoil::sim_elapsed().unwrap_or_default();
-                self.recorder.note(now, &format!("{} does not start: {error}", self.name));
                 self.recorder.count(FLIPS_REFUSED);
-                self.has_exited.store(true, Ordering::Relaxed);
+                self.end(format!("{} does not start: {error}", self.name));
                 return std::future::pending().await;
             }
             // A disk that only lost what was not synced must not look corrupt.
@@ -147,7 +156,8 @@ impl Body {
             return Err("it started from a log that is not what it was".into());
         }
         *self.handle.lock().expect("nobody panics with a handle") = Some(handle.clone());
-        tokio::task::spawn_local(self.clone().exit_on_failure(handle.clone()));
+        tokio::task::spawn_local(self.clone().watch(handle.clone(), memory));
+        self.count_start(&handle);
         let clients = Clients {
             host: self.name,
             life,
@@ -156,13 +166,15 @@ impl Body {
             seed,
             phase: self.phase.clone(),
             board: Arc::default(),
+            rounds: Arc::clone(&self.rounds),
         };
         let (orders, recorder) = (self.orders.clone(), self.recorder.clone());
         tokio::task::spawn_local(voters::obey(self.place, handle.clone(), orders, recorder));
-        clients.run(self.has_gossip.then(|| self.member(seed))).await;
+        clients.run(self.has_gossip.then(|| (self.member(seed), self.keyring()))).await;
+        clients.clean_up().await;
         for phase in [Phase::Core, Phase::Barrier] {
             self.phase.wait_for(|now| *now >= phase).await?;
-            workload::write_once(self.name, life, phase, &handle, &self.recorder).await;
+            clients.write_once(phase).await;
             self.progress.note(phase, self.place);
         }
         self.phase.wait_for(|phase| *phase == Phase::Read).await?;
@@ -173,19 +185,43 @@ impl Body {
 }
 
 impl Body {
-    async fn exit_on_failure(self, handle: Handle) {
-        let failure = handle.failed().await;
-        let now = turmoil::sim_elapsed().unwrap_or_default();
-        self.recorder.note(now, &format!("{} cannot go on: {failure}", self.name));
-        self.has_exited.store(true, Ordering::Relaxed);
+    /// Waits until the node can't go on, or the system would kill its process.
+    async fn watch(self, handle: Handle, memory: Arc<SimMemory>) {
+        let name = self.name;
+        tokio::select! {
+            biased;
+            failure = handle.failed() => self.end(format!("{name} cannot go on: {failure}")),
+            reason = memory.exceeded(&handle) => {
+                self.recorder.violate(format!("{name} is killed: {reason}"));
+            }
+        }
+    }
+
+    /// Ends the process.
+    fn end(&self, reason: String) {
+        self.recorder.note(turmoil::sim_elapsed().unwrap_or_default(), &reason);
+        *self.exit.lock().expect("nothing panics in here") = Some(reason);
+    }
+
+    fn count_start(&self, handle: &Handle) {
+        if handle.glance(|raft, _| raft.snapshot_index > 0) {
+            self.recorder.count(STARTS_FROM_SNAPSHOTS);
+        }
+        if self.rounds.is_full() {
+            self.recorder.count(STARTS_WHILE_FULL);
+        }
     }
 
     /// Reads every job of the state, page by page, and puts them into the history.
     async fn read(&self, handle: &Handle) -> turmoil::Result {
-        let view = handle.read(Consistency::Linearizable, READ_HOLD, all_jobs).await?;
-        let mut checked: Vec<_> =
-            view.value.into_iter().filter(|job| workload::is_checked(&job.queue)).collect();
+        let read = |state: &State| (all_jobs(state), self.departed.buried_in(state));
+        let view = handle.read(Consistency::Linearizable, READ_HOLD, read).await?;
+        let (mut checked, buried) = view.value;
+        let whole = workload::check_jobs(handle, &self.rounds, &checked).await;
+        whole.map_err(|fault| format!("in the final read of {}, {fault}", self.name))?;
+        checked.retain(|job| workload::is_checked(&job.queue));
         handle.fill_payloads(checked.iter_mut().map(|job| &mut job.payload.bytes)).await?;
+        checked.extend(buried?);
         let jobs = checked.len() as u64;
         let attempts = checked.iter().flat_map(|job| &job.attempts);
         let handed_on = attempts.filter(|attempt| attempt.end == Some(AttemptEnd::WorkerDown));
@@ -224,6 +260,21 @@ impl Body {
         }
     }
 
+    /// The key that seals gossip in a closed cluster.
+    fn keyring(&self) -> Option<Keyring> {
+        self.key.as_ref().map(|key| Keyring::new(vec![key.gossip_key(0)]))
+    }
+
+    /// The network between the servers, with TLS in a closed cluster. Its keys and nonces don't come from the seed, but
+    /// nothing depends on them: the simulated network delays each write, whatever its bytes are.
+    fn net(&self, is_closed: &Arc<AtomicBool>) -> Arc<dyn Net> {
+        let net = Arc::new(self.net.clone());
+        let Some(key) = &self.key else { return net };
+        let identity = ServerIdentity::new(std::slice::from_ref(&**key), self.name, &[]);
+        let configs = identity.expect("a host's name is ASCII").for_peers();
+        Arc::new(TlsNet::new(net, configs, Arc::clone(is_closed)))
+    }
+
     fn bootstrap(&self) -> Bootstrap {
         if self.founders.contains(&self.name) {
             Bootstrap::Expect {
@@ -236,7 +287,7 @@ impl Body {
         }
     }
 
-    async fn open(&self, seed: u64) -> Result<Handle, OpenError> {
+    async fn open(&self, seed: u64, memory: Arc<SimMemory>) -> Result<Handle, OpenError> {
         let (timing, lifeline) = self.timers;
         let options = NodeOptions {
             raft: raft::Options {
@@ -254,15 +305,14 @@ impl Body {
                 in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
             },
             limits: Limits::default(),
-            // A simulated disk has no size.
-            disk_reserve_bytes: 0,
-            memory_max_bytes: Some(0),
+            disk_reserve_bytes: RESERVE_BYTES,
+            memory_max_bytes: Some(memory.max_bytes()),
             hold_upgrade: Arc::clone(&self.is_upgrade_held),
-            has_cluster_key: false,
+            has_cluster_key: self.key.is_some(),
             is_closed: Arc::default(),
             gossip: self.has_gossip.then(|| GossipOptions {
                 profile: Profile::Lan,
-                keyring: None,
+                keyring: self.keyring(),
                 seeds: gossip_addresses(),
                 http_address: peer(self.name),
                 labels: BTreeMap::new(),
@@ -270,12 +320,12 @@ impl Body {
         };
         let disk = Arc::clone(&self.disk);
         let environment = Environment {
-            raft: raft::Environment { disk, net: Arc::new(self.net.clone()), seed },
+            raft: raft::Environment { disk, net: self.net(&options.is_closed), seed },
             datagrams: Arc::new(self.datagrams.clone()),
             clock: Arc::new(self.clock.clone()),
-            space: Arc::new(FileSystem),
-            memory: Arc::new(MachineMemory),
-            archive: Arc::new(NoArchive),
+            space: Arc::new(SimSpace(Arc::clone(&self.disk))),
+            memory,
+            archive: Arc::clone(&self.departed) as _,
         };
         Node::open(options, environment, RaftRuntime::Current).await
     }

@@ -8,7 +8,8 @@
 //!
 //! `--seed N` runs one seed and says what held, and the command that replays it. `--seeds N` runs so many
 //! from 1 on, or from `--from M`, each in a process of its own, because some libraries keep counters a
-//! process; `--hours H` goes on until so many simulated hours are full.
+//! process; `--hours H` goes on until so many simulated hours are full. With `--require-conditions`, the seeds
+//! together must meet every condition of `conditions.rs`.
 //! `--seed N --shrink` leaves out of a seed that is violated whatever fault is not needed for that, and
 //! prints what is left of its story.
 //! `--mutants all` plants one bug after the other and shows which seed catches it, and by what.
@@ -18,15 +19,20 @@
 
 mod clock;
 mod cluster;
+mod conditions;
 mod datagrams;
+mod departed;
 mod host;
+mod logs;
 mod mutants;
 mod net;
 mod oracle;
 mod recorder;
+mod resources;
 mod run;
 mod schedule;
 mod seeds;
+mod texts;
 mod view;
 mod voters;
 mod workload;
@@ -65,7 +71,8 @@ const BAD_ARGUMENTS: u8 = 254;
 const HARNESS_ERROR: u8 = 255;
 
 const USAGE: &str = "usage: sim --seed N [--without I,J,…] [--trace FILE] | --seed N --shrink \
-                     | --seeds N [--from M] | --hours H [--from M] | --mutants M2,M5,…|all [--seeds N]";
+                     | (--seeds N | --hours H) [--from M] [--require-conditions] \
+                     | --mutants M2,M5,…|all [--seeds N]";
 
 enum Arguments {
     One(One),
@@ -110,7 +117,8 @@ fn parse(arguments: &[String]) -> Option<Arguments> {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments[..] {
         ["--seeds" | "--hours", much, ref more @ ..] => {
-            let from = match *more {
+            let without_flag = more.strip_suffix(&["--require-conditions"]);
+            let from = match *without_flag.unwrap_or(more) {
                 [] => 1,
                 ["--from", from] => from.parse().ok()?,
                 _ => return None,
@@ -120,7 +128,11 @@ fn parse(arguments: &[String]) -> Option<Arguments> {
                 "--seeds" => Enough::Seeds(much),
                 _ => Enough::Simulated(Duration::from_hours(much)),
             };
-            Some(Arguments::Many(Order { from, enough }))
+            Some(Arguments::Many(Order {
+                from,
+                enough,
+                requires_conditions: without_flag.is_some(),
+            }))
         }
         ["--mutants", names] => {
             Some(Arguments::Mutants { names: mutants::names(names)?, seeds: 20 })

@@ -8,7 +8,7 @@ use crate::{HARNESS_ERROR, VALID, VIOLATED, say, seeds::has_panicked};
 const IS_PLANTED: bool = false;
 
 /// What is planted.
-const MUTANTS: [(&str, &str); 15] = [
+const MUTANTS: [(&str, &str); 18] = [
     ("M2", "the log is not synced"),
     ("M3", "a vote is not written"),
     ("M4", "a read asks nobody whether it is the present"),
@@ -24,6 +24,9 @@ const MUTANTS: [(&str, &str); 15] = [
     ("M19", "an answer confirms a leader since a later request of the same log id"),
     ("M29", "a worker gets the payload of another job"),
     ("M30", "a snapshot is kept before its payloads are synced"),
+    ("M33", "a damaged payload stops the server"),
+    ("M34", "a full cluster refuses only adds"),
+    ("M35", "purged jobs keep their room"),
 ];
 
 /// The names that are asked for; `None` when one is not known.

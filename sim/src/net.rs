@@ -24,10 +24,17 @@ use tokio::{
 };
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::schedule::{Cuts, HOSTS, Place};
+use crate::{
+    conditions::TLS_CONNECTIONS,
+    recorder::Recorder,
+    schedule::{Cuts, HOSTS, Place},
+};
 
 /// How long a refusal is under way.
 const REFUSAL: Duration = Duration::from_millis(1);
+
+/// The first bytes of a TLS handshake.
+const HANDSHAKE: [u8; 3] = [0x16, 3, 1];
 
 /// Who can reach whom.
 #[derive(Debug, Clone, Default)]
@@ -92,6 +99,8 @@ pub struct SimNet {
     pub reach: Reach,
     /// How often bytes came out of a connection, on any host.
     pub deliveries: Deliveries,
+    /// Where it counts the connections with TLS.
+    pub recorder: Recorder,
 }
 
 /// Counts what arrives.
@@ -117,7 +126,7 @@ impl Net for SimNet {
                         ends: (to, self.place),
                         arrival: None,
                     };
-                    Ok(counted(stream, &self.deliveries, Some(answers)))
+                    Ok(counted(stream, &self.deliveries, Some((answers, self.recorder.clone()))))
                 }
             }
         })
@@ -153,9 +162,10 @@ impl Listener for SimListener {
 fn counted(
     stream: TcpStream,
     deliveries: &Deliveries,
-    answers: Option<Answers>,
+    dialled: Option<(Answers, Recorder)>,
 ) -> Box<dyn Connection> {
-    Box::new(Counted { stream, deliveries: Arc::clone(deliveries), answers })
+    let (answers, first_write) = dialled.unzip();
+    Box::new(Counted { stream, deliveries: Arc::clone(deliveries), answers, first_write })
 }
 
 /// What comes back over a connection to whoever dialled it.
@@ -184,6 +194,8 @@ struct Counted {
     deliveries: Deliveries,
     /// `None` where it was accepted.
     answers: Option<Answers>,
+    /// Counts a handshake. `None` where it was accepted, and after the first write.
+    first_write: Option<Recorder>,
 }
 
 impl AsyncRead for Counted {
@@ -210,6 +222,11 @@ impl AsyncWrite for Counted {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        if let Some(recorder) = self.first_write.take()
+            && bytes.starts_with(&HANDSHAKE)
+        {
+            recorder.count(TLS_CONNECTIONS);
+        }
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 

@@ -22,8 +22,6 @@ pub struct Oracle {
     pub agreed: u64,
     /// The newest snapshot of any replica.
     pub snapshot_index: u64,
-    /// How often a replica's state was replaced by a leader's snapshot.
-    pub snapshots_installed: u64,
 }
 
 /// Whether what a host writes is kept.
@@ -45,7 +43,6 @@ struct Last {
     term: u64,
     commit: u64,
     applied: u64,
-    snapshot: u64,
     /// The applied index and its hash that were compared last.
     compared: Option<(u64, u128)>,
     /// The term it showed while its disk worked: it survives a crash. A term beyond it was never on the
@@ -95,10 +92,6 @@ impl Oracle {
                 return Err(format!("the {name} of {host} went back from {before} to {after}"));
             }
         }
-        // Its own snapshot never goes beyond what it had applied.
-        let is_installed = last.applied > 0 && raft.snapshot_index > last.applied;
-        self.snapshots_installed += u64::from(is_installed && raft.snapshot_index > last.snapshot);
-        last.snapshot = raft.snapshot_index;
         (last.term, last.commit, last.applied) = (raft.term, raft.commit_index, raft.applied_index);
         if disk == Disk::Works && raft.failure.is_none() {
             last.stored_term = raft.term;

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt,
     io::{self, Write},
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -20,6 +21,12 @@ use serde_json::Value;
 #[derive(Clone)]
 pub struct Recorder(Arc<Mutex<Inner>>);
 
+impl fmt::Debug for Recorder {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Recorder")
+    }
+}
+
 struct Inner {
     judge: Judge,
     broken: Option<HistoryError>,
@@ -30,6 +37,7 @@ struct Inner {
     untraced: Option<io::Error>,
     completed: [u64; 3],
     others: BTreeMap<&'static str, u64>,
+    violation: Option<String>,
 }
 
 impl Inner {
@@ -114,6 +122,7 @@ impl Recorder {
             untraced: None,
             completed: [0; 3],
             others: BTreeMap::new(),
+            violation: None,
         })))
     }
 
@@ -159,6 +168,16 @@ impl Recorder {
     /// Counts something that no checker looks at.
     pub fn count(&self, what: &'static str) {
         *self.inner().others.entry(what).or_default() += 1;
+    }
+
+    /// Reports a broken promise that no checker looks at. The run ends with the first one.
+    pub fn violate(&self, fault: String) {
+        self.inner().violation.get_or_insert(fault);
+    }
+
+    /// Returns the broken promise that was reported, if any.
+    pub fn violation(&self) -> Option<String> {
+        self.inner().violation.clone()
     }
 
     /// How often that was counted.

@@ -13,7 +13,9 @@ use tokio::sync::watch;
 
 use crate::{
     cluster::Cluster,
+    conditions::{self, CLOSED, LEFT_EARLY},
     host::{FLIPS_REFUSED, Phase, Progress},
+    logs::Logs,
     oracle::{Disk, Oracle},
     recorder::Recorder,
     schedule::{self, HOSTS, Place},
@@ -123,6 +125,7 @@ impl Outcome {
 /// of it, decides what happens.
 pub fn run(seed: u64, without: &BTreeSet<usize>, recorder: &Recorder) -> Outcome {
     let panicked = note_panics();
+    let _logs = tracing::subscriber::set_default(Logs::new(recorder));
     let mut run = Run::new(seed, without, recorder);
     let story = run.story.clone();
     let mut inside = run.play();
@@ -164,6 +167,8 @@ struct Run<'a> {
     story: Vec<(usize, schedule::Planned)>,
     oracle: Oracle,
     upgrade_at: Duration,
+    /// Whether the cluster is founded closed, and so with the newest version of the log.
+    is_closed: bool,
     phase: watch::Sender<Phase>,
     progress: Progress,
     /// What every host that is up does, and in which term.
@@ -182,8 +187,8 @@ impl Run<'_> {
         let cluster = Cluster::new(seed, rng, recorder, &phases, &progress);
         let roles = Roles::default();
         let oracle = Oracle::new((!schedule::has_changes(seed)).then(|| schedule::size(seed)));
-        let upgrade_at = schedule::upgrade_at(seed);
-        Self { cluster, story, oracle, upgrade_at, phase, progress, roles }
+        let (upgrade_at, is_closed) = (schedule::upgrade_at(seed), schedule::is_closed(seed));
+        Self { cluster, story, oracle, upgrade_at, is_closed, phase, progress, roles }
     }
 
     fn play(&mut self) -> Result<(), String> {
@@ -269,7 +274,10 @@ impl Run<'_> {
             if self.cluster.elapsed() > deadline {
                 let missing: Vec<_> = missing.into_iter().map(|place| HOSTS[place]).collect();
                 let (missing, roles) = (missing.join(", "), described(&self.roles));
-                return Err(format!("{phase:?} was not done by {missing} in {limit:?}: {roles}"));
+                let disks = self.cluster.disks();
+                return Err(format!(
+                    "{phase:?} was not done by {missing} in {limit:?}: {roles}, disks {disks}"
+                ));
             }
             self.step()?;
         }
@@ -310,6 +318,7 @@ impl Run<'_> {
             self.cluster.glance(place, line)
         });
         self.cluster.note(&format!("applied {}", applied.collect::<Vec<_>>().join(" ")));
+        self.cluster.note(&format!("disks {}", self.cluster.disks()));
     }
 
     fn coverage(&self, recorder: &Recorder) -> Vec<(&'static str, u64)> {
@@ -333,9 +342,10 @@ impl Run<'_> {
             ("failed syncs", counts.failed_syncs),
             ("hashes agreed", self.oracle.agreed),
             ("snapshot index", self.oracle.snapshot_index),
-            ("snapshots installed", self.oracle.snapshots_installed),
-            (SWITCHES, u64::from(self.cluster.log_version() > 1)),
         ];
+        if !self.is_closed {
+            coverage.push((SWITCHES, u64::from(self.cluster.log_version() > 1)));
+        }
         coverage.extend([
             ("slow disks", counts.slow_disks),
             (REFUSED_WRITES, self.cluster.refused_writes()),
@@ -357,6 +367,11 @@ impl Run<'_> {
             ]);
         }
         coverage.extend(OPERATIONS.map(|what| (what, recorder.counted(what))));
+        coverage.extend(conditions::all().map(|what| match what {
+            CLOSED => (what, u64::from(self.cluster.is_closed())),
+            LEFT_EARLY => (what, self.cluster.departed()),
+            _ => (what, recorder.counted(what)),
+        }));
         coverage
     }
 }

@@ -5,6 +5,8 @@ use std::{collections::BTreeSet, time::Duration};
 use raft::{Lifeline, Timing};
 use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
 
+use crate::resources::RESERVE_BYTES;
+
 /// The names of hosts, by place. A run has the first three, or four, or all five.
 pub const HOSTS: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
@@ -25,6 +27,12 @@ pub fn founders(seed: u64) -> usize {
 /// Whether the voters of a seed change; of four seeds those of one do.
 pub fn has_changes(seed: u64) -> bool {
     seed % 4 == 2
+}
+
+/// Whether a seed's hosts have the cluster key. Of seven seeds two have none: a cluster that is founded closed begins with the
+/// newest version of the log, so only these switch to it.
+pub fn is_closed(seed: u64) -> bool {
+    !matches!(seed % 7, 0 | 4)
 }
 
 /// When the log of a seed's hosts may switch to its newest version: among the faults.
@@ -99,8 +107,11 @@ pub enum Fault {
     /// Every log waits for its disk, each host's so many ms for each write: acknowledgements come in any order, and
     /// the leader's own may be the last. Without this fault a quorum that is counted wrongly (mutant M13) passes many.
     SlowDisks([u64; HOSTS.len()]),
-    /// The disk of one host is full: it must stop, and starts again when there is room.
-    FullDisk(Victim),
+    /// Other programs take the free space on the disk of one host, except for so many bytes. It may stop if a write lacks
+    /// room, and must start again when they give the space back.
+    FullDisk(Victim, u64),
+    /// Bits flip in payloads on the disk of one host. It must go on, and no client may get a wrong payload.
+    DamagePayloads(Victim),
     /// One host crashes, and a bit of what its log had promised to hold is another afterwards: it must refuse to
     /// start, until that is mended.
     Flip(Place),
@@ -168,12 +179,14 @@ pub fn plan(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec
         Fault::SlowDisk(Victim::Host(rng.random_range(0..size)), 50),
         Fault::SlowDisks(std::array::from_fn(|_| rng.random_range(0..60))),
         // Where writes flow, so that one is refused.
-        Fault::FullDisk(Victim::Leader),
+        Fault::FullDisk(Victim::Leader, 0),
         Fault::Flip(rng.random_range(0..size)),
         Fault::Weather,
     ];
     quality.shuffle(rng);
     story.extend(spread(rng, &quality, from, until));
+    let victims = [Victim::Host(rng.random_range(0..size)), Victim::Leader, Victim::Leader];
+    story.extend(spread(rng, &victims.map(Fault::DamagePayloads), from, until));
     if has_changes(seed) {
         story.extend(spread(rng, &CHANGES, from, until));
     }
@@ -223,7 +236,7 @@ fn late_answers(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) ->
 
 fn draw(rng: &mut StdRng, size: usize) -> Fault {
     let host = Victim::Host(rng.random_range(0..size));
-    match rng.random_range(0..28) {
+    match rng.random_range(0..29) {
         0 | 1 => Fault::Crash(Victim::Leader),
         2 | 3 => Fault::Crash(host),
         4 => Fault::CrashAll,
@@ -241,7 +254,7 @@ fn draw(rng: &mut StdRng, size: usize) -> Fault {
         19 | 20 => Fault::Stale(rng.random_range(1..size)),
         21 | 22 => Fault::Weather,
         23 | 24 => Fault::SlowDisk(host, rng.random_range(10..150)),
-        25 => Fault::FullDisk(host),
+        25 | 27 => Fault::FullDisk(host, rng.random_range(0..RESERVE_BYTES)),
         26 => Fault::Flip(rng.random_range(0..size)),
         _ => Fault::Slow,
     }

@@ -15,7 +15,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    HARNESS_ERROR, UNKNOWN, VALID, VIOLATED,
+    HARNESS_ERROR, UNKNOWN, VALID, VIOLATED, conditions,
     run::{RARE, REPLICAS},
     say,
 };
@@ -30,6 +30,8 @@ pub struct Order {
     pub from: u64,
     /// How many.
     pub enough: Enough,
+    /// Whether the verdict is unknown if they haven't met every condition of production together.
+    pub requires_conditions: bool,
 }
 
 /// When no further seed is begun.
@@ -110,7 +112,14 @@ pub fn run(order: Order) -> u8 {
         return HARNESS_ERROR;
     }
     say(&mut io::stdout(), &total.line(order.from, begun.elapsed()));
-    total.code()
+    let unmet = total.missing(conditions::all());
+    if !unmet.is_empty() {
+        say(&mut io::stdout(), &format!("conditions not met: {}", unmet.join(", ")));
+    }
+    match total.code() {
+        VALID if order.requires_conditions && !unmet.is_empty() => UNKNOWN,
+        code => code,
+    }
 }
 
 /// Runs one seed to its end.
@@ -187,9 +196,12 @@ impl Total {
 
     /// What so many runs must have seen together, and have not.
     fn untested(&self) -> Vec<&'static str> {
-        let is_missing =
-            |name: &&str| self.size.coverage.get(*name).is_none_or(|count| *count == 0);
-        RARE.into_iter().filter(is_missing).collect()
+        self.missing(RARE.into_iter())
+    }
+
+    /// Those of these things that no run has seen.
+    fn missing(&self, names: impl Iterator<Item = &'static str>) -> Vec<&'static str> {
+        names.filter(|name| self.size.coverage.get(*name).is_none_or(|count| *count == 0)).collect()
     }
 
     fn code(&self) -> u8 {

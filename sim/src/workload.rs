@@ -1,6 +1,6 @@
 //! What the clients of one host do: producers add, repeat and cancel; workers claim and then finish,
 //! fail, give back, oversleep or vanish, as the workloads of `jepsen-like` have it; an operator (`operate.rs`) gets in the
-//! way of both. Everything is drawn from the host's seed.
+//! way of both, and a heavy client (`heavy.rs`) fills the cluster. Everything is drawn from the host's seed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,9 +10,10 @@ use jepsen_like::{
     history::{Failure, Function},
     workload::{self, Board, Call, Client as _, Habits, Workload},
 };
+use membership::Keyring;
 use quorate::{
     http::command,
-    node::{Consistency, Handle, MemberEnvironment, Unavailable, View},
+    node::{Consistency, Handle, MemberEnvironment, Reason, Unavailable, View},
     queue::{
         Action, Answer, BeatStatus, Cancel, Claimed, Command, Found, Holding, JobId, NewJob, Once,
         Operation, Outcome, QueueName, Rejection, RequestId, State, Token, WorkerId,
@@ -33,9 +34,13 @@ use crate::{
 };
 
 mod agents;
+mod commands;
+mod heavy;
 mod operate;
 
 pub use agents::{DEATHS, HANDED_ON};
+pub use commands::COMMANDS;
+pub use heavy::{Rounds, check_jobs};
 pub use operate::OPERATIONS;
 
 /// What is counted of reads.
@@ -61,9 +66,18 @@ const CONDITIONS_SINCE: u32 = 3;
 
 /// Whether the history knows of a job of this queue. A retry in bulk puts back jobs that nobody names,
 /// and their completions begin anew: S4 and S6 would have to know which, also when the answer is lost.
-/// So it has a queue of its own. (S4 and S6 leave out a job that was put back by its name.)
+/// So it has a queue of its own. (S4 and S6 leave out a job that was put back by its name.) So have the heavy clients.
 pub fn is_checked(queue: &QueueName) -> bool {
-    queue.as_str() != AGAIN
+    queue.as_str() != AGAIN && !heavy::has_queue(queue)
+}
+
+/// The reason why a command has no answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum NoAnswer {
+    /// A voter is short of disk space or memory.
+    Full,
+    /// The rules rejected it, it wasn't applied for another reason, or its outcome is unknown.
+    Other,
 }
 
 /// One client of one host.
@@ -75,6 +89,7 @@ struct Client {
     chance: Chance,
     phase: watch::Receiver<Phase>,
     board: Arc<Board>,
+    rounds: Arc<Rounds>,
     name: String,
     made: u64,
 }
@@ -96,6 +111,8 @@ pub struct Clients {
     pub phase: watch::Receiver<Phase>,
     /// What they tell each other.
     pub board: Arc<Board>,
+    /// What the heavy clients of all hosts tell each other.
+    pub rounds: Arc<Rounds>,
 }
 
 impl Clients {
@@ -108,6 +125,7 @@ impl Clients {
             chance: Chance::of(self.seed.wrapping_mul(37).wrapping_add(number)),
             phase: self.phase.clone(),
             board: Arc::clone(&self.board),
+            rounds: Arc::clone(&self.rounds),
             name: format!("{}.{}.{number}", self.host, self.life),
             made: 0,
         }
@@ -118,13 +136,14 @@ impl Clients {
     }
 
     /// Runs them while the phase is [`Phase::Run`]; where there is gossip, with agents among them.
-    pub async fn run(&self, gossip: Option<MemberEnvironment>) {
+    pub async fn run(&self, gossip: Option<(MemberEnvironment, Option<Keyring>)>) {
         let mut tasks = vec![tokio::task::spawn_local(self.client(0).produce())];
         for number in 1..=WORKERS {
             tasks.push(tokio::task::spawn_local(self.client(number).work()));
         }
         let workers = (1..=WORKERS).map(|number| self.client(number).worker()).collect();
         tasks.push(tokio::task::spawn_local(self.client(WORKERS + 1).operate(workers)));
+        tasks.push(tokio::task::spawn_local(self.client(WORKERS + 2).press()));
         tasks.extend(
             gossip.map(|gossip| tokio::task::spawn_local(agents::run(self.clone(), gossip))),
         );
@@ -132,25 +151,19 @@ impl Clients {
             task.await.expect("a client ends by itself");
         }
     }
-}
 
-/// Adds one job, and repeats that until it is acknowledged: writes flow.
-pub async fn write_once(host: &str, life: u64, phase: Phase, handle: &Handle, recorder: &Recorder) {
-    let (_, phases) = watch::channel(Phase::Read);
-    let mut client = Client {
-        handle: handle.clone(),
-        recorder: recorder.clone(),
-        process: recorder.process(host),
-        rng: StdRng::seed_from_u64(life),
-        chance: Chance::of(life),
-        phase: phases,
-        board: Arc::default(),
-        name: format!("{host}.{life}.{phase:?}"),
-        made: 0,
-    };
-    let add = Call::add(BARRIER, &client.name, json!({"payload": 1}));
-    while !matches!(client.ask(&add).await, Ending::Ok { .. }) {
-        time::sleep(Duration::from_millis(20)).await;
+    /// Purges what the heavy clients have added, until the cluster takes a payload of the greatest length again.
+    pub async fn clean_up(&self) {
+        self.client(WORKERS + 3).clean_up().await;
+    }
+
+    /// Adds one job, and repeats that until it is acknowledged: writes flow.
+    pub async fn write_once(&self, phase: Phase) {
+        let job = format!("{}.{}.{phase:?}", self.host, self.life);
+        let (mut client, add) = (self.client(0), Call::add(BARRIER, &job, json!({"payload": 1})));
+        while !matches!(client.ask(&add).await, Ending::Ok { .. }) {
+            time::sleep(Duration::from_millis(20)).await;
+        }
     }
 }
 
@@ -218,6 +231,12 @@ impl Client {
         name(&self.name, WorkerId::parse)
     }
 
+    /// A name that there has never been.
+    fn fresh_name(&mut self) -> String {
+        self.made += 1;
+        format!("{}.{}", self.name, self.made)
+    }
+
     /// An operation under an id of its own.
     fn operation(&mut self, action: Action) -> Command {
         let request_id = name(&self.fresh(), RequestId::parse);
@@ -228,14 +247,40 @@ impl Client {
     async fn ask(&mut self, call: &Call) -> Ending {
         let mut last = Ending::Info(failure("never_asked", false));
         for _ in 0..=REPEATS {
-            let (handle, sent) = (self.handle.clone(), call.clone());
-            let asked = async move { carried_out(&handle, &sent).await };
-            last = self.process.run(call.f, Asked::of(call), asked).await;
+            let (handle, asked) = (&self.handle, Asked::of(call));
+            last = match call.f {
+                Function::Get => self.process.run(call.f, asked, read(handle, call)).await,
+                Function::Claim => self.process.run(call.f, asked, claim(handle, call)).await,
+                _ => {
+                    let submitted = self.submit(command_of(call));
+                    self.process.run(call.f, asked, async { ending(submitted.await) }).await
+                }
+            };
             if !matches!(last, Ending::Info(_)) {
                 break;
             }
         }
         last
+    }
+
+    /// Like [`Client::ask`], for a command that isn't in the history. Leaves out a command that the log doesn't know yet.
+    async fn answer(&self, command: Command) -> Result<Answer, NoAnswer> {
+        if command.since() > self.handle.log_version().in_force {
+            return Err(NoAnswer::Other);
+        }
+        for _ in 0..=REPEATS {
+            match self.submit(command.clone()).await {
+                Ok(Ok(Outcome { result, .. })) => return result.map_err(|_| NoAnswer::Other),
+                Ok(Err(Unavailable::NotApplied(Reason::DiskFull | Reason::MemoryFull))) => {
+                    return Err(NoAnswer::Full);
+                }
+                Ok(Err(Unavailable::NotApplied(_))) => break,
+                Ok(Err(Unavailable::OutcomeUnknown)) | Err(_) => {
+                    time::sleep(Duration::from_millis(50)).await;
+                }
+            }
+        }
+        Err(NoAnswer::Other)
     }
 }
 
@@ -253,8 +298,7 @@ impl workload::Client for Client {
     }
 
     fn fresh(&mut self) -> String {
-        self.made += 1;
-        format!("{}.{}", self.name, self.made)
+        self.fresh_name()
     }
 
     fn prefix(&self) -> &'static str {
@@ -283,24 +327,13 @@ impl workload::Client for Client {
     }
 }
 
-/// One try: the body is read as HTTP reads it.
-async fn carried_out(handle: &Handle, call: &Call) -> Ending {
-    match call.f {
-        Function::Get => read(handle, call).await,
-        Function::Claim => {
-            let request = ClaimRequest::parse(ClaimKind::One, &body(call), None);
-            let mut request = request.expect(VALID);
-            let wait = Duration::from_millis(request.wait_ms.unwrap_or_default());
-            let request_id = request.request_id.take().expect(VALID);
-            let claim = command::claim(request, ClaimKind::One, request_id);
-            ending(time::timeout(PATIENCE, handle.claim_named(claim, wait, HOLD)).await)
-        }
-        _ => {
-            let submitted = handle.submit(vec![command_of(call)], HOLD);
-            let answer = time::timeout(PATIENCE, submitted).await;
-            ending(answer.map(|answer| answer.map(single)))
-        }
-    }
+/// Tries a claim once: the body is read as HTTP reads it.
+async fn claim(handle: &Handle, call: &Call) -> Ending {
+    let mut request = ClaimRequest::parse(ClaimKind::One, &body(call), None).expect(VALID);
+    let wait = Duration::from_millis(request.wait_ms.unwrap_or_default());
+    let request_id = request.request_id.take().expect(VALID);
+    let claim = command::claim(request, ClaimKind::One, request_id);
+    ending(time::timeout(PATIENCE, handle.claim_named(claim, wait, HOLD)).await)
 }
 
 /// Reads a job. A read that finds none, or that nobody answers, saw nothing.
@@ -372,12 +405,8 @@ fn new_job(queue: &str, id: JobId) -> NewJob {
     NewJob { queue: name(queue, QueueName::parse), ..NewJob::plain(id) }
 }
 
-fn single(mut outcomes: Vec<Outcome>) -> Outcome {
-    outcomes.pop().expect("one command has one outcome")
-}
-
 /// As `jepsen_like::classify`, for a call in the same process.
-fn ending(answer: Result<Result<Outcome, Unavailable>, time::error::Elapsed>) -> Ending {
+fn ending(answer: commands::Answered) -> Ending {
     match answer {
         Err(_) => Ending::Info(failure("timeout", true)),
         Ok(Err(Unavailable::OutcomeUnknown)) => Ending::Info(failure("outcome_unknown", true)),

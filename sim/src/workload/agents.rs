@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use membership::Profile;
+use membership::{Keyring, Profile};
 use quorate::node::{Gossip, MemberEnvironment, MemberOptions};
 use rand::RngExt;
 use tokio::{sync::watch, time};
@@ -30,7 +30,7 @@ const LEASE: Duration = Duration::from_mins(5);
 const SESSION: u64 = 1;
 
 /// One agent after the other, each under a name of its own, while the phase is [`Phase::Run`].
-pub async fn run(clients: Clients, environment: MemberEnvironment) {
+pub async fn run(clients: Clients, (environment, keyring): (MemberEnvironment, Option<Keyring>)) {
     for number in 0.. {
         let client = clients.client((FIRST + number).into());
         let (mut rng, mut phase) = (clients.rng((FIRST + number).into()), client.phase.clone());
@@ -41,7 +41,7 @@ pub async fn run(clients: Clients, environment: MemberEnvironment) {
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
             advertise: format!("{}:{port}", clients.host),
             profile: Profile::Lan,
-            keyring: None,
+            keyring: keyring.clone(),
             seeds: gossip_addresses(),
         };
         let environment =

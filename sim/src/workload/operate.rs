@@ -3,18 +3,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use quorate::{
-    node::Unavailable,
-    queue::{
-        Action, Add, Answer, Claim, Claimed, Command, Complete, Fail, Holding, JobId, JobState,
-        Once, Outcome, Patch, QueueName, RequestId, Retry, RetryJobs, SetPlacement, SetQueue,
-        WorkerId,
-    },
+use quorate::queue::{
+    Action, Add, Answer, Claim, Claimed, Command, Complete, Fail, Holding, JobId, JobState, Once,
+    Patch, QueueName, RequestId, Retry, RetryJobs, SetPlacement, SetQueue, WorkerId,
 };
 use rand::RngExt;
 use tokio::time;
 
-use super::{AGAIN, Client, HOLD, PATIENCE, REPEATS, Workload, name, new_job, single};
+use super::{AGAIN, Client, HOLD, PATIENCE, Workload, name, new_job};
 
 /// What is counted of operators.
 pub const OPERATIONS: [&str; 6] =
@@ -105,9 +101,9 @@ impl Client {
             let job = name(&format!("{}.again.{}", self.name, self.made), JobId::parse);
             jobs.push(new_job(AGAIN, job));
         }
-        self.carry_out(Command::Add(Add { jobs })).await;
+        _ = self.answer(Command::Add(Add { jobs })).await;
         self.made += 1;
-        let claim = Command::Claim(Claim {
+        let claim = Claim {
             worker: self.worker(),
             session: None,
             queues: vec![queue.clone()],
@@ -116,8 +112,11 @@ impl Client {
             lease_ms: Some(500),
             request_id: name(&format!("again{}", self.made), RequestId::parse),
             labels: BTreeMap::new(),
-        });
-        if let Some(Answer::Claimed(jobs)) = self.carry_out(claim).await {
+        };
+        let claimed = self.handle.claim_named(claim, Duration::ZERO, HOLD);
+        if let Ok(Ok(outcome)) = time::timeout(PATIENCE, claimed).await
+            && let Ok(Answer::Claimed(jobs)) = outcome.result
+        {
             for job in jobs {
                 let Claimed::Granted(grant) = job else { continue };
                 let holding = Holding { job: grant.job, token: grant.token };
@@ -126,7 +125,7 @@ impl Client {
                 } else {
                     Command::Fail(Fail { holding, error: None, retry: Retry::Never })
                 };
-                self.carry_out(settle).await;
+                _ = self.answer(settle).await;
             }
         }
         let state =
@@ -139,31 +138,16 @@ impl Client {
     /// whoever leads by then.
     async fn act(&mut self, what: &'static str, action: Action) {
         let command = self.operation(action);
-        let Some(answer) = self.carry_out(command.clone()).await else { return };
+        let Ok(answer) = self.answer(command.clone()).await else { return };
         self.recorder.count(what);
         if self.rng.random_range(0..3) > 0 {
             return;
         }
         self.pause(1, 1_500).await;
-        if let Some(repeated) = self.carry_out(command).await {
+        if let Ok(repeated) = self.answer(command).await {
             assert_eq!(repeated, as_duplicate(answer), "{what} is not safe to repeat");
             self.recorder.count("repeats");
         }
-    }
-
-    /// Asks, and asks again while the outcome is unknown. `None`: it is still, or nothing was done.
-    async fn carry_out(&mut self, command: Command) -> Option<Answer> {
-        for _ in 0..=REPEATS {
-            let asked = self.handle.submit(vec![command.clone()], HOLD);
-            match time::timeout(PATIENCE, asked).await.map(|answer| answer.map(single)) {
-                Ok(Ok(Outcome { result, .. })) => return result.ok(),
-                Ok(Err(Unavailable::NotApplied(_))) => return None,
-                Ok(Err(Unavailable::OutcomeUnknown)) | Err(_) => {
-                    time::sleep(Duration::from_millis(50)).await;
-                }
-            }
-        }
-        None
     }
 }
 

@@ -1,0 +1,74 @@
+//! The faults of full disks and damaged payloads, and the verdict on servers that stop by themselves (guarantees, S18).
+
+use std::{path::PathBuf, sync::atomic::Ordering, time::Duration};
+
+use raft::disk::Disk as _;
+use rand::RngExt;
+
+use super::{Cluster, Host};
+use crate::{
+    conditions::PAYLOADS_DAMAGED,
+    schedule::{HOSTS, Place},
+    texts,
+};
+
+impl Cluster<'_> {
+    /// Lets other programs take the free space of a host's disk for a while, except for `left_bytes`.
+    pub(super) fn take_space(&mut self, place: Place, left_bytes: u64, lasts: Duration) {
+        self.note(&format!("others leave {} {left_bytes} bytes for {lasts:?}", HOSTS[place]));
+        let until = self.elapsed() + lasts;
+        let host = &mut self.hosts[place];
+        let capacity = host.disk_bytes.min(host.body.disk.used() + left_bytes);
+        host.body.disk.set_capacity(Some(capacity));
+        host.taken_until = Some(until);
+        host.body.rounds.on_space_taken(until);
+    }
+
+    /// Flips a bit in about half of the payloads that may be damaged on this host, whether it runs or not.
+    pub(super) fn damage_payloads(&mut self, place: Place) {
+        let (disk, hosts) = (&self.hosts[place].body.disk, self.hosts.len());
+        let directory = PathBuf::from("/").join(HOSTS[place]).join("payloads");
+        let mut damaged = 0;
+        for file in disk.list(&directory).unwrap_or_default() {
+            let content = disk.durable(&file).unwrap_or_default();
+            for text in texts::damageable(&content, place, hosts) {
+                let (offset, bit) = (self.rng.random_range(text), self.rng.random_range(0..8));
+                if self.rng.random() && disk.flip(&file, offset as u64, 1 << bit).is_ok() {
+                    self.recorder.count(PAYLOADS_DAMAGED);
+                    damaged += 1;
+                }
+            }
+        }
+        self.note(&format!("{damaged} payloads of {} are damaged", HOSTS[place]));
+    }
+}
+
+impl Host {
+    /// Checks that no write has lacked room since the last call, unless others had taken it.
+    pub(super) fn check_room(&mut self) -> Result<(), String> {
+        let refused = self.body.disk.refused();
+        if std::mem::replace(&mut self.refused_writes, refused) == refused {
+            return Ok(());
+        }
+        if self.taken_until.is_some() {
+            self.may_stop = true;
+            return Ok(());
+        }
+        let (name, used, size) = (self.body.name, self.body.disk.used(), self.disk_bytes);
+        Err(format!("a write of {name} lacked room: its own files take {used} of {size} bytes"))
+    }
+
+    /// Returns whether the host's process has ended by itself.
+    ///
+    /// # Errors
+    /// No fault justifies that.
+    pub(super) fn has_exited(&self) -> Result<bool, String> {
+        let exit = self.body.exit.lock().expect("nothing panics in here");
+        let Some(reason) = &*exit else { return Ok(false) };
+        if self.may_stop || self.body.is_flipped.load(Ordering::Relaxed) {
+            Ok(true)
+        } else {
+            Err(format!("no fault justifies that {reason}"))
+        }
+    }
+}

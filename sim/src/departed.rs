@@ -1,0 +1,71 @@
+//! Finished jobs that left the state early, because a voter was short of memory or disk space.
+//!
+//! All hosts share this archive, so it has every such job, also for a host that got only the tombstone in a snapshot. The
+//! final read takes a job from here only if the host has a tombstone that agrees with it. So the checkers still see every
+//! job with its attempts, and a job that is lost is missing.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard},
+};
+
+use quorate::{
+    node::{Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, NoArchive},
+    queue::{Found, JobId, JobView, State},
+};
+
+use crate::workload::is_checked;
+
+/// The jobs of the checked history that have left the state.
+#[derive(Debug, Default)]
+pub struct Departed(Mutex<BTreeMap<JobId, JobView>>);
+
+impl Departed {
+    /// Returns how many jobs have left.
+    pub fn count(&self) -> u64 {
+        self.jobs().len() as u64
+    }
+
+    /// Returns the jobs that have a tombstone in this state, as they were when they left. Long payloads are gone.
+    ///
+    /// # Errors
+    /// A tombstone contradicts its job.
+    pub fn buried_in(&self, state: &State) -> Result<Vec<JobView>, String> {
+        let mut buried = Vec::new();
+        for (id, job) in self.jobs().iter() {
+            let Some(Found::Tombstone(tombstone)) = state.job(id) else { continue };
+            let token = job.attempts.last().map(|attempt| attempt.token);
+            let has_other_result = tombstone.result.is_some() && tombstone.result != job.result;
+            if (tombstone.state, tombstone.token) != (job.state, token) || has_other_result {
+                return Err(format!("{tombstone:?} isn't the tombstone of {job:?}"));
+            }
+            buried.push(job.clone());
+        }
+        Ok(buried)
+    }
+
+    fn jobs(&self) -> MutexGuard<'_, BTreeMap<JobId, JobView>> {
+        self.0.lock().expect("nothing panics in here")
+    }
+}
+
+/// Nodes can't read it, because they would do so on a thread.
+impl Archive for Departed {
+    fn offer(&self, departed: Vec<DepartedJob>) {
+        let jobs = departed.iter().map(|departed| departed.job.view());
+        let checked = jobs.filter(|job| is_checked(&job.queue));
+        self.jobs().extend(checked.map(|job| (job.id.clone(), job)));
+    }
+
+    fn find(&self, id: &JobId) -> Result<Option<JobView>, ArchiveUnavailable> {
+        NoArchive.find(id)
+    }
+
+    fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveUnavailable> {
+        NoArchive.history(wanted)
+    }
+
+    fn status(&self) -> ArchiveStatus {
+        NoArchive.status()
+    }
+}

@@ -1,0 +1,158 @@
+//! Submits the commands of all clients. Counts their kinds and their refusals, and checks that a full cluster never refuses
+//! what frees it, unless others have filled a disk.
+
+use std::sync::Arc;
+
+use quorate::{
+    node::{Reason, Unavailable},
+    queue::{Action, BulkAction, Command, Complete, Outcome},
+};
+use tokio::time::{self, error::Elapsed};
+
+use super::{Client, HOLD, PATIENCE};
+use crate::conditions::{DISK_FULL, MEMORY_FULL};
+
+/// The longest result that a full cluster must take, bytes.
+pub(super) const SHORT_RESULT_BYTES: usize = 256;
+
+/// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
+pub const COMMANDS: [&str; 34] = [
+    "`add`",
+    "`add` with conditions",
+    "`start`",
+    "`heartbeat`",
+    "`complete`",
+    "`complete` with `then`",
+    "`complete` with conditions",
+    "`fail`",
+    "`release`",
+    "`cancel`",
+    "`retry`",
+    "`retry` of a queue",
+    "`set-queue`",
+    "`set-queue` with placement",
+    "`pause`",
+    "`purge`",
+    "`delete-queue`",
+    "`drain`",
+    "`discard`",
+    "`discard` of a queue",
+    "`dead-letters`",
+    "`change`",
+    "`retry` in bulk",
+    "`cancel` in bulk",
+    "`discard` in bulk",
+    "`change` in bulk",
+    "`schedule set`",
+    "`schedule pause`",
+    "`schedule delete`",
+    "`schedule run`",
+    "`token create`",
+    "`token revoke`",
+    "`close`",
+    "audit records",
+];
+
+/// The answer to one attempt.
+pub(super) type Answered = Result<Result<Outcome, Unavailable>, Elapsed>;
+
+impl Client {
+    /// Returns a future that submits a command once.
+    pub(super) fn submit(&self, command: Command) -> impl Future<Output = Answered> + use<> {
+        let (handle, recorder) = (self.handle.clone(), self.recorder.clone());
+        let rounds = Arc::clone(&self.rounds);
+        async move {
+            let (kind, must_pass) = (kind(&command), must_pass(&command));
+            let answer = time::timeout(PATIENCE, handle.submit(vec![command], HOLD)).await?;
+            let answer = answer.map(|mut all| all.pop().expect("one command has one outcome"));
+            match &answer {
+                Ok(Outcome { result: Ok(_), .. }) => recorder.count(kind),
+                Err(Unavailable::NotApplied(reason @ (Reason::DiskFull | Reason::MemoryFull))) => {
+                    recorder.count(if *reason == Reason::DiskFull {
+                        DISK_FULL
+                    } else {
+                        MEMORY_FULL
+                    });
+                    if must_pass && !(*reason == Reason::DiskFull && rounds.is_crowded()) {
+                        recorder.violate(format!("{kind} must always pass, but {reason}"));
+                    }
+                }
+                Ok(_) | Err(_) => {}
+            }
+            Ok(answer)
+        }
+    }
+}
+
+/// Whether a cluster that is short of disk space or memory must still take this command.
+fn must_pass(command: &Command) -> bool {
+    match command {
+        Command::Complete(Complete { result, then, .. }) => {
+            then.is_empty() && result.as_ref().is_none_or(|it| it.len() <= SHORT_RESULT_BYTES)
+        }
+        Command::Heartbeat(_) | Command::Fail(_) | Command::Release(_) | Command::Cancel(_) => true,
+        Command::Operate(operation) => match &operation.action {
+            Action::PurgeQueue(_)
+            | Action::DiscardJob(_)
+            | Action::DiscardJobs(_)
+            | Action::DeleteSchedule(_) => true,
+            Action::OnJobs(on) => matches!(on.action, BulkAction::Cancel | BulkAction::Discard),
+            _ => false,
+        },
+        _ => false,
+    }
+}
+
+/// Names the kind of a command. A new command doesn't compile until it has a name here, and then needs a client.
+fn kind(command: &Command) -> &'static str {
+    match command {
+        Command::Add(_) => "`add`",
+        Command::AddWith(_) => "`add` with conditions",
+        Command::Start(_) => "`start`",
+        Command::Heartbeat(_) => "`heartbeat`",
+        Command::Complete(complete) if complete.then.is_empty() => "`complete`",
+        Command::Complete(_) => "`complete` with `then`",
+        Command::CompleteWith(_) => "`complete` with conditions",
+        Command::Fail(_) => "`fail`",
+        Command::Release(_) => "`release`",
+        Command::Cancel(_) => "`cancel`",
+        Command::Operate(operation) => kind_of_action(&operation.action),
+        Command::Claim(_) | Command::ClaimWith(_) => unreachable!("claims go another way"),
+        Command::WorkerDown(_)
+        | Command::Switch(_)
+        | Command::TakeOver(_)
+        | Command::Fire(_)
+        | Command::MakeRoom(_) => unreachable!("only leaders propose it"),
+    }
+}
+
+fn kind_of_action(action: &Action) -> &'static str {
+    match action {
+        Action::RetryJob(_) => "`retry`",
+        Action::RetryJobs(_) => "`retry` of a queue",
+        Action::SetQueue(_) => "`set-queue`",
+        Action::PlaceQueue { .. } => "`set-queue` with placement",
+        Action::PauseQueue { .. } => "`pause`",
+        Action::PurgeQueue(_) => "`purge`",
+        Action::DeleteQueue(_) => "`delete-queue`",
+        Action::DrainWorker { .. } => "`drain`",
+        Action::DiscardJob(_) => "`discard`",
+        Action::DiscardJobs(_) => "`discard` of a queue",
+        Action::BoundDeadLetters(_) => "`dead-letters`",
+        Action::ChangeJob(_) => "`change`",
+        Action::OnJobs(on) => match on.action {
+            BulkAction::Retry => "`retry` in bulk",
+            BulkAction::Cancel => "`cancel` in bulk",
+            BulkAction::Discard => "`discard` in bulk",
+            BulkAction::Change(_) => "`change` in bulk",
+        },
+        Action::SetSchedule(_) => "`schedule set`",
+        Action::PauseSchedule { .. } => "`schedule pause`",
+        Action::DeleteSchedule(_) => "`schedule delete`",
+        Action::RunSchedule { .. } => "`schedule run`",
+        Action::CreateToken(_) => "`token create`",
+        Action::RevokeToken(_) => "`token revoke`",
+        Action::CloseCluster { .. } => "`close`",
+        Action::Audit(_) | Action::NoteTokenUse { .. } => "audit records",
+    }
+}

@@ -1,0 +1,120 @@
+//! The heavy client as a worker: progress, results, errors and jobs that follow.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use quorate::{
+    queue::{
+        Answer, Beat, Claim, Claimed, Command, Complete, CompleteWith, Conditions, Fail, Heartbeat,
+        Holding, Outcome, QueueName, Release, RequestId, Retry,
+    },
+    wire::{ERROR_BYTES_MAX, RESULT_BYTES_MAX},
+};
+use rand::RngExt;
+use tokio::time;
+
+use super::{FILLED, KEPT, Texts};
+use crate::{
+    conditions::{
+        LONGEST_ERRORS, LONGEST_PROGRESS, LONGEST_RESULTS, RESULTS_SHORTENED, RESULTS_WHILE_FULL,
+    },
+    texts::text,
+    workload::{Client, HOLD, NoAnswer, PATIENCE, commands::SHORT_RESULT_BYTES, name},
+};
+
+/// The length of a lease, ms.
+const LEASE_MS: u64 = 3_000;
+
+impl Client {
+    /// Claims a few jobs, and ends each in one way or another.
+    pub(super) async fn work_on_jobs(&mut self, texts: Texts) {
+        for holding in self.claim_from(&FILLED, 3).await {
+            if self.rng.random_range(0..3) == 0 {
+                self.report_progress(holding.clone(), texts).await;
+            }
+            match self.rng.random_range(0..8) {
+                0..=2 => self.complete(holding, texts, 0).await,
+                3..=5 => self.complete(holding, texts, 2).await,
+                _ => self.fail(holding, texts).await,
+            }
+        }
+    }
+
+    /// Claims jobs that nobody may end, and gives them back.
+    pub(super) async fn borrow_kept_jobs(&mut self) {
+        for holding in self.claim_from(&[KEPT], 4).await {
+            // With the delay, the next claim gets other jobs.
+            _ = self.answer(Command::Release(Release { holding, delay_ms: 10_000 })).await;
+        }
+    }
+
+    async fn claim_from(&mut self, queues: &[&str], max: u32) -> Vec<Holding> {
+        let claim = Claim {
+            worker: self.worker(),
+            session: None,
+            queues: queues.iter().map(|queue| name(queue, QueueName::parse)).collect(),
+            work_types: Vec::new(),
+            max,
+            lease_ms: Some(LEASE_MS),
+            request_id: name(&self.fresh_name(), RequestId::parse),
+            labels: BTreeMap::new(),
+        };
+        let claimed = time::timeout(PATIENCE, self.handle.claim(claim, Duration::ZERO, HOLD)).await;
+        let Ok(Ok(Outcome { result: Ok(Answer::Claimed(jobs)), .. })) = claimed else {
+            return Vec::new();
+        };
+        let held = jobs.into_iter().filter_map(|job| {
+            let Claimed::Granted(grant) = job else { return None };
+            self.check_payload(&grant.job, &grant.queue, &grant.payload);
+            Some(Holding { job: grant.job, token: grant.token })
+        });
+        held.collect()
+    }
+
+    async fn report_progress(&mut self, holding: Holding, texts: Texts) {
+        let len = self.length(texts, RESULT_BYTES_MAX);
+        let beat = Beat { holding, lease_ms: None, progress: Some(text("progress", len)) };
+        let heartbeat = Command::Heartbeat(Heartbeat { worker: None, items: vec![beat] });
+        if self.answer(heartbeat).await.is_ok() && len == RESULT_BYTES_MAX {
+            self.recorder.count(LONGEST_PROGRESS);
+        }
+    }
+
+    /// Completes a job, with this many jobs to follow. If the cluster is too full for that, completes it with a short result.
+    async fn complete(&mut self, holding: Holding, texts: Texts, following: usize) {
+        let len = self.length(if following == 0 { texts } else { Texts::Mixed }, RESULT_BYTES_MAX);
+        let then = (0..following).map(|_| self.job(texts)).collect();
+        let complete =
+            Complete { holding: holding.clone(), result: Some(text("result", len)), then };
+        let command = if following > 0 && self.has_conditions() && self.rng.random() {
+            let conditions = vec![Conditions { run_max_ms: Some(60_000), ..Conditions::default() }];
+            Command::CompleteWith(Box::new(CompleteWith { complete, conditions }))
+        } else {
+            Command::Complete(complete)
+        };
+        let mut answer = self.answer(command).await;
+        if answer == Err(NoAnswer::Full) {
+            let result = Some(text("result", SHORT_RESULT_BYTES));
+            let short = Complete { holding, result, then: Vec::new() };
+            answer = self.answer(Command::Complete(short)).await;
+            if answer.is_ok() {
+                self.recorder.count(RESULTS_SHORTENED);
+            }
+        } else if answer.is_ok() && len == RESULT_BYTES_MAX {
+            self.recorder.count(LONGEST_RESULTS);
+        }
+        if answer.is_ok() && self.rounds.is_full() {
+            self.recorder.count(RESULTS_WHILE_FULL);
+        }
+    }
+
+    async fn fail(&mut self, holding: Holding, texts: Texts) {
+        let len = self.length(texts, ERROR_BYTES_MAX);
+        let retry = if self.rng.random() { Retry::Never } else { Retry::After(100) };
+        // Characters of two bytes, after one of one byte: a cut at an even length would split one.
+        let error = format!("e{}{}", "é".repeat((len - 1) / 2), "e".repeat((len - 1) % 2));
+        let fail = Fail { holding, error: Some(Arc::from(error)), retry };
+        if self.answer(Command::Fail(fail)).await.is_ok() && len == ERROR_BYTES_MAX {
+            self.recorder.count(LONGEST_ERRORS);
+        }
+    }
+}
