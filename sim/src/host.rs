@@ -20,7 +20,10 @@ use quorate::{
     },
     queue::{self, AttemptEnd, Filter, State},
 };
-use raft::{Bootstrap, Lifeline, Net, Timing, disk::MemoryDisk};
+use raft::{
+    Bootstrap, Lifeline, Net, Timing,
+    disk::{Disk as _, MemoryDisk},
+};
 use tls::{ClusterKey, ServerIdentity};
 use tokio::sync::watch;
 
@@ -136,6 +139,7 @@ impl Body {
         let life = self.lives.fetch_add(1, Ordering::Relaxed);
         let seed = self.seed.wrapping_add(life.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let memory = Arc::new(SimMemory::new(self.memory_limit_bytes));
+        let has_snapshot = self.has_snapshot();
         let handle = match self.open(seed, Arc::clone(&memory)).await {
             Ok(handle) => handle,
             Err(OpenError::Raft(error @ raft::OpenError::Io { .. })) => {
@@ -157,7 +161,7 @@ impl Body {
         }
         *self.handle.lock().expect("nobody panics with a handle") = Some(handle.clone());
         tokio::task::spawn_local(self.clone().watch(handle.clone(), memory));
-        self.count_start(&handle);
+        self.count_start(has_snapshot);
         let clients = Clients {
             host: self.name,
             life,
@@ -203,8 +207,14 @@ impl Body {
         *self.exit.lock().expect("nothing panics in here") = Some(reason);
     }
 
-    fn count_start(&self, handle: &Handle) {
-        if handle.glance(|raft, _| raft.snapshot_index > 0) {
+    fn has_snapshot(&self) -> bool {
+        let directory = PathBuf::from("/").join(self.name).join("snapshots");
+        let files = self.disk.list(&directory).unwrap_or_default();
+        files.iter().any(|file| file.extension().is_some_and(|end| end == "snapshot"))
+    }
+
+    fn count_start(&self, has_snapshot: bool) {
+        if has_snapshot {
             self.recorder.count(STARTS_FROM_SNAPSHOTS);
         }
         if self.rounds.is_full() {
