@@ -163,7 +163,8 @@ impl Client {
         let Ok(mut jobs) = self.handle.read(Consistency::Stale, HOLD, list).await else { return };
         let payloads = jobs.value.iter_mut().map(|job| &mut job.payload.bytes);
         if self.handle.fill_payloads(payloads).await.is_ok() {
-            for job in jobs.value {
+            // A host that is cut off leaves a damaged payload out. The final read must have them all.
+            for job in jobs.value.iter().filter(|job| job.payload.bytes.here().is_some()) {
                 self.check_payload(&job.id, &job.queue, &job.payload);
             }
         }
