@@ -274,8 +274,8 @@ impl NetSnapshot<TypeConfig> for Client {
                     if !mem::replace(has_failed_export, true) {
                         tracing::warn!(peer = target.label, %error, "cannot send the state to another server; trying again");
                     }
-                    if !matches!(error, SendError::Disk(error) if error.kind() != ErrorKind::InvalidData)
-                    {
+                    // `Other` is the machine's own reason. No error of the operating system has that kind.
+                    if !matches!(error, SendError::Disk(it) if it.kind() == ErrorKind::Other) {
                         machine.mend_snapshot(file).await;
                     }
                     sleep(EXPORT_PAUSE).await;

@@ -148,6 +148,9 @@ impl SnapshotIntake {
         // treat that as a failed disk. The snapshot becomes the newest only when openraft installs
         // it, because an old leader's snapshot must not replace a newer one.
         let snapshot = self.blocking.run(move || incoming.finish()).await?;
+        if !self.machine.can_install(snapshot.len) {
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
+        }
         let snapshot = Snapshot { meta, snapshot };
         let installed = self.raft.install_full_snapshot(vote.into(), snapshot).await;
         let response = installed.map_err(|fatal| io::Error::other(fatal.to_string()))?;

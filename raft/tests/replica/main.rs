@@ -14,6 +14,7 @@ mod late;
 mod late_answers;
 mod lifelines;
 mod names;
+mod offers;
 mod register;
 mod replication;
 mod strangers;

@@ -214,6 +214,13 @@ impl MachineStore {
         self.snapshots.store.receive(meta, length)
     }
 
+    /// Returns whether a received snapshot of this length can still be installed. The machine's files may have grown while it
+    /// arrived, and an installation without room stops the replica. It asks for half of the margin of [`MachineStore::receive`].
+    pub(crate) fn can_install(&self, length: u64) -> bool {
+        let room = self.snapshots.store.room();
+        room.is_none_or(|room| room.free_bytes >= room.floor_bytes() + length / 32)
+    }
+
     /// Notes that a snapshot is declined. Returns the time since the first one that was declined at this applied index.
     fn declined_for(&self) -> Duration {
         let applied = *self.index.borrow();
@@ -303,3 +310,6 @@ pub(super) fn with_meta(file: SnapshotFile) -> io::Result<Snapshot> {
 fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
+
+#[cfg(all(test, feature = "faults"))]
+mod tests;

@@ -22,6 +22,8 @@ pub(super) struct Notes {
     pub(super) left_bytes: u64,
     /// Each snapshot on its way to a peer has a clone.
     pub(super) exports: Arc<()>,
+    /// Each of them that pauses because its peer has declined it has a clone.
+    paused: Arc<()>,
     /// Since when this replica declines a peer's snapshot for lack of room, and its applied index then.
     pub(super) declined_since: Option<(Instant, LogIndex)>,
     pub(super) lacked_at: Option<Instant>,
@@ -93,6 +95,8 @@ impl MachineStore {
         };
         // The size of the snapshot is an upper bound, so it may fit into less.
         let least_bytes = files.unwritten_bytes + files.snapshot_bytes / 2 + room.floor_bytes();
+        let (exports, paused) =
+            (Arc::strong_count(&notes.exports) - 1, Arc::strong_count(&notes.paused) - 1);
         Some(Stock {
             room,
             files,
@@ -100,8 +104,8 @@ impl MachineStore {
             applied,
             gain_bytes: outdated_bytes + shrunk_bytes,
             may_write: room.free_bytes >= least_bytes && !is_recent(notes.lacked_at),
-            is_wanted: is_recent(notes.wanted_at),
-            is_copied: Arc::strong_count(&notes.exports) > 1,
+            is_wanted: is_recent(notes.wanted_at) || paused >= exports.max(1),
+            is_copied: exports > 0,
             was_just_written: is_recent(notes.written_at),
         })
     }
@@ -137,10 +141,10 @@ impl MachineStore {
     }
 
     /// Has the replica free what it can during a pause, and no longer: afterwards, a peer may get a snapshot and need the log.
+    /// For the same reason, the wish doesn't count while another peer gets one.
     pub(crate) async fn want_room_for(&self, pause: Duration) {
-        self.want_room();
+        let _paused = Arc::clone(&self.snapshots.notes().paused);
         sleep(pause).await;
-        self.snapshots.notes().wanted_at = None;
     }
 
     /// Notes that entries or a snapshot were refused for lack of room.

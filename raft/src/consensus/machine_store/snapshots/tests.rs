@@ -1,0 +1,188 @@
+//! Tests of a replica that is offered a snapshot without having room for it, in virtual time. They hold the turn themselves,
+//! because a disk without threads never lets anybody wait for it.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use tokio::{sync::watch, time::sleep};
+
+use super::FREEING;
+use crate::{
+    Disk, File, LogIndex, MachineError, OwnFiles, Room, StateMachine,
+    consensus::{blocking::Blocking, machine_store::MachineStore},
+    disk::{Loss, MemoryDisk},
+    snapshots::SnapshotStore,
+};
+
+/// The length of the offered snapshot, and the size of the machine's files, bytes.
+const LENGTH: u64 = 1 << 20;
+const FILE_BYTES: u64 = 2 * LENGTH;
+
+/// A disk whose free space a test sets.
+#[derive(Debug)]
+struct Gauged {
+    files: MemoryDisk,
+    free_bytes: AtomicU64,
+    /// Whether the machine has given up its files.
+    is_shed: AtomicBool,
+}
+
+impl Disk for Gauged {
+    fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
+        self.files.open(path)
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.files.create_dir_all(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        self.files.list(dir)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.files.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.files.remove(path)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.files.sync_dir(dir)
+    }
+
+    fn room(&self) -> Option<Room> {
+        let free_bytes = self.free_bytes.load(SeqCst);
+        Some(Room { free_bytes, total_bytes: 4 * LENGTH, reserve_bytes: 0 })
+    }
+}
+
+/// A machine that has nothing but files.
+struct Files(Arc<Gauged>);
+
+impl StateMachine for Files {
+    const VERSION: u32 = 1;
+
+    type Entry = ();
+    type Outcome = ();
+    type Image = ();
+
+    fn decode(_index: LogIndex, _entry: &Bytes) -> Result<(), MachineError> {
+        Ok(())
+    }
+
+    fn apply(&mut self, (): ()) {}
+
+    fn freeze(&self) {}
+
+    fn write(_image: &mut (), out: &mut dyn io::Write) -> io::Result<()> {
+        out.write_all(b"files")
+    }
+
+    fn shed(&self) -> io::Result<()> {
+        self.0.is_shed.store(true, SeqCst);
+        self.0.free_bytes.fetch_add(FILE_BYTES, SeqCst);
+        Ok(())
+    }
+
+    fn own_files(&self) -> OwnFiles {
+        OwnFiles { bytes: FILE_BYTES, needed_bytes: FILE_BYTES, ..OwnFiles::default() }
+    }
+
+    fn stand_in(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+
+    fn restore(&self, _source: &mut dyn io::Read) -> Result<Self, MachineError> {
+        Ok(Self(Arc::clone(&self.0)))
+    }
+}
+
+fn on_a_full_disk() -> (MachineStore, Arc<Gauged>) {
+    let (free_bytes, is_shed) = Default::default();
+    let disk = Arc::new(Gauged { files: MemoryDisk::new(Loss::Lose, 1), free_bytes, is_shed });
+    let snapshots = SnapshotStore::open(disk.clone(), Path::new("/snapshots")).unwrap();
+    let (machine, failure) = (Box::new(Files(Arc::clone(&disk))), watch::Sender::new(None));
+    (MachineStore::new(machine, snapshots, Blocking::Inline, failure), disk)
+}
+
+/// Offers a snapshot, and returns whether it is taken.
+async fn takes(store: &MachineStore, is_ahead: impl Fn() -> bool) -> bool {
+    let received = store.receive(Bytes::new(), LENGTH, is_ahead).await;
+    received.inspect_err(|error| assert_eq!(error.kind(), io::ErrorKind::StorageFull)).is_ok()
+}
+
+// Situation: the leader reads all its files before each offer, which takes long. Claim: the follower's time still runs out.
+#[tokio::test(start_paused = true)]
+async fn files_are_given_up_although_the_offers_are_far_apart() {
+    let (store, disk) = on_a_full_disk();
+    assert!(!takes(&store, || true).await);
+    sleep(Duration::from_mins(1)).await;
+    assert!(takes(&store, || true).await);
+    assert!(disk.is_shed.load(SeqCst));
+}
+
+// Claim: a replica that has applied entries since it declined gets its whole time again to free what is outdated.
+#[tokio::test(start_paused = true)]
+async fn an_applied_entry_restarts_the_time_before_files_are_given_up() {
+    let (store, disk) = on_a_full_disk();
+    assert!(!takes(&store, || true).await);
+    sleep(FREEING).await;
+    store.index.send_replace(1);
+    for _ in 0..2 {
+        assert!(!takes(&store, || true).await);
+        assert!(!disk.is_shed.load(SeqCst));
+        sleep(FREEING / 2).await;
+    }
+    assert!(takes(&store, || true).await);
+    assert!(disk.is_shed.load(SeqCst));
+}
+
+// Situation: an offer waits while a snapshot is written. Claim: the files stay if that frees enough, or if the log gets the
+// offered snapshot's last entry meanwhile.
+#[tokio::test(start_paused = true)]
+async fn files_are_only_given_up_if_that_is_still_right_after_the_wait() {
+    for (freed_bytes, stays_ahead, is_taken, is_shed) in
+        [(0, true, true, true), (FILE_BYTES, true, true, false), (0, false, false, false)]
+    {
+        let (store, disk) = on_a_full_disk();
+        assert!(!takes(&store, || true).await);
+        sleep(FREEING).await;
+        let (turn, is_ahead) = (store.snapshots.turn.lock().await, AtomicBool::new(true));
+        let mut offer = pin!(takes(&store, || is_ahead.load(SeqCst)));
+        assert_eq!(offer.as_mut().now_or_never(), None);
+        disk.free_bytes.store(freed_bytes, SeqCst);
+        is_ahead.store(stays_ahead, SeqCst);
+        drop(turn);
+        assert_eq!(offer.await, is_taken, "{freed_bytes} {stays_ahead}");
+        assert_eq!(disk.is_shed.load(SeqCst), is_shed, "{freed_bytes} {stays_ahead}");
+    }
+}
+
+// Claims: a peer that declines doesn't cost another peer the log after its snapshot, and ends nobody else's wish for room.
+#[tokio::test(start_paused = true)]
+async fn a_declined_offer_wants_no_room_during_another_transfer() {
+    let (store, _disk) = on_a_full_disk();
+    let is_wanted = || store.stock().unwrap().is_wanted;
+    let export = || Arc::clone(&store.snapshots.notes().exports);
+    let (_declined, other) = (export(), export());
+    let mut pause = pin!(store.want_room_for(FREEING));
+    assert_eq!(pause.as_mut().now_or_never(), None);
+    assert!(!is_wanted());
+    drop(other);
+    assert!(is_wanted());
+    store.want_room();
+    pause.await;
+    assert!(is_wanted());
+}
