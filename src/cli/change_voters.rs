@@ -39,6 +39,7 @@ pub(super) async fn change(
 ) -> Result<Exit, Failure> {
     let until = Instant::now() + wait.wait;
     let is_shown = std::io::stderr().is_terminal();
+    let mut told = None;
     loop {
         let left = until.saturating_duration_since(Instant::now());
         let wait_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX).min(LOOK_MS);
@@ -48,10 +49,11 @@ pub(super) async fn change(
             wait_ms: Some(wait_ms),
         };
         let answer = ask(&session.client, &request).await?;
+        if let Some(hint) = answer.value.hint.as_ref().filter(|hint| told.as_ref() != Some(*hint)) {
+            complain(&format!("note: {hint}\n"));
+            told = Some(hint.clone());
+        }
         if is_done(&answer.value) {
-            if let Some(hint) = &answer.value.hint {
-                complain(&format!("note: {hint}\n"));
-            }
             return session.end(&report(&answer), Exit::OK);
         }
         let progress = progress(&answer.value);

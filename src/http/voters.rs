@@ -9,7 +9,9 @@ use super::{
     operator::LocalCall,
 };
 use crate::{
-    node::{Change, ChangeError, ChangePhase, ChangeState, Changed, Handle, LaggingVoter},
+    node::{
+        Change, ChangeError, ChangePhase, ChangeState, Changed, Handle, LaggingVoter, TroubleCode,
+    },
     wire::{
         ApiError, Code, Freshness, TakesAddress, TransferRequest, TransferResponse, VoterRequest,
         VoterResponse,
@@ -61,18 +63,32 @@ async fn answer(
             };
             Ok(Answer::ok(&VoterResponse { duplicate: is_duplicate, hint, ..body }))
         }
-        ChangeState::Ended(Err(refused)) => Err(refusal(&refused).into()),
+        ChangeState::Ended(Err(refused)) => {
+            let is_behind = matches!(refused, ChangeError::Behind { .. });
+            let mut error = refusal(&refused);
+            if let Some(damage) = damage(&call.0.site.handle).filter(|_| is_behind) {
+                error.error = format!("{} {damage}", error.error);
+            }
+            Err(error.into())
+        }
         ChangeState::Underway(progress) => {
             let is_known = progress.phase == ChangePhase::CatchingUp;
             let body = VoterResponse {
                 status: phase(progress.phase).to_owned(),
                 match_index: is_known.then_some(progress.matched),
                 target_index: is_known.then_some(progress.target),
+                hint: damage(&call.0.site.handle).filter(|_| is_known),
                 ..body
             };
             Ok(Answer::ok(&body).with_status(StatusCode::ACCEPTED))
         }
     }
+}
+
+/// Names the damaged payloads that keep a new node from getting its copy, and the way out.
+fn damage(node: &Handle) -> Option<String> {
+    let trouble = node.troubles().into_iter().find(|it| it.code == TroubleCode::PayloadDamaged)?;
+    Some(format!("{} {}", trouble.text, trouble.mend))
 }
 
 /// The names of the voters, as this node knows them.

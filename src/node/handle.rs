@@ -112,7 +112,23 @@ impl Handle {
         self.must_run()?;
         self.node().sessions.note_holders(&commands);
         self.node().missed_workers.note_holders(&commands);
-        self.node().requests.submit(&commands, Instant::now() + hold).await
+        let submitted = self.node().requests.submit(&commands, Instant::now() + hold).await;
+        let Err(refusal @ Unavailable::NotApplied(Reason::DiskFull | Reason::MemoryFull)) =
+            submitted
+        else {
+            return submitted;
+        };
+        self.repeated_adds(&commands, hold).await.ok_or(refusal)
+    }
+
+    /// The outcomes of commands that all repeat earlier adds. A caller that lost its answer must not hear that its jobs were
+    /// refused (S3).
+    async fn repeated_adds(&self, commands: &[Command], hold: Duration) -> Option<Vec<Outcome>> {
+        let repeated = |state: &State| {
+            let outcome = |answer| Outcome { rev: state.rev(), result: Ok(answer) };
+            commands.iter().map(|command| state.repeated_add(command).map(outcome)).collect()
+        };
+        self.read(Consistency::Linearizable, hold, repeated).await.ok()?.value
     }
 
     /// Claims, and waits up to `wait` for a job; `hold` is separate from that. No other caller knows the claim's

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use crate::{
-    disks::Small,
+    disks::{Gauge, RESERVE, ROOMY, Small},
     support::{Setup, Site, cluster},
     unavailable::eventually,
 };
@@ -74,14 +74,18 @@ async fn the_smallest_disk_limits_the_backlog_and_its_room_comes_back() {
 }
 
 // Situation: adds are refused, and a worker goes on bringing bytes. Claim: its long results are refused in time, it keeps its lease,
-// and its other texts are shortened.
+// and its other texts are shortened. A producer that repeats an add still gets its answer.
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_can_end_their_jobs_but_not_fill_the_disk() {
     let (sites, disks) = small_cluster().await;
     let site = &sites[2];
     let jobs = vec![json!({"priority": 90, "lease_ms": "10m"}); 300];
     site.done("/work/add_batch", &json!({"items": jobs}).to_string()).await;
+    let first = json!({"work_id": "first", "delay_ms": "1h"}).to_string();
+    site.done("/work/add", &first).await;
     fill(site).await;
+    assert_eq!(site.done("/work/add", &first).await["duplicate"], true);
+    site.post("/work/add", r#"{"work_id": "first"}"#).await.failed(503, "disk_full");
     let change =
         json!({"do": "change", "where": {"queue": "default"}, "change": {"tags": {"k": "v"}}});
     site.post("/work/bulk", &change.to_string()).await.failed(503, "disk_full");
@@ -109,4 +113,23 @@ async fn workers_can_end_their_jobs_but_not_fill_the_disk() {
     })
     .await;
     assert!(!disks.iter().any(|disk| disk.has_overflowed()), "{disks:?}");
+}
+
+// Situation: other programs fill the disk until claims are refused. Claim: `why` names the disk, not the workers.
+#[tokio::test(flavor = "multi_thread")]
+async fn why_names_the_disk_that_refuses_claims() {
+    let disk = Arc::new(Gauge::with(ROOMY));
+    let site = Setup { space: disk.clone(), disk_reserve_bytes: RESERVE, ..Setup::default() }
+        .start()
+        .await;
+    site.until_ready().await;
+    site.done("/work/add", r#"{"work_id": "j"}"#).await;
+    disk.set(RESERVE / 8);
+    let reason = eventually("claims are refused", async || {
+        let reason = site.get("/work/why/j").await.json()["reasons"][0].clone();
+        (reason["code"] == "no_room").then_some(reason)
+    });
+    let reason = reason.await;
+    let text = reason["text"].as_str().unwrap();
+    assert!(text.starts_with("all claims are refused, because the disk of "), "{text}");
 }

@@ -169,6 +169,8 @@ async fn get_finds_in_the_archive_what_the_state_has_only_a_tombstone_of_or_noth
     for field in ["payload", "result", "attempts", "added_at_ms", "ended_at_ms", "queue"] {
         assert_eq!(buried[field], before[field], "{field}");
     }
+    let why = bench.site.get("/work/why/a").await.json();
+    assert_eq!((&why["state"], &why["reasons"][0]["code"]), (&json!("completed"), &json!("ended")));
     bench.finish("b", "complete", json!({})).await;
     bench.archive_all(2).await;
     let forgotten = get().await;

@@ -22,11 +22,12 @@ pub(in crate::http) struct Now {
 }
 
 /// The reasons why no worker is processing a job: first the obstacles in its queue, then the obstacles among the
-/// workers that ask for jobs. `error` is the error of a failed job.
+/// workers that ask for jobs. `error` is the error of a failed job, and `shortage` the reason why all claims are refused.
 pub(in crate::http) fn reasons(
     waits: &Waits,
     error: Option<&str>,
     askers: &[Asker],
+    shortage: Option<String>,
     now: Now,
 ) -> Vec<Reason> {
     let obstacles = waits.obstacles.iter();
@@ -35,6 +36,11 @@ pub(in crate::http) fn reasons(
     let is_settled =
         waits.state.is_terminal() || matches!(waits.state, JobState::Claimed | JobState::Running);
     if is_settled {
+        return reasons;
+    }
+    if let Some(shortage) = shortage {
+        reasons
+            .push(reason(WhyCode::NoRoom, format!("all claims are refused, because {shortage}")));
         return reasons;
     }
     let asking: Vec<&Asker> = askers.iter().filter(|asker| asks_for(asker, waits)).collect();
@@ -54,6 +60,14 @@ pub(in crate::http) fn nothing_to_do(queue: Option<&QueueName>) -> Reason {
     reason(WhyCode::Empty, format!("queue {queue} has no unfinished job"))
 }
 
+/// The reason for a job that has ended in this state. `error` is the error of a failed job.
+pub(in crate::http) fn ended(state: JobState, error: Option<&str>) -> Reason {
+    let why = error.filter(|_| state == JobState::Failed);
+    let why = why.and_then(|error| error.trim().lines().next());
+    let why = why.map_or_else(String::new, |why| format!(": {}", why.trim()));
+    reason(WhyCode::Ended, format!("it has already ended as {}{why}", state.as_str()))
+}
+
 fn reason(code: WhyCode, text: String) -> Reason {
     Reason { code, text }
 }
@@ -61,13 +75,7 @@ fn reason(code: WhyCode, text: String) -> Reason {
 fn explain(obstacle: &Obstacle, waits: &Waits, error: Option<&str>, now: Now) -> Reason {
     let queue = &waits.queue;
     match obstacle {
-        Obstacle::Ended => {
-            let why = error.filter(|_| waits.state == JobState::Failed);
-            let why = why.and_then(|error| error.trim().lines().next());
-            let why = why.map_or_else(String::new, |why| format!(": {}", why.trim()));
-            let state = waits.state.as_str();
-            reason(WhyCode::Ended, format!("it has already ended as {state}{why}"))
-        }
+        Obstacle::Ended => ended(waits.state, error),
         Obstacle::Leased { worker, since } => {
             let held = for_people(now.wall_ms.saturating_sub(since.0));
             reason(WhyCode::Leased, format!("worker {worker} has held it for {held}"))

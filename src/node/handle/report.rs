@@ -11,6 +11,7 @@ use crate::{
     node::{
         basics::{Reason, Unavailable},
         events::{EventId, Listener},
+        health::Step,
         holders::LeaseWatch,
         peers::{Contact, Request, Response},
         report::{Ages, Figures, MemoryShortage, Overview, Shortage, Status, Trouble},
@@ -66,6 +67,14 @@ impl Handle {
     /// The shortage of memory that makes the cluster refuse adds, as far as this node knows.
     pub fn memory_shortage(&self) -> Option<MemoryShortage> {
         MemoryShortage::of(self.node())
+    }
+
+    /// The shortage of disk or memory that makes the cluster refuse claims, as text for people.
+    pub fn shortage_for_claims(&self) -> Option<String> {
+        let health = &self.node().health;
+        let disk = self.shortage().filter(|_| health.disk_step(0) >= Step::Spent);
+        let memory = self.memory_shortage().filter(|_| health.memory_step() >= Step::Spent);
+        disk.map(|disk| disk.to_string()).or_else(|| memory.map(|memory| memory.to_string()))
     }
 
     /// This node's contact with the other voters.

@@ -4,7 +4,7 @@ use super::{
     gossip, machines,
     seen::Seen,
     voters,
-    words::{bytes, within},
+    words::{bytes, compared_bytes, within},
     work,
 };
 use crate::{
@@ -173,7 +173,8 @@ pub struct Shortage {
 
 impl std::fmt::Display for Shortage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (node, free, wanted) = (&self.node, bytes(self.free_bytes), bytes(self.wanted_bytes));
+        let (node, (free, wanted)) =
+            (&self.node, compared_bytes(self.free_bytes, self.wanted_bytes));
         match self.room.lacks_files {
             _ if self.free_bytes < self.wanted_bytes => {
                 write!(f, "the disk of {node} has {free} free and needs {wanted}")
@@ -209,7 +210,7 @@ impl std::fmt::Display for MemoryShortage {
         if let Some(available) = self.available_bytes {
             write!(f, "{node}'s machine has only {} of memory left", bytes(available))
         } else {
-            let (used, max) = (bytes(*used_bytes), bytes(*max_bytes));
+            let (used, max) = compared_bytes(*used_bytes, *max_bytes);
             write!(f, "{node} uses {used} of memory and may use {max}")
         }
     }

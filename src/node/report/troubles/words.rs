@@ -18,6 +18,15 @@ pub(super) fn bytes(bytes: u64) -> String {
     }
 }
 
+/// Formats two sizes that a sentence compares. If they would look equal although they differ, both are exact.
+pub(super) fn compared_bytes(one: u64, other: u64) -> (String, String) {
+    let rounded = (bytes(one), bytes(other));
+    if one == other || rounded.0 != rounded.1 {
+        return rounded;
+    }
+    (format!("{one} bytes"), format!("{other} bytes"))
+}
+
 /// Formats a duration, such as `119 s`, `2 min` or `47 h`. Rounds down.
 pub(super) fn span(span: Duration) -> String {
     let seconds = span.as_secs();
@@ -73,6 +82,14 @@ fn line(text: &str, chars_max: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_that_differ_look_different() {
+        let compared = |one, other| <[String; 2]>::from(compared_bytes(one, other));
+        assert_eq!(compared(20 << 20, 21 << 20), ["20 MB", "21 MB"]);
+        assert_eq!(compared(20 << 20, 20 << 20), ["20 MB", "20 MB"]);
+        assert_eq!(compared(20 << 20, (20 << 20) + 1), ["20971520 bytes", "20971521 bytes"]);
+    }
 
     #[test]
     fn sizes_and_times_are_short_and_never_far_off() {
