@@ -84,4 +84,5 @@ function App() {
 
 addEventListener("keydown", onKeyDown);
 void pollForever();
+document.body.replaceChildren();
 render(<App />, document.body);

@@ -21,7 +21,7 @@ fn quoted_after<'text>(text: &'text str, start: &str) -> Vec<&'text str> {
 async fn the_page_and_all_that_it_refers_to_are_served() {
     let site = Site::start().await;
     let page = site.get("/").await;
-    let files = [quoted_after(text(&page), " href=\"/"), quoted_after(text(&page), " src=\"/")];
+    let files = [quoted_after(text(&page), " href=\"./"), quoted_after(text(&page), " src=\"./")];
     let files: BTreeSet<String> = files.iter().flatten().map(|file| format!("/{file}")).collect();
     let media_types = [
         ("/", "text/html; charset=utf-8"),
@@ -60,7 +60,7 @@ async fn the_page_has_nothing_that_its_policy_forbids() {
     let site = Site::start().await;
     let page = site.get("/").await;
     let page = text(&page);
-    assert_eq!(page.matches("<script").count(), quoted_after(page, " src=\"/").len());
+    assert_eq!(page.matches("<script").count(), quoted_after(page, " src=\"./").len());
     for forbidden in ["<style", " style=", " onclick=", " onload=", "http://", "https://"] {
         assert!(!page.contains(forbidden), "{forbidden}");
     }

@@ -9,9 +9,12 @@ export type CallName = keyof Calls;
 /** The answers of these calls have payloads that the page shows or edits. */
 const WITH_PAYLOADS: CallName[] = ["GET /work/get/{work_id}", "GET /schedules/{name}"];
 
+/** A proxy may serve several clusters below different paths, and none may get the token of another. */
+const TOKEN_ITEM = `token ${location.pathname}`;
+
 /** The access token. The tab keeps it until it is closed. */
-export const token = signal(sessionStorage.getItem("token") ?? "");
-token.subscribe((value) => sessionStorage.setItem("token", value));
+export const token = signal(sessionStorage.getItem(TOKEN_ITEM) ?? "");
+token.subscribe((value) => sessionStorage.setItem(TOKEN_ITEM, value));
 
 // `queue dashboard` prints an address with a key. The browser keeps the key for all tabs of this port.
 const givenKey = /^\?key=([0-9a-f]+)$/.exec(location.search)?.[1];
@@ -77,6 +80,7 @@ export async function send<Name extends CallName>(
   throw new CallError(refusal.error ?? `${noAnswer} (HTTP ${response.status})`, refusal.code, response.status);
 }
 
+/** The URL is relative to the page, which a proxy may serve below a path. */
 function urlOf(path: string, parameters: object): string {
   const query = new URLSearchParams();
   for (const [key, value] of Object.entries(parameters) as [string, string | string[] | undefined][]) {
@@ -84,5 +88,5 @@ function urlOf(path: string, parameters: object): string {
     if (path.includes(`{${key}}`)) path = path.replace(`{${key}}`, encodeURIComponent(String(value)));
     else for (const item of [value].flat()) query.append(key, item);
   }
-  return query.size ? `${path}?${query}` : path;
+  return query.size ? `.${path}?${query}` : `.${path}`;
 }

@@ -924,6 +924,18 @@ export interface Calls {
     body: undefined;
     answer: LeaseStatus;
   };
+  "GET /metrics": {
+    parameters: {
+    };
+    body: undefined;
+    answer: unknown;
+  };
+  "GET /openapi.json": {
+    parameters: {
+    };
+    body: undefined;
+    answer: unknown;
+  };
   "GET /peers": {
     parameters: {
     };
@@ -1223,6 +1235,8 @@ export const SCOPES: Record<keyof Calls, Scope[]> = {
   "POST /election/transfer": ["admin"],
   "GET /events": ["read"],
   "GET /lease/status": ["read"],
+  "GET /metrics": ["read"],
+  "GET /openapi.json": ["read"],
   "GET /peers": ["read","claim"],
   "GET /queues": ["read"],
   "GET /queues/{name}": ["read"],

@@ -1,5 +1,6 @@
 // The nodes, and the history of their leaders.
 import { makeLeader } from "../actions/member";
+import { send } from "../api/client";
 import { now } from "../api/clock";
 import { useLive } from "../api/live";
 import type { LeaderChange, NodeStatus, PeerMember } from "../api/types.gen";
@@ -7,6 +8,7 @@ import { OpenWarning, TroubleItem } from "../parts/troubles";
 import { bytes, duration, elapsed, number, plural, time } from "../text/format";
 import { describeChange } from "../text/leader";
 import { ActionButton } from "../ui/action-button";
+import { download } from "../ui/download";
 import { Fact, Header, Panel } from "../ui/layout";
 import { Time } from "../ui/text";
 
@@ -60,13 +62,13 @@ export function ClusterPage({ status }: { status: NodeStatus }) {
         title={`This node: ${status.node_id}`}
         side={
           <>
-            <a class="link" href="/openapi.json">
+            <button type="button" class="link" onClick={() => download("openapi.json", send("GET /openapi.json", {}))}>
               API
-            </a>{" "}
+            </button>{" "}
             ·{" "}
-            <a class="link" href="/metrics">
+            <button type="button" class="link" onClick={() => download("metrics.txt", send("GET /metrics", {}))}>
               Metrics
-            </a>
+            </button>
           </>
         }
       >

@@ -1,11 +1,11 @@
 // Jobs, failures and run time by queue, type or share.
-import { notify } from "../actions/action";
 import { send } from "../api/client";
 import { STALE, useLive } from "../api/live";
-import type { Calls, UsageResponse } from "../api/types.gen";
+import type { UsageResponse } from "../api/types.gen";
 import { chosen, href, route, setParameter, withParameter } from "../router";
 import { duration, number, percent } from "../text/format";
 import { Chart } from "../ui/chart";
+import { download } from "../ui/download";
 import { Bar, Empty, ErrorBox, Header, Panel, Switch } from "../ui/layout";
 
 const GROUPINGS = { queue: { label: "Queue" }, type: { label: "Type" }, share: { label: "Share" } };
@@ -18,17 +18,6 @@ const SPANS = {
 
 /** Long run times stay in hours, the unit of a bill. */
 const runTime = (ms: number) => (ms < 3_600_000 ? duration(ms) : `${number(Math.round(ms / 360_000) / 10)} h`);
-
-/** Downloads through `fetch`, because a plain link can't send the access token. */
-async function downloadCsv(parameters: Calls["GET /usage"]["parameters"]) {
-  try {
-    const url = URL.createObjectURL(await (await send("GET /usage", { ...parameters, format: "csv" })).blob());
-    Object.assign(document.createElement("a"), { href: url, download: `usage-by-${parameters.by}.csv` }).click();
-    setTimeout(() => URL.revokeObjectURL(url), 60_000);
-  } catch (error) {
-    notify({ text: (error as Error).message, isError: true });
-  }
-}
 
 export function UsagePage() {
   const by = chosen("by", GROUPINGS) ?? "queue";
@@ -45,7 +34,11 @@ export function UsagePage() {
       <Header title="Usage">
         <Switch label="Group by" options={GROUPINGS} value={by} onChange={groupBy} />
         <Switch label="Time span" options={SPANS} value={span} onChange={(next) => setParameter("span", next)} />
-        <button type="button" class="button" onClick={() => downloadCsv(parameters)}>
+        <button
+          type="button"
+          class="button"
+          onClick={() => download(`usage-by-${by}.csv`, send("GET /usage", { ...parameters, format: "csv" }))}
+        >
           Download CSV
         </button>
       </Header>

@@ -1,13 +1,21 @@
+import { useSignal } from "@preact/signals";
 import { token, type CallError } from "../api/client";
 import { refreshAll } from "../api/live";
 import { ErrorBox } from "../ui/layout";
 import { Logo } from "./sidebar";
 
+const UNENCRYPTED = new Error("This token is for encrypted calls only, so the page didn't send it. Open the page with https://.");
+
 /** Asks for an access token. `error` is the server's answer to the last one. */
 export function Login({ error }: { error: CallError }) {
+  const isHeldBack = useSignal(false);
   const submit = async (event: Event & { currentTarget: HTMLFormElement }) => {
     event.preventDefault();
-    token.value = (new FormData(event.currentTarget).get("token") as string).trim();
+    const given = (new FormData(event.currentTarget).get("token") as string).trim();
+    // The page may have been loaded before the cluster was closed, or through a proxy without TLS.
+    isHeldBack.value = given.startsWith("q1_") && location.protocol !== "https:";
+    if (isHeldBack.value) return;
+    token.value = given;
     await refreshAll();
   };
   return (
@@ -22,7 +30,7 @@ export function Login({ error }: { error: CallError }) {
         <label>
           Access token <input type="password" name="token" autocomplete="current-password" pattern="\s*[!-~]+\s*" required autofocus />
         </label>
-        {token.value && <ErrorBox error={error} />}
+        {isHeldBack.value ? <ErrorBox error={UNENCRYPTED} /> : (token.value || error.code === "forbidden") && <ErrorBox error={error} />}
         <button class="button primary">Sign in</button>
       </form>
     </main>
