@@ -93,7 +93,7 @@ export class Claimed {
 
   /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. */
   async fail(error: string, how: Omit<Failure, "error"> = {}): Promise<void> {
-    await this.#call("/work/fail", failureBody({ ...how, error }));
+    await this.#call("/work/fail", this.#failure({ ...how, error }));
   }
 
   /**
@@ -103,7 +103,7 @@ export class Claimed {
    */
   async endAndClaim(end: End, next: NextOptions): Promise<Claimed[]> {
     const [path, body] = "error" in end
-      ? ["/work/fail", JSON.stringify({ work_id: this.id, token: this.token, ...failureBody(end) })]
+      ? ["/work/fail", JSON.stringify({ work_id: this.id, token: this.token, ...this.#failure(end) })]
       : ["/work/complete", this.#completion(end.result)];
     const jobs = await this.#client.endAndClaim(path, body, next);
     this.#end();
@@ -150,6 +150,12 @@ export class Claimed {
     return json === undefined ? body : `${body.slice(0, -1)},"result":${json}}`;
   }
 
+  /** The body of a call that fails the job. Everybody who may read jobs sees the error, so it must not have the access token. */
+  #failure({ error, retry = true, retryInMs }: Failure): Record<string, unknown> {
+    const delay = retry && retryInMs !== undefined ? amountOf("retryInMs", retryInMs) : undefined;
+    return { error: typeof error === "string" ? this.#client.masked(error) : error, retry, retry_in_ms: delay };
+  }
+
   async #call(path: string, body: Record<string, unknown>): Promise<void> {
     await this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
     this.#end();
@@ -159,8 +165,4 @@ export class Claimed {
     this.isSettled = true;
     this.#client.drop(this);
   }
-}
-
-function failureBody({ error, retry = true, retryInMs }: Failure): Record<string, unknown> {
-  return { error, retry, retry_in_ms: retry && retryInMs !== undefined ? amountOf("retryInMs", retryInMs) : undefined };
 }

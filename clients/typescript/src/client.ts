@@ -13,6 +13,7 @@ import { asSent, hasEnded, jobOf, type Job, type JobOptions, type RawJob } from 
 import type { Lost, Order } from "./keeper.js";
 import { amountOf, partOf, renamed } from "./names.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
+import { masked } from "./secrets.js";
 import { Servers, type Patience } from "./servers.js";
 import { Turns } from "./turns.js";
 
@@ -27,9 +28,12 @@ const PAGE_MAX = 1000;
 
 /** What a client is told when it is made. */
 export interface ClientOptions {
-  /** Base URLs of servers, also comma-separated. By default those in `QUEUE_ADDR`. */
+  /** Base URLs of servers, also comma-separated. They may have a proxy's path. By default those in `QUEUE_ADDR`. */
   addresses?: string | string[];
-  /** What the servers want to be shown. By default what stands in the file `QUEUE_ACCESS_TOKEN_FILE`. */
+  /**
+   * The access token. By default `QUEUE_ACCESS_TOKEN`, or the token in the file `QUEUE_ACCESS_TOKEN_FILE`, which is read again
+   * when a server refuses the token.
+   */
   accessToken?: string;
   /**
    * The file with the CA's certificate (PEM) if a proxy ends HTTPS, or `system` for the CAs of the operating system. By default
@@ -336,6 +340,11 @@ export class Client {
     await this.#completes.put(body);
   }
 
+  /** Returns a text without the access token. For `Claimed` and `Worker`. */
+  masked(text: string): string {
+    return masked(text, this.#servers.access.accessToken);
+  }
+
   /** Tells the keeper of the leases. For `Claimed`. */
   keep(order: Order): void {
     const { urls, access } = this.#servers;
@@ -371,7 +380,8 @@ export class Client {
     try {
       return await this.call("GET", path);
     } catch (error) {
-      if (error instanceof ApiError && error.code === "not_found") return undefined;
+      // An unknown path means a wrong address, and says nothing about the job.
+      if (error instanceof ApiError && error.code === "not_found" && !("path" in error.details)) return undefined;
       throw error;
     }
   }

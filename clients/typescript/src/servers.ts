@@ -6,7 +6,8 @@ import { platform } from "#platform";
 
 import { ApiError, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
 import { amountOf } from "./names.js";
-import { Misdirected, NotSent, type Access, type Answer } from "./platform/platform.js";
+import { isToken, Misdirected, NotSent, type Access, type Answer } from "./platform/platform.js";
+import { hasSecret, masked } from "./secrets.js";
 
 /** A server that failed is asked last for so long, ms. */
 const AVOIDED_FOR = 5000;
@@ -54,10 +55,9 @@ export class Servers {
     const listed = (typeof named === "string" ? named.split(",") : named).map((address) => address.trim()).filter(Boolean);
     if (listed.length === 0) throw new TypeError("a client needs the address of a server: in `addresses`, or in QUEUE_ADDR");
     this.#servers = listed.map((address) => ({ url: baseUrl(address), failedAt: -Infinity, heardAt: -Infinity }));
-    const accessToken = given.accessToken ?? platform.accessToken();
-    // It becomes a part of a header.
-    if (!/^[!-~]+$/.test(accessToken ?? "-")) throw new TypeError("the access token is empty, or has a space or a line break");
-    this.access = { accessToken, authorities: platform.authorities(given.caFile), caFile: given.caFile };
+    const token = given.accessToken == null ? platform.token() : { accessToken: given.accessToken.trim() };
+    if (!isToken(token.accessToken ?? "-")) throw new TypeError("the access token is empty, or has a space or a line break");
+    this.access = { ...token, authorities: platform.authorities(given.caFile), caFile: given.caFile };
     this.#timeoutMs = amountOf("timeoutMs", timeoutMs);
     this.#patienceMs = amountOf("patienceMs", patienceMs);
   }
@@ -83,13 +83,15 @@ export class Servers {
       try {
         const answer = await this.#ask(server, method, path, body, deadline, signal);
         wasReached = true;
-        const parsed = parse(answer, server);
+        const parsed = parse(answer, server, this.access);
         if (answer.status < 400) {
           this.#preferred = this.#servers.indexOf(server);
           server.failedAt = -Infinity;
           return parsed;
         }
         const error = new ApiError(parsed);
+        // An earlier attempt may have been applied before the token was revoked.
+        if (wasSent && error.code === "unauthorized") throw new ApiError({ ...parsed, applied: "unknown" });
         if (!error.retryable) throw error;
         last = error;
         wasSent ||= error.applied === "unknown";
@@ -97,6 +99,7 @@ export class Servers {
         if (isStopping) server.failedAt = performance.now();
         wait = Math.max(wait, Number(error.details["retry_after_ms"] ?? 0));
       } catch (error) {
+        if (error instanceof NotSent) signal?.throwIfAborted();
         if (error instanceof QuorateError || signal?.aborted) throw error;
         last = error;
         server.failedAt = performance.now();
@@ -185,13 +188,16 @@ export class Servers {
 function baseUrl(address: string): string {
   const full = address.includes("://") ? address : `http://${address}`;
   const url = URL.canParse(full) ? new URL(full) : undefined;
-  if (url === undefined || !/^https?:$/.test(url.protocol) || url.href !== `${url.origin}/`) {
-    throw new TypeError(`${address} is no address of a server, such as http://127.0.0.1:8770`);
+  if (url === undefined || !/^https?:$/.test(url.protocol) || url.href !== url.origin + url.pathname || hasSecret(address)) {
+    // A password may stand before `@`, and a key after `?`.
+    const shown = hasSecret(address) ? "a text with a token or a key" : address.replace(/[^/]*@/, "***@").replace(/\?.*/s, "?***");
+    throw new TypeError(`${shown} is no address of a server, such as http://127.0.0.1:8770`);
   }
-  return url.origin;
+  // A proxy may serve the API below a path.
+  return url.href.replace(/\/+$/, "");
 }
 
-function parse({ status, body }: Answer, server: Server): Record<string, unknown> {
+function parse({ status, body }: Answer, server: Server, { accessToken }: Access): Record<string, unknown> {
   let parsed: unknown;
   try {
     parsed = JSON.parse(body);
@@ -199,7 +205,8 @@ function parse({ status, body }: Answer, server: Server): Record<string, unknown
     // Said below.
   }
   if (typeof parsed === "object" && parsed !== null && (status < 300 || "code" in parsed)) return parsed as Record<string, unknown>;
-  const told = `${server.url} answers ${status} with something that is no answer: ${body.slice(0, 200)}`;
+  // A proxy's page may repeat the request's headers.
+  const told = `${server.url} answers ${status} with something that is no answer: ${masked(body, accessToken).slice(0, 200)}`;
   // A proxy says so of a server that it does not reach.
   if ([502, 503, 504].includes(status)) throw new Error(told);
   throw new ApiError({ error: told });

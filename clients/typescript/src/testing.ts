@@ -6,6 +6,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
+import { tokenOfEnvironment } from "./platform/token.js";
 import type { Worker } from "./worker.js";
 
 /** How long a server may take to start, ms. */
@@ -22,6 +23,8 @@ export interface TestServer {
   /** Ends the workers and the server, and deletes its jobs. */
   stop: () => Promise<void>;
 }
+
+type Variables = Record<string, string | undefined>;
 
 /** The same for all servers of a process: so clients that a program keeps reach the server of each test. */
 let port: Promise<number> | undefined;
@@ -58,8 +61,7 @@ export async function startServer(): Promise<TestServer> {
     await end();
     throw new Error(`${program} doesn't start: ${told}`);
   }
-  const before = process.env["QUEUE_ADDR"];
-  process.env["QUEUE_ADDR"] = url;
+  const restore = setEnvironment({ QUEUE_ADDR: url, ...withoutForeignToken() });
   const running = new Map<Worker, Promise<void>>();
   return {
     url,
@@ -67,11 +69,31 @@ export async function startServer(): Promise<TestServer> {
     async stop() {
       for (const worker of running.keys()) worker.stop();
       await Promise.all(running.values());
-      if (before === undefined) delete process.env["QUEUE_ADDR"];
-      else process.env["QUEUE_ADDR"] = before;
+      restore();
       await end();
     },
   };
+}
+
+/** Hides the token of a developer's own cluster, which a new server would refuse. With the key, it knows the operator's. */
+function withoutForeignToken(): Variables {
+  try {
+    const isForeign = /^q[01]_/.test(tokenOfEnvironment().accessToken ?? "") && !process.env["QUEUE_CLUSTER_KEY_FILE"];
+    return isForeign ? { QUEUE_ACCESS_TOKEN: undefined, QUEUE_ACCESS_TOKEN_FILE: undefined } : {};
+  } catch {
+    // The first client says what is wrong with the token's file.
+    return {};
+  }
+}
+
+/** Sets or deletes variables, and returns the function that undoes it. */
+function setEnvironment(variables: Variables): () => void {
+  const before = Object.fromEntries(Object.keys(variables).map((name) => [name, process.env[name]]));
+  for (const [name, value] of Object.entries(variables)) {
+    if (value === undefined) Reflect.deleteProperty(process.env, name);
+    else process.env[name] = value;
+  }
+  return () => { setEnvironment(before); };
 }
 
 async function isReady(url: string): Promise<boolean> {

@@ -86,10 +86,11 @@ export class Worker {
         this.stop();
       },
       giveBack: () => this.#giveBack(),
-      warn: (told, error) => { this.#warn(`${told}: ${described(error)}`); },
+      warn: (told, error) => { this.#warn(`${told}: ${this.client.masked(described(error))}`); },
     });
     try {
       const refused = await this.#claimAndWork();
+      if (refused instanceof Error && this.#underWay.size > 0) this.#warn(`this worker ends after its running jobs: ${refused.message}`);
       if (!(await within(this.#drainMs, this.#end()))) await (this.#endProcess ?? (() => this.#giveBack()))();
       if (refused !== undefined) throw refused as Error;
     } finally {
@@ -232,6 +233,13 @@ export class Worker {
       } catch (error) {
         const told = error instanceof Error ? error.message : String(error);
         if (error instanceof ApiError && error.code === "stale_token") break;
+        if (error instanceof ApiError && error.code === "unauthorized") {
+          // No report can pass. The job isn't at fault, and runs again when its lease ends.
+          this.#warn(`job ${job.id}: its end can't be reported: ${told}`);
+          this.client.drop(job);
+          job.lose("lost");
+          return;
+        }
         if (!(error instanceof QuorateError) || (error instanceof ApiError && !error.retryable)) {
           how = { error: `its end was refused: ${told}`, retry: false };
         }

@@ -4,15 +4,15 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { browser, openPage } from "./page.js";
-import { startServer } from "quorate/testing";
+import { startClosedServer } from "./server.js";
 
 // Situation: a page waits for more jobs than it has connections, and works on them itself. Claim: none blocks the others.
 test("a page waits for 12 jobs and does them", { skip: !browser && "no chromium", timeout: 60_000 }, async () => {
-  const server = await startServer();
+  const server = await startClosedServer();
   try {
-    const told = await openPage(server.url, `
+    const told = await openPage(server, `
       import { Client, Worker } from "quorate";
-      const queue = new Client();
+      const queue = new Client({ accessToken: "${server.token}" });
       const worker = new Worker("pages", (job) => job.payload.n * 2, { client: queue, leaseMs: 1000 });
       const working = worker.run();
       const jobs = await queue.addAll(Array.from({ length: 12 }, (_, n) => ({ n })), { queue: "pages" });

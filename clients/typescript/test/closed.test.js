@@ -1,36 +1,28 @@
 // A cluster whose tokens say which servers to trust.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import dns from "node:dns";
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { after, before, test } from "node:test";
 
 import { Client, Worker } from "quorate";
-import { startServer } from "quorate/testing";
 
-const queue = (...words) => execFileSync(process.env["QUEUE_BIN"] ?? "queue", words, { encoding: "utf8" }).trim();
-const folder = mkdtempSync(join(tmpdir(), "quorate-closed-"));
-let [server, token, caFile] = [];
+import { startClosedServer } from "./server.js";
+
+let [server, token, folder, caFile] = [];
 const withoutPin = () => ({ addresses: server.url.replace("http:", "https:"), accessToken: token.replace(/^q1_[^_]+_/, "q0_") });
 
 before(async () => {
-  const key = join(folder, "cluster.key");
-  queue("keygen", "--cluster", key);
-  process.env["QUEUE_CLUSTER_KEY_FILE"] = key;
-  server = await startServer();
+  server = await startClosedServer();
+  ({ token, folder } = server);
   caFile = join(folder, "ca.pem");
-  writeFileSync(caFile, queue("ca", "--cluster-key-file", key));
-  token = queue("token", "create", "tests", "--scope", "work", "-o", "plain", "--addr", server.url);
-  delete process.env["QUEUE_CLUSTER_KEY_FILE"];
+  writeFileSync(caFile, await server.queue("ca"));
+  // Each client names its own token.
+  delete process.env["QUEUE_ACCESS_TOKEN"];
 });
 
-after(async () => {
-  await server.stop();
-  rmSync(folder, { recursive: true });
-});
+after(() => server.stop());
 
 test("an address and a token are enough", async () => {
   assert.match(token, /^q1_/);

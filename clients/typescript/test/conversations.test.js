@@ -2,23 +2,28 @@
 
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
-import { createServer } from "node:http";
+import { createServer } from "node:https";
 import { test } from "node:test";
 
 import { Client, OutcomeUnknown } from "quorate";
 
-const folder = new URL("../../conversations/", import.meta.url);
+import { cluster } from "./certificates.js";
+import { listen } from "./server.js";
 
-/** A server that does what its steps say. */
+const folder = new URL("../../conversations/", import.meta.url);
+const { tls, token } = cluster();
+
+/** A server of a closed cluster that does what its steps say. */
 async function play(steps) {
   const heard = [];
-  const server = createServer(async (request, response) => {
+  const server = createServer(tls, async (request, response) => {
     let body = "";
     for await (const part of request) body += part;
     const say = (status, said) => response.writeHead(status).end(typeof said === "string" ? said : JSON.stringify(said));
     if (request.url === "/health") return steps[0].hangs ? undefined : say(200, { status: "ok" });
     // Where the program `queue` is installed, it asks how to gossip for the worker.
     if (request.method === "GET") return say(404, { error: "not here", code: "not_found" });
+    assert.equal(request.headers.authorization, `Bearer ${token}`);
     const step = steps[Math.min(heard.length, steps.length - 1)];
     heard.push(JSON.parse(body));
     if (step.hangs) return undefined;
@@ -27,8 +32,8 @@ async function play(steps) {
     const says = JSON.parse(JSON.stringify(step.says ?? null).replaceAll('"?"', asked));
     return step.closes ? request.socket.destroy() : say(step.status ?? 200, says);
   });
-  await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
-  return { server, heard, address: `http://127.0.0.1:${server.address().port}` };
+  server.on("tlsClientError", ({ code }) => { assert.notEqual(code, "ERR_SSL_HTTP_REQUEST", "a request came unencrypted"); });
+  return { server, heard, address: `http://127.0.0.1:${await listen(server)}` };
 }
 
 async function make(client, { call, payload, ...does }) {
@@ -47,7 +52,8 @@ for (const file of files) {
   const script = JSON.parse(readFileSync(new URL(file, folder), "utf8"));
   test(script.what, { timeout: 20_000 }, async () => {
     const servers = await Promise.all(script.servers.map(play));
-    const client = new Client({ addresses: servers.map(({ address }) => address), timeoutMs: script.timeout_ms ?? 10_000 });
+    const addresses = servers.map(({ address }) => address);
+    const client = new Client({ addresses, accessToken: token, timeoutMs: script.timeout_ms ?? 10_000 });
     const begun = performance.now();
     try {
       const wanted = script.fails_with;

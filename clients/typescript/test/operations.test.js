@@ -5,12 +5,13 @@ import { createServer } from "node:http";
 import { after, before, test } from "node:test";
 
 import { ApiError, Client, Worker } from "quorate";
-import { startServer } from "quorate/testing";
+
+import { startClosedServer } from "./server.js";
 
 let [server, client] = [];
 
 before(async () => {
-  server = await startServer();
+  server = await startClosedServer();
   client = new Client({ addresses: server.url, patienceMs: 20_000 });
 });
 
@@ -217,7 +218,7 @@ test("a repeated call has the identity of the first", async () => {
     return response.end(JSON.stringify({ count: 1, next: heard.length === 2 ? "more" : null, work_id: "s:1", schedule }));
   });
   await new Promise((resolve) => deaf.listen(0, "127.0.0.1", resolve));
-  const caller = new Client({ addresses: `127.0.0.1:${deaf.address().port}` });
+  const caller = new Client({ addresses: `127.0.0.1:${deaf.address().port}`, accessToken: "of-an-open-cluster" });
   try {
     assert.equal(await caller.retryAll({}), 2);
     await caller.change("one", { priority: 1 });

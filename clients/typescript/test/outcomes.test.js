@@ -4,7 +4,8 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
 import { Client, Refuse, Retry, Worker } from "quorate";
-import { startServer } from "quorate/testing";
+
+import { startClosedServer } from "./server.js";
 
 let [server, client, worker, working] = [];
 const warnings = [];
@@ -13,7 +14,7 @@ const warnings = [];
 const functions = new Map();
 
 before(async () => {
-  server = await startServer();
+  server = await startClosedServer();
   client = new Client({ addresses: server.url, patienceMs: 20_000, onWarning: (told) => warnings.push(told) });
   const onWarning = (told) => warnings.push(told);
   worker = new Worker("outcomes", (job) => functions.get(job.payload)(job), { client, onWarning });
@@ -113,7 +114,7 @@ test("an id is never syntax", async () => {
   }
   for (const id of ["", ".", ".."]) await assert.rejects(client.get(id), /is no id of a job/);
   for (const path of ["@127.0.0.1:1/", "/work/get/a b", "/work/get/a\r\nb"]) await assert.rejects(client.call("GET", path), /is no path/);
-  for (const address of ["http://a@b", "http://a/b", "http://a?b", "ftp://a", "a b"]) {
+  for (const address of ["http://a@b", "http://a/b#c", "http://a?b", "ftp://a", "a b"]) {
     assert.throws(() => new Client({ addresses: address }), /is no address of a server/);
   }
   assert.throws(() => new Client({ accessToken: "a\r\nX: y" }), /access token/);

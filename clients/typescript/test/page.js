@@ -2,20 +2,24 @@
 
 import { spawn, spawnSync } from "node:child_process";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
-import { createServer, request } from "node:http";
+import { createServer, request } from "node:https";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+
+import { forLoopback } from "./certificates.js";
+import { listen } from "./server.js";
 
 export const browser = ["chromium", "chromium-browser", "google-chrome"].find((name) => spawnSync(name, ["--version"]).status === 0);
 
 /** Opens a page with this script, and gives the JSON that it posts to `/told`; `undefined` without a browser. */
-export async function openPage(url, script) {
+export async function openPage(server, script) {
   if (browser === undefined) return undefined;
   const page = `<!doctype html><script type="importmap">{"imports": {"quorate": "/dist/index.js"}}</script>
     <script type="module">${script}</script>`;
+  const ca = await server.queue("ca");
   let tell;
   const told = new Promise((resolve) => { tell = resolve; });
-  const proxy = createServer(async (asked, answer) => {
+  const proxy = createServer(forLoopback(), async (asked, answer) => {
     if (asked.url === "/") return answer.setHeader("Content-Type", "text/html").end(page);
     if (asked.url.startsWith("/dist/")) {
       return answer.setHeader("Content-Type", "text/javascript").end(readFileSync(new URL(`..${asked.url}`, import.meta.url)));
@@ -27,19 +31,19 @@ export async function openPage(url, script) {
       return tell(JSON.parse(body));
     }
     const { url: path, method, headers } = asked;
-    const passed = request(url, { path, method, headers }, (reply) => {
+    const passed = request(`https://127.0.0.1:${server.port}`, { path, method, headers, ca }, (reply) => {
       answer.writeHead(reply.statusCode, reply.headers);
       reply.pipe(answer);
     });
     passed.on("error", () => answer.destroy());
     return asked.pipe(passed);
   });
-  await new Promise((resolve) => proxy.listen(0, "127.0.0.1", resolve));
+  const port = await listen(proxy);
   const profile = mkdtempSync(join(tmpdir(), "quorate-browser-"));
   const quiet = ["--disable-background-networking", "--disable-component-update", "--disable-sync", "--no-first-run"];
-  const words = ["--headless", "--disable-gpu", "--disable-quic", ...quiet, `--user-data-dir=${profile}`];
+  const words = ["--headless", "--disable-gpu", "--disable-quic", "--ignore-certificate-errors", ...quiet, `--user-data-dir=${profile}`];
   if (process.getuid?.() === 0) words.push("--no-sandbox");
-  const running = spawn(browser, [...words, `http://127.0.0.1:${proxy.address().port}/`], { stdio: "ignore", detached: true });
+  const running = spawn(browser, [...words, `https://127.0.0.1:${port}/`], { stdio: "ignore", detached: true });
   try {
     return await told;
   } finally {

@@ -5,12 +5,13 @@ import { spawn } from "node:child_process";
 import { after, before, test } from "node:test";
 
 import { Client } from "quorate";
-import { startServer } from "quorate/testing";
+
+import { startClosedServer, until } from "./server.js";
 
 let [server, client] = [];
 
 before(async () => {
-  server = await startServer();
+  server = await startClosedServer();
   client = new Client({ addresses: server.url, patienceMs: 20_000 });
 });
 
@@ -126,16 +127,17 @@ test("a job hears of its cancellation at once, and is elsewhere soon after its w
   const waits = await client.call("POST", "/work/heartbeat", { node_id: "any", items: [], wait_ms: 1 }).then(() => true, () => false);
   if (!waits) return context.skip("the server is of an earlier release");
   const work = `await new Worker("dies", (job) => {
+    job.progress("begun");
     console.log("ready");
     return new Promise((done) => job.signal.addEventListener("abort", () => { console.log(job.lost); done(); }));
   }).run();`;
   const job = await client.add(1, { queue: "dies" });
   const first = await start(work);
+  await until("the keeper has reached the server", async () => (await client.get(job.id)).raw.progress);
   await new Promise((resolve) => setTimeout(resolve, 500));
   first.running.kill("SIGKILL");
-  const killedAt = performance.now();
+  await until("the job is free, long before its lease ends", async () => (await state(job))[0] === "pending", 5000);
   const second = await start(work);
-  assert.ok(performance.now() - killedAt < 5000);
   assert.deepEqual((await state(job))[1], 2);
   const told = new Promise((resolve) => second.running.stdout.once("data", resolve));
   const cancelledAt = performance.now();

@@ -4,12 +4,13 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
 import { ApiError, Client, JobEnded, Refuse, Retry, Worker } from "quorate";
-import { startServer } from "quorate/testing";
+
+import { startClosedServer, until } from "./server.js";
 
 let [server, client] = [];
 
 before(async () => {
-  server = await startServer();
+  server = await startClosedServer();
   client = new Client({ addresses: server.url, patienceMs: 20_000 });
 });
 
@@ -44,14 +45,16 @@ test("a job is added, done and answered", async () => {
 
 // Situation: a worker whose jobs are short gets a long one, and has claimed others ahead. Claim: another worker does those.
 test("a long job keeps no short ones waiting", async () => {
-  const work = ({ payload }) => new Promise((done) => setTimeout(done, payload));
+  let endLongJob;
+  const long = new Promise((resolve) => { endLongJob = resolve; });
+  const work = ({ payload }) => (payload === "long" ? long : new Promise((done) => setTimeout(done, 0)));
   await working("ahead", work, {}, async () => {
     await client.waitAll(await client.addAll(Array(50).fill(0), { queue: "ahead" }));
-    await client.addAll([5000, ...Array(20).fill(0)], { queue: "ahead" });
-    const ends = Date.now() + 4000;
+    await client.addAll(["long", ...Array(20).fill(0)], { queue: "ahead" });
     while ((await client.count({ queue: "ahead", state: ["claimed", "running"] })) === 0);
     await working("ahead", work, { client: new Client({ addresses: server.url }) }, async () => {
-      while ((await client.count({ queue: "ahead", state: "completed" })) < 70) assert.ok(Date.now() < ends, "they wait");
+      const areDone = async () => (await client.count({ queue: "ahead", state: "completed" })) === 70;
+      await until("the short jobs are done", areDone, 20_000).finally(endLongJob);
     });
   });
 });
@@ -95,12 +98,12 @@ test("a lease is kept while a function computes", async () => {
   const compute = (job) => {
     // The whole heartbeat is refused for it.
     job.progress(nested(200));
-    const until = performance.now() + 1500;
-    while (performance.now() < until);
+    const endsAt = performance.now() + 2500;
+    while (performance.now() < endsAt);
     return job.attempt;
   };
   await working("computes", compute, {}, async () => {
-    assert.equal(await (await client.add(1, { queue: "computes", leaseMs: 400 })).result(), 1);
+    assert.equal(await (await client.add(1, { queue: "computes", leaseMs: 1000 })).result(), 1);
   });
 });
 

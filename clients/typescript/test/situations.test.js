@@ -10,9 +10,9 @@ import { fileURLToPath } from "node:url";
 
 import { buildSync } from "esbuild";
 import { Client, Worker } from "quorate";
-import { startServer } from "quorate/testing";
 
 import { openPage } from "./page.js";
+import { startClosedServer } from "./server.js";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const CALLS = ["add", "wait", "Worker"];
@@ -26,12 +26,14 @@ async function main() {
     try { told[call] = (await Promise.race([made(), late])) === 42 ? "works" : "is wrong"; }
     catch (error) { told[call] = String(error); }
   };
-  const client = new Client();
+  // A page has no environment.
+  const { accessToken } = globalThis;
+  const client = new Client({ accessToken });
   await attempt("add", async () => (await client.add(21, { queue: "unheard" })).id.length + 16);
   await attempt("wait", async () => (await client.add(21, { queue: "doubles" })).result());
   await attempt("Worker", async () => {
     const queue = "own-" + Math.random().toString(36).slice(2);
-    const worker = new Worker(queue, (job) => new Promise((done) => setTimeout(done, 200, job.payload * 2)));
+    const worker = new Worker(queue, (job) => new Promise((done) => setTimeout(done, 200, job.payload * 2)), accessToken && { client });
     const running = worker.run();
     const result = await (await client.add(21, { queue })).result();
     worker.stop();
@@ -50,7 +52,7 @@ const cjs = `${program(REQUIRE)} main();`;
 let [server, worker, working, folder] = [];
 
 before(async () => {
-  server = await startServer();
+  server = await startClosedServer();
   worker = new Worker("doubles", (job) => job.payload * 2, { client: new Client({ addresses: server.url }), concurrency: 4 });
   working = worker.run();
   folder = mkdtempSync(join(tmpdir(), "quorate-situations-"));
@@ -120,7 +122,7 @@ test("a program works however it is run", { timeout: 300_000 }, async () => {
   const rows = new Map();
   for (const [situation, words] of Object.entries(SITUATIONS)) rows.set(situation, await run(words()).catch(({ message }) => ({ add: message })));
   const page = `const tell = (told) => fetch("/told", { method: "POST", body: told }); ${PROGRAM} await main();`;
-  const told = await openPage(server.url, `import { Client, Worker } from "quorate"; ${page}`);
+  const told = await openPage(server, `import { Client, Worker } from "quorate"; globalThis.accessToken = "${server.token}"; ${page}`);
   if (told !== undefined) rows.set("a browser's page", told);
   const line = (name, cells) => `| ${name.padEnd(28)} | ${cells.join(" | ")} |`;
   const table = [line("", CALLS), line("-".repeat(28), CALLS.map(() => "-----")), ...Array.from(rows, ([name, said]) => line(name, CALLS.map((call) => said[call])))];

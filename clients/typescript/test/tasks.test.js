@@ -4,9 +4,10 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
 import { App, Client, currentJob, JobEnded, Refuse, Worker } from "quorate";
-import { startServer } from "quorate/testing";
 
-let server;
+import { startClosedServer } from "./server.js";
+
+let [server, worker, working] = [];
 const app = new App();
 const seen = [];
 
@@ -24,12 +25,17 @@ app.around(async (job, next) => {
 });
 
 before(async () => {
-  server = await startServer();
+  server = await startClosedServer();
   await app.client.add({ to: "x" }, { id: "unknown", queue: "mail", type: "another" });
-  server.run(app.worker({ concurrency: 2 }));
+  worker = app.worker({ concurrency: 2 });
+  working = worker.run();
 });
 
-after(() => server.stop());
+after(async () => {
+  worker.stop();
+  await working;
+  await server.stop();
+});
 
 test("a call is a job, done by the one worker of the app", async () => {
   const job = await send.add({ to: "a@example.org" }, { delayMs: 10, priority: 90 });

@@ -4,12 +4,15 @@ import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import * as tls from "node:tls";
 
+import { hasSecret } from "../secrets.js";
+
 /** Where systems have the certificates that they trust. */
 const OF_SYSTEMS = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
 
 /** The certificates (PEM) in a file, or those of the operating system for `system`. Throws a `TypeError` that says what is wrong. */
 export function authoritiesIn(caFile: string): string {
   if (caFile === "system") return ofSystem();
+  if (hasSecret(caFile)) throw new TypeError("caFile (QUEUE_CA_FILE) has a token or a key, but must name a file with certificates");
   const setting = `caFile (QUEUE_CA_FILE): ${caFile}`;
   let certificates: string[];
   try {
@@ -27,7 +30,7 @@ export function authoritiesIn(caFile: string): string {
 }
 
 /** The certificates in a text. */
-export function certificatesIn(text: string): string[] {
+function certificatesIn(text: string): string[] {
   return text.match(/-----BEGIN CERTIFICATE-----[^]+?-----END CERTIFICATE-----/g) ?? [];
 }
 

@@ -13,8 +13,8 @@ let gossip: ChildProcess | undefined;
 function beginGossip(): void {
   if (gossip !== undefined) return;
   // The client's options may differ from the environment, whose token is then for other servers. Empty counts as absent.
-  const { accessToken = "", caFile = process.env["QUEUE_CA_FILE"] } = settings.access;
-  const access = { QUEUE_ACCESS_TOKEN: accessToken, QUEUE_ACCESS_TOKEN_FILE: "", QUEUE_CA_FILE: caFile };
+  const { accessToken = "", tokenFile = "", caFile = process.env["QUEUE_CA_FILE"] } = settings.access;
+  const access = { QUEUE_ACCESS_TOKEN: tokenFile === "" ? accessToken : "", QUEUE_ACCESS_TOKEN_FILE: tokenFile, QUEUE_CA_FILE: caFile };
   const env = { ...process.env, ...access, QUEUE_ADDR: settings.servers.join(",") };
   // It ends when its standard input does. If it can't run, the job waits for the end of its lease then.
   gossip = spawn("queue", ["gossip", `--worker=${settings.nodeId}`], { stdio: ["pipe", "ignore", "ignore"], env });

@@ -1,6 +1,5 @@
 // Node, where a thread keeps the leases.
 
-import { readFileSync } from "node:fs";
 import { hostname } from "node:os";
 import { inspect } from "node:util";
 import { Worker } from "node:worker_threads";
@@ -10,6 +9,7 @@ import { authoritiesIn } from "./authorities.js";
 import { ask } from "./http.js";
 import type { Platform } from "./platform.js";
 import { attend, currentJob } from "./process.js";
+import { tokenOfEnvironment } from "./token.js";
 
 /** `keeper-thread.ts` as one script: it comes along into bundles, and is found wherever this file is. */
 declare const KEEPER_THREAD: string;
@@ -17,11 +17,7 @@ declare const KEEPER_THREAD: string;
 export const platform: Platform = {
   addresses: () => process.env["QUEUE_ADDR"] ?? "http://127.0.0.1:8770",
 
-  accessToken() {
-    const { QUEUE_ACCESS_TOKEN: token, QUEUE_ACCESS_TOKEN_FILE: file } = process.env;
-    if (token !== undefined && token !== "") return token;
-    return file === undefined ? undefined : readFileSync(file, "utf8").trim();
-  },
+  token: tokenOfEnvironment,
 
   authorities(caFile = process.env["QUEUE_CA_FILE"]) {
     return caFile === undefined || caFile === "" ? undefined : authoritiesIn(caFile);

@@ -9,13 +9,25 @@ export interface Answer {
   body: string;
 }
 
-/** What a client shows to servers, and whom it trusts. */
-export interface Access {
+/** A client's access token. */
+export interface Token {
+  /** Changes when it is read from its file again. */
   accessToken: string | undefined;
+  /** The absolute path of the file that it came from, if any. */
+  tokenFile?: string;
+}
+
+/** What a client shows to servers, and whom it trusts. */
+export interface Access extends Token {
   /** Certificates of CAs (PEM), which are trusted in place of the one that the token names. */
   authorities: string | undefined;
   /** The option `caFile`, if the client was given one. */
   caFile: string | undefined;
+}
+
+/** Whether a text can be a token, which becomes a part of a header. */
+export function isToken(text: string): boolean {
+  return /^[!-~]+$/.test(text);
 }
 
 /** A token of a closed cluster has the pin of the cluster's certificate authority (CA): the SHA-256 of its certificate. */
@@ -44,7 +56,7 @@ export interface Platform {
   /** The servers that are asked when nobody names any. */
   addresses: () => string;
   /** The access token that is shown when nobody names one. */
-  accessToken: () => string | undefined;
+  token: () => Token;
   /** The certificates (PEM) in this file, by default the one in the environment. Throws when it has none. */
   authorities: (caFile: string | undefined) => string | undefined;
   /** The name of a worker that has none. */

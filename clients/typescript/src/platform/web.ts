@@ -10,7 +10,7 @@ export const platform: Platform = {
     throw new TypeError("this program has no page that names a server: give the client `addresses`");
   },
 
-  accessToken: () => undefined,
+  token: () => ({ accessToken: undefined }),
   authorities(caFile) {
     if (caFile === undefined) return undefined;
     throw new TypeError("caFile: a browser decides itself whom it trusts");

@@ -1,0 +1,38 @@
+// The access token in the environment, or in the file that it names.
+
+import { readFileSync, statSync } from "node:fs";
+import { resolve } from "node:path";
+
+import { hasSecret } from "../secrets.js";
+import { isToken, type Access, type Token } from "./platform.js";
+
+/** Reads `QUEUE_ACCESS_TOKEN`, or else the file `QUEUE_ACCESS_TOKEN_FILE`. Throws a `TypeError` if that file has no token. */
+export function tokenOfEnvironment(): Token {
+  const { QUEUE_ACCESS_TOKEN: given = "", QUEUE_ACCESS_TOKEN_FILE: file = "" } = process.env;
+  if (given !== "") return { accessToken: given.trim() };
+  if (file === "") return { accessToken: undefined };
+  let accessToken: string;
+  try {
+    accessToken = readFileSync(file, "utf8").trim();
+  } catch (error) {
+    // Node's own error has the name. The tokens of an access file can be any word.
+    const name = hasSecret(file) || !/[/\\]/.test(file) ? "the file" : file;
+    const advice = "It must name a file; the token itself belongs in QUEUE_ACCESS_TOKEN";
+    const { code } = error as NodeJS.ErrnoException;
+    throw Object.assign(new TypeError(`QUEUE_ACCESS_TOKEN_FILE: ${name} can't be read (${String(code)}). ${advice}`), { code });
+  }
+  if (!isToken(accessToken)) throw new TypeError(`QUEUE_ACCESS_TOKEN_FILE: ${file} must have an access token, and nothing else`);
+  // A pipe can't be read again.
+  return { accessToken, ...(statSync(file).isFile() && { tokenFile: resolve(file) }) };
+}
+
+/** Reads the token's file again. The token stays if the file has none, because it may be in the middle of being replaced. */
+export function reload(access: Access): void {
+  if (access.tokenFile === undefined) return;
+  try {
+    const accessToken = readFileSync(access.tokenFile, "utf8").trim();
+    if (isToken(accessToken)) access.accessToken = accessToken;
+  } catch {
+    // The next failed call tries again.
+  }
+}
