@@ -7,8 +7,8 @@ import { addFailedJobs, addJobs, CLEAN_ENV, finishJobs, QUEUE_BIN, startCluster,
 
 let cluster, browser;
 before(async () => {
-  browser = await launchChromium();
   cluster = await startCluster();
+  browser = await launchChromium(cluster.token);
 });
 after(() => Promise.all([browser?.close(), cluster?.stop()]));
 
@@ -18,7 +18,7 @@ const counts = async (queue) => (await cluster.get(`/queues/${queue}`)).by_statu
 /** Runs the command that the open dialog shows. */
 async function runShownCommand(page) {
   const command = await page.locator("dialog .command code").innerText();
-  const env = { ...CLEAN_ENV, QUEUE_ADDR: cluster.nodes[0].url };
+  const env = { ...CLEAN_ENV, QUEUE_ADDR: cluster.nodes[0].url, QUEUE_ACCESS_TOKEN: cluster.token };
   execFileSync("sh", ["-c", `queue() { "$0" "$@"; }; ${command}`, QUEUE_BIN], { env, stdio: "pipe" });
 }
 
@@ -46,7 +46,7 @@ test("editing a payload before a retry keeps its numbers exact", async (t) => {
   await fill(page, { Payload: (await page.getByLabel("Payload (JSON)").inputValue()).replace("null", '"DE1"') });
   await press(page, "Save and retry");
   await see(page, "exact changed and retried");
-  const job = await (await fetch(`${cluster.nodes[0].url}/work/get/exact`)).text();
+  const job = await cluster.send("GET", "/work/get/exact");
   assert.match(job, /"payload":\{"id":9007199254740993,"rate":1\.0,"vat":"DE1"\}/);
   assert.match(job, /"state":"pending"/);
 });

@@ -6,8 +6,8 @@ import { addJobs, finishJobs, startCluster, until } from "./support/cluster.js";
 
 let cluster, browser;
 before(async () => {
-  browser = await launchChromium();
   cluster = await startCluster({ size: 3 });
+  browser = await launchChromium(cluster.token);
   await addJobs(cluster, "mail", 20);
   await finishJobs(cluster, "mail", 15);
 });
@@ -27,7 +27,7 @@ test("a hidden tab makes no calls", async (t) => {
   const setHidden = (isHidden) =>
     page.evaluate((value) => {
       Object.defineProperty(document, "hidden", { configurable: true, value });
-      globalThis.stream = globalThis.calls.findLast(({ url }) => url.startsWith("/events"));
+      globalThis.stream = globalThis.calls.findLast(({ url }) => url.startsWith("./events"));
       globalThis.calls = [];
       document.dispatchEvent(new Event("visibilitychange"));
     }, isHidden);
@@ -43,7 +43,7 @@ test("a hidden tab makes no calls", async (t) => {
     assert.deepEqual(await calls(), []);
     if (place === "events") assert.ok(await page.evaluate(() => globalThis.stream.signal.aborted), "the stream is closed");
     await setHidden(false);
-    await until("it polls again", async () => (await calls()).some((url) => url.startsWith("/status")));
+    await until("it polls again", async () => (await calls()).some((url) => url.startsWith("./status")));
   }
 });
 

@@ -30,6 +30,7 @@ before(async () => {
   browser = await puppeteer.launch({
     browser: "firefox",
     executablePath,
+    acceptInsecureCerts: true,
     extraPrefsFirefox: OFFLINE_PREFERENCES,
     defaultViewport: { width: 1280, height: 900 },
     timeout: 60_000,
@@ -37,6 +38,7 @@ before(async () => {
   page = await browser.newPage();
   page.on("pageerror", (error) => problems.push(error.message));
   await page.goto(cluster.page);
+  await (await page.waitForSelector("input[name=token]")).type(`${cluster.token}\n`);
 });
 after(() => Promise.all([browser?.close(), cluster?.stop()]));
 

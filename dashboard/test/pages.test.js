@@ -8,8 +8,8 @@ import { addHostileData, PLACES } from "./support/hostile.js";
 
 let cluster, browser;
 before(async () => {
-  browser = await launchChromium();
   cluster = await startCluster();
+  browser = await launchChromium(cluster.token);
   await addHostileData(cluster);
 });
 after(() => Promise.all([browser?.close(), cluster?.stop()]));

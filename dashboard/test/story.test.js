@@ -6,8 +6,8 @@ import { addFailedJobs, finishJobs, startCluster } from "./support/cluster.js";
 
 let cluster, browser;
 before(async () => {
-  browser = await launchChromium();
   cluster = await startCluster();
+  browser = await launchChromium(cluster.token);
   await addFailedJobs(cluster, "invoices", 17, (index) => `customer ${index} has no VAT id`);
   // Two groups share a queue, so a button that retried the whole queue would be noticed.
   await addFailedJobs(cluster, "webhooks", 183, (index) =>

@@ -20,18 +20,21 @@ export function findProgram(name) {
   return path ?? assert.fail(`${name} isn't installed`);
 }
 
-export function launchChromium() {
+/** With an access token, the pages of `openPage` are signed in. */
+export async function launchChromium(token) {
   // Chromium's sandbox doesn't work for root.
-  return chromium.launch({
+  const browser = await chromium.launch({
     executablePath: process.env.CHROMIUM ?? findProgram("chromium"),
     args: FLAGS,
     chromiumSandbox: process.getuid() !== 0,
   });
+  return Object.assign(browser, { token });
 }
 
 /** Opens a page until the end of the test. An exception in the page, an `alert` or a violation of its policy fails the test. */
 export async function openPage(test, browser, url, options = {}) {
-  const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, ...options });
+  const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, ignoreHTTPSErrors: true, ...options });
+  if (browser.token) await page.addInitScript((token) => sessionStorage.setItem("token /", token), browser.token);
   const problems = [];
   page.on("pageerror", (error) => problems.push(error.message));
   page.on("dialog", (dialog) => {

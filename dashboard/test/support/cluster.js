@@ -1,13 +1,16 @@
 // Starts real nodes on this machine. QUEUE_BIN is the program. With DASHBOARD_FROM_DISK=1, the page comes from dist/
 // instead of the program, so that a change needs no `cargo build`.
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync } from "node:fs";
+import http from "node:http";
+import https from "node:https";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { serveFromDisk } from "./from-disk.js";
+import { startProxy } from "./proxy.js";
 
 export const QUEUE_BIN = process.env.QUEUE_BIN ?? "queue";
 /** The user's own settings must not lead a test to a real cluster. */
@@ -49,54 +52,70 @@ export function run(args, options) {
   return { child, kill: () => (kill(), exited) };
 }
 
-/** With `adminToken`, the nodes require access tokens. */
-export async function startCluster({ size = 1, adminToken, isFromDisk = Boolean(process.env.DASHBOARD_FROM_DISK) } = {}) {
+/**
+ * Starts a closed cluster, whose `token` is for `admin`. An open one has no token and no key.
+ * `stop` fails if a client has sent a token unencrypted.
+ */
+export async function startCluster({ size = 1, isOpen = false, isFromDisk = Boolean(process.env.DASHBOARD_FROM_DISK) } = {}) {
   const folder = mkdtempSync(join(tmpdir(), "quorate-dashboard-"));
   const nodes = [];
   while (nodes.length < size)
     nodes.push({ name: `n${nodes.length + 1}`, address: `127.0.0.1:${await freePort()}`, peer: `127.0.0.1:${await freePort()}` });
   const flags = ["--bootstrap-expect", String(size)];
   if (size > 1) flags.push("--join", nodes.map(({ peer }) => peer).join());
-  if (adminToken) {
-    writeFileSync(join(folder, "access"), `admin ${adminToken}\n`, { mode: 0o600 });
-    flags.push("--access-file", join(folder, "access"));
-  }
+  const key = join(folder, "cluster.key");
+  const env = { ...CLEAN_ENV, ...(!isOpen && { QUEUE_CLUSTER_KEY_FILE: key }) };
+  const asOperator = (...words) =>
+    execFileSync(QUEUE_BIN, words, { env: { ...env, QUEUE_ADDR: nodes[0].address }, encoding: "utf8", stdio: "pipe" }).trim();
+  if (!isOpen) execFileSync(QUEUE_BIN, ["keygen", "--cluster", key], { env: CLEAN_ENV, stdio: "pipe" });
+  const ca = isOpen ? undefined : asOperator("ca");
   for (const node of nodes) {
     const own = ["--node-id", node.name, "--data-dir", join(folder, node.name), "--listen", node.address, "--peer-listen", node.peer];
-    node.start = () => Object.assign(node, run(["serve", ...own, ...flags]));
+    node.start = () => Object.assign(node, run(["serve", ...own, ...flags], { env }));
     node.start();
-    node.url = `http://${node.address}`;
-    node.proxy = isFromDisk ? await serveFromDisk(await freePort(), node.url) : undefined;
+    Object.assign(node, { ca, url: `${isOpen ? "http" : "https"}://${node.address}` });
+    node.proxy = isFromDisk ? await startProxy(await freePort(), node, { isFromDisk }) : undefined;
     node.page = `${node.proxy?.url ?? node.url}/`;
   }
 
-  /** Calls the first node that runs. A text is sent as it is. */
-  async function call(method, path, body, token = adminToken) {
-    const response = await fetch(nodes.find(({ child }) => !child.killed && child.signalCode === null).url + path, {
-      method,
-      headers: { "content-type": "application/json", ...(token && { authorization: `Bearer ${token}` }) },
-      body: typeof body === "string" ? body : JSON.stringify(body),
-    });
-    const answer = await response.json();
-    if (!response.ok) throw new Error(`${method} ${path}: ${answer.error}`);
+  /** Calls the first node that runs, and returns the answer's text. A text is sent as it is. */
+  async function send(method, path, body, token = cluster.token) {
+    const { url } = nodes.find(({ child }) => !child.killed && child.signalCode === null);
+    const headers = { "content-type": "application/json", ...(token && { authorization: `Bearer ${token}` }) };
+    const request = (isOpen ? http : https).request(url + path, { method, headers, ca });
+    const [response] = await once(request.end(typeof body === "string" ? body : JSON.stringify(body)), "response");
+    const answer = await text(response);
+    if (response.statusCode >= 300) throw new Error(`${method} ${path}: ${answer}`);
     return answer;
+  }
+
+  async function end() {
+    await Promise.all(nodes.flatMap((node) => [node.kill(), node.proxy?.close()]));
+    rmSync(folder, { recursive: true, force: true });
   }
 
   const cluster = {
     nodes,
     page: nodes[0].page,
-    get: (path) => call("GET", path),
-    post: (path, body = {}, token) => call("POST", path, body, token),
-    put: (path, body) => call("PUT", path, body),
+    send,
+    get: (path) => send("GET", path).then(JSON.parse),
+    post: (path, body = {}, token) => send("POST", path, body, token).then(JSON.parse),
+    put: (path, body) => send("PUT", path, body).then(JSON.parse),
+    createToken: (name, scope) => asOperator("token", "create", name, "--scope", scope, "-o", "plain"),
     async stop() {
-      await Promise.all(nodes.flatMap((node) => [node.kill(), node.proxy?.close()]));
-      rmSync(folder, { recursive: true, force: true });
+      try {
+        const { tokens } = isOpen ? { tokens: [] } : await until("the tokens are listed", () => cluster.get("/tokens"));
+        for (const { name, exposed } of tokens) if (exposed) throw new Error(`the token ${name} was sent unencrypted`);
+      } finally {
+        await end();
+      }
     },
   };
   try {
-    for (const { name, url } of nodes) await until(`${name} is ready`, async () => (await fetch(`${url}/ready`)).ok);
+    for (const { name, address } of nodes) await until(`${name} is ready`, async () => (await fetch(`http://${address}/ready`)).ok);
+    if (!isOpen) cluster.token = cluster.createToken("tests", "admin");
   } catch (error) {
-    await cluster.stop();
+    await end();
     throw error;
   }
   return cluster;
