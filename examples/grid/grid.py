@@ -5,6 +5,7 @@ python grid.py submit USER CORES FILE      pays for a job, and prints what it pr
 python grid.py offer CORES                 runs jobs on this machine
 """
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -45,7 +46,9 @@ def offer(cores: int) -> quorate.Worker:
     @quorate.worker("grid", capacity={"cores": cores}, concurrency=cores)
     def run(job: quorate.Claimed) -> str:
         command = [*SANDBOX, sys.executable, "-I", "-"]
-        done = subprocess.run(command, input=str(job.payload), capture_output=True, text=True)
+        # A stranger's code must not get this machine's access token.
+        environment = {name: value for name, value in os.environ.items() if not name.startswith("QUEUE_")}
+        done = subprocess.run(command, input=str(job.payload), env=environment, capture_output=True, text=True)
         if done.returncode:
             raise quorate.Refuse(done.stderr[-2000:])
         return done.stdout[:100_000]

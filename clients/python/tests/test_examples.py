@@ -124,7 +124,11 @@ def test_credits_are_spent_once_and_jobs_run_without_a_network(client, example):
         job.release()
     grid.signup(client, "bob")
     assert grid.submit(client, "bob", "network", "import socket; print(len(socket.if_nameindex()))")
+    grid.submit(
+        client, "bob", "token", "import os; print([name for name in os.environ if 'TOKEN' in name and 'QUEUE' in name])"
+    )
     with running(grid.offer(4)):
+        assert client.wait("token", 20).result == "[]\n"
         assert client.wait("job-0", 20).result == "0\n"
         assert client.wait("network", 20).result == "1\n", "loopback alone"
 
