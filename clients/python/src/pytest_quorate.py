@@ -46,7 +46,7 @@ def _quorate_ports() -> tuple[int, int]:
 def quorate_server(_quorate_ports: tuple[int, int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """Return the address of an empty server that the test has for itself; `QUEUE_ADDR` has it as well.
 
-    It runs the program `queue` of the `PATH`, or the one that `QUEUE_BIN` names.
+    It runs the program `queue` of the `PATH`, or the one that `QUEUE_BIN` names. The server requires no access token.
     """
     program = os.environ.get("QUEUE_BIN") or shutil.which("queue")
     if program is None:
@@ -54,6 +54,9 @@ def quorate_server(_quorate_ports: tuple[int, int], tmp_path: Path, monkeypatch:
     port, peer_port = _quorate_ports
     where = ["--listen", f"127.0.0.1:{port}", "--peer-listen", f"127.0.0.1:{peer_port}", "--gossip", "off"]
     command = [program, "serve", "--node-id", "test", "--data-dir", str(tmp_path / "quorate"), *where]
+    # The developer's shell may have these for a real cluster. The test's server is open, and would refuse such a token.
+    for name in ("QUEUE_ACCESS_TOKEN", "QUEUE_ACCESS_TOKEN_FILE", "QUEUE_CLUSTER_KEY_FILE"):
+        monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("QUEUE_ADDR", f"http://127.0.0.1:{port}")
     with (tmp_path / "quorate.log").open("wb") as log:
         server = subprocess.Popen(command, stdout=log, stderr=log)

@@ -1,55 +1,36 @@
-"""A server for the tests: `QUEUE_BIN`, else what `cargo test` has built."""
+"""The servers of the tests. They are closed, and `QUEUE_ACCESS_TOKEN` has a `q1_` token for them."""
 
 import os
-import subprocess
-import time
-from pathlib import Path
 
 import pytest
+from servers import Server
 
 import quorate
-from pytest_quorate import free_ports
 
 
-def program():
-    here = Path(__file__).parents[3]
-    return os.environ.get("QUEUE_BIN") or here / os.environ.get("CARGO_TARGET_DIR", "target") / "debug/queue"
-
-
-class Server:
-    """One voter, which can be killed and started again."""
-
-    def __init__(self, folder):
-        self.port, _ = free_ports()
-        self.address = f"http://127.0.0.1:{self.port}"
-        self.folder = folder
-        self.start()
-
-    def start(self):
-        where = ["--listen", f"127.0.0.1:{self.port}", "--peer-listen", f"127.0.0.1:{self.port + 1}"]
-        with (self.folder / "log").open("ab") as log:
-            command = [program(), "serve", "--node-id", "a", "--data-dir", self.folder / "a", *where]
-            self.process = subprocess.Popen(command, stdout=log, stderr=log)
-        until = time.monotonic() + 20
-        while time.monotonic() < until:
-            try:
-                with quorate.Client(self.address, timeout=1) as client:
-                    client.call("GET", "/ready")
-                return
-            except quorate.QuorateError:
-                time.sleep(0.05)
-        raise RuntimeError((self.folder / "log").read_text())
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
-
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="session", autouse=True)
 def server(tmp_path_factory):
-    server = Server(tmp_path_factory.mktemp("server"))
-    yield server
-    server.kill()
+    with pytest.MonkeyPatch.context() as environment:
+        for name in [it for it in os.environ if it.startswith("QUEUE_") and it != "QUEUE_BIN"]:
+            environment.delenv(name)
+        with Server(tmp_path_factory.mktemp("server")) as server:
+            environment.setenv("QUEUE_ACCESS_TOKEN", server.token)
+            yield server
+
+
+@pytest.fixture
+def own_server(tmp_path_factory, monkeypatch):
+    """An empty server, which `QUEUE_ADDR` and `QUEUE_ACCESS_TOKEN` are for."""
+    with Server(tmp_path_factory.mktemp("server"), "--gossip", "off") as server:
+        monkeypatch.setenv("QUEUE_ADDR", server.address)
+        monkeypatch.setenv("QUEUE_ACCESS_TOKEN", server.token)
+        yield server
+
+
+@pytest.fixture
+def quorate_server(own_server):
+    """Stands in for the open server of the package's plugin, which `test_pages.test_tests` runs."""
+    return own_server.address
 
 
 @pytest.fixture

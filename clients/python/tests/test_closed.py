@@ -1,18 +1,19 @@
-"""A cluster whose tokens say which servers to trust."""
+"""The servers that a client trusts, and what it says of the others."""
 
 import asyncio
-import json
 import os
+import re
 import socket
 import subprocess
-import time
-import urllib.request
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pytest
-from conftest import Server, program
+import trustme
+from servers import AUTHORITY, Scripted, ScriptedHandler, Server, until
+from test_queue import running, wait_for_the_keeper
 
 import quorate
-from quorate import aio
 
 OTHER = f"q1_{'a' * 52}_secret-of-another-cluster"
 
@@ -21,72 +22,72 @@ def without_pin(token):
     return "q0_" + token.split("_", 2)[2]
 
 
-@pytest.fixture(scope="module")
-def folder(tmp_path_factory):
-    return tmp_path_factory.mktemp("closed")
+@pytest.fixture
+def closed(server):
+    return server.address, server.token
 
 
-@pytest.fixture(scope="module")
-def closed(folder):
-    """A server with a cluster key, and an access token for it."""
-    key = folder / "cluster.key"
-    subprocess.run([program(), "keygen", "--cluster", key], check=True, capture_output=True)
-    with pytest.MonkeyPatch.context() as environment:
-        environment.setenv("QUEUE_CLUSTER_KEY_FILE", str(key))
-        server = Server(folder)
-        make = [program(), "token", "create", "tests", "--scope", "work", "-o", "plain", "--addr", server.address]
-        token = subprocess.run(make, check=True, capture_output=True, text=True).stdout.strip()
-    yield server.address, token
-    server.kill()
+@pytest.fixture
+def authority(server):
+    return server.authority()
 
 
-@pytest.fixture(scope="module")
-def authority(closed, folder):
-    """The file with the certificate of the server's CA."""
-    file = folder / "ca.pem"
-    with urllib.request.urlopen(f"{closed[0]}/ca") as answer:
-        file.write_bytes(answer.read())
-    return file
-
-
-def test_an_address_and_a_token_are_enough(closed):
+# Situation: clients hold jobs for longer than their leases. Claim: their keepers reach the server in every way to trust it.
+def test_leases_are_kept_over_tls(closed, authority, client):
     address, token = closed
-    assert token.startswith("q1_")
-    with quorate.Client(address, access_token=token) as client:
-        job = client.add({"n": 1}, queue="closed", lease=0.6)
-        (held,) = client.claim("closed")
-        # The lease ends several times: the process that keeps it uses TLS as well.
-        time.sleep(2)
-        held.complete("done")
-        assert job.result() == "done"
+    https = address.replace("http:", "https:")
+    ways = [
+        {"addresses": address},
+        {"addresses": https},
+        # The token names a CA, too, which doesn't count then. It makes the client use TLS all the same.
+        {"addresses": address, "ca_file": authority},
+        {"addresses": https, "ca_file": authority, "access_token": without_pin(token)},
+    ]
+    holders = [quorate.AsyncClient(**way) for way in ways]
+    # As a worker does it: before the first call, which fetches the CA.
+    for holder in holders:
+        holder._leases.get().prepare()
+    holders = [quorate.Client._of(holder) for holder in holders]
+    for holder in holders:
+        wait_for_the_keeper(holder, client)
+    jobs = client.add_all(range(len(ways)), queue="closed-leases", lease=1.5, max_attempts=1)
+    held = [holder.claim("closed-leases")[0] for holder in holders]
+    # The leases end twice.
+    with pytest.raises(TimeoutError):
+        jobs[0].wait(3.2)
+    for job, holder in zip(held, holders, strict=True):
+        job.complete("done")
+        holder.close()
+    assert [job.result(20) for job in jobs] == ["done"] * len(ways)
 
-    async def add():
-        async with aio.AsyncClient(address, access_token=token) as client:
-            return (await client.add(1, queue="closed")).id
 
-    assert asyncio.run(add())
+def test_an_open_cluster_requires_no_token(tmp_path, monkeypatch):
+    with Server(tmp_path, is_closed=False) as server:
+        with monkeypatch.context() as at_once:
+            at_once.setattr(quorate._io.Blocking, "sleep", lambda *_: pytest.fail("the call is tried again"))
+            with pytest.raises(quorate.Unreachable, match=r"speaks no TLS, which a q1_ token requires\. Does the server have"):
+                quorate.Client(server.address, patience=30).add(1)
+            with pytest.raises(quorate.Unreachable, match="speaks no TLS"):
+                quorate.Client(server.address.replace("http:", "https:"), access_token="", patience=30).add(1)
+        monkeypatch.delenv("QUEUE_ACCESS_TOKEN")
+        client = quorate.Client(server.address)
+
+        def work(job):
+            job.progress("kept")
+            return until(lambda: client.get(job.id).progress)
+
+        for token in (None, server.token):
+            with running(quorate.Worker(work, client=quorate.AsyncClient(server.address, access_token=token))):
+                assert client.add().result(20) == "kept"
+        # The page's call for an open cluster.
+        line = re.findall("^curl .*$", (Path(__file__).parents[3] / "docs/python-tasks.md").read_text(), re.MULTILINE)[0]
+        subprocess.run(["bash", "-c", line.replace("8770", str(server.port))], capture_output=True, check=True)
+        assert client.count(type="send") == 1
 
 
-@pytest.mark.parametrize("scheme", ["http:", "https:"])
-def test_a_worker_keeps_its_leases_over_tls(closed, folder, scheme):
-    # A worker starts the process that keeps its leases before its first call, which fetches the CA.
-    address, token = closed
-    queue = f"worker-{scheme[:-1]}"
-    with quorate.Client(address, access_token=token) as client:
-        job = client.add(1, queue=queue, lease=2, max_attempts=1)
-
-        def outlast_the_lease(_):
-            time.sleep(3)
-            worker.stop()
-            return "done"
-
-        fresh = aio.AsyncClient(address.replace("http:", scheme), access_token=token)
-        worker = quorate.Worker(outlast_the_lease, queue, client=fresh)
-        worker.run()
-        assert job.result(timeout=10) == "done"
-    operator = os.environ | {"QUEUE_CLUSTER_KEY_FILE": str(folder / "cluster.key")}
-    listed = subprocess.run([program(), "token", "list", "-o", "json", "--addr", address], env=operator, capture_output=True)
-    assert [it.get("exposed", False) for it in json.loads(listed.stdout)["tokens"]] == [False]
+def test_a_closed_cluster_requires_a_token(closed):
+    with pytest.raises(quorate.NotPermitted, match="This cluster is closed"):
+        quorate.Client(closed[0], access_token="").add(1)
 
 
 def test_the_program_that_gossips_gets_the_clients_token_and_ca_file(closed, authority, tmp_path, monkeypatch):
@@ -99,44 +100,68 @@ def test_the_program_that_gossips_gets_the_clients_token_and_ca_file(closed, aut
     with quorate.Client(address, access_token=token, ca_file=authority) as client:
         client.add(1, queue="gossip")
         (held,) = client.claim("gossip")
-        until = time.monotonic() + 20
-        while not told.exists() and time.monotonic() < until:
-            time.sleep(0.01)
+        until(told.exists)
         held.complete()
     assert told.read_text() == f"{token} {authority}\n"
 
 
 def test_another_cluster_gets_no_token(closed):
-    address, _ = closed
-    with quorate.Client(address, access_token=OTHER, patience=1) as client, pytest.raises(quorate.Unreachable, match="cluster"):
-        client.add(1)
+    with Scripted(ScriptedHandler) as other:
+        for address in (closed[0], other.address):
+            with pytest.raises(quorate.Unreachable, match=r"isn't a server of the cluster .* `queue token repin`"):
+                quorate.Client(address, access_token=OTHER).add(1)
+        assert other.authorizations == [None]
 
 
-def test_the_environment_has_the_token(closed, monkeypatch):
-    address, token = closed
-    monkeypatch.setenv("QUEUE_ADDR", address)
-    monkeypatch.setenv("QUEUE_ACCESS_TOKEN", token)
-    with quorate.Client() as client:
-        client.add(1, queue="closed")
+def test_a_name_that_the_server_refuses_is_named(closed, monkeypatch):
+    look_up = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getaddrinfo", lambda _, *given, **named: look_up("127.0.0.1", *given, **named))
+    with pytest.raises(quorate.Unreachable, match="--host-names"):
+        quorate.Client(closed[0].replace("127.0.0.1", "queue.invalid")).add(1)
 
 
-@pytest.mark.parametrize("has_pin", [False, True])
-def test_a_file_names_the_authority(closed, authority, has_pin):
-    address, token = closed
-    # The token names a CA, too, which doesn't count then. It makes the client use TLS all the same.
-    if not has_pin:
-        address, token = address.replace("http:", "https:"), without_pin(token)
-    with quorate.Client(address, ca_file=authority, access_token=token) as client:
-        job = client.add(1, queue="authority", lease=2)
-        (held,) = client.claim("authority")
-        # The process that keeps the lease trusts the same CA.
-        time.sleep(3)
-        held.complete("done")
-        assert job.result() == "done"
+def certificate(fault):
+    """Return a certificate for 127.0.0.1 and the name of `AUTHORITY`, with one fault."""
+    names, now, day = (AUTHORITY.name, "127.0.0.1"), datetime.now(UTC), timedelta(days=1)
+    if fault == "no intermediate":
+        made = AUTHORITY.ca.create_child_ca().issue_cert(*names)
+        return trustme.LeafCert(made.private_key_pem.bytes(), made.cert_chain_pems[0].bytes(), [])
+    return {
+        "expired": lambda: AUTHORITY.ca.issue_cert(*names, not_before=now - 2 * day, not_after=now - day),
+        "future": lambda: AUTHORITY.ca.issue_cert(*names, not_before=now + day),
+        "other name": lambda: AUTHORITY.ca.issue_cert("queue.invalid"),
+        "other CA": lambda: trustme.CA().issue_cert(*names),
+        "self-signed": lambda: trustme.LeafCert((ca := trustme.CA()).private_key_pem.bytes(), ca.cert_pem.bytes(), []),
+    }[fault]()
+
+
+@pytest.mark.parametrize(
+    ("fault", "has_ca_file", "told"),
+    [
+        ("expired", True, r"has expired, or this machine's clock is wrong: it says 2\d\d\d-"),
+        ("future", True, "isn't valid yet, or this machine's clock is wrong"),
+        # A cluster's certificates are valid from 1975 to 4096.
+        ("future", False, r": this machine's clock is wrong: it says 2\d\d\d-"),
+        ("other name", True, r"not valid for '127\.0\.0\.1'\. Use a name that the certificate has"),
+        ("other CA", True, r"isn't from a trusted CA.* the client trusts the CAs in /.*\.pem\. .* or unset it"),
+        ("other CA", False, "isn't from the CA that the access token names. If a proxy ends HTTPS"),
+        ("no intermediate", True, "without its intermediate CAs"),
+        ("self-signed", True, "is self-signed"),
+    ],
+)
+def test_each_fault_of_a_certificate_is_named(fault, has_ca_file, told, tmp_path):
+    with Scripted(ScriptedHandler, certificate(fault)) as server:
+        given = {"access_token": AUTHORITY.token, "ca_file": AUTHORITY.file(tmp_path) if has_ca_file else None}
+        with pytest.raises(quorate.Unreachable, match=told):
+            quorate.Client(server.address, **given).add(1)
+        with pytest.raises(quorate.Unreachable, match=told):
+            asyncio.run(quorate.AsyncClient(server.address, **given).add(1))
+        assert not any(server.authorizations)
 
 
 def test_the_system_has_authorities(closed, authority, monkeypatch):
     address = closed[0].replace("http:", "https:")
+    monkeypatch.delenv("QUEUE_ACCESS_TOKEN")
     with quorate.Client(address) as client, pytest.raises(quorate.Unreachable, match=r"Set ca_file \(QUEUE_CA_FILE\)"):
         client.add(1)
     monkeypatch.setenv("SSL_CERT_FILE", str(authority))

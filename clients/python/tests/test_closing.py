@@ -2,30 +2,24 @@
 
 import json
 import queue
-import threading
-from contextlib import suppress
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from urllib.request import urlopen
+import ssl
+from urllib.request import Request, urlopen
 
 import pytest
+from servers import AUTHORITY, Scripted, ScriptedHandler
 
 import quorate
-from pytest_quorate import free_ports
 
 
-class Closing(BaseHTTPRequestHandler):
+class Closing(ScriptedHandler):
     """Passes a call on, and closes the connection in the way of its server."""
 
-    protocol_version = "HTTP/1.1"
-
-    def handle(self):
-        # A client that ends doesn't wait for its answer.
-        with suppress(OSError):
-            super().handle()
-
-    def do_POST(self):
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        with urlopen(self.server.behind + self.path, body, timeout=30) as answer:
+    def answer(self, body):
+        self.close_connection = True
+        if self.command == "GET":
+            return  # Where the program `queue` is installed, it asks how to gossip for the worker.
+        request = Request(self.server.behind + self.path, body, {"Authorization": self.headers["Authorization"]})
+        with urlopen(request, timeout=30, context=self.server.trust) as answer:
             said = answer.read()
         self.send_response(answer.status)
         if self.server.way == "says so":
@@ -34,20 +28,15 @@ class Closing(BaseHTTPRequestHandler):
             self.send_header("Content-Length", str(len(said)))
         self.end_headers()
         self.wfile.write(said)
-        self.close_connection = True
         self.server.passed.put((self.path, json.loads(body)))
-
-    def log_message(self, *words):
-        pass
 
 
 @pytest.fixture(params=["says so", "says nothing", "ends the body"])
 def proxy(request, server):
-    with ThreadingHTTPServer(("127.0.0.1", free_ports()[0]), Closing) as proxy:
-        proxy.behind, proxy.way, proxy.passed = server.address, request.param, queue.Queue()
-        threading.Thread(target=proxy.serve_forever, args=[0.01]).start()
+    with Scripted(Closing) as proxy:
+        proxy.behind, proxy.trust = f"https://127.0.0.1:{server.port}", ssl.create_default_context(cafile=server.authority())
+        proxy.way, proxy.passed = request.param, queue.Queue()
         yield proxy
-        proxy.shutdown()
 
 
 def passed(proxy, wanted):
@@ -56,10 +45,10 @@ def passed(proxy, wanted):
         pass
 
 
-def test_a_job_is_kept_and_given_back(client, proxy, capfd):
+def test_a_job_is_kept_and_given_back(client, proxy, capfd, tmp_path):
     name = "closing-" + proxy.way.replace(" ", "-")
     job = client.add(1, queue=name, lease=8, max_attempts=1)
-    with quorate.Client(f"127.0.0.1:{proxy.server_port}") as worker:
+    with quorate.Client(proxy.address, ca_file=AUTHORITY.file(tmp_path)) as worker:
         (held,) = worker.claim(name)
         for _ in range(2):
             passed(proxy, lambda _, body: "wait_ms" in body and "items" in body)

@@ -3,23 +3,21 @@
 import json
 import threading
 import time
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from servers import AUTHORITY, Scripted, ScriptedHandler
 
 import quorate
 
 CONVERSATIONS = sorted((Path(__file__).parents[2] / "conversations").glob("*.json"))
 
 
-class Script(BaseHTTPRequestHandler):
+class Script(ScriptedHandler):
     """Does what the steps of its server say."""
 
-    protocol_version = "HTTP/1.1"
-
-    def answer(self):
-        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+    def answer(self, body):
         server = self.server
         if self.path == "/health":
             return self.hang() if server.steps[0].get("hangs") else self.say(200, {"status": "ok"})
@@ -40,42 +38,25 @@ class Script(BaseHTTPRequestHandler):
         says = json.dumps(step["says"]).replace('"?"', json.dumps(asked.get("items", [{}])[0].get("work_id")))
         return self.say(step.get("status", 200), json.loads(says))
 
-    do_GET = do_POST = answer  # noqa: N815
-
     def hang(self):
         self.server.is_over.wait(30)
         self.close_connection = True
-
-    def say(self, status, body):
-        body = body.encode() if isinstance(body, str) else json.dumps(body).encode()
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def log_message(self, *words):
-        pass
 
 
 @pytest.fixture
 def play():
     """Start the servers of a conversation."""
-    servers = []
 
-    def start(scripts):
-        for steps in scripts:
-            server = ThreadingHTTPServer(("127.0.0.1", 0), Script)
-            server.steps, server.at, server.heard = steps, 0, []
-            server.lock, server.is_over = threading.Lock(), threading.Event()
-            threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
-            servers.append(server)
-        return servers
+    def start(steps):
+        server = Scripted(Script)
+        server.steps, server.at, server.heard = steps, 0, []
+        server.lock, server.is_over = threading.Lock(), threading.Event()
+        servers.enter_context(server)
+        servers.callback(server.is_over.set)
+        return server
 
-    yield start
-    for server in servers:
-        server.is_over.set()
-        server.shutdown()
-        server.server_close()
+    with ExitStack() as servers:
+        yield lambda scripts: [start(steps) for steps in scripts]
 
 
 def do(client, does):
@@ -99,9 +80,9 @@ def place(body, path):
 def test_conversation(file, play):
     script = json.loads(file.read_text())
     servers = play(script["servers"])
-    addresses = [f"http://127.0.0.1:{server.server_port}" for server in servers]
+    addresses = [server.address for server in servers]
     begun = time.monotonic()
-    with quorate.Client(addresses, timeout=script.get("timeout_ms", 10_000) / 1000) as client:
+    with quorate.Client(addresses, access_token=AUTHORITY.token, timeout=script.get("timeout_ms", 10_000) / 1000) as client:
         if wanted := script.get("fails_with"):
             with pytest.raises(quorate.QuorateError) as caught:
                 do(client, script["does"])
@@ -115,6 +96,7 @@ def test_conversation(file, play):
             came = do(client, script["does"])
             assert {name: getattr(came, name) for name in script["comes_to"]} == script["comes_to"]
     assert (time.monotonic() - begun) * 1000 <= script.get("within_ms", 10_000)
+    assert {it for server in servers for it in server.authorizations} == {None, f"Bearer {AUTHORITY.token}"}
     heard = [body for server in servers for _, body in server.heard]
     assert len(heard) == script.get("requests", len(heard))
     if path := script.get("all_have"):

@@ -5,27 +5,23 @@ import json
 import threading
 import time
 from collections import deque
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from contextlib import ExitStack
 
 import pytest
+from servers import AUTHORITY, Scripted, ScriptedHandler, until
 from test_queue import running
-from test_worker import until
 
 import quorate
-from pytest_quorate import free_ports
 
 #: Jobs that take longer are not claimed ahead, s.
 LONG = 0.03
 
 
-class Queue(ThreadingHTTPServer):
+class Queue(Scripted):
     """Gives its jobs to workers, and remembers what they asked for."""
 
-    daemon_threads = True
-
     def __init__(self, jobs, *, knows_next=True):
-        super().__init__(("127.0.0.1", free_ports()[0]), Handler)
-        self.address = f"http://127.0.0.1:{self.server_port}"
+        super().__init__(Handler)
         self.jobs, self.knows_next = deque(enumerate(jobs, 1)), knows_next
         #: The calls, without heartbeats.
         self.heard = []
@@ -82,37 +78,22 @@ class Queue(ThreadingHTTPServer):
 ENDS = ("/work/complete", "/work/complete_batch", "/work/fail")
 
 
-class Handler(BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-    disable_nagle_algorithm = True
-
-    def do_POST(self):
-        body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        status, says = self.server.answer(self.path, body)
-        if status is None:
-            self.close_connection = True
-            return
-        said = json.dumps(says).encode()
-        self.wfile.write(b"HTTP/1.1 %d\r\nContent-Length: %d\r\n\r\n%s" % (status, len(said), said))
-
-    def log_message(self, *words):
-        pass
+class Handler(ScriptedHandler):
+    def answer(self, body):
+        if self.command == "GET":
+            # Where the program `queue` is installed, it asks how to gossip for the worker.
+            return self.say(404, {"error": "not here", "code": "not_found"})
+        status, says = self.server.answer(self.path, json.loads(body))
+        self.close_connection = status is None
+        return status and self.say(status, says)
 
 
 @pytest.fixture
-def serve():
+def serve(monkeypatch):
     """Start a queue with jobs."""
-    servers = []
-
-    def start(jobs, **options):
-        servers.append(Queue(jobs, **options))
-        threading.Thread(target=servers[-1].serve_forever, args=[0.01], daemon=True).start()
-        return servers[-1]
-
-    yield start
-    for server in servers:
-        server.shutdown()
-        server.server_close()
+    monkeypatch.setenv("QUEUE_ACCESS_TOKEN", AUTHORITY.token)
+    with ExitStack() as servers:
+        yield lambda jobs, **options: servers.enter_context(Queue(jobs, **options))
 
 
 def sleep(job):

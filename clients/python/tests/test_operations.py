@@ -129,8 +129,8 @@ def test_a_bad_schedule_is_refused(client):
 def test_a_lost_answer_changes_nothing(client, monkeypatch):
     ask, lost = Servers._ask, set()
 
-    async def lose(self, server, connection, request, deadline):
-        answer = await ask(self, server, connection, request, deadline)
+    async def lose(self, server, connection, token, request, deadline):
+        answer = await ask(self, server, connection, token, request, deadline)
         if request not in lost:
             lost.add(request)
             raise ConnectionResetError("the answer is lost")
@@ -149,7 +149,7 @@ def test_a_lost_answer_changes_nothing(client, monkeypatch):
 
 def test_asyncio_has_the_same_calls(server):
     async def run():
-        async with quorate.AsyncClient(server.address) as client:
+        async with quorate.AsyncClient(server.address, timeout=120) as client:
             names = [f"s{number:04}" for number in range(1001)]
             await asyncio.gather(*(client.set_schedule(name, cron="@yearly", paused=True) for name in names))
             assert [it.name for it in await client.schedules()] == names

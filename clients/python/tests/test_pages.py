@@ -92,14 +92,14 @@ def ask(url, **form):
             time.sleep(0.05)
 
 
-def test_tasks(program, command, quorate_server):
+def test_tasks(program, command, own_server):
     program("python-tasks.md")
     command("quorate", "worker", "tasks:app")
     said = subprocess.run([sys.executable, "use.py"], capture_output=True, text=True, check=True).stdout
     assert said == "hello -> a@example.org\n"
     # Another language adds a job.
-    [line] = re.findall("^curl .*$", (REPOSITORY / "docs/python-tasks.md").read_text(), re.MULTILINE)
-    line = line.replace("localhost:8770", quorate_server.removeprefix("http://"))
+    [_, line] = re.findall(r"^curl (?:.*\\\n)*.*$", (REPOSITORY / "docs/python-tasks.md").read_text(), re.MULTILINE)
+    line = line.replace("localhost:8770", f"localhost:{own_server.port}").replace("cluster.pem", str(own_server.authority()))
     added = json.loads(subprocess.run(["bash", "-c", line], capture_output=True, check=True).stdout)
     assert quorate.Client().wait(added["work_id"], 20).result == "hello -> a@example.org"
 
@@ -117,8 +117,10 @@ def test_hooks(program, quorate_worker, capsys):
     import hooks
 
     quorate_worker(hooks.app.worker())
+    begun = time.monotonic()
     assert hooks.work.add().wait(20).tags == {"user": "bob"}
-    assert capsys.readouterr().out.startswith("work took 0.0")
+    # The hook measured a part of this time.
+    assert float(re.match(r"work took (\d+\.\d+)", capsys.readouterr().out)[1]) <= time.monotonic() - begun
 
 
 def test_schedules(program, quorate_server):  # noqa: ARG001

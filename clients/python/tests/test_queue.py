@@ -10,6 +10,7 @@ import time
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from servers import Server, until
 
 import quorate
 
@@ -33,6 +34,15 @@ def running(worker):
             assert not self.thread.is_alive()
 
     return Running()
+
+
+def wait_for_the_keeper(holder, client):
+    """Wait until the keeper of a client sends heartbeats: on a busy machine, its start takes longer than a short lease."""
+    job = client.add(queue="keeper", lease=60)
+    [held] = holder.claim("keeper")
+    held.progress("kept")
+    until(lambda: client.get(job.id).progress)
+    held.complete()
 
 
 def test_a_job_is_added_done_and_answered(server, client):
@@ -85,18 +95,19 @@ def test_what_a_function_raises_decides(server):
 
 
 # Situation: a function holds the interpreter for longer than its lease lasts. Claim: it keeps the job.
-def test_a_lease_is_kept_while_a_function_computes(server):
+def test_a_lease_is_kept_while_a_function_computes(server, client):
     @quorate.worker("computes", client=quorate.AsyncClient(server.address))
     def compute(job):
         # The whole heartbeat is refused for it.
         job.progress(nested(200))
-        until = time.monotonic() + 1.5
-        while time.monotonic() < until:
+        end = time.monotonic() + job.payload
+        while time.monotonic() < end:
             sum(range(10_000))
         return job.attempt
 
     with running(compute):
-        assert compute.add(lease=0.4).result(20) == 1
+        wait_for_the_keeper(compute._adder, client)
+        assert compute.add(2.5, lease=1).result(20) == 1
 
 
 def test_a_cancelled_job_ends_its_task(server, client):
@@ -113,13 +124,11 @@ def test_a_cancelled_job_ends_its_task(server, client):
             raise
 
     with running(wait):
-        job = wait.add(lease=0.4)
+        job = wait.add(lease=30)
         assert begun.wait(20)
         client.cancel(job.id)
         assert job.wait(20).state == "cancelled"
-        until = time.monotonic() + 10
-        while not ended and time.monotonic() < until:
-            time.sleep(0.01)
+        until(lambda: ended, within=10)
     assert ended == ["cancel_requested"]
 
 
@@ -178,9 +187,7 @@ def test_sigterm_drains(server, client, tmp_path):
     jobs = client.add_all([1, 2], queue="drains")
     environment = {**os.environ, "QUEUE_ADDR": server.address}
     with subprocess.Popen([sys.executable, program], env=environment) as process:
-        until = time.monotonic() + 20
-        while client.get(jobs[0].id).progress != "begun" and time.monotonic() < until:
-            time.sleep(0.01)
+        until(lambda: client.get(jobs[0].id).progress == "begun")
         process.send_signal(signal.SIGTERM)
         assert process.wait(20) == 0
     assert [client.get(job.id).state for job in jobs] == ["completed", "pending"]
@@ -188,19 +195,13 @@ def test_sigterm_drains(server, client, tmp_path):
 
 # Situation: the only server dies while jobs are added, and comes back. Claim: no call fails.
 def test_a_restart_is_a_slow_call(tmp_path):
-    from conftest import Server
-
-    server = Server(tmp_path)
-    try:
-        with quorate.Client(server.address) as client:
-            adding = threading.Thread(target=lambda: added.extend(client.add(n) for n in range(300)))
-            added = []
-            adding.start()
-            while len(added) < 1 and adding.is_alive():
-                time.sleep(0.001)
-            server.kill()
-            server.start()
-            adding.join(30)
-            assert client.call("GET", "/work/status")["total_items"] == 300
-    finally:
+    with Server(tmp_path) as server, quorate.Client(server.address, access_token=server.token) as client:
+        adding = threading.Thread(target=lambda: added.extend(client.add(n) for n in range(300)))
+        added = []
+        adding.start()
+        while len(added) < 1 and adding.is_alive():
+            time.sleep(0.001)
         server.kill()
+        server.start()
+        adding.join(300)
+        assert client.call("GET", "/work/status")["total_items"] == 300

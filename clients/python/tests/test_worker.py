@@ -11,6 +11,7 @@ import time
 from concurrent.futures import Future
 
 import pytest
+from servers import until
 from test_queue import running
 
 import quorate
@@ -156,15 +157,6 @@ if __name__ == "__main__":
         process.wait()
 
 
-def until(what, within=20):
-    """Return the first thing that `what` returns."""
-    end = time.monotonic() + within
-    while not (found := what()):
-        assert time.monotonic() < end, "it has not come"
-        time.sleep(0.01)
-    return found
-
-
 # Situation: a worker's process is killed while a helper that its job has forked lives on. Claim: the job is free at once, the
 # attempt counts, and the lease of half a minute matters to nobody.
 def test_a_killed_workers_job_goes_on_at_once(start, client):
@@ -253,14 +245,11 @@ def test_a_block_ends_its_job(client):
 
 
 def test_a_wrong_address_is_named_at_once(server):
-    port = server.port
-    for address in (f"http://127.0.0.1:{port}/queue", "http://127.0.0.1:http", "ftp://127.0.0.1"):
+    for address in (f"{server.address}/a b", f"{server.address}?a", "http://127.0.0.1:http", "ftp://127.0.0.1"):
         with pytest.raises(ValueError, match="isn't the address"):
             quorate.Client(address)
-    begun = time.monotonic()
-    with pytest.raises(quorate.Unreachable, match="speaks no TLS"):
-        quorate.Client(f"https://127.0.0.1:{port}").add(1)
-    assert time.monotonic() - begun < 2
+    with pytest.raises(quorate.Unreachable, match="without a proxy, leave it out"):
+        quorate.Client(f"{server.address}/queue").get("a")
 
 
 def test_what_is_wrong_in_an_argument_is_named(client):

@@ -11,6 +11,7 @@ from importlib import import_module
 from pathlib import Path
 
 from .app import App
+from .errors import NotPermitted
 
 
 def main() -> None:
@@ -41,6 +42,8 @@ def main() -> None:
         find(given.app).run(**options)
     except KeyboardInterrupt:
         sys.exit(130)
+    except NotPermitted as refusal:
+        sys.exit(f"quorate: {refusal}")
 
 
 def find(place: str) -> App:

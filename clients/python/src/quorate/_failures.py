@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import traceback
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -17,32 +18,35 @@ _HERE = str(Path(__file__).parent)
 _COLOURS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 
 
-def failure(error: BaseException) -> dict[str, Any]:
+def failure(error: BaseException, masked: Callable[[str], str]) -> dict[str, Any]:
     """Return the arguments of `fail` for what a job's function raised."""
     if isinstance(error, Retry):
         return {"error": as_text(str(error)), "retry_in": error.after}
     if isinstance(error, Refuse):
         return {"error": as_text(str(error)), "retry": False}
-    return {"error": described(error)}
+    return {"error": described(error, masked)}
 
 
-def described(error: BaseException) -> str:
-    """Return an error as a job keeps it: first the exception's line, by which the servers group errors, then where it arose."""
+def described(error: BaseException, masked: Callable[[str], str] = str) -> str:
+    """Return an error as a job keeps it: first the exception's line, by which the servers group errors, then where it arose.
+
+    `masked` removes secrets from a text. It comes before the text is cut, which could leave a part of a secret.
+    """
     # A task group wraps what went wrong in it, and its own line is always the same.
-    told = _line(_first(error))
+    told = _line(_first(error), masked)
     shown: set[int] = set()
     parts = [told]
     cause: BaseException | None = error
     while cause is not None and id(cause) not in shown:
         shown.add(id(cause))
         if len(shown) > 1:
-            parts.append(f"\nCaused by {_line(cause)}")
+            parts.append(f"\nCaused by {_line(cause, masked)}")
         parts += _frames(cause)
         if isinstance(cause, BaseExceptionGroup):
             for inner in cause.exceptions:
-                parts += [f"\nIn the group: {_line(inner)}", *_frames(inner)]
+                parts += [f"\nIn the group: {_line(inner, masked)}", *_frames(inner)]
         cause = cause.__cause__ or (None if cause.__suppress_context__ else cause.__context__)
-    return as_text("\n".join(parts))[:_ERROR_MAX]
+    return as_text(masked("\n".join(parts)))[:_ERROR_MAX]
 
 
 def as_text(text: str) -> str:
@@ -56,8 +60,8 @@ def _first(error: BaseException) -> BaseException:
     return error
 
 
-def _line(error: BaseException) -> str:
-    return "".join(traceback.format_exception_only(error)).strip()[:_MESSAGE_MAX]
+def _line(error: BaseException, masked: Callable[[str], str]) -> str:
+    return masked("".join(traceback.format_exception_only(error))).strip()[:_MESSAGE_MAX]
 
 
 def _frames(error: BaseException) -> list[str]:

@@ -95,7 +95,7 @@ class AsyncClaimed:
 
     async def fail(self, error: str, *, retry: bool = True, retry_in: Seconds | None = None) -> None:
         """End the attempt. The job is tried again after its backoff or `retry_in`, unless `retry` is false."""
-        await self._end("/work/fail", _as_failure(error, retry=retry, retry_in=retry_in))
+        await self._end("/work/fail", self._as_failure(error, retry=retry, retry_in=retry_in))
 
     async def release(self, delay: Seconds = 0) -> None:
         """Give the job back. The attempt does not count."""
@@ -113,12 +113,23 @@ class AsyncClaimed:
     async def _end_and_claim(self, result: Any, error: BaseException | None, *queues: str, **claim: Any) -> list[AsyncClaimed]:
         """End the job with what its function returned or raised, and claim the next one in the same request."""
         if error is not None:
-            path, body = "/work/fail", _as_failure(**failure(error))
+            path, body = "/work/fail", self._as_failure(**failure(error, self._masked))
         else:
             path, body = "/work/complete", {} if result is None else {"result": result}
         claimed = await self._client._end_and_claim(path, {"work_id": self.id, "token": self.token} | body, *queues, **claim)
         self._settle()
         return claimed
+
+    def _as_failure(self, error: str, *, retry: bool = True, retry_in: Seconds | None = None) -> dict[str, Any]:
+        """Return the end of an attempt as `POST /work/fail` takes it."""
+        body: dict[str, Any] = {"error": self._masked(error) if isinstance(error, str) else error, "retry": retry}
+        if retry and retry_in is not None:
+            body["retry_in_ms"] = milliseconds("retry_in", retry_in)
+        return body
+
+    def _masked(self, text: str) -> str:
+        """Return a text without access tokens: everyone who may read jobs sees their errors."""
+        return self._client._servers.token.masked(text)
 
     def _settle(self) -> None:
         self.is_settled = True
@@ -142,10 +153,10 @@ class AsyncClaimed:
         if error is None:
             await self.complete()
         elif isinstance(error, Exception):
-            await self.fail(**failure(error))
+            await self.fail(**failure(error, self._masked))
         else:
             # Ctrl-C, or the end of the program or the task: no time to wait.
-            self._leave(described(error))
+            self._leave(described(error, self._masked))
 
     async def __aenter__(self) -> Self:
         return self
@@ -156,14 +167,6 @@ class AsyncClaimed:
 
     def __repr__(self) -> str:
         return f"<claimed job {self.id}, token {self.token}>"
-
-
-def _as_failure(error: str, *, retry: bool = True, retry_in: Seconds | None = None) -> dict[str, Any]:
-    """Return the end of an attempt as `POST /work/fail` takes it."""
-    body: dict[str, Any] = {"error": error, "retry": retry}
-    if retry and retry_in is not None:
-        body["retry_in_ms"] = milliseconds("retry_in", retry_in)
-    return body
 
 
 def _without_payload(options: Mapping[str, Any]) -> dict[str, Any]:

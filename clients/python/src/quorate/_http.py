@@ -23,6 +23,17 @@ class WrongAddress(ConnectionError):
     """What answers there is no server of the queue."""
 
 
+class NoHandshake(ConnectionError):
+    """A server or a balancer accepted the connection, and then ended it or said nothing."""
+
+
+class Request(bytes):
+    """A request as it is sent. Its `repr` has only the first line, because a header has the access token."""
+
+    def __repr__(self) -> str:
+        return repr(self.partition(b"\r\n")[0])
+
+
 class Reader:
     """Reads one answer."""
 

@@ -13,17 +13,17 @@ import socket
 import ssl
 import sys
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from ._http import Answer, Reader
+from ._http import Answer, NoHandshake, Reader
 
 T = TypeVar("T")
 
-#: How long a TLS handshake may take, s; and how long a server may take none of a request.
-_HANDSHAKE_WITHIN, _SEND_WITHIN = 5.0, 30.0
+#: How long a server may take none of a request, s.
+_SEND_WITHIN = 30.0
 
 
 class Address(NamedTuple):
@@ -31,6 +31,16 @@ class Address(NamedTuple):
 
     family: int
     place: Any
+
+
+class Tls(NamedTuple):
+    """How a connection is encrypted."""
+
+    context: ssl.SSLContext
+    #: The name that the server is asked for (SNI), and must have.
+    name: str
+    #: How long the handshake may take, s.
+    within: float
 
 
 class Connection(Protocol):
@@ -59,8 +69,8 @@ class IO(Protocol):
     async def look_up(self, host: str, port: int) -> list[Address]:
         """Return the addresses of a name. Raises `OSError`."""
 
-    async def connect(self, address: Address, within: float, tls: ssl.SSLContext | None, host: str) -> Connection:
-        """Connect within that many seconds. Raises `OSError`, of which `TimeoutError` is a kind."""
+    async def connect(self, address: Address, within: float, tls: Tls | None) -> Connection:
+        """Connect within that many seconds. Raises `OSError`, such as `TimeoutError`, `NoHandshake` and `ssl.SSLError`."""
 
     async def sleep(self, seconds: float) -> None:
         """Wait."""
@@ -110,6 +120,17 @@ def _addresses(found: list[Any]) -> list[Address]:
     return list(dict.fromkeys(Address(family, place) for family, _, _, _, place in found))
 
 
+@contextmanager
+def _handshake() -> Iterator[None]:
+    """Tell a handshake that may succeed next time from one that never will: a balancer ends it while its server restarts."""
+    try:
+        yield
+    except TimeoutError:
+        raise NoHandshake("it doesn't answer the TLS handshake") from None
+    except (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError):
+        raise NoHandshake("it closed the connection during the TLS handshake") from None
+
+
 class Blocking:
     """Waits in the thread of the caller."""
 
@@ -119,7 +140,7 @@ class Blocking:
         """Return the addresses of a name."""
         return _addresses(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
 
-    async def connect(self, address: Address, within: float, tls: ssl.SSLContext | None, host: str) -> Connection:
+    async def connect(self, address: Address, within: float, tls: Tls | None) -> Connection:
         """Connect, and agree on encryption."""
         sock = socket.socket(address.family, socket.SOCK_STREAM)
         try:
@@ -127,8 +148,9 @@ class Blocking:
             sock.connect(address.place)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls is not None:
-                sock.settimeout(_HANDSHAKE_WITHIN)
-                sock = tls.wrap_socket(sock, server_hostname=host)
+                sock.settimeout(tls.within)
+                with _handshake():
+                    sock = tls.context.wrap_socket(sock, server_hostname=tls.name)
         except BaseException:
             sock.close()
             raise
@@ -209,7 +231,7 @@ class Looping:
         # The interpreter is ending, and gives loops no more threads.
         return _addresses(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
 
-    async def connect(self, address: Address, within: float, tls: ssl.SSLContext | None, host: str) -> Connection:
+    async def connect(self, address: Address, within: float, tls: Tls | None) -> Connection:
         """Connect, and agree on encryption."""
         loop = asyncio.get_running_loop()
         # asyncio sends small pieces at once only if the socket says that it is TCP.
@@ -218,13 +240,18 @@ class Looping:
             sock.setblocking(False)
             async with asyncio.timeout(within):
                 await loop.sock_connect(sock, address.place)
-            async with asyncio.timeout(_HANDSHAKE_WITHIN):
-                _, connection = await loop.create_connection(
-                    _LoopingConnection, sock=sock, ssl=tls, server_hostname=host if tls else None
-                )
         except BaseException:
             sock.close()
             raise
+        # From here on the loop closes the socket. If this did too, the loop would mistake the next socket for this one.
+        if tls is None:
+            _, connection = await loop.create_connection(_LoopingConnection, sock=sock)
+        else:
+            with _handshake():
+                async with asyncio.timeout(tls.within):
+                    _, connection = await loop.create_connection(
+                        _LoopingConnection, sock=sock, ssl=tls.context, server_hostname=tls.name
+                    )
         return connection
 
     async def sleep(self, seconds: float) -> None:

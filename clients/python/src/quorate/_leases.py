@@ -16,10 +16,11 @@ from importlib import resources
 from pathlib import Path
 from typing import IO, Any
 
-from . import _keeper, _pins
+from . import _keeper
 from ._ids import new_id
 from ._io import has_loop
 from ._servers import Settings
+from .errors import ApiError, api_error
 
 #: What is called when a job is lost, with the reason: `lost`, `cancel_requested` or `expired`. It runs in a thread of its own.
 OnLost = Callable[[str], None]
@@ -29,8 +30,13 @@ _Held = tuple[str, int, float, OnLost]
 _GATHERS_FOR = 0.05
 #: A keeper that ends sooner never began, s.
 _STARTS_WITHIN = 2.0
-#: Reads the keeper's source from its first line, so that it starts from a zip file, too.
-_START = "import sys,json;exec(compile(json.loads(sys.stdin.buffer.readline()),'quorate-keeper','exec'))"
+#: The keeper's modules by their names in its process, with their files, in the order of their imports.
+_MODULES = {"keeper._token": "_token.py", "keeper._pins": "_pins.py", "__main__": "_keeper.py"}
+#: Reads their sources from the keeper's first line, so that it starts from a zip file, too.
+_START = """import sys,json
+sys.modules['keeper']=type(sys)('keeper')
+for name,source in json.loads(sys.stdin.buffer.readline()).items():
+ sys.modules[name]=it=type(sys)(name);it.__package__='keeper';exec(compile(source,'quorate-keeper '+name,'exec'),vars(it))"""
 
 
 class Leases:
@@ -48,7 +54,8 @@ class Leases:
         # Jobs that have ended, which the keeper doesn't know yet.
         self._gone: list[int] = []
         self._started_at, self._uses_thread = 0.0, False
-        self._keeper_has_authority = False
+        #: Each is called when a server refuses the keeper's access token, in a thread of its own.
+        self.on_refusal: set[Callable[[ApiError], object]] = set()
 
     def prepare(self) -> None:
         """Start the keeper, which takes a moment, before there is a job to hold."""
@@ -109,10 +116,6 @@ class Leases:
         if self._orders is None:
             self._start()
             order |= {"hold": _lines(self._held)}
-        # The CA of a pin is known from the client's first call on, so before any job is held.
-        if not self._keeper_has_authority and (authority := self._settings.authority):
-            order |= {"authority": authority}
-            self._keeper_has_authority = True
         gone, self._gone = self._gone, []
         self._write(order | ({"drop": gone} if gone else {}))
 
@@ -129,11 +132,11 @@ class Leases:
             # A thread would never begin, and Python waits for it.
             raise RuntimeError("the interpreter is ending, and can hold no jobs any more: claim them earlier")
         news: IO[bytes]
-        self._started_at, self._keeper_has_authority = time.monotonic(), False
+        self._started_at = time.monotonic()
         if self._uses_thread or (program := _program()) is None:
             news, self._orders = _start_thread()
         else:
-            python, source = program
+            python, sources = program
             # A session of its own: a signal that a terminal sends to all is the worker's to answer.
             command = [python, "-IS", "-c", _START]
             pipe = subprocess.PIPE
@@ -141,21 +144,25 @@ class Leases:
             assert process.stdin is not None
             assert process.stdout is not None
             self._orders, news = process.stdin, process.stdout
-            self._write(source)
+            self._write(sources)
             threading.Thread(target=process.wait, name="quorate-keeper", daemon=True).start()
-        settings = self._settings
-        name = settings.pin and _pins.name_of(settings.pin)
-        access = {"servers": settings.urls, "access_token": settings.access_token, "ca_file": settings.ca_file, "name": name}
+        urls, token, trust = self._settings.urls, self._settings.token, self._settings.trust
+        access = {"servers": urls, "token": [token.current, token.file], "trust": [trust.ca_file, trust.authorities.copy()]}
         self._write({"access": access, "node_id": self.node_id, "parent": os.getpid()})
         threading.Thread(target=self._hear, args=[news, self._orders], name="quorate-leases", daemon=True).start()
 
     def _hear(self, news: IO[bytes], orders: IO[bytes]) -> None:
         for line in news:
-            lost = json.loads(line)
+            said = json.loads(line)
+            if "refused" in said:
+                told = f"{said['refused'].get('error')} {self._settings.token.advice()}"
+                for listener in list(self.on_refusal):
+                    listener(api_error(401, said["refused"] | {"error": told}))
+                continue
             with self._lock:
-                held = self._held.pop(lost["lost"], None)
+                held = self._held.pop(said["lost"], None)
             if held is not None:
-                held[3](lost["why"])
+                held[3](said["why"])
         with self._lock:
             if self._orders is orders:
                 self._orders = None
@@ -169,15 +176,16 @@ def _lines(held: dict[int, _Held]) -> list[tuple[str, int, int, float]]:
     return [(job, token, lease_ms, since) for token, (job, lease_ms, since, _) in held.items()]
 
 
-def _program() -> tuple[str, str] | None:
-    """Return Python's own program, and the source for it. `sys.executable` may be a server, or a program made of one file."""
+def _program() -> tuple[str, dict[str, str]] | None:
+    """Return Python's own program, and the sources for it. `sys.executable` may be a server, or a program made of one file."""
     try:
-        source = resources.files(__package__).joinpath("_keeper.py").read_text(encoding="utf-8")
+        folder = resources.files(__package__)
+        sources = {name: folder.joinpath(file).read_text(encoding="utf-8") for name, file in _MODULES.items()}
     except OSError:
         return None
     for program in (Path(sys.executable or ""), Path(sys.prefix, "bin", "python3")):
         if program.name.lower().startswith(("python", "pypy")) and program.is_file():
-            return str(program), source
+            return str(program), sources
     return None
 
 

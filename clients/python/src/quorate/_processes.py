@@ -7,6 +7,7 @@ import logging
 import multiprocessing
 import os
 import signal
+import sys
 import threading
 import time
 from collections import deque
@@ -18,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 
 from ._logs import log_to_terminal
 from ._signals import Signals
-from .errors import QuorateError
+from .errors import NotPermitted, QuorateError
 from .jobs import milliseconds
 
 if TYPE_CHECKING:
@@ -46,9 +47,13 @@ class Processes:
         self._children: list[_Child] = []
         self._pause = self._next_at = 0.0
         self._ends_at: float | None = None
+        self._refusal: NotPermitted | None = None
 
     def run(self) -> None:
-        """Watch over them until this process is told to end, and they have ended."""
+        """Watch over them until this process is told to end, and they have ended.
+
+        Raises `NotPermitted` when a process ends with it: another would have the same access token.
+        """
         with Signals(self._stop, self._give_up):
             try:
                 while self._children or self._ends_at is None:
@@ -56,6 +61,8 @@ class Processes:
             finally:
                 for child in self._children:
                     child.kill(_ENDS_WITHIN)
+        if self._refusal is not None:
+            raise self._refusal
 
     def _stop(self) -> None:
         drain = self._options["drain"]
@@ -88,6 +95,9 @@ class Processes:
                 self._replace(child, child.process.exitcode)
 
     def _replace(self, child: _Child, code: int) -> None:
+        self._refusal = self._refusal or child.refusal()
+        if self._refusal is not None and self._ends_at is None:
+            self._stop()
         if self._ends_at is not None:
             return
         lived = time.monotonic() - child.began_at
@@ -104,9 +114,17 @@ class _Child:
         context = multiprocessing.get_context()
         # For each function that runs, when it must have ended by the monotonic clock; 0 for none.
         self._limits = context.RawArray("d", options["concurrency"])
-        self.process = context.Process(target=_work, args=(app, options, self._limits))
-        self.process.start()
+        self._refusals, refusals = context.Pipe(duplex=False)
+        self.process = context.Process(target=_work, args=(app, options, self._limits, refusals))
+        with refusals:
+            self.process.start()
         self.began_at = time.monotonic()
+
+    def refusal(self) -> NotPermitted | None:
+        """Return the refusal that the process has ended with, if any. Call it once."""
+        with self._refusals, suppress(EOFError, OSError):
+            return self._refusals.recv() if self._refusals.poll() else None
+        return None
 
     @property
     def is_overdue(self) -> bool:
@@ -145,7 +163,7 @@ class _Orders(Signals):
             raise SystemExit(1)
 
 
-def _work(app: App, options: Mapping[str, Any], limits: Any) -> None:
+def _work(app: App, options: Mapping[str, Any], limits: Any, refusals: Any) -> None:
     """Work in a process of its own."""
     if hasattr(os, "setpgrp"):
         os.setpgrp()
@@ -186,4 +204,8 @@ def _work(app: App, options: Mapping[str, Any], limits: Any) -> None:
             run.give_up()
 
     with _Orders(worker.stop, give_up):
-        asyncio.run(worker.work())
+        try:
+            asyncio.run(worker.work())
+        except NotPermitted as refusal:
+            refusals.send(refusal)
+            sys.exit(1)

@@ -8,24 +8,29 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import ssl
 import time
-from collections.abc import Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
+from copy import copy
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
 from . import _pins
-from ._http import Answer, WrongAddress
-from ._io import IO, Connection
+from ._http import Answer, NoHandshake, Request, WrongAddress
+from ._io import IO, Connection, Tls
+from ._pins import Trust
+from ._token import HIDDEN, REFUSALS, AccessToken, Secret, without_tokens
 from .errors import ApiError, OutcomeUnknown, Unreachable, api_error
 
 #: A server that failed is asked last for that long, s.
 _AVOIDED_FOR = 5.0
 #: How long a connection may take, s; at first, when a name has several addresses, each has less.
 _CONNECT_WITHIN, _FIRST_WITHIN = 1.0, 0.25
+#: How long a TLS handshake may take, s. While there is another server to ask, it has as long as a connection.
+_HANDSHAKE_WITHIN = 5.0
 #: How many connections the tasks of one event loop make to a server at a time.
 _CONNECTS_MAX = 64
 #: A server that says nothing is asked for its health after this, s …
@@ -45,123 +50,177 @@ class Settings:
     """Where the servers are, and how long a client tries."""
 
     urls: tuple[str, ...]
-    access_token: str | None
+    token: AccessToken
+    trust: Trust
     #: How long one call may take in all, s.
     timeout: float
     #: How long it goes on while no server is reached at all, s.
     patience: float
-    #: `system`, or the file with the CAs that are trusted in place of the one that the access token names.
-    ca_file: str | None = None
-    #: The certificates of the trusted CAs, PEM: those in the file, or that of the token's once a server has sent it.
-    authority: str | None = None
 
     @classmethod
     def of(
         cls,
         addresses: str | Sequence[str] | None,
-        access_token: str | None,
+        token: AccessToken,
         timeout: float,
         patience: float,
         ca_file: str | os.PathLike[str] | None,
     ) -> Settings:
-        """Check the arguments; without them, `QUEUE_ADDR`, `QUEUE_ACCESS_TOKEN` (or `…_FILE`) and `QUEUE_CA_FILE` count."""
+        """Check the arguments; without them, `QUEUE_ADDR` and `QUEUE_CA_FILE` count."""
         given = addresses or os.environ.get("QUEUE_ADDR") or "http://127.0.0.1:8770"
         listed = given.split(",") if isinstance(given, str) else given
         urls = tuple(_url(address.strip()) for address in listed if address.strip())
         if not urls:
             raise ValueError("a client needs the address of a server, such as http://127.0.0.1:8770")
-        file = os.environ.get("QUEUE_ACCESS_TOKEN_FILE")
-        if access_token is None:
-            access_token = os.environ.get("QUEUE_ACCESS_TOKEN") or None
-        if access_token is None and file:
-            access_token = Path(file).read_text(encoding="utf-8").strip()
-        if access_token is not None and not (access_token.isascii() and access_token.isprintable()):
-            raise ValueError("access_token has characters that no token has: is it the token itself, in one line?")
-        ca_file = os.fspath(ca_file or os.environ.get("QUEUE_CA_FILE") or "") or None
-        authority = _pins.read_authorities(ca_file) if ca_file else None
-        if ca_file and _pins.pin_of(access_token):
-            # Such a token is never sent in clear.
+        trust = Trust.of(os.fspath(ca_file or os.environ.get("QUEUE_CA_FILE") or "") or None)
+        if trust.ca_file and token.current.pin:
+            # Such a token is never sent in clear, so a proxy's port is 443 unless the address has one.
             urls = tuple(url.replace("http://", "https://", 1) for url in urls)
-        return cls(urls, access_token or None, timeout, patience, ca_file, authority)
-
-    @property
-    def pin(self) -> str | None:
-        """The pin of the CA that every server must have."""
-        return None if self.ca_file else _pins.pin_of(self.access_token)
+        return cls(urls, token, trust, timeout, patience)
 
 
 def _url(address: str) -> str:
     url = urlsplit(address if "://" in address else f"http://{address}")
     port = url.netloc.rpartition("]")[2].rpartition(":")[2] if ":" in url.netloc.rpartition("]")[2] else "0"
     is_named = url.scheme in ("http", "https") and url.hostname and port.isdecimal() and int(port) < 1 << 16
-    if not is_named or url.path.strip("/") or url.query or url.username:
-        raise ValueError(f"{address!r} isn't the address of a server: they look like http://127.0.0.1:8770")
-    return f"{url.scheme}://{url.netloc}"
+    # A token in place of a name would go to the name servers, and into messages.
+    has_secret = "@" in url.netloc or without_tokens(address) != address
+    if not is_named or has_secret or url.query or not re.fullmatch("[!-~]*", url.path):
+        shown = re.sub(r"[^/]*(?=@)|(?<=\?).+", HIDDEN, without_tokens(address))
+        raise ValueError(f"{shown!r} isn't the address of a server: they look like http://127.0.0.1:8770")
+    return f"{url.scheme}://{url.netloc}{url.path.rstrip('/')}"
 
 
 class _Server:
     """One address, and the connections that no call uses at the moment."""
 
-    def __init__(self, url: str, settings: Settings, *, by_loop: bool) -> None:
+    def __init__(self, url: str, trust: Trust, *, by_loop: bool) -> None:
         parts = urlsplit(url)
         assert parts.hostname
         self.url, self.host, self.named = url, parts.hostname, parts.netloc
-        self.port = parts.port or (443 if parts.scheme == "https" else 80)
-        self._settings, self._pin = settings, settings.pin
-        is_https = parts.scheme == "https" and not self._pin
-        self._tls = ssl.create_default_context(cadata=settings.authority) if is_https else None
-        self.idle: list[Connection] = []
+        #: The path below which a proxy has the server, or empty.
+        self.prefix = parts.path
+        self._trust, self._is_https = trust, parts.scheme == "https"
+        self.port = parts.port or (443 if self._is_https else 80)
+        # Both by the pin of the token. A new token must not use a connection in clear, or one that another CA verified.
+        self._contexts: dict[str, ssl.SSLContext] = {}
+        self._idle: dict[str, list[Connection]] = {}
         self.heard_at = self.failed_at = float("-inf")
+        #: When a connection last failed, for which pin, and why.
+        self._failure: tuple[float, str, OSError] = float("-inf"), "", OSError()
         # A thousand tasks that begin at once need fewer connections, when the first ones are free again soon.
         self._connecting = asyncio.Semaphore(_CONNECTS_MAX) if by_loop else nullcontext()
+        self._fetching = asyncio.Lock() if by_loop else nullcontext()
 
-    async def connect(self, io: IO) -> Connection:
-        """Return an open connection. Raises `OSError`."""
+    async def connect(self, io: IO, token: Secret, handshake_within: float) -> Connection:
+        """Return an open connection that may carry this token. Raises `OSError`."""
+        pin, asked_at = self._trust.pin_for(token), time.monotonic()
+        if pin and pin not in self._trust.authorities:
+            async with self._fetching:
+                if pin not in self._trust.authorities:
+                    with self._attempt(token, asked_at):
+                        await self._fetch_authority(io, pin, handshake_within)
         async with self._connecting:
-            return self._reuse() or await self._connect(io)
+            if connection := self._reuse(token):
+                return connection
+            with self._attempt(token, asked_at):
+                return await self._open(io, self._tls(token, handshake_within))
 
-    def _reuse(self) -> Connection | None:
+    def keep(self, connection: Connection, token: Secret) -> None:
+        """Take back a connection from `connect` whose answer has come."""
+        self.heard_at = time.monotonic()
+        if connection.is_open:
+            self._idle.setdefault(token.pin, []).append(connection)
+
+    def close(self) -> None:
+        """End the connections that no call uses."""
+        idle, self._idle = self._idle, {}
+        for connections in list(idle.values()):
+            for connection in connections:
+                connection.close()
+
+    def request(self, method: str, path: str, token: Secret | None, body: bytes = b"") -> Request:
+        """Return a request for this server."""
+        head = f"{method} {self.prefix}{path} HTTP/1.1\r\nHost: {self.named}\r\nContent-Length: {len(body)}\r\n"
+        access = f"Authorization: Bearer {token}\r\n" if token else ""
+        return Request(f"{head}{access}\r\n".encode("ascii") + body)
+
+    def prefix_advice(self, answer: Answer) -> str:
+        """Say what to do if this answer shows that the server got the prefix; else return nothing."""
+        if self.prefix and answer.status == 404 and f'"path":"{self.prefix}/'.encode() in answer.body:
+            return f"A proxy must remove the prefix {self.prefix} of {self.url}; without a proxy, leave it out."
+        return ""
+
+    def _reuse(self, token: Secret) -> Connection | None:
         # Other threads take connections as well.
-        with suppress(IndexError):
-            while not (connection := self.idle.pop()).is_open:
+        with suppress(IndexError, KeyError):
+            while not (connection := self._idle[token.pin].pop()).is_open:
                 connection.close()
             return connection
         return None
 
-    async def _connect(self, io: IO) -> Connection:
-        if self._pin and self._tls is None:
-            self._settings.authority = self._settings.authority or await self._authority(io, self._pin)
-            self._tls = ssl.create_default_context(cadata=self._settings.authority)
-        return await self._open(io, self._tls)
-
-    async def _authority(self, io: IO, pin: str) -> str:
-        """Fetch the certificate of the cluster that the access token belongs to."""
-        connection = await self._open(io, None)
+    @contextmanager
+    def _attempt(self, token: Secret, asked_at: float) -> Iterator[None]:
+        """Surround an attempt to connect. Tasks that waited for their turn share its failure, or each would wait as long."""
+        failed_at, pin, error = self._failure
+        if failed_at > asked_at and pin == token.pin:
+            raise copy(error)
         try:
-            connection.ask(f"GET {_pins.PATH} HTTP/1.1\r\nHost: {self.named}\r\n\r\n".encode("ascii"))
-            answer = await connection.answer(_HEALTHY_WITHIN)
+            try:
+                yield
+            except ssl.SSLError as failed:
+                raise WrongAddress(f"{self.url}: {self._trust.distrust(failed, token)}") from failed
+        except OSError as failed:
+            self._failure = time.monotonic(), token.pin, copy(failed)
+            raise
+
+    def _tls(self, token: Secret, within: float) -> Tls | None:
+        if not (self._is_https or token.pin):
+            return None
+        pin = self._trust.pin_for(token)
+        if pin not in self._contexts:
+            self._contexts[pin] = self._trust.context(pin)
+        return Tls(self._contexts[pin], _pins.name_of(pin) if pin else self.host, within)
+
+    async def _fetch_authority(self, io: IO, pin: str, within: float) -> None:
+        """Fetch the certificate of the cluster that the access token belongs to."""
+        connection = await self._open(io, Tls(_pins.unverified(), _pins.name_of(pin), within))
+        try:
+            connection.ask(self.request("GET", _pins.PATH, None))
+            answer = await connection.answer(within)
+        except ssl.SSLEOFError:
+            answer = None
         finally:
             connection.close()
         if answer is None:
-            raise TimeoutError(f"{self.url} doesn't answer")
-        if authority := _pins.authority_of(pin, answer.body):
-            return authority
-        raise WrongAddress(f"{self.url} isn't a server of the cluster that the access token belongs to")
+            raise NoHandshake(f"it doesn't answer GET {_pins.PATH}")
+        if self._trust.learn(pin, answer.body):
+            return
+        if answer.status == 200 and b"CERTIFICATE" in answer.body:
+            raise WrongAddress(
+                f"{self.url} isn't a server of the cluster that the access token belongs to."
+                " If the cluster key was changed, the token needs the new pin: `queue token repin`"
+            )
+        told = f"GET {_pins.PATH} gets {_described(answer)}"
+        if answer.status in _OF_PROXIES:
+            raise NoHandshake(told)
+        raise WrongAddress(
+            f"{self.url} doesn't send the cluster's CA: {told}. {self.prefix_advice(answer) or _pins.PROXY_ADVICE}"
+        )
 
-    async def _open(self, io: IO, tls: ssl.SSLContext | None) -> Connection:
-        name = _pins.name_of(self._pin) if self._pin else self.host
+    async def _open(self, io: IO, tls: Tls | None) -> Connection:
         addresses = await io.look_up(self.host, self.port)
         error: OSError = ConnectionError(f"{self.host} has no address")
         for within in (_FIRST_WITHIN, _CONNECT_WITHIN) if len(addresses) > 1 else (_CONNECT_WITHIN,):
             for address in addresses:
                 try:
-                    return await io.connect(address, within, tls, name)
-                except ssl.SSLError as failed:
-                    raise WrongAddress(f"{self.url}: {_pins.distrust(failed)}") from failed
+                    return await io.connect(address, within, tls)
+                except ssl.SSLError:
+                    raise
                 except TimeoutError:
                     error = TimeoutError(f"{self.url} doesn't answer")
                 except OSError as failed:
-                    error = failed
+                    error = error if isinstance(error, NoHandshake) else failed
         raise error
 
 
@@ -169,18 +228,14 @@ class Servers:
     """Carries the calls of one process and event loop to a server that answers."""
 
     def __init__(self, settings: Settings, io: IO) -> None:
-        self._servers = [_Server(url, settings, by_loop=io.by_loop) for url in settings.urls]
+        self._servers = [_Server(url, settings.trust, by_loop=io.by_loop) for url in settings.urls]
         self._settings, self._io = settings, io
         self._preferred = 0
-        token = settings.access_token
-        self._access = f"Authorization: Bearer {token}\r\n" if token else ""
 
     def close(self) -> None:
         """End the connections that no call uses."""
         for server in self._servers:
-            idle, server.idle = server.idle, []
-            for connection in idle:
-                connection.close()
+            server.close()
 
     async def call(
         self, method: str, path: str, body: bytes = b"", *, waits: float = 0.0, timeout: float | None = None
@@ -194,22 +249,28 @@ class Servers:
         begun = time.monotonic()
         deadline = begun + (self._settings.timeout if timeout is None else timeout) + waits
         was_sent, was_reached, pause = False, False, _PAUSE
+        access = self._settings.token
         wrong: set[str] = set()
         last: Exception | None = None
         while True:
-            server = self._next(time.monotonic())
+            server, token = self._next(time.monotonic()), access.current
             is_stopping = False
+            within = _CONNECT_WITHIN if self._has_another(server) else _HANDSHAKE_WITHIN
             try:
-                connection = await server.connect(self._io)
+                connection = await server.connect(self._io, token, min(within, max(deadline - time.monotonic(), _FIRST_WITHIN)))
             except OSError as error:
                 last = error
+                # A busy program may fail to connect in time, while the server answers its other calls.
+                was_reached |= isinstance(error, NoHandshake) or server.heard_at > begun
                 wrong |= {server.url} if isinstance(error, WrongAddress) else set()
                 server.failed_at = time.monotonic()
             else:
                 was_reached = True
                 try:
-                    answer = await self._ask(server, connection, self._request(server, method, path, body), deadline)
-                    parsed = _parse(answer, server)
+                    answer = await self._ask(server, connection, token, server.request(method, path, token, body), deadline)
+                    if answer.status in REFUSALS and time.monotonic() < deadline and access.renew(token):
+                        continue
+                    parsed = _parse(answer, server, access)
                 except WrongAddress as error:
                     last = error
                     wrong.add(server.url)
@@ -222,6 +283,10 @@ class Servers:
                         self._preferred = self._servers.index(server)
                         server.failed_at = float("-inf")
                         return parsed
+                    if answer.status == 401:
+                        # A server cuts the calls of a token that ends, also a call that it has carried out.
+                        parsed["applied"] = "unknown" if was_sent else "no"
+                        parsed["error"] = f"{parsed.get('error')} {access.advice()}"
                     last = refusal = api_error(answer.status, parsed)
                     was_sent |= refusal.applied == "unknown"
                     if not refusal.retryable:
@@ -230,6 +295,9 @@ class Servers:
                     if is_stopping:
                         server.failed_at = time.monotonic()
                     pause = max(pause, float(refusal.details.get("retry_after_ms", 0)) / 1000)
+            # A server cuts the calls of a revoked token, and the new token may name another CA.
+            if isinstance(last, OSError) and access.renew(token):
+                wrong.clear()
             limit = deadline if was_reached else min(deadline, begun + self._settings.patience)
             if time.monotonic() + pause > limit or len(wrong) == len(self._servers):
                 raise self._failure(last, was_sent)
@@ -253,11 +321,7 @@ class Servers:
         now = time.monotonic()
         return any(now - other.failed_at >= _AVOIDED_FOR for other in self._servers if other is not server)
 
-    def _request(self, server: _Server, method: str, path: str, body: bytes) -> bytes:
-        head = f"{method} {path} HTTP/1.1\r\nHost: {server.named}\r\nContent-Length: {len(body)}\r\n{self._access}\r\n"
-        return head.encode("ascii") + body
-
-    async def _ask(self, server: _Server, connection: Connection, request: bytes, deadline: float) -> Answer:
+    async def _ask(self, server: _Server, connection: Connection, token: Secret, request: Request, deadline: float) -> Answer:
         """Wait for an answer for as long as the server lives."""
         quiet = _SILENT_FOR
         try:
@@ -265,46 +329,54 @@ class Servers:
             while (answer := await connection.answer(min(quiet, max(deadline - time.monotonic(), 0)))) is None:
                 if time.monotonic() >= deadline:
                     raise TimeoutError("the time is up")
-                if self._has_another(server) and not await self._is_alive(server, quiet):
+                if self._has_another(server) and not await self._is_alive(server, token, quiet):
                     raise TimeoutError(f"{server.url} says nothing any more")
                 quiet = _QUIET
         except BaseException:
             connection.close()
             raise
-        server.heard_at = time.monotonic()
-        if connection.is_open:
-            server.idle.append(connection)
+        server.keep(connection, token)
         return answer
 
-    async def _is_alive(self, server: _Server, quiet: float) -> bool:
+    async def _is_alive(self, server: _Server, token: Secret, quiet: float) -> bool:
         """Ask for its health, unless it has said something since."""
         if time.monotonic() - server.heard_at < quiet:
             return True
         connection = None
         try:
-            connection = await server.connect(self._io)
-            connection.ask(self._request(server, "GET", "/health", b""))
+            connection = await server.connect(self._io, token, _CONNECT_WITHIN)
+            connection.ask(server.request("GET", "/health", token))
             if await connection.answer(_HEALTHY_WITHIN) is None:
                 raise TimeoutError
         except OSError:
             if connection is not None:
                 connection.close()
             return False
-        server.heard_at = time.monotonic()
-        server.idle.append(connection)
+        server.keep(connection, token)
         return True
 
 
-def _parse(answer: Answer, server: _Server) -> dict[str, Any]:
+def _parse(answer: Answer, server: _Server, access: AccessToken) -> dict[str, Any]:
     """Return the JSON of an answer. Raises `ConnectionError` for what a proxy says of a server that it doesn't reach."""
     try:
         parsed = json.loads(answer.body or b"{}")
     except ValueError:
         parsed = None
-    if isinstance(parsed, dict) and (answer.status < 400 or "code" in parsed):
+    if isinstance(parsed, dict) and (answer.status < 300 or "code" in parsed):
+        if advice := server.prefix_advice(answer):
+            # Not as `NotFound`, which says that there is no such job.
+            raise ApiError(answer.status, parsed | {"error": f"{parsed.get('error')} {advice}"})
         return parsed
-    text = answer.body[:200].decode(errors="replace").strip()
-    told = f"{server.url} answers with status {answer.status}" + (f" and {text!r}" if text else "")
+    # A proxy's page may repeat the request's headers.
+    told = f"{server.url} answers with {_described(answer, access.masked)}"
     if answer.status in _OF_PROXIES:
         raise ConnectionError(told)
     raise api_error(answer.status, {"error": f"{told}: is it a server of the queue?"})
+
+
+def _described(answer: Answer, masked: Callable[[str], str] = str) -> str:
+    """Return the status of an answer, with the address that it redirects to or the beginning of its body."""
+    if location := answer.headers.get("location"):
+        return f"status {answer.status} and a redirect to {masked(location)[:200]!r}, which the client doesn't follow"
+    text = masked(answer.body.decode(errors="replace"))[:200].strip()
+    return f"status {answer.status}" + (f" and {text!r}" if text else "")

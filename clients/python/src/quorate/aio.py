@@ -7,7 +7,6 @@ import os
 import time
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
 from types import TracebackType
 from typing import Any, Self, Unpack
 from urllib.parse import quote
@@ -21,6 +20,7 @@ from ._leases import Leases
 from ._owner import Owner
 from ._progress import Bar
 from ._servers import Servers, Settings
+from ._token import AccessToken
 from .bulk import ErrorGroup, JobChanges, JobFilter, as_change, as_query, as_where
 from .errors import ApiError, InvalidArgument, NotFound, QueueFull, QuorateError, StaleToken, api_error
 from .jobs import ENDED, Ability, Job, JobOptions, Seconds, as_sent, milliseconds
@@ -71,6 +71,7 @@ class AsyncClient:
 
     `addresses` are base URLs, by default those in `QUEUE_ADDR`. `timeout` is how long one call may take in all, with its
     repeats, in seconds; `patience`, how long it goes on while no server is reached at all. `node_id` names it as a worker.
+    `access_token_file` has the access token, and is read again when the servers refuse that: so it can be replaced.
     `ca_file` is the file with the CA's certificate if a proxy ends HTTPS, or `system` for the CAs of the operating system.
     It may be made anywhere, and each event loop and process that uses it has connections of its own.
     """
@@ -80,12 +81,16 @@ class AsyncClient:
         addresses: str | Sequence[str] | None = None,
         *,
         access_token: str | None = None,
+        access_token_file: str | os.PathLike[str] | None = None,
         timeout: float = 30.0,
         patience: float = 3.0,
         node_id: str | None = None,
         ca_file: str | os.PathLike[str] | None = None,
     ) -> None:
-        settings = Settings.of(addresses, access_token, timeout, patience, ca_file)
+        token = AccessToken.of(access_token, access_token_file)
+        self._set_up(Settings.of(addresses, token, timeout, patience, ca_file), node_id)
+
+    def _set_up(self, settings: Settings, node_id: str | None) -> None:
         self._servers, self._given_name = settings, node_id
         self._leases = Owner(lambda: Leases(settings, node_id), by_loop=False)
         self._next_refused_until = 0.0
@@ -111,9 +116,7 @@ class AsyncClient:
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let it cross to another process, as an argument of `multiprocessing` does."""
-        it = self._servers
-        given: dict[str, Any] = {"access_token": it.access_token, "timeout": it.timeout, "patience": it.patience}
-        return partial(AsyncClient, it.urls, node_id=self._given_name, ca_file=it.ca_file, **given), ()
+        return _made_again, (self._servers, self._given_name)
 
     @property
     def node_id(self) -> str:
@@ -420,6 +423,12 @@ class AsyncClient:
         while not claimed:
             claimed = await self.claim(*queues, wait=_WAIT_MAX, **claim)
         return claimed[0]
+
+
+def _made_again(settings: Settings, node_id: str | None) -> AsyncClient:
+    client = AsyncClient.__new__(AsyncClient)
+    client._set_up(settings, node_id)
+    return client
 
 
 def _refusal(place: int, item: dict[str, Any]) -> ApiError:

@@ -212,8 +212,8 @@ class _Decorator(Protocol):
 class App:
     """The tasks of a program: functions whose calls can be jobs, and the workers that do them.
 
-    `addresses`, `access_token` and `ca_file` are those of a `Client`, which is made at the first use: by then `QUEUE_ADDR` must
-    be set. `modules` are imported when a worker starts, for the tasks in them.
+    `addresses`, `access_token`, `access_token_file` and `ca_file` are those of a `Client`, which is made at the first use: by
+    then `QUEUE_ADDR` must be set. `modules` are imported when a worker starts, for the tasks in them.
     """
 
     def __init__(
@@ -221,10 +221,13 @@ class App:
         addresses: str | Sequence[str] | None = None,
         *,
         access_token: str | None = None,
+        access_token_file: str | os.PathLike[str] | None = None,
         ca_file: str | os.PathLike[str] | None = None,
         modules: Sequence[str] = (),
     ) -> None:
-        self._make = functools.partial(AsyncClient, addresses, access_token=access_token, ca_file=ca_file)
+        self._make: Callable[[], AsyncClient] = lambda: AsyncClient(
+            addresses, access_token=access_token, access_token_file=access_token_file, ca_file=ca_file
+        )
         self._modules = modules
         self._home = sys._getframe(1).f_globals.get("__name__", "")
         self._clients: tuple[AsyncClient, Client] | None = None
@@ -352,7 +355,7 @@ class App:
 
         `concurrency` is how many jobs a process does at a time; `queues` are claimed from strictly in their order. With
         `processes` that many others do the work: one that ends is replaced, and a task beyond its `run_max` ends with its
-        process. The rest is as for `Worker`.
+        process. The rest is as for `Worker`. Raises `NotPermitted` when the servers refuse the access token.
         """
         import multiprocessing  # It takes a while, and only workers need it.
 

@@ -101,6 +101,7 @@ class Client:
 
     `addresses` are base URLs, by default those in `QUEUE_ADDR`. `timeout` is how long one call may take in all, with its
     repeats, in seconds; `patience`, how long it goes on while no server is reached at all. `node_id` names it as a worker.
+    `access_token_file` has the access token, and is read again when the servers refuse that: so it can be replaced.
     `ca_file` is the file with the CA's certificate if a proxy ends HTTPS, or `system` for the CAs of the operating system.
     It may be made anywhere, and each process that uses it has connections of its own.
     """
@@ -110,13 +111,21 @@ class Client:
         addresses: str | Sequence[str] | None = None,
         *,
         access_token: str | None = None,
+        access_token_file: str | os.PathLike[str] | None = None,
         timeout: float = 30.0,
         patience: float = 3.0,
         node_id: str | None = None,
         ca_file: str | os.PathLike[str] | None = None,
     ) -> None:
-        given: dict[str, Any] = {"access_token": access_token, "timeout": timeout, "patience": patience}
-        self._client = AsyncClient(addresses, node_id=node_id, ca_file=ca_file, **given)._blocking()
+        self._client = AsyncClient(
+            addresses,
+            access_token=access_token,
+            access_token_file=access_token_file,
+            timeout=timeout,
+            patience=patience,
+            node_id=node_id,
+            ca_file=ca_file,
+        )._blocking()
 
     @classmethod
     def _of(cls, client: AsyncClient) -> Client:

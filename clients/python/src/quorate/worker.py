@@ -14,6 +14,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from contextvars import ContextVar
 from typing import Any, Unpack
 
@@ -22,6 +23,7 @@ from ._handles import AsyncClaimed
 from ._io import has_loop, in_a_loop
 from ._json import encoded
 from ._signals import Signals
+from ._token import Secret
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
 from .errors import ApiError, QuorateError, StaleToken, TooLarge
@@ -39,6 +41,8 @@ _AHEAD_WAITS = 0.2
 _REPORTS_MAX = 512
 #: The pause after a claim or a report that failed, s.
 _PAUSE = 1.0
+#: How long a worker whose token is refused waits for another in its file, s. A token's name is free only once it is revoked.
+_REPLACED_WITHIN = 3.0
 #: How much is kept of a result that is too large, bytes.
 _RESULT_MAX = 200 << 10
 
@@ -109,6 +113,7 @@ class Worker:
         """Work until the process is told to end, then finish the jobs that are under way.
 
         When it is told a second time, or after `drain` seconds, the jobs go back without that the attempt counts.
+        Raises `NotPermitted` when the servers refuse the access token, and its file has no other.
         """
         run = _Run(self)
         with Signals(run.stop, run.give_up):
@@ -134,6 +139,10 @@ class _Run:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._wake = asyncio.Event()
         self._is_stopping = self._has_given_up = False
+        #: The access token that was last refused, and since when.
+        self._refused: tuple[Secret, float] | None = None
+        #: Why the run ends, if that is its token.
+        self._refusal: ApiError | None = None
         #: Whether a claim is on its way, alone or with the end of a job.
         self._is_claiming = False
         self._threads = _Threads()
@@ -166,6 +175,27 @@ class _Run:
             for task in list(self._under_way):
                 self._loop.call_soon_threadsafe(task.cancel)
 
+    def _hear_refusal(self, refusal: ApiError) -> None:
+        """Pass on what the keeper says, from its thread."""
+        assert self._loop is not None
+        with suppress(RuntimeError):  # The loop has just ended.
+            self._loop.call_soon_threadsafe(self._on_refusal, refusal)
+
+    def _on_refusal(self, refusal: ApiError) -> None:
+        """End the run unless another token may come: without one it can neither keep a job nor report it."""
+        token = self._client._servers.token
+        token.renew(token.current)
+        if self._refused is None or self._refused[0] != token.current:
+            self._refused = token.current, time.monotonic()
+            if token.file:
+                log.warning("the access token is refused: %s", refusal)
+        if self._refusal is None and not (token.file and time.monotonic() - self._refused[1] < _REPLACED_WITHIN):
+            self._refusal, self._is_stopping, self._has_given_up = refusal, True, True
+            self._leave_all()
+            self._wake.set()
+            for task in [*self._under_way, *self._reports]:
+                task.cancel()
+
     def _leave_all(self) -> None:
         for job in [*self._ready, *self._under_way.values(), *self._reports.values()]:
             job._leave(None)
@@ -174,7 +204,9 @@ class _Run:
         """Claim jobs and have them done, until told to stop."""
         self._loop = asyncio.get_running_loop()
         self._worker._runs.add(self)
-        self._client._leases.get().prepare()
+        leases = self._client._leases.get()
+        leases.prepare()
+        leases.on_refusal.add(self._hear_refusal)
         claiming: asyncio.Task[list[AsyncClaimed]] | None = None
         try:
             while not self._is_stopping:
@@ -197,7 +229,10 @@ class _Run:
             await self._release_ready()
             while self._under_way or self._reports:
                 await asyncio.wait([*self._under_way, *self._reports])
+            if self._refusal is not None:
+                raise self._refusal
         finally:
+            leases.on_refusal.discard(self._hear_refusal)
             self._worker._runs.discard(self)
             # Ends of jobs may still be on their way, and a job that comes with one must go back.
             self._is_stopping = True
@@ -254,9 +289,12 @@ class _Run:
         try:
             return await self._client.claim(*worker._queues, most=most, wait=_CLAIM_WAITS, **worker._claims)
         except ApiError as error:
-            if not error.retryable:
+            if error.status == 401:
+                self._on_refusal(error)
+            elif error.retryable:
+                log.warning("no jobs for now: %s", error)
+            else:
                 raise
-            log.warning("no jobs for now: %s", error)
         except QuorateError as error:
             log.warning("no jobs for now: %s", error)
         await asyncio.sleep(_PAUSE)
@@ -273,7 +311,7 @@ class _Run:
         if job.lost is not None:
             log.warning("%s isn't this worker's any more: %s", job.id, job.lost)
         elif error is not None and not job.is_settled:
-            log.warning("%s failed after %.3f s: %s", job.id, lasted, described(error))
+            log.warning("%s failed after %.3f s: %s", job.id, lasted, described(error, job._masked))
         else:
             log.info("%s ended after %.3f s", job.id, lasted)
         if job.is_settled or job.lost is not None:
@@ -341,7 +379,7 @@ class _Run:
             try:
                 if error is None:
                     return await job.complete(result)
-                return await job.fail(**failure(error))
+                return await job.fail(**failure(error, job._masked))
             except StaleToken as stale:
                 log.warning("%s was given to another worker: %s", job.id, stale)
                 return None
@@ -355,7 +393,9 @@ class _Run:
                 result = encoded(result)[:_RESULT_MAX].decode(errors="ignore") + "… (the rest was too large for a result)"
                 continue
             except ApiError as refusal:
-                if not refusal.retryable:
+                if refusal.status == 401:
+                    self._on_refusal(refusal)
+                elif not refusal.retryable:
                     log.warning("%s: what became of it is refused: %s", job.id, refusal)
                     error, result = (refusal, None) if error is None else (QuorateError(str(refusal)), None)
             except QuorateError as trouble:
