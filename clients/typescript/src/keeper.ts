@@ -168,8 +168,8 @@ export class Keeper {
     const now = performance.now();
     const held = leases.filter(({ heldAt }) => heldAt + WATCHED_AFTER / 2 <= now).slice(0, ITEMS_MAX);
     const waitsMs = Math.floor(Math.min(WATCH_MAX, ...leases.map(({ lastsMs }) => lastsMs * SHARE)));
-    // Should no answer come, there is time left for another heartbeat.
-    for (const lease of held) lease.notBefore = now + lease.lastsMs * SHARE * 1.3;
+    // Should no answer come, there is time left for another heartbeat. This call carries no progress, which must not wait for it.
+    for (const lease of held) if (!lease.progress) lease.notBefore = now + lease.lastsMs * SHARE * 1.3;
     this.#plan();
     const news = await this.#post(held, waitsMs);
     for (const lease of held) lease.notBefore = 0;

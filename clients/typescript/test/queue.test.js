@@ -107,6 +107,24 @@ test("a lease is kept while a function computes", async () => {
   });
 });
 
+// Situation: a progress is due when the keeper begins to wait for news. Claim: it doesn't wait with that call.
+test("a progress isn't held up by the call that waits", async (context) => {
+  const web = await import("../dist/index.js");
+  const beats = [];
+  context.mock.method(globalThis, "fetch", (url, { body }) => {
+    if (url.endsWith("claim_batch")) return Promise.resolve(Response.json({ items: [{ work_id: "a", token: 1, lease_expires_in_ms: 600_000 }] }));
+    beats.push(JSON.parse(body));
+    return new Promise(() => undefined);
+  });
+  // The client for browsers keeps its leases on this thread.
+  const own = new web.Client({ addresses: server.url });
+  context.after(() => own.close());
+  const [job] = await own.claim();
+  for (const endsAt = performance.now() + 150; performance.now() < endsAt;);
+  job.progress("half");
+  await until("the progress is sent", () => beats.some(({ items }) => items[0].progress === "half"), 10_000);
+});
+
 test("a cancelled job tells its function", async () => {
   let heard;
   const wait = (job) =>
