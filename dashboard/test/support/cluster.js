@@ -78,11 +78,14 @@ export async function startCluster({ size = 1, isOpen = false, isFromDisk = Bool
     node.page = `${node.proxy?.url ?? node.url}/`;
   }
 
+  // A handshake for each of 50 calls at once would take longer than the calls.
+  const agent = isOpen ? undefined : new https.Agent({ keepAlive: true, maxSockets: 4, ca });
+
   /** Calls the first node that runs, and returns the answer's text. A text is sent as it is. */
   async function send(method, path, body, token = cluster.token) {
     const { url } = nodes.find(({ child }) => !child.killed && child.signalCode === null);
     const headers = { "content-type": "application/json", ...(token && { authorization: `Bearer ${token}` }) };
-    const request = (isOpen ? http : https).request(url + path, { method, headers, ca });
+    const request = (isOpen ? http : https).request(url + path, { method, headers, agent });
     const [response] = await once(request.end(typeof body === "string" ? body : JSON.stringify(body)), "response");
     const answer = await text(response);
     if (response.statusCode >= 300) throw new Error(`${method} ${path}: ${answer}`);
