@@ -219,7 +219,7 @@ impl Call {
             return Ok(Vec::new());
         }
         self.must_follow_all(&commands).await?;
-        self.stay_within(&commands).await?;
+        let commands = self.within(commands).await?;
         let handle = &self.site.handle;
         handle.submit(commands, self.hold).await.map_err(|fault| cluster::refusal(handle, fault))
     }

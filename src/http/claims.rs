@@ -13,7 +13,7 @@ use super::{
     steps::DEPENDENCIES_A_STEP,
 };
 use crate::{
-    node::{Consistency, Handle, Unavailable},
+    node::{Consistency, Unavailable},
     queue::{Claimed, Command, DependencyView, Holding, JobId, Outcome, Rev, State},
     wire::{ClaimBatchResponse, ClaimKind, ClaimRequest, ClaimResponse, Dependency, Done, Work},
 };
@@ -59,7 +59,8 @@ impl Delivery {
 }
 
 async fn claimed(mut call: Call, kind: ClaimKind) -> Result<Got, Failure> {
-    let request = ClaimRequest::parse(kind, &call.take_body(), call.query.as_deref())?;
+    let mut request = ClaimRequest::parse(kind, &call.take_body(), call.query.as_deref())?;
+    request.node_id = call.worker(request.node_id);
     let wait = Duration::from_millis(request.wait_ms.unwrap_or(0));
     if !wait.is_zero() {
         call.activity.pass_end();
@@ -88,7 +89,7 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<Got, Failure> {
     let grants = is_ours.then(|| Grants::new(handle.clone(), holdings(&claimed)));
     let mut known = None;
     if wants_dependencies {
-        known = Some(dependencies(&handle, call.hold, &claimed).await?);
+        known = Some(dependencies(&call, &claimed).await?);
     }
     let delivery = grants.map(|grants| (call.activity, grants));
     let mut work: Vec<Work> = claimed.into_iter().map(present::work).collect();
@@ -119,10 +120,11 @@ impl Next {
 pub(super) async fn end_and_claim(
     call: &Call,
     ends: Vec<Command>,
-    next: ClaimRequest,
+    mut next: ClaimRequest,
     kind: ClaimKind,
 ) -> Result<(Vec<Outcome>, Next), Failure> {
     let handle = &call.site.handle;
+    next.node_id = call.worker(next.node_id);
     let is_named = next.request_id.is_some();
     let request_id = next.request_id.clone().unwrap_or_else(|| call.fresh_request_id());
     let wants_dependencies = next.dependencies;
@@ -133,12 +135,12 @@ pub(super) async fn end_and_claim(
         return Ok((call.submit(ends).await?, Next::default()));
     }
     call.must_follow_all(&ends).await?;
-    call.stay_within(&ends).await?;
+    let ends = call.within(ends).await?;
     let ended = handle.end_and_claim(ends, claim, call.hold, is_named).await;
     let (outcomes, claimed, rev) = ended.map_err(|fault| cluster::refusal(handle, fault))?;
     let grants = (!is_named).then(|| Grants::new(handle.clone(), holdings(&claimed)));
     let known = if wants_dependencies && !claimed.is_empty() {
-        dependencies(handle, call.hold, &claimed).await
+        dependencies(call, &claimed).await
     } else {
         Ok(BTreeMap::new())
     };
@@ -154,10 +156,9 @@ pub(super) async fn end_and_claim(
     Ok((outcomes, Next { work, rev, delivery }))
 }
 
-/// The states and results of the jobs that the claimed jobs depend on.
+/// The states and results of the jobs that the claimed jobs depend on, as far as the caller may see them.
 async fn dependencies(
-    handle: &Handle,
-    hold: Duration,
+    call: &Call,
     claimed: &[Claimed],
 ) -> Result<BTreeMap<JobId, Vec<DependencyView>>, Unavailable> {
     let jobs: Vec<JobId> = claimed
@@ -176,13 +177,15 @@ async fn dependencies(
             while count < DEPENDENCIES_A_STEP
                 && let Some(job) = jobs.next()
             {
-                let dependencies = state.dependencies(&job).unwrap_or_default();
+                let mut dependencies = state.dependencies(&job).unwrap_or_default();
                 count += dependencies.len();
+                dependencies.retain(|dependency| call.sees(dependency.queue.as_ref()));
                 known.insert(job, dependencies);
             }
         };
         // The jobs are already granted, so the error "certainly not applied" would be wrong.
-        handle.read(consistency, hold, looked).await.map_err(|_| Unavailable::OutcomeUnknown)?;
+        let read = call.site.handle.read(consistency, call.hold, looked).await;
+        read.map_err(|_| Unavailable::OutcomeUnknown)?;
         consistency = Consistency::Stale;
         tokio::task::yield_now().await;
     }

@@ -1,7 +1,7 @@
 //! Reads of the queue's state: `GET /work/get/{work_id}`, `/work/status`,
 //! `/work/for-node/{node_id}`.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use tokio::{task::yield_now, time::Instant};
 
@@ -29,28 +29,50 @@ pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     let job = call.named("work_id", JobId::parse)?;
     let GetQuery { read: query, related, .. } = GetQuery::parse(call.query.as_deref())?;
     let wait = Duration::from_millis(query.wait_ms.unwrap_or(0));
-    let view = when_ended(&call, &job, consistency(query.freshness), wait).await?;
-    let view = match view {
-        View { value: Some(whole), rev } if !whole.tombstone => View { value: Some(whole), rev },
-        View { value: left, rev } => View { value: found_in_archive(&call, &job, left).await, rev },
+    let View { value: seen, rev } =
+        when_ended(&call, &job, consistency(query.freshness), wait).await?;
+    let queue = seen.as_ref().and_then(look::queue_of).cloned();
+    let found = match seen.map(look::job) {
+        Some(whole) if !whole.tombstone => Some(whole),
+        left => found_in_archive(&call, &job, left).await,
     };
-    let rev = view.rev;
-    // A job without a queue has left the state and the archive, so its queue is unknown.
-    let is_seen =
-        |found: &Job| found.queue.as_ref().map_or(call.sees_all(), |queue| call.sees(queue));
-    let Some(found) = view.value.filter(is_seen) else {
+    let is_seen = |found: &Job| call.sees(found.queue.as_ref().or(queue.as_ref()));
+    let Some(mut found) = found.filter(is_seen) else {
         return Err(Failure { rev: Some(rev), ..no_job(&job).into() });
     };
+    for change in &mut found.changes {
+        change.queue.take_if(|former| !call.sees(Some(former)));
+    }
+    if call.limits().is_some() && !found.depends_on.is_empty() {
+        hide_foreign_dependencies(&call, &mut found).await?;
+    }
     let relatives = if related { Some(relatives(&call, &found).await?) } else { None };
     let (dependencies, dependents) = relatives.unzip();
     let body = GetResponse { job: found, dependencies, dependents, rev };
     Ok(Answer::ok(&body).at(rev).seen(query.freshness))
 }
 
+/// Removes the ids of jobs in queues that the caller may not see from a job that depends on them.
+async fn hide_foreign_dependencies(call: &Call, job: &mut Job) -> Result<(), Failure> {
+    let looked = |state: &State| {
+        let known = job.depends_on.iter().filter_map(|id| state.outline(id));
+        let foreign =
+            known.filter(|other| other.queue.is_some() && !call.sees(other.queue.as_ref()));
+        foreign.map(|other| other.id).collect::<BTreeSet<_>>()
+    };
+    let foreign = call.site.handle.read(Consistency::Stale, call.hold, looked).await?.value;
+    job.depends_on.retain(|id| !foreign.contains(id));
+    let cause = job.error.as_ref().and_then(|error| error.strip_prefix("its dependency "));
+    let cause = cause.and_then(|rest| JobId::parse(rest.split_once(' ')?.0).ok());
+    if cause.is_some_and(|id| foreign.contains(&id)) {
+        job.error = Some("a dependency in another queue didn't complete".to_owned());
+    }
+    Ok(())
+}
+
 /// The dependencies of a job and the jobs that wait for it, as far as the caller may see them.
 async fn relatives(call: &Call, job: &Job) -> Result<(Vec<RelatedJob>, Vec<RelatedJob>), Failure> {
-    let is_seen =
-        |other: &JobOutline| other.queue.as_ref().map_or(call.sees_all(), |queue| call.sees(queue));
+    let is_seen = |other: &JobOutline| call.sees(other.queue.as_ref());
     let looked = |state: &State| {
         let dependencies = job.depends_on.iter().filter_map(|id| state.outline(id)).filter(is_seen);
         let dependents = state.dependents(&job.work_id).take(DEPENDENTS_CHECKED_MAX);
@@ -62,22 +84,25 @@ async fn relatives(call: &Call, job: &Job) -> Result<(Vec<RelatedJob>, Vec<Relat
     Ok(call.site.handle.read(Consistency::Stale, call.hold, looked).await?.value)
 }
 
-/// Reads a job. If the job hasn't ended, waits up to `wait` for its end and reads it again.
+/// Reads a job that the caller may see. If the job hasn't ended, waits up to `wait` for its end and reads it again.
 async fn when_ended(
     call: &Call,
     job: &JobId,
     consistency: Consistency,
     wait: Duration,
-) -> Result<View<Option<Job>>, Failure> {
+) -> Result<View<Option<look::Seen>>, Failure> {
     let (handle, deadline) = (&call.site.handle, Instant::now() + wait);
     loop {
         // Reads before it waits, because only then the local replica is known to have the job.
         let mut view = handle.read(consistency, call.hold, |state| look::found(state, job)).await?;
+        // The queue of an old tombstone may be known to the archive.
+        view.value
+            .take_if(|seen| look::queue_of(seen).is_some_and(|queue| !call.sees(Some(queue))));
         let is_over = view.value.as_ref().is_none_or(look::has_ended);
         let remaining = deadline.saturating_duration_since(Instant::now());
         if is_over || remaining.is_zero() || !handle.lets_wait() {
             handle.fill_payloads(view.value.iter_mut().filter_map(look::payload_of)).await?;
-            return Ok(View { value: view.value.map(look::job), rev: view.rev });
+            return Ok(view);
         }
         // Frees the job's memory during the wait: a job may have 1 MiB, and tens of thousands of
         // calls may wait.

@@ -28,7 +28,8 @@ pub(super) async fn start(mut call: Call) -> Result<Answer, Failure> {
 }
 
 pub(super) async fn heartbeat(mut call: Call) -> Result<Answer, Failure> {
-    let request = HeartbeatRequest::parse(&call.body_alone()?)?;
+    let mut request = HeartbeatRequest::parse(&call.body_alone()?)?;
+    request.node_id = request.node_id.map(|name| call.worker(name));
     let wait = request.wait_ms.map(Duration::from_millis);
     let waiting = request.node_id.clone().filter(|_| wait.is_some_and(|wait| !wait.is_zero()));
     let heartbeat = command::heartbeat(request);

@@ -1,14 +1,17 @@
 //! Keeps the calls of a token for some queues within these queues.
 //!
-//! A job's queue is looked up before the command is proposed. A job of another queue is answered as if it didn't exist, so
-//! that neither ids nor fencing tokens, which can be guessed, help anybody.
+//! The rules do that ([`crate::queue::Within`]). Until the cluster has switched to version 6 of the log, a job's queue is looked
+//! up before the command is proposed, and workers, groups and schedules aren't kept apart.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{answer::Failure, call::Call};
 use crate::{
     node::Consistency,
-    queue::{Command, Complete, Found, Holding, JobId, NewJob, Permission, QueueName, State},
+    queue::{
+        Command, Complete, Holding, JobId, NewJob, Permission, QueueName, Reach, State, Version,
+        WorkerId,
+    },
     wire::{ApiError, Code},
 };
 
@@ -68,60 +71,70 @@ impl<'command> Concerned<'command> {
 }
 
 impl Call {
-    /// Whether the caller may see a job of this queue.
-    pub(super) fn sees(&self, queue: &QueueName) -> bool {
-        self.caller.permission().is_none_or(|permission| permission.has_queue(queue))
+    /// Whether the caller may see a job of this queue. `None` stands for a queue that is no longer known.
+    pub(super) fn sees(&self, queue: Option<&QueueName>) -> bool {
+        self.limits().is_none_or(|limits| queue.is_some_and(|queue| limits.has_queue(queue)))
     }
 
-    /// Whether the caller may see jobs of all queues.
-    pub(super) fn sees_all(&self) -> bool {
-        self.caller.permission().is_none_or(Permission::has_all_queues)
+    /// The caller's permission, if it is for some queues.
+    pub(super) fn limits(&self) -> Option<&Permission> {
+        self.caller.permission().filter(|permission| !permission.has_all_queues())
     }
 
-    /// Fails if the caller's token is for some queues, and one of the commands concerns another queue.
-    pub(super) async fn stay_within(&self, commands: &[Command]) -> Result<(), Failure> {
-        if self.sees_all() {
-            return Ok(());
+    /// The caller's queues, if it has only some and the rules can keep it within them.
+    fn reach(&self) -> Option<Reach> {
+        let limits = self.limits()?;
+        let is_known = self.site.handle.log_version().in_force >= Version::SIXTH.0;
+        is_known.then(|| Reach(Arc::new(limits.queues.clone())))
+    }
+
+    /// The worker that calls under this name.
+    pub(super) fn worker(&self, name: WorkerId) -> WorkerId {
+        self.reach().map(|reach| reach.worker(&name)).unwrap_or(name)
+    }
+
+    /// Limits commands to the caller's queues. Fails if one of them adds a job to another queue.
+    pub(super) async fn within(&self, commands: Vec<Command>) -> Result<Vec<Command>, Failure> {
+        if self.limits().is_none() {
+            return Ok(commands);
         }
         let all = commands.iter().map(Concerned::by).collect::<Option<Vec<_>>>();
         let all = all.ok_or_else(all_queues_needed)?;
-        let new = || all.iter().flat_map(|one| one.new.iter().copied());
-        let ids = new().flat_map(|job| job.depends_on.iter().chain([&job.id]));
-        let ids = ids.chain(all.iter().flat_map(|one| one.known.iter().copied()));
-        let queues = self.queues_of(ids.cloned().collect()).await?;
-        // A tombstone doesn't say in which queue its job was.
-        let is_foreign = |id: &JobId| {
-            queues.get(id).is_some_and(|queue| !queue.as_ref().is_some_and(|it| self.sees(it)))
-        };
-        for job in new() {
-            if !self.sees(&job.queue) {
-                let reason = format!("`{}` isn't a queue of your access token", job.queue);
-                return Err(ApiError::new(Code::Forbidden, format!("queue: {reason}."))
-                    .with("field", "queue")
-                    .into());
-            }
-            if is_foreign(&job.id) {
-                let error = format!("The id {} is taken by another job.", job.id);
-                let error = ApiError::new(Code::IdConflict, error);
-                return Err(error.with("work_id", job.id.as_str()).into());
-            }
-            if let Some(foreign) = job.depends_on.iter().find(|id| is_foreign(id)) {
-                return Err(no_job(foreign).into());
-            }
+        if let Some(job) =
+            all.iter().flat_map(|one| &one.new).find(|job| !self.sees(Some(&job.queue)))
+        {
+            let error = format!("queue: `{}` isn't a queue of your access token.", job.queue);
+            return Err(ApiError::new(Code::Forbidden, error).with("field", "queue").into());
         }
-        let mut known = all.iter().flat_map(|one| &one.known);
-        match known.find(|id| is_foreign(id)) {
-            Some(foreign) => Err(no_job(foreign).into()),
-            None => Ok(()),
+        if let Some(reach) = self.reach() {
+            return Ok(commands.into_iter().map(|command| reach.limit(command)).collect());
         }
+        self.look_up(&all, matches!(commands[..], [Command::Cancel(_)])).await?;
+        Ok(commands)
+    }
+
+    /// Fails if one of the jobs is in another queue now. With `must_exist` also if it is unknown, because it may be on its way.
+    async fn look_up(&self, all: &[Concerned<'_>], must_exist: bool) -> Result<(), Failure> {
+        let new: Vec<&JobId> = all.iter().flat_map(|one| &one.new).map(|job| &job.id).collect();
+        let awaited = all.iter().flat_map(|one| &one.new).flat_map(|job| &job.depends_on);
+        let named: Vec<&JobId> =
+            awaited.chain(all.iter().flat_map(|one| one.known.clone())).collect();
+        let queues = self.queues_of([&new[..], &named].concat()).await?;
+        let is_foreign =
+            |id: &&JobId| queues.get(id).map_or(must_exist, |queue| !self.sees(queue.as_ref()));
+        if let Some(taken) = new.into_iter().find(is_foreign) {
+            let error = format!("The id {taken} is taken by another job.");
+            return Err(ApiError::new(Code::IdConflict, error)
+                .with("work_id", taken.as_str())
+                .into());
+        }
+        named.into_iter().find(is_foreign).map_or(Ok(()), |foreign| Err(no_job(foreign).into()))
     }
 
     /// Fails if a claim could bring jobs of queues that the caller's token isn't for.
     pub(super) fn claims_within(&self, queues: &[QueueName]) -> Result<(), ApiError> {
-        let Some(permission) = self.caller.permission() else { return Ok(()) };
-        if permission.has_all_queues()
-            || !queues.is_empty() && queues.iter().all(|queue| permission.has_queue(queue))
-        {
+        let Some(permission) = self.limits() else { return Ok(()) };
+        if !queues.is_empty() && queues.iter().all(|queue| permission.has_queue(queue)) {
             return Ok(());
         }
         let own: Vec<_> = permission.queues.iter().map(|queue| format!("`{queue}`")).collect();
@@ -135,13 +148,10 @@ impl Call {
     /// The queue of each job that exists; `None` for jobs that have left the state.
     async fn queues_of(
         &self,
-        ids: Vec<JobId>,
+        ids: Vec<&JobId>,
     ) -> Result<BTreeMap<JobId, Option<QueueName>>, Failure> {
         let looked = |state: &State| {
-            let queue_of = |id: &JobId| match state.job(id)? {
-                Found::Job(job) => Some((id.clone(), Some(job.queue))),
-                Found::Tombstone(_) => Some((id.clone(), None)),
-            };
+            let queue_of = |id: &&JobId| state.outline(id).map(|job| (job.id, job.queue));
             ids.iter().filter_map(queue_of).collect::<BTreeMap<_, _>>()
         };
         let handle = &self.site.handle;

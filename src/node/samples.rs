@@ -44,6 +44,11 @@ pub(super) fn queue(name: &str) -> QueueName {
     QueueName::parse(name).unwrap()
 }
 
+/// The queues of a token for `a*`.
+pub(super) fn reach() -> queue::Reach {
+    queue::Reach(std::sync::Arc::new([queue::QueuePattern::parse("a*").unwrap()].into()))
+}
+
 pub(super) fn work_type(name: &str) -> WorkType {
     WorkType::parse(name).unwrap()
 }
@@ -110,6 +115,7 @@ fn name(command: &Command) -> &'static str {
         Command::CompleteWith(_) => "complete_with",
         Command::Fire(_) => "fire",
         Command::MakeRoom(_) => "make_room",
+        Command::Within(_) => "within",
         Command::Operate(operation) => match operation.action {
             Action::RetryJob(_) => "retry_job",
             Action::RetryJobs(_) => "retry_jobs",
@@ -344,5 +350,6 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         .map(operate)
         .chain([fire(), Command::MakeRoom(MakeRoom { most: 600, with_results: true })]);
     let commands = commands.chain(since_4).chain(actions_since_5().map(operate));
+    let commands = commands.chain([reach().limit(Command::Cancel(Cancel { job: id("j") }))]);
     commands.map(|command| (name(&command), command)).collect()
 }

@@ -24,6 +24,9 @@ pub struct SharedAttributes {
     pub(super) lease_ms: u64,
     pub(super) max_attempts: u32,
     pub(super) backoff: Backoff,
+    /// Whether the job's group and its tag `schedule` count only in its own queue. The kind of a snapshot's record says it.
+    #[serde(skip)]
+    pub(super) is_local: bool,
 }
 
 impl SharedAttributes {
@@ -39,6 +42,7 @@ impl SharedAttributes {
                 lease_ms: 0,
                 max_attempts: 0,
                 backoff: Backoff::default(),
+                is_local: false,
             })
         });
         Arc::clone(&NONE)
@@ -109,6 +113,7 @@ mod tests {
             lease_ms: 1,
             max_attempts: 1,
             backoff: Backoff::default(),
+            is_local: false,
         }
     }
 

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::{
     AuditRecord, Capacity, Conditions, CreateToken, GroupName, JobId, JobNumber, JobState, Missed,
     NAME_DEFAULT, Overlap, PRIORITY_DEFAULT, Payload, QueueName, RequestId, ScheduleName,
-    SecretHash, SetPlacement, Stamp, Times, Token, TokenName, Version, WallMs, WorkType, WorkerId,
+    SecretHash, SetPlacement, Stamp, Times, Token, TokenName, Version, WallMs, Within, WorkType,
+    WorkerId,
 };
 
 /// One entry of the log: the commands that waited when the leader proposed it, and the leader's clocks. An entry
@@ -63,6 +64,8 @@ pub enum Command {
     /// Removes finished jobs before the end of their retention. The leader proposes it while a
     /// voter is short of memory.
     MakeRoom(MakeRoom),
+    /// A command of a token for some queues.
+    Within(Box<Within>),
 }
 
 /// How much a shortage of memory removes from the state.

@@ -250,13 +250,14 @@ impl Kept<'_> {
 /// of the same list can form a cycle, because existing jobs never wait for later ones. The search first sorts the
 /// jobs topologically. From the first job that can't be sorted, it follows the first unsorted dependency of each job,
 /// or else the previous job of the group, until it reaches a job with such a dependency for the second time.
-pub(super) fn find_cycle(new_jobs: &[&NewJob]) -> Option<usize> {
+pub(super) fn find_cycle(new_jobs: &[&NewJob], are_local: bool) -> Option<usize> {
     let places: BTreeMap<&JobId, usize> =
         new_jobs.iter().enumerate().map(|(place, job)| (&job.id, place)).collect();
     let mut last_of = BTreeMap::new();
-    let before_in_group: Vec<Option<usize>> = (0..new_jobs.len())
-        .map(|place| last_of.insert(new_jobs[place].group.as_ref()?, place))
-        .collect();
+    let before_in_group = new_jobs.iter().enumerate().map(|(place, job)| {
+        last_of.insert((job.group.as_ref()?, are_local.then_some(&job.queue)), place)
+    });
+    let before_in_group: Vec<Option<usize>> = before_in_group.collect();
     let dependencies = |place: usize| {
         new_jobs[place].depends_on.iter().filter_map(|dependency| places.get(dependency).copied())
     };

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AttemptEnd, ClockMs, JobId, JobState, Token, WallMs,
+    AttemptEnd, ClockMs, JobId, JobState, QueueName, Token, Version, WallMs,
     job::{Attempt, EndState, Job, Phase},
 };
 
@@ -24,6 +24,9 @@ pub struct Tombstone {
     pub(super) last_attempt: Option<LastAttempt>,
     /// The cluster clock at which the tombstone is removed.
     pub(super) until: ClockMs,
+    /// The job's queue; `None` before version 6. A snapshot stores it next to the tombstone.
+    #[serde(skip)]
+    pub(super) queue: Option<QueueName>,
 }
 
 /// The data of the last attempt: enough to recognize a repeated call.
@@ -37,7 +40,7 @@ pub(super) struct LastAttempt {
 
 impl Tombstone {
     /// Creates the tombstone of a finished job. `None` if the job isn't finished.
-    pub(super) fn of(job: &Job, until: ClockMs) -> Option<Self> {
+    pub(super) fn of(job: &Job, until: ClockMs, version: Version) -> Option<Self> {
         let Phase::Ended(ending) = job.phase else { return None };
         Some(Self {
             id: job.id.clone(),
@@ -45,6 +48,7 @@ impl Tombstone {
             how: ending.how,
             last_attempt: job.attempts.last().and_then(LastAttempt::of),
             until,
+            queue: (version >= Version::SIXTH).then(|| job.attributes.queue.clone()),
         })
     }
 

@@ -2,7 +2,7 @@
 //! second has tens of millions of them, so each takes little more memory than its id.
 //!
 //! ```text
-//! until 8 │ hash of the content 8 │ flags 1 │ the last attempt, if any: token 8 │ its next run, if any 8 │ id
+//! until 8 │ hash of the content 8 │ flags 1 │ queue 1 │ the last attempt, if any: token 8 │ its next run, if any 8 │ id
 //! ```
 //! This is the layout in memory, with the sizes in bytes. In a snapshot, each tombstone is a separate record.
 
@@ -11,9 +11,10 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::{
-    AttemptEnd, ClockMs, JobId, Token, Tombstone, WallMs,
+    AttemptEnd, ClockMs, JobId, QueueName, Token, Tombstone, WallMs,
     job::EndState,
     tombstone::{LastAttempt, TombstoneNumber},
+    weight::Size,
 };
 
 /// How many tombstones a block holds. Changing a block that a frozen state shares copies that many.
@@ -42,7 +43,8 @@ pub(super) struct Tombstones {
     blocks: OrdMap<u64, Arc<Block>>,
     first: TombstoneNumber,
     next: TombstoneNumber,
-    id_bytes: usize,
+    /// The size of the ids and of the names of queues.
+    texts: Size,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -50,17 +52,21 @@ struct Block {
     bytes: Vec<u8>,
     /// The start of each tombstone. After a restore, the first block may lack its first tombstones.
     starts: Vec<u16>,
+    /// The queues of the tombstones, each once. A tombstone has the position of its queue.
+    queues: Vec<Option<QueueName>>,
 }
 
 impl Tombstones {
-    /// The total length of the ids, bytes.
-    pub(super) fn id_bytes(&self) -> usize {
-        self.id_bytes
+    /// The size of the ids and of the names of queues. The first block's names don't count as memory, because they may include
+    /// those of removed tombstones, which a restored state doesn't have.
+    pub(super) fn texts(&self) -> Size {
+        let first = self.blocks.get_min().map_or(0, |(_, block)| memory_of(&block.queues));
+        Size { memory: self.texts.memory - first, ..self.texts }
     }
 
     /// Creates an empty collection. The next tombstone gets this number.
     pub(super) fn from(next: TombstoneNumber) -> Self {
-        Self { blocks: OrdMap::new(), first: next, next, id_bytes: 0 }
+        Self { blocks: OrdMap::new(), first: next, next, texts: Size::default() }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -76,31 +82,35 @@ impl Tombstones {
         let number = self.next;
         let (key, is_last) = (number.0 / BLOCK_LEN, number.0 % BLOCK_LEN == BLOCK_LEN - 1);
         let block = Arc::make_mut(self.blocks.entry(key).or_default());
+        let queues_before = block.queues.len();
         block.push(tombstone);
+        self.texts += texts_of(tombstone);
+        self.texts.memory += memory_of(&block.queues[queues_before..]);
         if is_last {
+            block.queues.shrink_to_fit();
             block.bytes.shrink_to_fit();
             block.starts.shrink_to_fit();
         }
         self.next.0 += 1;
-        self.id_bytes += tombstone.id.as_str().len();
         number
     }
 
     pub(super) fn get(&self, number: TombstoneNumber) -> Option<Tombstone> {
-        self.packed(number).map(unpack)
+        self.packed(number).map(|(packed, block)| unpack(packed, &block.queues))
     }
 
     /// When the first tombstone may be removed.
     pub(super) fn first_until(&self) -> Option<ClockMs> {
-        self.packed(self.first).map(|mut packed| ClockMs(take(&mut packed)))
+        self.packed(self.first).map(|(mut packed, _)| ClockMs(take(&mut packed)))
     }
 
     pub(super) fn pop(&mut self) -> Option<(TombstoneNumber, Tombstone)> {
         let (number, gone) = (self.first, self.get(self.first)?);
         self.first.0 += 1;
-        self.id_bytes -= gone.id.as_str().len();
+        self.texts -= texts_of(&gone);
         if self.first.0.is_multiple_of(BLOCK_LEN) || self.first == self.next {
-            self.blocks.remove(&(number.0 / BLOCK_LEN));
+            let block = self.blocks.remove(&(number.0 / BLOCK_LEN));
+            self.texts.memory -= block.map_or(0, |block| memory_of(&block.queues));
         }
         Some((number, gone))
     }
@@ -110,7 +120,7 @@ impl Tombstones {
         numbers.filter_map(|number| Some((number, self.get(number)?)))
     }
 
-    fn packed(&self, number: TombstoneNumber) -> Option<&[u8]> {
+    fn packed(&self, number: TombstoneNumber) -> Option<(&[u8], &Block)> {
         if !(self.first..self.next).contains(&number) {
             return None;
         }
@@ -120,7 +130,7 @@ impl Tombstones {
         let place = block.starts.len() - usize::try_from(end - number.0).ok()?;
         let start = usize::from(*block.starts.get(place)?);
         let end = block.starts.get(place + 1).map_or(block.bytes.len(), |end| usize::from(*end));
-        block.bytes.get(start..end)
+        Some((block.bytes.get(start..end)?, block))
     }
 }
 
@@ -145,11 +155,29 @@ impl Block {
         self.bytes.extend(tombstone.until.0.to_le_bytes());
         self.bytes.extend(tombstone.content_hash.to_le_bytes());
         self.bytes.push(flags | tombstone.how as u8);
+        let place = self.queues.iter().rposition(|queue| *queue == tombstone.queue);
+        let place = place.unwrap_or_else(|| {
+            self.queues.push(tombstone.queue.clone());
+            self.queues.len() - 1
+        });
+        self.bytes.push(u8::try_from(place).expect("a block has at most 64 tombstones"));
         self.bytes.extend(last.iter().flat_map(|last| last.token.0.to_le_bytes()));
         let run_at = last.and_then(|last| last.run_at);
         self.bytes.extend(run_at.iter().flat_map(|run_at| run_at.0.to_le_bytes()));
         self.bytes.extend(tombstone.id.as_str().as_bytes());
     }
+}
+
+/// The size of a tombstone's id, and of its queue's name in a snapshot.
+fn texts_of(tombstone: &Tombstone) -> Size {
+    let id = tombstone.id.as_str().len();
+    let queue = tombstone.queue.as_ref().map_or(0, |queue| 8 + queue.as_str().len());
+    Size { memory: id, snapshot: id + queue }
+}
+
+/// The memory of the names of queues in a block, bytes. After a restart, each block has its own copies.
+fn memory_of(queues: &[Option<QueueName>]) -> usize {
+    queues.iter().map(|queue| 40 + queue.as_ref().map_or(0, |queue| queue.as_str().len())).sum()
 }
 
 /// Reads the next eight bytes as a number.
@@ -159,10 +187,10 @@ fn take(packed: &mut &[u8]) -> u64 {
     u64::from_le_bytes(*number)
 }
 
-fn unpack(mut packed: &[u8]) -> Tombstone {
+fn unpack(mut packed: &[u8], queues: &[Option<QueueName>]) -> Tombstone {
     let packed = &mut packed;
     let (until, content_hash) = (ClockMs(take(packed)), take(packed));
-    let (flags, rest) = packed.split_first().expect("`Block::push` wrote it");
+    let ([flags, queue], rest) = packed.split_first_chunk().expect("`Block::push` wrote it");
     *packed = rest;
     let has = |flag| flags & flag != 0;
     let last_attempt = has(HAS_ATTEMPT).then(|| LastAttempt {
@@ -178,6 +206,7 @@ fn unpack(mut packed: &[u8]) -> Tombstone {
         how: END_STATES[usize::from(flags & 3)],
         last_attempt,
         until,
+        queue: queues[usize::from(*queue)].clone(),
     }
 }
 
@@ -194,7 +223,15 @@ mod tests {
         });
         let id = JobId::parse(&"i".repeat(1 + (number % 128) as usize)).unwrap();
         let how = END_STATES[(number % 4) as usize];
-        Tombstone { id, content_hash: number << 40, how, last_attempt, until: ClockMs(number) }
+        let queue = QueueName::parse(&"q".repeat((number % 70) as usize)).ok();
+        Tombstone {
+            id,
+            content_hash: number << 40,
+            how,
+            last_attempt,
+            until: ClockMs(number),
+            queue,
+        }
     }
 
     #[test]
@@ -215,6 +252,7 @@ mod tests {
             }
             assert_eq!((tombstones.len(), tombstones.pop()), (0, None));
             assert!(tombstones.blocks.is_empty(), "an empty block is left");
+            assert_eq!(tombstones.texts(), Size::default());
             tombstones.push(&tombstone(7));
             assert_eq!(tombstones.iter().count(), 1);
         }

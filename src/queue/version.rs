@@ -7,9 +7,9 @@ use super::{Action, Answer, Command, Once, State};
 /// The newest version of the rules that this build knows. Raise it whenever the rules answer any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
 /// earlier versions. `tests/queue_model/golden.rs` checks a long history against each version.
-pub const VERSION: u32 = 5;
+pub const VERSION: u32 = 6;
 /// The released versions before the newest.
-const RELEASED: [u32; 2] = [1, 4];
+const RELEASED: [u32; 3] = [1, 4, 5];
 
 /// A version of the rules. A state starts with the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -22,6 +22,9 @@ impl Version {
     /// Finished jobs may leave early. Memory limits the tombstones, instead of [`super::Limits::tombstones_max`].
     /// There are access tokens, and an audit.
     pub(super) const FIFTH: Self = Self(5);
+    /// Commands may be limited to some queues. Tombstones know their queue. A schedule's job gets another id if a job of
+    /// another queue has taken its own.
+    pub const SIXTH: Self = Self(6);
 
     /// Checks that this build can follow this version.
     ///
@@ -103,6 +106,7 @@ impl Command {
             | Self::CompleteWith(_)
             | Self::Fire(_) => 4,
             Self::MakeRoom(_) => 5,
+            Self::Within(_) => 6,
         }
     }
 }

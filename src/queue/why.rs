@@ -151,10 +151,8 @@ impl State {
     }
 
     fn group_of(&self, job: &Job) -> Option<Obstacle> {
-        let first = self.indexes.groups.first(job.group()?)?;
-        let first = self.job_numbered(first);
-        let (id, state) = (first.id.clone(), self.state_now(first));
-        (first.number != job.number).then_some(Obstacle::Group { job: id, state })
+        let first = self.job_numbered(self.indexes.groups.ahead_of(job)?);
+        Some(Obstacle::Group { job: first.id.clone(), state: self.state_now(first) })
     }
 
     fn limits_of(&self, queue: &QueueName) -> Vec<Obstacle> {

@@ -58,35 +58,53 @@ impl Sightings {
 }
 
 impl State {
-    /// A worker. `None` if it is unknown, or no longer known.
-    pub fn worker(&self, id: &WorkerId) -> Option<WorkerView> {
-        self.workers.get(id).map(|record| self.worker_view(record))
+    /// The workers of this name, as one. `None` if none is known.
+    pub fn worker(&self, name: &WorkerId) -> Option<WorkerView> {
+        let latest = self.namesakes(name).max_by_key(|record| record.seen)?;
+        Some(WorkerView {
+            id: name.plain(),
+            labels: latest.labels.clone(),
+            session: latest.session.map(|session| session.number),
+            is_down: latest.session.is_some_and(|session| session.is_down),
+            is_draining: self.namesakes(name).any(|record| record.is_draining),
+            held: self.holders_named(name).map(|worker| self.held_by(worker)).sum(),
+            seen_at: latest.seen_at,
+        })
     }
 
-    /// The workers that come after `after`, in the order of their names; at most `limit`.
+    /// The workers that come after `after`, in the order of their names; at most `limit`. Each name comes once.
     pub fn workers(&self, after: Option<&WorkerId>, limit: usize) -> Vec<WorkerView> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let records = self.workers.range::<_, WorkerId>((from, Bound::Unbounded));
-        records.take(limit).map(|(_, record)| self.worker_view(record)).collect()
+        let next = |after: Option<&WorkerId>| {
+            let from = after.map_or(Bound::Unbounded, |it| Bound::Excluded(it.namesakes().end));
+            self.worker(self.workers.range((from, Bound::Unbounded)).next()?.0)
+        };
+        std::iter::successors(next(after), |last| next(Some(&last.id))).take(limit).collect()
+    }
+
+    fn namesakes(&self, name: &WorkerId) -> impl Iterator<Item = &WorkerRecord> + use<'_> {
+        self.workers.range(name.namesakes()).map(|(_, record)| record)
     }
 
     /// Whether a worker is being drained. Such a worker gets no new jobs.
     pub fn is_draining(&self, worker: &WorkerId) -> bool {
-        self.workers.get(worker).is_some_and(|record| record.is_draining)
+        let is_draining = |worker| self.workers.get(worker).is_some_and(|it| it.is_draining);
+        is_draining(worker) || worker.is_apart() && is_draining(&worker.plain())
     }
 
+    /// Drains or resumes all workers of this name. The record of the name alone also drains those that come later.
     pub(super) fn drain_worker(
         &mut self,
-        worker: &WorkerId,
+        name: &WorkerId,
         is_draining: bool,
     ) -> Result<Answer, Rejection> {
-        let was_draining = self.is_draining(worker);
         if is_draining {
-            self.ensure_worker(worker)?;
+            self.ensure_worker(name)?;
         }
-        self.see_worker(worker, |record| record.is_draining = is_draining);
-        if was_draining != is_draining {
-            self.rev.0 += 1;
+        let is_change = self.namesakes(name).any(|record| record.is_draining != is_draining);
+        self.rev.0 += u64::from(is_change);
+        let workers: Vec<WorkerId> = self.namesakes(name).map(|record| record.id.clone()).collect();
+        for worker in workers {
+            self.see_worker(&worker, |record| record.is_draining = is_draining);
         }
         Ok(Answer::DrainSet(Once::First))
     }
@@ -119,12 +137,11 @@ impl State {
         let Some(worker) = named.or_else(|| self.holder_of_first_extended(items)) else {
             return false;
         };
-        let Some(record) = self.workers.get(&worker) else { return false };
-        let is_draining = record.is_draining;
-        if self.clock >= record.seen.after(SEEN_GRAIN_MS) {
+        let is_old = |record: &WorkerRecord| self.clock >= record.seen.after(SEEN_GRAIN_MS);
+        if self.workers.get(&worker).is_some_and(is_old) {
             self.see_worker(&worker, |_| ());
         }
-        is_draining
+        self.is_draining(&worker)
     }
 
     fn holder_of_first_extended(&self, items: &[Beaten]) -> Option<WorkerId> {
@@ -212,18 +229,6 @@ impl State {
         Rejection::Full {
             reason: "no further worker can be listed".into(),
             retry_after_ms: room_at.0.saturating_sub(self.clock.0).max(1),
-        }
-    }
-
-    fn worker_view(&self, record: &WorkerRecord) -> WorkerView {
-        WorkerView {
-            id: record.id.clone(),
-            labels: record.labels.clone(),
-            session: record.session.map(|session| session.number),
-            is_down: record.session.is_some_and(|session| session.is_down),
-            is_draining: record.is_draining,
-            held: self.held_by(&record.id),
-            seen_at: record.seen_at,
         }
     }
 }

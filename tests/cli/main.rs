@@ -21,6 +21,7 @@ mod events;
 mod harness;
 mod history;
 mod import;
+mod isolation;
 mod logging;
 mod many;
 mod members;

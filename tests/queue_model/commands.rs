@@ -6,6 +6,7 @@ mod conditions;
 mod many;
 mod operations;
 mod schedules;
+mod teams;
 mod tokens;
 
 use std::collections::BTreeMap;
@@ -22,7 +23,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 /// What kind of run a seed makes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Profile {
-    /// Of the rules, to which the first entry switches.
+    /// Of the rules, to which the first entry switches, or else the entry `teams_from`.
     pub(crate) version: u32,
     pub(crate) limits: Limits,
     /// How many ids there are.
@@ -37,6 +38,8 @@ pub(crate) struct Profile {
     pub(crate) has_twin: bool,
     /// Whether there are commands for access tokens and the audit.
     pub(crate) has_tokens: bool,
+    /// How many entries follow version 5 before the switch to a later one.
+    pub(crate) teams_from: u32,
 }
 
 impl Profile {
@@ -62,13 +65,26 @@ impl Profile {
             _ => (16, 2_000, 2),
         };
         let has_twin = seed % 8 == 1;
-        Self { version: 1, limits, ids, jump_ms, releases, is_crowded, has_twin, has_tokens: false }
+        let teams_from = if seed % 11 < 4 { 30 } else { 0 };
+        Self {
+            version: 1,
+            limits,
+            ids,
+            jump_ms,
+            releases,
+            is_crowded,
+            has_twin,
+            has_tokens: false,
+            teams_from,
+        }
     }
 }
 
 pub(crate) struct Generator {
     rng: StdRng,
     profile: Profile,
+    /// How many entries were made.
+    entries: u32,
     clock: u64,
     wall: u64,
     /// The content last added under an id.
@@ -95,6 +111,7 @@ impl Generator {
         Self {
             rng: StdRng::seed_from_u64(seed),
             profile,
+            entries: 0,
             clock: 1_000,
             wall: 1_000_000,
             contents: BTreeMap::new(),
@@ -140,6 +157,10 @@ impl Generator {
         if self.profile.has_tokens {
             self.add_tokens(&mut commands);
         }
+        if self.has_teams() {
+            self.add_teams(&mut commands);
+        }
+        self.entries += 1;
         Entry { stamp, commands }
     }
 
@@ -147,7 +168,7 @@ impl Generator {
     fn add_new_ones(&mut self, commands: &mut Vec<Command>) {
         if self.term == 0 {
             self.term = 1;
-            commands.insert(0, Command::Switch(Version(self.profile.version)));
+            commands.insert(0, Command::Switch(Version(self.profile.version.min(5))));
         } else if self.one_in(12) {
             self.term += u64::from(!self.one_in(5));
             let lost_ms = [0, 900, 2_500, -700][self.below(4) as usize];
@@ -321,6 +342,8 @@ impl Generator {
         };
         let digits = self.below(30);
         let bytes = Bytes::from("0".repeat(self.payload_len(digits)));
+        let has_tag = self.has_teams() && self.one_in(4);
+        let schedule = has_tag.then(|| ("schedule".to_owned(), format!("s{}", self.below(4))));
         NewJob {
             id: Self::id_numbered(number),
             queue: self.queue(),
@@ -366,12 +389,14 @@ impl Generator {
                 .one_in(4)
                 .then(|| ("tag".to_owned(), "value".to_owned()))
                 .into_iter()
+                .chain(schedule)
                 .collect(),
         }
     }
 
     pub(super) fn worker(&mut self) -> WorkerId {
-        WorkerId::parse(["w1", "w2", "w3"][self.rng.random_range(0..3)]).unwrap()
+        let name = WorkerId::parse(["w1", "w2", "w3"][self.rng.random_range(0..3)]).unwrap();
+        if self.has_teams() { self.namesake(&name) } else { name }
     }
 
     /// Mostly new; else one of the last, as it was or altered.
@@ -382,6 +407,9 @@ impl Generator {
             let mut claim = self.claims[place].clone();
             if self.one_in(6) {
                 claim.max += 1;
+            }
+            if self.has_teams() && self.one_in(4) {
+                claim.worker = self.namesake(&claim.worker);
             }
             return claim;
         }

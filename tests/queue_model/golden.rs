@@ -1,6 +1,6 @@
 //! The bytes of a snapshot, and what the rules make of a long history, held against those of the versions that they name.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use bincode::Options;
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use queue::{
     Action, Add, AddWith, AuditRecord, Beat, Cancel, Capacity, ChangeJob, Claim, ClaimWith,
     ClockMs, Command, Complete, Conditions, CreateToken, Delay, Entry, Fail, GroupName, Has,
     Heartbeat, Holding, JobChange, JobId, Limits, Missed, Need, NewJob, Operation, Overlap, Patch,
-    Permission, QueueName, QueuePattern, Record, RequestId, Retry, Rev, ScheduleName, Scope,
+    Permission, QueueName, QueuePattern, Reach, Record, RequestId, Retry, Rev, ScheduleName, Scope,
     SecretHash, SetPlacement, SetQueue, SetSchedule, ShareName, Stamp, State, Times, Token,
     TokenName, Version, WallMs, WorkType, WorkerDown, WorkerId,
 };
@@ -313,6 +313,40 @@ fn bytes_of_the_audit_are_those_of_version_5() {
     assert_eq!(State::restore(decoded).unwrap(), state);
 }
 
+/// A tombstone with its queue, and a local job that a worker with a token for some queues holds.
+#[test]
+fn bytes_of_local_jobs_are_those_of_version_6() {
+    let reach =
+        Reach(Arc::new(["mail", "queue*"].map(|it| QueuePattern::parse(it).unwrap()).into()));
+    let Command::Claim(plain) = claim(1) else { panic!("it is a claim") };
+    let local = NewJob { group: GroupName::parse("group").ok(), ..job("local") };
+    let first = vec![
+        Command::Switch(Version(6)),
+        Command::Add(Add { jobs: vec![job("buried")] }),
+        reach.limit(Command::Cancel(Cancel { job: id("buried") })),
+    ];
+    let second = vec![
+        reach.limit(Command::Add(Add { jobs: vec![local] })),
+        Command::Claim(Claim { worker: reach.worker(&plain.worker), ..plain }),
+    ];
+    let mut state = State::with_limits(Limits { retention_ms: 100, ..Limits::default() });
+    for (clock, commands) in [(1, first), (200, second)] {
+        let stamp = Stamp { clock: ClockMs(clock), wall: WallMs(1_000_000 + clock) };
+        for outcome in state.apply(Entry { stamp, commands }).outcomes {
+            outcome.result.expect("every command of the history is in order");
+        }
+    }
+    let records: Vec<Record> = state.freeze().records().collect();
+    assert!(records.iter().any(|record| matches!(record, Record::LocalAttributes(_))));
+    assert!(records.iter().any(|record| matches!(record, Record::TombstoneOf { .. })));
+    let encoded: Vec<Vec<u8>> =
+        records.iter().map(|record| options().serialize(record).unwrap()).collect();
+    let all = encoded.concat();
+    let decoded = encoded.iter().map(|bytes| options().deserialize::<Record>(bytes));
+    assert_eq!(State::restore(decoded).unwrap(), state);
+    assert_eq!((all.len(), xxh3_64(&all)), (728, 8_634_697_263_986_679_969), "{FORMAT}");
+}
+
 /// What the rules make of a long history that follows one version of them.
 fn made_of_a_history(version: u32, has_tokens: bool) -> (usize, u64) {
     let mut chains = Vec::new();
@@ -362,8 +396,13 @@ fn rules_make_of_a_history_what_each_version_made() {
         "version 5 with access tokens: {CHANGED}"
     );
     assert_eq!(
+        made_of_a_history(6, true),
+        (112_189, 4_511_937_932_454_496_619),
+        "version 6: {CHANGED}"
+    );
+    assert_eq!(
         (queue::VERSION, queue::SNAPSHOT_VERSION),
-        (5, 9),
+        (6, 10),
         "a new version has its history here"
     );
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use queue::{
-    Deadlines, Filter, Found, Held, Holding, JobState, JobView, Order, QueueName, RetryJobs, State,
+    Deadlines, Filter, Found, Holding, JobState, JobView, Order, QueueName, RetryJobs, State,
     Token, Totals, WallMs, WorkType, WorkerId,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -39,6 +39,10 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
     for job in &model.jobs {
         let expected = Found::Job(Box::new(model.view(job)));
         same("a job", &state.job(&job.new.id), &Some(expected))?;
+        if !job.new.depends_on.is_empty() {
+            let expected = Some(model.dependencies(job));
+            same("the dependencies", &state.dependencies(&job.new.id), &expected)?;
+        }
         for token in job.attempts.iter().map(|attempt| Token(attempt.token)) {
             let holding = Holding { job: job.new.id.clone(), token };
             let expected = model.session_under(&holding);
@@ -47,6 +51,10 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
     }
     for grave in &model.graves {
         same("a tombstone", &state.job(&grave.new.id), &model.found(&grave.new.id))?;
+    }
+    if let Some(grave) = model.graves.last() {
+        let outlined = state.outline(&grave.new.id).map(|outline| outline.queue);
+        same("the queue in a tombstone's outline", &outlined, &Some(grave.queue.clone()))?;
     }
     same("the queues", &state.queues(), &model.queues())?;
     same("the sessions", &state.sessions(), &model.sessions())?;
@@ -60,12 +68,10 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
     let next = model.schedules.iter().filter(|it| !it.is_paused).filter_map(|it| it.next).min();
     same("the next time", &state.next_schedule().map(|next| next.0), &next)?;
     same("the workers", &state.workers(None, usize::MAX), &model.workers())?;
-    for worker in WORKERS.map(worker) {
-        let mut jobs = model.held_by(&worker);
-        let count = jobs.len();
-        jobs.truncate(2);
-        let held = state.for_worker(&worker, 2);
-        same("what a worker holds", &held, &Held { count, jobs })?;
+    let names = WORKERS.map(worker);
+    let listed = model.workers.iter().map(|worker| &worker.id).filter(|id| !names.contains(id));
+    for worker in names.iter().chain(listed) {
+        same("what a worker holds", &state.for_worker(worker, 2), &model.for_worker(worker, 2))?;
     }
     Ok(())
 }
@@ -82,6 +88,7 @@ pub(crate) fn compare_at_random(
     let name = queue(QUEUES[below(4)]);
     same("a queue", &state.queue(&name), &model.queue(&name))?;
     let (after, limit) = (worker(WORKERS[below(4)]), below(3));
+    same("what a name holds", &state.for_name(&after, limit), &model.for_name(&after, limit))?;
     let workers = model.workers();
     let known = workers.iter().find(|view| view.id == after);
     same("a worker", &state.worker(&after), &known.cloned())?;

@@ -8,6 +8,7 @@ mod changes;
 mod claim;
 mod conditions;
 mod encounters;
+mod groups;
 mod holder;
 mod letters;
 mod operations;
@@ -22,6 +23,7 @@ mod shares;
 mod time;
 mod tokens;
 mod views;
+mod within;
 mod workers;
 
 use std::{
@@ -32,7 +34,7 @@ use std::{
 use bytes::Bytes;
 use queue::{
     Add, Added, Answer, Applied, AttemptEnd, Capacity, Change, Claim, Command, Conditions, Entry,
-    JobId, JobState, Limits, NewJob, Once, Outcome, Rejection, RequestId, Rev, WorkerId,
+    JobId, JobState, Limits, NewJob, Once, Outcome, QueueName, Rejection, RequestId, Rev, WorkerId,
 };
 
 use crate::planted::Rule;
@@ -78,6 +80,8 @@ pub(crate) struct Model {
     pub(crate) encounters: BTreeMap<&'static str, u64>,
     /// As if there were no such rule.
     pub(crate) ignored: Option<Rule>,
+    /// The patterns of the caller's queues, during a command of a token for some queues.
+    reach: Option<Vec<String>>,
     changes: Vec<Change>,
     line: shares::Line,
     reservations: Vec<reservations::Reservation>,
@@ -92,6 +96,8 @@ pub(crate) struct Job {
     pub(crate) payload_rev: Option<u64>,
     /// As it was added: what another add under its id is compared with.
     pub(crate) asked: NewJob,
+    /// Whether a token for some queues added it.
+    pub(crate) is_local: bool,
     /// The last changes of it.
     pub(crate) edits: Vec<queue::Edit>,
     /// Its own, or its queue's when it was added.
@@ -168,6 +174,8 @@ pub(crate) struct End {
 
 pub(crate) struct Grave {
     pub(crate) new: NewJob,
+    /// The job's last queue, if it left in version 6 or later.
+    pub(crate) queue: Option<QueueName>,
     pub(crate) held_to: Conditions,
     pub(crate) state: JobState,
     pub(crate) last: Option<Attempt>,
@@ -238,6 +246,7 @@ impl Model {
             made_up: 0,
             encounters: BTreeMap::new(),
             ignored: None,
+            reach: None,
             changes: Vec::new(),
             line: shares::Line::default(),
             reservations: Vec::new(),
@@ -295,15 +304,20 @@ impl Model {
             Command::TakeOver(taken) => Ok(self.take_over(taken.term, taken.lost_ms)),
             Command::Fire(fire) => self.fire(fire),
             Command::MakeRoom(room) => Ok(self.make_room(*room)),
+            Command::Within(within) => self.within(within),
         }
     }
 
-    /// What was added under this id, and what has become of it.
+    /// What was added under this id, and what has become of it, as far as the caller may know.
     fn known(&self, id: &JobId) -> Option<(&NewJob, JobState)> {
         let job = self.jobs.iter().find(|job| job.new.id == *id);
-        let grave = self.graves.iter().find(|grave| grave.new.id == *id);
         job.map(|job| (&job.asked, job.state_seen()))
-            .or(grave.map(|grave| (&grave.new, grave.state)))
+            .or_else(|| self.grave_of(id).map(|grave| (&grave.new, grave.state)))
+            .filter(|_| !self.is_hidden(id))
+    }
+
+    fn grave_of(&self, id: &JobId) -> Option<&Grave> {
+        self.graves.iter().find(|grave| grave.new.id == *id)
     }
 
     fn place_of(&self, id: &JobId) -> Option<usize> {
@@ -318,20 +332,9 @@ impl Model {
         }
         // A purged job holds its group until it is cleared: phases count here, not what is seen.
         let mut others = self.jobs.iter().filter(|other| {
-            job.new.group.is_some()
-                && other.new.group == job.new.group
-                && other.number != job.number
-                && !other.phase.is_terminal()
+            self.are_in_line(job, other) && other.number != job.number && !other.phase.is_terminal()
         });
         others.all(|other| other.number > job.number && !leased(other.phase))
-    }
-
-    fn ready_in_group_of(&self, at: usize) -> Vec<usize> {
-        let group = &self.jobs[at].new.group;
-        let others = (0..self.jobs.len()).filter(|other| {
-            *other != at && group.is_some() && self.jobs[*other].new.group == *group
-        });
-        others.filter(|other| self.is_ready(*other)).collect()
     }
 
     /// Whatever happens to a job happens in here, and who waits for it is told.
@@ -349,18 +352,10 @@ impl Model {
         if self.is_ready(at) {
             self.enter_line(at);
         }
-        let are_ready = self.ready_in_group_of(at);
-        for other in were_ready.iter().filter(|other| !are_ready.contains(other)) {
-            self.leave_line(*other);
-        }
-        for other in are_ready {
-            self.enter_line(other);
-        }
+        let freed = self.follow_group_of(at, &were_ready);
         self.say_ready(at);
-        for freed in self.ready_in_group_of(at) {
-            if !were_ready.contains(&freed) {
-                self.say_ready(freed);
-            }
+        for other in freed {
+            self.say_ready(other);
         }
         let has_freed_a_place = was_leased && !self.jobs[at].is_leased();
         let is_limited = self.settings(&queue).max_leased.is_some();

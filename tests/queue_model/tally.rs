@@ -207,13 +207,60 @@ const SINCE_5: &[&str] = &[
     "call left the audit",
 ];
 
+/// What came with the sixth version of the rules.
+const SINCE_6: &[&str] = &[
+    "foreign job met by start",
+    "foreign job met by heartbeat",
+    "foreign job met by complete",
+    "foreign job met by fail",
+    "foreign job met by release",
+    "foreign job met by cancel",
+    "foreign dependency",
+    "foreign tombstone met",
+    "own tombstone met",
+    "tombstone without a queue met",
+    "new job for a foreign queue",
+    "id of a foreign job",
+    "id of a foreign tombstone",
+    "id of a foreign dead letter",
+    "id of the same job, moved to a foreign queue",
+    "foreign job left out of a repeated then",
+    "two jobs of a group leased",
+    "local job overtakes",
+    "local job overtaken",
+    "local and other jobs in one line",
+    "two lines go on at once",
+    "moved before a leased job of its group",
+    "move holds a job back",
+    "move lets a job go",
+    "put back behind a later job of another line",
+    "circle through a local group",
+    "no circle in two lines",
+    "run skipped for a local job",
+    "tag of a local job in another queue",
+    "run under another id",
+    "both ids of a run taken",
+    "granted in a session that is over for a namesake",
+    "granted while a namesake has no room",
+    "granted under a namesake's request id",
+    "team's worker drained",
+    "drained before it was known",
+    "drain of several namesakes",
+];
+
 /// What only happens while a number bounds the tombstones.
 const BEFORE_5: &[&str] = &["full"];
 
 /// # Panics
 /// When an answer of this version of the rules came less than a hundred times, or of those that are new in it less
-/// than 20 times.
+/// than 20 times. The runs of version 6 are fewer, and leave the earlier cases to those of version 5.
 pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
+    if version == 6 {
+        for name in SINCE_6 {
+            assert_has_seen(tally, name, 20);
+        }
+        return;
+    }
     let onces = [Once::First, Once::Duplicate];
     let of_repeatable =
         REPEATABLE.iter().flat_map(|verb| onces.map(|once| format!("{verb} {once:?}")));
@@ -223,11 +270,14 @@ pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
     let onces = ONCE.iter().chain(since_4).chain(since_5).chain(before_5);
     let onces = onces.map(|name| (*name).to_owned());
     for name in of_repeatable.chain(onces) {
-        let seen = tally.get(&name).copied().unwrap_or(0);
         let is_new = [since_4, since_5].iter().any(|it| it.contains(&&*name));
-        let least = if is_new { 20 } else { 100 };
-        assert!(seen >= least, "{name:?} was seen {seen} times; of {tally:#?}");
+        assert_has_seen(tally, &name, if is_new { 20 } else { 100 });
     }
+}
+
+fn assert_has_seen(tally: &Tally, name: &str, least: u64) {
+    let seen = tally.get(name).copied().unwrap_or(0);
+    assert!(seen >= least, "{name:?} was seen {seen} times; of {tally:#?}");
 }
 
 fn names_of(answer: &Answer) -> Vec<String> {

@@ -74,8 +74,12 @@ const SEEDS_VARIABLE: &str = "QUORATE_MODEL_SEEDS";
 fn run_seeds(first: u64, version: u32) {
     let asked = std::env::var(SEEDS_VARIABLE).ok();
     let asked: Option<u64> = asked.map(|text| text.parse().expect("a number of seeds"));
-    // Later rules have more that happens seldom.
-    let usual = if version > 2 { 3 * SEEDS } else { SEEDS };
+    let usual = match version {
+        // These rules have more that happens seldom.
+        4 | 5 => 3 * SEEDS,
+        6 => 2 * SEEDS / 3,
+        _ => SEEDS,
+    };
     let seeds = asked.unwrap_or(usual);
     let threads = thread::available_parallelism().map_or(1, usize::from);
     let (mut commands, mut tally) = (0, Tally::new());
@@ -295,4 +299,9 @@ fn rules_agree_with_the_model_over_random_commands_in_version_4() {
 #[test]
 fn rules_agree_with_the_model_over_random_commands_in_version_5() {
     run_seeds(11_000, 5);
+}
+
+#[test]
+fn rules_agree_with_the_model_over_random_commands_in_version_6() {
+    run_seeds(16_000, 6);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate::{
     node::{Reason, Unavailable},
-    queue::{Action, BulkAction, Command, Complete, Outcome},
+    queue::{Action, BulkAction, Command, Complete, NewJob, Outcome, QueuePattern, Reach, Version},
 };
 use tokio::time::{self, error::Elapsed};
 
@@ -16,7 +16,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 34] = [
+pub const COMMANDS: [&str; 35] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -51,6 +51,7 @@ pub const COMMANDS: [&str; 34] = [
     "`token revoke`",
     "`close`",
     "audit records",
+    "a command for some queues",
 ];
 
 /// The answer to one attempt.
@@ -61,8 +62,12 @@ impl Client {
     pub(super) fn submit(&self, command: Command) -> impl Future<Output = Answered> + use<> {
         let (handle, recorder) = (self.handle.clone(), self.recorder.clone());
         let rounds = Arc::clone(&self.rounds);
+        let is_limited = self.made.is_multiple_of(4)
+            && handle.log_version().in_force >= Version::SIXTH.0
+            && may_be_limited(&command);
+        let command = if is_limited { reach().limit(command) } else { command };
         async move {
-            let (kind, must_pass) = (kind(&command), must_pass(&command));
+            let (kind, must_pass) = (kind(&command), must_pass(command.inner()));
             let answer = time::timeout(PATIENCE, handle.submit(vec![command], HOLD)).await?;
             let answer = answer.map(|mut all| all.pop().expect("one command has one outcome"));
             match &answer {
@@ -81,6 +86,22 @@ impl Client {
             }
             Ok(answer)
         }
+    }
+}
+
+/// A limit that excludes no queue, so that the checkers' promises hold as they are.
+fn reach() -> Reach {
+    Reach(Arc::new([QueuePattern::parse("*").expect("a star is a pattern")].into()))
+}
+
+/// Whether a limit to some queues changes nothing about this command. It would make groups local.
+fn may_be_limited(command: &Command) -> bool {
+    let have_no_group = |jobs: &[NewJob]| jobs.iter().all(|job| job.group.is_none());
+    match command {
+        Command::Add(add) => have_no_group(&add.jobs),
+        Command::Complete(complete) => have_no_group(&complete.then),
+        Command::Heartbeat(_) | Command::Fail(_) | Command::Release(_) | Command::Cancel(_) => true,
+        _ => false,
     }
 }
 
@@ -117,6 +138,7 @@ fn kind(command: &Command) -> &'static str {
         Command::Release(_) => "`release`",
         Command::Cancel(_) => "`cancel`",
         Command::Operate(operation) => kind_of_action(&operation.action),
+        Command::Within(_) => "a command for some queues",
         Command::Claim(_) | Command::ClaimWith(_) => unreachable!("claims go another way"),
         Command::WorkerDown(_)
         | Command::Switch(_)

@@ -37,6 +37,14 @@ pub(in crate::http) fn found(state: &State, id: &JobId) -> Option<Seen> {
     Some((state.job(id)?, state.wall()))
 }
 
+/// The queue of a job. `None` if the job left the state before version 6 of the log.
+pub(in crate::http) fn queue_of((found, _): &Seen) -> Option<&QueueName> {
+    match found {
+        Found::Job(view) => Some(&view.queue),
+        Found::Tombstone(view) => view.queue.as_ref(),
+    }
+}
+
 /// Whether a job is in a terminal state.
 pub(in crate::http) fn has_ended((found, _): &Seen) -> bool {
     match found {
@@ -56,7 +64,7 @@ pub(in crate::http) fn payload_of(seen: &mut Seen) -> Option<&mut PayloadBytes> 
 /// The number of jobs that a worker holds, and as many of these jobs as fit in one answer, oldest
 /// lease first.
 pub(in crate::http) fn held_by(state: &State, worker: &WorkerId) -> (usize, Vec<Seen>) {
-    let held = state.for_worker(worker, HELD_MAX);
+    let held = state.for_name(worker, HELD_MAX);
     let seen = fitting(held.jobs).map(|view| (Found::Job(Box::new(view)), state.wall()));
     (held.count, seen.collect())
 }
@@ -218,7 +226,7 @@ pub(in crate::http) fn worker(
     ages: &Ages,
     askers: &[Asker],
 ) -> Option<Worker> {
-    let asker = askers.iter().find(|asker| asker.worker == *id);
+    let asker = by_name(askers).remove(id.as_str());
     let now = ages.now(state.wall());
     let known = state.worker(id).map(|known| worker_shown(known, ages, now, asker));
     known.or_else(|| asker.filter(|asker| asker.is_waiting).map(|asker| newcomer(asker, now)))
@@ -233,18 +241,26 @@ pub(in crate::http) fn workers(
     askers: &[Asker],
 ) -> (Vec<Worker>, Option<WorkerId>) {
     let now = ages.now(state.wall());
-    let by_name: BTreeMap<&WorkerId, &Asker> =
-        askers.iter().map(|asker| (&asker.worker, asker)).collect();
+    let by_name = by_name(askers);
     let known = state.workers(after, limit + 1).into_iter().map(|known| {
-        let asker = by_name.get(&known.id).copied();
+        let asker = by_name.get(known.id.as_str()).copied();
         worker_shown(known, ages, now, asker)
     });
-    let is_new = |id: &WorkerId| after.is_none_or(|after| id > after) && state.worker(id).is_none();
+    let is_new = |id: &WorkerId| {
+        after.is_none_or(|after| id.as_str() > after.as_str()) && state.worker(id).is_none()
+    };
     let newcomers = by_name.values().filter(|asker| asker.is_waiting && is_new(&asker.worker));
     let mut shown: Vec<Worker> = known.chain(newcomers.map(|asker| newcomer(asker, now))).collect();
     shown.sort_by(|one, other| one.node_id.cmp(&other.node_id));
     shown.truncate(limit + 1);
     page(shown, limit, |worker| &worker.node_id)
+}
+
+/// The latest request under each name.
+fn by_name(askers: &[Asker]) -> BTreeMap<&str, &Asker> {
+    let mut askers: Vec<&Asker> = askers.iter().collect();
+    askers.sort_by_key(|asker| (asker.is_waiting, std::cmp::Reverse(asker.asked_ms_ago)));
+    askers.into_iter().map(|asker| (asker.worker.as_str(), asker)).collect()
 }
 
 fn worker_shown(view: WorkerView, ages: &Ages, now: WallMs, asker: Option<&Asker>) -> Worker {
@@ -268,7 +284,7 @@ fn worker_shown(view: WorkerView, ages: &Ages, now: WallMs, asker: Option<&Asker
 /// A worker that waits for its first job.
 fn newcomer(asker: &Asker, now: WallMs) -> Worker {
     Worker {
-        node_id: asker.worker.clone(),
+        node_id: asker.worker.plain(),
         labels: asker.labels.clone(),
         session: asker.session,
         down: false,

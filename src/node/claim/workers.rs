@@ -53,6 +53,12 @@ impl WaitingWorkers {
         if waiting > 0 { now } else { WallMs(left_at_ms) }
     }
 
+    /// Like [`WaitingWorkers::seen_at`], for all workers of this name.
+    pub(crate) fn name_seen_at(&self, name: &WorkerId, now: WallMs) -> WallMs {
+        let seen_at = |seen: &Seen| if seen.waiting > 0 { now } else { WallMs(seen.left_at_ms) };
+        self.lock().range(name.namesakes()).map(|(_, seen)| seen_at(seen)).max().unwrap_or_default()
+    }
+
     /// All remembered workers, by name.
     pub(crate) fn askers(&self) -> Vec<Asker> {
         let now_ms = self.clock.wall_ms();

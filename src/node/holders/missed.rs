@@ -108,16 +108,19 @@ impl MissedWorkers {
         }
     }
 
-    /// Suspects the worker of this name, because gossip sees it down. Agents' sessions are judged elsewhere.
+    /// Suspects the workers of this name, because gossip sees it down. Agents' sessions are judged elsewhere.
     pub(in crate::node) fn on_down(&self, name: &str) {
-        let Ok(worker) = WorkerId::parse(name) else { return };
-        let has_no_session = self.shared.replica.look(|machine| {
-            let held = machine.state().for_worker(&worker, 1).jobs;
-            let holding = held.first().and_then(holding_of);
-            holding.is_some_and(|holding| machine.state().session_under(&holding).is_none())
+        let Ok(name) = WorkerId::parse(name) else { return };
+        let without_session: Vec<WorkerId> = self.shared.replica.look(|machine| {
+            let state = machine.state();
+            let has_no_session = |worker: &&WorkerId| {
+                let holding = state.for_worker(worker, 1).jobs.first().and_then(holding_of);
+                holding.is_some_and(|holding| state.session_under(&holding).is_none())
+            };
+            state.holders_named(&name).filter(has_no_session).cloned().collect()
         });
-        if has_no_session {
-            self.suspect(&worker, Sign::Gossip);
+        for worker in &without_session {
+            self.suspect(worker, Sign::Gossip);
         }
     }
 
@@ -143,7 +146,7 @@ impl MissedWorkers {
         let holders: BTreeSet<WorkerId> = self.shared.replica.look(|machine| {
             let held = commands.iter().flat_map(holdings);
             let holders = held.filter_map(|holding| holder_under(machine.state(), holding));
-            let named = commands.iter().filter_map(|command| match command {
+            let named = commands.iter().filter_map(|command| match command.inner() {
                 Command::Heartbeat(heartbeat) => heartbeat.worker.clone(),
                 _ => None,
             });

@@ -93,16 +93,17 @@ impl DeadWorkers {
             return true;
         }
         let holding = self.replica.look(|machine| machine.state().sessions());
-        let holds = |member: &&&WorkerMember| {
-            let is_its = |session: &SessionView| {
+        let is_fallen = |session: &SessionView| {
+            let is_its = |member: &&WorkerMember| {
                 session.worker.as_str() == member.name && session.session == member.session
             };
-            holding.iter().any(is_its)
+            fallen.iter().any(is_its)
         };
         let mut deciding = JoinSet::new();
-        for member in fallen.iter().filter(holds).take(DECIDED_MAX) {
-            let Ok(worker) = WorkerId::parse(&member.name) else { continue };
-            let (this, session) = (Arc::clone(self), member.session);
+        for SessionView { worker, session, .. } in
+            holding.into_iter().filter(is_fallen).take(DECIDED_MAX)
+        {
+            let this = Arc::clone(self);
             deciding.spawn(async move {
                 if !this.is_agreed_down(&worker, session).await {
                     return false;

@@ -81,7 +81,7 @@ impl Sessions {
 
 /// The tokens in a holder's call. Some tokens in a heartbeat may already be lost.
 pub(crate) fn holdings(command: &Command) -> impl Iterator<Item = &Holding> {
-    let (one, beats) = match command {
+    let (one, beats) = match command.inner() {
         Command::Heartbeat(heartbeat) => (None, &heartbeat.items[..]),
         Command::Start(holding) => (Some(holding), &[][..]),
         Command::Complete(complete) => (Some(&complete.holding), &[][..]),
@@ -98,7 +98,8 @@ pub(crate) fn holdings(command: &Command) -> impl Iterator<Item = &Holding> {
         | Command::Switch(_)
         | Command::TakeOver(_)
         | Command::Fire(_)
-        | Command::MakeRoom(_) => (None, &[][..]),
+        | Command::MakeRoom(_)
+        | Command::Within(_) => (None, &[][..]),
     };
     one.into_iter().chain(beats.iter().map(|beat| &beat.holding))
 }

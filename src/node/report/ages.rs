@@ -55,6 +55,6 @@ impl Ages {
         if self.alive.contains(worker.id.as_str()) && !worker.is_down {
             return now;
         }
-        worker.seen_at.max(self.workers.seen_at(&worker.id, now)).min(now)
+        worker.seen_at.max(self.workers.name_seen_at(&worker.id, now)).min(now)
     }
 }

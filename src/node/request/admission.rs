@@ -85,6 +85,7 @@ impl Lane {
     /// The lane of a command.
     pub(crate) fn of(command: &Command) -> Self {
         match command {
+            Command::Within(within) => Self::of(&within.command),
             Command::Add(_) | Command::AddWith(_) | Command::Fire(_) => Self::Add,
             Command::Claim(_) | Command::ClaimWith(_) | Command::Cancel(_) | Command::Operate(_) => Self::Claim,
             Command::Start(_)

@@ -19,6 +19,7 @@ pub(super) fn refused_from(command: &Command) -> Step {
         Command::CompleteWith(with) => completion_refused_from(&with.complete),
         Command::Claim(_) | Command::ClaimWith(_) => Step::Spent,
         Command::Operate(operation) => action_refused_from(&operation.action),
+        Command::Within(within) => refused_from(&within.command),
         Command::Start(_)
         | Command::Heartbeat(_)
         | Command::Fail(_)
@@ -100,7 +101,7 @@ pub(super) fn scheduled(command: &Command) -> Option<(ScheduleName, usize)> {
 
 /// Whether a command that is always accepted has texts that it can do without.
 pub(super) fn has_texts(command: &Command) -> bool {
-    match command {
+    match command.inner() {
         Command::Fail(fail) => fail.error.as_ref().is_some_and(|error| error.len() > SHORT_BYTES),
         Command::Heartbeat(heartbeat) => heartbeat.items.iter().any(|it| it.progress.is_some()),
         _ => false,
@@ -118,6 +119,7 @@ pub(super) fn shorten(command: &mut Command) {
         Command::Heartbeat(heartbeat) => {
             heartbeat.items.iter_mut().for_each(|it| it.progress = None);
         }
+        Command::Within(within) => shorten(&mut within.command),
         _ => {}
     }
 }

@@ -173,6 +173,7 @@ fn steps(command: &Command) -> usize {
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_) => 1,
+        Command::Within(within) => steps(&within.command),
         Command::Fire(fire) => fire.times.len().max(1),
         Command::MakeRoom(room) => usize::try_from(room.most).unwrap_or(usize::MAX),
     }

@@ -49,10 +49,14 @@ impl Failures {
     /// The attempts that an entry may end. Includes successes only while a queue has counted failures.
     pub(crate) fn asked(&self, entry: &Entry) -> Vec<Asked> {
         let has_runs = self.count.load(Ordering::Relaxed) > 0;
-        let ends = entry.commands.iter().enumerate().filter_map(|(place, command)| match command {
-            Command::Fail(fail) => Some((place, fail.holding.job.clone())),
-            Command::Complete(complete) if has_runs => Some((place, complete.holding.job.clone())),
-            _ => None,
+        let ends = entry.commands.iter().enumerate().filter_map(|(place, command)| {
+            match command.inner() {
+                Command::Fail(fail) => Some((place, fail.holding.job.clone())),
+                Command::Complete(complete) if has_runs => {
+                    Some((place, complete.holding.job.clone()))
+                }
+                _ => None,
+            }
         });
         ends.take(ENDS_MAX).collect()
     }

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
+    ops::Range,
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicUsize, Ordering},
@@ -102,8 +103,10 @@ impl Losses {
                 waiting.is_due.notify_one();
             }
         }
-        for worker in &orders.drained {
-            calls.of(worker).for_each(|waiting| waiting.is_due.notify_one());
+        for name in &orders.drained {
+            let Range { start, end } = name.namesakes();
+            let of_name = calls.waiting.range((start, 0)..(end, 0));
+            of_name.for_each(|(_, waiting)| waiting.is_due.notify_one());
         }
     }
 

@@ -8,7 +8,7 @@ use queue::{
 };
 
 use super::{
-    Job, Model, Wake,
+    Job, Model, Rule, Wake,
     conditions::{Fate, fate, unfit},
     invalid,
     time::doom,
@@ -101,6 +101,7 @@ impl Model {
             if let Some((field, reason)) = out_of_range(job) {
                 return Err(invalid(index, field, reason));
             }
+            self.may_add_within(index, job)?;
             let taken = self.taken(&job.id).map(|taken| (taken, self.conditions_known(&job.id)));
             let known = taken.or(earlier.map(|earlier| (&jobs[earlier], held_to(earlier))));
             let in_list = |id: &JobId| jobs.iter().any(|job| job.id == *id);
@@ -142,8 +143,17 @@ impl Model {
             let mut ids = jobs[at].depends_on.iter();
             ids.find_map(|id| left.iter().copied().find(|other| jobs[*other].id == *id))
         };
+        let are_local = self.reach.is_some() && !self.ignores(Rule::LocalCycles);
+        let waits_for_later_of_group = left.iter().any(|at| {
+            let is_of_group = |other: usize| jobs[other].group == jobs[*at].group;
+            jobs[*at].group.is_some()
+                && dependency(*at, &left).is_some_and(|other| other > *at && is_of_group(other))
+        });
         let before_in_group = |at: usize, left: &[usize]| {
-            let is_of_group = |other: &usize| jobs[*other].group == jobs[at].group;
+            let is_of_group = |other: &usize| {
+                jobs[*other].group == jobs[at].group
+                    && (!are_local || jobs[*other].queue == jobs[at].queue)
+            };
             jobs[at].group.as_ref()?;
             left.iter().copied().rfind(|other| *other < at && is_of_group(other))
         };
@@ -152,11 +162,13 @@ impl Model {
         while let Some(free) = left.iter().position(|at| next(*at, &left).is_none()) {
             left.remove(free);
         }
+        self.encounter_if(waits_for_later_of_group && left.is_empty(), "no circle in two lines");
         let mut walked = vec![*left.first()?];
         loop {
             let at = next(*walked.last().unwrap(), &left).unwrap();
             if dependency(at, &left).is_none() {
                 self.encounter("circle through a group");
+                self.encounter_if(are_local, "circle through a local group");
             } else if walked.contains(&at) {
                 return Some(at);
             }
@@ -253,6 +265,7 @@ impl Model {
             new: new.clone(),
             payload_rev: self.stored_as(new),
             asked: new.clone(),
+            is_local: self.reach.is_some(),
             edits: Vec::new(),
             lease_default_ms: new.lease_ms.or(settings.default_lease_ms).unwrap_or(30_000),
             max_attempts: new.max_attempts.or(settings.max_attempts).unwrap_or(3),

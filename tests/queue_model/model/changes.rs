@@ -56,6 +56,7 @@ impl Model {
         if moves {
             self.ensure(&new.queue);
         }
+        let were_ready = self.ready_in_group_of(at);
         self.forget_reservation_for(at);
         self.leave_line(at);
         let edit = Edit { at: WallMs(self.wall), by: by.cloned(), what };
@@ -71,6 +72,13 @@ impl Model {
         if self.is_ready(at) {
             self.enter_line(at);
         }
+        if moves {
+            self.note_group_of_moved(at, &were_ready);
+        }
+        for freed in self.follow_group_of(at, &were_ready) {
+            self.say_ready(freed);
+        }
+        self.review_reservations();
         self.drop_deleted_queues_without_jobs();
         match change.delay {
             None => self.say_ready(at),

@@ -71,7 +71,9 @@ impl Model {
         for job in &self.jobs {
             for attempt in &job.attempts {
                 let asked = &attempt.claim;
-                if asked.worker == claim.worker && asked.request_id == claim.request_id {
+                if asked.request_id == claim.request_id
+                    && self.is_same_worker(&asked.worker, &claim.worker, Rule::ClaimsApart)
+                {
                     if asked != claim {
                         return Err(Rejection::RequestIdConflict);
                     }
@@ -116,6 +118,9 @@ impl Model {
         }
         if self.is_draining(&claim.worker) {
             self.encounter("claim of a draining worker");
+            self.encounter_if(claim.worker != claim.worker.plain(), "team's worker drained");
+            let has_record = self.workers.iter().any(|worker| worker.id == claim.worker);
+            self.encounter_if(!has_record, "drained before it was known");
         }
         let mut granted = Vec::new();
         while granted.len() < claim.max.min(1000) as usize {
@@ -127,6 +132,8 @@ impl Model {
                 self.encounter("great job after the worker was kept free");
             }
             self.note_those_before(at, claim);
+            self.note_group_of_granted(at);
+            self.note_namesakes_of(claim, capacity, at);
             self.lease(at, claim);
             self.note_served(at);
             granted.push(Claimed::Granted(self.grant(&self.jobs[at])));

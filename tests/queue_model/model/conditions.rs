@@ -24,7 +24,9 @@ impl Model {
         needs: &Needs,
     ) -> bool {
         let is_its = |job: &&super::Job| {
-            leased(job.phase) && Some(&job.attempts.last().unwrap().claim.worker) == worker
+            let holder = || &job.attempts.last().unwrap().claim.worker;
+            leased(job.phase)
+                && worker.is_some_and(|it| self.is_same_worker(it, holder(), Rule::CapacityApart))
         };
         if self.ignores(Rule::Needs) {
             return true;

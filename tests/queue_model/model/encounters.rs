@@ -9,6 +9,12 @@ impl Model {
         *self.encounters.entry(what).or_default() += 1;
     }
 
+    pub(super) fn encounter_if(&mut self, is_met: bool, what: &'static str) {
+        if is_met {
+            self.encounter(what);
+        }
+    }
+
     /// A grant has closed its queue, and a claim that wants more leaves ready jobs there.
     pub(super) fn note_closing_of(&mut self, queue: &QueueName) {
         let is_left = |at: usize| self.jobs[at].new.queue == *queue && self.is_ready(at);
@@ -37,6 +43,7 @@ impl Model {
             Command::CompleteWith(with) => {
                 return self.note_purged_jobs_met_by(&Command::Complete(with.complete.clone()));
             }
+            Command::Within(within) => return self.note_purged_jobs_met_by(&within.command),
             Command::Claim(claim) => {
                 let asked = |job: &&Job| job.attempts.iter().any(|attempt| attempt.claim == *claim);
                 let mut asked = self.jobs.iter().filter(asked);
@@ -59,9 +66,7 @@ impl Model {
             | Command::Fire(_)
             | Command::MakeRoom(_) => (false, ""),
         };
-        if is_met {
-            self.encounter(what);
-        }
+        self.encounter_if(is_met, what);
     }
 
     fn purged_met_by(&self, operation: &Operation) -> (bool, &'static str) {

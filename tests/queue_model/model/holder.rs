@@ -48,6 +48,7 @@ impl Model {
 
     /// The remembered attempt under a token that is not the valid one.
     fn spent(&self, holding: &Holding) -> Option<Attempt> {
+        self.known(&holding.job)?;
         let job = self.jobs.iter().find(|job| job.new.id == holding.job);
         let of_job = job.into_iter().flat_map(|job| &job.attempts);
         let grave = self.graves.iter().find(|grave| grave.new.id == holding.job);

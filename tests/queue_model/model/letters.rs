@@ -67,6 +67,7 @@ impl Model {
         let is_kept = leaves_early && (job.result.is_some() || has_then);
         self.graves.push(Grave {
             new: job.asked,
+            queue: (self.version >= 6).then_some(job.new.queue),
             held_to: job.held_to,
             state: job.phase,
             last: job.attempts.last().cloned(),

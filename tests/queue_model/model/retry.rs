@@ -2,7 +2,7 @@
 
 use queue::{Answer, JobId, JobState, OnDependencyFailure, Once, Rejection, RetryJobs};
 
-use super::{Job, Model, invalid, leased};
+use super::{Job, Model, Rule, invalid, leased};
 
 impl Model {
     pub(super) fn retry_job(&mut self, id: &JobId) -> Result<Answer, Rejection> {
@@ -61,14 +61,13 @@ impl Model {
             self.encounter("purged put back");
         }
         self.clear(at);
-        let group = self.jobs[at].new.group.clone();
-        let of_group = |other: &Job| group.is_some() && other.new.group == group;
-        if self.jobs[at..].iter().any(|other| of_group(other) && leased(other.phase)) {
+        let is_running = |it: &Job| self.are_in_line(&self.jobs[at], it) && leased(it.phase);
+        if self.jobs[at..].iter().any(is_running) {
             self.encounter("put back before a leased one of its group");
         }
         let fails_with = self.jobs[at].new.on_dependency_failure == OnDependencyFailure::Fail;
         let is_patient = self.version >= 4 && fails_with;
-        let mut waits_for_failed = false;
+        let (mut waits_for_failed, mut waits_for_other_line) = (false, false);
         let mut unmet: Vec<JobId> = Vec::new();
         for id in &self.jobs[at].new.depends_on {
             let mut holds = self.known(id).is_some_and(|(_, state)| !state.is_terminal());
@@ -80,11 +79,18 @@ impl Model {
                     waits_for_failed = true;
                 }
             }
-            let is_behind = self.jobs[at..].iter().any(|job| job.new.id == *id && of_group(job));
+            let job = &self.jobs[at];
+            let later =
+                self.jobs[at..].iter().find(|it| it.new.id == *id && job.is_of_group_of(it));
+            let is_behind = later.is_some_and(|later| {
+                self.are_in_line(job, later) || self.ignores(Rule::LocalRetries)
+            });
+            waits_for_other_line |= holds && later.is_some() && !is_behind;
             if holds && !is_behind && !unmet.contains(id) {
                 unmet.push(id.clone());
             }
         }
+        self.encounter_if(waits_for_other_line, "put back behind a later job of another line");
         if waits_for_failed {
             self.encounter("put back behind a failed one");
         }

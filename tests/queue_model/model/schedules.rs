@@ -87,11 +87,31 @@ impl Model {
         job: &JobId,
     ) -> Result<Answer, Rejection> {
         let place = self.place_of_schedule(name)?;
-        self.add_of_schedule(place, job)?;
-        Ok(Answer::OnSchedule { once: Once::First, is_new: false, jobs: vec![job.clone()] })
+        let job = self.add_of_schedule(place, job)?;
+        Ok(Answer::OnSchedule { once: Once::First, is_new: false, jobs: vec![job] })
     }
 
-    fn add_of_schedule(&mut self, place: usize, id: &JobId) -> Result<(), Rejection> {
+    /// Returns the id of the job that counts as the run.
+    fn add_of_schedule(&mut self, place: usize, id: &JobId) -> Result<JobId, Rejection> {
+        let mut id = id.clone();
+        let mut added = self.add_run(place, &id);
+        if let Err(Rejection::JobIdConflict { .. }) = added {
+            id = JobId::parse(&format!("{id}:{}", self.clock)).unwrap();
+            added = self.add_run(place, &id);
+            self.encounter_if(added.is_ok(), "run under another id");
+            let is_taken = matches!(added, Err(Rejection::JobIdConflict { .. }));
+            self.encounter_if(is_taken, "both ids of a run taken");
+        }
+        added?;
+        self.schedules[place].last = Some(id.clone());
+        Ok(id)
+    }
+
+    /// Fails with a conflict only if a different job of another queue has the id.
+    fn add_run(&mut self, place: usize, id: &JobId) -> Result<(), Rejection> {
+        let is_elsewhere = self.version >= 6
+            && !self.ignores(Rule::OtherId)
+            && self.queue_of(id).is_some_and(|queue| *queue != self.schedules[place].job.queue);
         let schedule = &self.schedules[place];
         let (mut job, held_to) = (schedule.job.clone(), schedule.conditions.clone());
         job.id = id.clone();
@@ -100,10 +120,11 @@ impl Model {
             Ok(Answer::Added(added)) => {
                 self.schedules[place].added += u64::from(added[0].once == Once::First);
             }
-            Err(Rejection::JobIdConflict { .. }) => self.encounter("time with a job already"),
+            Err(Rejection::JobIdConflict { .. }) if !is_elsewhere => {
+                self.encounter("time with a job already");
+            }
             other => return other.map(drop),
         }
-        self.schedules[place].last = Some(id.clone());
         Ok(())
     }
 
@@ -127,9 +148,16 @@ impl Model {
             let is_its = |job: &&super::Job| {
                 job.new.tags.get("schedule").is_some_and(|tag| *tag == *schedule.name.as_str())
             };
-            let any_is = self.jobs.iter().filter(is_its).any(super::Job::is_unfinished);
+            let tagged = || self.jobs.iter().filter(is_its).filter(|job| job.is_unfinished());
+            let is_own = |job: &super::Job| job.new.queue == schedule.job.queue;
+            let any_is = tagged()
+                .any(|job| !job.is_local || is_own(job) || self.ignores(Rule::LocalScheduleTag));
+            let skips = schedule.overlap == Overlap::Skip;
+            let only_local = skips && tagged().count() > 0 && tagged().all(|job| job.is_local);
             let looks_at_all = self.version >= 5 && !self.ignores(Rule::NoOverlap);
             let is_under_way = if looks_at_all { any_is } else { last_is };
+            self.encounter_if(only_local && any_is, "run skipped for a local job");
+            self.encounter_if(only_local && !any_is, "tag of a local job in another queue");
             if any_is != last_is {
                 self.encounter("earlier job of a schedule under way");
             }
@@ -140,7 +168,7 @@ impl Model {
                 continue;
             }
             match self.add_of_schedule(place, id) {
-                Ok(()) => jobs.push(id.clone()),
+                Ok(id) => jobs.push(id),
                 Err(refusal) if jobs.is_empty() && *at == fire.from => {
                     self.schedules[place] = before;
                     self.encounter("time that waits for room");

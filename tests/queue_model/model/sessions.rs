@@ -6,7 +6,7 @@ use queue::{
     Answer, AttemptEnd, Claim, Holding, Once, Rejection, SessionView, WorkerDown, WorkerId,
 };
 
-use super::{Job, Model, Worker, leased};
+use super::{Job, Model, Rule, Worker, leased};
 
 impl Job {
     /// Who was granted it last, and in which session, whether or not a purge covers it.
@@ -24,7 +24,8 @@ impl Model {
 
     pub(super) fn stale_session(&self, claim: &Claim) -> Option<Rejection> {
         let session = claim.session?;
-        let worker = self.workers.iter().find(|worker| worker.id == claim.worker)?;
+        let is_its = |it: &&Worker| self.is_same_worker(&it.id, &claim.worker, Rule::SessionsApart);
+        let worker = self.workers.iter().find(is_its)?;
         (worker.over >= Some(session)).then(|| Rejection::StaleSession {
             current: worker.session.unwrap(),
             is_down: worker.over == worker.session,

@@ -1,13 +1,14 @@
 //! What is seen.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use queue::{
-    AttemptView, Filter, Found, JobId, JobNumber, JobState, JobView, LeaseView, QueueName,
-    QueueTotals, QueueView, Token, TombstoneView, Totals, WallMs, WorkerId, WorkerView,
+    AttemptView, DependencyView, Filter, Found, Held, JobId, JobNumber, JobState, JobView,
+    LeaseView, QueueName, QueueTotals, QueueView, Token, TombstoneView, Totals, WallMs, WorkerId,
+    WorkerView,
 };
 
-use super::{Attempt, Job, Model, Worker};
+use super::{Attempt, Job, Model, Rule, Worker};
 
 impl Model {
     pub(crate) fn found(&self, id: &JobId) -> Option<Found> {
@@ -18,9 +19,24 @@ impl Model {
         Some(Found::Tombstone(TombstoneView {
             id: id.clone(),
             state: grave.state,
+            queue: grave.queue.clone().filter(|_| !self.ignores(Rule::TombstoneQueues)),
             token: grave.last.as_ref().map(|attempt| Token(attempt.token)),
             result: grave.result.clone(),
         }))
+    }
+
+    /// The dependencies that are still known, in the job's order.
+    pub(crate) fn dependencies(&self, job: &Job) -> Vec<DependencyView> {
+        let view = |id: &JobId| {
+            let of_job = self.place_of(id).map(|at| &self.jobs[at].result);
+            Some(DependencyView {
+                id: id.clone(),
+                state: self.known(id)?.1,
+                queue: self.queue_of(id).filter(|_| !self.ignores(Rule::DependencyQueues)).cloned(),
+                result: of_job.or_else(|| Some(&self.grave_of(id)?.result))?.clone(),
+            })
+        };
+        job.new.depends_on.iter().filter_map(view).collect()
     }
 
     pub(crate) fn view(&self, job: &Job) -> JobView {
@@ -64,12 +80,28 @@ impl Model {
         }
     }
 
-    pub(crate) fn held_by(&self, worker: &WorkerId) -> Vec<JobView> {
+    /// The jobs that these workers hold, oldest grant first.
+    pub(super) fn held_by(&self, is_one: impl Fn(&WorkerId) -> bool) -> Vec<&Job> {
         let holds =
-            |job: &&Job| job.is_leased() && job.attempts.last().unwrap().claim.worker == *worker;
-        let mut held: Vec<_> = self.jobs.iter().filter(holds).map(|job| self.view(job)).collect();
-        held.sort_by_key(|job| job.lease.as_ref().map(|lease| lease.token));
+            |job: &&Job| job.is_leased() && is_one(&job.attempts.last().unwrap().claim.worker);
+        let mut held: Vec<&Job> = self.jobs.iter().filter(holds).collect();
+        held.sort_by_key(|job| job.attempts.last().unwrap().token);
         held
+    }
+
+    pub(crate) fn for_worker(&self, worker: &WorkerId, limit: usize) -> Held {
+        self.first_of(&self.held_by(|holder| holder == worker), limit)
+    }
+
+    pub(crate) fn for_name(&self, name: &WorkerId, limit: usize) -> Held {
+        self.first_of(&self.held_by(|holder| self.has_name(holder, name, Rule::HeldByName)), limit)
+    }
+
+    fn first_of(&self, held: &[&Job], limit: usize) -> Held {
+        Held {
+            count: held.len(),
+            jobs: held.iter().take(limit).map(|job| self.view(job)).collect(),
+        }
     }
 
     pub(crate) fn totals(&self) -> Totals {
@@ -116,19 +148,24 @@ impl Model {
         views
     }
 
+    /// All workers of a name are shown as one, with the labels and the session of the worker that was seen last.
     pub(crate) fn workers(&self) -> Vec<WorkerView> {
-        let view = |worker: &Worker| WorkerView {
-            id: worker.id.clone(),
-            labels: worker.labels.clone(),
-            session: worker.session,
-            is_down: worker.session.is_some() && worker.over == worker.session,
-            is_draining: worker.draining,
-            held: self.held_by(&worker.id).len(),
-            seen_at: WallMs(worker.seen_at),
+        let view = |name: WorkerId| {
+            let is_named = |id: &WorkerId| self.has_name(id, &name, Rule::WorkersAsOne);
+            let named = || self.workers.iter().filter(|worker| is_named(&worker.id));
+            let last: &Worker = named().max_by_key(|worker| (worker.seen, &worker.id))?;
+            Some(WorkerView {
+                id: name.clone(),
+                labels: last.labels.clone(),
+                session: last.session,
+                is_down: last.session.is_some() && last.over == last.session,
+                is_draining: named().any(|worker| worker.draining),
+                held: self.held_by(is_named).len(),
+                seen_at: WallMs(last.seen_at),
+            })
         };
-        let mut views: Vec<_> = self.workers.iter().map(view).collect();
-        views.sort_by_key(|view| view.id.clone());
-        views
+        let names: BTreeSet<WorkerId> = self.workers.iter().map(|it| it.id.plain()).collect();
+        names.into_iter().filter_map(view).collect()
     }
 
     /// The whole list, from one job on.
@@ -147,7 +184,8 @@ impl Model {
                 && (error.is_none()
                     || self.view(job).error.is_some_and(|of_job| has(&of_job, error)))
                 && worker.as_ref().is_none_or(|worker| {
-                    job.attempts.last().is_some_and(|attempt| attempt.claim.worker == *worker)
+                    let last = job.attempts.last().map(|attempt| &attempt.claim.worker);
+                    last.is_some_and(|last| self.has_name(last, worker, Rule::FilterByName))
                 })
                 && filter.added_before.is_none_or(|before| job.added_at < before.0)
                 && filter.added_since.is_none_or(|since| job.added_at >= since.0)

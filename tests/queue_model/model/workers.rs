@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use queue::{Answer, Claim, Once, Rejection, WorkerId};
+use queue::{Answer, Capacity, Claim, Need, Once, Rejection, WorkerId};
 
-use super::Model;
+use super::{Model, Rule};
 
 pub(crate) struct Worker {
     pub(crate) id: WorkerId,
@@ -27,8 +27,39 @@ impl Model {
         self.workers.iter_mut().find(|worker| worker.id == *id)
     }
 
+    /// Namesakes whose tokens have other queues are other workers, unless the rule that says so is ignored.
+    pub(super) fn is_same_worker(&self, one: &WorkerId, other: &WorkerId, rule: Rule) -> bool {
+        one == other || self.ignores(rule) && one.as_str() == other.as_str()
+    }
+
+    /// Whether a worker counts for a name, as all namesakes do unless the rule that says so is ignored.
+    pub(super) fn has_name(&self, worker: &WorkerId, name: &WorkerId, rule: Rule) -> bool {
+        if self.ignores(rule) { worker == name } else { worker.as_str() == name.as_str() }
+    }
+
+    /// The drain of a name also holds for namesakes that come later, as long as the name's own record stays.
     pub(super) fn is_draining(&self, id: &WorkerId) -> bool {
-        self.workers.iter().any(|worker| worker.id == *id && worker.draining)
+        let mut drained = self.workers.iter().filter(|worker| worker.draining);
+        drained.any(|it| it.id == *id || it.id == id.plain() && !self.ignores(Rule::DrainLasts))
+    }
+
+    /// A job is about to be granted, although the claim would have failed for a namesake.
+    pub(super) fn note_namesakes_of(&mut self, claim: &Claim, capacity: &Capacity, at: usize) {
+        let is_namesake =
+            |id: &WorkerId| *id != claim.worker && id.as_str() == claim.worker.as_str();
+        let namesakes = || self.workers.iter().filter(|worker| is_namesake(&worker.id));
+        if namesakes().next().is_none() {
+            return;
+        }
+        let is_over = claim.session.is_some() && namesakes().any(|it| it.over >= claim.session);
+        let needs = &self.jobs[at].held_to.needs;
+        let is_full = needs.values().any(|need| matches!(need, Need::Amount(_)))
+            && namesakes().any(|it| !self.has_room(Some(&it.id), capacity, needs));
+        let mut asked = self.jobs.iter().flat_map(|job| &job.attempts).map(|it| &it.claim);
+        let is_used = asked.any(|it| it.request_id == claim.request_id && is_namesake(&it.worker));
+        self.encounter_if(is_over, "granted in a session that is over for a namesake");
+        self.encounter_if(is_full, "granted while a namesake has no room");
+        self.encounter_if(is_used, "granted under a namesake's request id");
     }
 
     pub(super) fn note_grants_to(&mut self, claim: &Claim) {
@@ -68,30 +99,32 @@ impl Model {
 
     pub(super) fn drain(&mut self, id: &WorkerId, drains: bool) -> Result<Answer, Rejection> {
         let (clock, wall, has_room) = (self.clock, self.wall, self.has_room_for_workers());
-        if let Some(worker) = self.worker_mut(id) {
-            let changes = worker.draining != drains;
-            worker.draining = drains;
-            worker.seen = clock;
-            worker.seen_at = wall;
-            self.rev += u64::from(changes);
-        } else if drains && !has_room {
-            let first = self.next_worker_gone().map_or(0, |due| due.0);
-            self.encounter("too many workers");
-            return Err(Rejection::Full {
-                reason: "no further worker can be listed".into(),
-                retry_after_ms: first.saturating_sub(clock).max(1),
-            });
-        } else if drains {
-            self.rev += 1;
+        if drains && self.worker_mut(id).is_none() {
+            if !has_room {
+                let first = self.next_worker_gone().map_or(0, |due| due.0);
+                self.encounter("too many workers");
+                return Err(Rejection::Full {
+                    reason: "no further worker can be listed".into(),
+                    retry_after_ms: first.saturating_sub(clock).max(1),
+                });
+            }
             self.workers.push(Worker {
                 id: id.clone(),
                 labels: BTreeMap::new(),
                 session: None,
                 over: None,
-                draining: true,
+                draining: false,
                 seen: clock,
                 seen_at: wall,
             });
+        }
+        let is_named = |at: &usize| self.has_name(&self.workers[*at].id, id, Rule::DrainByName);
+        let named: Vec<usize> = (0..self.workers.len()).filter(is_named).collect();
+        self.rev += u64::from(named.iter().any(|at| self.workers[*at].draining != drains));
+        self.encounter_if(named.len() > 1, "drain of several namesakes");
+        for at in named {
+            let worker = &mut self.workers[at];
+            (worker.draining, worker.seen, worker.seen_at) = (drains, clock, wall);
         }
         Ok(Answer::DrainSet(Once::First))
     }
@@ -108,7 +141,7 @@ impl Model {
         if when > self.clock {
             return false;
         }
-        if self.held_by(&id).is_empty() {
+        if self.held_by(|holder| *holder == id).is_empty() {
             self.workers.retain(|worker| worker.id != id);
             self.encounter("worker forgotten");
         } else {

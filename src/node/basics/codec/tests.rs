@@ -87,3 +87,17 @@ fn names_are_checked_again_as_they_are_read() {
     bytes[at] = b' ';
     assert!(matches!(decode_command(&bytes), Err(CodecError::Malformed(_))));
 }
+
+#[test]
+fn only_commands_about_single_jobs_can_be_limited_to_some_queues() {
+    let mut decoded = Vec::new();
+    for (name, command) in one_of_each() {
+        let limited = samples::reach().limit(command);
+        if let Ok(read) = decode_command(&encode_command(&limited)) {
+            assert_eq!(read, limited);
+            decoded.push(name);
+        }
+    }
+    let expected = "add start heartbeat complete fail release cancel add_with complete_with";
+    assert_eq!(decoded.join(" "), expected);
+}

@@ -1,0 +1,205 @@
+//! A token for some queues touches nothing else (S26), on a closed server.
+//!
+//! Side A has a token for `a*`. Side B has one for `b*`, or for all queues. Both use the same names of jobs, workers, groups,
+//! requests and schedules. Each side must get the answers that it gets without the other. `QUORATE_UNDER_TEST` names another build.
+
+mod calls;
+mod site;
+
+use std::{
+    sync::atomic::{AtomicUsize, Ordering},
+    thread,
+};
+
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
+use serde_json::{Value, json};
+
+use self::{
+    calls::{Call, Side, World},
+    site::Site,
+};
+use crate::harness::{PATIENCE, until};
+
+const SEEDS: u64 = 4;
+const CALLS: usize = 250;
+
+#[test]
+fn each_side_gets_the_answers_that_it_gets_alone() {
+    let server = Site::start();
+    let mut codes = std::collections::BTreeSet::new();
+    for seed in 0..SEEDS {
+        let (mut rng, b_has_all) = (StdRng::seed_from_u64(seed), seed % 2 == 0);
+        let mut both = World::new(&server, &format!("{seed}both"), b_has_all);
+        let mut alone =
+            ["a", "b"].map(|side| World::new(&server, &format!("{seed}{side}"), b_has_all));
+        for step in 0..CALLS {
+            let side = if rng.random_bool(0.5) { Side::A } else { Side::B };
+            let call = Call::draw(&mut rng, side, &both, step);
+            let is_taken = both.is_taken(&call);
+            let answer = both.make(&call);
+            codes.extend(answer["code"].as_str().map(str::to_owned));
+            if is_taken && answer["code"] == "id_conflict" {
+                continue;
+            }
+            let expected = alone[side as usize].make(&call);
+            assert_eq!(answer, expected, "seed {seed}, step {step}: {call:?}");
+        }
+    }
+    for code in ["id_conflict", "not_found", "invalid_argument", "stale_session", "stale_token"] {
+        assert!(codes.contains(code), "no {code} among {codes:?}");
+    }
+}
+
+// Situation: A keeps cancelling, and depending on, the id that B adds next.
+#[test]
+fn a_job_that_is_on_its_way_is_out_of_reach() {
+    const JOBS: usize = 60;
+    let (site, next) = (Site::start(), AtomicUsize::new(0));
+    thread::scope(|threads| {
+        for path in ["/work/cancel", "/work/cancel", "/work/add"] {
+            let (mut a, next) = (site.connect("a"), &next);
+            threads.spawn(move || {
+                while let number @ ..JOBS = next.load(Ordering::Relaxed) {
+                    let id = format!("b-{number}");
+                    let (body, code) = match path {
+                        "/work/cancel" => (json!({"work_id": id}), "not_found"),
+                        _ => (json!({"queue": "a", "depends_on": [id]}), "invalid_argument"),
+                    };
+                    assert_eq!(a.post(path, &body)["code"], code, "{path} {body}");
+                }
+            });
+        }
+        let mut b = site.connect("all");
+        for number in 0..JOBS {
+            b.post("/work/add", &json!({"work_id": format!("b-{number}"), "queue": "b"}));
+            next.fetch_add(1, Ordering::Relaxed);
+        }
+    });
+    assert_eq!(site.connect("all").get("/work/count?queue=b&state=pending")["count"], JOBS);
+}
+
+// Situation: A has jobs with the tag of one schedule of B, and with the next ids of another.
+#[test]
+fn a_schedule_loses_no_run() {
+    let site = Site::start();
+    let (mut a, mut b) = (site.connect("a"), site.connect("all"));
+    a.post("/work/add", &json!({"queue": "a", "tags": {"schedule": "by-tag"}}));
+    let second = |ahead| jiff::Timestamp::from_second(jiff::Timestamp::now().as_second() + ahead);
+    let taken =
+        |ahead| json!({"queue": "a", "work_id": format!("by-id:{}", second(ahead).unwrap())});
+    a.post("/work/add_batch", &json!({"items": (-5..120).map(taken).collect::<Vec<_>>()}));
+    for (name, overlap) in [("by-tag", "skip"), ("by-id", "add")] {
+        let schedule = json!({"every_ms": 1000, "overlap": overlap, "job": {"queue": "b"}});
+        b.send("PUT", &format!("/schedules/{name}"), &schedule);
+    }
+    for name in ["by-tag", "by-id"] {
+        let path = format!("/work/count?queue=b&tag=schedule:{name}");
+        assert!(until(PATIENCE, || b.get(&path)["count"].as_u64() > Some(0)), "{name} has no job");
+    }
+}
+
+// Situation: A's worker has the name of B's. It waits for news while B's job is cancelled, and then hangs up.
+#[test]
+fn a_worker_neither_hears_nor_ends_its_namesake() {
+    let site = Site::start();
+    let (mut a, mut b) = (site.connect("a"), site.connect("all"));
+    for (queue, id) in [("a", "a-1"), ("b", "b-1"), ("b", "b-2")] {
+        b.post("/work/add", &json!({"queue": queue, "work_id": id, "lease_ms": "10m"}));
+    }
+    let own = a.post("/work/claim", &json!({"node_id": "w", "queues": ["a"]}))["work"].take();
+    b.post("/work/claim_batch", &json!({"node_id": "w", "queues": ["b"]}));
+    assert_eq!(b.get("/workers")["workers"].as_array().unwrap().len(), 1);
+    assert_eq!(b.get("/workers/w")["held"], 3);
+    assert_eq!(b.get("/work/for-node/w")["count"], 3);
+    assert_eq!(b.get("/work/count?node_id=w")["count"], 3);
+
+    let mut wait = |progress: &str| {
+        let item = json!({"work_id": "a-1", "token": own["token"], "progress": progress});
+        let mut waiting = site.connect("a");
+        waiting.begin(
+            "POST",
+            "/work/heartbeat",
+            &json!({"node_id": "w", "items": [item], "wait_ms": 25_000}),
+        );
+        assert!(until(PATIENCE, || a.get("/work/get/a-1")["progress"] == progress));
+        waiting
+    };
+    let mut waiting = wait("listens");
+    b.post("/work/cancel", &json!({"work_id": "b-2"}));
+    b.post("/workers/w/drain", &json!({}));
+    let news = waiting.answer();
+    assert_eq!((&news["lost"], &news["drain"]), (&json!([]), &json!(true)), "{news}");
+    b.post("/workers/w/resume", &json!({}));
+
+    drop(wait("hangs up"));
+    assert!(until(PATIENCE, || b.get("/work/get/a-1")["state"] == "pending"));
+    assert_eq!(b.get("/work/get/b-1")["state"], "claimed");
+}
+
+// Situation: a token for all queues makes jobs of A depend on jobs of B, follows a job of A with one of B, and moves
+// a job from B to A.
+#[test]
+fn jobs_that_others_have_linked_show_nothing_of_the_other_side() {
+    let site = Site::start();
+    let (mut a, mut b) = (site.connect("a"), site.connect("all"));
+    let jobs = json!([
+        {"queue": "b", "work_id": "secret-1"},
+        {"queue": "b", "work_id": "secret-2"},
+        {"queue": "a", "work_id": "runs", "depends_on": ["secret-1"]},
+        {"queue": "a", "work_id": "fails", "depends_on": ["secret-2"]},
+    ]);
+    b.post("/work/add_batch", &json!({"items": jobs}));
+    let work = b.post("/work/claim", &json!({"node_id": "v", "queues": ["b"]}))["work"].take();
+    b.post(
+        "/work/complete",
+        &json!({"work_id": "secret-1", "token": work["token"], "result": "secret"}),
+    );
+    b.post("/work/cancel", &json!({"work_id": "secret-2"}));
+
+    let claim = json!({"node_id": "w", "queues": ["a"], "dependencies": true});
+    let claimed = a.post("/work/claim", &claim);
+    let then =
+        |job: Value| json!({"work_id": "runs", "token": claimed["work"]["token"], "then": [job]});
+    b.post("/work/complete", &then(json!({"queue": "b", "work_id": "secret-3"})));
+    let repeated = a.post("/work/complete", &then(json!({"queue": "a"})));
+    assert_eq!(repeated["duplicate"], true, "{repeated}");
+    let failed = a.get("/work/get/fails?related=true");
+    assert_eq!(failed["state"], "failed", "{failed}");
+    b.post("/work/add", &json!({"queue": "b-secret", "work_id": "moved"}));
+    b.post("/work/change", &json!({"work_id": "moved", "queue": "a"}));
+    let moved = a.get("/work/get/moved");
+    assert_eq!(moved["changes"][0]["fields"], json!(["queue"]), "{moved}");
+    for answer in [&claimed, &repeated, &failed, &moved] {
+        assert!(!answer.to_string().contains("secret"), "{answer}");
+    }
+    // The answer doesn't wait for the job, either: the connection's patience is shorter.
+    assert_eq!(a.get("/work/get/secret-3?wait_ms=60s")["code"], "not_found");
+}
+
+// Situation: finished jobs of both sides leave early, because the disk is short.
+#[test]
+fn a_tombstone_belongs_to_the_side_of_its_job() {
+    let mut site = Site::start();
+    let ends = ["a", "b"].map(|side| {
+        let mut own = site.connect(side);
+        own.post("/work/add", &json!({"work_id": side, "queue": side}));
+        let claimed = own.post("/work/claim", &json!({"node_id": "w", "queues": [side]}));
+        let end = json!({"work_id": side, "token": claimed["work"]["token"], "result": side});
+        own.post("/work/complete", &end);
+        end
+    });
+    site.restart(&["--disk-reserve-bytes", &(1_u64 << 40).to_string()]);
+    let mut all = site.connect("all");
+    assert!(until(PATIENCE, || all.get("/work/get/b")["tombstone"] == true));
+    site.restart(&[]);
+    let mut a = site.connect("a");
+    assert_eq!(a.get("/work/get/a")["state"], "completed");
+    assert_eq!(a.post("/work/complete", &ends[0])["duplicate"], true);
+    assert_eq!(a.post("/work/add", &json!({"work_id": "a", "queue": "a"}))["duplicate"], true);
+    assert_eq!(
+        a.post("/work/add", &json!({"queue": "a", "depends_on": ["a"]}))["state"],
+        "pending"
+    );
+    assert_eq!(a.get("/work/get/b")["code"], "not_found");
+    assert_eq!(a.post("/work/complete", &ends[1])["code"], "not_found");
+}

@@ -1,0 +1,100 @@
+//! Commands of a token for some queues, as version 6 of the log has them (docs/api.md, "Tokens for some queues").
+
+use queue::{Answer, Command, JobId, NewJob, QueueName, Rejection, Within};
+
+use super::{Model, Rule, invalid};
+
+impl Model {
+    pub(super) fn within(&mut self, within: &Within) -> Result<Answer, Rejection> {
+        self.reach = Some(within.reach.0.iter().map(ToString::to_string).collect());
+        self.note_jobs_named_by(&within.command);
+        let mut result = self.command(&within.command);
+        if let Ok(Answer::Completed { then, .. }) = &mut result
+            && !self.ignores(Rule::ThenIsFiltered)
+            && then.iter().any(|job| !self.reaches(&job.queue))
+        {
+            then.retain(|job| self.reaches(&job.queue));
+            self.encounter("foreign job left out of a repeated then");
+        }
+        self.reach = None;
+        result
+    }
+
+    /// Whether the caller's token is for this queue. The generator's patterns have a star only at their end.
+    fn reaches(&self, queue: &QueueName) -> bool {
+        let fits = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(start) => queue.as_str().starts_with(start),
+            None => queue.as_str() == pattern,
+        };
+        self.reach.as_ref().is_none_or(|patterns| patterns.iter().any(fits))
+    }
+
+    /// The queue in which a job is now, or from which it left.
+    pub(super) fn queue_of(&self, id: &JobId) -> Option<&QueueName> {
+        let of_job = self.place_of(id).map(|at| &self.jobs[at].new.queue);
+        of_job.or_else(|| self.grave_of(id)?.queue.as_ref())
+    }
+
+    /// Whether a job or a tombstone has this id, and isn't the caller's.
+    fn is_foreign(&self, id: &JobId) -> bool {
+        self.reach.is_some()
+            && match self.queue_of(id) {
+                Some(queue) => !self.reaches(queue),
+                None => self.grave_of(id).is_some() && !self.ignores(Rule::OldTombstonesAreForeign),
+            }
+    }
+
+    /// Whether the caller is told that there is no such job, although there is one.
+    pub(super) fn is_hidden(&self, id: &JobId) -> bool {
+        self.is_foreign(id) && !self.ignores(Rule::ForeignJobsAreUnknown)
+    }
+
+    /// Refuses a new job for another queue, or with the id of another queue's job.
+    pub(super) fn may_add_within(&mut self, index: usize, job: &NewJob) -> Result<(), Rejection> {
+        if !self.reaches(&job.queue) && !self.ignores(Rule::ForeignQueuesAreInvalid) {
+            self.encounter("new job for a foreign queue");
+            return Err(invalid(index, "queue", "isn't a queue of the access token"));
+        }
+        if !self.is_foreign(&job.id) || self.ignores(Rule::ForeignIdsConflict) {
+            return Ok(());
+        }
+        let what = match self.place_of(&job.id).map(|at| &self.jobs[at]) {
+            Some(other) if self.is_outdated(other) => "id of a foreign dead letter",
+            Some(other) if other.asked == *job => "id of the same job, moved to a foreign queue",
+            Some(_) => "id of a foreign job",
+            None => "id of a foreign tombstone",
+        };
+        self.encounter(what);
+        Err(Rejection::JobIdConflict { job: job.id.clone(), index: u32::try_from(index).unwrap() })
+    }
+
+    fn note_jobs_named_by(&mut self, command: &Command) {
+        let (what, ids): (_, Vec<&JobId>) = match command {
+            Command::Add(queue::Add { jobs }) | Command::AddWith(queue::AddWith { jobs, .. }) => {
+                ("foreign dependency", jobs.iter().flat_map(|job| &job.depends_on).collect())
+            }
+            Command::Start(holding) => ("foreign job met by start", vec![&holding.job]),
+            Command::Heartbeat(heartbeat) => {
+                let ids = heartbeat.items.iter().map(|beat| &beat.holding.job);
+                ("foreign job met by heartbeat", ids.collect())
+            }
+            Command::Complete(it) => ("foreign job met by complete", vec![&it.holding.job]),
+            Command::CompleteWith(it) => {
+                ("foreign job met by complete", vec![&it.complete.holding.job])
+            }
+            Command::Fail(it) => ("foreign job met by fail", vec![&it.holding.job]),
+            Command::Release(it) => ("foreign job met by release", vec![&it.holding.job]),
+            Command::Cancel(it) => ("foreign job met by cancel", vec![&it.job]),
+            other => panic!("{other:?} isn't about single jobs"),
+        };
+        for id in ids {
+            match (self.grave_of(id).map(|grave| grave.queue.is_some()), self.is_foreign(id)) {
+                (None, false) => {}
+                (None, true) => self.encounter(what),
+                (Some(false), _) => self.encounter("tombstone without a queue met"),
+                (Some(true), true) => self.encounter("foreign tombstone met"),
+                (Some(true), false) => self.encounter("own tombstone met"),
+            }
+        }
+    }
+}
