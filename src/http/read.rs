@@ -52,20 +52,28 @@ pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     Ok(Answer::ok(&body).at(rev).seen(query.freshness))
 }
 
-/// Removes the ids of jobs in queues that the caller may not see from a job that depends on them.
+/// Removes the ids of jobs that the caller may not see from a job that depends on them. A job may outlast its dependencies, so
+/// those whose queue neither the state nor the archive knows are removed too.
 async fn hide_foreign_dependencies(call: &Call, job: &mut Job) -> Result<(), Failure> {
     let looked = |state: &State| {
-        let known = job.depends_on.iter().filter_map(|id| state.outline(id));
-        let foreign =
-            known.filter(|other| other.queue.is_some() && !call.sees(other.queue.as_ref()));
-        foreign.map(|other| other.id).collect::<BTreeSet<_>>()
+        let queue_of = |id: &JobId| (id.clone(), state.outline(id).and_then(|other| other.queue));
+        job.depends_on.iter().map(queue_of).collect::<Vec<_>>()
     };
-    let foreign = call.site.handle.read(Consistency::Stale, call.hold, looked).await?.value;
+    let queues = call.site.handle.read(Consistency::Stale, call.hold, looked).await?.value;
+    let mut foreign = BTreeSet::new();
+    for (id, mut queue) in queues {
+        if queue.is_none() {
+            queue = call.site.handle.archived(&id).await.ok().flatten().map(|other| other.queue);
+        }
+        if !call.sees(queue.as_ref()) {
+            foreign.insert(id);
+        }
+    }
     job.depends_on.retain(|id| !foreign.contains(id));
     let cause = job.error.as_ref().and_then(|error| error.strip_prefix("its dependency "));
     let cause = cause.and_then(|rest| JobId::parse(rest.split_once(' ')?.0).ok());
     if cause.is_some_and(|id| foreign.contains(&id)) {
-        job.error = Some("a dependency in another queue didn't complete".to_owned());
+        job.error = Some("a dependency that your token can't see didn't complete".to_owned());
     }
     Ok(())
 }

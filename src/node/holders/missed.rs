@@ -27,7 +27,7 @@ use tokio::{
 use crate::{
     node::{
         claim::WaitingWorkers,
-        members::holdings,
+        members::holdings_in_reach,
         peers::{Heard, Hearing, Request, Response},
         request::{Requests, Work},
         shared::Shared,
@@ -144,7 +144,7 @@ impl MissedWorkers {
             return;
         }
         let holders: BTreeSet<WorkerId> = self.shared.replica.look(|machine| {
-            let held = commands.iter().flat_map(holdings);
+            let held = commands.iter().flat_map(|it| holdings_in_reach(machine.state(), it));
             let holders = held.filter_map(|holding| holder_under(machine.state(), holding));
             let named = commands.iter().filter_map(|command| match command.inner() {
                 Command::Heartbeat(heartbeat) => heartbeat.worker.clone(),

@@ -123,9 +123,8 @@ impl Office {
             self.upgrade.tell_readiness().await;
         }
         if is_new && self.founds_closed {
-            // All founders have the cluster key, and every build that can use it knows this version.
-            version = queue::VERSION;
-            self.found_closed(term).await;
+            version = founding_version(self.upgrade.next());
+            self.found_closed(term, version).await;
         } else if let Some(next) = self.upgrade.next() {
             version = next;
             self.append(term, &[Command::Switch(Version(next))]).await;
@@ -139,8 +138,8 @@ impl Office {
 
     /// Closes a new cluster. Raft may refuse an entry while the quorum is slow, and any other first entry would leave the
     /// cluster open. So this tries until the entry is applied, or the term is over.
-    async fn found_closed(&self, term: u64) {
-        let commands = [Command::Switch(Version(queue::VERSION)), close()];
+    async fn found_closed(&self, term: u64, version: u32) {
+        let commands = [Command::Switch(Version(version)), close()];
         let commands: Vec<_> = commands.iter().map(codec::encode_command).collect();
         while let Some(stamp) = self.clock().stamp(term) {
             let proposed = self.replica.propose(codec::encode_entry(stamp, commands.iter()));
@@ -180,7 +179,25 @@ impl Office {
     }
 }
 
+/// The version of a new closed cluster, given the one that all founders are known to support. They have the cluster key, and
+/// every build that can use it knows the version that can close a cluster.
+fn founding_version(agreed: Option<u32>) -> u32 {
+    agreed.unwrap_or_default().max(close().since())
+}
+
 fn close() -> Command {
     let request_id = RequestId::parse("founded-closed").expect("it is a name");
     Command::Operate(Operation { request_id, action: Action::CloseCluster { is_closed: true } })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_cluster_is_founded_with_a_version_that_release_0_3_knows_unless_all_know_more() {
+        assert_eq!(founding_version(None), 5);
+        assert_eq!(founding_version(Some(5)), 5);
+        assert_eq!(founding_version(Some(queue::VERSION)), queue::VERSION);
+    }
 }

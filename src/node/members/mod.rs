@@ -35,5 +35,5 @@ pub use member::Member;
 pub use membership::MemberState;
 pub use options::{GossipOptions, MemberEnvironment, MemberOptions};
 pub(crate) use replica::ReplicaSubject;
-pub(crate) use sessions::{Sessions, holdings};
+pub(crate) use sessions::{Sessions, holdings_in_reach};
 pub use workers::{WorkerEvent, WorkerMember};

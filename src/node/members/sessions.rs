@@ -10,7 +10,7 @@ use raft::Replica;
 use super::{Gossip, MemberState, WorkerMember};
 use crate::{
     node::{basics::Clock, peers::Verdict, state::Machine},
-    queue::{Claim, Command, Holding, WorkerId},
+    queue::{Claim, Command, Holding, State, WorkerId},
 };
 
 /// The most workers whose last request is remembered.
@@ -47,12 +47,13 @@ impl Sessions {
         if self.gossip.is_none() {
             return;
         }
-        let mut named = commands.iter().flat_map(holdings).peekable();
-        if named.peek().is_none() {
+        if commands.iter().flat_map(holdings).next().is_none() {
             return;
         }
         let holders: BTreeSet<_> = self.replica.look(|machine| {
-            named.filter_map(|holding| machine.state().session_under(holding)).collect()
+            let state = machine.state();
+            let named = commands.iter().flat_map(|command| holdings_in_reach(state, command));
+            named.filter_map(|holding| state.session_under(holding)).collect()
         });
         for (worker, session) in holders {
             self.last_requests.note(&worker, session, self.clock.wall_ms());
@@ -79,8 +80,20 @@ impl Sessions {
     }
 }
 
+/// The tokens in a holder's call whose jobs exist for the caller. Fencing tokens can be guessed, so the others are no sign of life.
+pub(crate) fn holdings_in_reach<'call>(
+    state: &'call State,
+    command: &'call Command,
+) -> impl Iterator<Item = &'call Holding> {
+    holdings(command).filter(move |holding| {
+        let Command::Within(within) = command else { return true };
+        let queue = state.outline(&holding.job).and_then(|job| job.queue);
+        queue.is_some_and(|queue| within.reach.has(&queue))
+    })
+}
+
 /// The tokens in a holder's call. Some tokens in a heartbeat may already be lost.
-pub(crate) fn holdings(command: &Command) -> impl Iterator<Item = &Holding> {
+fn holdings(command: &Command) -> impl Iterator<Item = &Holding> {
     let (one, beats) = match command.inner() {
         Command::Heartbeat(heartbeat) => (None, &heartbeat.items[..]),
         Command::Start(holding) => (Some(holding), &[][..]),
@@ -148,9 +161,21 @@ impl Sessions {
 mod tests {
     use super::*;
     use crate::{
-        node::samples::{complete, heartbeat, holding, worker},
-        queue::Beat,
+        node::samples::{complete, entry, heartbeat, holding, new_job, queue, reach, worker},
+        queue::{Add, Beat, NewJob},
     };
+
+    #[test]
+    fn a_token_of_a_job_out_of_reach_is_no_sign_of_life() {
+        let mut state = State::default();
+        let jobs = ["a", "b"].map(|name| NewJob { queue: queue(name), ..new_job(name) }).into();
+        state.apply(entry(1, vec![Command::Add(Add { jobs })]));
+        let count = |command: Command| holdings_in_reach(&state, &command).count();
+        assert_eq!(count(heartbeat("b", 1)), 1);
+        assert_eq!(count(reach().limit(heartbeat("a", 1))), 1);
+        assert_eq!(count(reach().limit(heartbeat("b", 1))), 0);
+        assert_eq!(count(reach().limit(complete("b", 1))), 0);
+    }
 
     #[test]
     fn only_a_later_request_of_the_same_session_objects() {
