@@ -56,7 +56,7 @@ export class Servers {
     if (listed.length === 0) throw new TypeError("a client needs the address of a server: in `addresses`, or in QUEUE_ADDR");
     this.#servers = listed.map((address) => ({ url: baseUrl(address), failedAt: -Infinity, heardAt: -Infinity }));
     const token = given.accessToken == null ? platform.token() : { accessToken: given.accessToken.trim() };
-    if (!isToken(token.accessToken ?? "-")) throw new TypeError("the access token is empty, or has a space or a line break");
+    if (!isToken(token.accessToken ?? "-")) throw new TypeError("the access token is empty, or has a space or a line break, or is damaged");
     this.access = { ...token, authorities: platform.authorities(given.caFile), caFile: given.caFile };
     this.#timeoutMs = amountOf("timeoutMs", timeoutMs);
     this.#patienceMs = amountOf("patienceMs", patienceMs);

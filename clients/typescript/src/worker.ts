@@ -226,6 +226,7 @@ export class Worker {
 
   /** Reports until it is heard, or the job is lost. */
   async #say(job: Claimed, how: End): Promise<void> {
+    let refusals = 0;
     while (job.lost === undefined) {
       try {
         await ("error" in how ? job.fail(how.error, how) : job.complete(how.result));
@@ -234,6 +235,11 @@ export class Worker {
         const told = error instanceof Error ? error.message : String(error);
         if (error instanceof ApiError && error.code === "stale_token") break;
         if (error instanceof ApiError && error.code === "unauthorized") {
+          // The token's file may get another token: a token's name is free only once it is revoked.
+          if (refusals++ < 3) {
+            await pause(PAUSE);
+            continue;
+          }
           // No report can pass. The job isn't at fault, and runs again when its lease ends.
           this.#warn(`job ${job.id}: its end can't be reported: ${told}`);
           this.client.drop(job);

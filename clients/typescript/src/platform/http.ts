@@ -20,7 +20,8 @@ export const ask: Platform["ask"] = async (url, method, body, access, signal) =>
   };
   try {
     const answer = await send(url, method, body, access, signal);
-    if (answer.status !== 401 || !hasNewToken()) return answer;
+    // A cluster that was closed answers 403 to a token without a pin.
+    if (![401, 403].includes(answer.status) || !hasNewToken()) return answer;
   } catch (error) {
     // A server cuts the calls of a revoked token. The caller repeats them, because it must know that they may have been applied.
     if (!hasNewToken() || !(error instanceof Misdirected)) throw error;

@@ -27,7 +27,8 @@ export interface Access extends Token {
 
 /** Whether a text can be a token, which becomes a part of a header. */
 export function isToken(text: string): boolean {
-  return /^[!-~]+$/.test(text);
+  // A token with a pin that is quoted, cut off or mistyped would be sent in clear.
+  return /^[!-~]+$/.test(text) && (pinIn(text) !== undefined || !/q1_\w{32}/.test(text));
 }
 
 /** A token of a closed cluster has the pin of the cluster's certificate authority (CA): the SHA-256 of its certificate. */

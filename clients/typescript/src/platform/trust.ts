@@ -55,7 +55,8 @@ async function findAuthority(pin: string, url: URL): Promise<Agent> {
 
 function newAgent(ca: string, options: AgentOptions = {}): Agent {
   // Without a context, Node reads the certificates again for each connection.
-  return new Agent({ keepAlive: true, secureContext: createSecureContext({ ca }), ...options });
+  // Without `rejectUnauthorized`, NODE_TLS_REJECT_UNAUTHORIZED=0 would give the token to any server.
+  return new Agent({ keepAlive: true, rejectUnauthorized: true, secureContext: createSecureContext({ ca }), ...options });
 }
 
 /** The name that all servers of a cluster have. It also chooses the CA while a cluster has several keys. */
