@@ -150,7 +150,7 @@ impl Proxy {
     async fn answer(&self, mut request: Request<Incoming>) -> Response<Body> {
         let (uri, headers) = (request.uri(), request.headers());
         // The owner of another site can point its name to 127.0.0.1 (DNS rebinding).
-        if !self.is_own(headers.get(HOST)) {
+        if !is_own(headers.get(HOST)) {
             let own = format!("This page is at http://127.0.0.1:{}.\n", self.port);
             return refusal(StatusCode::FORBIDDEN, own);
         }
@@ -169,12 +169,6 @@ impl Proxy {
             Ok(request) => self.forward(&request).await,
             Err(error) => api_error(&error),
         }
-    }
-
-    fn is_own(&self, host: Option<&HeaderValue>) -> bool {
-        let names = ["127.0.0.1", "localhost", "[::1]"];
-        let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
-        names.iter().any(|name| host.eq_ignore_ascii_case(&format!("{name}:{}", self.port)))
     }
 
     async fn forward(&self, request: &Request<Bytes>) -> Response<Body> {
@@ -202,6 +196,14 @@ impl Proxy {
             }
         }
     }
+}
+
+/// Whether a host is a name of this machine. Any port may lead here, through a tunnel (`ssh -L`).
+fn is_own(host: Option<&HeaderValue>) -> bool {
+    let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let with_port = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    let name = with_port.map_or(host, |(name, _)| name);
+    ["127.0.0.1", "localhost", "[::1]"].iter().any(|own| name.eq_ignore_ascii_case(own))
 }
 
 /// Reads a request's body, and drops the headers that aren't for servers.

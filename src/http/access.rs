@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use super::{
     answer::Failure,
     credentials::Credentials,
-    gate::Site,
+    gate::{Site, is_passed_on},
     operator::Peer,
     route::Route,
     within::{all_queues_needed, is_about_single_jobs},
@@ -78,7 +78,10 @@ impl Caller {
         Self {
             peer,
             reach: if is_admin { Reach::Everywhere } else { Reach::Machine },
-            credentials: Some(Credentials::Token(token.secret)),
+            credentials: Some(Credentials::Token {
+                secret: token.secret,
+                expires_at: token.expires_at,
+            }),
             file_scope: None,
             token: Some(token),
         }
@@ -150,8 +153,13 @@ pub(super) async fn check(
         return Ok(Caller::unnamed(peer, Reach::Machine));
     }
     let is_closed = site.is_closed_to(peer);
+    let in_clear = || match (is_passed_on(headers), is_exposed) {
+        (true, _) => unencrypted_by_proxy(is_exposed),
+        (false, true) => exposed(),
+        (false, false) => unencrypted(),
+    };
     if is_closed && !peer.is_encrypted {
-        return Err(if is_exposed { exposed() } else { unencrypted() }.into());
+        return Err(in_clear().into());
     }
     let file = site.access.as_ref();
     if let Some(scope) = file.zip(given).and_then(|(file, given)| file.scope_of(given)) {
@@ -161,13 +169,16 @@ pub(super) async fn check(
     }
     if let Some(token) = given.and_then(AccessToken::of_cluster) {
         if is_exposed {
-            return Err(exposed().into());
+            return Err(in_clear().into());
         }
         let secret = hash(&token);
         if site.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
             return Ok(Caller::unnamed(peer, Reach::Everywhere));
         }
         let token = token_in_cluster(site, secret).await?;
+        if has_expired(site, &token) {
+            return Err(unknown().into());
+        }
         site.token_use.note_use(&site.handle, &token);
         if let Some(tls) = &site.tls {
             tls.note_pin(&token.name, || given.and_then(pin_in));
@@ -208,6 +219,11 @@ async fn token_in_cluster(site: &Site, secret: SecretHash) -> Result<Arc<TokenRe
     view.value.ok_or_else(|| unknown().into())
 }
 
+/// Whether a token's time is over. An entry of the log removes it soon, but only if there is a leader.
+pub(super) fn has_expired(site: &Site, token: &TokenRecord) -> bool {
+    token.expires_at.is_some_and(|at| at.0 <= site.handle.agreed_wall_ms())
+}
+
 /// The pin of the token in the header `Authorization`.
 fn pin_in(given: &str) -> Option<String> {
     let token = given.split_once(' ').and_then(|(_, token)| AccessToken::parse(token.trim()).ok());
@@ -241,6 +257,20 @@ fn unencrypted() -> ApiError {
 fn exposed() -> ApiError {
     let error = "This access token is for encrypted calls only, and was sent unencrypted. Use `https://`. Anyone on the way \
                  may have read the token: replace it (`queue token create`, then `queue token revoke`).";
+    ApiError::new(Code::Forbidden, error).with("field", "Authorization")
+}
+
+/// The remedy for a proxy that calls a closed cluster over HTTP.
+pub(super) const PROXY_NEEDS_TLS: &str = "A proxy or load balancer passed this request on over HTTP, but the cluster requires \
+    HTTPS. Set the proxy to call the servers with `https://` (`queue ca` prints their CA), or to pass TLS through.";
+
+fn unencrypted_by_proxy(is_exposed: bool) -> ApiError {
+    if !is_exposed {
+        return ApiError::new(Code::Forbidden, PROXY_NEEDS_TLS);
+    }
+    let error = format!(
+        "{PROXY_NEEDS_TLS} The access token was sent unencrypted: replace it (`queue token create`, then `queue token revoke`)."
+    );
     ApiError::new(Code::Forbidden, error).with("field", "Authorization")
 }
 

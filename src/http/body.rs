@@ -13,11 +13,12 @@ use std::{
 use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::{BodyExt, Either, combinators::UnsyncBoxBody};
 use hyper::{
-    HeaderMap, StatusCode,
+    HeaderMap, StatusCode, Version,
     body::{Body as _, Frame, Incoming, SizeHint},
     header::CONTENT_LENGTH,
 };
 use tokio::{
+    runtime,
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout},
 };
@@ -33,6 +34,53 @@ use crate::wire::{ApiError, Code};
 
 /// The body of an answer: complete, or a stream. An error ends the stream early and closes its connection.
 pub(super) type Body = Either<AnswerBody, UnsyncBoxBody<Bytes, io::Error>>;
+
+/// The body of a request. Over HTTP/2, the rest of a body that nobody reads is discarded as it arrives. Otherwise its stream would
+/// be reset, its further frames would count as errors, and some refused calls would end all calls of the connection.
+#[derive(Debug)]
+pub(super) struct RequestBody {
+    /// `None` only while this is dropped.
+    incoming: Option<Incoming>,
+    /// How long to discard the rest; `None` over HTTP/1, where the connection is closed instead.
+    discard_for: Option<Duration>,
+}
+
+impl RequestBody {
+    pub(super) fn new(incoming: Incoming, version: Version, limits: &Limits) -> Self {
+        let discard_for = (version == Version::HTTP_2).then_some(limits.body_idle_timeout);
+        Self { incoming: Some(incoming), discard_for }
+    }
+}
+
+impl hyper::body::Body for RequestBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        self.incoming.as_mut().map_or(Poll::Ready(None), |body| Pin::new(body).poll_frame(context))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.incoming.as_ref().is_none_or(Incoming::is_end_stream)
+    }
+}
+
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        // The stream stays open meanwhile, so the limit of streams also limits these tasks.
+        if let Some(patience) = self.discard_for
+            && let Some(mut rest) = self.incoming.take().filter(|body| !body.is_end_stream())
+            && let Ok(runtime) = runtime::Handle::try_current()
+        {
+            runtime.spawn(timeout(patience, async move {
+                while let Some(Ok(_)) = rest.frame().await {}
+            }));
+        }
+    }
+}
 
 /// The memory that all request bodies share while they are being read.
 #[derive(Debug, Clone)]
@@ -70,7 +118,7 @@ impl Budget {
 pub(super) async fn read(
     headers: &HeaderMap,
     encoding: Option<Encoding>,
-    body: Incoming,
+    body: RequestBody,
     limits: &Limits,
     budget: &Budget,
 ) -> Result<Bytes, Failure> {
@@ -87,7 +135,7 @@ pub(super) async fn read(
 
 async fn read_as_it_comes(
     headers: &HeaderMap,
-    mut body: Incoming,
+    mut body: RequestBody,
     limits: &Limits,
     budget: &Budget,
     share: &mut Share,

@@ -3,13 +3,17 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use hyper::{HeaderMap, Method, Request, body::Incoming, header::HeaderName};
+use hyper::{
+    HeaderMap, Method, Request,
+    header::{CONTENT_LENGTH, HeaderName},
+};
 
 use super::{
     access::Caller,
     answer::{Answer, Failure},
     audit::Details,
-    body, cluster,
+    body::{self, RequestBody},
+    cluster,
     command::{self, Wanted},
     connection::Activity,
     encoding::Encoding,
@@ -34,7 +38,7 @@ pub(super) const HOLD_MS_MAX: u64 = 60_000;
 /// A request that the gate admitted, and the server that received it.
 #[derive(Debug)]
 pub(super) struct Arrival {
-    pub(super) request: Request<Incoming>,
+    pub(super) request: Request<RequestBody>,
     /// The part of the path in place of the braces in the route's path, still percent-encoded.
     pub(super) parameter: Option<String>,
     pub(super) site: Arc<Site>,
@@ -79,6 +83,10 @@ impl Taken for Call {
         let encoding = encoding.map_err(Failure::unsupported_encoding)?;
         // Reads the body even if nothing uses it, because hyper closes the connection otherwise.
         let body = body::read(&parts.headers, encoding, body, &site.limits, &site.budget).await?;
+        if !parts.headers.contains_key(CONTENT_LENGTH) {
+            // The gate only counted the length that a request declares.
+            site.shares.add_bytes(&caller, parts.uri.path(), body.len() as u64);
+        }
         let body = if takes_body { body } else { Bytes::new() };
         if let Some(details) = details {
             details.read(&body);

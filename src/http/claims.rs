@@ -131,6 +131,7 @@ pub(super) async fn end_and_claim(
     let claim = command::claim(next, kind, request_id);
     call.claims_within(&claim.with.claim.queues)?;
     let can_claim = claim.command().since() <= handle.log_version().in_force;
+    let can_claim = can_claim && !call.site.shares.is_used_up(&call.caller);
     if ends.is_empty() || !can_claim || call.activity.has_room().is_err() {
         return Ok((call.submit(ends).await?, Next::default()));
     }

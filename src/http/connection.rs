@@ -8,7 +8,7 @@ use std::{
     collections::BTreeSet,
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     task::{Context, Waker},
     time::Duration,
@@ -21,7 +21,10 @@ use super::{
     credentials::{Credentials, InUse, Use},
     delivery::Grants,
 };
-use crate::wire::{ApiError, Code};
+use crate::{
+    node::ConnectionEnd,
+    wire::{ApiError, Code},
+};
 
 /// The bytes that the answers of one connection may take before they count towards [`Limits::answers_bytes_max`]. So
 /// small answers touch no counter that connections share.
@@ -52,8 +55,8 @@ pub(super) struct Activity {
     shared_bytes: Arc<AtomicUsize>,
     shared_bytes_max: usize,
     now: Mutex<Doing>,
-    /// For a vital connection: whether the client's machine stopped answering.
-    is_cut_off: OnceLock<Arc<AtomicBool>>,
+    /// The reason why the connection ended, if the client didn't close it.
+    ended_by: Arc<OnceLock<ConnectionEnd>>,
     /// The credentials of the requests in flight.
     pub(super) in_use: Arc<InUse>,
 }
@@ -123,7 +126,7 @@ impl Activity {
                 is_vital: false,
                 end: End::Passed,
             }),
-            is_cut_off: OnceLock::new(),
+            ended_by: Arc::default(),
             in_use: Arc::default(),
         })
     }
@@ -184,18 +187,16 @@ impl Activity {
     }
 
     /// Marks the connection as vital: its end will mean that the client is gone, so the kernel should notice the end
-    /// soon. The returned flag becomes `true` if the connection ends because the client's machine stopped answering.
-    pub(super) fn mark_vital(&self) -> Arc<AtomicBool> {
+    /// soon. The returned cell gets the reason for the end, unless the client closes the connection.
+    pub(super) fn mark_vital(&self) -> Arc<OnceLock<ConnectionEnd>> {
         self.pass_end();
         self.doing().is_vital = true;
-        Arc::clone(self.is_cut_off.get_or_init(Arc::default))
+        Arc::clone(&self.ended_by)
     }
 
-    /// Notes that the client's machine stopped answering.
-    pub(super) fn on_cut_off(&self) {
-        if let Some(is_cut_off) = self.is_cut_off.get() {
-            is_cut_off.store(true, Ordering::Relaxed);
-        }
+    /// Notes why the connection is about to end. The first reason counts.
+    pub(super) fn on_end(&self, reason: ConnectionEnd) {
+        _ = self.ended_by.set(reason);
     }
 
     /// Notes that the kernel has taken all bytes written so far. Returns whether the connection has become vital since

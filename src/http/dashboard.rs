@@ -5,7 +5,7 @@ use std::{io::Write as _, sync::OnceLock};
 
 use flate2::{Compression, write::GzEncoder};
 use hyper::{
-    HeaderMap, StatusCode,
+    HeaderMap, Request, StatusCode, Version,
     header::{
         ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, HOST,
         HeaderValue, LOCATION, VARY, X_CONTENT_TYPE_OPTIONS,
@@ -13,8 +13,10 @@ use hyper::{
 };
 
 use super::{
+    access::PROXY_NEEDS_TLS,
     answer::{self, Failure, Response},
-    call::Call,
+    call::{Arrival, Call, Taken},
+    gate::{is_loopback_host, is_passed_on},
 };
 
 pub(super) const HTML: &str = "text/html; charset=utf-8";
@@ -30,13 +32,35 @@ static PAGE: File = File::new(HTML, include_str!("../../dashboard/dist/index.htm
 static STYLE: File = File::new(CSS, include_str!("../../dashboard/dist/dashboard.css"));
 static SCRIPT: File = File::new(JAVASCRIPT, include_str!("../../dashboard/dist/dashboard.js"));
 
-/// Sends browsers to the encrypted page if the cluster is closed.
-pub(super) async fn page((headers, call): (HeaderMap, Call)) -> Result<Response, Failure> {
+/// A request for the page.
+pub(super) struct Visit {
+    headers: HeaderMap,
+    is_through_proxy: bool,
+    call: Call,
+}
+
+impl Taken for Visit {
+    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+        let is_through_proxy = is_through_proxy(&arrival.request);
+        let (headers, call) = <(HeaderMap, Call)>::of(arrival).await?;
+        Ok(Self { headers, is_through_proxy, call })
+    }
+}
+
+/// Sends browsers to the encrypted page if the cluster is closed. Behind a proxy, the browser's address is unknown: it may have
+/// another host or a path prefix, or already be encrypted. So the answer then says what to set.
+pub(super) async fn page(visit: Visit) -> Result<Response, Failure> {
+    let Visit { headers, is_through_proxy, call } = visit;
     let mut page = PAGE.answer(&headers, &call)?;
+    if call.caller.peer.is_encrypted || !call.site.is_closed_to(call.caller.peer) {
+        return Ok(page);
+    }
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
-    if let Some(host) = host
-        && !call.caller.peer.is_encrypted
-        && call.site.is_closed_to(call.caller.peer)
+    if is_through_proxy {
+        let advice = format!("{PROXY_NEEDS_TLS}\nThen open this page with https://.\n");
+        page = answer::text("text/plain; charset=utf-8", advice);
+        *page.status_mut() = StatusCode::FORBIDDEN;
+    } else if let Some(host) = host
         && let Ok(encrypted) = HeaderValue::from_str(&format!("https://{host}/"))
     {
         // Temporary, because the operator can open the cluster again.
@@ -44,6 +68,19 @@ pub(super) async fn page((headers, call): (HeaderMap, Call)) -> Result<Response,
         page.headers_mut().insert(LOCATION, encrypted);
     }
     Ok(page)
+}
+
+/// Whether an unencrypted request for the page came through a proxy, even one that doesn't mark its requests.
+fn is_through_proxy<B>(request: &Request<B>) -> bool {
+    let headers = request.headers();
+    let is_marked = is_passed_on(headers)
+        || headers.keys().any(|name| name.as_str().starts_with("x-forwarded-"));
+    // Browsers send this header only to `https://` addresses and to their own machine (W3C Fetch Metadata §3).
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+    let began_encrypted =
+        headers.contains_key("sec-fetch-mode") && !host.is_some_and(is_loopback_host);
+    // nginx uses HTTP/1.0 by default, and no browser does.
+    is_marked || began_encrypted || request.version() == Version::HTTP_10
 }
 
 pub(super) async fn style((headers, call): (HeaderMap, Call)) -> Result<Response, Failure> {

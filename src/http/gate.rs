@@ -20,7 +20,7 @@ use super::{
     access::{self, Caller},
     answer::{self, Failure, Response, X_QUEUE_REV},
     audit::{Audited, Recorder, Trace},
-    body::{Budget, Tracked},
+    body::{Budget, RequestBody, Tracked},
     call::Arrival,
     connection::Activity,
     meters::Meters,
@@ -115,6 +115,7 @@ impl Gate {
         let (method, came_at) = (request.method().clone(), Instant::now());
         let version = request.version();
         let request_bytes = request.body().size_hint().lower();
+        let request = request.map(|body| RequestBody::new(body, version, &self.site.limits));
         let in_flight = activity.begin(version);
         let id = request_id(request.headers(), &self.site.handle);
         let (from, peer) = (peer.from, caller(peer, request.headers()));
@@ -123,7 +124,7 @@ impl Gate {
             .and_then(|()| self.router.find(&method, request.uri().path()));
         let found = match found {
             Ok(found) => self
-                .welcome(peer, found.route, request.headers())
+                .welcome(peer, found.route, request.headers(), request_bytes)
                 .await
                 .map(|caller| (found, caller))
                 .map_err(|refusal| Box::new(refusal.into())),
@@ -170,7 +171,7 @@ impl Gate {
             _ = in_flight.answered(whole_bytes(&response));
         }
         if let Some(caller) = &own_caller {
-            self.site.shares.add_bytes(caller, request_bytes + whole_bytes(&response) as u64);
+            self.site.shares.add_bytes(caller, route, whole_bytes(&response) as u64);
         }
         self.site.meters.answered(&method, route, &response, came_at.elapsed());
         // HTTP/2 announces the end of a connection in a frame, not in a header.
@@ -187,10 +188,11 @@ impl Gate {
         peer: Peer,
         route: &Route,
         headers: &HeaderMap,
+        request_bytes: u64,
     ) -> Result<Caller, Failure> {
         let site = &self.site;
         let caller = access::check(site, peer, route, headers).await?;
-        site.shares.take(&caller, route.path)?;
+        site.shares.take(&caller, route.path, request_bytes)?;
         // Only a server with the cluster key can take part in closing the cluster.
         if site.tls.is_some() && !route.scopes.is_empty() {
             let has_token = headers.contains_key(AUTHORIZATION);
@@ -269,9 +271,13 @@ fn check_host(host: Option<&str>, bound: SocketAddr, names: &[String]) -> Result
 
 /// The address of the client. A request forwarded by a local proxy doesn't count as local, although its connection is.
 fn caller(peer: Peer, headers: &HeaderMap) -> Peer {
+    if is_passed_on(headers) { Peer { from: Ipv4Addr::UNSPECIFIED.into(), ..peer } } else { peer }
+}
+
+/// Whether a proxy has marked the request.
+pub(super) fn is_passed_on(headers: &HeaderMap) -> bool {
     let marks = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
-    let is_passed_on = headers.keys().any(|name| marks.contains(&name.as_str()));
-    if is_passed_on { Peer { from: Ipv4Addr::UNSPECIFIED.into(), ..peer } } else { peer }
+    headers.keys().any(|name| marks.contains(&name.as_str()))
 }
 
 /// Whether the operator listed this host as a name of the node. Ignores a final dot.
@@ -285,6 +291,14 @@ pub(super) fn is_address_or_localhost(host: &str) -> bool {
     let name = without_port(host);
     let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
     is_address || name.eq_ignore_ascii_case("localhost")
+}
+
+/// Whether browsers take this host for their own machine.
+pub(super) fn is_loopback_host(host: &str) -> bool {
+    let name = without_port(host).to_ascii_lowercase();
+    let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
+    address.is_ok_and(|address| address.is_loopback())
+        || name.rsplit('.').next() == Some("localhost")
 }
 
 fn without_port(host: &str) -> &str {

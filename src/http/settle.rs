@@ -82,6 +82,7 @@ pub(super) fn settled(job: JobId, outcome: Outcome) -> Result<SettleResponse, Fa
 pub(super) async fn complete(mut call: Call) -> Result<Answer, Failure> {
     let AndClaim { request: complete, next } =
         AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
+    call.site.shares.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
     let work_id = complete.work_id.clone();
     let hints = Hints::of(complete.then.iter().map(Some));
     let command = call.complete(complete);
@@ -114,6 +115,8 @@ async fn end(
 pub(super) async fn complete_batch(mut call: Call) -> Result<Answer, Failure> {
     let AndClaim { request: batch, next } =
         AndClaim::<CompleteBatchRequest<_>>::parse(&call.body_alone()?)?;
+    let then = batch.items.iter().flatten().flat_map(|item| &item.then).collect();
+    call.site.shares.wait_to_add(&call.caller, then).await?;
     let items = batch.items.into_iter().map(|item| {
         let item = item?;
         Ok((item.work_id.clone(), call.complete(item)))

@@ -16,6 +16,7 @@ use tokio::{
 };
 
 use super::{connection::Activity, socket::Socket};
+use crate::node::ConnectionEnd;
 use crate::wire::{ApiError, Code};
 
 /// How long a closing connection still reads the client's data. Closing with unread data resets the
@@ -47,7 +48,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
         let before = buffer.filled().len();
         let read = ready!(Pin::new(&mut self.inner).poll_read(context, buffer));
         if read.as_ref().is_err_and(|fault| fault.kind() == io::ErrorKind::TimedOut) {
-            self.activity.on_cut_off();
+            self.activity.on_end(ConnectionEnd::CutOff);
         }
         read?;
         if buffer.filled().len() > before {

@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 
 use super::{
-    access::hash,
+    access::{has_expired, hash},
     answer::{Answer, Failure},
     operator::LocalCall,
     read::consistency,
@@ -18,9 +18,10 @@ use crate::{
 
 pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Answer, Failure> {
     let freshness = Freshness::parse(call.query.as_deref())?;
-    let looked = |state: &State| state.access().tokens().map(shown).collect::<Vec<_>>();
+    let looked = |state: &State| state.access().clone();
     let view = call.site.handle.read(consistency(freshness), call.hold, looked).await?;
-    let (tokens, rev) = (view.value, view.rev);
+    let valid = view.value.tokens().filter(|token| !has_expired(&call.site, token));
+    let (tokens, rev) = (valid.map(shown).collect::<Vec<_>>(), view.rev);
     Ok(Answer::ok(&TokensResponse { count: tokens.len(), tokens, rev }).at(rev).seen(freshness))
 }
 

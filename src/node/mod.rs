@@ -50,7 +50,7 @@ pub use health::{
     FileSystem, LaggingVoter, LogVersion, MachineMemory, MemoryMeter, MemoryNow, MemoryUse, Space,
     WallClock,
 };
-pub use holders::{LeaseNews, LeaseWatch};
+pub use holders::{ConnectionEnd, LeaseNews, LeaseWatch};
 pub use members::{
     Card, Gossip, GossipFigures, GossipOptions, Kind, Member, MemberEnvironment, MemberOptions,
     MemberState, WorkerEvent, WorkerMember,

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -12,7 +12,7 @@ use crate::{
         basics::{Reason, Unavailable},
         events::{EventId, Listener},
         health::Step,
-        holders::LeaseWatch,
+        holders::{ConnectionEnd, LeaseWatch},
         peers::{Contact, Request, Response},
         report::{Ages, Figures, MemoryShortage, Overview, Shortage, Status, Trouble},
         routing::Route,
@@ -110,19 +110,18 @@ impl Handle {
     }
 
     /// Watches over the jobs that a worker holds now and claims later. Takes one of the places for waiting heartbeats.
-    /// If the connection ends, `is_cut_off` says whether the worker's machine no longer answered.
+    /// If the connection ends, `end` says why, unless the worker closed it.
     ///
     /// # Errors
     /// If all places are taken, or this node is stopping.
     pub fn watch_leases(
         &self,
         worker: &WorkerId,
-        is_cut_off: Arc<AtomicBool>,
+        end: Arc<OnceLock<ConnectionEnd>>,
     ) -> Result<LeaseWatch, Unavailable> {
         self.must_run()?;
         let (node, places) = (self.node(), self.node().requests.admission().limits().heartbeats);
-        let watch =
-            LeaseWatch::begin(&node.shared, &node.missed_workers, worker, places, is_cut_off);
+        let watch = LeaseWatch::begin(&node.shared, &node.missed_workers, worker, places, end);
         watch.map_err(Unavailable::NotApplied)
     }
 }

@@ -5,4 +5,4 @@ mod missed;
 mod watch;
 
 pub(super) use missed::{MissedWorkers, is_storm};
-pub use watch::{LeaseNews, LeaseWatch};
+pub use watch::{ConnectionEnd, LeaseNews, LeaseWatch};

@@ -1,10 +1,7 @@
 //! A waiting heartbeat, as the HTTP server uses it.
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -27,7 +24,16 @@ pub struct LeaseWatch {
     shared: Shared,
     place: LosingWorker,
     missed: Option<Arc<MissedWorkers>>,
-    is_cut_off: Arc<AtomicBool>,
+    end: Arc<OnceLock<ConnectionEnd>>,
+}
+
+/// The reason why a worker's connection ended, if the worker didn't close it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConnectionEnd {
+    /// The worker's machine no longer answered.
+    CutOff,
+    /// This server closed it, because an access token ended or the cluster was closed. That says nothing about the worker.
+    Refused,
 }
 
 /// The news for a worker since its call began.
@@ -48,11 +54,11 @@ impl LeaseWatch {
         missed: &Arc<MissedWorkers>,
         worker: &WorkerId,
         places: usize,
-        is_cut_off: Arc<AtomicBool>,
+        end: Arc<OnceLock<ConnectionEnd>>,
     ) -> Result<Self, Reason> {
         let place = shared.observers.losses().enter(worker, places)?;
         missed.note(worker);
-        Ok(Self { shared: shared.clone(), place, missed: Some(Arc::clone(missed)), is_cut_off })
+        Ok(Self { shared: shared.clone(), place, missed: Some(Arc::clone(missed)), end })
     }
 
     /// Waits until the worker loses a job, is told to drain, `wait` has passed, or this node ends all waits
@@ -88,8 +94,11 @@ impl Drop for LeaseWatch {
         if let Some(missed) = self.missed.take()
             && self.shared.lifecycle.phase() < Phase::Draining
         {
-            let is_cut_off = self.is_cut_off.load(Ordering::Relaxed);
-            let sign = if is_cut_off { Sign::CutOff } else { Sign::Connection };
+            let sign = match self.end.get() {
+                None => Sign::Connection,
+                Some(ConnectionEnd::CutOff) => Sign::CutOff,
+                Some(ConnectionEnd::Refused) => return,
+            };
             missed.suspect(self.place.worker(), sign);
         }
     }
