@@ -66,7 +66,7 @@ impl Connection {
         };
         let mut request = Request::builder()
             .method(method)
-            .uri(path)
+            .uri(format!("{}{path}", self.server.path().trim_end_matches('/')))
             .header(HOST, self.host.clone())
             .header(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         if let Some(credentials) = &self.credentials {

@@ -109,7 +109,7 @@ impl BenchArgs {
         // Servers that it starts itself require no token.
         let credentials =
             if cluster.is_some() { Credentials::default() } else { Credentials::of(config)? };
-        let Credentials { access_token, trust } = credentials;
+        let Credentials { access_token, trust, .. } = credentials;
         let plan = Plan { access_token, trust, ..self.plan(addresses)? };
         let bar = progress_bar();
         let tell = |moment| bar.set_message(so_far(moment));

@@ -1,6 +1,11 @@
 //! The entry point: parses the arguments, runs the command, returns the exit code.
 
-use std::{ffi::OsString, future::Future, process::ExitCode};
+use std::{
+    ffi::OsString,
+    future::Future,
+    io::{self, Write as _},
+    process::ExitCode,
+};
 
 use clap::Parser as _;
 
@@ -8,9 +13,13 @@ use super::{
     Exit, Failure, Platform,
     args::{Cli, Command},
     logging,
+    report::complain,
     session::{Session, look},
 };
-use crate::config::{ClientConfig, ProcessEnvironment, Raw, Side};
+use crate::config::{
+    ClientConfig, ProcessEnvironment, Raw, Side,
+    secrets::{self, Keys},
+};
 
 /// Runs the process: reads its arguments and environment once, runs the command and returns the exit code.
 pub fn main() -> ExitCode {
@@ -26,14 +35,27 @@ pub fn main_over(platform: Platform) -> ExitCode {
         Ok(cli) => run(cli, &environment, platform, &mut is_json),
         Err(error) if error.use_stderr() && is_json => Err(Failure::usage(first_line(&error))),
         Err(error) => {
-            // A closed pipe is no error: the reader saw enough of the help.
-            drop(error.print());
+            let text = error.to_string();
+            let masked = secrets::masked(&text, &environment, Keys::Masked);
+            if masked == text {
+                // A closed pipe is no error: the reader saw enough of the help.
+                drop(error.print());
+            } else if error.use_stderr() {
+                complain(&masked);
+            } else {
+                drop(io::stdout().write_all(masked.as_bytes()));
+            }
             return Exit(u8::try_from(error.exit_code()).unwrap_or(Exit::USAGE.0)).into();
         }
     };
     let (exit, last_words) = match ended {
         Ok(exit) => (exit, String::new()),
-        Err(failure) => (failure.exit, failure.render(is_json)),
+        Err(failure) => {
+            // In other failures, 64 hexadecimal digits are rather the id of a job.
+            let is_of_input = failure.is("usage") || failure.is("invalid_configuration");
+            let keys = if is_of_input { Keys::Masked } else { Keys::Shown };
+            (failure.exit, secrets::masked(&failure.render(is_json), &environment, keys))
+        }
     };
     logging::end_with(&last_words);
     exit.into()
@@ -64,8 +86,8 @@ fn run(
     };
     let session = Session::new(&config, environment, look)?;
     let command = match command {
-        Command::Run(args) => return args.run(&config, environment),
-        Command::Worker(args) => return args.run(&config, environment),
+        Command::Run(args) => return args.run(&config, &session.credentials, environment),
+        Command::Worker(args) => return args.run(&config, &session, environment),
         Command::Completions(args) => return args.run(&session),
         Command::ManPages(args) => return args.run(&session),
         Command::Keygen(args) => return args.run(&session),
@@ -118,7 +140,7 @@ fn run(
             Command::Reload(args) => interruptible(args.run(&session)).await,
             Command::Backup(args) => interruptible(args.run(&session)).await,
             // These clean up when they are interrupted.
-            Command::Gossip(args) => args.run(&config).await,
+            Command::Gossip(args) => args.run(&session).await,
             Command::Bench(args) => args.run(&config, environment, look).await,
             Command::Top(args) => args.run(&session).await,
             Command::Dev(args) => args.run(environment, look).await,

@@ -8,9 +8,9 @@ use tokio::sync::oneshot;
 use super::{
     Exit, Failure,
     gossiping::{GossipArgs, gossip_until},
-    worker::access,
+    session::Session,
 };
-use crate::{config::ClientConfig, queue::WorkerId};
+use crate::queue::WorkerId;
 
 /// Gossip as a worker until stdin ends. Prints nothing.
 #[derive(Debug, Args)]
@@ -23,7 +23,7 @@ pub(super) struct GossipVerbArgs {
 }
 
 impl GossipVerbArgs {
-    pub(super) async fn run(self, config: &ClientConfig) -> Result<Exit, Failure> {
+    pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let (end, ended) = oneshot::channel::<()>();
         // A separate thread: a read of stdin can't be cancelled, and must not keep the process alive.
         thread::spawn(move || {
@@ -31,8 +31,7 @@ impl GossipVerbArgs {
             drop(end);
         });
         let until = async { _ = ended.await };
-        let has_gossiped =
-            gossip_until(&self.gossip, &access(config)?, &self.worker, until).await?;
+        let has_gossiped = gossip_until(&self.gossip, &session.client, &self.worker, until).await?;
         Ok(if has_gossiped { Exit::OK } else { Exit::FAILED })
     }
 }

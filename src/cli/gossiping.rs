@@ -17,11 +17,11 @@ use clap::Args;
 
 use super::{Exit, Failure, server::keyring, worker::Teller};
 use crate::{
-    client::ClientError,
+    client::{Client, ClientError},
     node::{self, Gossip, Kind, MemberEnvironment, MemberOptions, OpenError},
     queue::{GOSSIP_STEP_MS, WorkerId},
-    wire::{Code, MemberKind, MemberState, PeersResponse},
-    worker::{Access, may_pass},
+    wire::{MemberKind, MemberState, PeersResponse},
+    worker::may_pass,
 };
 
 /// The pause between two attempts to ask a server how its cluster gossips.
@@ -45,7 +45,7 @@ pub(super) struct GossipArgs {
     #[arg(long)]
     no_gossip: bool,
     /// File with the gossip keys of the cluster; see `queue keygen`.
-    #[arg(long, value_name = "FILE", env = "QUEUE_GOSSIP_KEY_FILE")]
+    #[arg(long, value_name = "FILE", env = "QUEUE_GOSSIP_KEY_FILE", hide_env_values = true)]
     gossip_key_file: Option<PathBuf>,
     /// UDP port for gossip [default: a free port from 20000 to 31999].
     #[arg(long, value_name = "PORT", env = "QUEUE_GOSSIP_PORT", value_parser = gossip_port)]
@@ -107,7 +107,7 @@ impl Gossiping {
     /// leases decide. `is_watched` is told whether the voters would notice this worker's death at once.
     pub(super) fn start(
         args: &GossipArgs,
-        access: Access,
+        client: Client,
         worker: &WorkerId,
         session: watch::Receiver<u64>,
         labels: BTreeMap<String, String>,
@@ -118,7 +118,7 @@ impl Gossiping {
         let (found, gossip) = watch::channel(None);
         let name = worker.to_string();
         let task = tokio::spawn(async move {
-            match begin(&access, &name, session, labels, &place).await {
+            match begin(&client, &name, session, labels, &place).await {
                 Ok(gossip) => {
                     drop(found.send(Some(gossip.clone())));
                     let look = async {
@@ -127,7 +127,7 @@ impl Gossiping {
                             sleep(LOOK_EVERY).await;
                         }
                     };
-                    tokio::join!(look, renew_keys(&access, &gossip, &place));
+                    tokio::join!(look, renew_keys(&client, &gossip, &place));
                 }
                 Err(reason) => teller.tell(format!(
                     "this worker doesn't gossip: {}. If its machine dies, its jobs are retried only when their \
@@ -154,7 +154,7 @@ impl Gossiping {
 /// couldn't gossip: the servers don't, or the datagrams wouldn't be encrypted.
 pub(super) async fn gossip_until(
     args: &GossipArgs,
-    access: &Access,
+    client: &Client,
     worker: &WorkerId,
     end: impl Future<Output = ()>,
 ) -> Result<bool, Failure> {
@@ -163,12 +163,12 @@ pub(super) async fn gossip_until(
     let (_session, sessions) = watch::channel(0);
     let gossip = tokio::select! {
         () = &mut end => return Ok(true),
-        begun = begin(access, worker.as_str(), sessions, BTreeMap::new(), &place) => begun,
+        begun = begin(client, worker.as_str(), sessions, BTreeMap::new(), &place) => begun,
     };
     let Ok(gossip) = gossip else { return Ok(false) };
     tokio::select! {
         () = end => {}
-        never = renew_keys(access, &gossip, &place) => match never {},
+        never = renew_keys(client, &gossip, &place) => match never {},
     }
     gossip.leave().await;
     gossip.stop().await;
@@ -186,14 +186,14 @@ fn is_watched_by_voters(members: &[node::Member]) -> bool {
 }
 
 async fn begin(
-    access: &Access,
+    client: &Client,
     name: &str,
     session: watch::Receiver<u64>,
     labels: BTreeMap<String, String>,
     place: &Place,
 ) -> Result<Gossip, String> {
     let peers = loop {
-        match access.client().peers().await {
+        match client.peers().await {
             Ok(answer) if !answer.value.gossip => {
                 return Err("gossip is off on the servers".to_owned());
             }
@@ -202,17 +202,14 @@ async fn begin(
             Err(ClientError::Api(error)) if error.details.contains_key("queues") => {
                 return Err("its access token is for some queues only".to_owned());
             }
-            Err(error) if may_pass(&error) => {
-                access.note(&error);
-                sleep(PAUSE).await;
-            }
+            Err(error) if may_pass(&error) => sleep(PAUSE).await,
             Err(error) => return Err(error.to_string()),
         }
     };
     let mut place = place.clone();
     if place.keyring.is_none() {
         // Without keys, only gossip on this machine is possible.
-        place.keyring = keys_of_servers(access).await;
+        place.keyring = keys_of_servers(client).await;
     }
     let mut tries = 1;
     loop {
@@ -231,31 +228,24 @@ async fn begin(
 
 /// Asks for the keys of the gossip until a server answers. Servers give them only over TLS, and to tokens that may claim from all
 /// queues.
-async fn keys_of_servers(access: &Access) -> Option<Keyring> {
+async fn keys_of_servers(client: &Client) -> Option<Keyring> {
     loop {
-        match access.client().gossip_keys().await {
+        match client.gossip_keys().await {
             Ok(answer) => return Keyring::parse(&answer.value.keys.join("\n")).ok(),
             Err(error) if error.may_be_answered_yet() => sleep(PAUSE).await,
-            Err(error) => {
-                // The token's file may have another token by the next time.
-                if matches!(&error, ClientError::Api(refusal) if refusal.code == Code::Unauthorized)
-                {
-                    access.note(&error);
-                }
-                return None;
-            }
+            Err(_) => return None,
         }
     }
 }
 
 /// Follows the servers' keys. A worker with a key file keeps the keys of that file.
-async fn renew_keys(access: &Access, gossip: &Gossip, place: &Place) -> Infallible {
+async fn renew_keys(client: &Client, gossip: &Gossip, place: &Place) -> Infallible {
     if place.keyring.is_some() || gossip.keyring().is_none() {
         return pending().await;
     }
     loop {
         sleep(RENEW_EVERY).await;
-        if let Some(keyring) = keys_of_servers(access).await
+        if let Some(keyring) = keys_of_servers(client).await
             && gossip.keyring().as_ref() != Some(&keyring)
         {
             gossip.rekey(keyring);

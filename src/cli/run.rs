@@ -81,17 +81,19 @@ impl RunArgs {
     pub(super) fn run(
         self,
         config: &ClientConfig,
+        access: &Credentials,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
         let no_threads =
             |error: io::Error| Failure::new(Exit::FAILED, "threads", error.to_string());
-        runtime.map_err(no_threads)?.block_on(self.find_server_and_run(config, environment))
+        runtime.map_err(no_threads)?.block_on(self.find_server_and_run(config, access, environment))
     }
 
     async fn find_server_and_run(
         self,
         config: &ClientConfig,
+        access: &Credentials,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
         let mut signals = Signals::new()?;
@@ -102,17 +104,24 @@ impl RunArgs {
         let orphans = Orphans::new()
             .map_err(|error| Failure::new(Exit::FAILED, "signals", error.to_string()))?;
         tokio::spawn(orphans.collect());
-        let access = Credentials::of(config)?;
         let without_token = Credentials { access_token: None, ..access.clone() };
-        let probe = session::client(&config.addresses, PROBE, Duration::ZERO, &without_token)?;
-        if self.data_dir.is_none() && probe.health().await.is_ok() {
+        let probe =
+            |credentials| session::client(&config.addresses, PROBE, Duration::ZERO, credentials);
+        let (plain, pinned) = (probe(&without_token)?, probe(access)?);
+        // At an `https://` address, only the token's pin may vouch for the server.
+        let has_pin = access.access_token.as_ref().is_some_and(|token| token.pin().is_some());
+        if self.data_dir.is_none()
+            && (plain.health().await.is_ok() || (has_pin && pinned.health().await.is_ok()))
+        {
             let client = session::client(
                 &config.addresses,
                 config.timeout,
                 Options::DEFAULT_PATIENCE,
-                &access,
+                access,
             )?;
-            return self.run_as_job(&client, session::for_commands(config), &mut signals).await;
+            return self
+                .run_as_job(&client, session::for_commands(config, access), &mut signals)
+                .await;
         }
         if config.is_addressed && self.data_dir.is_none() {
             let addresses = config.addresses.join(", ");

@@ -3,23 +3,29 @@
 use std::{
     io::IsTerminal as _,
     path::{Path, PathBuf},
+    thread,
     time::Duration,
 };
+
+use tokio::{task::JoinSet, time::timeout};
 
 use super::{
     Exit, Failure,
     decoded::read_short,
     report::{Look, Report},
-    server::cluster_keys_in,
+    server::{cluster_keys_in, keyring},
 };
 use crate::{
-    client::{Answer, Client, ClientError, Options, Trust},
+    client::{Answer, Client, ClientError, Dialer, Options, Trust},
     config::{ClientConfig, Color, ConfigFile, Format, ProcessEnvironment},
     wire::AccessToken,
+    worker::Secrets,
 };
 
 /// The most bytes read from a token's file. A token has at most 256 characters.
 const TOKEN_FILE_BYTES_MAX: usize = 4096;
+/// How long a server may take to show that it belongs to the cluster of this machine's service.
+const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(3);
 /// The settings of the service that the package installs.
 const SERVICE_SETTINGS: &str = "/etc/quorate/config.toml";
 
@@ -34,6 +40,7 @@ pub(super) struct Session {
     pub(super) user: Option<String>,
     /// The access token that the user gave. Never the operator's, which follows from the cluster key.
     pub(super) own_token: Option<AccessToken>,
+    pub(super) credentials: Credentials,
 }
 
 impl Session {
@@ -50,9 +57,23 @@ impl Session {
         };
         let user = environment.variable("USER").or_else(|| environment.variable("LOGNAME"));
         let user = user.map(str::to_owned);
-        let is_given = config.access_token.is_some() || config.access_token_file.is_some();
-        let own_token = access.access_token.clone().filter(|_| is_given);
-        Ok(Self { client: of(&config.addresses)?, each, look, user, own_token })
+        let own_token = access.access_token.clone().filter(|_| access.key_file.is_none());
+        let client = of(&config.addresses)?;
+        Ok(Self { client, each, look, user, own_token, credentials: access })
+    }
+
+    /// The secrets that a started command can find through its environment.
+    pub(super) fn secrets(&self, environment: &ProcessEnvironment) -> Secrets {
+        let Credentials { access_token, key_file, .. } = &self.credentials;
+        let named = ["QUEUE_CLUSTER_KEY_FILE", "QUEUE_GOSSIP_KEY_FILE"]
+            .map(|name| environment.variable(name));
+        let files = named.into_iter().flatten().map(Path::new).chain(key_file.as_deref());
+        let keys = files.filter(|file| file.is_file()).filter_map(|file| keyring("key", file).ok());
+        let token = access_token.iter().map(|token| token.secret().to_owned());
+        Secrets::new(
+            keys.flat_map(|keys| keys.lines()).chain(token).collect(),
+            self.own_token.clone(),
+        )
     }
 
     /// Returns the first answer of a server that knows the leader; if none does, the first answer. A node
@@ -90,15 +111,74 @@ impl Session {
 pub(super) struct Credentials {
     pub(super) access_token: Option<AccessToken>,
     pub(super) trust: Trust,
+    /// The file with the cluster key, if the token is the operator's.
+    pub(super) key_file: Option<PathBuf>,
 }
 
 impl Credentials {
-    /// Reads the files that the configuration names.
+    /// Reads the files that the configuration names. Without a token, the cluster key gives the operator's token to whoever can
+    /// read it.
     pub(super) fn of(config: &ClientConfig) -> Result<Self, Failure> {
         let trust = config.ca_file.as_deref().map_or(Ok(Trust::default()), Trust::read);
         let trust = trust.map_err(|reason| Failure::usage(format!("ca_file: {reason}")))?;
-        Ok(Self { access_token: access_token(config)?, trust })
+        let (token, key_file) = match config {
+            ClientConfig { access_token: Some(token), .. } => (token.clone(), None),
+            ClientConfig { access_token_file: Some(file), .. } => {
+                (following(file, token_in)?, None)
+            }
+            ClientConfig { cluster_key_file: Some(file), .. } => {
+                (following(file, operator_token)?, Some(file.clone()))
+            }
+            _ => return Ok(Self::of_service(config).unwrap_or(Self { trust, ..Self::default() })),
+        };
+        Ok(Self { access_token: Some(token), trust, key_file })
     }
+
+    /// The operator's token of the service on this machine. Nobody asked for it, so it only goes to servers that its pin vouches
+    /// for, whatever `ca_file` says. Other addresses are called without it.
+    fn of_service(config: &ClientConfig) -> Option<Self> {
+        let settings = ConfigFile::read(Path::new(SERVICE_SETTINGS)).ok()?;
+        let key_file = PathBuf::from(settings.values.get("cluster_key_file")?);
+        let token = following(&key_file, operator_token).ok()?;
+        (!config.is_addressed || leads_to_cluster(&config.addresses, &token)).then_some(Self {
+            access_token: Some(token),
+            trust: Trust::Token,
+            key_file: Some(key_file),
+        })
+    }
+}
+
+/// Whether one of the addresses leads to a server of this token's cluster. Only begins TLS, and sends no token.
+fn leads_to_cluster(addresses: &[String], token: &AccessToken) -> bool {
+    let options = Options {
+        addresses: addresses.iter().filter_map(|address| address.parse().ok()).collect(),
+        timeout: HANDSHAKE_PATIENCE,
+        patience: Duration::ZERO,
+        access_token: Some(token.clone()),
+    };
+    let any = async {
+        let dialer = Dialer::new(&options, &Trust::Token);
+        let dial = |address| {
+            let dialer = dialer.clone();
+            async move { dialer.dial(&address).await.is_ok() }
+        };
+        let mut dials: JoinSet<bool> = options.addresses.iter().cloned().map(dial).collect();
+        while let Some(dialled) = dials.join_next().await {
+            if matches!(dialled, Ok(true)) {
+                return true;
+            }
+        }
+        false
+    };
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+        let found = runtime.block_on(async { timeout(HANDSHAKE_PATIENCE, any).await });
+        // The look-up of a name may still run.
+        runtime.shutdown_background();
+        found.ok()
+    };
+    // A thread of its own, because the caller may be in a runtime.
+    thread::scope(|scope| matches!(scope.spawn(run).join(), Ok(Some(true))))
 }
 
 /// Creates a client for these base URLs.
@@ -112,28 +192,32 @@ pub(super) fn client(
         url.parse().map_err(|fault| Failure::usage(format!("addr: `{url}` is not a URL: {fault}")))
     };
     let addresses = addresses.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-    let Credentials { access_token, trust } = credentials.clone();
+    let Credentials { access_token, trust, .. } = credentials.clone();
     Ok(Client::trusting(Options { addresses, timeout, patience, access_token }, trust))
 }
 
-/// Reads the configured access token. Without one, the cluster key gives the operator's token to whoever can read it.
-fn access_token(config: &ClientConfig) -> Result<Option<AccessToken>, Failure> {
-    if config.access_token.is_some() {
-        return Ok(config.access_token.clone());
-    }
-    let Some(file) = &config.access_token_file else {
-        return match &config.cluster_key_file {
-            Some(file) => operator_token(file).map(Some),
-            None => Ok(key_of_service(config).and_then(|file| operator_token(&file).ok())),
-        };
-    };
+/// Reads a token from a file. Clients read the file again when the token is refused, unless it is a pipe.
+fn following(
+    file: &Path,
+    read: fn(&Path) -> Result<AccessToken, Failure>,
+) -> Result<AccessToken, Failure> {
+    let (token, file) = (read(file)?, file.to_owned());
+    Ok(if file.is_file() { token.with_source(move || read(&file).ok()) } else { token })
+}
+
+fn token_in(file: &Path) -> Result<AccessToken, Failure> {
     let text = std::fs::File::open(file).and_then(|file| read_short(file, TOKEN_FILE_BYTES_MAX));
     let text = text.map_err(|error| error.to_string());
     let token =
         text.and_then(|text| AccessToken::parse(text.trim()).map_err(|fault| fault.to_string()));
-    let failed =
-        |reason| Failure::usage(format!("access_token_file: {}: {reason}", file.display()));
-    token.map(Some).map_err(failed)
+    token.map_err(|reason| {
+        let name = file.display().to_string();
+        Failure::usage(if AccessToken::may_be(&name) && !file.exists() {
+            "access_token_file: names no file, and looks like a token: put a token itself into QUEUE_ACCESS_TOKEN".to_owned()
+        } else {
+            format!("access_token_file: {name}: {reason}")
+        })
+    })
 }
 
 /// Returns the operator's token of the first cluster key in a file.
@@ -143,15 +227,11 @@ pub(super) fn operator_token(key: &Path) -> Result<AccessToken, Failure> {
     Ok(AccessToken::parse(token).expect("the derived token is valid"))
 }
 
-/// The cluster key of the service on this machine, if the default address is used.
-fn key_of_service(config: &ClientConfig) -> Option<PathBuf> {
-    let settings =
-        ConfigFile::read(Path::new(SERVICE_SETTINGS)).ok().filter(|_| !config.is_addressed);
-    settings?.values.get("cluster_key_file").map(PathBuf::from)
-}
-
 /// Returns the environment variables that let a started command call the same servers.
-pub(super) fn for_commands(config: &ClientConfig) -> Vec<(&'static str, String)> {
+pub(super) fn for_commands(
+    config: &ClientConfig,
+    credentials: &Credentials,
+) -> Vec<(&'static str, String)> {
     let absolute = |file: &Path| {
         std::path::absolute(file).unwrap_or_else(|_| file.into()).display().to_string()
     };
@@ -161,10 +241,17 @@ pub(super) fn for_commands(config: &ClientConfig) -> Vec<(&'static str, String)>
         "system" => ("QUEUE_CA_FILE", file.to_owned()),
         file => ("QUEUE_CA_FILE", absolute(Path::new(file))),
     });
-    let key_file = config.cluster_key_file.clone().or_else(|| key_of_service(config));
-    let key_file = key_file.map(|file| ("QUEUE_CLUSTER_KEY_FILE", file.display().to_string()));
+    // The service's key needs the pin, so a command doesn't get `ca_file` with it.
+    let is_of_service = credentials.key_file.is_some() && config.cluster_key_file.is_none();
+    let ca_file =
+        if is_of_service { ca_file.map(|(name, _)| (name, String::new())) } else { ca_file };
+    let key_file = config.cluster_key_file.as_deref().or(credentials.key_file.as_deref());
+    let key_file = key_file.map(|file| ("QUEUE_CLUSTER_KEY_FILE", absolute(file)));
+    // A token in this variable would come before the file that a flag has named.
+    let is_overridden = token_file.is_some() && config.access_token.is_none();
+    let no_token = is_overridden.then(|| ("QUEUE_ACCESS_TOKEN", String::new()));
     let address = ("QUEUE_ADDR", config.addresses.join(","));
-    [address].into_iter().chain(token_file).chain(ca_file).chain(key_file).collect()
+    [address].into_iter().chain(token_file).chain(ca_file).chain(key_file).chain(no_token).collect()
 }
 
 pub(super) fn cannot_print(error: &std::io::Error) -> Failure {

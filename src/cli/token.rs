@@ -52,7 +52,7 @@ enum Verb {
 #[derive(Debug, Args)]
 struct NameArg {
     /// Name of the token.
-    #[arg(value_name = "NAME", value_parser = TokenName::parse)]
+    #[arg(value_name = "NAME", value_parser = name)]
     name: TokenName,
 }
 
@@ -180,6 +180,14 @@ async fn repinned(session: &Session) -> Result<Report, Failure> {
         plain: vec![repinned.as_str().to_owned()],
         table: Table::of_pairs([("secret", Cell::from(repinned.as_str())), ("next", next.into())]),
     })
+}
+
+/// Parses the name of a token. A token itself is refused, because the audit and the servers' logs show names.
+fn name(text: &str) -> Result<TokenName, String> {
+    if config::secrets::is_token(text) {
+        return Err("is a token, not its name: `queue token list` shows the names".to_owned());
+    }
+    TokenName::parse(text).map_err(|fault| fault.to_string())
 }
 
 fn listed(answer: &Answer<TokensResponse>) -> Report {

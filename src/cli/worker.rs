@@ -23,15 +23,15 @@ use super::{
     gossiping::{GossipArgs, Gossiping},
     input, needs,
     report::{complain, for_people},
-    session::{self, Credentials},
+    session::{self, Session},
     signals::Signals,
 };
 use crate::{
-    client::{Client, Lost, Options},
+    client::{Client, Lost},
     config::{self, ClientConfig, ProcessEnvironment},
     queue::{QueueName, WorkType, WorkerId},
     wire::{Has, Worker},
-    worker::{Access, Agent, AgentError, AgentOptions, Happening, Observer, Order, Orphans, find},
+    worker::{Agent, AgentError, AgentOptions, Happening, Observer, Order, Orphans, find},
 };
 
 /// How many messages may wait to be written to stderr. Further messages are lost.
@@ -58,8 +58,8 @@ lease lost, the command and its child processes are stopped. If this machine can
 another worker gets it, and the attempt isn't counted.
 
 After SIGTERM or Ctrl-C, the worker takes no new jobs and finishes the running ones; a second
-signal gives them back. Exit codes: 0 after a signal, 4 if a newer worker took over the name, 127
-if the command doesn't exist, 126 if it can't be executed.";
+signal gives them back. Exit codes: 0 after a signal, 4 if a newer worker took over the name, 6
+if its access token is refused, 127 if the command doesn't exist, 126 if it can't be executed.";
 
 /// Run a command for each job, until stopped.
 #[derive(Debug, Args)]
@@ -111,6 +111,7 @@ impl WorkerArgs {
     pub(super) fn run(
         self,
         config: &ClientConfig,
+        session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
         let no_threads =
@@ -118,7 +119,7 @@ impl WorkerArgs {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
         let runtime = runtime.map_err(no_threads)?;
-        let ended = runtime.block_on(self.work(config, environment));
+        let ended = runtime.block_on(self.work(config, session, environment));
         // A child process may keep a stream open; reading it must not keep this process alive.
         runtime.shutdown_background();
         ended
@@ -127,6 +128,7 @@ impl WorkerArgs {
     async fn work(
         self,
         config: &ClientConfig,
+        session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<Exit, Failure> {
         let mut signals = Signals::new()?;
@@ -136,11 +138,11 @@ impl WorkerArgs {
         let orphans = Orphans::new()
             .map_err(|error| Failure::new(Exit::FAILED, "signals", error.to_string()))?;
         tokio::spawn(orphans.collect());
-        let access = access(config)?;
+        let client = session.client.clone();
         let (gossip, is_named) = (self.gossip.clone(), self.worker.is_some());
-        let mut options = self.options(config, environment)?;
+        let mut options = self.options(config, session, environment)?;
         let (teller, is_told) = Teller::start();
-        if is_named && let Some(earlier) = predecessor(&access.client(), &options.worker).await {
+        if is_named && let Some(earlier) = predecessor(&client, &options.worker).await {
             // This worker is the newer one, even if the clocks of two machines disagree.
             options.session = options.session.max(earlier.session.unwrap_or(0).saturating_add(1));
             teller.tell(take_over(&earlier));
@@ -148,10 +150,10 @@ impl WorkerArgs {
         let (worker, session) = (options.worker.clone(), options.session);
         let (labels, addresses) = (options.labels.clone(), config.addresses.join(","));
         let (watching, is_watched) = watch::channel(false);
-        let agent = Agent::new(access.clone(), options, Arc::new(teller.clone()), is_watched);
+        let agent = Agent::new(client.clone(), options, Arc::new(teller.clone()), is_watched);
         let sessions = agent.session();
         let gossiping =
-            Gossiping::start(&gossip, access, &worker, sessions, labels, watching, teller.clone())?;
+            Gossiping::start(&gossip, client, &worker, sessions, labels, watching, teller.clone())?;
         teller.tell(format!("worker {worker} (session {session}) of {addresses}\n"));
         let (order, orders) = mpsc::channel(2);
         let mut is_draining = false;
@@ -184,6 +186,10 @@ impl WorkerArgs {
             Err(AgentError::Superseded(error)) => Err(Failure::from(error).map_message(|error| {
                 format!("another worker has taken over as {worker}: {error}")
             })),
+            Err(AgentError::Refused(error)) if error.is_unauthorized() => Err(Failure::from(error)
+                .map_message(|error| {
+                    format!("{error}. This worker ends: start it again with a valid access token")
+                })),
             Err(AgentError::Refused(error)) => Err(error.into()),
             Err(AgentError::Hindered(why)) => {
                 let message = format!("this machine cannot run the command: {why}");
@@ -195,6 +201,7 @@ impl WorkerArgs {
     fn options(
         self,
         config: &ClientConfig,
+        session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<AgentOptions, Failure> {
         let mut command = self.command.into_iter();
@@ -202,10 +209,10 @@ impl WorkerArgs {
             command.next().ok_or_else(|| Failure::usage("name a command to run after `--`"))?;
         let name = || generated_name(environment.host_name.as_deref(), std::process::id());
         // Larger with every start of a worker, unless the machine's clock was set back.
-        let session = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let number = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         Ok(AgentOptions {
             worker: self.worker.unwrap_or_else(name),
-            session: u64::try_from(session).unwrap_or(u64::MAX),
+            session: u64::try_from(number).unwrap_or(u64::MAX),
             queues: [self.queues, self.named_queues].concat(),
             work_types: self.work_types,
             lease_ms: self.lease.map(input::milliseconds),
@@ -214,22 +221,12 @@ impl WorkerArgs {
             capacity: needs::capacity(self.capacity),
             rank: self.rank,
             drain: self.drain,
-            servers: session::for_commands(config),
+            servers: session::for_commands(config, &session.credentials),
+            secrets: session.secrets(environment),
             program,
             arguments: command.collect(),
         })
     }
-}
-
-/// Creates a client for the configured servers. If they reject its token, it reads the token's file again.
-pub(super) fn access(config: &ClientConfig) -> Result<Access, Failure> {
-    let client = |config: &ClientConfig| {
-        let credentials = Credentials::of(config)?;
-        session::client(&config.addresses, config.timeout, Options::DEFAULT_PATIENCE, &credentials)
-    };
-    let first = client(config)?;
-    let config = config.clone();
-    Ok(Access::new(first, move || client(&config).ok()))
 }
 
 /// Returns a unique name: containers may share the names of their hosts and their process ids.

@@ -67,8 +67,9 @@ impl ClientConfig {
         let timeout = take(raw, &mut faults, "timeout", timeout);
         let access_token_file = take(raw, &mut faults, "access_token_file", parse::text);
         let ca_file = take(raw, &mut faults, "ca_file", parse::text);
-        let access_token = match environment.variable("QUEUE_ACCESS_TOKEN").map(AccessToken::parse)
-        {
+        // A secret that was made from a file ends with a line break.
+        let given = environment.variable("QUEUE_ACCESS_TOKEN").map(str::trim);
+        let access_token = match given.filter(|text| !text.is_empty()).map(AccessToken::parse) {
             Some(Ok(token)) => Some(token),
             Some(Err(fault)) => {
                 let (key, reason) = ("QUEUE_ACCESS_TOKEN".into(), fault.to_string());
@@ -102,7 +103,7 @@ impl ClientConfig {
 fn cluster_key_file(raw: &Raw, environment: &ProcessEnvironment) -> Option<PathBuf> {
     let variable = environment.variable("QUEUE_CLUSTER_KEY_FILE");
     let file = variable.or_else(|| raw.file.values.get("cluster_key_file").map(String::as_str));
-    file.filter(|file| !file.trim().is_empty()).map(PathBuf::from)
+    file.map(str::trim).filter(|file| !file.is_empty()).map(PathBuf::from)
 }
 
 fn take<T>(
@@ -150,12 +151,13 @@ mod tests {
     /// api 4.addr.list
     #[test]
     fn addresses_are_a_list_and_a_bare_host_is_http() {
-        let config = resolve(&[("addr", "n1:1, http://n2:2/".into())], &[]).unwrap();
-        assert_eq!(config.addresses, ["http://n1:1", "http://n2:2"]);
+        let config =
+            resolve(&[("addr", "n1:1, http://n2:2/, https://proxy/queue/".into())], &[]).unwrap();
+        assert_eq!(config.addresses, ["http://n1:1", "http://n2:2", "https://proxy/queue"]);
         for (given, complaint) in [
             ("", "must name at least one server"),
-            ("https://a:1/work", "has a path"),
-            ("http://a:1/work", "has a path"),
+            ("https://a:1/queue?x", "has an invalid path"),
+            ("a:1/queue", "is not `host:port`"),
             ("ftp://a", "is not `http"),
             ("n1", "is not `host:port`"),
             ("http://a b:1", "is not `host:port`"),

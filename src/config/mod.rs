@@ -18,6 +18,7 @@ mod near;
 mod parse;
 mod process_environment;
 mod raw;
+pub mod secrets;
 mod server;
 mod settings;
 mod text;

@@ -141,3 +141,23 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
         name.trim().eq_ignore_ascii_case("gzip") && !is_zero
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_browser_shows_that_it_used_https() {
+        let asks = |host| {
+            Request::get("/")
+                .header(HOST, host)
+                .header("sec-fetch-mode", "navigate")
+                .body(())
+                .unwrap()
+        };
+        assert!(is_through_proxy(&asks("queue.example.org")));
+        for own in ["localhost:8770", "127.0.0.1", "[::1]:1", "queue.localhost"] {
+            assert!(!is_through_proxy(&asks(own)), "{own}");
+        }
+    }
+}

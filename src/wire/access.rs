@@ -1,13 +1,19 @@
 //! Access tokens of clients.
 
-use std::fmt;
+use std::{fmt, panic::RefUnwindSafe, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 /// A secret that clients send with each request: `Authorization: Bearer …`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(try_from = "String")]
-pub struct AccessToken(String);
+pub struct AccessToken {
+    text: String,
+    source: Option<Arc<Source>>,
+}
+
+/// Reads a token again from the place that it came from.
+type Source = dyn Fn() -> Option<AccessToken> + Send + Sync + RefUnwindSafe;
 
 /// The error for a text that isn't an access token. Its message says what a token needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -28,13 +34,53 @@ impl AccessToken {
     pub fn parse(text: &str) -> Result<Self, InvalidAccessToken> {
         let is_sound =
             (16..=256).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
-        is_sound.then(|| Self(text.to_owned())).ok_or(InvalidAccessToken)
+        is_sound.then(|| Self::of(text.to_owned())).ok_or(InvalidAccessToken)
+    }
+
+    const fn of(text: String) -> Self {
+        Self { text, source: None }
+    }
+
+    /// The same token, which `source` can replace, for example by reading its file again. A client calls `source` when a call is
+    /// refused or broken off, and repeats the call if that brings another token. `source` must return quickly.
+    #[must_use]
+    pub fn with_source(
+        self,
+        source: impl Fn() -> Option<Self> + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
+        Self { source: Some(Arc::new(source)), ..self }
+    }
+
+    /// The token that the source has now, with the same source. `None` if there is no source, or it has no token.
+    pub fn read_again(&self) -> Option<Self> {
+        let token = self.source.as_ref()?()?;
+        Some(Self { source: self.source.clone(), ..token })
+    }
+
+    /// Whether a source can replace this token.
+    pub const fn has_source(&self) -> bool {
+        self.source.is_some()
+    }
+
+    /// Whether a text that was given as a file's name may be a token instead, so that no message may show it.
+    pub fn may_be(name: &str) -> bool {
+        let is_path = name.starts_with(['/', '.', '~'])
+            || (name.contains('.') && (name.len() < 64 || name.contains('/')));
+        Self::parse(name.trim()).is_ok() && !is_path
+    }
+
+    /// The part of the token that must stay secret: without the beginning that all tokens of its cluster have.
+    pub fn secret(&self) -> &str {
+        match self.pin() {
+            Some(pin) => &self.text[PINNED.len() + pin.len() + 1..],
+            None => self.text.strip_prefix(OF_CLUSTER).unwrap_or(&self.text),
+        }
     }
 
     /// The pin in a token of a closed cluster, `q1_PIN_SECRET`: the SHA-256 of the certificate of the cluster's CA, in 52
     /// characters of base32. Such a token is only sent over TLS, and only to servers of that cluster.
     pub fn pin(&self) -> Option<&str> {
-        let (pin, secret) = self.0.strip_prefix(PINNED)?.split_once('_')?;
+        let (pin, secret) = self.text.strip_prefix(PINNED)?.split_once('_')?;
         let is_base32 = |byte: u8| matches!(byte, b'a'..=b'z' | b'2'..=b'7');
         (pin.len() == 52 && pin.bytes().all(is_base32) && !secret.is_empty()).then_some(pin)
     }
@@ -44,14 +90,14 @@ impl AccessToken {
         let mut random = [0; 24];
         getrandom::fill(&mut random).expect("every supported system has random bytes");
         let digits = random.iter().map(|byte| format!("{byte:02x}"));
-        Self(digits.fold(OF_CLUSTER.to_owned(), |text, digits| text + &digits))
+        Self::of(digits.fold(OF_CLUSTER.to_owned(), |text, digits| text + &digits))
     }
 
     /// The same token of a cluster with the pin of the cluster's CA, for clients that use TLS. It replaces an earlier pin.
     #[must_use]
     pub fn with_pin(&self, pin: &str) -> Self {
-        match self.clone().without_pin().0.strip_prefix(OF_CLUSTER) {
-            Some(random) => Self(format!("{PINNED}{pin}_{random}")),
+        match self.clone().without_pin().text.strip_prefix(OF_CLUSTER) {
+            Some(random) => Self::of(format!("{PINNED}{pin}_{random}")),
             None => self.clone(),
         }
     }
@@ -60,29 +106,32 @@ impl AccessToken {
     /// changes with the cluster key.
     pub fn of_cluster(credentials: &str) -> Option<Self> {
         let (scheme, given) = credentials.split_at_checked(SCHEME.len())?;
-        let given = Self(given.to_owned()).without_pin();
-        let is_of_cluster = scheme.eq_ignore_ascii_case(SCHEME) && given.0.starts_with(OF_CLUSTER);
+        let given = Self::of(given.to_owned()).without_pin();
+        let is_of_cluster =
+            scheme.eq_ignore_ascii_case(SCHEME) && given.text.starts_with(OF_CLUSTER);
         is_of_cluster.then_some(given)
     }
 
     fn without_pin(self) -> Self {
-        let Some(pin) = self.pin() else { return self };
-        Self(format!("{OF_CLUSTER}{}", &self.0[PINNED.len() + pin.len() + 1..]))
+        if self.pin().is_none() {
+            return self;
+        }
+        Self::of(format!("{OF_CLUSTER}{}", self.secret()))
     }
 
     /// Whether a cluster can keep this token: nobody can guess its secret.
     pub(super) fn is_long_secret(&self) -> bool {
-        self.0.strip_prefix(OF_CLUSTER).is_some_and(|random| random.len() >= 32)
+        self.text.strip_prefix(OF_CLUSTER).is_some_and(|random| random.len() >= 32)
     }
 
     /// The token as text.
     pub fn as_str(&self) -> &str {
-        &self.0
+        &self.text
     }
 
     /// The value of the header `Authorization`.
     pub fn credentials(&self) -> String {
-        format!("{SCHEME}{}", self.0)
+        format!("{SCHEME}{}", self.text)
     }
 
     /// Whether the header `Authorization` has this token. Takes the same time for all tokens of the same length.
@@ -90,10 +139,24 @@ impl AccessToken {
         let Some((scheme, given)) = credentials.split_at_checked(SCHEME.len()) else {
             return false;
         };
-        let pairs = self.0.bytes().zip(given.bytes());
+        let pairs = self.text.bytes().zip(given.bytes());
         let differences =
             pairs.fold(0, |differences, (ours, theirs)| differences | (ours ^ theirs));
-        scheme.eq_ignore_ascii_case(SCHEME) && given.len() == self.0.len() && differences == 0
+        scheme.eq_ignore_ascii_case(SCHEME) && given.len() == self.text.len() && differences == 0
+    }
+}
+
+impl PartialEq for AccessToken {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
+}
+
+impl Eq for AccessToken {}
+
+impl Serialize for AccessToken {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.text)
     }
 }
 
@@ -164,6 +227,20 @@ mod tests {
         assert_eq!(AccessToken::of_cluster(&token.credentials()), Some(token));
         for other in ["", "Bearer", "Bearer 0123456789abcdef", "Basic cTBfYTpi"] {
             assert_eq!(AccessToken::of_cluster(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn a_token_in_place_of_a_files_name_is_told_from_a_path() {
+        let pinned = AccessToken::generate().with_pin(&"a".repeat(52));
+        let signed = ["a".repeat(30), "b".repeat(30), "c".repeat(30)].join(".");
+        for token in [pinned.as_str(), "h9Vd3Kf6Yp0LrNe5\n", "h9Vd3Kf6/p0LrNe5+A==", &signed] {
+            assert!(AccessToken::may_be(token), "{token}");
+        }
+        for path in
+            ["token", "/run/secrets/queue-token", "the-mailers.token", "./the-mailers-token"]
+        {
+            assert!(!AccessToken::may_be(path), "{path}");
         }
     }
 

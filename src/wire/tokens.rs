@@ -33,7 +33,7 @@ pub struct CreateTokenRequest {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = QUEUES_MAX), extend("examples" = [["mail*"]]))]
     pub queues: Vec<QueuePattern>,
-    /// The most requests each second at each server. Heartbeats and the ends of jobs are never refused. Default: no limit.
+    /// The most requests each second at each server. Heartbeats and the ends of jobs without `then` are never refused. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub requests_per_second: Option<u32>,

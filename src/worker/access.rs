@@ -1,61 +1,79 @@
-//! The client of an agent. It can be replaced while the agent works, because the servers may require a new access
-//! token.
+//! How long an agent goes on while the servers refuse it.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::{
-    client::{Client, ClientError},
-    wire::Code,
+    client::ClientError,
+    wire::{AccessToken, Code},
 };
 
-type Renew = dyn Fn() -> Option<Client> + Send + Sync;
+/// How long an agent that servers accepted before keeps asking after a refusal. Somebody may be distributing new access
+/// tokens.
+const PATIENCE: Duration = Duration::from_mins(2);
+/// How long an agent without jobs waits for a new token in its file, after the cluster has ended the old token.
+const IDLE_PATIENCE: Duration = Duration::from_secs(10);
+/// A refused agent asks every few seconds. After this time without a refusal, it counts as accepted again: a call that waits
+/// shows its success only much later.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(8);
 
-/// An agent's access to its servers. Clones share the client.
-#[derive(Clone)]
-pub struct Access {
-    client: Arc<Mutex<Client>>,
-    renew: Arc<Renew>,
+/// The first and the last of an unbroken series of refusals.
+#[derive(Debug, Default)]
+pub(super) struct Refusals(Option<(Instant, Instant)>);
+
+impl Refusals {
+    /// Notes a refusal. Returns whether refusals have lasted for `patience`.
+    pub(super) fn have_lasted(&mut self, patience: Duration, now: Instant) -> bool {
+        let series = self.0.filter(|(_, last)| now < *last + FORGOTTEN_AFTER);
+        let first = series.map_or(now, |(first, _)| first);
+        self.0 = Some((first, now));
+        first + patience <= now
+    }
 }
 
-impl Access {
-    /// Uses `client` until it is refused and `renew` returns another client.
-    pub fn new(client: Client, renew: impl Fn() -> Option<Client> + Send + Sync + 'static) -> Self {
-        Self { client: Arc::new(Mutex::new(client)), renew: Arc::new(renew) }
+/// How long an agent with this token and this many jobs keeps asking after this refusal.
+pub(super) fn patience(error: &ClientError, token: Option<&AccessToken>, jobs: usize) -> Duration {
+    match token.filter(|token| has_ended(error, token)) {
+        Some(token) if !token.has_source() => Duration::ZERO,
+        Some(_) if jobs == 0 => IDLE_PATIENCE,
+        _ => PATIENCE,
     }
+}
 
-    /// The current client.
-    pub fn client(&self) -> Client {
-        self.client.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Notes a failed call. After a refusal, the next call may use another client with a new access token. Then returns
-    /// `true`.
-    pub fn note(&self, error: &ClientError) -> bool {
-        let renewed = is_denied(error).then(|| (self.renew)()).flatten();
-        let Some(client) = renewed else { return false };
-        *self.client.lock().unwrap_or_else(PoisonError::into_inner) = client;
-        true
-    }
+/// Whether a refusal means that this token is revoked or has expired. A token of an access file may be accepted again.
+pub(super) fn has_ended(error: &ClientError, token: &AccessToken) -> bool {
+    error.is_unauthorized() && AccessToken::of_cluster(&token.credentials()).is_some()
 }
 
 /// Whether a refused call may succeed later, after a change of the access tokens or of the program that answers in
 /// the servers' place while they restart.
 pub fn may_pass(error: &ClientError) -> bool {
-    error.may_be_answered_yet()
-        || is_denied(error)
-        || matches!(error, ClientError::BadAnswer { .. })
+    let is_denied = matches!(error, ClientError::Api(error) if matches!(error.code, Code::Unauthorized | Code::Forbidden));
+    error.may_be_answered_yet() || is_denied || matches!(error, ClientError::BadAnswer { .. })
 }
 
-fn is_denied(error: &ClientError) -> bool {
-    let ClientError::Api(error) = error else { return false };
-    matches!(error.code, Code::Unauthorized | Code::Forbidden)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::ApiError;
 
-impl fmt::Debug for Access {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Access").finish_non_exhaustive()
+    #[test]
+    fn only_an_unbroken_series_of_refusals_counts() {
+        let (mut refusals, start) = (Refusals::default(), Instant::now());
+        let lasted = [0, 3, 6, 60, 63, 66, 69, 72]
+            .map(|second| refusals.have_lasted(IDLE_PATIENCE, start + Duration::from_secs(second)));
+        assert_eq!(lasted, [false, false, false, false, false, false, false, true]);
+    }
+
+    #[test]
+    fn an_agent_waits_only_for_a_token_that_can_come() {
+        let unknown = ClientError::Api(Box::new(ApiError::new(Code::Unauthorized, "No.")));
+        let (fixed, of_access_file) =
+            (AccessToken::generate(), AccessToken::parse("0123456789abcdef").unwrap());
+        let in_file = fixed.clone().with_source(|| None);
+        let seconds = [(&fixed, 1), (&in_file, 0), (&in_file, 1), (&of_access_file, 0)]
+            .map(|(token, jobs)| patience(&unknown, Some(token), jobs).as_secs());
+        assert_eq!(seconds, [0, 10, 120, 120]);
     }
 }

@@ -15,14 +15,15 @@ use tokio::{
 };
 
 use super::{
-    access::{Access, may_pass},
+    access::{self, Refusals, may_pass},
     attempt::{Attempt, SHUTDOWN_GRACE, Verdict},
     hindrance::{Hindrance, Record},
     output::Outlets,
+    secrets::Secrets,
     setbacks::Setbacks,
 };
 use crate::{
-    client::{Answer, ClientError, HeartbeatStatus, Leases, Lost, fresh_request_id},
+    client::{Answer, Client, ClientError, HeartbeatStatus, Leases, Lost, fresh_request_id},
     queue::{QueueName, WorkType, WorkerId},
     wire::{Capacity, ClaimBatchResponse, ClaimRequest, Code, GrantedWork, ReleaseRequest, Work},
 };
@@ -40,9 +41,6 @@ const LONG_LEASE: Duration = Duration::from_mins(2);
 /// An agent that is refused this soon after its start, and was never granted a job, ends at once: something is wrong
 /// with the way it was started.
 const AT_ONCE: Duration = Duration::from_secs(1);
-/// How long an agent that servers accepted before keeps asking after a refusal. Somebody may be distributing new access
-/// tokens.
-const REFUSED_PATIENCE: Duration = Duration::from_mins(2);
 /// The pause between two claims while servers refuse the agent.
 const REFUSED_PAUSE: Duration = Duration::from_secs(3);
 /// How much longer a draining agent waits for servers to accept its results than for its running commands.
@@ -73,6 +71,8 @@ pub struct AgentOptions {
     pub drain: Duration,
     /// Environment variables that tell the commands how to reach the servers.
     pub servers: Vec<(&'static str, String)>,
+    /// The secrets to mask in the output of commands.
+    pub secrets: Secrets,
     /// The program to run for each job.
     pub program: OsString,
     /// The arguments of the program.
@@ -202,7 +202,7 @@ type Claimed = Result<Answer<ClaimBatchResponse>, ClientError>;
 
 /// Claims jobs and runs a command for each. See the description of `src/worker`.
 pub struct Agent {
-    access: Access,
+    client: Client,
     options: Arc<AgentOptions>,
     observer: Arc<dyn Observer>,
     outlets: Outlets,
@@ -226,9 +226,9 @@ pub struct Agent {
     stop_by: watch::Sender<Option<Instant>>,
     /// The time by which servers must have accepted the results of all jobs; `None` until the agent drains.
     settle_by: watch::Sender<Option<Instant>>,
-    /// The time from which the agent counts as accepted by the servers, and the time since which they refuse it.
+    /// The time from which the agent counts as accepted by the servers, and their refusals since then.
     welcome_at: Instant,
-    refused_since: Option<Instant>,
+    refusals: Refusals,
     /// Whether a server told the agent to claim nothing.
     is_drained: bool,
     /// The session for claiming the next job when a job ends; `None` while the agent claims by itself, or claims
@@ -246,15 +246,15 @@ impl Agent {
     /// Creates an agent without starting it. `is_watched` says whether the agent's death would be noticed at once. If
     /// so, it asks for long leases, unless `options` set their length.
     pub fn new(
-        access: Access,
+        client: Client,
         options: AgentOptions,
         observer: Arc<dyn Observer>,
         is_watched: watch::Receiver<bool>,
     ) -> Self {
         let now = Instant::now();
-        let leases = Leases::new(&access.client(), options.worker.clone());
+        let leases = Leases::new(&client, options.worker.clone());
         Self {
-            access,
+            client,
             session: watch::Sender::new(options.session),
             options: Arc::new(options),
             observer,
@@ -272,7 +272,7 @@ impl Agent {
             stop_by: watch::Sender::new(None),
             settle_by: watch::Sender::new(None),
             welcome_at: now + AT_ONCE,
-            refused_since: None,
+            refusals: Refusals::default(),
             is_drained: false,
             next_session: watch::Sender::default(),
         }
@@ -308,7 +308,12 @@ impl Agent {
                     }
                 }
                 Some(_) = self.giving_back.join_next() => {}
-                Ok(()) = self.heartbeats.changed() => self.on_heartbeat(),
+                Ok(()) = self.heartbeats.changed() => {
+                    if let Err(error) = self.on_heartbeat() && ended_by.is_none() {
+                        ended_by = Some(error);
+                        self.end_now();
+                    }
+                }
                 claimed = result(self.claiming.as_mut().map(|(_, claiming)| claiming)) => {
                     self.claiming = None;
                     if let Err(error) = self.on_claimed(claimed) {
@@ -338,8 +343,7 @@ impl Agent {
         }
         if self.may_claim() && self.claim_at <= now {
             let claim = self.claim();
-            let (client, asked, leases) =
-                (self.access.client(), claim.clone(), self.leases.clone());
+            let (client, asked, leases) = (self.client.clone(), claim.clone(), self.leases.clone());
             let claimed = tokio::spawn(async move {
                 leases.expect_jobs().await;
                 client.claim_batch(asked).await
@@ -401,7 +405,7 @@ impl Agent {
     fn on_claimed(&mut self, claimed: Claimed) -> Result<(), AgentError> {
         match claimed {
             Ok(answer) => {
-                self.refused_since = None;
+                self.refusals = Refusals::default();
                 for work in answer.value.items {
                     if let Work::Granted(work) = work {
                         self.begin(Arc::new(*work));
@@ -426,12 +430,8 @@ impl Agent {
                 Ok(())
             }
             Err(error) if self.welcome_at < Instant::now() && may_pass(&error) => {
-                let now = Instant::now();
-                if *self.refused_since.get_or_insert(now) + REFUSED_PATIENCE < now {
-                    return Err(AgentError::Refused(error));
-                }
-                self.access.note(&error);
-                self.claim_at = now + REFUSED_PAUSE;
+                self.on_refusal(&error)?;
+                self.claim_at = Instant::now() + REFUSED_PAUSE;
                 self.observer.observe(&Happening::Unanswered { error });
                 Ok(())
             }
@@ -444,7 +444,7 @@ impl Agent {
         self.welcome_at = self.welcome_at.min(now);
         self.setbacks.begin(now);
         let attempt = Attempt {
-            access: self.access.clone(),
+            client: self.client.clone(),
             options: Arc::clone(&self.options),
             observer: Arc::clone(&self.observer),
             lease: self.leases.hold(&work),
@@ -459,11 +459,12 @@ impl Agent {
     }
 
     /// Notes a failed heartbeat, and whether the servers let the agent claim more jobs.
-    fn on_heartbeat(&mut self) {
+    fn on_heartbeat(&mut self) -> Result<(), AgentError> {
         let HeartbeatStatus { drain, error } = self.heartbeats.borrow_and_update().clone();
         if let Some(error) = error {
-            if self.access.note(&error) {
-                self.leases.use_client(&self.access.client());
+            // An agent without a free place doesn't claim, so only its heartbeats show that its token has ended.
+            if self.client.access_token().is_some_and(|token| access::has_ended(&error, &token)) {
+                self.on_refusal(&error)?;
             }
             self.observer.observe(&Happening::Unanswered { error });
         }
@@ -471,6 +472,17 @@ impl Agent {
             self.is_drained = drain;
             self.observer.observe(&Happening::Drained { is_drained: drain });
         }
+        Ok(())
+    }
+
+    /// Fails if the servers have refused the agent for too long.
+    fn on_refusal(&mut self, error: &ClientError) -> Result<(), AgentError> {
+        let patience =
+            access::patience(error, self.client.access_token().as_ref(), self.attempts.len());
+        if self.refusals.have_lasted(patience, Instant::now()) {
+            return Err(AgentError::Refused(error.clone()));
+        }
+        Ok(())
     }
 
     /// Stops all commands, and soon gives up results that no server accepts.
@@ -489,7 +501,7 @@ impl Agent {
         let Some((claim, claiming)) = self.claiming.take() else { return };
         claiming.abort();
         let again = ClaimRequest { wait_ms: None, ..claim };
-        let client = self.access.client();
+        let client = self.client.clone();
         self.give_back(async move {
             client.claim_batch(again).await.map(|answer| answer.value.items).unwrap_or_default()
         });
@@ -497,7 +509,7 @@ impl Agent {
 
     /// Gives jobs back that the agent has no time for.
     fn give_back(&mut self, jobs: impl Future<Output = Vec<Work>> + Send + 'static) {
-        let (client, observer) = (self.access.client(), Arc::clone(&self.observer));
+        let (client, observer) = (self.client.clone(), Arc::clone(&self.observer));
         let give_back = async move {
             for work in jobs.await {
                 if let Work::Granted(work) = work {

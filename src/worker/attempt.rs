@@ -15,7 +15,6 @@ use tokio::{
 };
 
 use super::{
-    access::Access,
     agent::{AgentOptions, Happening, Observer},
     child::{Child, Input},
     hindrance::{Hindrance, Record},
@@ -23,11 +22,12 @@ use super::{
     output::{self, Beside, Look, Outlet, Outlets, Printed},
     program::StartError,
     result::Found,
+    secrets::{Mask, Secrets},
     settlement::{Settlement, last_moment},
     terminal::Screen,
 };
 use crate::{
-    client::{ClientError, Lease},
+    client::{Client, ClientError, Lease},
     wire::{ClaimRequest, GrantedWork, Work},
 };
 
@@ -49,7 +49,7 @@ const GIVEN_BACK_FOR: Duration = Duration::from_secs(5);
 
 /// The data that an attempt needs.
 pub(super) struct Attempt {
-    pub(super) access: Access,
+    pub(super) client: Client,
     pub(super) options: Arc<AgentOptions>,
     pub(super) observer: Arc<dyn Observer>,
     pub(super) work: Arc<GrantedWork>,
@@ -84,11 +84,16 @@ impl Attempt {
             Ok(child) => child,
             Err(error) => return self.give_back(Hindrance::of_start(&error)).await,
         };
-        let streams = Streams::of(&mut child, self.work.payload.clone(), &self.outlets);
+        let streams = Streams::of(
+            &mut child,
+            self.work.payload.clone(),
+            &self.outlets,
+            &self.options.secrets,
+        );
         let say_so = async {
             // A heartbeat says the same, so a lost `start` does no harm.
-            drop(self.access.client().start(self.work.work_id.clone(), self.work.token).await);
-            live::tell(&self.access, &self.work, &self.lease, || streams.output()).await;
+            drop(self.client.start(self.work.work_id.clone(), self.work.token).await);
+            live::tell(&self.client, &self.work, &self.lease, || streams.output()).await;
         };
         let ended = tokio::select! {
             biased;
@@ -174,7 +179,7 @@ impl Attempt {
         };
         let told = tokio::select! {
             biased;
-            told = settlement.tell(&self.access, &self.work, claim, retrying) => Some(told),
+            told = settlement.tell(&self.client, &self.work, claim, retrying) => Some(told),
             () = last_moment(self.settle_by.clone()) => None,
             () = sleep(patience) => None,
         };
@@ -204,7 +209,7 @@ struct Streams {
 }
 
 impl Streams {
-    fn of(child: &mut Child, payload: Box<RawValue>, outlets: &Outlets) -> Self {
+    fn of(child: &mut Child, payload: Box<RawValue>, outlets: &Outlets, secrets: &Secrets) -> Self {
         let (mut stdin, stdout, stderr) = child.pipes().expect("they were asked for");
         let both = Arc::new(Mutex::new(output::tail()));
         let (printed, tail) = (Printed::new(), output::tail());
@@ -217,11 +222,13 @@ impl Streams {
                 stdout,
                 &outlets.stdout,
                 Beside { look: printed, both: both.clone() },
+                secrets.mask(),
             ),
             stderr: Stream::pass(
                 stderr,
                 &outlets.stderr,
                 Beside { look: tail, both: both.clone() },
+                secrets.mask(),
             ),
             both,
         }
@@ -255,11 +262,13 @@ impl<L: Look + Send + 'static> Stream<L> {
         from: impl AsyncRead + Send + Unpin + 'static,
         to: &Outlet<impl AsyncWrite + Send + Unpin + 'static>,
         look: L,
+        mask: Mask,
     ) -> Self {
         let look = Arc::new(Mutex::new(look));
         let (looking, to) = (Arc::clone(&look), Arc::clone(to));
         let (goes_on, over) = watch::channel(());
-        let passing = tokio::spawn(async move { output::pass(from, to, &looking, over).await });
+        let passing =
+            tokio::spawn(async move { output::pass(from, to, &looking, mask, over).await });
         Self { passing, look, goes_on }
     }
 

@@ -5,9 +5,9 @@ use std::{future::pending, time::Duration};
 use serde_json::{Value, json, value::to_raw_value};
 use tokio::time::sleep;
 
-use super::{access::Access, output::end_of};
+use super::output::end_of;
 use crate::{
-    client::{ClientError, Lease},
+    client::{Client, ClientError, Lease},
     wire::{GrantedWork, Job},
 };
 
@@ -20,7 +20,7 @@ pub(super) const LOG_BYTES_MAX: usize = 2 << 10;
 
 /// Stores new output in the job again and again. Never returns.
 pub(super) async fn tell(
-    access: &Access,
+    client: &Client,
     work: &GrantedWork,
     lease: &Lease,
     output: impl Fn() -> String,
@@ -34,7 +34,7 @@ pub(super) async fn tell(
         if end == said {
             continue;
         }
-        match is_free(access, work).await {
+        match is_free(client, work).await {
             Ok(true) => {
                 if let Ok(progress) = to_raw_value(&json!({ "log": end })) {
                     lease.progress(progress);
@@ -49,8 +49,8 @@ pub(super) async fn tell(
 }
 
 /// Whether output can be stored as the job's progress: the command reports no progress, and no other worker has the job.
-async fn is_free(access: &Access, work: &GrantedWork) -> Result<bool, ClientError> {
-    let job = access.client().get(&work.work_id, Duration::ZERO).await?.value.job;
+async fn is_free(client: &Client, work: &GrantedWork) -> Result<bool, ClientError> {
+    let job = client.get(&work.work_id, Duration::ZERO).await?.value.job;
     Ok(job.token == Some(work.token) && !is_said_by_command(&job))
 }
 

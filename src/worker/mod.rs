@@ -28,14 +28,16 @@ mod orphans;
 mod output;
 mod program;
 mod result;
+mod secrets;
 mod setbacks;
 mod settlement;
 mod terminal;
 
-pub use access::{Access, may_pass};
+pub use access::may_pass;
 pub use agent::{Agent, AgentError, AgentOptions, Happening, Observer, Order};
 pub use child::{Child, Input};
 pub use hindrance::Hindrance;
 pub use orphans::Orphans;
 pub use program::{StartError, find};
+pub use secrets::Secrets;
 pub use terminal::as_shown;

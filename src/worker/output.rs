@@ -9,6 +9,7 @@ use tokio::{
 
 use super::{
     result::{Found, Search},
+    secrets::Mask,
     terminal::{Lines, Screen},
 };
 use crate::wire::RESULT_BYTES_MAX;
@@ -71,19 +72,20 @@ pub(super) fn end_of(text: &str, bytes_max: usize) -> &str {
 
 /// Inspects a stream while it is passed on.
 pub(super) trait Look {
-    fn look(&mut self, piece: &[u8]);
+    /// Takes a piece as the command printed it, and the output that is ready to be shown, with secrets masked.
+    fn look(&mut self, printed: &[u8], shown: &[u8]);
 }
 
 impl Look for Printed {
-    fn look(&mut self, piece: &[u8]) {
-        self.lines.take(piece, RESULT_BYTES_MAX, |line| self.result.take(line));
-        self.tail.take(piece);
+    fn look(&mut self, printed: &[u8], shown: &[u8]) {
+        self.lines.take(printed, RESULT_BYTES_MAX, |line| self.result.take(line));
+        self.tail.take(shown);
     }
 }
 
 impl Look for Screen {
-    fn look(&mut self, piece: &[u8]) {
-        self.take(piece);
+    fn look(&mut self, _: &[u8], shown: &[u8]) {
+        self.take(shown);
     }
 }
 
@@ -96,9 +98,9 @@ pub(super) struct Beside<L> {
 }
 
 impl<L: Look> Look for Beside<L> {
-    fn look(&mut self, piece: &[u8]) {
-        self.look.look(piece);
-        self.both.lock().expect("nothing panics while it looks").take(piece);
+    fn look(&mut self, printed: &[u8], shown: &[u8]) {
+        self.look.look(printed, shown);
+        self.both.lock().expect("nothing panics while it looks").take(shown);
     }
 }
 
@@ -108,6 +110,7 @@ pub(super) async fn pass<L: Look>(
     mut from: impl AsyncRead + Unpin,
     to: Outlet<impl AsyncWrite + Unpin>,
     look: &Mutex<L>,
+    mut mask: Mask,
     mut over: watch::Receiver<()>,
 ) {
     let mut piece = vec![0; PIECE_BYTES];
@@ -116,14 +119,17 @@ pub(super) async fn pass<L: Look>(
         let read = tokio::select! {
             biased;
             read = from.read(&mut piece) => read,
-            _ = over.changed() => break,
+            _ = over.changed() => Ok(0),
         };
-        let Ok(count @ 1..) = read else { break };
-        let piece = &piece[..count];
-        look.lock().expect("nothing panics while it looks").look(piece);
+        let printed = &piece[..read.unwrap_or(0)];
+        let shown = if printed.is_empty() { mask.rest() } else { mask.take(printed) };
+        look.lock().expect("nothing panics while it looks").look(printed, &shown);
         let passed_on = async {
+            if shown.is_empty() {
+                return true;
+            }
             let mut to = to.lock().await;
-            to.write_all(piece).await.is_ok() && to.flush().await.is_ok()
+            to.write_all(&shown).await.is_ok() && to.flush().await.is_ok()
         };
         goes_on = goes_on
             && tokio::select! {
@@ -131,6 +137,9 @@ pub(super) async fn pass<L: Look>(
                 passed_on = passed_on => passed_on,
                 _ = over.changed() => false,
             };
+        if printed.is_empty() {
+            return;
+        }
     }
 }
 
@@ -151,7 +160,7 @@ mod tests {
         let (mut command, from) = io::duplex(printed.len());
         let look = Mutex::new(Printed::new());
         let (goes_on, over) = watch::channel(());
-        let passing = pass(from, Arc::new(to.into()), &look, over);
+        let passing = pass(from, Arc::new(to.into()), &look, Mask::default(), over);
         tokio::pin!(passing);
         command.write_all(printed.as_bytes()).await.unwrap();
         assert!(timeout(Duration::from_millis(50), &mut passing).await.is_err(), "it stalls");

@@ -6,14 +6,14 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
-    access::{Access, may_pass},
+    access::may_pass,
     complaint,
     live::{LOG_BYTES_MAX, is_said_by_command},
     output::end_of,
     result::Found,
 };
 use crate::{
-    client::ClientError,
+    client::{Client, ClientError},
     wire::{
         Beat, ClaimRequest, Code, CompleteRequest, FailRequest, GrantedWork, HeartbeatRequest,
         ReleaseRequest, Work,
@@ -116,14 +116,14 @@ impl Settlement {
     /// claim, returns the agent's next job, if there is one.
     pub(super) async fn tell(
         &mut self,
-        access: &Access,
+        client: &Client,
         work: &GrantedWork,
         next: Option<ClaimRequest>,
         mut retrying: impl FnMut(&Self, &ClientError),
     ) -> Result<Option<Work>, ClientError> {
         let mut is_first = true;
         loop {
-            let error = match self.try_to_tell(access, work, next.clone()).await {
+            let error = match self.try_to_tell(client, work, next.clone()).await {
                 Ok(next) => return Ok(next),
                 Err(error) => error,
             };
@@ -134,7 +134,6 @@ impl Settlement {
             if !may_pass(&error) {
                 return Err(error);
             }
-            access.note(&error);
             if std::mem::take(&mut is_first) {
                 retrying(self, &error);
             }
@@ -144,16 +143,16 @@ impl Settlement {
 
     async fn try_to_tell(
         &self,
-        access: &Access,
+        client: &Client,
         work: &GrantedWork,
         next: Option<ClaimRequest>,
     ) -> Result<Option<Work>, ClientError> {
-        let client = access.client();
         let (work_id, token) = (work.work_id.clone(), work.token);
         match self {
             Self::Complete { result, remark } => {
-                if let Err(error) = remark.leave(access, work).await
+                if let Err(error) = remark.leave(client, work).await
                     && may_pass(&error)
+                    && !lacks_scope(&error)
                 {
                     return Err(error);
                 }
@@ -181,11 +180,15 @@ impl Settlement {
     }
 }
 
+/// Whether the token doesn't allow the call. A token for `claim` alone can't read a job, so its agent stores no remarks.
+fn lacks_scope(error: &ClientError) -> bool {
+    matches!(error, ClientError::Api(error) if error.details.contains_key("scope"))
+}
+
 impl Remark {
     /// Stores the remark as the job's last progress, unless the command has reported its own progress.
-    async fn leave(&self, access: &Access, work: &GrantedWork) -> Result<(), ClientError> {
+    async fn leave(&self, client: &Client, work: &GrantedWork) -> Result<(), ClientError> {
         let Some(progress) = self.as_progress() else { return Ok(()) };
-        let client = access.client();
         let job = client.get(&work.work_id, Duration::ZERO).await?.value.job;
         if is_said_by_command(&job) || job.token != Some(work.token) {
             return Ok(());

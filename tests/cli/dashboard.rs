@@ -15,7 +15,7 @@ use crate::harness::{PATIENCE, Server, User, finish, signal, two_ports, until};
 /// A server with a cluster key that requires tokens, and `queue dashboard` with a token.
 struct Shown {
     user: User,
-    server: Server,
+    _server: Server,
     dashboard: Option<Child>,
     port: u16,
     key: String,
@@ -53,7 +53,7 @@ impl Shown {
         let url = said["url"].as_str().unwrap().strip_prefix("http://127.0.0.1:").unwrap();
         let (port, key) = url.split_once("/?key=").unwrap();
         let (port, key) = (port.parse().unwrap(), key.to_owned());
-        Self { user, server, dashboard: Some(dashboard), port, key }
+        Self { user, _server: server, dashboard: Some(dashboard), port, key }
     }
 
     fn key_header(&self) -> String {
@@ -143,14 +143,18 @@ fn the_dashboard_is_for_its_user_alone() {
     let shown = Shown::with("admin");
     let (own, key) = (format!("127.0.0.1:{}", shown.port), shown.key_header());
     let wrong = key.replace(&shown.key, &"0".repeat(32));
-    let other_port = format!("127.0.0.1:{}", shown.server.port);
+    let (tunnel, no_port) = ("localhost:9999".to_owned(), "[::1]".to_owned());
+    let disguised = "localhost:1.evil.example".to_owned();
     let rebound = format!("evil.example:{}", shown.port);
     for (first, host, headers, status) in [
         ("GET /status", &own, "", "403"),
         ("GET /status", &own, &wrong[..], "403"),
         ("GET /dashboard.js/../status", &own, "", "403"),
         ("GET /status", &rebound, &key, "403"),
-        ("GET /status", &other_port, &key, "403"),
+        ("GET /status", &disguised, &key, "403"),
+        ("GET /status", &tunnel, &key, "200"),
+        ("GET /status", &no_port, &key, "200"),
+        ("GET /status", &tunnel, "", "403"),
         ("POST /", &own, "", "403"),
         ("POST /work/add", &own, "", "403"),
         ("POST /work/add", &own, &wrong, "403"),

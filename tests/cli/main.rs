@@ -9,6 +9,7 @@ mod backup;
 mod bench;
 mod called_back;
 mod clients;
+mod closed;
 mod containers;
 mod contract_config;
 mod contract_history;

@@ -5,12 +5,20 @@ use std::{
     net::TcpStream,
     path::Path,
     process::{Child, Command, Stdio},
+    time::Duration,
 };
 
+use quorate::{
+    client::{Claimed, Client, Failure, Options, Trust, Worker},
+    wire::{AccessToken, ClaimRequest},
+};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustix::process::Signal;
 
-use crate::harness::{PATIENCE, Server, User, signal, two_ports, until};
+use crate::{
+    closed::{Closed, worker},
+    harness::{PATIENCE, Server, User, signal, two_ports, until},
+};
 
 /// nginx with this server block. Ends with the test.
 struct Nginx(Child);
@@ -128,4 +136,71 @@ fn nginx_with_the_lines_of_the_manual_ends_https() {
         let refused = user.queue(&["token", "list"]);
         assert!(refused.code != Some(0) && refused.stderr.contains("403"), "{refused:?}");
     }
+}
+
+// Situation: nginx ends HTTPS below a path prefix, before a closed server, and closes each connection after one request. The server restarts while
+// `queue worker` and a worker of the Rust client each run a job that is longer than its lease. Claim: both jobs run once.
+#[test]
+#[expect(clippy::print_stderr, reason = "a skipped test says so")]
+fn workers_behind_nginx_keep_long_jobs_through_a_restart() {
+    const LEASE_SECONDS: u64 = 10;
+    const JOB_SECONDS: u64 = LEASE_SECONDS + 2;
+    let Some(program) =
+        ["/usr/sbin/nginx", "/usr/bin/nginx"].into_iter().find(|it| Path::new(it).exists())
+    else {
+        eprintln!("skipped: nginx is not installed (Debian: apt-get install nginx-light)");
+        return;
+    };
+    let (mut user, mut closed) = Closed::start();
+    let ([certificate, key, ca], port) = (certificate(&user), two_ports());
+    let block = format!(
+        "server {{ listen 127.0.0.1:{port} ssl; ssl_certificate {certificate}; ssl_certificate_key {key}; keepalive_timeout 0;
+         location /queue/ {{ proxy_pass https://127.0.0.1:{}/; proxy_set_header X-Forwarded-For $remote_addr; }} }}",
+        closed.port
+    );
+    let _nginx = Nginx::start(program, &user, &block, port);
+    let address = format!("https://127.0.0.1:{port}/queue");
+    user.set("QUEUE_ADDR", &address);
+    let refused = user.queue(&["add"]).complaint(5);
+    assert!(refused.contains("set ca_file (QUEUE_CA_FILE)"), "{refused}");
+    user.set("QUEUE_CA_FILE", &ca);
+
+    let lease = format!("{LEASE_SECONDS}s");
+    let agent = worker(
+        &user,
+        &["command", "--lease", &lease, "--no-gossip"],
+        &format!("sleep {JOB_SECONDS}"),
+    );
+    let options = Options {
+        addresses: vec![address.parse().unwrap()],
+        timeout: PATIENCE,
+        patience: Options::DEFAULT_PATIENCE,
+        access_token: Some(AccessToken::parse(&closed.token).unwrap()),
+    };
+    let claim = ClaimRequest {
+        queues: vec!["function".parse().unwrap()],
+        lease_ms: Some(LEASE_SECONDS * 1000),
+        ..ClaimRequest::new("rust".parse().unwrap())
+    };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let running = runtime.spawn(async move {
+        let worker = Worker::new(&Client::trusting(options, Trust::read(&ca).unwrap()), claim);
+        let function = |_: Claimed| async {
+            tokio::time::sleep(Duration::from_secs(JOB_SECONDS)).await;
+            Ok::<_, Failure>(())
+        };
+        worker.run_until(function, std::future::pending()).await
+    });
+    let jobs = ["command", "function"];
+    for job in jobs {
+        user.queue(&["add", job, "--id", job]).with_code(0);
+        closed.job_when(job, &["claimed", "running"]);
+    }
+    closed.restart();
+    for job in jobs {
+        let job = closed.job_when(job, &["completed", "failed"]);
+        assert!(job["state"] == "completed" && job["attempt"] == 1, "{job}");
+    }
+    assert!(!running.is_finished());
+    agent.terminate().with_code(0);
 }

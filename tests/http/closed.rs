@@ -2,10 +2,16 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::{
+    task::JoinSet,
+    time::{Instant, timeout},
+};
 
-use crate::support::{PATIENCE, Reply, Setup, Site};
+use crate::support::{PATIENCE, Reply, Setup, Site, encrypted};
 
 async fn closed() -> Site {
     let site = Setup { key: Some(1), ..Setup::default() }.start().await;
@@ -167,6 +173,87 @@ async fn a_token_gets_its_share_and_can_always_end_jobs() {
     let end = json!({"work_id": work["work_id"], "token": work["token"]});
     assert_eq!(send(&site, "POST /work/complete", &token, end).await.status, 200);
     assert_eq!(as_operator(&site, "POST /work/add", json!({})).await.status, 201);
+}
+
+/// api 1.tokens.share.next
+#[tokio::test(flavor = "multi_thread")]
+async fn next_and_then_stay_within_a_tokens_share() {
+    let site = closed().await;
+    as_operator(&site, "POST /work/add_batch", json!({"items": vec![json!({}); 200]})).await;
+    let token =
+        create(&site, json!({"name": "t", "scopes": ["work"], "requests_per_second": 20})).await;
+    let claim = json!({"node_id": "w", "max": 100, "lease_ms": 3_600_000});
+    let held = as_operator(&site, "POST /work/claim_batch", claim).await.json();
+    let (begun, mut granted) = (Instant::now(), 0);
+    for (number, work) in held["items"].as_array().unwrap().iter().enumerate() {
+        let then = vec![json!({}); usize::from(number >= 60)];
+        let end = json!({"work_id": work["work_id"], "token": work["token"], "next": {"node_id": "w"}, "then": then});
+        let ended = send(&site, "POST /work/complete", &token, end).await;
+        assert_eq!(ended.status, 200, "{ended:?}");
+        granted += u128::from(ended.json()["next"].is_object());
+        // A burst of 21, and then one in 50 ms.
+        let allowed = 21 + begun.elapsed().as_millis() / 50;
+        assert!(granted <= allowed && number as u128 <= 60 + allowed, "{granted} of {number}");
+    }
+    let claimed = send(&site, "POST /work/claim", &token, json!({"node_id": "w"})).await.json();
+    assert!(claimed["details"]["retry_after_ms"].as_u64().unwrap_or(0) <= 2_100, "{claimed}");
+}
+
+// Situation: calls of one HTTP/2 connection are refused before their bodies have arrived. Claim: each gets its answer.
+/// api 1.http.refused
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_calls_do_not_end_their_http2_connection() {
+    let site = closed().await;
+    let stream = TokioIo::new(encrypted(site.connect().await, 1, b"h2").await);
+    let (sender, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+    let connection = tokio::spawn(connection);
+    let (body, operator) = (Bytes::from(vec![b' '; 40_000]), site.operator().1);
+    // The gate refuses the first kind, and the handler the second.
+    for (token, status) in [("Bearer q0_unknown", 401), (&*operator, 415)].repeat(4) {
+        let call = |_| {
+            let request =
+                hyper::Request::post("https://localhost/work/add").header("Authorization", token);
+            let request =
+                request.header("Content-Encoding", "br").body(Full::new(body.clone())).unwrap();
+            sender.clone().send_request(request)
+        };
+        let calls: JoinSet<_> = (0..100).map(call).collect();
+        for answer in timeout(PATIENCE, calls.join_all()).await.unwrap() {
+            assert_eq!(answer.unwrap().status(), status);
+        }
+    }
+    assert!(!connection.is_finished());
+}
+
+// Situation: a proxy calls a closed cluster over HTTP. Claim: the page doesn't redirect to an address that may be wrong or its
+// own, and both the page and the API say what to set.
+/// api 1.closed.proxy
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proxy_that_calls_in_clear_is_told_what_to_set() {
+    let site = closed().await;
+    let ask = async |head: &str| {
+        let mut stream = site.connect().await;
+        tokio::io::AsyncWriteExt::write_all(
+            &mut stream,
+            format!("{head}\r\nHost: localhost\r\n\r\n").as_bytes(),
+        )
+        .await
+        .unwrap();
+        crate::support::read_reply(&mut stream).await.unwrap()
+    };
+    for head in [
+        "GET / HTTP/1.1\r\nX-Forwarded-Proto: https",
+        "GET / HTTP/1.1\r\nX-Forwarded-Prefix: /queue",
+        "GET / HTTP/1.1\r\nForwarded: proto=https",
+        "GET / HTTP/1.0",
+        "GET /work/status HTTP/1.1\r\nX-Forwarded-For: 127.0.0.9",
+    ] {
+        let reply = ask(head).await;
+        let said = String::from_utf8_lossy(&reply.body);
+        assert!(reply.status == 403 && said.contains("Set the proxy to call"), "{head}: {said}");
+    }
+    assert_eq!(ask("GET / HTTP/1.1\r\nSec-Fetch-Mode: navigate").await.status, 307);
 }
 
 /// api 1.gossip.keys

@@ -2,28 +2,71 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use quorate::{
-    client::{Claimed, Client, Failure, Options, Worker},
+    client::{Claimed, Client, EventsRequest, Failure, Options, Told, Worker},
     queue::JobState,
-    wire::{AddRequest, Backoff, ClaimRequest},
+    wire::{AccessToken, AddRequest, Backoff, ClaimRequest},
 };
 use serde_json::{Value, json};
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{
+    sync::{oneshot, watch},
+    time::timeout,
+};
 
-use crate::support::{PATIENCE, Site};
+use crate::support::{PATIENCE, Setup, Site, key};
 
-fn client(site: &Site) -> Client {
+/// A closed cluster of one node.
+struct Closed {
+    site: Site,
+    operator: Client,
+}
+
+impl Closed {
+    /// Starts it, and returns a client with a `q1_` token for `work`, too.
+    async fn start() -> (Self, Client) {
+        let site = Setup { key: Some(1), ..Setup::default() }.start().await;
+        site.until_ready().await;
+        let operator = client(&site, Some(AccessToken::parse(key(1).operator_token()).unwrap()));
+        let closed = Self { site, operator };
+        let client = client(&closed.site, Some(closed.token("first").await));
+        (closed, client)
+    }
+
+    async fn token(&self, name: &str) -> AccessToken {
+        let body = json!({"name": name, "scopes": ["work"]}).to_string();
+        let created = self.send("POST", "/tokens", &body).await;
+        AccessToken::parse(
+            serde_json::from_str::<Value>(&created).unwrap()["secret"].as_str().unwrap(),
+        )
+        .unwrap()
+    }
+
+    async fn send(&self, method: &str, path: &str, body: &str) -> String {
+        let (name, operator) = self.site.operator();
+        let reply = self.site.send(method, path, &[(name, &operator)], body.as_bytes()).await;
+        assert!(reply.status < 300, "{reply:?}");
+        String::from_utf8(reply.body).unwrap()
+    }
+
+    /// Fails if a token was sent in clear.
+    async fn end(self) {
+        let tokens = self.send("GET", "/tokens", "").await;
+        assert!(!tokens.contains("exposed"), "{tokens}");
+    }
+}
+
+fn client(site: &Site, access_token: Option<AccessToken>) -> Client {
     Client::new(Options {
         addresses: vec![format!("http://{}", site.address).parse().unwrap()],
         timeout: PATIENCE,
         patience: Options::DEFAULT_PATIENCE,
-        access_token: None,
+        access_token,
     })
 }
 
@@ -62,8 +105,7 @@ async fn work(job: Claimed) -> Result<Value, Failure> {
 // One thread computes and another may print a panic's backtrace, so the server in this process needs more.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
-    let site = Site::start().await;
-    let client = client(&site);
+    let (closed, client) = Closed::start().await;
     for does in ["computes", "stumbles", "refuses", "chains", "panics"] {
         add(&client, does, json!({"does": does})).await;
     }
@@ -88,9 +130,10 @@ async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
         0,
         "nothing is left behind"
     );
+    closed.end().await;
 }
 
-// Situation: a job is cancelled while its function waits. Claim: the function is dropped, and the worker continues.
+// Situation: in an open cluster, a job is cancelled while its function waits. Claim: the function is dropped, and the worker continues.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_function_of_a_cancelled_job_is_dropped() {
     struct Noted(Arc<AtomicUsize>);
@@ -100,12 +143,12 @@ async fn the_function_of_a_cancelled_job_is_dropped() {
         }
     }
     let site = Site::start().await;
-    let client = client(&site);
+    let client = client(&site, None);
     add(&client, "long", json!({})).await;
     let dropped = Arc::new(AtomicUsize::new(0));
     let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
     let (begun, has_begun) = oneshot::channel::<()>();
-    let (begun, notes) = (Arc::new(std::sync::Mutex::new(Some(begun))), Arc::clone(&dropped));
+    let (begun, notes) = (Arc::new(Mutex::new(Some(begun))), Arc::clone(&dropped));
     let function = move |job: Claimed| {
         let (begun, notes) = (begun.lock().unwrap().take(), Arc::clone(&notes));
         async move {
@@ -133,15 +176,13 @@ async fn the_function_of_a_cancelled_job_is_dropped() {
 // job stays claimed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_claims_its_next_job_when_it_ends_a_job() {
-    let site = Site::start().await;
-    let client = client(&site);
+    let (closed, client) = Closed::start().await;
     for job in 0..20 {
         add(&client, &format!("j{job}"), json!({})).await;
     }
     let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
     let (stop, stopped) = oneshot::channel::<()>();
-    let (stop, count) =
-        (Arc::new(std::sync::Mutex::new(Some(stop))), Arc::new(AtomicUsize::new(0)));
+    let (stop, count) = (Arc::new(Mutex::new(Some(stop))), Arc::new(AtomicUsize::new(0)));
     let function = move |_: Claimed| {
         if count.fetch_add(1, Ordering::SeqCst) == 9 {
             stop.lock().unwrap().take().unwrap().send(()).unwrap();
@@ -156,7 +197,7 @@ async fn a_worker_claims_its_next_job_when_it_ends_a_job() {
     timeout(PATIENCE, none_is_held).await.unwrap();
     let completed = jobs().await[&JobState::Completed];
     assert!((10..=11).contains(&completed), "{completed} jobs");
-    let metrics = String::from_utf8(site.get("/metrics").await.body).unwrap();
+    let metrics = closed.send("GET", "/metrics", "").await;
     let requests = |path: &str| {
         let series = format!(
             "queue_http_requests_total{{method=\"POST\",route=\"{path}\",status=\"2xx\"}} "
@@ -166,4 +207,62 @@ async fn a_worker_claims_its_next_job_when_it_ends_a_job() {
     };
     assert_eq!(requests("/work/claim") + requests("/work/claim_batch"), 1);
     assert_eq!(requests("/work/complete") + requests("/work/complete_batch"), completed);
+    closed.end().await;
+}
+
+// Situation: while a job runs and events are read, the token is replaced at its source and the old one revoked. Later the new one
+// is revoked, too. Claim: the job runs once, no event is missed, and only then the worker ends, with the reason.
+/// api 1.tokens.replaced
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_token_costs_no_job_and_no_event() {
+    let (closed, _) = Closed::start().await;
+    let old = closed.token("old").await;
+    let source = Arc::new(Mutex::new(old.clone()));
+    let read = Arc::clone(&source);
+    let token = old.with_source(move || Some(read.lock().unwrap().clone()));
+    let [working, listening] = [(); 2].map(|()| client(&closed.site, Some(token.clone())));
+    let mut events = listening
+        .events(EventsRequest { types: vec!["job_*".to_owned()], ..EventsRequest::default() });
+    assert!(matches!(events.next().await, Ok(Told::Listening { .. })));
+    let mut next_event = async || loop {
+        if let Told::Event { event, .. } = timeout(PATIENCE, events.next()).await.unwrap().unwrap()
+        {
+            return event.event_type.as_str();
+        }
+    };
+    let (finish, may_finish) = watch::channel(false);
+    let function = move |job: Claimed| {
+        let mut may_finish = may_finish.clone();
+        async move {
+            may_finish.wait_for(|may| *may).await?;
+            Ok::<_, Failure>(job.attempt)
+        }
+    };
+    let worker = Worker::new(&working, ClaimRequest::new("w".parse().unwrap())).concurrency(2);
+    let running =
+        tokio::spawn(async move { worker.run_until(function, std::future::pending()).await });
+    let job = AddRequest {
+        work_id: Some("j".parse().unwrap()),
+        lease_ms: Some(3_600_000),
+        ..AddRequest::default()
+    };
+    closed.operator.add(job).await.unwrap();
+    assert_eq!([next_event().await, next_event().await], ["job_added", "job_claimed"]);
+
+    let new = closed.token("new").await;
+    *source.lock().unwrap() = new;
+    closed.send("DELETE", "/tokens/old", "").await;
+    finish.send_replace(true);
+    assert_eq!(end(&closed.operator, "j").await, ("completed".to_owned(), json!(1), String::new()));
+    let mut last = next_event().await;
+    if last == "job_started" {
+        last = next_event().await;
+    }
+    assert_eq!(last, "job_completed");
+    assert!(!running.is_finished());
+    assert!(!closed.send("GET", "/tokens", "").await.contains("exposed"));
+
+    closed.send("DELETE", "/tokens/new", "").await;
+    let error = timeout(PATIENCE, running).await.unwrap().unwrap().unwrap_err();
+    assert!(error.is_unauthorized() && error.to_string().contains("revoked"), "{error}");
 }

@@ -66,6 +66,7 @@ async fn another_cluster_gets_no_token() {
     let refused = Client::new(options(&site, key(2).operator_token())).work_status().await;
     let Err(ClientError::Unreachable { reason, .. }) = refused else { panic!("{refused:?}") };
     assert!(reason.contains("the cluster that the access token belongs to"), "{reason}");
+    assert!(reason.contains("another cluster key"), "{reason}");
     let in_clear = Site::start().await;
     let refused = Client::new(options(&in_clear, key(1).operator_token())).work_status().await;
     assert!(matches!(refused, Err(ClientError::Unreachable { .. })), "{refused:?}");
@@ -110,11 +111,13 @@ async fn a_certificate_that_is_not_accepted_is_explained() {
         params.not_after = date_time_ymd(until, 1, 1);
         params.signed_by(&own, &issuer).unwrap()
     };
+    let nameless = CertificateParams::default().signed_by(&own, &issuer).unwrap();
     let unknown = Trust::parse(key(1).authority_pem().as_bytes()).unwrap();
     for (certificate, key, trust, explained) in [
         (certificate("127.0.0.1", 2100), &own, &unknown, "Set ca_file (QUEUE_CA_FILE) to a file"),
         (certificate("queue.test", 2100), &own, &trust, "for `127.0.0.1`, only for queue.test"),
         (certificate("127.0.0.1", 2000), &own, &trust, "has expired"),
+        (nameless, &own, &trust, "no alternative names"),
         (of_ca, &authority, &trust, "Give it a certificate that the CA has signed"),
     ] {
         let options = server_with(certificate, key).await;
@@ -122,6 +125,10 @@ async fn a_certificate_that_is_not_accepted_is_explained() {
         let Err(ClientError::Unreachable { reason, .. }) = refused else { panic!("{refused:?}") };
         assert!(reason.contains(explained), "{reason}");
     }
+    let proxy = server_with(certificate("127.0.0.1", 2100), &own).await;
+    let access_token = AccessToken::parse(key(1).operator_token()).ok();
+    let refused = Client::new(Options { access_token, ..proxy }).work_status().await.unwrap_err();
+    assert!(refused.to_string().contains("If a proxy ends HTTPS there, set ca_file"), "{refused}");
 }
 
 /// api 1.http.alpn

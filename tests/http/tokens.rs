@@ -1,8 +1,14 @@
 //! The access tokens that a cluster keeps: who may do what, on every server, and where no secret ever appears.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
-use quorate::node::Consistency;
+use quorate::node::{Clock, Consistency, MachineClock};
 use serde_json::json;
 
 use crate::support::{PATIENCE, Reply, Setup, Site, cluster};
@@ -173,6 +179,46 @@ async fn a_token_is_refused_from_its_expiry_on() {
     };
     tokio::time::timeout(PATIENCE, refused).await.expect("it expires");
     assert_eq!(site.get("/tokens").await.json()["count"], 0);
+}
+
+/// The machine's clocks, with a wall clock that a test moves ahead by some ms.
+#[derive(Debug)]
+struct Ahead(MachineClock, AtomicU64);
+
+impl Clock for Ahead {
+    fn monotonic_ms(&self) -> u64 {
+        self.0.monotonic_ms()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        self.0.wall_ms() + self.1.load(Ordering::Relaxed)
+    }
+}
+
+/// api 1.tokens.expiry.alone
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_expires_without_a_leader() {
+    let clock = Arc::new(Ahead(MachineClock::start(), AtomicU64::new(0)));
+    let setups = Setup::three().into_iter().map(|setup| Setup { clock: clock.clone(), ..setup });
+    let sites = cluster(setups.collect()).await;
+    let site = sites.iter().find(|site| !site.handle.contact().is_leader).unwrap();
+    site.until_upgraded().await;
+    let created =
+        site.call("/tokens", json!({"name": "t", "scopes": ["read"], "expires_in_ms": "1h"})).await;
+    let token = format!("Bearer {}", created["secret"].as_str().unwrap());
+    assert_eq!(send(site, "GET /work/status", &token).await.status, 200);
+    let (leader, follower): (Vec<_>, Vec<_>) = sites
+        .iter()
+        .filter(|other| other.address != site.address)
+        .partition(|other| other.handle.contact().is_leader);
+    for other in follower.into_iter().chain(leader) {
+        other.handle.stop().await;
+    }
+    let stale = "GET /work/status?consistency=stale";
+    assert_eq!(send(site, stale, &token).await.status, 200);
+    clock.1.store(3_600_000, Ordering::Relaxed);
+    send(site, stale, &token).await.failed(401, "unauthorized");
+    assert_eq!(site.handle.access().tokens().count(), 1, "no entry has removed it");
 }
 
 /// api 1.tokens.retry

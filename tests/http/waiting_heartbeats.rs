@@ -227,3 +227,43 @@ async fn the_machine_of_a_waiting_worker_is_probed() {
     in_time.await.expect("it is probed");
     assert!(!probed(&reader));
 }
+
+// Situation: a follower cuts a worker's waiting heartbeat and claim, because their token is revoked. Then another worker dies.
+// Claim: when that death has been noticed, the first worker still has its job.
+/// api 1.tokens.revoked.worker
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_is_cut_for_its_token_is_no_death() {
+    let sites = cluster(Setup::three()).await;
+    let site = sites.iter().find(|site| !site.handle.contact().is_leader).unwrap();
+    site.until_upgraded().await;
+    let token = site.call("/tokens", json!({"name": "old", "scopes": ["work"]})).await;
+    let token = format!("Bearer {}", token["secret"].as_str().unwrap());
+    let held = claimed(site, "kept").await;
+    site.add(json!({"work_id": "lost", "lease_ms": 3_600_000})).await;
+    let of_other = site.call("/work/claim", json!({"node_id": "w2"})).await["work"].clone();
+    let mut dying = attend_as(site, "w2", &[&of_other]).await;
+    until_it_waits(site, &mut dying, &of_other).await;
+
+    let items = json!([{"work_id": "kept", "token": held["token"]}]);
+    let wait = async |path, body: Value| {
+        site.try_send("POST", path, &[("Authorization", &token)], body.to_string().as_bytes()).await
+    };
+    let revoke = async {
+        site.job_when("kept", "state", json!("running")).await;
+        while !site.handle.askers_here().iter().any(|asker| asker.is_waiting) {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(site.send("DELETE", "/tokens/old", &[], b"").await.status, 200);
+    };
+    let beat =
+        wait("/work/heartbeat", json!({"node_id": "w1", "items": items, "wait_ms": WAIT_MS}));
+    let claim = wait("/work/claim", json!({"node_id": "w1", "wait_ms": WAIT_MS}));
+    let all = Box::pin(async { tokio::join!(beat, claim, revoke) });
+    let (beat, claim, ()) = timeout(PATIENCE, all).await.expect("both are cut");
+    assert!(beat.is_none() && claim.is_none(), "{beat:?} {claim:?}");
+    drop(dying);
+    let next = site.call("/work/claim", json!({"node_id": "w3", "wait_ms": WAIT_MS})).await;
+    assert_eq!(next["work"]["work_id"], "lost", "{next}");
+    let kept = site.job("kept").await;
+    assert_eq!((&kept["state"], &kept["token"]), (&json!("running"), &held["token"]), "{kept}");
+}

@@ -23,21 +23,23 @@ fn is_host(text: &str) -> bool {
 }
 
 /// The base URL of a server, from `http://host:port`, `http://host` (port 80) or `host:port`; with `https` likewise (port
-/// 443).
+/// 443). A URL may end with the path below which a proxy serves the API.
 ///
 /// # Errors
 /// A sentence that says what is wrong.
 pub fn base_url(text: &str) -> Result<String, String> {
-    let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
-    let authority = rest.strip_suffix('/').unwrap_or(rest);
-    match scheme {
-        "http" | "https" if authority.contains('/') => {
-            Err(format!("`{text}` has a path: only `{scheme}://host:port` is meant"))
-        }
-        "http" | "https" if text.contains("://") && is_host(authority) => {
-            Ok(format!("{scheme}://{authority}"))
-        }
-        "http" | "https" => host_port(authority).map(|authority| format!("{scheme}://{authority}")),
-        _ => Err(format!("`{text}` is not `http://host:port`")),
+    let Some((scheme, rest)) = text.split_once("://") else {
+        return host_port(text.strip_suffix('/').unwrap_or(text)).map(|it| format!("http://{it}"));
+    };
+    if !matches!(scheme, "http" | "https") {
+        return Err(format!("`{text}` is not `http://host:port`"));
     }
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    if !is_host(authority) {
+        host_port(authority)?;
+    }
+    if !path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-~%".contains(&byte)) {
+        return Err(format!("`{text}` has an invalid path: use only letters, digits and `/._-~%`"));
+    }
+    Ok(format!("{scheme}://{authority}{}", path.trim_end_matches('/')))
 }

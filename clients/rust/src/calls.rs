@@ -17,11 +17,11 @@ use super::{
 use crate::{
     queue::{JobId, JobState, RequestId, Token, WorkerId},
     wire::{
-        AddBatchRequest, AddBatchResponse, AddRequest, AddResponse, Beat, CancelRequest,
-        ClaimBatchResponse, ClaimRequest, ClaimResponse, CompleteRequest, ElectionStatus,
-        FailRequest, Freshness, GetResponse, Health, HeartbeatRequest, HeartbeatResponse,
-        HistoryResponse, NodeStatus, PeersResponse, Ready, ReleaseRequest, SettleResponse,
-        StartRequest, WAIT_MS_MAX, WorkStatus,
+        AccessToken, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse, Beat,
+        CancelRequest, ClaimBatchResponse, ClaimRequest, ClaimResponse, CompleteRequest,
+        ElectionStatus, FailRequest, Freshness, GetResponse, Health, HeartbeatRequest,
+        HeartbeatResponse, HistoryResponse, NodeStatus, PeersResponse, Ready, ReleaseRequest,
+        SettleResponse, StartRequest, WAIT_MS_MAX, WorkStatus,
     },
 };
 
@@ -32,6 +32,8 @@ pub(super) const NEWS_WITHIN: Duration = Duration::from_secs(30);
 const NEWS_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after a call for news that the servers refused.
 const NO_NEWS_PAUSE: Duration = Duration::from_mins(1);
+/// The pause after a call for news whose token was refused, or that a proxy answered. Both can change soon.
+const RETRY_NEWS_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two long polls of one call.
 const POLL_PAUSE: Duration = Duration::from_millis(20);
 
@@ -69,6 +71,11 @@ impl Client {
     pub fn trusting(options: Options, trust: Trust) -> Self {
         let transport = Transport::new(options, trust);
         Self { transport, separate_claims: SeparateClaims::default() }
+    }
+
+    /// The access token that calls now have. It changes if it has a source ([`AccessToken::with_source`]).
+    pub fn access_token(&self) -> Option<AccessToken> {
+        self.transport.options().access_token
     }
 
     /// Adds a job. A job without `work_id` gets a new id.
@@ -157,6 +164,15 @@ impl Client {
         items: Vec<Beat>,
         wait: Duration,
     ) -> Option<HeartbeatResponse> {
+        self.try_news(worker, items, wait).await.ok()
+    }
+
+    pub(super) async fn try_news(
+        &self,
+        worker: &WorkerId,
+        items: Vec<Beat>,
+        wait: Duration,
+    ) -> Result<HeartbeatResponse, ClientError> {
         let (wait, begun) = (wait.min(NEWS_WITHIN), Instant::now());
         let (node_id, wait_ms) = (Some(worker.clone()), Some(milliseconds(wait)));
         let answer = self.heartbeat(&HeartbeatRequest { node_id, items, wait_ms }).await;
@@ -165,12 +181,14 @@ impl Client {
             // A server that is shutting down answers at once.
             Ok(_) => Some(NEWS_PAUSE).filter(|_| begun.elapsed() < wait / 2),
             Err(error) if error.may_be_answered_yet() => Some(NEWS_PAUSE),
+            Err(error) if error.is_unauthorized() => Some(RETRY_NEWS_PAUSE),
+            Err(ClientError::BadAnswer { .. }) => Some(RETRY_NEWS_PAUSE),
             Err(_) => Some(NO_NEWS_PAUSE),
         };
         if let Some(pause) = pause {
             sleep(pause).await;
         }
-        answer.ok().map(|answer| answer.value)
+        answer.map(|answer| answer.value)
     }
 
     /// Finishes a job.

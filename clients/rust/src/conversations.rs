@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json, value::to_raw_value};
 use crate::{
     ClientError, Coalescing, Leases, Lost,
     queue::{JobId, QueueName, WorkerId},
-    scripted::{Reply, Server, client_of},
+    scripted::{Reply, Server, closed_client_of},
     wire::{AddRequest, Applied, ClaimRequest, Work},
 };
 
@@ -33,11 +33,11 @@ async fn play(name: &str, script: &Value) {
     let mut servers = vec![];
     for steps in script["servers"].as_array().unwrap() {
         let steps = steps.as_array().unwrap().iter().map(reply);
-        servers.push(Server::start(steps.collect()).await);
+        servers.push(Server::start_closed(steps.collect()).await);
     }
     let addresses: Vec<_> = servers.iter().map(|server| &server.address).collect();
     let timeout_ms = script["timeout_ms"].as_u64().unwrap_or(10_000);
-    let client = Coalescing::new(client_of(&addresses, timeout_ms));
+    let client = Coalescing::new(closed_client_of(&addresses, timeout_ms));
     let begun = Instant::now();
     let came = make(&client, &script["does"]).await;
     let lasted = begun.elapsed();
@@ -62,6 +62,10 @@ async fn play(name: &str, script: &Value) {
     }
     let within = Duration::from_millis(script["within_ms"].as_u64().unwrap_or(10_000));
     assert!(lasted <= within, "{name}: {lasted:?}");
+    assert!(
+        !servers.iter().any(Server::is_misused),
+        "{name}: a request in clear, or without the token"
+    );
     let asked: Vec<_> = servers.iter().flat_map(Server::asked).collect();
     if let Some(requests) = script["requests"].as_u64() {
         assert_eq!(asked.len() as u64, requests, "{name}: {asked:?}");

@@ -22,13 +22,19 @@ pub struct Dialer {
     connector: HttpsConnector<HttpConnector>,
     /// Whether the access token must never be sent in clear.
     is_closed: bool,
+    /// The pin that decides which servers are trusted.
+    pin: Option<String>,
 }
 
 impl Dialer {
     /// Creates a dialer for the servers of a client.
     pub fn new(options: &Options, trust: &Trust) -> Self {
-        let is_closed = options.access_token.as_ref().is_some_and(|token| token.pin().is_some());
-        Self { connector: connector(options, trust), is_closed }
+        let pin = options.access_token.as_ref().and_then(|token| token.pin());
+        Self {
+            connector: connector(options, trust),
+            is_closed: pin.is_some(),
+            pin: trust.pinned(pin).map(str::to_owned),
+        }
     }
 
     /// Opens a connection to the server with this base URL.
@@ -44,7 +50,9 @@ impl Dialer {
         let server = format!("{scheme}://{authority}/").parse::<Uri>();
         let server = server.map_err(|fault| format!("{authority}: {fault}"))?;
         let dialled = self.connector.clone().call(server).await;
-        dialled.map_err(|error| tls_fault(&*error).unwrap_or_else(|| innermost(&*error)))
+        dialled.map_err(|error| {
+            tls_fault(&*error, self.pin.as_deref()).unwrap_or_else(|| innermost(&*error))
+        })
     }
 }
 

@@ -1,11 +1,20 @@
 //! The settings that `queue` and every client read from the environment.
 
-use std::{env, fs, time::Duration};
+use std::{
+    env,
+    fs::File,
+    io::Read as _,
+    path::{self, Path},
+    time::Duration,
+};
 
 use crate::{Client, Options, Trust, address::base_url, wire::AccessToken};
 
 /// The default address: a server on this machine.
 const ADDRESS: &str = "http://127.0.0.1:8770";
+
+/// The most bytes read from a token's file. A token has at most 256 characters.
+const TOKEN_FILE_BYTES_MAX: u64 = 4096;
 
 /// An error in the environment, as a sentence that names the variable.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -19,7 +28,8 @@ pub struct InvalidEnvironment {
 
 impl Options {
     /// The servers in `QUEUE_ADDR`, comma-separated (default: `http://127.0.0.1:8770`), the access token in
-    /// `QUEUE_ACCESS_TOKEN`, else from the file in `QUEUE_ACCESS_TOKEN_FILE`, and 30 s for each call.
+    /// `QUEUE_ACCESS_TOKEN`, else from the file in `QUEUE_ACCESS_TOKEN_FILE`, and 30 s for each call. Clients read that
+    /// file again when a call is refused or broken off.
     ///
     /// # Errors
     /// If an address or the token can't be read.
@@ -45,23 +55,42 @@ impl Options {
             url.parse().map_err(|error| of_addresses(format!("`{url}`: {error}")))
         };
         let read = |file: String| {
-            let text = fs::read_to_string(&file).map_err(|error| error.to_string());
-            let token = text.and_then(|text| {
-                AccessToken::parse(text.trim()).map_err(|error| error.to_string())
-            });
-            token.map_err(|reason| fault("QUEUE_ACCESS_TOKEN_FILE", format!("{file}: {reason}")))
+            token_in(file.trim()).map_err(|reason| fault("QUEUE_ACCESS_TOKEN_FILE", reason))
         };
-        let given = token.filter(|token| !token.is_empty()).map(|token| {
-            AccessToken::parse(&token)
+        let given = token.filter(|token| !token.trim().is_empty()).map(|token| {
+            AccessToken::parse(token.trim())
                 .map_err(|error| fault("QUEUE_ACCESS_TOKEN", error.to_string()))
         });
-        let in_file = || token_file.filter(|file| !file.is_empty()).map(read);
+        let in_file = || token_file.filter(|file| !file.trim().is_empty()).map(read);
         Ok(Self {
             addresses: named.into_iter().map(parse).collect::<Result<_, _>>()?,
             timeout: Duration::from_secs(30),
             patience: Self::DEFAULT_PATIENCE,
             access_token: given.or_else(in_file).transpose()?,
         })
+    }
+}
+
+/// The token in a file, which is its source from then on. The error names the file, unless the name may be a token.
+fn token_in(name: &str) -> Result<AccessToken, String> {
+    let read = |file: &Path| {
+        let mut text = String::new();
+        let read = File::open(file)
+            .and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_string(&mut text));
+        read.map_err(|error| error.to_string())?;
+        AccessToken::parse(text.trim_start_matches('\u{feff}').trim())
+            .map_err(|error| error.to_string())
+    };
+    let file = path::absolute(name).unwrap_or_else(|_| name.into());
+    match read(&file) {
+        // A pipe has its token only once.
+        Ok(token) if !file.is_file() => Ok(token),
+        Ok(token) => Ok(token.with_source(move || read(&file).ok())),
+        Err(_) if AccessToken::may_be(name) && !file.exists() => {
+            Err("names no file, and looks like a token: put a token itself into QUEUE_ACCESS_TOKEN"
+                .to_owned())
+        }
+        Err(reason) => Err(format!("{name}: {reason}")),
     }
 }
 
@@ -101,6 +130,35 @@ mod tests {
             let options = Options::of(unset, Some(String::new()), Some(String::new())).unwrap();
             assert_eq!(options.addresses, ["http://127.0.0.1:8770/"]);
         }
+    }
+
+    #[test]
+    fn a_token_is_trimmed_and_never_shown() {
+        let token = AccessToken::generate();
+        let given = Some(format!(" {}\r\n", token.as_str()));
+        assert_eq!(
+            Options::of(None, given.clone(), None).unwrap().access_token,
+            Some(token.clone())
+        );
+        let as_file = Options::of(None, None, given).unwrap_err().to_string();
+        for fault in [as_file, Trust::read(token.as_str()).unwrap_err()] {
+            assert!(
+                fault.contains("looks like a token") && !fault.contains(token.secret()),
+                "{fault}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_tokens_file_is_its_source() {
+        let file = env::temp_dir().join(format!("quorate-{}.token", crate::fresh_request_id()));
+        let [old, new] = [(); 2].map(|()| AccessToken::generate());
+        std::fs::write(&file, old.as_str()).unwrap();
+        let options = Options::of(None, None, Some(file.display().to_string())).unwrap();
+        std::fs::write(&file, format!("{}\n", new.as_str())).unwrap();
+        let read = options.access_token.as_ref().and_then(AccessToken::read_again);
+        std::fs::remove_file(&file).unwrap();
+        assert_eq!((options.access_token, read), (Some(old), Some(new)));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The reasons why a call can fail, and whether the call may have been applied.
 
-use crate::wire::ApiError;
+use crate::wire::{ApiError, Code};
 
 /// The reason why a call failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -34,6 +34,11 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Whether a server refused the call because its access token is missing, unknown, revoked or expired.
+    pub fn is_unauthorized(&self) -> bool {
+        matches!(self, Self::Api(error) if error.code == Code::Unauthorized)
+    }
+
     /// Whether the same call may succeed later.
     pub fn may_be_answered_yet(&self) -> bool {
         match self {

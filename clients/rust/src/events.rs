@@ -101,7 +101,7 @@ impl EventsRequest {
 impl Client {
     /// Listens to events at any address that answers. Sends nothing yet.
     pub fn events(&self, wanted: EventsRequest) -> Events {
-        let options = Options::clone(&self.transport.options);
+        let options = self.transport.options();
         let trust = self.transport.trust.clone();
         Events { options, trust, wanted, open: None, lost_at: Instant::now(), listened_at: None }
     }
@@ -167,6 +167,7 @@ impl Events {
             match transport.open(&path).await {
                 Ok(download) => {
                     let address = download.address();
+                    self.options.access_token = transport.options().access_token;
                     self.begin_with(&address);
                     let download = download.with_patience(SILENCE_MAX);
                     self.open =

@@ -227,8 +227,13 @@ impl Held {
             self.until(|table| table.needs_news().then_some(Duration::ZERO)).await;
             let begun = now();
             let items = self.change(Table::all);
-            if let Some(news) = self.client().news(&self.worker, items, NEWS_WITHIN).await {
-                self.note(&news, begun);
+            match self.client().try_news(&self.worker, items, NEWS_WITHIN).await {
+                Ok(news) => self.note(&news, begun),
+                Err(error) if error.is_unauthorized() => {
+                    self.status.send_modify(|status| status.error = Some(error));
+                }
+                // Heartbeats that extend leases report all other errors.
+                Err(_) => {}
             }
         }
     }
@@ -253,7 +258,7 @@ impl Held {
 }
 
 fn for_heartbeats(client: &Client) -> Client {
-    let options = Options::clone(&client.transport.options);
+    let options = client.transport.options();
     let options = Options { timeout: ANSWER_WITHIN, patience: Duration::ZERO, ..options };
     Client::trusting(options, client.transport.trust.clone())
 }

@@ -21,6 +21,7 @@ mod environment;
 mod error;
 mod events;
 mod leases;
+mod link;
 mod list;
 mod next;
 mod operations;

@@ -2,7 +2,10 @@
 //! script says.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -11,10 +14,12 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::{Request, Response, Uri, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::net::TcpListener;
+use tls::{ClusterKey, ServerIdentity};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
 
 use super::{Client, Options};
-use crate::wire::{ApiError, Code};
+use crate::wire::{AccessToken, ApiError, Code};
 
 /// The reaction of a test's server to one request.
 #[derive(Clone)]
@@ -32,9 +37,11 @@ pub(super) fn refuse(code: Code) -> Reply {
 }
 
 /// A server that replies as a script says, repeats the last reply forever, and records the requests.
+#[derive(Clone)]
 pub(super) struct Server {
     pub(super) address: Uri,
     asked: Arc<Mutex<Vec<(String, Value)>>>,
+    is_misused: Arc<AtomicBool>,
 }
 
 impl Server {
@@ -43,20 +50,53 @@ impl Server {
     }
 
     pub(super) fn start_on(listener: TcpListener, script: Vec<Reply>) -> Self {
+        Self::serve(listener, script, None)
+    }
+
+    /// A server of a closed cluster, for [`closed_client_of`]. Its address says `http://`, as users write it.
+    pub(super) async fn start_closed(script: Vec<Reply>) -> Self {
+        let mut config = ServerIdentity::new(&[key()], "n1", &[]).unwrap().for_clients();
+        config.alpn_protocols.clear();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        Self::serve(listener, script, Some(TlsAcceptor::from(Arc::new(config))))
+    }
+
+    fn serve(listener: TcpListener, script: Vec<Reply>, tls: Option<TlsAcceptor>) -> Self {
         let address = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
-        let asked = Arc::new(Mutex::new(vec![]));
-        let seen = asked.clone();
+        let server = Self { address, asked: Arc::default(), is_misused: Arc::default() };
+        let this = server.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (seen, script) = (seen.clone(), script.clone());
-                let service =
-                    service_fn(move |request| reply(request, seen.clone(), script.clone()));
-                let connection =
-                    http1::Builder::new().serve_connection(TokioIo::new(stream), service);
-                tokio::spawn(async move { drop(connection.await) });
+                tokio::spawn(this.clone().answer(stream, script.clone(), tls.clone()));
             }
         });
-        Self { address, asked }
+        server
+    }
+
+    async fn answer(self, stream: TcpStream, script: Vec<Reply>, tls: Option<TlsAcceptor>) {
+        let token = tls.is_some().then(|| format!("Bearer {}", key().operator_token()));
+        let service = service_fn(|request: Request<Incoming>| {
+            let given = request.headers().get("authorization").map(|it| it.to_str().unwrap());
+            self.is_misused
+                .fetch_or(token.is_some() && given != token.as_deref(), Ordering::Relaxed);
+            reply(request, self.asked.clone(), script.clone())
+        });
+        let builder = http1::Builder::new();
+        let Some(tls) = tls else {
+            return drop(builder.serve_connection(TokioIo::new(stream), service).await);
+        };
+        // The first byte of TLS is that of a handshake.
+        let mut first = [0x16];
+        drop(stream.peek(&mut first).await);
+        self.is_misused.fetch_or(first != [0x16], Ordering::Relaxed);
+        if let Ok(stream) = tls.accept(stream).await {
+            drop(builder.serve_connection(TokioIo::new(stream), service).await);
+        }
+    }
+
+    /// Whether a closed server got a request in clear, or without the token.
+    pub(super) fn is_misused(&self) -> bool {
+        self.is_misused.load(Ordering::Relaxed)
     }
 
     pub(super) fn asked(&self) -> Vec<(String, Value)> {
@@ -89,11 +129,25 @@ async fn reply(
     Ok(Response::builder().status(status).body(body).unwrap())
 }
 
+fn key() -> ClusterKey {
+    ClusterKey::derive(&[1; 32])
+}
+
 pub(super) fn client_of(addresses: &[&Uri], timeout_ms: u64) -> Client {
-    Client::new(Options {
+    Client::new(options(addresses, timeout_ms))
+}
+
+/// A client with a `q1_` token for the servers of [`Server::start_closed`].
+pub(super) fn closed_client_of(addresses: &[&Uri], timeout_ms: u64) -> Client {
+    let access_token = Some(AccessToken::parse(key().operator_token()).unwrap());
+    Client::new(Options { access_token, ..options(addresses, timeout_ms) })
+}
+
+fn options(addresses: &[&Uri], timeout_ms: u64) -> Options {
+    Options {
         addresses: addresses.iter().copied().cloned().collect(),
         timeout: Duration::from_millis(timeout_ms),
         patience: Duration::ZERO,
         access_token: None,
-    })
+    }
 }

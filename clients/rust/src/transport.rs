@@ -15,11 +15,6 @@ use std::{
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Limited};
 use hyper::{Method, Request, Response, StatusCode, Uri, body::Incoming, header};
-use hyper_rustls::HttpsConnector;
-use hyper_util::{
-    client::legacy::{Client as HttpClient, connect::HttpConnector},
-    rt::{TokioExecutor, TokioTimer},
-};
 use serde::Deserialize as _;
 use serde_json::{Map, Value};
 use tokio::{
@@ -29,7 +24,7 @@ use tokio::{
 
 use super::{
     ClientError, Download, Options,
-    dialer::connector,
+    link::{CurrentLink, Link},
     race::{Attempting, Race},
     request_body::{RequestBody, Sending},
     servers::Servers,
@@ -101,8 +96,9 @@ pub(super) struct RawAnswer {
 /// Sends calls. Clones share the connections, and know which server answered last.
 #[derive(Debug, Clone)]
 pub(super) struct Transport {
-    http: HttpClient<HttpsConnector<HttpConnector>, RequestBody>,
-    pub(super) options: Arc<Options>,
+    link: CurrentLink,
+    /// The options at the start. [`Transport::options`] has the current token.
+    options: Arc<Options>,
     pub(super) trust: Trust,
     servers: Arc<Servers>,
 }
@@ -142,13 +138,20 @@ struct Story {
 
 impl Transport {
     pub(super) fn new(options: Options, trust: Trust) -> Self {
-        // HTTP/2 over few connections was no faster: its frames cost as much time as it saves in system calls.
-        let http = HttpClient::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(Duration::from_secs(30))
-            .build(connector(&options, &trust));
+        let link = CurrentLink::new(&options, &trust);
         let servers = Arc::new(Servers::new(options.addresses.clone()));
-        Self { http, options: Arc::new(options), trust, servers }
+        Self { link, options: Arc::new(options), trust, servers }
+    }
+
+    /// The options, with the token that is now in use.
+    pub(super) fn options(&self) -> Options {
+        Options { access_token: self.link.get().token.clone(), ..Options::clone(&self.options) }
+    }
+
+    /// Whether there is another token than that of `used`. A token that has ended shows as a refusal, as a connection that the
+    /// server cuts, or, after a change of the cluster key, as a certificate that the pin doesn't fit.
+    fn has_new_token(&self, used: &Link) -> bool {
+        self.link.renew(used, &self.options, &self.trust)
     }
 
     /// Makes a call at any address that answers, before the call's deadline.
@@ -159,7 +162,14 @@ impl Transport {
         let mut story = Story::default();
         let mut pause = PAUSE_MIN;
         loop {
-            if let Some(ended) = self.round(call, start, deadline, &mut story).await {
+            let used = self.link.get();
+            let ended = self.round(call, start, deadline, &mut story).await;
+            let may_be_token =
+                ended.as_ref().is_none_or(|ended| ended.as_ref().is_err_and(may_be_token));
+            if may_be_token && self.has_new_token(&used) && Instant::now() < deadline {
+                continue;
+            }
+            if let Some(ended) = ended {
                 return ended;
             }
             let is_patience_over = match call.persistence {
@@ -321,6 +331,16 @@ impl Transport {
 
     /// Opens an answer that is read piece by piece, at the first address that gives one. Asks each address once.
     pub(super) async fn open(&self, path: &str) -> Result<Download, ClientError> {
+        let used = self.link.get();
+        match self.open_once(path).await {
+            Err(error) if may_be_token(&error) && self.has_new_token(&used) => {
+                self.open_once(path).await
+            }
+            ended => ended,
+        }
+    }
+
+    async fn open_once(&self, path: &str) -> Result<Download, ClientError> {
         self.servers.look_up().await;
         let mut story = Story::default();
         let mut denial = None;
@@ -358,6 +378,22 @@ impl Transport {
     /// Asks the servers one after the other, and returns the first answer as it is, whatever its status. A write goes to
     /// the next server only if it was certainly not sent.
     pub(super) async fn forward(
+        &self,
+        given: &Request<Bytes>,
+    ) -> Result<Response<Incoming>, ClientError> {
+        let used = self.link.get();
+        let ended = self.forward_once(given).await;
+        let may_be_token = ended.as_ref().map_or_else(may_be_token, |answer| {
+            matches!(answer.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+        });
+        if may_be_token && self.has_new_token(&used) {
+            self.forward_once(given).await
+        } else {
+            ended
+        }
+    }
+
+    async fn forward_once(
         &self,
         given: &Request<Bytes>,
     ) -> Result<Response<Incoming>, ClientError> {
@@ -430,10 +466,10 @@ impl Transport {
     ) -> Result<Request<RequestBody>, String> {
         let server = self.servers.server(place);
         let address = &server.address;
-        let token = self.options.access_token.as_ref();
+        let link = self.link.get();
         // A token with a pin is never sent in clear.
-        let is_pinned = token.is_some_and(|token| token.pin().is_some());
-        let scheme = if is_pinned { "https" } else { address.scheme_str().unwrap_or("http") };
+        let scheme =
+            if link.pin().is_some() { "https" } else { address.scheme_str().unwrap_or("http") };
         let authority = match server.socket {
             Some(socket) => socket.to_string(),
             None => address.authority().map(ToString::to_string).unwrap_or_default(),
@@ -448,13 +484,17 @@ impl Transport {
         if let Some(authority) = address.authority().filter(|_| server.socket.is_some()) {
             request = request.header(header::HOST, authority.as_str());
         }
-        if let Some(token) = token {
+        if let Some(token) = &link.token {
             request = request.header(header::AUTHORIZATION, token.credentials());
         }
         if !rendered.body.is_empty() {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }
-        request.body(RequestBody::new(rendered.body)).map_err(|error| format!("{address}: {error}"))
+        // The token may only go over the connections of its own pin.
+        request
+            .extension(link)
+            .body(RequestBody::new(rendered.body))
+            .map_err(|error| format!("{address}: {error}"))
     }
 
     /// Sends a request for a long answer, and notes from its beginning whether the server is well.
@@ -481,11 +521,14 @@ impl Transport {
     async fn begin(
         &self,
         place: usize,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, Attempt> {
+        let link: Arc<Link> = request.extensions_mut().remove().expect("`request` has added it");
         let address = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        self.http.request(request).await.map_err(|error| {
-            let cause = tls_fault(&error).unwrap_or_else(|| innermost(&error));
+        link.http.request(request).await.map_err(|error| {
+            let fault =
+                tls_fault(&error, self.trust.pinned(link.pin())).filter(|_| error.is_connect());
+            let cause = fault.unwrap_or_else(|| innermost(&error));
             let reason = format!("{address}: {cause}");
             if error.is_connect() {
                 Attempt::NotSent(reason)
@@ -598,6 +641,14 @@ async fn read(address: &Uri, response: Response<Incoming>) -> Attempt {
     if head.status.is_success() {
         return Attempt::Answered(body);
     }
+    if head.status.is_redirection()
+        && let Some(to) = head.headers.get(header::LOCATION).and_then(|to| to.to_str().ok())
+    {
+        let status = head.status;
+        return Attempt::Nonsense(format!(
+            "HTTP status {status} redirects to {to}, and clients follow no redirects: set the address that answers"
+        ));
+    }
     match refusal(head.status, &body) {
         Some(error) => Attempt::Refused(Box::new(error)),
         None if is_of_proxy(head.status) => Attempt::OfProxy(describe(head.status, &body)),
@@ -615,6 +666,15 @@ fn is_of_proxy(status: StatusCode) -> bool {
 /// Whether a server refuses the client itself, and not this call.
 fn is_denial(error: &ApiError) -> bool {
     matches!(error.code, Code::Unauthorized | Code::Forbidden)
+}
+
+/// Whether a call certainly did nothing, and may have failed because of its token.
+fn may_be_token(error: &ClientError) -> bool {
+    match error {
+        ClientError::Api(error) => is_denial(error),
+        ClientError::Unreachable { .. } => true,
+        ClientError::Unknown { .. } | ClientError::BadAnswer { .. } => false,
+    }
 }
 
 fn is_unknown(error: &ApiError) -> bool {

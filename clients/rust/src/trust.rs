@@ -4,7 +4,12 @@
 //! a client needs no certificate: it trusts the servers of that cluster alone, at any address, and never sends the token in
 //! clear.
 
-use std::{fmt, fs::File, io::Read as _, sync::Arc};
+use std::{
+    fmt,
+    fs::File,
+    io::{self, Read as _},
+    sync::Arc,
+};
 
 use data_encoding::BASE32_NOPAD_NOCASE;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
@@ -23,6 +28,9 @@ use crate::{Options, wire::AccessToken};
 
 /// The size limit of a file with CAs. Those of operating systems have about 250 KB.
 const CA_FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// The end of the name that all servers of a cluster have. The pin comes before it.
+pub(super) const NAME_END: &str = ".quorate.internal";
 
 /// The CAs that may have issued a server's certificate. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -49,6 +57,13 @@ impl Trust {
         let read = File::open(ca_file)
             .and_then(|file| file.take(CA_FILE_BYTES_MAX + 1).read_to_end(&mut pem));
         match read {
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound
+                    && (AccessToken::may_be(ca_file) || ca_file.contains("-----")) =>
+            {
+                Err("names no file, and looks like a token, a key or a certificate: name a file"
+                    .to_owned())
+            }
             Err(error) => Err(format!("cannot read {ca_file}: {error}")),
             Ok(bytes) if bytes as u64 > CA_FILE_BYTES_MAX => {
                 Err(format!("{ca_file} is larger than 4 MiB"))
@@ -73,6 +88,11 @@ impl Trust {
             added.map_err(|fault| format!("has an invalid certificate: {fault}"))?;
         }
         Ok(Self::Authorities(authorities.into()))
+    }
+
+    /// The pin of a token, if it decides which servers are trusted.
+    pub(super) fn pinned<'pin>(&self, pin: Option<&'pin str>) -> Option<&'pin str> {
+        pin.filter(|_| matches!(self, Self::Token))
     }
 
     /// Creates a connector for HTTP and HTTPS.
@@ -139,7 +159,7 @@ struct PinVerifier {
 
 impl PinVerifier {
     fn new(pin: &str, provider: Arc<CryptoProvider>) -> Self {
-        let name = ServerName::try_from(format!("{pin}.quorate.internal"));
+        let name = ServerName::try_from(format!("{pin}{NAME_END}"));
         Self {
             pin: pin.to_owned(),
             name: name.expect("a pin has only letters and digits"),
@@ -151,6 +171,19 @@ impl PinVerifier {
         let hash = ::ring::digest::digest(&::ring::digest::SHA256, certificate);
         BASE32_NOPAD_NOCASE.decode(self.pin.as_bytes()).is_ok_and(|pin| pin == hash.as_ref())
     }
+}
+
+/// Says why a certificate from another CA isn't accepted, and what to do.
+fn not_pinned(certificate: &[u8]) -> String {
+    let is_of_a_cluster =
+        certificate.windows(NAME_END.len()).any(|bytes| bytes == NAME_END.as_bytes());
+    let cause = if is_of_a_cluster {
+        "it has another cluster key. Check the address; if the key was changed, get a new token"
+    } else {
+        "its certificate is from another CA. If a proxy ends HTTPS there, set ca_file (QUEUE_CA_FILE) to a file with that \
+         CA's certificate, or to `system`"
+    };
+    format!("the server isn't in the cluster that the access token belongs to: {cause}")
 }
 
 impl fmt::Debug for PinVerifier {
@@ -169,11 +202,7 @@ impl ServerCertVerifier for PinVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let authority = intermediates.iter().find(|certificate| self.is_pinned(certificate));
-        let authority = authority.ok_or_else(|| {
-            Error::General(
-                "the server isn't in the cluster that the access token belongs to".to_owned(),
-            )
-        })?;
+        let authority = authority.ok_or_else(|| Error::General(not_pinned(end_entity)))?;
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone().into_owned())?;
         WebPkiServerVerifier::builder_with_provider(Arc::new(roots), self.provider.clone())

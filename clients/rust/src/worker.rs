@@ -89,7 +89,13 @@ impl Worker {
     {
         let leases = Leases::new(self.client.client(), self.claim.node_id.clone());
         let (ending, is_ending) = watch::channel(false);
-        let crew = Arc::new(Crew { worker: self.clone(), leases, is_ending, function });
+        let crew = Arc::new(Crew {
+            worker: self.clone(),
+            leases,
+            is_ending,
+            is_accepted: AtomicBool::new(false),
+            function,
+        });
         let mut places: JoinSet<_> =
             iter::repeat_n(crew, self.concurrency).map(Crew::work).collect();
         let (mut end, mut outcome) = (pin!(end), Ok(()));
@@ -132,6 +138,8 @@ struct Crew<Function> {
     worker: Worker,
     leases: Leases,
     is_ending: watch::Receiver<bool>,
+    /// Whether a server has answered a claim. Until then, an answer of something else means a wrong address.
+    is_accepted: AtomicBool,
     function: Function,
 }
 
@@ -153,6 +161,7 @@ where
                 _ = is_ending.wait_for(|is_ending| *is_ending) => break Ok(()),
                 claimed = next.or_claim(|| client.claim(claim.clone())) => claimed,
             };
+            self.is_accepted.fetch_or(claimed.is_ok(), Ordering::Relaxed);
             match claimed {
                 Ok(Some(Work::Granted(work))) => {
                     let job = Claimed::new(client.clone(), &self.leases, *work);
@@ -168,7 +177,10 @@ where
                     }
                 }
                 Ok(Some(Work::Lost(_)) | None) => {}
-                Err(error) if error.may_be_answered_yet() => {
+                Err(error)
+                    if error.may_be_answered_yet()
+                        || (self.is_accepted.load(Ordering::Relaxed) && is_of_proxy(&error)) =>
+                {
                     tracing::warn!(%error, "can't claim jobs, trying again");
                     tokio::select! {
                         _ = is_ending.wait_for(|is_ending| *is_ending) => {}
@@ -199,6 +211,11 @@ where
         }
         Some(done.map_or_else(panicked, |done| done.map_or_else(Ended::Failed, completed)))
     }
+}
+
+/// Whether something answered in the servers' place, as a proxy does while they restart.
+const fn is_of_proxy(error: &ClientError) -> bool {
+    matches!(error, ClientError::BadAnswer { .. })
 }
 
 /// The outcome of a job.
@@ -382,7 +399,7 @@ impl Claimed {
     async fn report_again(&self, mut ended: Ended, mut error: ClientError) {
         loop {
             tracing::warn!(job = %self.work_id, %error, "can't report the end of the job");
-            if error.may_be_answered_yet() {
+            if error.may_be_answered_yet() || is_of_proxy(&error) {
                 tokio::select! {
                     _ = self.lost() => return,
                     () = sleep(PAUSE) => {}
@@ -390,7 +407,8 @@ impl Claimed {
             } else {
                 let is_lost =
                     matches!(&error, ClientError::Api(error) if error.code == Code::StaleToken);
-                if is_lost || matches!(ended, Ended::Failed(_)) {
+                // A refused access token says nothing about the result, so the job must not fail for it.
+                if is_lost || error.is_unauthorized() || matches!(ended, Ended::Failed(_)) {
                     return;
                 }
                 ended = Ended::Failed(Failure::for_good(format!(

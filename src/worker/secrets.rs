@@ -1,0 +1,127 @@
+//! Masks the agent's own secrets in the output of its commands, which others can read in jobs and logs.
+
+use std::{
+    fmt, mem,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use crate::wire::AccessToken;
+
+/// The text in place of a secret.
+const MASK: &[u8] = b"***";
+/// The most secrets to remember. Beyond that, the oldest is forgotten.
+const SECRETS_MAX: usize = 64;
+
+/// The secrets that an agent's commands may print. Clones share them.
+#[derive(Clone, Default)]
+pub struct Secrets {
+    known: Arc<Mutex<Vec<String>>>,
+    token: Option<AccessToken>,
+}
+
+impl Secrets {
+    /// These texts, the secret of `token`, and that of each token that replaces it in its file.
+    pub fn new(mut texts: Vec<String>, token: Option<AccessToken>) -> Self {
+        texts.extend(token.as_ref().map(|token| token.secret().to_owned()));
+        texts.retain(|text| !text.is_empty());
+        Self { known: Arc::new(Mutex::new(texts)), token }
+    }
+
+    /// A mask for one stream.
+    pub(super) fn mask(&self) -> Mask {
+        // The command may read the token that is in the file now, and print it after it was replaced.
+        drop(self.current());
+        Mask { secrets: self.clone(), held: Vec::new() }
+    }
+
+    /// Reads the token's file each time, because a command may print a new token before the agent needs it.
+    fn current(&self) -> MutexGuard<'_, Vec<String>> {
+        let token = self.token.as_ref().and_then(AccessToken::read_again);
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(token) = token.filter(|token| !known.iter().any(|it| it == token.secret())) {
+            if known.len() >= SECRETS_MAX {
+                known.remove(0);
+            }
+            known.push(token.secret().to_owned());
+        }
+        known
+    }
+}
+
+impl fmt::Debug for Secrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Secrets").finish_non_exhaustive()
+    }
+}
+
+/// Masks secrets in a stream that arrives in pieces.
+#[derive(Default)]
+pub(super) struct Mask {
+    secrets: Secrets,
+    /// The end of the stream so far, if a secret begins like it.
+    held: Vec<u8>,
+}
+
+impl Mask {
+    /// Takes the next piece. Returns the output that can be shown now.
+    pub(super) fn take(&mut self, piece: &[u8]) -> Vec<u8> {
+        let mut text = mem::take(&mut self.held);
+        text.extend_from_slice(piece);
+        let known = self.secrets.current();
+        for secret in known.iter() {
+            text = masked(text, secret.as_bytes());
+        }
+        let begun = |secret: &String| {
+            (1..secret.len()).rev().find(|length| text.ends_with(&secret.as_bytes()[..*length]))
+        };
+        let held = known.iter().filter_map(begun).max().unwrap_or(0);
+        self.held = text.split_off(text.len() - held);
+        text
+    }
+
+    /// The output that was held back, at the end of the stream.
+    pub(super) fn rest(&mut self) -> Vec<u8> {
+        mem::take(&mut self.held)
+    }
+}
+
+fn masked(text: Vec<u8>, secret: &[u8]) -> Vec<u8> {
+    let find =
+        |text: &[u8]| text.windows(secret.len()).position(|it| it[0] == secret[0] && it == secret);
+    let (mut shown, mut rest) = (Vec::new(), &text[..]);
+    while let Some(at) = find(rest) {
+        shown.extend_from_slice(&rest[..at]);
+        shown.extend_from_slice(MASK);
+        rest = &rest[at + secret.len()..];
+    }
+    if shown.is_empty() {
+        return text;
+    }
+    shown.extend_from_slice(rest);
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_are_masked_wherever_pieces_end() {
+        let [old, new] = ["q0_aab0123456789abcdef", "q0_fedcba9876543210"];
+        let token =
+            AccessToken::parse(old).unwrap().with_source(move || AccessToken::parse(new).ok());
+        let secrets = Secrets::new(vec!["the key".to_owned()], Some(token));
+        let printed = format!("{old}{new} aa{} the key, the end aab", &old[3..]);
+        for length in 1..=printed.len() {
+            let mut mask = secrets.mask();
+            let mut shown: Vec<u8> =
+                printed.as_bytes().chunks(length).flat_map(|piece| mask.take(piece)).collect();
+            shown.extend(mask.rest());
+            assert_eq!(
+                String::from_utf8(shown).unwrap(),
+                "q0_***q0_*** aa*** ***, the end aab",
+                "{length}"
+            );
+        }
+    }
+}
