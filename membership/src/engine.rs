@@ -2,6 +2,7 @@
 
 use std::{
     net::SocketAddr,
+    num::NonZeroU64,
     sync::{Arc, PoisonError, RwLock, RwLockWriteGuard},
 };
 
@@ -134,6 +135,27 @@ impl Engine {
         self.envelope.rekey(cluster, keyring);
     }
 
+    /// See [`crate::Membership::belong_to`].
+    pub(crate) fn belong_to(&mut self, cluster_id: NonZeroU64, now: Now) {
+        let before = self.envelope.mark();
+        self.envelope.belong_to(cluster_id);
+        self.maybe_change_cluster(before, now);
+    }
+
+    /// Forgets all members if this member has turned from the cluster with the mark `before` to another, so that it passes none of
+    /// them on.
+    fn maybe_change_cluster(&mut self, before: Option<u64>, now: Now) {
+        if before.is_none() || before == self.envelope.mark() {
+            return;
+        }
+        self.effects.now_us = now.us;
+        self.restart_foca();
+        self.suspects.clear();
+        write(&self.roster).forget_all();
+        self.show_own_life(now);
+        self.settle(now);
+    }
+
     pub(crate) fn key_id(&self) -> Option<u8> {
         self.envelope.key_id()
     }
@@ -219,6 +241,7 @@ impl Engine {
     /// Handles a received datagram, which is deciphered in place.
     pub(crate) fn on_datagram(&mut self, datagram: &mut [u8], now: Now) {
         self.figures.received += 1;
+        let mark = self.envelope.mark();
         let gossip = match self.envelope.open(datagram, now.wall_ms) {
             Ok(gossip) => gossip,
             Err(refusal) => return self.on_refusal(refusal),
@@ -226,6 +249,7 @@ impl Engine {
         if let Some(goodbye) = &mut self.goodbye {
             return goodbye.on_gossip(gossip);
         }
+        self.maybe_change_cluster(mark, now);
         self.effects.now_us = now.us;
         let is_understood = self.foca.handle_data(gossip, &mut self.effects).is_ok();
         let is_heard = |notice| matches!(notice, &Notice::Heard(_) | &Notice::Answered(..));
@@ -536,14 +560,8 @@ impl Engine {
         let is_down = |member: &foca::Member<Identity>| member.state() == State::Down;
         let members = self.foca.iter_membership_state().cloned();
         let (dead, living): (Vec<_>, Vec<_>) = members.partition(is_down);
-        let config = self.profile.config(self.size);
-        let remembered_for = config.remove_down_after;
-        // foca's pending timers and datagrams belong to the previous life.
-        self.effects.stop();
-        self.effects.datagrams.clear();
-        self.probe = None;
-        let (identity, seed) = (self.foca.identity().clone(), self.rng.random());
-        self.foca = new_foca(identity, config, seed, &self.bulletins);
+        let remembered_for = self.profile.config(self.size).remove_down_after;
+        self.restart_foca();
         let living = living.into_iter().map(|member| {
             foca::Member::new(member.id().clone(), member.incarnation(), State::Alive)
         });
@@ -559,6 +577,15 @@ impl Engine {
                 tracing::debug!(%error, "cannot probe a member that was declared down");
             }
         }
+    }
+
+    /// Replaces foca by an instance that knows no other members, and drops its pending timers and datagrams.
+    fn restart_foca(&mut self) {
+        self.effects.stop();
+        self.effects.datagrams.clear();
+        self.probe = None;
+        let (identity, seed) = (self.foca.identity().clone(), self.rng.random());
+        self.foca = new_foca(identity, self.profile.config(self.size), seed, &self.bulletins);
     }
 
     fn on_bulletins(&mut self) {
@@ -593,6 +620,7 @@ impl Engine {
         let count = match refusal {
             Refusal::Malformed => &mut self.figures.dropped_malformed,
             Refusal::Unopened => &mut self.figures.dropped_unopened,
+            Refusal::Foreign => &mut self.figures.dropped_refused,
             Refusal::Stale => &mut self.figures.dropped_stale,
             Refusal::Replayed => &mut self.figures.dropped_replayed,
             Refusal::Copy => &mut self.figures.dropped_copies,

@@ -10,12 +10,18 @@
 //! and the name of the cluster. Both kinds are dropped if their stream and number were seen before.
 //! Copies have 128 added to their first byte. That bit isn't sealed, and only affects which counter a
 //! dropped datagram goes to.
+//!
+//! The highest 24 bits of the number are the mark of the sender's cluster (`lineage.rs`), or 0. The others count the
+//! datagrams. Releases that know no marks only see the number jump ahead once.
+
+use std::num::NonZeroU64;
 
 use chacha20poly1305::{KeyInit, Tag, XChaCha20Poly1305, XNonce, aead::AeadInOut};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 
 use crate::{
     Identity, Keyring,
+    lineage::{Lineage, MARK_BITS},
     replay::{ReplayWindow, SKEW_MS_MAX, Stream},
 };
 
@@ -29,6 +35,8 @@ pub(crate) const COPY: u8 = 128;
 const NONCE_BYTES: usize = 24;
 const SENT_BYTES: usize = 8;
 const TAG_BYTES: usize = 16;
+/// The bits of a number that count datagrams: enough for 1000 a second in 34 years.
+const COUNT_BITS: u32 = u64::BITS - MARK_BITS;
 
 /// Seals one member's outgoing datagrams and opens incoming ones.
 pub(crate) struct Envelope {
@@ -37,6 +45,7 @@ pub(crate) struct Envelope {
     /// The number of the last outgoing datagram.
     number: u64,
     window: ReplayWindow,
+    lineage: Lineage,
 }
 
 enum Kind {
@@ -71,6 +80,8 @@ pub(crate) enum Refusal {
     Malformed,
     /// No key opens it, or it belongs to another cluster.
     Unopened,
+    /// The datagram has the mark of another cluster with the same name and keys.
+    Foreign,
     /// The datagram was sent too long ago, or by a clock that is too far ahead.
     Stale,
     /// The datagram was seen before.
@@ -96,7 +107,25 @@ impl Envelope {
         seed: u64,
     ) -> Self {
         let kind = Kind::of(cluster, keyring);
-        Self { kind, stream: stream(identity, seed), number: 0, window: ReplayWindow::default() }
+        let (window, lineage) = (ReplayWindow::default(), Lineage::default());
+        Self { kind, stream: stream(identity, seed), number: 0, window, lineage }
+    }
+
+    /// Marks all further datagrams as those of this cluster, unless they have a mark already.
+    pub(crate) fn belong_to(&mut self, cluster_id: NonZeroU64) {
+        if !matches!(self.lineage, Lineage::Belongs { .. }) {
+            let mark = Lineage::mark_of(cluster_id);
+            self.lineage = Lineage::Belongs { mark };
+            self.number |= mark << COUNT_BITS;
+        }
+    }
+
+    /// Returns the mark of the cluster whose datagrams are accepted now, if there is one.
+    pub(crate) fn mark(&self) -> Option<u64> {
+        match self.lineage {
+            Lineage::Unknown => None,
+            Lineage::Follows { mark, .. } | Lineage::Belongs { mark } => Some(mark),
+        }
     }
 
     /// Uses other keys from now on. The nonces go on, so none is ever used twice.
@@ -145,7 +174,7 @@ impl Envelope {
         datagram: &'a mut [u8],
         wall_ms: u64,
     ) -> Result<&'a [u8], Refusal> {
-        let Self { kind, window, .. } = self;
+        let Self { kind, window, lineage, .. } = self;
         let (first, rest) = datagram.split_first_mut().ok_or(Refusal::Malformed)?;
         let seen = if *first & COPY == 0 { Refusal::Replayed } else { Refusal::Copy };
         match (kind, *first & !COPY) {
@@ -159,6 +188,9 @@ impl Envelope {
                 if sent_ms.abs_diff(wall_ms) > SKEW_MS_MAX {
                     return Err(Refusal::Stale);
                 }
+                if !lineage.admits(number >> COUNT_BITS, wall_ms) {
+                    return Err(Refusal::Foreign);
+                }
                 let is_taken = window.remember(&stream, number, sent_ms, wall_ms);
                 is_taken.then_some(gossip).ok_or(seen)
             }
@@ -168,6 +200,9 @@ impl Envelope {
                     return Err(Refusal::Unopened);
                 }
                 let (stream, number) = stream_and_number(&plain.nonce);
+                if !lineage.admits(number >> COUNT_BITS, wall_ms) {
+                    return Err(Refusal::Foreign);
+                }
                 let is_taken = window.is_new(&stream, number)
                     && window.remember(&stream, number, wall_ms, wall_ms);
                 is_taken.then_some(plain.gossip).ok_or(seen)

@@ -22,7 +22,8 @@ pub struct Figures {
     /// Received datagrams dropped as copies of one already handled. Members send copies to make up for
     /// losses, so half of all received datagrams are usually copies.
     pub dropped_copies: u64,
-    /// Received datagrams that were opened but not understood, or were for another member.
+    /// Received datagrams that were opened but not understood, or were for another member, or for another
+    /// cluster with the same name and keys.
     pub dropped_refused: u64,
     /// Probes by this member that got no answer.
     pub probes_failed: u64,

@@ -73,13 +73,18 @@ impl Keyring {
         Self { keys }
     }
 
-    /// Reads the file. Anyone who can read it can declare members down, so this logs a warning if other users
-    /// can. The group may read a file that belongs to root: that is how a service gets its key.
+    /// Reads the file, and warns if other users can.
     pub fn read(path: &Path) -> Result<Self, KeyringError> {
         let unreadable = |source| KeyringError::Unreadable { path: path.to_owned(), source };
         let text = fs::read_to_string(path).map_err(unreadable)?;
         warn_if_open_to_others(path);
         Self::parse(&text)
+    }
+
+    /// Logs a warning if other users can read a file of keys, because they could then declare members down. The group may read a
+    /// file that belongs to root: that is how a service gets its key.
+    pub fn warn_if_open_to_others(path: &Path) {
+        warn_if_open_to_others(path);
     }
 
     /// Parses the text of a keyring file.

@@ -2,6 +2,7 @@
 
 use std::{
     net::SocketAddr,
+    num::NonZeroU64,
     sync::{Arc, PoisonError, RwLockReadGuard},
     time::Duration,
 };
@@ -108,6 +109,12 @@ impl Membership {
     /// before any member seals with it.
     pub fn rekey(&self, keyring: Keyring) {
         self.shared.order(|orders| orders.keyring = Some(keyring));
+    }
+
+    /// Makes this member ignore the members of all other clusters with the same name and keys, and makes them ignore it.
+    /// Members that never call this are heard by all clusters. Only the first call has an effect.
+    pub fn belong_to(&self, cluster_id: NonZeroU64) {
+        self.shared.order(|orders| _ = orders.cluster_id.get_or_insert(cluster_id));
     }
 
     /// Returns the current counters of this member.

@@ -7,7 +7,7 @@ pub(crate) type Stream = [u8; 16];
 
 /// The largest allowed difference between the sender's clock and this member's, in either direction,
 /// ms.
-pub(crate) const SKEW_MS_MAX: u64 = 30_000;
+pub const SKEW_MS_MAX: u64 = 30_000;
 
 /// The most senders that are remembered, at about 200 bytes each.
 const STREAMS_MAX: usize = 4096;

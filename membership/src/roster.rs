@@ -112,6 +112,11 @@ impl Roster {
         }
     }
 
+    /// Removes all members, without an event.
+    pub(crate) fn forget_all(&mut self) {
+        self.members.clear();
+    }
+
     fn living(&mut self, identity: &Identity) -> Option<&mut Member> {
         let member = self.members.get_mut(identity.name())?;
         (member.identity == *identity && member.state != MemberState::Down).then_some(member)

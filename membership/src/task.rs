@@ -3,6 +3,7 @@
 use std::{
     future::poll_fn,
     net::SocketAddr,
+    num::NonZeroU64,
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
     task::{Context, Poll},
     time::Duration,
@@ -48,6 +49,7 @@ pub(crate) struct Orders {
     pub(crate) metadata: Option<Bytes>,
     pub(crate) own_name: Option<String>,
     pub(crate) keyring: Option<Keyring>,
+    pub(crate) cluster_id: Option<NonZeroU64>,
     seeds: Vec<String>,
 }
 
@@ -215,8 +217,11 @@ impl Task {
     }
 
     fn take_orders(&mut self) {
-        let Orders { metadata, own_name, keyring, seeds } =
+        let Orders { metadata, own_name, keyring, cluster_id, seeds } =
             std::mem::take(&mut *lock(&self.shared.orders));
+        if let Some(cluster_id) = cluster_id {
+            self.engine.belong_to(cluster_id, self.now());
+        }
         if let Some(keyring) = keyring {
             self.engine.rekey(&self.cluster, &keyring);
             tracing::info!(key_id = self.engine.key_id(), "gossip has new keys");

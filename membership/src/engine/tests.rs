@@ -4,6 +4,7 @@
 mod detection;
 mod hostile;
 mod life;
+mod lineage;
 mod metadata;
 mod partition;
 mod world;

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    num::NonZeroU64,
     sync::{Weak, atomic::Ordering},
     time::Duration,
 };
@@ -59,6 +60,9 @@ impl Follower {
     fn look(&mut self, inner: &Inner) {
         let card = inner.subject.card();
         if self.said.as_ref() != Some(&card) {
+            if let Some(cluster_id) = NonZeroU64::new(card.cluster_id) {
+                self.membership.belong_to(cluster_id);
+            }
             let fitted = card.clone().fitted();
             if fitted.labels.len() < card.labels.len() && self.said.is_none() {
                 let left_out = card.labels.len() - fitted.labels.len();

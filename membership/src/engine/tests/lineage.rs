@@ -1,0 +1,94 @@
+//! Two clusters with the same name and keys.
+
+use std::num::NonZeroU64;
+
+use super::world::World;
+use crate::{Keyring, MemberState, Profile};
+
+const ORIGINAL: u64 = 7;
+const COPY: u64 = 8;
+
+fn belong(world: &mut World, place: usize, cluster_id: u64) {
+    let cluster_id = NonZeroU64::new(cluster_id).unwrap();
+    world.turn(place, |engine, now| engine.belong_to(cluster_id, now));
+}
+
+/// Adds a member that announces itself to the members `seeds`.
+fn add(world: &mut World, cluster_id: Option<u64>, seeds: &[usize]) -> usize {
+    let place = world.add();
+    if let Some(cluster_id) = cluster_id {
+        belong(world, place, cluster_id);
+    }
+    tell(world, place, seeds);
+    place
+}
+
+fn tell(world: &mut World, place: usize, seeds: &[usize]) {
+    let seeds = seeds.iter().map(|seed| world.nodes[*seed].address).collect();
+    world.turn(place, |engine, now| engine.set_seeds(seeds, now));
+}
+
+/// Two servers of the original, and a worker; in clear, and sealed.
+fn originals() -> [World; 2] {
+    [None, Some(Keyring::new(vec![[1; 32]]))].map(|keyring| {
+        let mut world = World::new(Profile::Lan, 1);
+        world.keyring = keyring;
+        add(&mut world, Some(ORIGINAL), &[]);
+        add(&mut world, Some(ORIGINAL), &[0]);
+        add(&mut world, None, &[0]);
+        world.run_until(2_000, World::is_whole);
+        world
+    })
+}
+
+#[test]
+fn a_copy_meets_neither_the_servers_nor_the_workers_of_its_original() {
+    for mut world in originals() {
+        let copy = add(&mut world, Some(COPY), &[0, 1, 2]);
+        world.run_ms(20_000);
+        for place in 0..copy {
+            assert_eq!((world.state(place, copy), world.state(copy, place)), (None, None));
+        }
+        assert_eq!(world.downs(), 0);
+    }
+}
+
+// Members without a mark send the bytes of earlier releases, and have the same replay window.
+#[test]
+fn members_that_get_their_mark_one_by_one_lose_nobody() {
+    let mut world = World::of(4, Profile::Lan, 1);
+    for place in 0..3 {
+        world.run_ms(2_000);
+        belong(&mut world, place, ORIGINAL);
+    }
+    world.run_ms(5_000);
+    assert!(world.is_whole());
+    assert_eq!(world.downs(), 0);
+}
+
+#[test]
+fn a_new_server_brings_no_member_of_the_original_to_the_copy() {
+    for mut world in originals() {
+        world.kill(2);
+        let (new, copy) = (add(&mut world, None, &[0]), add(&mut world, Some(COPY), &[]));
+        world.run_until(2_000, |world| world.state(new, 1).is_some());
+        belong(&mut world, new, COPY);
+        tell(&mut world, new, &[0, copy]);
+        world.run_ms(20_000);
+        assert_eq!(world.state(copy, new), Some(MemberState::Alive));
+        for place in 0..2 {
+            assert_eq!((world.state(place, copy), world.state(copy, place)), (None, None));
+            assert_eq!(world.state(place, new), Some(MemberState::Down));
+        }
+    }
+}
+
+#[test]
+fn a_worker_finds_the_cluster_that_is_restored_in_place() {
+    for mut world in originals() {
+        world.kill(1);
+        world.start(0);
+        belong(&mut world, 0, COPY);
+        world.run_until(10_000, World::is_whole);
+    }
+}
