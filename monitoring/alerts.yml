@@ -1,11 +1,16 @@
-# Alerts for Prometheus, for faults that a person should fix at once. docs/metrics.md says how to use this file, and
-# `monitoring/try` makes each fault and checks that its alert fires.
+# Alerts for Prometheus, for faults that a person should fix at once, or within a day (`warning`).
+# docs/metrics.md says how to use this file, and `monitoring/try` makes each fault and checks that its alert fires.
 groups:
   - name: quorate
     rules:
       - alert: QuorateNoLeader
-        # The second part is for a cluster of which no server answers.
-        expr: sum by (job) (queue_raft_is_leader) == 0 or absent(queue_raft_is_leader)
+        # The other parts are for a cluster of which no server answers: a job with the usual name, a job of any name that
+        # answered within a day, and no job at all.
+        expr: >-
+          sum by (job) (queue_raft_is_leader) == 0
+          or max by (job) (up{job=~"quorate.*"}) == 0
+          or (max by (job) (last_over_time(queue_raft_is_leader[1d])) unless max by (job) (queue_raft_is_leader))
+          or (absent(last_over_time(queue_raft_is_leader[1d])) unless on () up{job=~"quorate.*"})
         for: 1m
         labels:
           severity: critical
@@ -13,7 +18,7 @@ groups:
           summary: The queue has no leader, so all its requests wait or fail.
           description: >-
             Start the servers that are down, with their data directories. If they run, `queue status --addr` each of them
-            says what is wrong.
+            says what is wrong. If nothing is, Prometheus can't scrape them: check its token and its CA file.
       - alert: QuorateVoterDown
         expr: max by (job) (queue_troubles{code="voter_lagging"}) > 0
         for: 5m
@@ -68,3 +73,23 @@ groups:
           description: >-
             `queue status` names the server and the ways out: cancel waiting jobs, give the server more memory, or remove it from
             the cluster.
+      - alert: QuorateExpiring
+        expr: max by (job, code) (queue_troubles{code=~"token_expiring|certificate_expiring"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ if eq $labels.code "token_expiring" }}An access token that is in use{{ else }}The certificate for browsers{{ end }}
+            expires soon.
+          description: >-
+            `queue status` names it, and says how to replace it.
+      - alert: QuorateNextStartFails
+        expr: max by (job, instance, code) (queue_troubles{code=~"settings_unusable|certificate_unusable"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The server {{ $labels.instance }} can't use its settings, keys or certificate as they are now.
+          description: >-
+            Don't restart it yet. `queue status --addr {{ $labels.instance }}` names the file and its fault.

@@ -1,0 +1,53 @@
+# Cases that three servers on one machine can't show. Run them with `promtool test rules monitoring/alerts.test.yml`.
+rule_files: [alerts.yml]
+tests:
+  - name: a healthy cluster beside another program that is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate-a"}', values: 1x20}
+      - {series: 'queue_raft_is_leader{job="quorate-a"}', values: 1x20}
+      - {series: 'up{job="node"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: []
+  - name: one of two clusters has never answered
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate-a"}', values: 1x20}
+      - {series: 'queue_raft_is_leader{job="quorate-a"}', values: 1x20}
+      - {series: 'up{job="quorate-b"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="QuorateNoLeader", job="quorate-b"}', value: 1}
+  - name: one of two clusters, with any name, disappears
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate-a"}', values: 1x20}
+      - {series: 'queue_raft_is_leader{job="quorate-a"}', values: 1x20}
+      - {series: 'queue_raft_is_leader{job="jobs"}', values: 1 1 stale}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="QuorateNoLeader", job="jobs"}', value: 1}
+  - name: the only cluster goes down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="quorate"}', values: 1 1 0x18}
+      - {series: 'queue_raft_is_leader{job="quorate"}', values: 1 1 stale}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="QuorateNoLeader", job="quorate"}', value: 1}
+  - name: no cluster is scraped at all
+    interval: 1m
+    input_series: []
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="QuorateNoLeader"}', value: 1}
