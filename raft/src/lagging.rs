@@ -24,6 +24,7 @@ use crate::{
     LogIndex, Peer, PeerId, codec,
     consensus::{Raft, spawn},
     layout::{Vote, VoteRequest, VoteResponse},
+    net::Distrust,
     transport::{
         caller::Callers,
         frame::Kind,
@@ -60,6 +61,9 @@ pub enum Lag {
         /// The error that occurred instead.
         reason: String,
     },
+    /// The voter runs, but it and this replica don't trust each other.
+    #[error(transparent)]
+    Distrusted(Distrust),
     /// Another node answers at the voter's address, or a node with the same label and another directory.
     #[error("a node {label} with another directory answers there")]
     Replaced {
@@ -155,7 +159,10 @@ pub(crate) async fn end_of(
         Err(DialError::Refused(Refusal::AnotherNode { label, .. })) => {
             return Err(Lag::Replaced { label });
         }
-        Err(error) => error.to_string(),
+        Err(error) => match error.distrust() {
+            Some(distrust) => return Err(Lag::Distrusted(distrust)),
+            None => error.to_string(),
+        },
     };
     Err(Lag::Unreached { reason })
 }

@@ -17,6 +17,12 @@ use crate::transport::frame::Kind;
 /// The kind of the first frame of each connection.
 pub const HELLO: u8 = Kind::Hello as u8;
 
+/// The reason why two running peers don't trust each other, with the remedy. A network puts it inside the [`io::Error`] of a
+/// connection, so that the peer isn't reported as down.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Distrust(pub String);
+
 /// A byte stream in both directions.
 pub trait Connection: AsyncRead + AsyncWrite + Any + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Any + Send + Unpin> Connection for T {}

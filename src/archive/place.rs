@@ -6,9 +6,9 @@
 //! given up while it was in use.
 
 use std::{
-    fs::{self, OpenOptions},
+    fs::{self, DirBuilder, OpenOptions},
     io::{self, ErrorKind, Write as _},
-    os::unix::fs::MetadataExt as _,
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _},
     path::{Path, PathBuf},
     sync::{Arc, atomic::AtomicU64},
 };
@@ -58,7 +58,8 @@ fn try_open(directory: &Path, unreadable: &Arc<AtomicU64>) -> Result<(Store, Tot
         tracing::info!(directory = %directory.display(), "started an archive of finished jobs");
     }
     let failed = |error| Failure::of_io("cannot make it", &error);
-    fs::create_dir_all(directory).map_err(failed)?;
+    // The archive has payloads and results, and sled makes its files readable by all.
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
     let opening = directory.join(OPENING);
     note(&opening).map_err(failed)?;
     let opened = Store::open(directory, Arc::clone(unreadable))?;

@@ -16,6 +16,7 @@ use ulid::Ulid;
 
 use super::{
     Exit, Failure,
+    files::is_stream,
     report::{Report, Table},
     session::{Session, cannot_print},
     signals::Signals,
@@ -36,7 +37,7 @@ Examples:
 ///
 /// Run this on a server's own machine. The backup contains every write that was acknowledged before. An
 /// existing FILE is replaced only after the new backup is complete, checked and on disk. `queue restore`
-/// creates a cluster from it.
+/// creates a cluster from it. The cluster key isn't in the backup: keep a copy of it, too.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct BackupArgs {
@@ -64,13 +65,20 @@ impl BackupArgs {
     }
 
     async fn write(self, download: Download, session: &Session) -> Result<Exit, Failure> {
-        if self.file == Path::new("-") {
+        if self.file == Path::new("-") || self.file == Path::new("/dev/stdout") {
             let mut stdout = tokio::io::stdout();
             copy(download, &mut stdout, |error| cannot_print(&error)).await?;
             return Ok(Exit::OK);
         }
-        let mut signals = Signals::new()?;
         let partial = Partial::of(&self.file);
+        // A pipe or a device must be written to, not replaced.
+        if is_stream(&self.file) {
+            let cannot_write = |error| partial.cannot_write(&error);
+            let stream = OpenOptions::new().write(true).open(&self.file).await;
+            let bytes = copy(download, &mut stream.map_err(cannot_write)?, cannot_write).await?;
+            return session.end(&report(&self.file, bytes), Exit::OK);
+        }
+        let mut signals = Signals::new()?;
         // After a signal the partial file is removed: it may be large, and nothing else would find it.
         let bytes = tokio::select! {
             biased;
@@ -153,6 +161,10 @@ fn report(file: &Path, bytes: u64) -> Report {
         json: Bytes::from(json!({"status": "written", "file": name, "bytes": bytes}).to_string()),
         items: None,
         plain: vec![name.clone()],
-        table: Table::of_pairs([("file", name.into()), ("bytes", bytes.into())]),
+        table: Table::of_pairs([
+            ("file", name.into()),
+            ("bytes", bytes.into()),
+            ("not in it", "the settings and the cluster key: keep copies of them".into()),
+        ]),
     }
 }

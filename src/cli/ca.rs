@@ -10,9 +10,9 @@ use super::{
     Exit, Failure,
     report::{Look, print},
     server::cluster_keys_in,
-    session::cannot_print,
+    session::{SERVICE_SETTINGS, cannot_print},
 };
-use crate::config::{ProcessEnvironment, Raw, Side};
+use crate::config::{ConfigFile, ProcessEnvironment, Raw, Side};
 
 const NOTES: &str = "\
 Run it on a server, because only servers have the cluster key. The certificate isn't secret.
@@ -26,7 +26,7 @@ Example:
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub(super) struct CaArgs {
-    /// File with the cluster key [env: `QUEUE_CLUSTER_KEY_FILE`] [default: `cluster_key_file` in --config].
+    /// File with the cluster key [env: `QUEUE_CLUSTER_KEY_FILE`] [default: `cluster_key_file` in --config, or of the service].
     #[arg(long, value_name = "FILE")]
     cluster_key_file: Option<PathBuf>,
 }
@@ -42,10 +42,13 @@ impl CaArgs {
             self.cluster_key_file.map(|file| ("cluster_key_file", file.display().to_string()));
         let raw = Raw::load(Side::Server, flag.as_slice(), config, environment)?;
         let file = raw.value("cluster_key_file").filter(|file| !file.is_empty());
-        let file = file.ok_or_else(|| {
+        let of_service = || {
+            ConfigFile::read(Path::new(SERVICE_SETTINGS)).ok()?.values.remove("cluster_key_file")
+        };
+        let file = file.map(str::to_owned).or_else(of_service).ok_or_else(|| {
             Failure::usage("no cluster key: name its file with --cluster-key-file FILE".to_owned())
         })?;
-        let keys = cluster_keys_in(Path::new(file))?;
+        let keys = cluster_keys_in(Path::new(&file))?;
         let pem: String = keys.iter().map(ClusterKey::authority_pem).collect();
         let text = if look.is_json() { json!({"pem": pem}).to_string() + "\n" } else { pem };
         print(&text).map_err(|error| cannot_print(&error))?;

@@ -1,30 +1,31 @@
 //! Reads the files of a certificate from elsewhere, at the start and whenever they change.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
-use tls::{OutsideCertificate, OutsideError};
+use tls::OutsideCertificate;
 use tokio::{task::spawn_blocking, time::sleep};
 
-use super::{Failure, server::unusable};
+use super::{
+    Failure,
+    server::{read, unusable},
+};
 use crate::{config::Config, http::Tls};
 
 /// How often to read the files. Their dates say too little: Kubernetes and certbot replace links.
 const READ_EVERY: Duration = Duration::from_secs(2);
 
-/// The files of `tls_cert_file` and `tls_key_file`, and the last certificate that was read.
+/// The files of a certificate, and their last usable contents.
 pub(super) struct CertificateFiles {
-    certificate: PathBuf,
-    key: PathBuf,
+    files: Files,
     tls: Tls,
-    served: Vec<u8>,
+    served: Option<Contents>,
 }
 
 impl CertificateFiles {
     /// Makes `tls` serve the configured certificate, if there is one.
     pub(super) fn serve(config: &Config, tls: Option<&Tls>) -> Result<Option<Self>, Failure> {
-        let files = config.tls_cert_file.clone().zip(config.tls_key_file.clone());
-        let Some(((certificate, key), tls)) = files.zip(tls.cloned()) else { return Ok(None) };
-        let mut files = Self { certificate, key, tls, served: Vec::new() };
+        let Some((files, tls)) = Files::of(config).zip(tls.cloned()) else { return Ok(None) };
+        let mut files = Self { files, tls, served: None };
         files.read()?;
         Ok(Some(files))
     }
@@ -46,21 +47,51 @@ impl CertificateFiles {
     }
 
     fn read(&mut self) -> Result<(), Failure> {
-        let of_certificate = |reason: String| unusable("tls_cert_file", &self.certificate, &reason);
-        let of_key = |reason: String| unusable("tls_key_file", &self.key, &reason);
-        let chain =
-            fs::read(&self.certificate).map_err(|error| of_certificate(error.to_string()))?;
-        if chain == self.served && !chain.is_empty() {
-            return Ok(());
+        let files = self.files.read()?;
+        if self.served.as_ref() != Some(&files) {
+            self.tls.set_outside(self.files.parse(&files, &self.tls)?);
+            self.served = Some(files);
+            let file = self.files.certificate.display();
+            tracing::info!(%file, "serves this certificate for its names");
         }
-        let key = fs::read(&self.key).map_err(|error| of_key(error.to_string()))?;
-        let certificate = OutsideCertificate::parse(&chain, &key).map_err(|error| match error {
-            OutsideError::Certificate => of_certificate(error.to_string()),
-            OutsideError::Key => of_key(error.to_string()),
-        })?;
-        self.tls.set_outside(certificate);
-        self.served = chain;
-        tracing::info!(file = %self.certificate.display(), "serves this certificate for its names");
         Ok(())
+    }
+}
+
+/// Checks the configured certificate, if there is one, as a server with `tls` does at its start.
+pub(super) fn check(config: &Config, tls: Option<&Tls>) -> Result<(), Failure> {
+    let Some((files, tls)) = Files::of(config).zip(tls) else { return Ok(()) };
+    files.parse(&files.read()?, tls).map(drop)
+}
+
+/// The files of `tls_cert_file` and `tls_key_file`.
+struct Files {
+    certificate: PathBuf,
+    key: PathBuf,
+}
+
+/// The contents of both files.
+type Contents = (Vec<u8>, Vec<u8>);
+
+impl Files {
+    fn of(config: &Config) -> Option<Self> {
+        let (certificate, key) = config.tls_cert_file.clone().zip(config.tls_key_file.clone())?;
+        Some(Self { certificate, key })
+    }
+
+    fn read(&self) -> Result<Contents, Failure> {
+        Ok((read("tls_cert_file", &self.certificate)?, read("tls_key_file", &self.key)?))
+    }
+
+    fn parse(&self, (chain, key): &Contents, tls: &Tls) -> Result<OutsideCertificate, Failure> {
+        let parsed = OutsideCertificate::parse(chain, key);
+        let checked = parsed.and_then(|parsed| tls.check_outside(&parsed).map(|()| parsed));
+        checked.map_err(|error| {
+            if error.is_of_key() {
+                unusable("tls_key_file", &self.key, &error.to_string())
+            } else {
+                unusable("tls_cert_file", &self.certificate, &error.to_string())
+            }
+        })
     }
 }

@@ -28,7 +28,7 @@ const OTHERS: &[(&[u8], &str)] = &[
     (b"BZh", "it is compressed with bzip2: pipe in what `bzip2 -dc FILE` prints"),
 ];
 
-type Source = Box<dyn Read + Send>;
+pub(super) type Source = Box<dyn Read + Send>;
 
 /// A text that is being decoded to UTF-8.
 pub(super) struct Decoded {
@@ -75,10 +75,7 @@ impl Decoded {
     /// # Errors
     /// Errors of the source, and [`NotText`] if the file isn't text.
     pub(super) fn new(source: impl Read + Send + 'static) -> io::Result<Self> {
-        let (mut mark, mut source) = peeked(Box::new(source))?;
-        if mark.starts_with(GZIP) {
-            (mark, source) = peeked(Box::new(MultiGzDecoder::new(source)))?;
-        }
+        let (mark, source) = unpacked(Box::new(source))?;
         if let Some((_, reason)) = OTHERS.iter().find(|(begins, _)| mark.starts_with(begins)) {
             return Err(NotText { line: None, reason: (*reason).to_owned() }.into());
         }
@@ -180,6 +177,20 @@ pub(super) fn read_short(
     Decoded::new(source)?.take(bytes_max as u64 + 4).read_to_end(&mut text)?;
     // Only a character that was cut at the limit can be invalid.
     Ok(String::from_utf8_lossy(&text).into_owned())
+}
+
+/// Unpacks a source if it is gzip. Returns the first 8 bytes, and a source that still has them.
+pub(super) fn unpacked(source: Source) -> io::Result<(Vec<u8>, Source)> {
+    match peeked(source)? {
+        (mark, source) if mark.starts_with(GZIP) => peeked(Box::new(MultiGzDecoder::new(source))),
+        plain => Ok(plain),
+    }
+}
+
+/// Says how to unpack a file with these first bytes, if it has another compression than gzip.
+pub(super) fn other_compression(mark: &[u8]) -> Option<&'static str> {
+    let (_, advice) = OTHERS.iter().find(|(begins, _)| mark.starts_with(begins))?;
+    advice.starts_with("it is compressed").then_some(*advice)
 }
 
 /// Returns the first bytes of a source, and the source including them.

@@ -156,7 +156,8 @@ impl Voter {
         let others = words.iter().map(|word| (*word).to_owned());
         let arguments: Vec<String> = own.into_iter().chain(others).collect();
         let log = folder.join(format!("{name}.log"));
-        let process = std::fs::create_dir_all(&directory).and_then(|()| spawn(&arguments, &log));
+        let process = raft::Disk::create_dir_all(&raft::disk::OsDisk, &directory)
+            .and_then(|()| spawn(&arguments, &log));
         let process = process.map_err(|error| cannot_start(name, &error))?;
         Ok(Self { name: name.to_owned(), arguments, log, process, is_frozen: false })
     }

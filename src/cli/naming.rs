@@ -21,8 +21,9 @@ pub(super) fn named(
     environment: &ProcessEnvironment,
     disk: &dyn Disk,
 ) -> Result<Raw, Failure> {
-    let label =
-        |path: &Path| label_of(disk, path).map_err(|error| of_open_error(&OpenError::Raft(error)));
+    let label = |path: &Path| {
+        label_of(disk, path).map_err(|error| of_open_error(&OpenError::Raft(error), path))
+    };
     match Unnamed::of(raw, environment) {
         None => Ok(raw.clone()),
         Some(Unnamed::Directory(path)) => Ok(match label(&path)? {

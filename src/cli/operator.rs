@@ -14,7 +14,7 @@ use tls::PeerConfigs;
 use tokio::sync::Notify;
 
 use super::{
-    Failure,
+    Failure, certificate,
     gossip_keys::{KeyKeeper, KeySource},
     logging::LogControl,
     server,
@@ -22,7 +22,7 @@ use super::{
 use crate::{
     config::{CHANGEABLE, Change, Config, Explained},
     http::{Access, Hold, Operator, Tls},
-    node::TlsNet,
+    node::{TlsNet, Trouble},
     wire::{ApiError, Code, ReloadResponse, Setting},
 };
 
@@ -37,10 +37,16 @@ pub(super) struct Console {
     stop: Notify,
     reread: Reread,
     served: OnceLock<Served>,
+    /// The reason why the next start would fail.
+    trouble: Mutex<Option<Trouble>>,
 }
 
 /// Reads the configuration again, from the same sources as at the start.
-pub(super) struct Reread(pub(super) Box<dyn Fn() -> Result<Config, Failure> + Send + Sync>);
+pub(super) struct Reread {
+    pub(super) read: Box<dyn Fn() -> Result<Config, Failure> + Send + Sync>,
+    /// Whether a regular file is among the sources. Nothing else can change.
+    pub(super) has_file: bool,
+}
 
 impl fmt::Debug for Reread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -69,6 +75,7 @@ impl Console {
             stop: Notify::new(),
             reread,
             served: OnceLock::new(),
+            trouble: Mutex::default(),
         }
     }
 
@@ -90,6 +97,21 @@ impl Console {
     /// Whether the node prevents an upgrade of the log version.
     pub(super) fn hold_upgrade(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.hold_upgrade)
+    }
+
+    /// Reads the configuration again, if it has a file that can change. Applies nothing.
+    pub(super) fn reread_file(&self) -> Option<Result<Config, Failure>> {
+        self.reread.has_file.then(&self.reread.read)
+    }
+
+    /// The certificates that the server uses, if it has a cluster key.
+    pub(super) fn tls(&self) -> Option<&Tls> {
+        self.served.get()?.tls.as_ref().map(|(_, tls)| tls)
+    }
+
+    /// Reports why the next start would fail, or that it wouldn't.
+    pub(super) fn set_trouble(&self, trouble: Option<Trouble>) {
+        *self.trouble.lock().expect("nothing panics while the trouble is locked") = trouble;
     }
 
     /// Waits until an operator stops the process.
@@ -122,6 +144,11 @@ impl Operator for Console {
         self.stop.notify_one();
     }
 
+    fn troubles(&self) -> Vec<Trouble> {
+        let trouble = self.trouble.lock().expect("nothing panics while the trouble is locked");
+        trouble.iter().cloned().collect()
+    }
+
     fn settings(&self) -> Vec<Setting> {
         let setting = |line: &Explained| Setting {
             key: line.key.to_owned(),
@@ -148,11 +175,12 @@ impl Operator for Console {
     fn reload(&self) -> Result<ReloadResponse, ApiError> {
         let invalid = |failure: Failure| ApiError::new(Code::InvalidArgument, failure.message());
         // Everything that can fail comes first, so that a failure changes nothing.
-        let next = (self.reread.0)().map_err(invalid)?;
+        let next = (self.reread.read)().map_err(invalid)?;
         let access = server::access(&next).map_err(invalid)?;
         let keys = server::cluster_keys(&next).map_err(invalid)?;
         // Another name takes a restart, and peers refuse a certificate that doesn't have the current one.
         let certificates = server::certificates(&self.node_id, &next, &keys).map_err(invalid)?;
+        certificate::check(&next, certificates.as_ref().map(|(_, tls)| tls)).map_err(invalid)?;
         let gossip_keys = KeySource::of(&next, keys).map_err(invalid)?;
         let mut settings = self.lock();
         let mut changed = next.derived.explained;

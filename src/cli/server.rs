@@ -1,25 +1,27 @@
 //! Starts a node with its HTTP server, for `serve` and `run`.
 
-use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{fs, io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
-use membership::{Keyring, KeyringError, Profile};
+use membership::{Keyring, Profile};
 use tls::{ClusterKey, PeerConfigs, ServerIdentity};
 use tokio::{
     net::{TcpListener, TcpSocket, UdpSocket},
     sync::oneshot,
     task::JoinSet,
+    time::{Instant, sleep},
 };
 
 use super::{
     Exit, Failure, Platform,
     certificate::CertificateFiles,
-    descriptors,
+    descriptors, files,
     gossip_keys::{KeyKeeper, KeySource},
+    next_start::NextStart,
     operator::Console,
 };
 use crate::{
     archive::{self, DiskArchive},
-    config::{Bootstrap, Config, Derived, GossipProfile, TimingPreset, text_of},
+    config::{Bootstrap, Config, Derived, GossipProfile, TimingPreset, secret_file, text_of},
     http::{self, Access, Exposure, Hold, HttpOptions, Tls},
     node::{
         self, Archive, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError, RaftRuntime,
@@ -31,6 +33,11 @@ use crate::{
 /// How long to wait for the archive when stopping; it is written a little later than the log.
 const ARCHIVE_PATIENCE: Duration = Duration::from_secs(2);
 
+/// How long a server without the cluster key, whose data is closed, waits to hear that the cluster was opened since.
+const OPENING_PATIENCE: Duration = Duration::from_secs(5);
+/// How often it looks meanwhile.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
 /// A running node that serves HTTP.
 pub(super) struct Server {
     handle: Handle,
@@ -38,6 +45,7 @@ pub(super) struct Server {
     http: http::Server,
     stop_http: oneshot::Sender<()>,
     leave: Duration,
+    has_cluster_key: bool,
     /// Keeps the certificate and the keys of the gossip current, until it is dropped.
     _renewals: JoinSet<()>,
 }
@@ -62,7 +70,8 @@ impl Server {
         }
         let archive = archive(config, &platform.space).map(Arc::new);
         let mut options = node_options(config, gossip, console);
-        options.has_cluster_key = tls.is_some();
+        let has_cluster_key = tls.is_some();
+        options.has_cluster_key = has_cluster_key;
         let is_closed = Arc::clone(&options.is_closed);
         options.limits.lane_bytes = platform.in_flight_bytes(options.limits.lane_bytes);
         options.raft.in_flight_bytes = platform.in_flight_bytes(options.raft.in_flight_bytes);
@@ -86,7 +95,11 @@ impl Server {
         // The future of opening is large, so it is boxed instead of being part of every caller's future.
         let opening = Node::open(options, environment, RaftRuntime::Own);
         let opened = Box::pin(opening).await;
-        let handle = opened.map_err(|error| of_open_error(&error))?;
+        let handle = opened.map_err(|error| of_open_error(&error, &config.data_dir))?;
+        if !has_cluster_key && stays_closed(&handle).await {
+            handle.stop().await;
+            return Err(lacks_key(config));
+        }
         if let Some(archive) = &archive {
             archive.start(); // Now that the data directory is known to be this node's.
         }
@@ -97,6 +110,7 @@ impl Server {
         renewals.extend(certificate_files.map(CertificateFiles::follow));
         if let Some(console) = console {
             console.serve(access, keeper, peers.zip(tls));
+            renewals.spawn(NextStart::new(console, config).watch(handle.clone()));
         }
         let (stop_http, stopping) = oneshot::channel();
         let shutdown = async { drop(stopping.await) };
@@ -107,7 +121,15 @@ impl Server {
         match served {
             Ok(http) => {
                 let leave = Duration::from_millis(config.leave_ms);
-                Ok(Self { handle, archive, http, stop_http, leave, _renewals: renewals })
+                Ok(Self {
+                    handle,
+                    archive,
+                    http,
+                    stop_http,
+                    leave,
+                    has_cluster_key,
+                    _renewals: renewals,
+                })
             }
             Err(failure) => {
                 handle.stop().await;
@@ -121,12 +143,24 @@ impl Server {
         self.handle.failed().await
     }
 
+    /// Waits until the server can answer nobody, because the cluster is closed and the server has no key.
+    pub(super) async fn locked_out(&self) {
+        let mut access = self.handle.access_changes();
+        while !self.has_cluster_key && access.wait_for(|access| access.is_closed).await.is_ok() {
+            if stays_closed(&self.handle).await {
+                return;
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        std::future::pending().await
+    }
+
     /// Hands over leadership, keeps serving until load balancers have noticed, answers pending requests, and
     /// stops. Requests are served until the last connection is closed, usually by forwarding them to the new
     /// leader.
     pub(super) async fn stop(self) {
         // From here on `/ready` answers that the node isn't ready.
-        let left = async { tokio::join!(self.handle.leave(), tokio::time::sleep(self.leave)) };
+        let left = async { tokio::join!(self.handle.leave(), sleep(self.leave)) };
         left.await;
         let _ = self.stop_http.send(());
         self.http.stopped().await;
@@ -140,6 +174,25 @@ impl Server {
             }
         }
     }
+}
+
+/// Whether the cluster is closed. A node that is behind may have yet to apply an entry that opens it.
+async fn stays_closed(handle: &Handle) -> bool {
+    let deadline = Instant::now() + OPENING_PATIENCE;
+    while handle.is_closed() && !handle.status().is_ready && Instant::now() < deadline {
+        sleep(LOOK_EVERY).await;
+    }
+    handle.is_closed()
+}
+
+/// The failure of a server of a closed cluster that has no cluster key.
+pub(super) fn lacks_key(config: &Config) -> Failure {
+    let message = format!(
+        "cluster_key_file: is required, because the data in {} is that of a closed cluster, and nobody could call this server: \
+         name the file with the cluster's key. Keep the data directory",
+        config.data_dir.display()
+    );
+    Failure::new(Exit::USAGE, "invalid_configuration", message)
 }
 
 /// How many connections may wait to be accepted, if the kernel allows that many.
@@ -309,22 +362,20 @@ fn hosts(config: &Config) -> Vec<String> {
 
 /// Reads a file of keys, which `setting` names.
 pub(super) fn keyring(setting: &str, file: &Path) -> Result<Keyring, Failure> {
-    // Files of other systems can have a byte order mark or be UTF-16. `Keyring` reports all other errors.
-    let marked = std::fs::read(file)
-        .ok()
-        .filter(|bytes| bytes.starts_with(b"\xef\xbb\xbf") || text_of(bytes).is_err());
-    let keyring = match marked.as_deref().map(text_of) {
-        Some(Ok(text)) => Keyring::parse(text),
-        Some(Err(reason)) => return Err(unusable(setting, file, &reason)),
-        None => Keyring::read(file),
+    let invalid = |reason: String| {
+        Failure::new(Exit::USAGE, "invalid_configuration", format!("{setting}: {reason}"))
     };
-    keyring.map_err(|error| {
-        let message = match &error {
-            KeyringError::Unreadable { .. } => format!("{setting}: {error}"),
-            _ => format!("{setting}: {}: {error}", file.display()),
-        };
-        Failure::new(Exit::USAGE, "invalid_configuration", message)
-    })
+    // Clients and workers name such files, too, and their settings aren't checked as a server's are.
+    let name = file.to_str().map(|name| secret_file(name.trim())).transpose().map_err(invalid)?;
+    let file = name.as_ref().map_or(file, Path::new);
+    let bytes = fs::read(file).map_err(|error| {
+        invalid(format!("cannot read the keyring {}: {}", file.display(), unreadable(file, &error)))
+    })?;
+    Keyring::warn_if_open_to_others(file);
+    // Files of other systems can have a byte order mark or be UTF-16.
+    let keyring =
+        text_of(&bytes).and_then(|text| Keyring::parse(text).map_err(|it| it.to_string()));
+    keyring.map_err(|reason| unusable(setting, file, &reason))
 }
 
 /// Returns the address for clients on other machines: the one it listens at, or, if that is every address, the
@@ -351,9 +402,21 @@ fn bootstrap(Derived { bootstrap, seeds, .. }: &Derived) -> raft::Bootstrap {
 /// Reads the file with the access tokens.
 pub(super) fn access(config: &Config) -> Result<Option<Access>, Failure> {
     let Some(file) = &config.access_file else { return Ok(None) };
-    let bytes = std::fs::read(file).map_err(|error| error.to_string());
-    let access = bytes.and_then(|bytes| Access::parse(text_of(&bytes)?));
+    let access = text_of(&read("access_file", file)?).and_then(Access::parse);
     access.map(Some).map_err(|reason| unusable("access_file", file, &reason))
+}
+
+/// Reads the file that the setting `key` names.
+pub(super) fn read(key: &str, file: &Path) -> Result<Vec<u8>, Failure> {
+    fs::read(file).map_err(|error| unusable(key, file, &unreadable(file, &error)))
+}
+
+/// Says why a file can't be read.
+fn unreadable(file: &Path, error: &io::Error) -> String {
+    match files::other_owner(file).filter(|_| error.kind() == io::ErrorKind::PermissionDenied) {
+        Some(owner) => format!("{error}: {owner}"),
+        None => error.to_string(),
+    }
 }
 
 /// The failure for the file that the setting `key` names.
@@ -392,7 +455,7 @@ fn http_options(
 }
 
 /// Returns exit code 2 if other options would help, and 1 if the disk or its content is at fault.
-pub(super) fn of_open_error(error: &OpenError) -> Failure {
+pub(super) fn of_open_error(error: &OpenError, data_dir: &Path) -> Failure {
     let (exit, code) = match error {
         OpenError::Raft(error) => match error {
             raft::OpenError::WrongDirectory { .. } => (Exit::USAGE, "wrong_directory"),
@@ -409,15 +472,21 @@ pub(super) fn of_open_error(error: &OpenError) -> Failure {
         OpenError::Gossip(_) => (Exit::USAGE, "address_unavailable"),
     };
     let failure = Failure::new(exit, code, error.to_string());
-    if code == "directory_unusable" {
-        return failure.map_message(|reason| {
-            format!("{reason}: choose a writable directory with --data-dir")
-        });
-    }
-    failure
+    let OpenError::Raft(raft::OpenError::Io { source, .. }) = error else { return failure };
+    // Another directory would start an empty server, so that is only advised where there is no data.
+    let advice = match source.kind() {
+        io::ErrorKind::PermissionDenied => files::advice_for_denied(data_dir),
+        io::ErrorKind::ReadOnlyFilesystem if data_dir.is_dir() => {
+            "make it writable: check how it is mounted and, under systemd, `ReadWritePaths=`"
+                .to_owned()
+        }
+        kind if is_wrong_place(kind) => "choose a writable directory with --data-dir".to_owned(),
+        _ => return failure,
+    };
+    failure.map_message(|reason| format!("{reason}: {advice}"))
 }
 
-/// Whether another directory would help.
+/// Whether the directory's place or owner is at fault, and not the disk.
 fn is_wrong_place(kind: io::ErrorKind) -> bool {
     matches!(
         kind,
@@ -513,7 +582,11 @@ mod tests {
             (raft::OpenError::Corrupt { file: dir, offset: 1, reason }, Exit::FAILED),
         ] {
             let shown = error.to_string();
-            assert_eq!(of_open_error(&OpenError::Raft(error)).exit, exit, "{shown}");
+            assert_eq!(
+                of_open_error(&OpenError::Raft(error), Path::new("d")).exit,
+                exit,
+                "{shown}"
+            );
         }
     }
 

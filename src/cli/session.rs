@@ -27,14 +27,16 @@ const TOKEN_FILE_BYTES_MAX: usize = 4096;
 /// How long a server may take to show that it belongs to the cluster of this machine's service.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(3);
 /// The settings of the service that the package installs.
-const SERVICE_SETTINGS: &str = "/etc/quorate/config.toml";
+pub(super) const SERVICE_SETTINGS: &str = "/etc/quorate/config.toml";
 
 /// One run of a client command.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) client: Client,
     /// A client for each address, if there are several.
-    each: Vec<Client>,
+    pub(super) each: Vec<Client>,
+    /// The servers' base URLs.
+    pub(super) addresses: Vec<String>,
     pub(super) look: Look,
     /// The name of the operating system's user, for the history of changed jobs.
     pub(super) user: Option<String>,
@@ -59,7 +61,8 @@ impl Session {
         let user = user.map(str::to_owned);
         let own_token = access.access_token.clone().filter(|_| access.key_file.is_none());
         let client = of(&config.addresses)?;
-        Ok(Self { client, each, look, user, own_token, credentials: access })
+        let addresses = config.addresses.clone();
+        Ok(Self { client, each, addresses, look, user, own_token, credentials: access })
     }
 
     /// The secrets that a started command can find through its environment.

@@ -29,6 +29,7 @@ pub use client::{ClientConfig, Color, Format};
 pub use fault::{Fault, Faults, Origin, Sourced};
 pub use file::{ConfigFile, NodeEntry};
 pub use parse::duration;
+pub use parse::secret_file;
 pub use process_environment::ProcessEnvironment;
 pub use raw::{Explained, Flag, Raw};
 pub use server::{Bootstrap, Derived, GossipProfile, LogFormat, TimingPreset};

@@ -72,6 +72,25 @@ pub(super) fn text(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
+/// Parses the name of a file with a secret. Refuses the secret itself, without showing it.
+///
+/// # Errors
+/// A sentence fragment.
+pub fn secret_file(text: &str) -> Result<String, String> {
+    // Keys and tokens have at least 32 letters and digits in a row. Folders may have such names, too.
+    let has_long_word =
+        text.split(|it: char| !it.is_ascii_alphanumeric()).any(|word| word.len() >= 32);
+    // The second is `-----BEGIN` in Base64.
+    let is_pem = text.contains("-----BEGIN") || text.starts_with("LS0tLS1CRUdJT");
+    let is_path = !text.starts_with('#') && text.contains(['/', '.']);
+    if is_pem || text.contains('\n') || (has_long_word && !is_path) {
+        let reason = "must be the name of a file, but looks like its contents, which aren't shown here: save them in a file, and \
+                      name that file";
+        return Err(reason.to_owned());
+    }
+    Ok(text.to_owned())
+}
+
 /// Parses one of a few words, in upper or lower case.
 pub(super) fn word(text: &str, words: &[PossibleValue]) -> Result<String, String> {
     let word = words.iter().find(|word| word.matches(text, true));

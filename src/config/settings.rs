@@ -204,16 +204,16 @@ server_settings! {
     insecure: bool = Is("false"), Switch;
     /// File with access tokens of clients, in addition to those from `queue token create`. Each line has a scope (`read`,
     /// `work` or `admin`) and a token. With this file, every call requires a token, also in an open cluster.
-    access_file: Option<PathBuf> = Open("/etc/quorate/access"), Text("FILE", parse::text);
+    access_file: Option<PathBuf> = Open("/etc/quorate/access"), Text("FILE", parse::secret_file);
     /// File with the cluster key; `queue keygen --cluster` creates it. With it, the server encrypts its connections to other
     /// servers and clients, and a new cluster is closed: it requires encryption and access tokens. Give the same file to all
     /// servers, and to nobody else.
-    cluster_key_file: Option<PathBuf> = Open("/etc/quorate/servers.key"), Text("FILE", parse::text);
+    cluster_key_file: Option<PathBuf> = Open("/etc/quorate/servers.key"), Text("FILE", parse::secret_file);
     /// File with a certificate that browsers trust, followed by those of its CAs (PEM). The server uses it for the names that it
     /// has, and reads it again when it changes. Requires `tls_key_file` and `cluster_key_file`.
-    tls_cert_file: Option<PathBuf> = Open("/etc/quorate/fullchain.pem"), Text("FILE", parse::text);
+    tls_cert_file: Option<PathBuf> = Open("/etc/quorate/fullchain.pem"), Text("FILE", parse::secret_file);
     /// File with the private key of `tls_cert_file` (PEM).
-    tls_key_file: Option<PathBuf> = Open("/etc/quorate/privkey.pem"), Text("FILE", parse::text);
+    tls_key_file: Option<PathBuf> = Open("/etc/quorate/privkey.pem"), Text("FILE", parse::secret_file);
     /// Host names of this server behind a proxy on the same machine, such as `queue.example.org`. A server that listens on
     /// 127.0.0.1 answers only requests to localhost, to IP addresses and to these names. Web pages from these hosts may
     /// call it, too.
@@ -235,7 +235,7 @@ server_settings! {
     gossip: bool = Is("true"), Truth;
     /// File with the keys that encrypt gossip, one per line; `queue keygen` creates it. Use the same file for all servers
     /// and workers. Required if other machines can reach `peer_listen` and there is no `cluster_key_file`.
-    gossip_key_file: Option<PathBuf> = Open("/etc/quorate/gossip.key"), Text("FILE", parse::text);
+    gossip_key_file: Option<PathBuf> = Open("/etc/quorate/gossip.key"), Text("FILE", parse::secret_file);
     /// Gossip timers: `local` for one machine, `lan` for up to about 50 members in one building, `wan` for more members or
     /// longer distances. Use the same value for all servers.
     gossip_profile: GossipProfile = Is("lan"), Word("PROFILE", words::<GossipProfile>);

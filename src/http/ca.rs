@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use tls::{ClusterKey, OutsideCertificate, ServerIdentity};
+use tls::{ClusterKey, OutsideCertificate, OutsideError, ServerIdentity};
 use tokio::time::Instant;
 use tokio_rustls::rustls::ServerConfig;
 
@@ -78,6 +78,24 @@ impl Tls {
         self.change(|now| now.outside = Some(certificate));
     }
 
+    /// Checks that some client could get this certificate from this server.
+    ///
+    /// # Errors
+    /// See [`ServerIdentity::check`].
+    pub fn check_outside(&self, certificate: &OutsideCertificate) -> Result<(), OutsideError> {
+        self.now().identity.check(certificate)
+    }
+
+    /// Whether the server uses one of these cluster keys.
+    pub fn has_any_of(&self, keys: &[ClusterKey]) -> bool {
+        keys.iter().filter_map(operator).any(|operator| self.is_operator(&operator))
+    }
+
+    /// The end of the certificate from elsewhere, ms since the Unix epoch.
+    pub(super) fn outside_expires_at_ms(&self) -> Option<u64> {
+        self.now().outside.as_ref().map(OutsideCertificate::expires_at_ms)
+    }
+
     fn change(&self, change: impl FnOnce(&mut Certificates)) {
         let mut now = self.0.write().unwrap_or_else(PoisonError::into_inner);
         change(&mut now);
@@ -109,14 +127,16 @@ impl Tls {
         }
     }
 
-    /// The problems of the certificates: one that expires, and a change of the cluster key that isn't finished.
+    /// The problems of the certificates: one that expires or isn't valid yet, and a change of the cluster key that isn't finished.
     pub(super) fn troubles(&self, handle: &Handle) -> Vec<Trouble> {
         let now = self.now().clone();
-        let (me, now_ms) = (|| handle.status().raft.me.label, handle.wall_ms());
+        let (me, now_ms) = (|| handle.status().raft.me.label, handle.agreed_wall_ms());
         let expiring = now.outside.as_ref().filter(|it| it.renew_at_ms() <= now_ms);
         let expiring = expiring.map(|certificate| expiry(&me(), certificate, now_ms));
+        let early = now.outside.as_ref().and_then(|it| it.begins_at_ms().checked_sub(now_ms + 1));
         expiring
             .into_iter()
+            .chain(early.map(|early_ms| not_yet_valid(&me(), early_ms)))
             .chain((now.operators.len() > 1).then(|| now.key_change(&me(), now_ms)))
             .collect()
     }
@@ -182,9 +202,22 @@ fn expiry(me: &str, certificate: &OutsideCertificate, now_ms: u64) -> Trouble {
     let text = format!(
         "The certificate in `tls_cert_file` of {me} {end}. Browsers refuse an expired one."
     );
-    let mend = "Replace the files of `tls_cert_file` and `tls_key_file`; the server reads them within seconds.";
+    let mend = "Replace the files of `tls_cert_file` and `tls_key_file`; the server reads them within seconds. If the \
+                certificate is new, check the clocks of the servers.";
     Trouble::new(TroubleCode::CertificateExpiring, severity, me, &headline, text, mend.to_owned())
         .dated(Some(WallMs(certificate.renew_at_ms())), None)
+}
+
+/// The trouble of a certificate whose validity begins in `early_ms`.
+fn not_yet_valid(me: &str, early_ms: u64) -> Trouble {
+    let text = format!(
+        "By the servers' clocks, the certificate in `tls_cert_file` of {me} is valid only in {}.",
+        for_people(early_ms)
+    );
+    let mend = "Check the clocks of the servers. If they are right, browsers refuse this certificate: use the previous one until then.";
+    let (code, headline) =
+        (TroubleCode::CertificateUnusable, "The certificate for browsers isn't valid yet");
+    Trouble::new(code, Severity::Warning, me, headline, text, mend.to_owned())
 }
 
 fn operator(key: &ClusterKey) -> Option<SecretHash> {

@@ -46,7 +46,12 @@ fn check(lockout: &Lockout) -> Result<(), ApiError> {
     if lockout.is_empty() {
         return Ok(());
     }
-    let mut error = "Closing the cluster now would lock out".to_owned();
+    let is_certain = !lockout.nodes.is_empty() || !lockout.callers.is_empty();
+    let mut error = if is_certain {
+        "Closing the cluster now would lock out".to_owned()
+    } else {
+        "Closing the cluster now may lock out clients.".to_owned()
+    };
     let nodes: Vec<_> = lockout.nodes.iter().map(|(node, why)| format!("{node} ({why})")).collect();
     if !nodes.is_empty() {
         _ = write!(
@@ -66,10 +71,24 @@ fn check(lockout: &Lockout) -> Result<(), ApiError> {
             callers[..callers.len().min(NAMED_MAX)].join(", ")
         );
     }
+    if !lockout.restarted.is_empty() {
+        let known = lockout.restarted.iter().map(|(node, known_for_ms)| match known_for_ms {
+            Some(ms) => format!("{node} for {}", for_people(*ms)),
+            None => format!("{node} for an unknown time"),
+        });
+        _ = write!(
+            error,
+            " Servers know their callers only since their last restart: {}. A program that calls once a day may be missing, so wait \
+             until they have run for 24 hours.",
+            known.collect::<Vec<_>>().join(", ")
+        );
+    }
     error.push_str(" To close the cluster all the same, use `force`.");
     let nodes: Vec<&str> = lockout.nodes.keys().map(String::as_str).collect();
     let callers: Vec<_> = lockout.callers.keys().map(ToString::to_string).collect();
-    Err(ApiError::new(Code::WrongState, error).with("nodes", nodes).with("callers", callers))
+    let restarted: Vec<&str> = lockout.restarted.keys().map(String::as_str).collect();
+    let error = ApiError::new(Code::WrongState, error).with("nodes", nodes);
+    Err(error.with("callers", callers).with("restarted", restarted))
 }
 
 fn shown(caller: &OpenCaller) -> String {
@@ -94,11 +113,13 @@ mod tests {
         let lockout = Lockout {
             nodes: [("n2".to_owned(), "has no cluster key")].into(),
             callers: [caller(1, false), caller(2, true)].into(),
+            restarted: [("n1".to_owned(), Some(180_000)), ("n3".to_owned(), None)].into(),
         };
         let error = check(&lockout).unwrap_err();
         for part in [
             "n2 (has no cluster key)",
             "10.0.0.1 (without an access token, 3 min 0 s ago), 10.0.0.2 (unencrypted, 3 min 0 s ago)",
+            "restart: n1 for 3 min 0 s, n3 for an unknown time.",
             "`force`",
         ] {
             assert!(error.error.contains(part), "{}", error.error);

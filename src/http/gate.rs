@@ -60,10 +60,11 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// The node's overview, with the problems of its certificates.
+    /// The node's overview, with the problems of its certificates and settings.
     pub(super) fn overview(&self) -> Overview {
         let of_tls = self.tls.iter().flat_map(|tls| tls.troubles(&self.handle));
-        self.handle.overview().with(of_tls, WallMs(self.handle.agreed_wall_ms()))
+        let of_files = self.operator.iter().flat_map(|operator| operator.troubles());
+        self.handle.overview().with(of_tls.chain(of_files), WallMs(self.handle.agreed_wall_ms()))
     }
 
     /// Whether a request from there needs TLS and an access token: the cluster is closed, or other machines can reach this

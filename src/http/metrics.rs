@@ -11,13 +11,14 @@ use prometheus_client::{
 
 use super::{
     answer::{self, Failure, Response},
+    ca::Tls,
     call::Call,
     process, read,
 };
 use crate::{
     node::{
         Ages, Consistency, EventFigures, Figures, GossipFigures, Handle, JobCounts, JobFigures,
-        Kind, MemberState, MemoryUse, Status, Timings, Trouble, TroubleCode,
+        Kind, MemberState, MemoryUse, Status, Timings, TokenEnd, Trouble, TroubleCode,
     },
     queue::{DeadLettersView, JobState, QueueName, QueueTotals, Rev, State, Totals, WallMs},
 };
@@ -47,6 +48,7 @@ pub(super) async fn metrics(call: Call) -> Result<Response, Failure> {
     register_jobs(&mut registry, totals, &Waits { ages: handle.ages(), wall }, view.rev);
     register_dead_letters(&mut registry, &dead_letters);
     register_troubles(&mut registry, &call.site.overview().troubles);
+    register_ends(&mut registry, handle, call.site.tls.as_ref());
     call.site.meters.register(&mut registry);
     let mut text = process::metrics();
     encode(&mut text, &registry).expect("a string takes everything");
@@ -75,6 +77,20 @@ impl EncodeMetric for Histogram {
 
     fn metric_type(&self) -> MetricType {
         MetricType::Histogram
+    }
+}
+
+/// A gauge that is described even while it has no series.
+#[derive(Debug)]
+struct Optional<M>(Option<M>);
+
+impl<M: EncodeMetric> EncodeMetric for Optional<M> {
+    fn encode(&self, encoder: MetricEncoder<'_>) -> fmt::Result {
+        self.0.as_ref().map_or(Ok(()), |metric| metric.encode(encoder))
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Gauge
     }
 }
 
@@ -292,6 +308,24 @@ fn register_troubles(registry: &mut Registry, troubles: &[Trouble]) {
     }
     let help = "Troubles that this node knows, by code; GET /status describes them";
     registry.register("troubles", help, gauges);
+}
+
+/// Registers the time that the access tokens in use and the certificate for browsers have left.
+fn register_ends(registry: &mut Registry, handle: &Handle, tls: Option<&Tls>) {
+    let now_ms = handle.agreed_wall_ms();
+    let tokens = Family::<Labels<1>, Decimal>::default();
+    for end in TokenEnd::all(&handle.access(), WallMs(now_ms)) {
+        tokens.get_or_create(&[("token", end.name.to_string())]).set(seconds(end.left_ms));
+    }
+    let help = "Time until an access token that is in use expires";
+    registry.register_with_unit("token_expires_in", help, Unit::Seconds, Optional(Some(tokens)));
+    let left = tls.and_then(Tls::outside_expires_at_ms).map(|at_ms| {
+        let left = Decimal::default();
+        left.set(seconds(at_ms) - seconds(now_ms));
+        left
+    });
+    let help = "Time until the certificate for browsers expires";
+    registry.register_with_unit("certificate_expires_in", help, Unit::Seconds, Optional(left));
 }
 
 fn register_jobs(registry: &mut Registry, mut totals: Totals, waits: &Waits, Rev(rev): Rev) {

@@ -10,7 +10,10 @@ use super::{
     call::{Arrival, Call, Taken},
     gate,
 };
-use crate::wire::{ApiError, Code, ReloadResponse, Setting};
+use crate::{
+    node::Trouble,
+    wire::{ApiError, Code, ReloadResponse, Setting},
+};
 
 /// The process around the server. Each program that contains a server implements this for itself.
 pub trait Operator: fmt::Debug + Send + Sync {
@@ -26,6 +29,11 @@ pub trait Operator: fmt::Debug + Send + Sync {
     /// Reads the configuration, the access tokens and the gossip keys again. If any of them is invalid, changes nothing
     /// and fails with the error `invalid_argument`.
     fn reload(&self) -> Result<ReloadResponse, ApiError>;
+
+    /// The problems of the process's settings and files. Reads nothing. None by default.
+    fn troubles(&self) -> Vec<Trouble> {
+        Vec::new()
+    }
 }
 
 /// The addresses of the two ends of a request's connection; unspecified if they are no longer known.

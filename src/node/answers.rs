@@ -72,6 +72,10 @@ async fn answer(node: &Node, from: PeerId, request: Request, remaining: Duration
             Response::Noted
         }
         Request::Callers => Response::Callers(node.open_callers.open_to()),
+        Request::CallersSince => Response::CallersSince {
+            open_to: node.open_callers.open_to(),
+            known_for_ms: node.open_callers.known_for_ms(),
+        },
         Request::Contact => Response::Contact(Contact::of(node)),
         Request::WallClock => Response::WallClock { wall_ms: node.shared.clock.wall_ms() },
     }

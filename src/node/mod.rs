@@ -60,7 +60,7 @@ pub use parts::Node;
 pub use peers::{Asker, Cause, Contact, OpenCaller, PeerProgress, SHORTAGE_RETRY_AFTER_MS, TlsNet};
 pub use raft::{Change, ChangeError, ChangePhase, ChangeState, Changed, Timings};
 pub use report::{
-    Ages, Check, Figures, MemoryShortage, Overview, Severity, Shortage, Status, Trouble,
+    Ages, Check, Figures, MemoryShortage, Overview, Severity, Shortage, Status, TokenEnd, Trouble,
     TroubleCode,
 };
 pub use request::{LaneLoad, Limits};

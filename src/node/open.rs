@@ -120,7 +120,7 @@ impl Node {
             missed_workers: Arc::new(MissedWorkers::new(&shared, claims.workers())),
             voter_changes: VoterChanges::new(&shared, &routing, &hand_over),
             founders,
-            open_callers: OpenCallers::new(options.has_cluster_key),
+            open_callers: Arc::new(OpenCallers::new(options.has_cluster_key, is_founding)),
             started_ms: shared.clock.monotonic_ms(),
             rng: Mutex::new(rng),
             shared,
@@ -183,6 +183,9 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
         life.spawn_until_stopped(Arc::clone(watch).run());
     }
     life.spawn_until_stopped(node.lagging.clone().tell());
+    let (observers, caught_up) = (Arc::clone(&shared.observers), Arc::clone(routing));
+    let is_closed = move || caught_up.has_caught_up() && observers.is_closed();
+    life.spawn_until_stopped(Arc::clone(&node.open_callers).watch(is_closed));
     life.spawn_until_stopped(Arc::clone(&node.upgrade).tell());
     requests.start(shared, &node.payloads, &node.raft_threads);
     node.claims.start();
@@ -197,6 +200,7 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
         routing: Arc::clone(routing),
         office: Arc::new(Office::new(
             shared,
+            Arc::new(shared.replica.clone()),
             routing,
             health,
             &node.upgrade,
@@ -215,10 +219,14 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
 
 /// Starts gossip for a replica. If that fails, stops the replica.
 async fn open_gossip(
-    (options, member): (GossipOptions, MemberOptions),
+    (options, mut member): (GossipOptions, MemberOptions),
     environment: MemberEnvironment,
     replica: &Replica<Machine>,
 ) -> Result<Gossip, OpenError> {
+    // A node that is in a cluster finds the others through its voters. The seeds of a restored copy are its original's.
+    if replica.status_now().cluster_id != 0 {
+        member.seeds.clear();
+    }
     let subject = Arc::new(ReplicaSubject::new(replica.clone(), options));
     let opened = Gossip::open(member, subject, environment).await;
     if opened.is_err() {

@@ -66,7 +66,7 @@ pub struct Node {
     /// The number of voters that the node's options name for a new cluster.
     pub(super) founders: usize,
     /// The machines that a closed cluster would refuse.
-    pub(super) open_callers: OpenCallers,
+    pub(super) open_callers: Arc<OpenCallers>,
     /// The time at which the node started, by its monotonic clock, ms.
     pub(super) started_ms: u64,
     /// The threads of the replica.

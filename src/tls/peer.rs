@@ -1,6 +1,6 @@
 //! Verifies that a peer is a server of this cluster.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
@@ -20,6 +20,10 @@ use crate::ClusterKey;
 /// The beginning of the URI that names a node. It has no host part, because a node's name may have characters that are
 /// invalid there.
 const NODE_URI: &str = "quorate:node:";
+
+/// The time at which certificates of peers are checked, since the Unix epoch: the year 2020. They never expire, and a machine whose
+/// clock was reset to 1970 must not take the others for strangers.
+const CHECKED_AT: Duration = Duration::from_secs(1_600_000_000);
 
 pub(crate) fn uri_of(node: &str) -> String {
     format!("{NODE_URI}{node}")
@@ -66,8 +70,8 @@ impl PeerVerifier {
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
     ) -> Result<(), Error> {
+        let now = UnixTime::since_unix_epoch(CHECKED_AT);
         let is_valid = self.authorities.iter().any(|(name, verifier)| {
             verifier.verify_server_cert(certificate, intermediates, name, &[], now).is_ok()
         });
@@ -82,9 +86,9 @@ impl ServerCertVerifier for PeerVerifier {
         intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
-        now: UnixTime,
+        _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify(end_entity, intermediates, now).map(|()| ServerCertVerified::assertion())
+        self.verify(end_entity, intermediates).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -121,9 +125,9 @@ impl ClientCertVerifier for PeerVerifier {
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        now: UnixTime,
+        _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify(end_entity, intermediates, now).map(|()| ClientCertVerified::assertion())
+        self.verify(end_entity, intermediates).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

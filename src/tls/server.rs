@@ -16,7 +16,7 @@ use rustls::{
 };
 
 use crate::{
-    ClusterKey, OutsideCertificate,
+    ClusterKey, OutsideCertificate, OutsideError,
     authority::Authority,
     peer::{self, PeerVerifier},
 };
@@ -95,8 +95,21 @@ impl ServerIdentity {
 
     /// Like [`ServerIdentity::for_clients`], but clients that dial a name or an address of `outside` get that certificate.
     pub fn for_clients_with(&self, outside: OutsideCertificate) -> ServerConfig {
-        let has_address = self.addresses.iter().any(|address| outside.has_name(&(*address).into()));
+        let has_address = self.is_addressed_by(&outside);
         Self::config(Arc::new(WithOutside { own: self.certificates.clone(), outside, has_address }))
+    }
+
+    /// Checks that some client could get `outside` from this server.
+    ///
+    /// # Errors
+    /// [`OutsideError::OtherAddress`].
+    pub fn check(&self, outside: &OutsideCertificate) -> Result<(), OutsideError> {
+        let is_served = outside.has_host_name() || self.is_addressed_by(outside);
+        is_served.then_some(()).ok_or(OutsideError::OtherAddress)
+    }
+
+    fn is_addressed_by(&self, outside: &OutsideCertificate) -> bool {
+        self.addresses.iter().any(|address| outside.has_name(&(*address).into()))
     }
 
     fn config(certificates: Arc<dyn ResolvesServerCert>) -> ServerConfig {

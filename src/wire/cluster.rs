@@ -145,8 +145,9 @@ pub struct LogVersion {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Trouble {
     /// The kind of trouble: `log_failed`, `no_cluster`, `no_vote`, `no_leader`, `disk_short`, `memory_short`, `payload_damaged`,
-    /// `voter_lagging`, `disk_slow`, `clock_off`, `leaders_lost`, `gossip_unreadable`, `gossip_blocked`, `certificate_expiring`,
-    /// `key_changing`, `jobs_failing`, `queue_unattended`, `schedule_late`, `dead_letters` or `archive_off`. There may be more.
+    /// `voter_lagging`, `disk_slow`, `clock_off`, `leaders_lost`, `gossip_unreadable`, `gossip_blocked`, `token_expiring`,
+    /// `settings_unusable`, `certificate_unusable`, `certificate_expiring`, `key_changing`, `jobs_failing`, `queue_unattended`,
+    /// `schedule_late`, `dead_letters` or `archive_off`. There may be more.
     pub code: String,
     /// `critical` when some requests of clients fail, otherwise `warning`.
     pub severity: String,

@@ -31,6 +31,7 @@ mod proxy;
 mod restore;
 mod run;
 mod schedule;
+mod secrets;
 mod serve;
 mod setup;
 mod terminal;

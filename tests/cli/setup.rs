@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::harness::User;
+use crate::{harness::User, secrets::piped};
 
 #[test]
 fn each_mistake_in_the_list_of_servers_is_told_with_the_way_out() {
@@ -46,4 +46,27 @@ fn settings_are_complete_and_replaced_only_on_request() {
     user.queue(&[&setup[..], &["--force"]].concat()).with_code(0);
     let old = std::fs::read_to_string(user.path("settings/config.toml.old")).unwrap();
     assert_eq!(old, "hold_ms = 1\n", "a copy is kept");
+}
+
+/// api 4.setup.key
+#[test]
+fn piped_keys_are_used_on_every_server_or_refused() {
+    let user = User::new();
+    let setup = |own: &str, folder: &str, input: &str| {
+        let servers = ["setup", "127.0.0.11", "127.0.0.12", "127.0.0.13", "--node-id", "n"];
+        let words = [&servers[..], &["--own-address", own, "--dir", folder]].concat();
+        piped(&user, &words, input.as_bytes())
+    };
+    let written = |folder: &str| std::fs::read_to_string(user.path(folder).join("cluster.key"));
+    let (one, other) = ("5e".repeat(32), "7a".repeat(32));
+    for own in ["127.0.0.11", "127.0.0.12"] {
+        let said = setup(own, own, &one[1..]).complaint(2);
+        assert!(said.contains("isn't a key") && !said.contains(&one[1..]) && written(own).is_err());
+        let both = format!("# The keys.\n\n{one}\r\n# New.\n{other}");
+        setup(own, own, &both).with_code(0);
+        setup(own, own, &both).with_code(0);
+        setup(own, own, "").with_code(0);
+        assert!(setup(own, own, &other).complaint(2).contains("has other keys"));
+        assert_eq!(written(own).unwrap(), format!("{one}\n{other}\n"));
+    }
 }

@@ -269,3 +269,92 @@ fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
         assert_eq!(dial(Arc::new(trusting(&key(FIRST).authority_pem())), name), Ok(200), "{name}");
     }
 }
+
+// Situation: mistakes of an operator, one after the other, in one cluster. Claim: each is either harmless or named with its remedy.
+/// api 1.closed.mistakes
+#[test]
+fn a_copy_stays_apart_and_another_key_is_named() {
+    let mut closed = Closed::of(Cluster::stopped(Path::new(QUEUE), &[], &[]));
+    let path = |name: &str| closed.cluster.directory.path().join(name).display().to_string();
+    let (backup, other_key, all) = (path("backup"), path("other.key"), closed.cluster.urls());
+
+    // A reload reaches every server that is named.
+    closed.write_keys(&[FIRST, 1]);
+    let reloaded = closed.queue(0, None, &["reload", "--addr", &all, "-o", "table"]);
+    assert!(closed.cluster.voters.iter().all(|voter| reloaded.contains(&voter.http)), "{reloaded}");
+    assert!((0..3).all(|server| trouble(&closed, server, "key_changing").is_some()));
+
+    // A backup is tried out with the settings of n1, at other addresses. The copy also adds a server, which is told to join both.
+    closed.queue(0, None, &["backup", &backup]);
+    let mut copy = Cluster::fresh(Path::new(QUEUE), &[], &[], &[&[], &[0]]);
+    copy.environment.clone_from(&closed.cluster.environment);
+    copy.waiting_from = 1;
+    "spare".clone_into(&mut copy.voters[1].label);
+    copy.voters
+        .iter_mut()
+        .for_each(|voter| voter.join.extend(closed.cluster.voters[0].join.clone()));
+    let serve = copy.command(0);
+    let mut restore = Command::new(QUEUE);
+    assert!(
+        restore
+            .args(["restore", &backup])
+            .args(serve.get_args().skip(1))
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    (0..2).for_each(|server| copy.start(server));
+    copy.wait_ready(0);
+    let at_copy = copy.voters[0].http.clone();
+    let add = ["add-voter", "spare", "--peer-addr", &copy.voters[1].peer, "--addr", &at_copy];
+    let members =
+        |address: &str| closed.queue(0, None, &["members", "--addr", address, "-o", "table"]);
+    copy.eventually("the spare server is added", || {
+        closed.try_queue(0, None, &add).status.success().then_some(())
+    });
+    copy.eventually("the copy's servers gossip", || {
+        members(&copy.voters[1].http).contains(&copy.voters[0].peer).then_some(())
+    });
+    for voter in &closed.cluster.voters {
+        assert!(!members(&voter.http).contains(&copy.voters[0].peer), "{}", members(&voter.http));
+        assert!(!members(&at_copy).contains(&voter.peer), "{}", members(&at_copy));
+    }
+    copy.kill_all();
+
+    // n3 is down, and a reload says so. Then it comes back with another key, and so does a new server.
+    closed.cluster.kill(2);
+    let failed = closed.try_queue(0, None, &["reload", "--addr", &all, "--timeout", "2s"]);
+    let said = String::from_utf8_lossy(&failed.stderr);
+    assert!(
+        !failed.status.success() && said.contains(&format!("{}: ", closed.cluster.voters[2].http)),
+        "{said}"
+    );
+    fs::write(&other_key, format!("{SECOND:02x}").repeat(32)).unwrap();
+    let with_other_key = ("QUEUE_CLUSTER_KEY_FILE".to_owned(), other_key);
+    closed.cluster.environment.push(with_other_key.clone());
+    closed.cluster.start(2);
+    copy.environment.push(with_other_key);
+    fs::remove_dir_all(copy.data_dir(1)).unwrap();
+    copy.start(1);
+    let voters = &closed.cluster.voters;
+    for (server, byte, code) in [
+        (&voters[0], FIRST, "voter_lagging"),
+        (&voters[2], SECOND, "no_leader"),
+        (&copy.voters[1], SECOND, "no_cluster"),
+    ] {
+        let (key, words) = (key(byte), ["status", "-o", "json", "--addr", &server.http]);
+        let mend = closed.cluster.eventually(&format!("{code} names the key"), || {
+            let status = closed.try_queue(0, Some(key.operator_token()), &words).stdout;
+            let status: Value = serde_json::from_slice(&status).ok()?;
+            let is_it =
+                |it: &&Value| it["code"] == code && it["text"].to_string().contains("cluster key");
+            Some(status["troubles"].as_array()?.iter().find(is_it)?["mend"].to_string())
+        });
+        assert!(mend.contains("the same keys in `cluster_key_file`"), "{mend}");
+        assert!(
+            !["replace-voter", "restore", "empty"].iter().any(|it| mend.contains(it)),
+            "{mend}"
+        );
+    }
+}

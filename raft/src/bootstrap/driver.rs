@@ -175,14 +175,14 @@ impl Bootstrapper {
     /// Notes the reason why this node isn't in a cluster yet, and logs it once if it lasts.
     fn note_obstacle(&self, state: &BootstrapState, callers: &Callers) {
         let is_free = matches!(state, BootstrapState::Free | BootstrapState::Proposing(_));
-        let http_port = callers.http_port().filter(|_| is_free).map(Obstacle::HttpPort);
-        let obstacle = http_port.unwrap_or_else(|| self.obstacle_to(state));
+        let stranger = callers.stranger().filter(|_| is_free);
+        let obstacle = stranger.unwrap_or_else(|| self.obstacle_to(state));
         let mut met = self.obstacle.lock().expect("no holder of this lock panics");
         match &mut *met {
             Some(met) if met.obstacle == obstacle => {
                 if !met.is_told && met.since.elapsed() > ROUND {
                     met.is_told = true;
-                    if let Obstacle::HttpPort(_) = obstacle {
+                    if let Obstacle::HttpPort(_) | Obstacle::Distrusted(..) = obstacle {
                         tracing::warn!("this node isn't in a cluster yet: {obstacle}");
                     } else {
                         tracing::info!("this node isn't in a cluster yet: {obstacle}");

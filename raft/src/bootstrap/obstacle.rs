@@ -2,13 +2,15 @@
 
 use std::fmt;
 
-use crate::Peer;
+use crate::{Peer, net::Distrust};
 
 /// The reason why a node isn't in a cluster yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {
     /// An HTTP server answers at this address, which should be another node's address for its peers.
     HttpPort(String),
+    /// The node at this address and this node don't trust each other.
+    Distrusted(String, Distrust),
     /// The node waits until a cluster adds it.
     NotAdded,
     /// Too few of the founding voters are running.
@@ -39,6 +41,7 @@ impl fmt::Display for Obstacle {
                     "{address} is an HTTP port; use the port of `peer_listen`, 8771 by default"
                 )
             }
+            Self::Distrusted(address, reason) => write!(formatter, "{address} runs, but {reason}"),
             Self::NotAdded => write!(formatter, "it waits until you add it to a cluster"),
             Self::TooFew { known, voters } => {
                 let (count, known) = (known.len(), known.join(", "));

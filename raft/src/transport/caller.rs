@@ -23,7 +23,7 @@ use tokio::{
 };
 
 use crate::{
-    CallError, Peer,
+    CallError, Obstacle, Peer,
     transport::{
         frame::{Frame, FrameError, Kind, WRITE_BYTES},
         hello::Channel,
@@ -38,8 +38,8 @@ const WITHDRAWN: u8 = 2;
 
 /// The most requests that may wait for one connection. Further ones are refused at once.
 const QUEUE_LENGTH: usize = 1024;
-/// The time that an HTTP port is remembered after its last answer. It is longer than the pause between two dials.
-const HTTP_PORT: Duration = Duration::from_secs(5);
+/// The time that an HTTP port or a distrusted peer is remembered after its last answer. It is longer than the pause between two dials.
+const STRANGER_KNOWN_FOR: Duration = Duration::from_secs(5);
 
 /// The body of a [`Kind::Call`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,11 +62,11 @@ pub(crate) struct Callers {
     dialer: Arc<Dialer>,
     /// The queues of the connections, or `None` after they were closed.
     open: Mutex<Option<Queues>>,
-    http_ports: Arc<Mutex<HttpPorts>>,
+    strangers: Arc<Mutex<Strangers>>,
 }
 
-/// The addresses where an HTTP server answered, and when each last did.
-type HttpPorts = BTreeMap<String, Instant>;
+/// The addresses where an HTTP server or a distrusted peer answered, and when each last did.
+type Strangers = BTreeMap<String, (Obstacle, Instant)>;
 
 type Queues = BTreeMap<(Peer, Channel), mpsc::Sender<Request>>;
 
@@ -78,13 +78,14 @@ impl std::fmt::Debug for Callers {
 
 impl Callers {
     pub(crate) fn new(dialer: Arc<Dialer>) -> Self {
-        Self { dialer, open: Mutex::new(Some(Queues::new())), http_ports: Arc::default() }
+        Self { dialer, open: Mutex::new(Some(Queues::new())), strangers: Arc::default() }
     }
 
-    /// Returns an address where an HTTP server answered lately instead of a peer.
-    pub(crate) fn http_port(&self) -> Option<String> {
-        let ports = self.http_ports.lock().expect("no holder of this lock panics");
-        ports.iter().find(|(_, at)| at.elapsed() < HTTP_PORT).map(|(address, _)| address.clone())
+    /// Returns what answered lately instead of a peer: an HTTP server, or a node that isn't trusted.
+    pub(crate) fn stranger(&self) -> Option<Obstacle> {
+        let strangers = self.strangers.lock().expect("no holder of this lock panics");
+        let lately = strangers.values().find(|(_, at)| at.elapsed() < STRANGER_KNOWN_FOR);
+        lately.map(|(obstacle, _)| obstacle.clone())
     }
 
     /// Ends each connection once its requests are answered or expired. Later requests are refused.
@@ -133,8 +134,8 @@ impl Callers {
         queue.try_send(request).map_err(|_| CallError::Unreachable)?;
         open.insert(key, queue);
         // This doesn't need `consensus::spawn`, because it never calls openraft, and the caller may not have a seed.
-        let http_ports = self.http_ports.clone();
-        tokio::spawn(run(self.dialer.clone(), peer.clone(), channel, requests, http_ports));
+        let strangers = self.strangers.clone();
+        tokio::spawn(run(self.dialer.clone(), peer.clone(), channel, requests, strangers));
         Ok(())
     }
 }
@@ -155,7 +156,7 @@ async fn run(
     peer: Peer,
     channel: Channel,
     mut requests: mpsc::Receiver<Request>,
-    http_ports: Arc<Mutex<HttpPorts>>,
+    strangers: Arc<Mutex<Strangers>>,
 ) {
     let mut redial = Redial::new(&dialer, &peer, channel);
     while let Ok(Some(first)) = timeout(CLIENT_IDLE, requests.recv()).await {
@@ -172,10 +173,15 @@ async fn run(
             Err(error) => {
                 tracing::debug!(peer = %peer.label, address = %peer.address, ?channel, %error, "cannot dial");
                 redial.on_failure(&error);
-                if let DialError::Frame(FrameError::Http) = error {
-                    let mut ports = http_ports.lock().expect("no holder of this lock panics");
-                    ports.retain(|_, at| at.elapsed() < HTTP_PORT);
-                    ports.insert(peer.address.clone(), Instant::now());
+                let address = || peer.address.clone();
+                let obstacle = match error {
+                    DialError::Frame(FrameError::Http) => Some(Obstacle::HttpPort(address())),
+                    _ => error.distrust().map(|reason| Obstacle::Distrusted(address(), reason)),
+                };
+                if let Some(obstacle) = obstacle {
+                    let mut known = strangers.lock().expect("no holder of this lock panics");
+                    known.retain(|_, (_, at)| at.elapsed() < STRANGER_KNOWN_FOR);
+                    known.insert(address(), (obstacle, Instant::now()));
                 }
                 refuse_all(&mut waiting, &mut requests);
                 continue;

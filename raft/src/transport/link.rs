@@ -11,6 +11,7 @@ use tokio::{
 use crate::{
     Connection, Net, Peer,
     log_version::LogVersion,
+    net::Distrust,
     transport::{
         frame::{FrameError, FrameReader, FrameWriter, Kind},
         hello::{
@@ -58,6 +59,14 @@ pub(crate) enum DialError {
     Frame(#[from] FrameError),
     #[error(transparent)]
     Io(#[from] io::Error),
+}
+
+impl DialError {
+    /// The reason why the network doesn't trust the peer, if that is the error.
+    pub(crate) fn distrust(&self) -> Option<Distrust> {
+        let (Self::Io(error) | Self::Frame(FrameError::Io(error))) = self else { return None };
+        error.get_ref()?.downcast_ref().cloned()
+    }
 }
 
 /// Opens connections on behalf of one replica.

@@ -1,8 +1,7 @@
 //! The servers that the command line names, and the cluster's key.
 
 use std::{
-    fs,
-    io::{self, IsTerminal as _},
+    fs, io,
     net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket},
     path::Path,
     thread,
@@ -10,10 +9,9 @@ use std::{
 };
 
 use membership::Keyring;
-use rustix::termios::{QueueSelector, tcflush};
 
-use super::command::{FOLDER, ask};
-use crate::cli::{Failure, keygen::random_bytes};
+use super::{command::FOLDER, given_key};
+use crate::cli::{Failure, keygen::random_bytes, report::complain};
 
 pub(super) const PEER_PORT: u16 = 8771;
 /// The most voters that can found a cluster.
@@ -117,47 +115,50 @@ impl Cluster {
         })
     }
 
-    /// The cluster's key: the one that is here, a new one on the first server, or the one that a person or a pipe gives.
+    /// The cluster's key: the one that a pipe gives, the one that is here, a new one on the first server, or the one that a person
+    /// pastes.
     pub(super) fn key(&self, file: &Path, others: &[(String, Answer)]) -> Result<Key, Failure> {
         let wrong = |error: &dyn std::fmt::Display| {
             Failure::usage(format!("{}: {error}. Copy it from another server", file.display()))
         };
-        match fs::read_to_string(file) {
-            Ok(text) => {
-                Keyring::parse(&text).map_err(|error| wrong(&error))?;
-                return Ok(Key { text, is_new: false });
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        let here = match fs::read_to_string(file) {
+            Ok(text) => Some((Keyring::parse(&text).map_err(|error| wrong(&error))?, text)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(wrong(&error)),
-        }
+        };
         // Where a server runs already, there is a key.
         let running = others.iter().find(|(_, answer)| *answer == Answer::Yes);
-        if running.is_none() && self.own == 0 {
-            return Ok(Key { text: Keyring::generate(random_bytes()?), is_new: true });
-        }
+        let is_needed = here.is_none() && (running.is_some() || self.own != 0);
         let source = running.map_or(&self.servers[0], |(server, _)| server);
         let show = format!("sudo cat {FOLDER}/cluster.key");
-        let question = format!("Paste the cluster's key. To see it, run `{show}` on {source}:\n");
-        let mut answer = ask(&question)?;
-        while answer.starts_with('#') {
-            answer = ask("")?;
-        }
-        if io::stdin().is_terminal() {
-            // A second key must not reach the shell, which would keep it in its history.
-            _ = tcflush(io::stdin(), QueueSelector::IFlush);
-        }
-        if answer.is_empty() {
-            return Err(Failure::usage(format!(
+        let given = if is_needed {
+            complain(&format!("Paste the cluster's key. To see it, run `{show}` on {source}:\n"));
+            given_key::required()
+        } else {
+            given_key::offered()
+        };
+        let given = given.map_err(|error| {
+            let without = if is_needed { "" } else { ". To give no key, add `</dev/null`" };
+            Failure::usage(format!(
+                "that isn't a key, which has 64 digits and letters from a to f ({error}): copy it again from `{show}` on \
+                 {source}{without}"
+            ))
+        })?;
+        match (here, given) {
+            (Some((here, _)), Some(given)) if here != given => Err(Failure::usage(format!(
+                "{} has other keys than the input, and nothing was changed. If the file is wrong, move it away and run this \
+                 command again",
+                file.display()
+            ))),
+            (Some((_, text)), _) => Ok(Key { text, is_new: false }),
+            (None, Some(given)) => Ok(Key { text: given.lines().join("\n") + "\n", is_new: false }),
+            (None, None) if is_needed => Err(Failure::usage(format!(
                 "this server needs the cluster's key. Run this command on {source} first, then here: \
                  ssh {source} {show} | sudo queue setup {}",
                 self.servers.join(" ")
-            )));
+            ))),
+            (None, None) => Ok(Key { text: Keyring::generate(random_bytes()?), is_new: true }),
         }
-        Keyring::parse(&answer)
-            .map_err(|_| Failure::usage(format!(
-                "that isn't a key, which has 64 digits and letters from a to f: copy it again from `{show}` on {source}"
-            )))
-            .map(|_| Key { text: format!("{answer}\n"), is_new: false })
     }
 }
 

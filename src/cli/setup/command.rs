@@ -27,7 +27,8 @@ use crate::{
 
 const NOTES: &str = "\
 Run the same command on every server. The first server in the list makes the cluster's key, and the
-others ask for it. Then this command starts the service, and says which of the other servers answer.
+others ask for it. Keys that are piped in are used instead, also on the first server. Then this
+command starts the service, and says which of the other servers answer.
 
 Examples:
   sudo queue setup                                 asks for the addresses
@@ -138,7 +139,7 @@ fn ask_for_servers() -> Result<Vec<String>, Failure> {
     Ok(answer.split([' ', ',']).filter(|word| !word.is_empty()).map(str::to_owned).collect())
 }
 
-pub(super) fn ask(question: &str) -> Result<String, Failure> {
+fn ask(question: &str) -> Result<String, Failure> {
     complain(question);
     let mut line = String::new();
     let read = io::stdin().read_line(&mut line);

@@ -3,6 +3,7 @@
 mod cluster;
 mod command;
 mod files;
+mod given_key;
 mod service;
 
 pub(super) use command::SetupArgs;

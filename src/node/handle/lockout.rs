@@ -16,6 +16,9 @@ pub struct Lockout {
     pub nodes: BTreeMap<String, &'static str>,
     /// The clients' machines, by address.
     pub callers: BTreeMap<IpAddr, OpenCaller>,
+    /// The servers that may have forgotten clients in a restart, each with how far back it knows them, ms. `None` for a server
+    /// of a release that doesn't tell.
+    pub restarted: BTreeMap<String, Option<u64>>,
 }
 
 impl Handle {
@@ -28,18 +31,29 @@ impl Handle {
     pub async fn lockout(&self) -> Lockout {
         let me = self.shared().replica.status().borrow().me.label.clone();
         let mut lockout = Lockout::default();
-        lockout.add(me, Ok(self.node().open_callers.open_to()));
+        let own = &self.node().open_callers;
+        lockout.restarted.extend(own.known_for_ms().map(|ms| (me.clone(), Some(ms))));
+        lockout.add(me, Ok(own.open_to()));
         let peers = &self.shared().peers;
-        let mut asked = peers.ask_each(peers.all(), &Request::Callers.encode(), ANSWER_WITHIN);
-        while let Some(Ok((peer, answer))) = asked.join_next().await {
-            lockout.add(
-                peer.label,
-                match answer {
-                    Ok(Response::Callers(open_to)) => Ok(open_to),
-                    Ok(_) | Err(NoAnswer::Unreadable(_)) => Err("runs an earlier release"),
-                    Err(NoAnswer::Unreachable | NoAnswer::Lost) => Err("doesn't answer"),
-                },
-            );
+        let mut asked = peers.ask_each(peers.all(), &Request::CallersSince.encode(), ANSWER_WITHIN);
+        while let Some(Ok((peer, mut answer))) = asked.join_next().await {
+            if matches!(answer, Ok(Response::Declined)) {
+                answer = peers.ask(&peer, Request::Callers.encode(), ANSWER_WITHIN).await;
+            }
+            let label = peer.label.clone();
+            let open_to = match answer {
+                Ok(Response::CallersSince { open_to, known_for_ms }) => {
+                    lockout.restarted.extend(known_for_ms.map(|ms| (label, Some(ms))));
+                    Ok(open_to)
+                }
+                Ok(Response::Callers(open_to)) => {
+                    lockout.restarted.insert(label, None);
+                    Ok(open_to)
+                }
+                Ok(_) | Err(NoAnswer::Unreadable(_)) => Err("runs an earlier release"),
+                Err(NoAnswer::Unreachable | NoAnswer::Lost) => Err("doesn't answer"),
+            };
+            lockout.add(peer.label, open_to);
         }
         lockout
     }
@@ -65,9 +79,9 @@ impl Lockout {
         self.nodes.insert(node, reason);
     }
 
-    /// Whether everybody who uses the cluster now can go on.
+    /// Whether everybody who uses the cluster now is known to go on.
     pub fn is_empty(&self) -> bool {
-        self.nodes.is_empty() && self.callers.is_empty()
+        self.nodes.is_empty() && self.callers.is_empty() && self.restarted.is_empty()
     }
 }
 

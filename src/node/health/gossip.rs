@@ -1,5 +1,5 @@
-//! Notices lasting faults of gossip: voters that answer over TCP but not over UDP, and datagrams that this node can't
-//! open because their key or cluster differs.
+//! Notices lasting faults of gossip: voters that answer over TCP but not over UDP, datagrams that this node can't
+//! open because their key or cluster differs, and datagrams that it drops because of a wrong clock.
 
 use std::{
     collections::BTreeMap,
@@ -25,6 +25,8 @@ pub(crate) struct GossipFaults {
     pub(crate) unheard: Vec<String>,
     /// Whether datagrams arrive that this node can't open.
     pub(crate) has_unopened: bool,
+    /// Whether datagrams arrive whose time is too far from this node's clock.
+    pub(crate) has_stale: bool,
 }
 
 /// Compares what this node hears over TCP and by gossip.
@@ -49,8 +51,9 @@ impl GossipWatch {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut history = History::default();
         loop {
+            let figures = self.gossip.figures();
             let faults =
-                history.next(self.unheard(), self.gossip.figures().unopened(), Instant::now());
+                history.next(self.unheard(), figures.unopened(), figures.stale(), Instant::now());
             *self.faults.lock().expect("nothing panics while the faults are locked") = faults;
             sleep(LOOK_EVERY).await;
         }
@@ -73,27 +76,48 @@ impl GossipWatch {
 #[derive(Debug, Default)]
 struct History {
     unheard: BTreeMap<String, Instant>,
-    unopened: u64,
-    /// The first and the last time at which further datagrams couldn't be opened.
-    unopened_at: Option<(Instant, Instant)>,
+    unopened: Drops,
+    stale: Drops,
 }
 
 impl History {
-    fn next(&mut self, unheard: Vec<String>, unopened: u64, now: Instant) -> GossipFaults {
+    fn next(
+        &mut self,
+        unheard: Vec<String>,
+        unopened: u64,
+        stale: u64,
+        now: Instant,
+    ) -> GossipFaults {
         self.unheard.retain(|label, _| unheard.contains(label));
         for label in unheard {
             self.unheard.entry(label).or_insert(now);
         }
-        self.unopened_at = self.unopened_at.filter(|(_, last)| now - *last < LASTS);
-        if unopened > self.unopened {
-            self.unopened_at = Some((self.unopened_at.map_or(now, |(first, _)| first), now));
-        }
-        self.unopened = unopened;
         let lasting = self.unheard.iter().filter(|(_, since)| now - **since >= LASTS);
         GossipFaults {
             unheard: lasting.map(|(label, _)| label.clone()).collect(),
-            has_unopened: self.unopened_at.is_some_and(|(first, last)| last - first >= LASTS),
+            has_unopened: self.unopened.last(unopened, now),
+            has_stale: self.stale.last(stale, now),
         }
+    }
+}
+
+/// The datagrams that were dropped for one reason.
+#[derive(Debug, Default)]
+struct Drops {
+    count: u64,
+    /// The first and the last time at which there were more.
+    at: Option<(Instant, Instant)>,
+}
+
+impl Drops {
+    /// Notes their number, and returns whether it has been growing for a minute.
+    fn last(&mut self, count: u64, now: Instant) -> bool {
+        self.at = self.at.filter(|(_, last)| now - *last < LASTS);
+        if count > self.count {
+            self.at = Some((self.at.map_or(now, |(first, _)| first), now));
+        }
+        self.count = count;
+        self.at.is_some_and(|(first, last)| last - first >= LASTS)
     }
 }
 
@@ -108,7 +132,7 @@ mod tests {
         let (start, mut history) = (Instant::now(), History::default());
         let mut at = |second, unheard: &[&str], unopened| {
             let unheard = unheard.iter().map(|label| (*label).to_owned()).collect();
-            let faults = history.next(unheard, unopened, start + Duration::from_secs(second));
+            let faults = history.next(unheard, unopened, 0, start + Duration::from_secs(second));
             (faults.unheard.join(" "), faults.has_unopened)
         };
         let none = (String::new(), false);

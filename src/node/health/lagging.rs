@@ -10,6 +10,10 @@ use crate::node::{
     state::Machine,
 };
 
+/// The fix for servers that don't trust each other.
+pub(crate) const SAME_KEY: &str = "give all servers the same keys in `cluster_key_file`, and restart the server whose file you \
+    change. `queue ca` prints the same on servers with the same keys. Keep the data directories";
+
 /// A voter that doesn't keep up, or a learner that should have become a voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LaggingVoter {
@@ -21,6 +25,8 @@ pub struct LaggingVoter {
     pub reason: String,
     /// The fix, for people: nearly always a command, in backticks.
     pub mend: String,
+    /// Whether the voter runs, but has another cluster key than this node, or none.
+    pub has_other_key: bool,
 }
 
 /// Finds the voters that don't keep up.
@@ -93,10 +99,12 @@ impl LaggingVoters {
         let said = match lag {
             Lag::Moved { address } => Some(address.clone()),
             Lag::Unreached { .. } | Lag::Replaced { .. } => self.said_address(voter),
-            Lag::Behind { .. } | Lag::Voteless => None,
+            Lag::Distrusted(_) | Lag::Behind { .. } | Lag::Voteless => None,
         };
         let (reason, mend) = explained(voter, lag, said.as_deref());
-        LaggingVoter { label: voter.label.clone(), address: voter.address.clone(), reason, mend }
+        let Peer { label, address, .. } = voter.clone();
+        let has_other_key = matches!(lag, Lag::Distrusted(_));
+        LaggingVoter { label, address, reason, mend, has_other_key }
     }
 
     /// The address that the voter publishes by gossip, if it differs from the configured address.
@@ -124,6 +132,9 @@ fn explained(voter: &Peer, lag: &Lag, said: Option<&str>) -> (String, String) {
             format!("{label} listens on {said}, but the other voters expect it at {address}"),
             format!("`queue add-voter {label} --peer-addr {said}`"),
         ),
+        (Lag::Distrusted(reason), None) => {
+            (format!("{label} runs at {address}, but {reason}"), SAME_KEY.to_owned())
+        }
         (Lag::Replaced { label: other }, None) if other == label => (
             format!("{label} runs at {address}, but without the data directory of the voter"),
             format!(
@@ -163,7 +174,7 @@ fn a_namesake(namesake: &Peer) -> LaggingVoter {
     let Peer { label, address, .. } = namesake.clone();
     let reason = format!("two nodes are named {label}: this node and the node at {address}");
     let mend = "give each node its own name with `--node-id NAME`".to_owned();
-    LaggingVoter { label, address, reason, mend }
+    LaggingVoter { label, address, reason, mend, has_other_key: false }
 }
 
 #[cfg(test)]

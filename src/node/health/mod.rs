@@ -19,6 +19,7 @@ pub use disk::{FileSystem, Space};
 pub(crate) use gossip::{GossipFaults, GossipWatch};
 pub use lagging::LaggingVoter;
 pub(crate) use lagging::LaggingVoters;
+pub(crate) use lagging::SAME_KEY;
 pub(crate) use memory::Memory;
 pub use memory::{MachineMemory, MemoryMeter, MemoryNow, MemoryUse};
 pub(crate) use open_callers::OpenCallers;

@@ -3,11 +3,14 @@
 use std::{
     collections::BTreeMap,
     net::IpAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::node::{
     basics::whole_ms,
@@ -18,6 +21,8 @@ use crate::node::{
 const REMEMBERED_FOR: Duration = Duration::from_hours(24);
 /// The most machines that are remembered. Further ones replace that of the oldest call.
 const CALLERS_MAX: usize = 256;
+/// How often to look whether the cluster is closed.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The machines whose last calls a closed cluster would refuse.
 #[derive(Debug)]
@@ -25,6 +30,10 @@ pub(crate) struct OpenCallers {
     /// Whether this node has the cluster key.
     has_cluster_key: bool,
     machines: Mutex<BTreeMap<IpAddr, Last>>,
+    /// When this node began to note calls.
+    since: Instant,
+    /// Whether the calls before that don't matter: there were none, or their machines were locked out since.
+    is_complete: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -35,8 +44,26 @@ struct Last {
 }
 
 impl OpenCallers {
-    pub(crate) fn new(has_cluster_key: bool) -> Self {
-        Self { has_cluster_key, machines: Mutex::default() }
+    /// `is_fresh` says whether this node starts without a cluster, and so has answered no call before.
+    pub(crate) fn new(has_cluster_key: bool, is_fresh: bool) -> Self {
+        let (machines, since) = (Mutex::default(), Instant::now());
+        Self { has_cluster_key, machines, since, is_complete: is_fresh.into() }
+    }
+
+    /// Waits until the cluster is closed. Machines that called before this node's start are locked out from then on, so they
+    /// don't keep a cluster that was opened again from being closed.
+    pub(crate) async fn watch(self: Arc<Self>, is_closed: impl Fn() -> bool) {
+        while self.has_cluster_key && self.known_for_ms().is_some() {
+            self.is_complete.store(is_closed(), Ordering::Relaxed);
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// How far back this node knows its callers, ms, if it may have forgotten some in a restart.
+    pub(crate) fn known_for_ms(&self) -> Option<u64> {
+        let known_for = self.since.elapsed();
+        let is_complete = self.is_complete.load(Ordering::Relaxed) || known_for >= REMEMBERED_FOR;
+        (!is_complete).then(|| whole_ms(known_for))
     }
 
     /// Whether this node has the cluster key.
@@ -93,7 +120,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_machine_is_listed_for_a_day_after_its_last_open_call() {
-        let callers = OpenCallers::new(true);
+        let callers = OpenCallers::new(true, true);
         callers.note(address(1), false, true);
         callers.note(address(2), true, false);
         callers.note(address(3), true, true);
@@ -109,8 +136,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_restart_leaves_a_gap_for_a_day_unless_the_cluster_is_closed() {
+        assert_eq!(OpenCallers::new(true, true).known_for_ms(), None);
+        let [open, closed] = [(); 2].map(|()| Arc::new(OpenCallers::new(true, false)));
+        Arc::clone(&closed).watch(|| true).await;
+        assert_eq!((open.known_for_ms(), closed.known_for_ms()), (Some(1_000), None));
+        tokio::time::advance(REMEMBERED_FOR).await;
+        assert_eq!(open.known_for_ms(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn strangers_use_up_no_memory() {
-        let callers = OpenCallers::new(true);
+        let callers = OpenCallers::new(true, true);
         for number in 0..1_000 {
             callers.note(address(number), false, false);
             tokio::time::advance(Duration::from_millis(1)).await;

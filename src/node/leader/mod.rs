@@ -20,6 +20,8 @@ mod voter_changes;
 pub(super) use dead_workers::DeadWorkers;
 pub(super) use duties::Leader;
 pub(super) use hand_over::{HandOver, TRANSFER_PATIENCE, TRY_PATIENCE};
+#[cfg(test)]
+pub(super) use office::Log;
 pub(super) use office::Office;
 pub(super) use relief::Relief;
 pub(super) use room::Room;

@@ -7,9 +7,10 @@
 //!
 //! The very first entry of a cluster whose founders have the cluster key closes the cluster.
 
-use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
+use std::{fmt, future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
-use raft::Replica;
+use bytes::Bytes;
+use raft::{ProposeError, Replica, net::BoxFuture};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::{
@@ -35,10 +36,23 @@ const CLOCK_PATIENCE: Duration = Duration::from_secs(2);
 const SWITCH_EVERY: Duration = Duration::from_secs(1);
 const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
 
+/// The log into which a leader writes its first entries.
+pub(in crate::node) trait Log: fmt::Debug + Send + Sync {
+    /// See [`Replica::propose`].
+    fn write(&self, entry: Bytes) -> BoxFuture<'_, Result<(), ProposeError>>;
+}
+
+impl Log for Replica<Machine> {
+    fn write(&self, entry: Bytes) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move { self.propose(entry).await.map(drop) })
+    }
+}
+
 /// Takes the office of the leader.
 #[derive(Debug)]
 pub(in crate::node) struct Office {
     replica: Replica<Machine>,
+    log: Arc<dyn Log>,
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
     health: Arc<Health>,
@@ -51,6 +65,7 @@ pub(in crate::node) struct Office {
 impl Office {
     pub(in crate::node) fn new(
         shared: &Shared,
+        log: Arc<dyn Log>,
         routing: &Arc<Routing>,
         health: &Arc<Health>,
         upgrade: &Arc<Upgrade>,
@@ -60,12 +75,12 @@ impl Office {
         let Shared { replica, lifecycle, .. } = shared.clone();
         let (routing, requests) = (Arc::clone(routing), Arc::clone(requests));
         let (health, upgrade) = (Arc::clone(health), Arc::clone(upgrade));
-        Self { replica, lifecycle, routing, health, upgrade, requests, founds_closed }
+        Self { replica, log, lifecycle, routing, health, upgrade, requests, founds_closed }
     }
 
     /// Takes office for a term. Requests may come afterwards. The first entries may not be committed yet, but they come
     /// before everything that is proposed later.
-    pub(super) async fn take(&self, term: u64) {
+    pub(in crate::node) async fn take(&self, term: u64) {
         let last = loop {
             if let Some(last) = self.last_stamp().await {
                 break last;
@@ -142,8 +157,8 @@ impl Office {
         let commands = [Command::Switch(Version(version)), close()];
         let commands: Vec<_> = commands.iter().map(codec::encode_command).collect();
         while let Some(stamp) = self.clock().stamp(term) {
-            let proposed = self.replica.propose(codec::encode_entry(stamp, commands.iter()));
-            if matches!(timeout(COMMIT_PATIENCE, proposed).await, Ok(Ok(_))) {
+            let proposed = self.log.write(codec::encode_entry(stamp, commands.iter()));
+            if matches!(timeout(COMMIT_PATIENCE, proposed).await, Ok(Ok(()))) {
                 return;
             }
             sleep(PAUSE).await;
@@ -169,9 +184,9 @@ impl Office {
         let Some(stamp) = self.clock().stamp(term) else { return };
         let commands: Vec<_> = commands.iter().map(codec::encode_command).collect();
         let entry = codec::encode_entry(stamp, commands.iter());
-        let replica = self.replica.clone();
+        let log = Arc::clone(&self.log);
         // Proposals keep the order in which they are first polled.
-        let mut proposed = Box::pin(async move { replica.propose(entry).await });
+        let mut proposed = Box::pin(async move { log.write(entry).await });
         let is_done = poll_fn(|context| Poll::Ready(proposed.as_mut().poll(context).is_ready()));
         if !is_done.await {
             self.lifecycle.spawn_until_stopped(async move { drop(proposed.await) });

@@ -50,6 +50,11 @@ impl GossipFigures {
         self.layer.dropped_unopened
     }
 
+    /// The number of datagrams whose time was too far from this member's clock.
+    pub(in crate::node) fn stale(&self) -> u64 {
+        self.layer.dropped_stale
+    }
+
     /// The number of this node's probes that got no answer.
     pub fn probes_failed(&self) -> u64 {
         self.layer.probes_failed

@@ -16,8 +16,8 @@ pub struct GossipOptions {
     /// The keys that seal the datagrams. Without them, anyone who reaches the port can declare members
     /// down.
     pub keyring: Option<Keyring>,
-    /// `host:port` of members through which to find the others. The node's own address may be among
-    /// them.
+    /// `host:port` of members through which to find the others, if the node starts without a cluster. The
+    /// node's own address may be among them.
     pub seeds: Vec<String>,
     /// The address on which the node serves clients, `host:port`, for other members to know.
     pub http_address: String,

@@ -105,6 +105,8 @@ pub(crate) enum Request {
     Room,
     /// Requests the receiver's copy of a payload, because the sender's is damaged.
     Payload(StoredPayload),
+    /// Like [`Request::Callers`], and asks how far back the receiver knows them.
+    CallersSince,
 }
 
 /// The commands of one caller.
@@ -170,6 +172,13 @@ pub(crate) enum Response {
     Room(VoterHealth, VoterRoom),
     /// The answer to [`Request::Payload`].
     Payload(PayloadCopy),
+    /// The answer to [`Request::CallersSince`].
+    CallersSince {
+        /// The callers.
+        open_to: OpenTo,
+        /// How far back the receiver knows them, ms, if it may have forgotten some in a restart.
+        known_for_ms: Option<u64>,
+    },
 }
 
 #[derive(Serialize, Deserialize)]

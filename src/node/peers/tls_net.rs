@@ -33,7 +33,7 @@ use std::{
 use bytes::Bytes;
 use raft::{
     Connection, Listener, Net,
-    net::{BoxFuture, HELLO},
+    net::{BoxFuture, Distrust, HELLO},
 };
 use tls::PeerConfigs;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
@@ -47,6 +47,8 @@ use tokio_rustls::{
 const HAS_KEY: u8 = 1;
 /// The bytes that tell TLS from frames: a frame's length, its kind, and the first byte of its id.
 const HEAD_BYTES: usize = 6;
+/// The reason why a peer refuses this server's certificate, or this server the peer's.
+const OTHER_KEY: &str = "it has another cluster key";
 /// The most addresses that are logged.
 const LOGGED_MAX: usize = 64;
 
@@ -178,7 +180,7 @@ impl Shared {
         };
         let reason = match error.get_ref().and_then(|error| error.downcast_ref()) {
             None | Some(rustls::Error::InvalidMessage(_)) if self.is_closed() => {
-                "it doesn't speak TLS: start it with --cluster-key-file"
+                "it doesn't speak TLS: start it with --cluster-key-file (a proxy whose server is down looks the same)"
             }
             None | Some(rustls::Error::InvalidMessage(_)) => {
                 let socket = self.inner.connect(&address).await?;
@@ -191,11 +193,12 @@ impl Shared {
                 return Ok(Stream::Clear { unread: Bytes::new(), socket });
             }
             Some(rustls::Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
-                "this is its port for clients; servers use the port of `peer_listen`"
+                let reason = "this is its port for clients; servers use the port of `peer_listen`";
+                return Err(io::Error::new(error.kind(), format!("{reason} ({error})")));
             }
-            Some(_) => "it has another cluster key: give all servers the same `cluster_key_file`",
+            Some(_) => OTHER_KEY,
         };
-        Err(io::Error::new(error.kind(), format!("{reason} ({error})")))
+        Err(io::Error::new(error.kind(), Distrust(reason.to_owned())))
     }
 
     /// Finds out whether a new peer speaks TLS, and verifies it.
@@ -317,6 +320,10 @@ impl AsyncRead for PeerConnection {
             {
                 // The peer's process ended without a farewell. A frame that was cut off is noticed by its length.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
+                // In TLS 1.3, the side that dials learns only after its handshake that its certificate was refused.
+                Err(error) if is_refusal(&error) => {
+                    Poll::Ready(Err(io::Error::new(error.kind(), Distrust(OTHER_KEY.to_owned()))))
+                }
                 read => Poll::Ready(read),
             },
             Stream::Clear { unread, .. } if !unread.is_empty() => {
@@ -326,6 +333,12 @@ impl AsyncRead for PeerConnection {
             Stream::Clear { socket, .. } => Pin::new(&mut **socket).poll_read(context, buffer),
         }
     }
+}
+
+/// Whether the peer has refused this server's certificate.
+fn is_refusal(error: &io::Error) -> bool {
+    let error = error.get_ref().and_then(|error| error.downcast_ref());
+    matches!(error, Some(rustls::Error::AlertReceived(AlertDescription::AccessDenied)))
 }
 
 impl AsyncWrite for PeerConnection {

@@ -11,4 +11,4 @@ pub use ages::Ages;
 pub use figures::Figures;
 pub use status::{Check, Status};
 pub(super) use troubles::Onsets;
-pub use troubles::{MemoryShortage, Overview, Severity, Shortage, Trouble, TroubleCode};
+pub use troubles::{MemoryShortage, Overview, Severity, Shortage, TokenEnd, Trouble, TroubleCode};

@@ -5,7 +5,12 @@ use raft::{Obstacle, Peer, Role};
 use super::Shortage;
 use super::troubles::words::count;
 use crate::{
-    node::{health::WallClock, parts::Node, peers::MemoryLack, routing::LeaderChange},
+    node::{
+        health::{SAME_KEY, WallClock},
+        parts::Node,
+        peers::MemoryLack,
+        routing::LeaderChange,
+    },
     queue::Rev,
 };
 
@@ -114,9 +119,11 @@ pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
         Obstacle::HttpPort(_) => {
             "Correct the address in this server's settings, then restart this server.".to_owned()
         }
+        Obstacle::Distrusted(..) => format!("To fix it: {SAME_KEY}."),
         Obstacle::NotAdded => format!("Run {add} on a server of the cluster."),
         Obstacle::TooFew { .. } => {
-            format!("Start the others, and check that they can reach {address} over TCP and UDP.")
+            format!("Start the others, and check that they can reach {address} over TCP and UDP. If they have a cluster key, this server \
+                 needs it, too.")
         }
         Obstacle::NotFree(_) => {
             "If this lasts, run `queue status` on those servers. It says what they wait for.".to_owned()

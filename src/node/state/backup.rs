@@ -195,6 +195,11 @@ pub struct BackupCheck {
 }
 
 impl BackupCheck {
+    /// Whether a file with these first 8 bytes may be a backup.
+    pub fn may_begin_with(first: &[u8]) -> bool {
+        first.starts_with(MAGIC)
+    }
+
     /// Takes the next bytes.
     pub fn take(&mut self, bytes: &[u8]) {
         let head_bytes = bytes.len().min(HEAD_BYTES - self.head.len());

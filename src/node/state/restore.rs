@@ -43,6 +43,10 @@ pub struct Restored {
     pub rev: Rev,
     /// The number of jobs, including finished jobs.
     pub jobs: u64,
+    /// Whether the cluster is closed, so that its servers need a cluster key.
+    pub is_closed: bool,
+    /// The number of access tokens.
+    pub access_tokens: usize,
 }
 
 /// Creates a new cluster from `backup`, with this node as its only voter, in the data directory that `options` names.
@@ -69,7 +73,9 @@ pub fn restore(
         )
     })?;
     let image = state.freeze();
-    let restored = Restored { rev: state.rev(), jobs: image.header().jobs };
+    let (is_closed, access_tokens) = (state.access().is_closed, state.access().tokens().count());
+    let restored =
+        Restored { rev: state.rev(), jobs: image.header().jobs, is_closed, access_tokens };
     (&backup).seek(SeekFrom::Start(HEAD_BYTES as u64))?;
     let mut payloads = snapshot::payloads(&mut backup)
         .map_err(|error| RestoreError::Refused(error.to_string()))?

@@ -165,3 +165,14 @@ fn a_name_that_is_not_ascii_is_reported() {
         "{error}"
     );
 }
+
+#[test]
+fn a_peer_is_trusted_on_a_machine_whose_clock_was_reset() {
+    use rustls::{pki_types::UnixTime, server::danger::ClientCertVerifier as _};
+    let reset = UnixTime::since_unix_epoch(std::time::Duration::ZERO);
+    let is_trusted = |keys: &[u8]| {
+        let peer = server(keys).certificates.first();
+        server(&[1]).verifier.verify_client_cert(&peer.cert[0], &peer.cert[1..], reset).is_ok()
+    };
+    assert_eq!([is_trusted(&[1]), is_trusted(&[2])], [true, false]);
+}

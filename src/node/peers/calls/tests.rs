@@ -299,6 +299,7 @@ fn requests_keep_the_bytes_of_their_format() {
         ("contact", Request::Contact),
         ("room", Request::Room),
         ("payload", Request::Payload(StoredPayload { rev: Rev(7), len: 300, hash: 9 })),
+        ("callers_since", Request::CallersSince),
     ];
     let encoded = requests.each_ref().map(|(name, it)| ((*name).to_owned(), it.encode()));
     assert_golden("peers/calls/golden_requests.txt", &encoded);
@@ -371,6 +372,13 @@ fn responses_keep_the_bytes_of_their_format() {
         ("payload", Response::Payload(PayloadCopy::Here(Bytes::from_static(b"abc")))),
         ("payload_lacking", Response::Payload(PayloadCopy::Lacking)),
         ("payload_unknown", Response::Payload(PayloadCopy::Unknown)),
+        (
+            "callers_since",
+            Response::CallersSince {
+                open_to: OpenTo { has_cluster_key: true, callers: vec![] },
+                known_for_ms: Some(7),
+            },
+        ),
     ];
 
     let responses = responses.into_iter().chain(causes).chain(ended).chain(since_2);

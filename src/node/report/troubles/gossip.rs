@@ -1,7 +1,9 @@
-//! Finds problems of gossip: wrong keys, and networks that drop UDP.
+//! Finds problems of gossip: wrong keys, wrong clocks, and networks that drop UDP.
+
+use membership::SKEW_MS_MAX;
 
 use super::{
-    seen::Seen,
+    seen::{Seen, Voter},
     trouble::{Severity, Trouble, TroubleCode},
     words::{names, short},
 };
@@ -13,6 +15,10 @@ const SO: &str =
 pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
     let (me, faults) = (&seen.me.label, &seen.gossip);
     let others = names(faults.unheard.iter().map(String::as_str));
+    let is_far_off = |voter: &Voter| {
+        faults.unheard.contains(&voter.label)
+            && voter.clock_ms.is_some_and(|ms| ms.unsigned_abs() > SKEW_MS_MAX)
+    };
     let (code, headline, text, mend) = if faults.has_unopened {
         let from = if others.is_empty() {
             "A worker or a server of another cluster may send it.".to_owned()
@@ -23,8 +29,20 @@ pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
             TroubleCode::GossipUnreadable,
             format!("{} receives gossip that it can't open", short(me)),
             format!("{me} receives gossip that it can't open. {from} {SO}"),
-            "Give all servers and workers the same `gossip_key_file` and the same `cluster`."
+            "Give all servers and workers the same `gossip_key_file` and the same `cluster`. Without that file, servers need the \
+             same `cluster_key_file`, and workers a valid token."
                 .to_owned(),
+        )
+    } else if faults.has_stale || seen.voters.iter().any(is_far_off) {
+        let from = if others.is_empty() { "a worker or a server" } else { &others };
+        let seconds = SKEW_MS_MAX / 1000;
+        (
+            TroubleCode::ClockOff,
+            format!("{} drops gossip because a clock is wrong", short(me)),
+            format!(
+                "{me} drops the gossip of {from}, because their clocks differ by more than {seconds} s. {SO}"
+            ),
+            "Correct the wrong clock, and synchronize the machines of all servers and workers (NTP).".to_owned(),
         )
     } else if others.is_empty() {
         return None;
@@ -49,10 +67,22 @@ mod tests {
     use crate::node::health::GossipFaults;
 
     #[test]
+    fn a_clock_that_is_far_off_is_no_closed_port() {
+        let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
+        seen.gossip.has_stale = true;
+        assert!(troubles(&seen).unwrap().text.contains("gossip of a worker or a server, because"));
+        seen.gossip = GossipFaults { unheard: vec!["n3".into()], ..GossipFaults::default() };
+        for (clock_ms, code) in [(-31_000, "clock_off"), (2_000, "gossip_blocked")] {
+            seen.voters[2].clock_ms = Some(clock_ms);
+            assert_eq!(troubles(&seen).unwrap().code.as_str(), code);
+        }
+    }
+
+    #[test]
     fn a_wrong_key_and_a_closed_port_are_told_apart() {
         let of = |unheard: &[&str], has_unopened| {
             let unheard = unheard.iter().map(|label| (*label).to_owned()).collect();
-            let gossip = GossipFaults { unheard, has_unopened };
+            let gossip = GossipFaults { unheard, has_unopened, has_stale: false };
             let trouble = troubles(&Seen { gossip, ..seen_by("n1", ["n1", "n2", "n3"]) });
             trouble.map(|trouble| (trouble.code.as_str(), trouble.text.replace(SO, "")))
         };

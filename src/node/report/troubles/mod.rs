@@ -2,9 +2,9 @@
 //! metrics only show the results of this module; they don't look for problems themselves.
 //!
 //! ```text
-//!   the node ──▶ Seen, a snapshot of its knowledge ──▶ voters · machines · gossip · work ──▶ Trouble, most severe first
+//!   the node ──▶ Seen, a snapshot of its knowledge ──▶ voters · machines · gossip · tokens · work ──▶ Trouble, most severe first
 //! ```
-//! Each of the four modules is a pure function of [`Seen`](seen::Seen), with tests for its cases. [`Onsets`] remembers
+//! Each of the five modules is a pure function of [`Seen`](seen::Seen), with tests for its cases. [`Onsets`] remembers
 //! since when the node sees each problem, and [`Overview`] has the words that pages and terminals put on top.
 
 mod gossip;
@@ -12,6 +12,7 @@ mod machines;
 mod onsets;
 mod overview;
 mod seen;
+mod tokens;
 mod trouble;
 mod voters;
 pub(super) mod words;
@@ -19,4 +20,5 @@ mod work;
 
 pub(in crate::node) use onsets::Onsets;
 pub use overview::Overview;
+pub use tokens::TokenEnd;
 pub use trouble::{MemoryShortage, Severity, Shortage, Trouble, TroubleCode};

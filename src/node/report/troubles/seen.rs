@@ -2,7 +2,7 @@
 
 use raft::{Obstacle, Peer, Role};
 
-use super::trouble::Shortage;
+use super::{TokenEnd, trouble::Shortage};
 use crate::{
     node::{
         health::{GossipFaults, GossipWatch, LaggingVoter},
@@ -58,6 +58,8 @@ pub(super) struct Seen {
     pub(super) archive: ArchiveStatus,
     /// The number of jobs whose payload has no good copy, and the first few of them.
     pub(super) unmended: (usize, Vec<JobId>),
+    /// The access tokens that are in use and expire, the earliest first.
+    pub(super) token_ends: Vec<TokenEnd>,
     /// The current time.
     pub(super) now: WallMs,
 }
@@ -151,6 +153,7 @@ impl Seen {
             archive: node.archive.status(),
             unmended: node.payloads.store().unmended(UNMENDED_NAMED),
             late,
+            token_ends: TokenEnd::all(&shared.observers.access(), now),
             now,
         }
     }

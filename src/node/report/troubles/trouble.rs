@@ -3,7 +3,7 @@
 use super::{
     gossip, machines,
     seen::Seen,
-    voters,
+    tokens, voters,
     words::{bytes, compared_bytes, within},
     work,
 };
@@ -77,10 +77,13 @@ codes! {
     PayloadDamaged "payload_damaged" "A job's payload is damaged on this node, and no voter that answers has a good copy.";
     VoterLagging "voter_lagging" "A voter is down, unreachable or behind.";
     DiskSlow "disk_slow" "A voter's disk syncs the log slowly.";
-    ClockOff "clock_off" "The wall clocks of the voters differ.";
+    ClockOff "clock_off" "The wall clocks of the voters differ, or that of a worker is far off.";
     LeadersLost "leaders_lost" "The leader was lost more than twice in ten minutes.";
     GossipUnreadable "gossip_unreadable" "Gossip arrives that this node can't open.";
     GossipBlocked "gossip_blocked" "Voters answer over TCP, but not over UDP.";
+    TokenExpiring "token_expiring" "An access token that is in use expires soon.";
+    SettingsUnusable "settings_unusable" "The settings, or a file of keys or tokens, have changed so that the next start would fail.";
+    CertificateUnusable "certificate_unusable" "The files of `tls_cert_file` and `tls_key_file` can't be used, or not yet.";
     CertificateExpiring "certificate_expiring" "The certificate in `tls_cert_file` expires soon, or has expired.";
     KeyChanging "key_changing" "This node has several cluster keys.";
     JobsFailing "jobs_failing" "The jobs of a queue keep failing.";
@@ -154,6 +157,7 @@ pub(super) fn troubles(seen: &Seen) -> Vec<Trouble> {
     let all = [voters::troubles(seen), machines::troubles(seen), work::troubles(seen)];
     let mut troubles = all.concat();
     troubles.extend(gossip::troubles(seen));
+    troubles.extend(tokens::troubles(seen));
     troubles.sort_by_key(|trouble| (trouble.severity, trouble.code));
     troubles
 }

@@ -8,7 +8,11 @@ use super::{
     words::{count, names, short},
 };
 use crate::{
-    node::{health::LaggingVoter, peers::Cause, report::status::way_out},
+    node::{
+        health::{LaggingVoter, SAME_KEY},
+        peers::Cause,
+        report::status::way_out,
+    },
     queue::WallMs,
 };
 
@@ -88,6 +92,13 @@ fn no_leader(seen: &Seen) -> Option<Trouble> {
                     leader within seconds.";
         let mend = "If this lasts, check the voters' logs and the network between them.";
         (text.to_owned(), mend.to_owned())
+    } else if seen.lagging.iter().any(|voter| voter.has_other_key) {
+        let running = seen.lagging.iter().filter(|voter| voter.has_other_key);
+        let running = names(running.map(|voter| voter.label.as_str()));
+        let text = format!(
+            "{me} hears no leader, so its requests wait. It doesn't have the same cluster key as {running}."
+        );
+        (text, format!("To fix it: {SAME_KEY}."))
     } else {
         let text = format!(
             "There is no leader, so all requests wait: {} of {} don't answer ({away}).",
@@ -105,13 +116,18 @@ fn no_leader(seen: &Seen) -> Option<Trouble> {
 }
 
 /// Reports a voter that doesn't keep up, and whether the loss of another voter would stop the writes.
-fn of_voter(seen: &Seen, LaggingVoter { label, reason, mend, .. }: &LaggingVoter) -> Trouble {
+fn of_voter(seen: &Seen, voter: &LaggingVoter) -> Trouble {
+    let LaggingVoter { label, reason, mend, has_other_key, .. } = voter;
     // Without a leader, the writes have already stopped, and another problem reports that.
     let is_last = seen.leader.is_some() && seen.to_spare == Some(0);
     let margin = if is_last { " If another voter fails, all requests will wait." } else { "" };
     let text = format!("{reason}.{margin}");
     let is_silent = seen.voters.iter().any(|voter| voter.label == *label && voter.is_silent);
-    let fault = if is_silent { "doesn't answer" } else { "doesn't keep up with the cluster" };
+    let fault = match (has_other_key, is_silent) {
+        (true, _) => "doesn't have the same cluster key",
+        (false, true) => "doesn't answer",
+        (false, false) => "doesn't keep up with the cluster",
+    };
     Trouble::new(
         TroubleCode::VoterLagging,
         Severity::Warning,
@@ -181,6 +197,7 @@ mod tests {
             address: "h:1".to_owned(),
             reason: format!("{label} does not answer"),
             mend: format!("`queue replace-voter {label}`"),
+            has_other_key: false,
         }
     }
 

@@ -1,0 +1,44 @@
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use raft::{ProposeError, Replica, net::BoxFuture};
+use tokio::time::timeout;
+
+use super::cluster::*;
+use crate::node::{
+    leader::{Log, Office},
+    samples::add,
+    state::Machine,
+};
+
+/// A log that fails with each of these errors, without writing, and then works.
+#[derive(Debug)]
+struct Failing(Mutex<Vec<ProposeError>>, Replica<Machine>);
+
+impl Log for Failing {
+    fn write(&self, entry: Bytes) -> BoxFuture<'_, Result<(), ProposeError>> {
+        match self.0.lock().unwrap().pop() {
+            Some(error) => Box::pin(async { Err(error) }),
+            None => self.1.write(entry),
+        }
+    }
+}
+
+// Situation: the first leader of a cluster with a key can't write its first entry at once. Raft refuses it, as it does while
+// the quorum is slow, and the next try is lost. Claim: the cluster is closed before it takes a job.
+/// api 1.closed.founded
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_is_closed_although_its_first_entry_is_refused() {
+    // Without a key and an upgrade, the node's own office writes nothing, so the cluster is still new.
+    let cluster = Cluster::with(1, |options| options.hold_upgrade = Arc::new(true.into())).await;
+    let (handle, node) = (cluster.node(0), cluster.node(0).node());
+    let errors = vec![ProposeError::Unknown, ProposeError::NotLeader { leader: None }];
+    let log = Arc::new(Failing(Mutex::new(errors), node.shared.replica.clone()));
+    let (routing, health) = (&node.routing, &node.health);
+    let office =
+        Office::new(&node.shared, log, routing, health, &node.upgrade, &node.requests, true);
+    timeout(PATIENCE, office.take(handle.status().raft.term)).await.expect("it takes office");
+    submit(handle, add("first")).await;
+    assert!(handle.is_closed(), "the cluster came up open");
+    cluster.end().await;
+}
