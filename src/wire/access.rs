@@ -17,7 +17,9 @@ type Source = dyn Fn() -> Option<AccessToken> + Send + Sync + RefUnwindSafe;
 
 /// The error for a text that isn't an access token. Its message says what a token needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("an access token must have 16 to 256 visible ASCII characters, without spaces")]
+#[error(
+    "an access token must have 16 to 256 visible ASCII characters, without spaces; a q1_ token must be whole, without quotes"
+)]
 pub struct InvalidAccessToken;
 
 const SCHEME: &str = "Bearer ";
@@ -34,7 +36,16 @@ impl AccessToken {
     pub fn parse(text: &str) -> Result<Self, InvalidAccessToken> {
         let is_sound =
             (16..=256).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_graphic());
-        is_sound.then(|| Self::of(text.to_owned())).ok_or(InvalidAccessToken)
+        let token = is_sound.then(|| Self::of(text.to_owned()));
+        token.filter(|token| !token.has_lost_pin()).ok_or(InvalidAccessToken)
+    }
+
+    /// Whether this is a token with a pin that is quoted, cut off or mistyped. It would be sent in clear.
+    fn has_lost_pin(&self) -> bool {
+        let is_long = |rest: &str| {
+            rest.bytes().take_while(|it| it.is_ascii_alphanumeric() || *it == b'_').count() >= 32
+        };
+        self.pin().is_none() && self.text.split_once(PINNED).is_some_and(|(_, rest)| is_long(rest))
     }
 
     const fn of(text: String) -> Self {
@@ -66,7 +77,7 @@ impl AccessToken {
     pub fn may_be(name: &str) -> bool {
         let is_path = name.starts_with(['/', '.', '~'])
             || (name.contains('.') && (name.len() < 64 || name.contains('/')));
-        Self::parse(name.trim()).is_ok() && !is_path
+        (Self::parse(name.trim()).is_ok() || Self::of(name.to_owned()).has_lost_pin()) && !is_path
     }
 
     /// The part of the token that must stay secret: without the beginning that all tokens of its cluster have.
@@ -181,7 +192,7 @@ mod tests {
     #[test]
     fn only_the_token_of_a_closed_cluster_has_a_pin() {
         let pin = "kuxc3p2za4cilrm3yjjmyll7ge24ie7vsbmf5f7i7dx4olfo5twq";
-        let pinned = |text: &str| AccessToken::parse(text).unwrap().pin().map(str::to_owned);
+        let pinned = |text: &str| AccessToken::parse(text).ok()?.pin().map(str::to_owned);
         assert_eq!(pinned(&format!("q1_{pin}_secret")).as_deref(), Some(pin));
         for other in [
             format!("q1_{pin}"),

@@ -169,7 +169,14 @@ impl Transport {
             if may_be_token && self.has_new_token(&used) && Instant::now() < deadline {
                 continue;
             }
-            if let Some(ended) = ended {
+            if let Some(mut ended) = ended {
+                // A server cuts the calls of a token that ends, also a call that it has carried out.
+                if let Err(ClientError::Api(error)) = &mut ended
+                    && story.may_be_applied
+                    && error.code == Code::Unauthorized
+                {
+                    error.applied = Applied::Unknown;
+                }
                 return ended;
             }
             let is_patience_over = match call.persistence {
