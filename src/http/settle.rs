@@ -39,8 +39,8 @@ pub(super) async fn heartbeat(mut call: Call) -> Result<Answer, Failure> {
         return Ok(Answer::ok(&body).at(body.rev));
     };
     // The watch starts before the leases are extended, so that no lost job is missed in between.
-    let is_cut_off = call.activity.mark_vital();
-    let watch = call.site.handle.watch_leases(&worker, is_cut_off)?;
+    let ended_by = call.activity.mark_vital();
+    let watch = call.site.handle.watch_leases(&worker, ended_by)?;
     let answered = beat_and_wait(&call, heartbeat, &watch, wait.unwrap_or_default()).await;
     // The request got an answer, even if it is an error, so the worker doesn't count as gone.
     watch.end();

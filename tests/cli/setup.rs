@@ -70,3 +70,22 @@ fn piped_keys_are_used_on_every_server_or_refused() {
         assert_eq!(written(own).unwrap(), format!("{one}\n{other}\n"));
     }
 }
+
+// Situation: `ssh HOST sh <SCRIPT`. Claim: the first server's setup leaves the rest of the script to the shell.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_script_on_stdin_is_not_taken_for_a_key() {
+    let user = User::new();
+    let setup =
+        "setup 127.0.0.11 127.0.0.12 127.0.0.13 --own-address 127.0.0.11 --node-id n --dir d";
+    // Longer than a shell reads ahead.
+    let script = format!(
+        "'{}' {setup}\n{}echo the end\n",
+        env!("CARGO_BIN_EXE_queue"),
+        ":\n".repeat(10_000)
+    );
+    let script = std::fs::File::open(user.write("script", &script)).unwrap();
+    let mut shell = std::process::Command::new("sh");
+    let said = shell.env_clear().current_dir(user.home.path()).stdin(script).output().unwrap();
+    assert!(said.stdout.ends_with(b"the end\n") && user.path("d/cluster.key").exists(), "{said:?}");
+}
