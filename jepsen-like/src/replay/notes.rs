@@ -17,6 +17,9 @@ use crate::{
     history::{Event, Function, Kind, Operation, Step},
 };
 
+/// A run takes at most this many revisions before its history begins, for tokens and settings. They are no past with jobs.
+const SET_UP_REVS: u64 = 8;
+
 /// Takes a history and judges what only the whole queue can show: S7, S11 and S14.
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
@@ -137,7 +140,7 @@ impl Replay {
     fn on_ok(&mut self, operation: &Operation) {
         let (invoke, completion) = (&operation.invoke, &operation.completion);
         let Some(rev) = completion.rev else { return };
-        self.has_past |= self.latest == 0 && rev > self.asked;
+        self.has_past |= self.latest == 0 && rev > self.asked + SET_UP_REVS;
         self.latest = self.latest.max(rev);
         for (job, content) in invoke.added_jobs() {
             let queue = invoke.q.as_deref().or_else(|| text(&completion.res, "queue"));
