@@ -167,7 +167,7 @@ struct Run<'a> {
     story: Vec<(usize, schedule::Planned)>,
     oracle: Oracle,
     upgrade_at: Duration,
-    /// Whether the cluster is founded closed, and so with the newest version of the log.
+    /// Whether the cluster is founded closed, and so with version 5 of the log or a later one.
     is_closed: bool,
     phase: watch::Sender<Phase>,
     progress: Progress,
