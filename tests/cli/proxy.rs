@@ -1,4 +1,4 @@
-//! nginx before a server, with the lines of the manual.
+//! nginx before a server, for workers. `tests/manual` has the lines of the manual.
 
 use std::{
     fs,
@@ -17,7 +17,7 @@ use rustix::process::Signal;
 
 use crate::{
     closed::{Closed, worker},
-    harness::{PATIENCE, Server, User, signal, two_ports, until},
+    harness::{PATIENCE, User, signal, two_ports, until},
 };
 
 /// nginx with this server block. Ends with the test.
@@ -67,75 +67,6 @@ fn certificate(user: &User) -> [String; 3] {
         user.write("nginx.key", &key.serialize_pem()),
         user.write("ca.pem", &ca),
     ]
-}
-
-// Situation: nginx ends HTTPS with a certificate of its own before a server without the cluster key, before one with it, and
-// before one of another cluster. Claim: clients with the CA of nginx use the first two, and nginx refuses the third.
-#[test]
-#[expect(clippy::print_stderr, reason = "a skipped test says so")]
-fn nginx_with_the_lines_of_the_manual_ends_https() {
-    let programs = ["/usr/sbin/nginx", "/usr/bin/nginx"];
-    let Some(program) = programs.into_iter().find(|it| Path::new(it).exists()) else {
-        eprintln!("skipped: nginx is not installed (Debian: apt-get install nginx-light)");
-        return;
-    };
-    let manual = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/cluster.md"));
-    let manual = manual.unwrap();
-    let blocks = manual.split("```nginx\n").skip(1).map(|rest| rest.split("```").next().unwrap());
-    let [plain, over_https] = blocks.collect::<Vec<_>>()[..] else { panic!("two blocks") };
-    let in_clear = "        proxy_pass http://queue;\n";
-    assert!(plain.contains(in_clear));
-    let over_https = plain.replace(in_clear, over_https);
-
-    for (name, block, has_key) in
-        [("plain", plain, false), ("https", &over_https, true), ("other", &over_https, true)]
-    {
-        let mut user = User::new();
-        let [certificate, key, ca] = certificate(&user);
-        let cluster_keys =
-            ["own.key", "other.key"].map(|file| user.path(file).display().to_string());
-        let cas = cluster_keys.each_ref().map(|file| {
-            user.queue(&["keygen", "--cluster", file]).with_code(0);
-            let pem = user.queue(&["ca", "--cluster-key-file", file]).with_code(0);
-            user.write(&format!("{}.pem", file.rsplit('/').next().unwrap()), &pem)
-        });
-        if has_key {
-            user.set("QUEUE_CLUSTER_KEY_FILE", &cluster_keys[0]);
-        }
-        user.set("QUEUE_HOST_NAMES", "queue.example.org");
-        let server = Server::start(&user, &user.path("data"));
-        let create = ["token", "create", "t", "--scope", "work", "--addr", &server.address];
-        let token = user.queue(&create).with_code(0);
-        let port = two_ports();
-        let here = [
-            ("127.0.0.1:8770", format!("127.0.0.1:{}", server.port)),
-            ("listen 443 ssl", format!("listen 127.0.0.1:{port} ssl")),
-            (
-                "# ssl_certificate, ssl_certificate_key",
-                format!("ssl_certificate {certificate}; ssl_certificate_key {key};"),
-            ),
-            ("/etc/nginx/queue-ca.pem", cas[usize::from(name == "other")].clone()),
-        ];
-        let block =
-            here.iter().fold(block.to_owned(), |block, (page, here)| block.replace(page, here));
-        let _nginx = Nginx::start(program, &user, &block, port);
-
-        user.set("QUEUE_ADDR", &format!("https://127.0.0.1:{port}"));
-        user.set("QUEUE_ACCESS_TOKEN", &token);
-        user.set("QUEUE_CA_FILE", &ca);
-        if name == "other" {
-            let refused = user.queue(&["add", "--timeout", "1s"]);
-            assert!(refused.code != Some(0) && refused.stderr.contains("502"), "{refused:?}");
-            continue;
-        }
-        user.queue(&["add", "--id", "j"]).with_code(0);
-        let claimed = user.queue(&["claim", "--worker", "w", "-o", "plain"]).with_code(0);
-        let (id, fence) = claimed.split_once(' ').unwrap();
-        user.queue(&["complete", id, "--token", fence]).with_code(0);
-        assert!(user.queue(&["get", "j"]).with_code(0).contains("completed"), "{name}");
-        let refused = user.queue(&["token", "list"]);
-        assert!(refused.code != Some(0) && refused.stderr.contains("403"), "{refused:?}");
-    }
 }
 
 // Situation: nginx ends HTTPS below a path prefix, before a closed server, and closes each connection after one request. The server restarts while

@@ -1,21 +1,18 @@
-//! Runs the examples of `docs/api.md` and `docs/reference.md`, and checks the links between all pages.
-
-#![expect(clippy::unwrap_used, reason = "whatever a test's own code cannot do fails the test")]
+//! The examples of `docs/api.md` and `docs/reference.md`, on an open node as they stand, and on a closed one.
 
 use std::{
-    fs,
     io::{BufRead as _, BufReader},
-    path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
+use membership::Keyring;
 use serde_json::{Deserializer, Value};
+use tls::ClusterKey;
 
-use crate::harness::{PATIENCE, Server, User, finish, two_ports, until};
-
-#[expect(dead_code, reason = "the tests of the command line need more of it")]
-#[path = "cli/harness.rs"]
-mod harness;
+use crate::{
+    harness::{PATIENCE, Server, User, finish, two_ports, until},
+    page::read,
+};
 
 /// What differs from run to run. Tokens do not: they count what was done before.
 const ASIDE: [&str; 9] =
@@ -23,22 +20,71 @@ const ASIDE: [&str; 9] =
 /// And what such names end in.
 const ASIDE_ENDS: [&str; 6] = ["_at_ms", "_ms_ago", "_in_ms", "_pending_ms", "_index", "_addr"];
 
+/// Whether the nodes have a cluster key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Open,
+    Closed,
+}
+
 #[test]
 fn the_examples_of_the_rules_answer_what_the_page_says() {
-    assert_eq!(run_examples("docs/api.md"), 2);
+    assert_eq!(run_examples("docs/api.md", Access::Open), 2);
+    assert_eq!(run_examples("docs/api.md", Access::Closed), 2);
 }
 
 #[test]
 fn the_examples_of_the_reference_answer_what_the_page_says() {
-    let run = run_examples("docs/reference.md");
+    let run = run_examples("docs/reference.md", Access::Open);
     assert!(run > 30, "{run} examples");
 }
 
+#[test]
+fn a_closed_cluster_answers_the_examples_of_the_reference() {
+    let run = run_examples("docs/reference.md", Access::Closed);
+    assert!(run > 30, "{run} examples");
+}
+
+/// Gives the user's nodes a key, and the user's `curl` HTTPS, the cluster's certificate and the operator's token.
+fn close(user: &mut User) {
+    let key = user.path("cluster.key");
+    user.queue(&["keygen", "--cluster", "cluster.key"]).with_code(0);
+    user.set("QUEUE_CLUSTER_KEY_FILE", key.to_str().unwrap());
+    let key = ClusterKey::derive(&Keyring::read(&key).unwrap().keys()[0]);
+    let (ca, token) = (user.write("ca.pem", &key.authority_pem()), key.operator_token());
+    let options =
+        format!("proto-default https\ncacert {ca}\nheader \"Authorization: Bearer {token}\"\n");
+    user.write(".curlrc", &options);
+}
+
+/// Adds one to each fencing token. They count the changes of a cluster, and closing it is the first.
+fn with_later_tokens(page: &str) -> String {
+    let field = "token\": ";
+    let pieces = page.split(field).map(|piece| {
+        let rest = piece.trim_start_matches(|c: char| c.is_ascii_digit());
+        let token = piece[..piece.len() - rest.len()].parse::<u64>();
+        token.map_or_else(|_| piece.to_owned(), |token| format!("{}{rest}", token + 1))
+    });
+    pieces.collect::<Vec<_>>().join(field)
+}
+
+fn bash(user: &User, script: &str) -> Command {
+    let mut bash = Command::new("bash");
+    bash.args(["-euo", "pipefail", "-c", script]).env("CURL_HOME", user.home.path());
+    bash.stdout(Stdio::piped()).stderr(Stdio::piped());
+    bash
+}
+
 /// Runs each `sh` block that has an answer, in the order of the page. The first node is new, and a second one joins it.
-fn run_examples(page: &str) -> usize {
+fn run_examples(page: &str, access: Access) -> usize {
     let mut user = User::new();
     // Patient: a machine that is busy makes nobody look dead.
     user.set("QUEUE_GOSSIP_PROFILE", "wan");
+    let mut page = read(page);
+    if access == Access::Closed {
+        close(&mut user);
+        page = with_later_tokens(&page);
+    }
     let server = Server::start(&user, &user.path("n1"));
     let port = two_ports();
     let (listen, peer) = (format!("127.0.0.1:{port}"), format!("127.0.0.1:{}", port + 1));
@@ -54,21 +100,23 @@ fn run_examples(page: &str) -> usize {
         let mut peers = members["peers"].as_array().unwrap().iter();
         peers.any(|peer| peer["node_id"] == "n2" && peer["rtt_us"].is_number())
     };
-    assert!(until(PATIENCE, is_measured), "no second node");
-    let page = read(page);
+    // A closed cluster lets a node into its gossip only when it has been added.
+    assert!(access == Access::Closed || until(PATIENCE, is_measured), "no second node");
     let mut run = 0;
     for block in page.split("```sh\n").skip(1) {
         let (script, rest) = block.split_once("```\n").unwrap();
+        if access == Access::Closed && script.contains("/peers") {
+            continue;
+        }
         let here =
             here.iter().fold(script.to_owned(), |text, (page, here)| text.replace(page, here));
         let (answered, said) = if let Some(answer) = rest.strip_prefix("```json\n") {
-            let mut bash = Command::new("bash");
-            let bash = bash.args(["-euo", "pipefail", "-c", &here]);
-            let child = bash.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-            (finish(child).with_code(0), answer.split_once("```").unwrap().0)
+            let ended = finish(bash(&user, &here).spawn().unwrap());
+            assert_eq!(ended.code, Some(0), "{script}{}", ended.stderr);
+            (ended.stdout, answer.split_once("```").unwrap().0)
         } else {
             let (_, said) = rest.split_once("\ndata: ").expect("an answer follows every example");
-            (next_event(&here, &server, said), said.split_once("\n```").unwrap().0)
+            (next_event(&user, &here, &server, said), said.split_once("\n```").unwrap().0)
         };
         let [answered, said] = [&answered, said].map(|json| {
             let values = Deserializer::from_str(json).into_iter::<Value>();
@@ -83,19 +131,15 @@ fn run_examples(page: &str) -> usize {
 }
 
 /// The `data` of the first event that a listener is told of, when the job of the page's own event is added.
-fn next_event(script: &str, server: &Server, said: &str) -> String {
+fn next_event(user: &User, script: &str, server: &Server, said: &str) -> String {
     let job =
         said.split_once("\"work_id\": \"").and_then(|(_, rest)| rest.split_once('"')).unwrap().0;
-    let mut listener = Command::new("bash");
-    let listener = listener.args(["-c", &format!("exec timeout 30 {script}")]);
-    let mut listener = listener.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut listener = bash(user, &format!("exec timeout 30 {script}")).spawn().unwrap();
     let mut lines = BufReader::new(listener.stdout.take().unwrap()).lines().map_while(Result::ok);
     // What happens after the first line is told.
     lines.next().expect("the stream begins");
     let add = format!("curl -s localhost:{}/work/add -d '{{\"work_id\": \"{job}\"}}'", server.port);
-    assert!(
-        Command::new("bash").args(["-c", &add]).stdout(Stdio::null()).status().unwrap().success()
-    );
+    finish(bash(user, &add).spawn().unwrap()).with_code(0);
     let data = lines.find_map(|line| line.strip_prefix("data: ").map(str::to_owned));
     listener.kill().unwrap();
     listener.wait().unwrap();
@@ -120,54 +164,4 @@ fn difference(place: &str, said: &Value, answered: &Value) -> Option<String> {
         }
         _ => (said != answered).then(|| place.to_owned()),
     }
-}
-
-#[test]
-fn every_link_between_the_pages_leads_somewhere() {
-    let mut pages: Vec<PathBuf> = vec!["README.md".into(), "ARCHITECTURE.md".into()];
-    for folder in ["docs", "docs/adr"] {
-        let files = fs::read_dir(root().join(folder)).unwrap().map(|entry| entry.unwrap().path());
-        let files =
-            files.filter(|file| file.extension().is_some_and(|extension| extension == "md"));
-        pages.extend(files.map(|file| file.strip_prefix(root()).unwrap().to_owned()));
-    }
-    let mut broken = Vec::new();
-    for page in &pages {
-        let text = fs::read_to_string(root().join(page)).unwrap();
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split_once(')')) {
-            let (target, anchor) = link.0.split_once('#').unwrap_or((link.0, ""));
-            if target.contains("://") {
-                continue;
-            }
-            let file = match target {
-                "" => root().join(page),
-                target => root().join(page).with_file_name("").join(target),
-            };
-            let is_there = file.exists()
-                && (anchor.is_empty() || anchors(&file).iter().any(|known| known == anchor));
-            if !is_there {
-                broken.push(format!("{}: {}", page.display(), link.0));
-            }
-        }
-    }
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
-}
-
-/// The headings of a page, as GitHub names them.
-fn anchors(page: &Path) -> Vec<String> {
-    let text = fs::read_to_string(page).unwrap();
-    let headings = text.lines().filter_map(|line| line.trim_start_matches('#').strip_prefix(' '));
-    let headings = headings.map(|heading| {
-        let kept = heading.to_lowercase().replace(' ', "-");
-        kept.chars().filter(|c| c.is_alphanumeric() || ['-', '_'].contains(c)).collect()
-    });
-    headings.collect()
-}
-
-fn read(path: &str) -> String {
-    fs::read_to_string(root().join(path)).unwrap()
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
 }

@@ -1,0 +1,27 @@
+//! Runs the manual as it is written.
+//!
+//! Each page for operators has one test, which takes the page's blocks (`page.rs`), runs them on a closed cluster of machines that
+//! are folders with loopback addresses (`site.rs`), and checks their effect. It fails while a block of the page is left over.
+//! `packaging/test/install.sh` runs the blocks with `sudo` once more, on machines with the package and systemd.
+//!
+//! A block that can't run has the line `<!-- not run: REASON -->` before it. Each test prints those blocks, and how many ran.
+
+#![expect(clippy::unwrap_used, reason = "whatever a test's own code cannot do fails the test")]
+
+mod api;
+mod cluster;
+mod foreign;
+#[expect(dead_code, reason = "the tests of the command line need more of it")]
+#[path = "../cli/harness.rs"]
+mod harness;
+mod inline;
+mod links;
+mod metrics;
+mod packaging;
+mod page;
+mod proxies;
+mod recover;
+mod secrets;
+mod site;
+mod troubleshooting;
+mod upgrade;

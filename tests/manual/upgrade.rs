@@ -1,0 +1,45 @@
+//! `docs/upgrade.md`. `jepsen-like upgrade` tries the upgrade itself, from each release.
+
+use crate::{page::Page, site::Site};
+
+#[test]
+fn the_page_about_upgrades_works_as_written() {
+    let (page, site) = (Page::named("upgrade"), Site::with_server());
+    keep_the_way_back(&page, &site);
+    take_the_jobs_along(&page, &site);
+    page.finish();
+}
+
+fn keep_the_way_back(page: &Page, site: &Site) {
+    let (n1, admin) = (site.machine(1), site.client_with_token("admin", "admin"));
+    admin.write("cluster.pem", &n1.sh("sudo queue ca"));
+    let is_held = "curl -fsS --cacert cluster.pem --oauth2-bearer \"$(cat admin.token)\" https://10.0.0.1:8770/admin/config \
+                   | jq -r '.settings[] | select(.key == \"hold_upgrade\").value'";
+    n1.add_settings(&page.block("hold_upgrade = true"));
+    n1.restart();
+    assert_eq!(admin.sh(is_held), "true");
+    n1.run(&page.block("sed -i"));
+    assert_eq!(admin.sh(is_held), "false");
+}
+
+// Claim: the unfinished jobs arrive with their fields, in their order, and depend only on jobs that came along.
+fn take_the_jobs_along(page: &Page, old: &Site) {
+    let before = old.client_with_token("mover", "work");
+    before.sh(
+        "queue add --id done; job=$(queue claim --worker w); queue complete done --token ${job#* }
+         queue add --id held --payload '{\"n\": 1}' --tag customer=7 --group g --share s; queue claim --worker w
+         queue add --id later --queue mail --type letter --delay 1h --priority 80 --need cores=2 --run-max 1m
+         queue add --id blocked --after done --after held",
+    );
+    before.run(&page.block("queue list"));
+    before.run(&page.block("jq -cs"));
+    let new = Site::with_server();
+    let after = new.client_with_token("mover", "work");
+    before.copy("jobs.ndjson", &after);
+    after.run(&page.block("queue add"));
+    let fields = "queue list --state scheduled,blocked,pending,claimed -o jsonl \
+                  | jq -c '{work_id, queue, work_type, payload, priority, tags, group, share, needs, run_max_ms}'";
+    assert_eq!(after.sh(fields), before.sh(fields));
+    let states = after.sh("queue get held; queue get later; queue get blocked; queue count");
+    assert_eq!(states, "held pending\nlater scheduled\nblocked blocked\n3");
+}
