@@ -46,7 +46,7 @@ pub(super) fn queue(name: &str) -> QueueName {
 
 /// The queues of a token for `a*`.
 pub(super) fn reach() -> queue::Reach {
-    queue::Reach(std::sync::Arc::new([queue::QueuePattern::parse("a*").unwrap()].into()))
+    queue::Reach(std::sync::Arc::new([QueuePattern::parse("a*").unwrap()].into()))
 }
 
 pub(super) fn work_type(name: &str) -> WorkType {
