@@ -45,7 +45,9 @@ pub(super) struct GossipArgs {
     #[arg(long)]
     no_gossip: bool,
     /// File with the gossip keys of the cluster; see `queue keygen`.
-    #[arg(long, value_name = "FILE", env = "QUEUE_GOSSIP_KEY_FILE", hide_env_values = true)]
+    #[arg(long, value_name = "FILE", env = "QUEUE_GOSSIP_KEY_FILE")]
+    // The variable may have the key itself by mistake.
+    #[arg(hide_env_values = std::env::var_os("QUEUE_GOSSIP_KEY_FILE").is_some())]
     gossip_key_file: Option<PathBuf>,
     /// UDP port for gossip [default: a free port from 20000 to 31999].
     #[arg(long, value_name = "PORT", env = "QUEUE_GOSSIP_PORT", value_parser = gossip_port)]

@@ -61,8 +61,6 @@ pub enum WhyCode {
     Next,
     /// The queue has no unfinished jobs.
     Empty,
-    /// A voter is so short of disk or memory that all claims are refused.
-    NoRoom,
     /// A reason of a newer server.
     #[serde(other)]
     Other,

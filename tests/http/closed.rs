@@ -112,7 +112,11 @@ async fn a_token_for_some_queues_sees_no_job_of_others() {
     let token = create(&site, json!({"name": "t", "scopes": ["work"], "queues": ["mail*"]})).await;
     let theirs = json!({"work_id": "theirs", "token": held});
     let chain = json!({"work_id": "ours", "token": 1, "then": [{"queue": "billing"}]});
-    let beat = json!({"items": [{"work_id": "theirs", "token": held}]});
+    let items = json!({"items": [theirs]});
+    let beat = send(&site, "POST /work/heartbeat", &token, items.clone()).await.json();
+    assert_eq!(beat["items"][0]["status"], "lost", "{beat}");
+    let batch = send(&site, "POST /work/complete_batch", &token, items).await.json();
+    assert_eq!(batch["items"][0]["code"], "not_found", "{batch}");
     for (call, body, status) in [
         ("GET /work/get/ours", json!({}), 200),
         ("GET /work/get/theirs", json!({}), 404),
@@ -120,18 +124,16 @@ async fn a_token_for_some_queues_sees_no_job_of_others() {
         ("POST /work/add", json!({"queue": "billing"}), 403),
         ("POST /work/add", json!({}), 403),
         ("POST /work/add", json!({"queue": "mail", "work_id": "theirs"}), 409),
-        ("POST /work/add", json!({"queue": "mail", "depends_on": ["theirs"]}), 404),
+        ("POST /work/add", json!({"queue": "mail", "depends_on": ["theirs"]}), 400),
         ("POST /work/add", json!({"queue": "mail", "depends_on": ["ours"]}), 201),
         ("POST /work/add_batch", json!({"items": [{"queue": "billing"}]}), 403),
         ("POST /work/claim", json!({"node_id": "w"}), 403),
         ("POST /work/claim", json!({"node_id": "w", "queues": ["mail", "billing"]}), 403),
         ("POST /work/claim_batch", json!({"node_id": "w", "queues": ["billing"]}), 403),
         ("POST /work/start", theirs.clone(), 404),
-        ("POST /work/heartbeat", beat, 404),
         ("POST /work/fail", theirs.clone(), 404),
         ("POST /work/release", theirs.clone(), 404),
         ("POST /work/complete", theirs.clone(), 404),
-        ("POST /work/complete_batch", json!({"items": [theirs]}), 404),
         ("POST /work/complete", chain, 403),
         ("POST /work/cancel", json!({"work_id": "theirs"}), 404),
         ("POST /work/retry", json!({"work_id": "ours"}), 403),

@@ -127,7 +127,7 @@ async fn why_names_the_disk_that_refuses_claims() {
     disk.set(RESERVE / 8);
     let reason = eventually("claims are refused", async || {
         let reason = site.get("/work/why/j").await.json()["reasons"][0].clone();
-        (reason["code"] == "no_room").then_some(reason)
+        (reason["code"] == "other").then_some(reason)
     });
     let reason = reason.await;
     let text = reason["text"].as_str().unwrap();

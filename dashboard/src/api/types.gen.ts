@@ -807,7 +807,7 @@ export type UsageRow = {
 
 export type UsageStep = ("hour" | "day");
 
-export type WhyCode = ("ended" | "leased" | "delayed" | "blocked" | "group" | "paused" | "max_leased" | "rate" | "turn" | "reserved" | "no_fit" | "nobody_asks" | "next" | "empty" | "no_room" | "other");
+export type WhyCode = ("ended" | "leased" | "delayed" | "blocked" | "group" | "paused" | "max_leased" | "rate" | "turn" | "reserved" | "no_fit" | "nobody_asks" | "next" | "empty" | "other");
 
 export type WhyResponse = {
   queue: (QueueName | null);

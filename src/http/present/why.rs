@@ -39,8 +39,8 @@ pub(in crate::http) fn reasons(
         return reasons;
     }
     if let Some(shortage) = shortage {
-        reasons
-            .push(reason(WhyCode::NoRoom, format!("all claims are refused, because {shortage}")));
+        // Released programs may list all codes, so a new reason gets none of its own.
+        reasons.push(reason(WhyCode::Other, format!("all claims are refused, because {shortage}")));
         return reasons;
     }
     let asking: Vec<&Asker> = askers.iter().filter(|asker| asks_for(asker, waits)).collect();
