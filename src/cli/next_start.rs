@@ -45,7 +45,9 @@ impl NextStart {
             if self.fault != before {
                 let (me, now) = (&self.config.node_id, WallMs(handle.agreed_wall_ms()));
                 let trouble = self.fault.as_ref().map(|(code, fault)| trouble(me, *code, fault));
-                trouble.iter().for_each(|trouble| tracing::warn!("{}", trouble.text));
+                if let Some(trouble) = &trouble {
+                    tracing::warn!("{}", trouble.text);
+                }
                 self.console.set_trouble(trouble.map(|trouble| trouble.dated(Some(now), None)));
             }
         }

@@ -152,7 +152,7 @@ impl Server {
             }
             sleep(LOOK_EVERY).await;
         }
-        std::future::pending().await
+        std::future::pending::<()>().await;
     }
 
     /// Hands over leadership, keeps serving until load balancers have noticed, answers pending requests, and

@@ -210,7 +210,9 @@ mod tests {
         let sequence = |fields: &[Vec<u8>]| {
             yasna::construct_der(|out| {
                 out.write_sequence(|out| {
-                    fields.iter().for_each(|field| out.next().write_der(field))
+                    for field in fields {
+                        out.next().write_der(field);
+                    }
                 });
             })
         };

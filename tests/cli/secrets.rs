@@ -154,9 +154,9 @@ fn a_closed_backup_needs_a_key_and_says_what_a_new_one_means() {
     let backup = backup.strip_suffix(b"/dev/fd/1\n").unwrap();
     assert_eq!(old.terminate(), Some(0));
     assert_private(&user.path("data"));
-    let mut packer = GzEncoder::new(Vec::new(), Compression::fast());
-    packer.write_all(backup).unwrap();
-    let packed = packer.finish().unwrap();
+    let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+    gzip.write_all(backup).unwrap();
+    let packed = gzip.finish().unwrap();
 
     let mut user = User::new();
     fs::write(user.path("backup.gz"), &packed).unwrap();
@@ -215,6 +215,7 @@ fn close_is_refused_while_a_restart_may_hide_callers() {
 
 /// api 4.restore.owner
 #[test]
+#[expect(clippy::print_stderr, reason = "a skipped test says why")]
 fn root_restores_for_the_owner_and_a_start_names_another() {
     const NOBODY: u32 = 65_534;
     let user = User::new();

@@ -88,7 +88,9 @@ impl Generator {
             0 => {}
             1 => {
                 let own = QueueName::parse(TEAMS[team].1[0]).unwrap();
-                jobs.iter_mut().for_each(|job| job.queue = own.clone());
+                for job in jobs.iter_mut() {
+                    job.queue = own.clone();
+                }
             }
             _ => {
                 while jobs.iter().any(|job| !TEAMS[team].1.contains(&job.queue.as_str())) {
