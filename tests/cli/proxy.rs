@@ -117,6 +117,7 @@ fn workers_behind_nginx_keep_long_jobs_through_a_restart() {
     let running = runtime.spawn(async move {
         let worker = Worker::new(&Client::trusting(options, Trust::read(&ca).unwrap()), claim);
         let function = |_: Claimed| async {
+            // The job itself: it must outlast its lease and the restart.
             tokio::time::sleep(Duration::from_secs(JOB_SECONDS)).await;
             Ok::<_, Failure>(())
         };
