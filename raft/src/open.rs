@@ -206,6 +206,7 @@ impl Parts {
             raft: raft.clone(),
             bootstrapper: bootstrapper.clone(),
             calls,
+            log: self.log_store.clone(),
             snapshots: SnapshotIntake::new(raft.clone(), machine.clone(), self.log_store, blocking),
             keeper: keeper.clone(),
             lanes: Lanes::default(),

@@ -5,6 +5,7 @@
 
 use std::{
     fmt,
+    future::ready,
     net::SocketAddr,
     sync::{Arc, Mutex},
     time::Duration,
@@ -24,6 +25,7 @@ use crate::{
     codec,
     consensus::{
         self, Raft, in_scope,
+        log_store::LogStore,
         types::{AppendRequest, AppendResult, command_bytes},
     },
     layout::{self, Layout},
@@ -55,6 +57,8 @@ const REQUEST_DEADLINE: Duration = Duration::from_mins(2);
 const _: () = assert!(REQUEST_DEADLINE.as_secs() < SERVER_IDLE.as_secs());
 /// The time limit for writing a vote to disk.
 const VOTE_DEADLINE: Duration = Duration::from_secs(2);
+/// How long an append may wait for room on the disk. Its leader may be gone, and the next leader's appends wait behind it.
+const ROOM_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The time between two log messages about refused connections, and about connections beyond the limit.
 const REMINDER: Duration = Duration::from_mins(1);
@@ -68,6 +72,7 @@ pub(crate) struct Server {
     pub(crate) calls: Arc<dyn CallHandler>,
     pub(crate) snapshots: SnapshotIntake,
     pub(crate) keeper: Arc<Keeper>,
+    pub(crate) log: LogStore,
     pub(crate) lanes: Lanes,
     /// The lifelines, or `None` if they are switched off.
     pub(crate) lifelines: Option<Arc<Lifelines>>,
@@ -311,33 +316,44 @@ impl Server {
         }
     }
 
-    /// Passes appends to Raft, each once the disk has room for it. Its room stays taken until it is answered.
+    /// Passes appends to Raft, each once the disk has room for it. Its room stays taken until it is answered. The stream ends if
+    /// an append finds no room in time, and its leader sends it again.
     fn append_with_room(
         &self,
         requests: BoxStream<'static, AppendRequest>,
     ) -> impl Stream<Item = Option<AppendResult>> + Send {
         // No more appends are unanswered than the sender's window allows.
         let (entered, mut answered) = mpsc::unbounded_channel();
-        let keeper = Arc::clone(&self.keeper);
-        let requests = requests.then(move |request| {
+        let (keeper, log) = (Arc::clone(&self.keeper), self.log.clone());
+        let mut last_passed = None;
+        let requests = requests.then(move |mut request| {
             let (keeper, entered) = (Arc::clone(&keeper), entered.clone());
+            // Entries that don't continue the log need no room. Only Raft's refusal makes their leader send a snapshot.
+            let is_emptied =
+                !request.entries.is_empty() && request.prev_log_id > log.last_id().max(last_passed);
+            if is_emptied {
+                request.entries.clear();
+            }
+            let last = request.entries.last().map(|entry| entry.log_id);
+            last_passed = last_passed.max(last);
             async move {
-                let room = match request.entries.last() {
-                    None => None,
-                    Some(last) => {
-                        let bytes = request.entries.iter().map(command_bytes).sum::<usize>();
-                        let are_committed = request.leader_commit >= Some(last.log_id);
-                        let source = if are_committed { Source::Committed } else { Source::Leader };
-                        Some(keeper.enter(bytes as u64, source).await)
-                    }
-                };
-                drop(entered.send(room));
-                request
+                let mut room = None;
+                if last.is_some() {
+                    let bytes = request.entries.iter().map(command_bytes).sum::<usize>();
+                    let are_committed = request.leader_commit >= last;
+                    let source = if are_committed { Source::Committed } else { Source::Leader };
+                    let entering = timeout(ROOM_DEADLINE, keeper.enter(bytes as u64, source));
+                    room = Some(entering.await.ok()?);
+                }
+                drop(entered.send((room, is_emptied)));
+                Some(request)
             }
         });
+        let requests = requests.scan((), |(), request| ready(request));
         self.raft.stream_append(requests.boxed()).map(move |result| {
-            drop(answered.try_recv());
-            result.ok()
+            let is_emptied = answered.try_recv().is_ok_and(|(_room, is_emptied)| is_emptied);
+            // If the log has grown meanwhile, the leader must send the entries again.
+            result.ok().filter(|result| !is_emptied || result.is_err())
         })
     }
 

@@ -1,4 +1,4 @@
-//! Tests of a leader whose snapshot is declined or can't be made, in virtual time.
+//! Tests of a leader whose entries or snapshot find no room, or whose snapshot can't be made, in virtual time.
 
 use std::{
     io::{self, ErrorKind},
@@ -221,8 +221,8 @@ impl Voter {
     }
 }
 
-/// Returns a leader, its follower, and a stopped voter that needs the leader's snapshot.
-async fn one_behind() -> [Voter; 3] {
+/// Returns a leader and its two followers.
+async fn three() -> [Voter; 3] {
     let (switchboard, mut voters) = (Switchboard::default(), Vec::new());
     for (seed, node) in (1..).zip(fresh(3, 3, 3)) {
         let probe = Arc::new(Probe { free_bytes: AtomicU64::new(ROOMY), ..Probe::default() });
@@ -236,7 +236,12 @@ async fn one_behind() -> [Voter; 3] {
     eventually("a leader", || voters.iter().any(Voter::leads)).await;
     sleep(A_WHILE).await;
     let first = voters.remove(voters.iter().position(Voter::leads).unwrap());
-    let (next, mut late) = (voters.remove(0), voters.remove(0));
+    [first, voters.remove(0), voters.remove(0)]
+}
+
+/// Returns a leader, its follower, and a stopped voter that needs the leader's snapshot.
+async fn one_behind() -> [Voter; 3] {
+    let [first, next, mut late] = three().await;
     late.replica.take().unwrap().stop().await;
     for _ in 0..5 {
         let written = first.replica().propose("missed".into()).await.unwrap();
@@ -311,4 +316,33 @@ async fn a_snapshot_that_the_disk_cannot_read_is_written_anew() {
     leader.probe.damage_snapshot(io::Error::from_raw_os_error(EIO).kind());
     late.start().await;
     late.catch_up_with(&leader).await;
+}
+
+// Situation: a follower has no room for a long entry, and the leader dies before anybody else has it. Claim: the entry doesn't
+// hold up the short ones of the next leader, which needs this follower.
+#[tokio::test(start_paused = true)]
+async fn an_entry_that_waits_for_room_does_not_hold_up_the_next_leader() {
+    let [mut first, mut next, short] = three().await;
+    next.replica.take().unwrap().stop().await;
+    short.probe.free_bytes.store(SHORT, SeqCst);
+    let long = timeout(A_WHILE, first.replica().propose(vec![1; 1 << 20].into())).await;
+    assert!(!matches!(long, Ok(Ok(_))) && short.replica().is_stalled());
+    first.replica.take().unwrap().stop().await;
+    let before = short.applied();
+    next.start().await;
+    eventually("the next leader's first entry", || short.applied() > before).await;
+}
+
+// Situation: the leader's log begins after the end of a follower's, with an entry for which the follower has no room. Claim: the
+// leader learns that the follower needs its snapshot.
+#[tokio::test(start_paused = true)]
+async fn entries_beyond_the_end_of_the_log_are_refused_without_room() {
+    let [leader, other, mut late] = one_behind().await;
+    for _ in 0..3 {
+        leader.replica().propose(vec![1; 1 << 20].into()).await.unwrap();
+    }
+    late.probe.free_bytes.store(SHORT, SeqCst);
+    late.start().await;
+    let exports = |voter: &Voter| voter.probe.exports.load(SeqCst);
+    eventually("an offer", || exports(&leader) + exports(&other) > 0).await;
 }

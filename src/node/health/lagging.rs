@@ -151,7 +151,9 @@ fn explained(voter: &Peer, lag: &Lag, said: Option<&str>) -> (String, String) {
             format!(
                 "{label} is behind: its log ends at entry {last}, and that of a majority at {majority}"
             ),
-            format!("if this lasts, run `queue replace-voter {label}`"),
+            format!(
+                "give it room if its disk is full; otherwise, if this lasts, run `queue replace-voter {label}`"
+            ),
         ),
         (Lag::Voteless, None) => (
             format!(
