@@ -13,6 +13,13 @@ use super::{
     state::Kept,
 };
 
+impl Job {
+    /// Whether this job existed when `other` was added, or came with it.
+    pub(super) fn was_there_for(&self, other: &Self) -> bool {
+        self.number < other.number || self.added_at == other.added_at
+    }
+}
+
 /// The jobs that wait for dependencies. Derived from the jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Dependents {
@@ -150,6 +157,17 @@ pub(super) enum NewDependencies {
 }
 
 impl State {
+    /// The job that `job` means by one of its dependencies, if it is still known. Once that is forgotten, a later job may have its
+    /// id. In another queue, and with a limited token on either side, that is somebody else's job.
+    pub(super) fn dependency_of(&self, job: &Job, id: &JobId) -> Option<Kept<'_>> {
+        let is_strangers = |other: &Job| {
+            (job.attributes.is_local || other.attributes.is_local)
+                && other.attributes.queue != job.attributes.queue
+                && !other.was_there_for(job)
+        };
+        self.find(id).filter(|kept| !matches!(kept, Kept::Job(other) if is_strangers(other)))
+    }
+
     /// Returns the status of a new job's dependencies. Dependencies that aren't in the state are part of the same
     /// list.
     pub(super) fn dependency_status(&self, new: &NewJob) -> NewDependencies {

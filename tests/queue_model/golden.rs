@@ -397,7 +397,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(6, true),
-        (112_189, 4_511_937_932_454_496_619),
+        (112_189, 7_406_963_356_162_164_971),
         "version 6: {CHANGED}"
     );
     assert_eq!(

@@ -43,9 +43,10 @@ pub(crate) enum Rule {
     FilterByName,
     TombstoneQueues,
     DependencyQueues,
+    DependenciesApart,
 }
 
-const RULES: [Rule; 36] = [
+const RULES: [Rule; 37] = [
     Rule::Needs,
     Rule::Shares,
     Rule::Private,
@@ -82,6 +83,7 @@ const RULES: [Rule; 36] = [
     Rule::FilterByName,
     Rule::TombstoneQueues,
     Rule::DependencyQueues,
+    Rule::DependenciesApart,
 ];
 
 /// Within so many seeds each has to be noticed.

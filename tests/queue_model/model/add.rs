@@ -230,7 +230,7 @@ impl Model {
     /// Puts a job where some of its dependencies have it.
     fn place_by_some(&mut self, at: usize, least: u32) -> JobState {
         let new = self.jobs[at].new.clone();
-        let (completed, open) = self.dependencies_of(&new);
+        let (completed, open) = self.dependencies_of(&new.depends_on);
         self.jobs[at].met = completed;
         match fate(completed, open.len(), least, new.on_dependency_failure) {
             Fate::Fails(reason) => {

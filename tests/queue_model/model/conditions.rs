@@ -52,9 +52,9 @@ impl Model {
     }
 
     /// The dependencies of a new job that have completed, and those that have not ended.
-    pub(super) fn dependencies_of(&self, new: &NewJob) -> (u32, Vec<JobId>) {
+    pub(super) fn dependencies_of(&self, ids: &[JobId]) -> (u32, Vec<JobId>) {
         let (mut completed, mut open) = (0, Vec::new());
-        for id in new.depends_on.iter().collect::<BTreeSet<_>>() {
+        for id in ids.iter().collect::<BTreeSet<_>>() {
             match self.known(id).map(|known| known.1) {
                 Some(JobState::Completed) => completed += 1,
                 Some(state) if state.is_terminal() => {}

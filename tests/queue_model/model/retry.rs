@@ -69,7 +69,8 @@ impl Model {
         let is_patient = self.version >= 4 && fails_with;
         let (mut waits_for_failed, mut waits_for_other_line) = (false, false);
         let mut unmet: Vec<JobId> = Vec::new();
-        for id in &self.jobs[at].new.depends_on {
+        let dependencies = self.own_dependencies(&self.jobs[at]);
+        for id in &dependencies {
             let mut holds = self.known(id).is_some_and(|(_, state)| !state.is_terminal());
             if is_patient && let Some(other) = self.place_of(id).map(|other| &self.jobs[other]) {
                 let job = &self.jobs[at];
@@ -95,7 +96,7 @@ impl Model {
             self.encounter("put back behind a failed one");
         }
         if let Some(least) = self.jobs[at].held_to.depends_min {
-            let completed = self.dependencies_of(&self.jobs[at].new).0;
+            let completed = self.dependencies_of(&dependencies).0;
             self.jobs[at].met = completed;
             if completed >= least {
                 unmet.clear();

@@ -36,7 +36,19 @@ impl Model {
                 result: of_job.or_else(|| Some(&self.grave_of(id)?.result))?.clone(),
             })
         };
-        job.new.depends_on.iter().filter_map(view).collect()
+        self.own_dependencies(job).iter().filter_map(view).collect()
+    }
+
+    /// The job's dependencies, without the ids that a later job of another tenant has taken.
+    pub(super) fn own_dependencies(&self, job: &Job) -> Vec<JobId> {
+        let is_taken = |id: &JobId| {
+            self.jobs.iter().filter(|it| it.new.id == *id).any(|other| {
+                let is_later = other.number > job.number && other.added_at != job.added_at;
+                is_later && other.new.queue != job.new.queue && (other.is_local || job.is_local)
+            })
+        };
+        let is_own = |id: &&JobId| !is_taken(id) || self.ignores(Rule::DependenciesApart);
+        job.new.depends_on.iter().filter(is_own).cloned().collect()
     }
 
     pub(crate) fn view(&self, job: &Job) -> JobView {
