@@ -177,7 +177,11 @@ pub(super) async fn check(
         }
         let token = token_in_cluster(site, secret).await?;
         if has_expired(site, &token) {
-            return Err(unknown().into());
+            // Workers end after a 401, and a server that has just started may not know yet that its clock is wrong.
+            site.handle.compare_wall_clock().await;
+            if has_expired(site, &token) {
+                return Err(unknown().into());
+            }
         }
         site.token_use.note_use(&site.handle, &token);
         if let Some(tls) = &site.tls {

@@ -361,6 +361,14 @@ impl Handle {
         self.node().agreed_wall_ms()
     }
 
+    /// Waits until this node has compared its wall clock with the voters', for a second at most.
+    pub(crate) async fn compare_wall_clock(&self) {
+        let health = &self.node().health;
+        if health.wall_clock().ahead_ms.is_none() {
+            health.clock_ahead_ms(Instant::now() + Duration::from_secs(1)).await;
+        }
+    }
+
     /// Reads Raft's status, and the last applied index with the queue's hash chain there. That index may be ahead of
     /// the status. Cheap enough for a thousand calls each second (simulation).
     pub fn glance<T>(&self, view: impl FnOnce(&raft::Status, (raft::LogIndex, u128)) -> T) -> T {
