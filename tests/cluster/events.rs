@@ -49,6 +49,17 @@ fn await_event(events: &Receiver<Value>, claim: &str, wanted: impl Fn(&Value) ->
 #[test]
 fn who_listens_to_a_survivor_is_told_of_the_new_leader_and_of_the_dead_voter() {
     let mut cluster = Cluster::of_three();
+    // A killed process keeps its sockets until its write to a busy disk has ended. The survivors then see silence, and say so.
+    let has_crashed = (0..5).any(|round| {
+        let cause = kill_the_leader_and_listen(&mut cluster, &format!("job-{round}"));
+        assert!(cause == "crash" || cause == "hang", "{cause}");
+        cause == "crash"
+    });
+    assert!(has_crashed, "five leaders were killed, and none was said to have crashed");
+}
+
+/// Checks the events of a leader's death and return, and of a job with this id. Returns the cause of the election.
+fn kill_the_leader_and_listen(cluster: &mut Cluster, id: &str) -> Value {
     let leader = cluster.leader();
     let label = cluster.voters[leader].label.clone();
     let survivor = (leader + 1) % 3;
@@ -61,14 +72,13 @@ fn who_listens_to_a_survivor_is_told_of_the_new_leader_and_of_the_dead_voter() {
         let alive = peers["peers"].as_array()?.iter().filter(is_alive);
         (alive.count() == 3).then_some(())
     });
-    let leaders = listen(&cluster, survivor, "?types=leader_elected");
-    let hosts = listen(&cluster, survivor, "?types=host_*");
-    let jobs = listen(&cluster, survivor, "?types=job_*");
+    let leaders = listen(cluster, survivor, "?types=leader_elected");
+    let hosts = listen(cluster, survivor, "?types=host_*");
+    let jobs = listen(cluster, survivor, "?types=job_*");
     cluster.kill(leader);
     let elected = await_event(&leaders, "another leader", |event| event["leader_id"] != label);
     assert_eq!(elected["type"], "leader_elected");
     assert!(elected["term"].is_u64() && elected["gap_ms"].is_u64(), "{elected}");
-    assert_eq!(elected["cause"], "crash", "{elected}");
     let is_it =
         |event: &Value, event_type: &str| event["type"] == event_type && event["node_id"] == label;
     let suspect = await_event(&hosts, "it is suspected", |event| is_it(event, "host_suspect"));
@@ -78,8 +88,9 @@ fn who_listens_to_a_survivor_is_told_of_the_new_leader_and_of_the_dead_voter() {
     cluster.start(leader);
     let online = await_event(&hosts, "it is back", |event| is_it(event, "host_online"));
     assert!(online["incarnation"].as_u64() > offline["incarnation"].as_u64(), "{online}");
-    let (status, added) = caller.insist("POST", "/work/add", Some(&json!({"work_id": "a"})));
+    let (status, added) = caller.insist("POST", "/work/add", Some(&json!({"work_id": id})));
     assert_eq!(status, 201, "{added}");
-    let event = await_event(&jobs, "the job", |event| event["work_id"] == "a");
+    let event = await_event(&jobs, "the job", |event| event["work_id"] == id);
     assert_eq!((&event["type"], &event["rev"]), (&json!("job_added"), &added["rev"]));
+    elected["cause"].clone()
 }
