@@ -6,6 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     AttemptEnd, Filter, JobId, JobNumber, JobView, QueueName, State, WallMs,
+    escapes::without_escapes,
     job::{Job, Phase},
     query::error_of,
 };
@@ -46,12 +47,13 @@ pub struct ErrorsPage {
     pub next: Option<JobNumber>,
 }
 
-/// Returns an error text with `#` in place of each word that contains a digit.
+/// Returns an error text with `#` in place of each word that contains a digit. Leaves out escape sequences: their
+/// digits would become part of the next word.
 fn pattern_of(error: &str) -> String {
     let is_in_word = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '-');
     let mut pattern = String::with_capacity(error.len().min(CHARACTERS_MAX));
     let mut word = String::new();
-    for letter in error.chars().take(CHARACTERS_MAX).chain([' ']) {
+    for letter in without_escapes(error).take(CHARACTERS_MAX).chain([' ']) {
         if is_in_word(letter) {
             word.push(letter);
             continue;
@@ -154,5 +156,12 @@ mod tests {
         }
         assert_ne!(group_of("timeout"), group_of("time-out"));
         assert_eq!(pattern_of("HTTP 503 from api-2 (retry-after)"), "HTTP # from # (retry-after)");
+    }
+
+    #[test]
+    fn colours_do_not_change_the_group() {
+        assert_ne!(group_of("\x1b[31mtimeout\x1b[0m"), group_of("\x1b[31mrefused\x1b[0m"));
+        assert_eq!(group_of("\x1b[31mtimeout\x1b[0m after 3s"), group_of("timeout after 5s"));
+        assert_eq!(pattern_of(&("\x1b[0m".repeat(CHARACTERS_MAX) + "timeout")), "timeout");
     }
 }

@@ -147,6 +147,20 @@ async fn a_group_of_errors_names_its_queues_and_a_job_its_group() {
     assert_eq!((&lost["error_group"], &groups[1]["queues"]), (&groups[1]["id"], &json!({"l": 1})));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn coloured_errors_are_grouped_by_their_words_and_kept_as_sent() {
+    let site = start().await;
+    let red = "\x1b[31mtimeout\x1b[0m";
+    for (id, error) in [("red", red), ("plain", "timeout"), ("other", "\x1b[31mrefused\x1b[0m")] {
+        fail(&site, id, "q", error).await;
+    }
+    let groups = get(&site, "/work/errors").await["errors"].clone();
+    assert_eq!([&groups[0]["error"], &groups[1]["error"]], ["timeout", "refused"]);
+    let of_group = format!("error_group={}", groups[0]["id"].as_str().unwrap());
+    assert_eq!(listed(&site, &format!("state=failed&{of_group}")).await, ["red", "plain"]);
+    assert_eq!(site.job("red").await["error"], red);
+}
+
 /// api 2.bulk.ids
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bulk_action_takes_the_ids_of_its_jobs() {
