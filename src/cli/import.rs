@@ -38,6 +38,7 @@ use ulid::Ulid;
 
 use self::{
     batches::{Batch, Batches},
+    cells::Column,
     fault::LineFault,
     found::Jobs,
 };
@@ -67,7 +68,7 @@ pub(super) fn import_id(text: &str) -> Result<String, String> {
     }
 }
 
-/// How many lines of a file get a hint.
+/// How many lines of a file get a hint, and how many columns a note.
 const HINTS_MAX: usize = 10;
 
 /// One import.
@@ -121,7 +122,7 @@ impl Import {
         let (source, length) = open(file)?;
         let progress = progress_bar(length);
         let source = Counted { source, read: Arc::clone(&self.read) };
-        let batches = read_ahead(source, file, &self.id);
+        let batches = read_ahead(source, file, &self.id, progress.clone());
         let ended = tokio::select! {
             ended = self.send_all(session, batches, &progress) => ended,
             _ = tokio::signal::ctrl_c() => Err(Failure::new(Exit::INTERRUPTED, "interrupted", "interrupted")),
@@ -333,22 +334,35 @@ impl<R: io::Read> io::Read for Counted<R> {
 }
 
 /// Reads and parses in a separate thread, which ends with the input, at the first bad line, or when the
-/// receiver is dropped.
+/// receiver is dropped. Prints the notes about the file as a whole.
 fn read_ahead(
     source: impl io::Read + Send + 'static,
     file: &Path,
     import_id: &str,
+    progress: ProgressBar,
 ) -> mpsc::Receiver<(Batch, Option<LineFault>)> {
     let (sender, receiver) = mpsc::channel(BATCHES_READ_AHEAD);
     let (file, import_id) = (file.to_owned(), import_id.to_owned());
     std::thread::spawn(move || {
-        let batches = match jobs_of(source, &file) {
-            Ok(jobs) => Batches::new(jobs, &import_id),
+        let jobs = match jobs_of(source, &file) {
+            Ok(jobs) => jobs,
             Err(fault) => {
                 // The receiver may be dropped already.
                 return drop(sender.blocking_send((Batch::default(), Some(fault))));
             }
         };
+        let note = |text: &str| progress.suspend(|| complain(&format!("note: {text}\n")));
+        let columns = jobs.layout().into_iter().flat_map(|layout| &layout.columns);
+        let notes: Vec<&str> = columns.filter_map(Column::note).collect();
+        notes.iter().copied().take(HINTS_MAX).for_each(note);
+        if notes.len() > HINTS_MAX {
+            note("more columns have such cells");
+        }
+        let header = jobs.layout().map(|layout| layout.header);
+        let mut batches = Batches::new(jobs, &import_id).peekable();
+        if batches.peek().is_none() {
+            note(&no_jobs(&file, header));
+        }
         for batch in batches {
             if sender.blocking_send(batch).is_err() {
                 return;
@@ -356,6 +370,13 @@ fn read_ahead(
         }
     });
     receiver
+}
+
+/// Says that a file has no jobs. `header` is the line of its header, if it is a table.
+fn no_jobs(file: &Path, header: Option<u64>) -> String {
+    let name = if file == Path::new("-") { "stdin".into() } else { file.to_string_lossy() };
+    let reason = header.map(|line| format!(": no rows follow the header in line {line}"));
+    format!("{name} has no jobs{}", reason.unwrap_or_default())
 }
 
 /// Returns the jobs of a file. A table is read twice if possible: first to find the type of each column.

@@ -214,14 +214,20 @@ fn what_cannot_be_read_in_one_way_is_refused_with_the_way_out() {
     }
 }
 
-// Situation: postal codes look like numbers for longer than a beginning is. Claim: none loses its zero. What comes through a pipe
-// cannot be read twice, so there the line is refused.
+// Situation: postal codes look like numbers for longer than a beginning is. Claim: none loses its zero, and a note names the cell.
+// What comes through a pipe cannot be read twice, so there the line is refused.
 #[test]
 fn a_column_is_what_all_of_it_is() {
     let (user, _server) = user_and_server();
     let table = format!("zip,n\n{}01067,x\n", "10115,1\n".repeat(1500));
     let file = user.write("jobs.csv", &table);
-    user.queue(&["add", "--file", &file, "--import-id", "imp"]).with_code(0);
+    let said = user.queue(&["add", "--file", &file, "--import-id", "imp"]);
+    for (cell, column) in [("01067", "zip"), ("x", "n")] {
+        let note =
+            format!("note: line 1502: the cell `{cell}` makes the whole column `{column}` text");
+        assert!(said.stderr.contains(&note), "{}", said.stderr);
+    }
+    said.with_code(0);
     for (line, payload) in
         [(2, json!({"zip": "10115", "n": "1"})), (1502, json!({"zip": "01067", "n": "x"}))]
     {
@@ -234,4 +240,26 @@ fn a_column_is_what_all_of_it_is() {
     let said = finish(child);
     assert_eq!(said.code, Some(1));
     assert!(said.stderr.contains("line 1502: `01067` is in the column `zip`"), "{}", said.stderr);
+}
+
+// No server runs, because there is nothing to send.
+#[test]
+fn a_file_without_jobs_says_so() {
+    let user = User::new();
+    for (name, text) in [
+        ("empty.csv", ""),
+        ("marked.tsv", "\u{feff}\r\n"),
+        ("header.csv", "queue,to\n,\n"),
+        ("list.json", "[\n]\n"),
+        ("blank.ndjson", "\n \n"),
+    ] {
+        user.write(name, text);
+        let note = user.queue(&["add", "--file", name]).complaint(0);
+        assert!(note.starts_with(&format!("note: {name} has no jobs")), "{note}");
+    }
+    assert_eq!(user.queue(&["add", "--file", "-"]).complaint(0), "note: stdin has no jobs");
+    // Without a table's name, a single line may be any text.
+    user.write("header", "queue,to\n");
+    let error = user.queue(&["add", "--file", "header"]).complaint(1);
+    assert!(error.contains("line 1: found no jobs"), "{error}");
 }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, value::RawValue};
 
+use crate::cli::report::shortened;
+
 /// The fields of a job that a column can set; every other column becomes a field of the payload.
 const FIELDS: &[&str] = &[
     "work_id",
@@ -38,6 +40,10 @@ const NUMBERS: &[&str] = &[
 const WHOLE_DIGITS_MAX: usize = 9;
 /// A number with more digits loses precision in some programs.
 const DIGITS_MAX: usize = 15;
+/// The types besides text. A column gets the first type that fits all its cells.
+const KINDS: [Kind; 3] = [Kind::Truth, Kind::Number, Kind::CommaNumber];
+/// The most characters of a cell that a note quotes.
+const QUOTED_MAX: usize = 40;
 
 /// The type of a payload column, if all of its cells agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,12 +58,33 @@ pub(super) enum Kind {
     Text,
 }
 
+impl Kind {
+    fn fits(self, cell: &str, delimiter: u8) -> bool {
+        match self {
+            Self::Number => is_number(cell, delimiter),
+            Self::CommaNumber => with_point(cell, delimiter).is_some(),
+            Self::Truth => truth(cell).is_some(),
+            Self::Text => true,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Number | Self::CommaNumber => "numbers",
+            Self::Truth => "`true` or `false`",
+            Self::Text => "text",
+        }
+    }
+}
+
 /// One column.
 #[derive(Debug)]
 pub(super) struct Column {
     /// The name in the header; a job's field in the spelling of the API.
     name: String,
     place: Place,
+    /// The note about cells that make the column text, although at least half of its cells have another type.
+    note: Option<String>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -70,37 +97,74 @@ enum Place {
 }
 
 /// Counts which types fit the cells of a column.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Cells {
+    /// The number of cells that aren't empty.
     count: u64,
-    truths: u64,
-    numbers: u64,
-    comma_numbers: u64,
+    /// For each of [`KINDS`], the cells that don't fit it.
+    odd: [Option<Odd>; KINDS.len()],
+}
+
+/// The cells of a column that don't fit a type.
+#[derive(Debug, Clone)]
+struct Odd {
+    count: u64,
+    /// The line of the first such cell, from 1.
+    line: u64,
+    /// The beginning of that cell.
+    cell: String,
 }
 
 impl Cells {
-    pub(super) fn look_at(&mut self, cell: &str, delimiter: u8) {
-        if !cell.is_empty() {
-            self.count += 1;
-            self.truths += u64::from(truth(cell).is_some());
-            self.numbers += u64::from(is_number(cell, delimiter));
-            self.comma_numbers += u64::from(with_point(cell, delimiter).is_some());
+    pub(super) fn look_at(&mut self, cell: &str, line: u64, delimiter: u8) {
+        if cell.is_empty() {
+            return;
+        }
+        self.count += 1;
+        for (kind, odd) in KINDS.into_iter().zip(&mut self.odd) {
+            if !kind.fits(cell, delimiter) {
+                odd.get_or_insert_with(|| Odd { count: 0, line, cell: visible(cell) }).count += 1;
+            }
         }
     }
 
-    pub(super) fn kind(self) -> Kind {
-        match self.count {
-            0 => Kind::Text,
-            all if all == self.truths => Kind::Truth,
-            all if all == self.numbers => Kind::Number,
-            all if all == self.comma_numbers => Kind::CommaNumber,
-            _ => Kind::Text,
-        }
+    fn kind(&self) -> Kind {
+        let fitting = KINDS.into_iter().zip(&self.odd).find(|(_, odd)| odd.is_none());
+        fitting.filter(|_| self.count > 0).map_or(Kind::Text, |(kind, _)| kind)
+    }
+
+    /// Returns a note if the column is text, although at least half of its cells have another type.
+    fn note(&self, column: &str) -> Option<String> {
+        let kinds = KINDS.into_iter().zip(&self.odd);
+        let (kind, odd) = kinds.min_by_key(|(_, odd)| odd.as_ref().map(|odd| odd.count))?;
+        let Odd { count, line, cell } = odd.as_ref().filter(|odd| odd.count <= self.count / 2)?;
+        let (more, them) = match count - 1 {
+            0 => (String::new(), "that cell"),
+            more => (format!(" (and {more} more)"), "these cells"),
+        };
+        Some(format!(
+            "line {line}: the cell `{cell}`{more} makes the whole column `{}` text. To get {}, correct or empty {them}",
+            visible(column),
+            kind.name()
+        ))
     }
 }
 
+/// Returns the beginning of a cell, with invisible characters spelled out.
+fn visible(cell: &str) -> String {
+    let mut visible = String::new();
+    for letter in shortened(cell, QUOTED_MAX).chars() {
+        if letter.is_ascii_graphic() {
+            visible.push(letter);
+        } else {
+            visible.extend(letter.escape_debug());
+        }
+    }
+    visible
+}
+
 impl Column {
-    pub(super) fn new(header: &str, kind: Kind) -> Self {
+    pub(super) fn new(header: &str, cells: &Cells) -> Self {
         let header = header.trim_matches(['\u{feff}', ' ']);
         let spelled = header.to_ascii_lowercase().replace([' ', '-'], "_");
         let (name, place) = if header.is_empty() {
@@ -110,19 +174,26 @@ impl Column {
         } else if let Some(tag) = header.strip_prefix("tags.") {
             (tag, Place::Tag)
         } else {
-            (header, Place::Payload(kind))
+            (header, Place::Payload(Kind::Text))
         };
-        Self { name: name.to_owned(), place }
+        let mut column = Self { name: name.to_owned(), place, note: None };
+        column.set_kind(cells);
+        column
     }
 
     pub(super) fn name(&self) -> &str {
         &self.name
     }
 
+    /// The note about odd cells that make the column text.
+    pub(super) fn note(&self) -> Option<&str> {
+        self.note.as_deref()
+    }
+
     /// Sets the type that all of its cells have.
-    pub(super) fn set_kind(&mut self, kind: Kind) {
-        if let Place::Payload(known) = &mut self.place {
-            *known = kind;
+    pub(super) fn set_kind(&mut self, cells: &Cells) {
+        if let Place::Payload(kind) = &mut self.place {
+            (*kind, self.note) = (cells.kind(), cells.note(&self.name));
         }
     }
 
@@ -186,7 +257,7 @@ pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result
 /// Returns the error for a cell whose type differs from the first cells of its column. That happens only with
 /// stdin: a file is read twice.
 fn unlike(name: &str, cell: &str, kind: Kind) -> String {
-    let was = if kind == Kind::Truth { "`true` or `false`" } else { "numbers" };
+    let was = kind.name();
     format!(
         "`{cell}` is in the column `{name}`, whose first cells are {was}: save the table to a file and add that file, so that \
          the whole column becomes text"
@@ -281,6 +352,15 @@ impl Object {
 mod tests {
     use super::*;
 
+    /// The cells of a column whose header is in line 1.
+    fn cells_of(given: &[&str], delimiter: u8) -> Cells {
+        let mut cells = Cells::default();
+        for (cell, line) in given.iter().zip(2..) {
+            cells.look_at(cell, line, delimiter);
+        }
+        cells
+    }
+
     #[test]
     fn a_number_is_what_nobody_reads_in_another_way() {
         for number in ["0", "7", "-12", "12.5", "0.125", "12.50", "123456789"] {
@@ -319,13 +399,7 @@ mod tests {
 
     #[test]
     fn a_column_is_of_one_kind() {
-        let kind_of = |given: &[&str], delimiter| {
-            let mut cells = Cells::default();
-            for cell in given {
-                cells.look_at(cell, delimiter);
-            }
-            cells.kind()
-        };
+        let kind_of = |given: &[&str], delimiter| cells_of(given, delimiter).kind();
         let kind = |cells: &[&str]| kind_of(cells, b',');
         assert_eq!(kind(&["10115", "", "10117"]), Kind::Number);
         assert_eq!(kind(&["10115", "01067"]), Kind::Text, "postal codes");
@@ -339,15 +413,31 @@ mod tests {
     }
 
     #[test]
+    fn odd_cells_that_make_a_column_text_are_named() {
+        let note = |name: &str, cells: &[&str]| Column::new(name, &cells_of(cells, b';')).note;
+        for (cells, said) in [
+            (&["1", "", "n/a"][..], "line 4: the cell `n/a` makes the whole column `n` text"),
+            (&["-", "1", "2", "?"], "line 2: the cell `-` (and 1 more) makes"),
+            (&["1,5", "2.5", "3,5"], "line 3: the cell `2.5` makes"),
+            (&["1", "1\u{a0}000"], r"the cell `1\u{a0}000`"),
+            (&["true", "yes"], "To get `true` or `false`"),
+        ] {
+            let note = note("n", cells).unwrap();
+            assert!(note.contains(said), "{note}");
+        }
+        for cells in [&["1", "2"][..], &["1,5", "2"], &["a", "b", "3"], &["a"], &[""]] {
+            assert_eq!(note("n", cells), None, "{cells:?}");
+        }
+        assert_eq!(note("work_id", &["1", "2", "x"]), None, "an id is always text");
+    }
+
+    #[test]
     fn columns_become_the_fields_that_they_name() {
         let read = |table: &[(&str, &str)]| {
-            let kind = |cell: &str| {
-                let mut cells = Cells::default();
-                cells.look_at(cell, b',');
-                cells.kind()
-            };
-            let columns: Vec<_> =
-                table.iter().map(|(name, cell)| Column::new(name, kind(cell))).collect();
+            let columns: Vec<_> = table
+                .iter()
+                .map(|(name, cell)| Column::new(name, &cells_of(&[cell], b',')))
+                .collect();
             let cells: Vec<_> = table.iter().map(|(_, cell)| (*cell).to_owned()).collect();
             job(&columns, &cells, b',')
         };

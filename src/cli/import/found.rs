@@ -62,12 +62,25 @@ impl Jobs {
         let layout = Layout::of(&String::from_utf8_lossy(&beginning), is_whole);
         let text: Text = Box::new(Cursor::new(beginning).chain(text));
         match layout {
-            Ok(layout) if name == Name::Table || layout.is_evident => {
+            Ok(layout) if name == Name::Table || layout.is_evident() => {
                 Ok(Self::Sheet(Sheet::new(text, layout)))
             }
             Err(fault) if name == Name::Table => Err(fault),
+            Ok(layout) if is_whole && !layout.has_rows => {
+                let reason = "found no jobs: this line isn't a JSON object, and if it is the header of a table, no \
+                              rows follow";
+                Err(LineFault::Bad { line: layout.header, reason: reason.to_owned() })
+            }
             // Neither format fits, so the JSON reader reports the error.
             Ok(_) | Err(_) => Ok(Self::Json(Objects::new(text))),
+        }
+    }
+
+    /// The layout, if the file is a table.
+    pub(super) fn layout(&self) -> Option<&Layout> {
+        match self {
+            Self::Json(_) => None,
+            Self::Sheet(sheet) => Some(sheet.layout()),
         }
     }
 

@@ -25,8 +25,8 @@ pub(super) struct Layout {
     pub(super) header: u64,
     /// The columns, in order.
     pub(super) columns: Vec<Column>,
-    /// Whether it has several columns and rows below the header, which no other text has.
-    pub(super) is_evident: bool,
+    /// Whether it has rows below the header.
+    pub(super) has_rows: bool,
 }
 
 impl Layout {
@@ -44,17 +44,21 @@ impl Layout {
         let (header, rows) = header_of(&rows)?;
         let columns = header.cells.iter().enumerate().map(|(place, name)| {
             let mut cells = Cells::default();
-            let given = rows.iter().filter_map(|row| row.cells.get(place));
-            given.for_each(|cell| cells.look_at(cell, delimiter));
-            Column::new(name, cells.kind())
+            let given = rows.iter().filter_map(|row| Some((row.cells.get(place)?, row.line)));
+            given.for_each(|(cell, line)| cells.look_at(cell, line, delimiter));
+            Column::new(name, &cells)
         });
         let columns: Vec<Column> = columns.collect();
         let fault = Column::conflict(&columns);
         if let Some(reason) = fault {
             return Err(LineFault::Bad { line: header.line, reason });
         }
-        let is_evident = columns.len() > 1 && !rows.is_empty();
-        Ok(Self { delimiter, header: header.line, columns, is_evident })
+        Ok(Self { delimiter, header: header.line, columns, has_rows: !rows.is_empty() })
+    }
+
+    /// Whether it has several columns and rows below the header, which no other text has.
+    pub(super) fn is_evident(&self) -> bool {
+        self.columns.len() > 1 && self.has_rows
     }
 
     /// Reads the whole table to find the types of its columns.
@@ -64,11 +68,11 @@ impl Layout {
         while let Some(row) = rows.next()? {
             if row.line > self.header {
                 let cells = columns.iter_mut().zip(&row.cells);
-                cells.for_each(|(column, cell)| column.look_at(cell, self.delimiter));
+                cells.for_each(|(column, cell)| column.look_at(cell, row.line, self.delimiter));
             }
         }
         let columns = self.columns.iter_mut().zip(columns);
-        columns.for_each(|(column, cells)| column.set_kind(cells.kind()));
+        columns.for_each(|(column, cells)| column.set_kind(&cells));
         Ok(())
     }
 }
@@ -152,7 +156,7 @@ fn header_of(rows: &[Row]) -> Result<(&Row, &[Row]), LineFault> {
     let is_wide = rows.iter().any(|row| filled(row) > 1);
     let place = rows.iter().position(|row| !is_wide || filled(row) > 1);
     let Some((header, below)) = place.and_then(|place| rows[place..].split_first()) else {
-        let reason = "the table has no header with column names".to_owned();
+        let reason = "found no jobs: the table has no header with column names".to_owned();
         return Err(LineFault::Bad { line: 1, reason });
     };
     let bad = |line, reason| Err(LineFault::Bad { line, reason });

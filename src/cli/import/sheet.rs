@@ -27,6 +27,10 @@ impl<R: BufRead> Sheet<R> {
         self.layout.look_at_all(table)
     }
 
+    pub(super) fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
     /// Returns the next job; `None` at the end.
     pub(super) fn next(&mut self) -> Result<Option<Found>, LineFault> {
         loop {
