@@ -11,11 +11,11 @@ use std::{
 use quorate::{
     client::{Claimed, Client, EventsRequest, Failure, Options, Told, Worker},
     queue::JobState,
-    wire::{AccessToken, AddRequest, Backoff, ClaimRequest},
+    wire::{AccessToken, AddRequest, Backoff, ClaimRequest, RESULT_BYTES_MAX},
 };
 use serde_json::{Value, json};
 use tokio::{
-    sync::{oneshot, watch},
+    sync::{mpsc, oneshot, watch},
     time::timeout,
 };
 
@@ -94,6 +94,7 @@ async fn work(job: Claimed) -> Result<Value, Failure> {
         "stumbles" if job.attempt == 1 => return Err(std::io::Error::other("stumbled").into()),
         "panics" => panic!("on purpose"),
         "refuses" => return Err(Failure::for_good("no such address")),
+        "overflows" => return Ok(json!("x".repeat(RESULT_BYTES_MAX))),
         "chains" => {
             job.complete(&"chained", vec![AddRequest::new(&json!({"from": job.token}))?]).await?;
         }
@@ -106,7 +107,7 @@ async fn work(job: Claimed) -> Result<Value, Failure> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
     let (closed, client) = Closed::start().await;
-    for does in ["computes", "stumbles", "refuses", "chains", "panics"] {
+    for does in ["computes", "stumbles", "refuses", "chains", "panics", "overflows"] {
         add(&client, does, json!({"does": does})).await;
     }
     let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap())).concurrency(2);
@@ -121,10 +122,12 @@ async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
     assert_eq!(ended("refuses").await.unwrap(), refused);
     assert_eq!(ended("chains").await.unwrap().1, json!("chained"));
     assert_eq!(ended("panics").await.unwrap().2, "panicked: on purpose");
+    let (state, _, error) = ended("overflows").await.unwrap();
+    assert!(state == "failed" && error.contains("refuse its result"), "{state}: {error}");
     stop.send(()).unwrap();
     timeout(PATIENCE, running).await.unwrap().unwrap().unwrap();
     let jobs = client.work_status().await.unwrap().value.by_status;
-    assert_eq!(jobs.values().sum::<u64>(), 6, "the five, and the one that was chained: {jobs:?}");
+    assert_eq!(jobs.values().sum::<u64>(), 7, "the six, and the one that was chained: {jobs:?}");
     assert_eq!(
         jobs.get(&JobState::Claimed).copied().unwrap_or_default(),
         0,
@@ -172,6 +175,67 @@ async fn the_function_of_a_cancelled_job_is_dropped() {
     timeout(PATIENCE, running).await.unwrap().unwrap().unwrap();
 }
 
+// Situation: a worker with two places gets two jobs with one attempt each, and the first blocks the only thread of its runtime.
+// Claim: the other job goes back meanwhile, uncounted, and each runs once.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_cannot_begin_goes_back_uncounted() {
+    let site = Site::start().await;
+    for id in ["a", "b"] {
+        site.add(json!({"work_id": id, "max_attempts": 1})).await;
+    }
+    let (begun, mut have_begun) = mpsc::unbounded_channel();
+    let (block, is_blocked) = std::sync::mpsc::channel::<()>();
+    let is_blocked = Mutex::new(is_blocked);
+    let function = move |job: Claimed| {
+        begun.send(job.work_id.to_string()).unwrap();
+        _ = is_blocked.lock().unwrap().recv();
+        async { Ok::<_, Failure>(()) }
+    };
+    let claim = ClaimRequest::new("w".parse().unwrap());
+    let worker = Worker::new(&client(&site, None), claim).concurrency(2);
+    let (stop, stopped) = oneshot::channel::<()>();
+    let running = tokio::task::spawn_blocking(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(worker.run_until(function, async { _ = stopped.await }))
+    });
+    let first = timeout(PATIENCE, have_begun.recv()).await.unwrap().unwrap();
+    let other = if first == "a" { "b" } else { "a" };
+    let is_back = |job: Value| job["state"] == "pending" && !job["attempts"][0].is_null();
+    timeout(PATIENCE, async { while !is_back(site.job(other).await) {} }).await.unwrap();
+    drop(block);
+    for id in ["a", "b"] {
+        assert_eq!(site.ended(id).await["state"], "completed");
+    }
+    stop.send(()).unwrap();
+    timeout(PATIENCE, running).await.unwrap().unwrap().unwrap();
+    assert_eq!(have_begun.try_recv().unwrap(), other);
+    assert!(have_begun.try_recv().is_err(), "a job ran twice");
+}
+
+// Situation: the function of a job with a time limit hangs in the worker's only place. Claim: the attempt counts, and the next job
+// runs.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_time_limit_ends_the_attempt_and_frees_the_place() {
+    let site = Site::start().await;
+    site.until_upgraded().await;
+    site.add(json!({"work_id": "hangs", "payload": 1, "max_attempts": 1, "run_max_ms": 300})).await;
+    site.add(json!({"work_id": "next"})).await;
+    let function = |job: Claimed| async move {
+        if job.work_id.as_str() == "hangs" {
+            std::future::pending::<()>().await;
+        }
+        Ok::<_, Failure>(())
+    };
+    let client = client(&site, None);
+    let both_end = async {
+        let (state, _, error) = end(&client, "hangs").await;
+        assert!(state == "failed" && error.contains("time limit"), "{state}: {error}");
+        assert_eq!(end(&client, "next").await.0, "completed");
+    };
+    let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
+    timeout(PATIENCE, worker.run_until(function, both_end)).await.unwrap().unwrap();
+}
+
 // Situation: a worker with 20 short jobs is told to end while it works on the 10th. Claim: each job cost one request, and no
 // job stays claimed.
 #[tokio::test(flavor = "multi_thread")]
@@ -191,11 +255,9 @@ async fn a_worker_claims_its_next_job_when_it_ends_a_job() {
     };
     let running = worker.run_until(function, async { _ = stopped.await });
     timeout(PATIENCE, running).await.unwrap().unwrap();
-    let jobs = || async { client.work_status().await.unwrap().value.by_status };
-    let none_is_held =
-        async { while jobs().await.get(&JobState::Claimed).is_some_and(|claimed| *claimed > 0) {} };
-    timeout(PATIENCE, none_is_held).await.unwrap();
-    let completed = jobs().await[&JobState::Completed];
+    let jobs = client.work_status().await.unwrap().value.by_status;
+    assert_eq!(jobs.get(&JobState::Claimed).copied().unwrap_or_default(), 0, "{jobs:?}");
+    let completed = jobs[&JobState::Completed];
     assert!((10..=11).contains(&completed), "{completed} jobs");
     let metrics = closed.send("GET", "/metrics", "").await;
     let requests = |path: &str| {

@@ -5,7 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::{Method, Request, Response, body::Incoming};
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, sleep_until},
+};
 use ulid::Ulid;
 
 use super::{
@@ -42,6 +45,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(20);
 pub struct Client {
     pub(super) transport: Transport,
     pub(super) separate_claims: SeparateClaims,
+    /// Has a receiver for each job that is being given back, because it reached no claimant.
+    pub(super) giving_back: watch::Sender<()>,
 }
 
 /// An answer, parsed and as received.
@@ -70,7 +75,11 @@ impl Client {
     /// If `options` has no address.
     pub fn trusting(options: Options, trust: Trust) -> Self {
         let transport = Transport::new(options, trust);
-        Self { transport, separate_claims: SeparateClaims::default() }
+        Self {
+            transport,
+            separate_claims: SeparateClaims::default(),
+            giving_back: watch::Sender::default(),
+        }
     }
 
     /// The access token that calls now have. It changes if it has a source ([`AccessToken::with_source`]).

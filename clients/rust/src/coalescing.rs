@@ -82,6 +82,11 @@ impl Coalescing {
         }
         self.claims.ask(&self.client, claim).await
     }
+
+    /// Ends all combined claims, also later ones. Jobs that were already granted still reach their callers.
+    pub(super) fn withdraw_claims(&self) {
+        self.claims.withdraw();
+    }
 }
 
 #[cfg(test)]

@@ -9,14 +9,14 @@ use std::{
 
 use tokio::{
     runtime::Handle,
-    sync::oneshot,
+    sync::{oneshot, watch},
     time::{Instant, timeout_at},
 };
 
 use super::{
     Client, ClientError,
     batches::IN_FLIGHT,
-    calls::{json, milliseconds},
+    calls::{fresh_request_id, json, milliseconds},
 };
 use crate::wire::{BATCH_ITEMS_MAX, ClaimRequest, ReleaseRequest, Work};
 
@@ -26,6 +26,8 @@ pub(super) struct SharedClaims {
     /// The key is the JSON of the claim without its wait. A line exists while a claimant waits in it or is
     /// served.
     lines: Mutex<BTreeMap<Vec<u8>, Line>>,
+    /// Whether all claims end at once.
+    is_withdrawn: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -64,20 +66,6 @@ impl Grant {
         Self { work, client: client.clone() }
     }
 
-    /// Takes the job, or if there is none, claims a job.
-    pub(super) async fn or_claim<Claim>(
-        &mut self,
-        claim: impl FnOnce() -> Claim,
-    ) -> Result<Option<Work>, ClientError>
-    where
-        Claim: Future<Output = Result<Option<Work>, ClientError>>,
-    {
-        match self.work.take() {
-            Some(work) => Ok(Some(work)),
-            None => claim().await,
-        }
-    }
-
     /// Takes the job, which from now on belongs to the caller.
     pub(super) fn take(mut self) -> Option<Work> {
         self.work.take()
@@ -90,10 +78,13 @@ impl Drop for Grant {
         else {
             return;
         };
-        let client = self.client.clone();
+        let (client, under_way) = (self.client.clone(), self.client.giving_back.subscribe());
         let release = ReleaseRequest { work_id: work.work_id, token: work.token, delay_ms: None };
         // If the release fails, the lease runs out.
-        runtime.spawn(async move { drop(client.release(&release).await) });
+        runtime.spawn(async move {
+            drop(client.release(&release).await);
+            drop(under_way);
+        });
     }
 }
 
@@ -127,6 +118,32 @@ impl SharedClaims {
             Err(ClientError::Unknown { reason: "the program is ending".to_owned() })
         });
         Ok(answer?.and_then(Grant::take))
+    }
+
+    /// Ends the wait of all claimants, also of later ones. Jobs that were already granted still reach them.
+    pub(super) fn withdraw(&self) {
+        self.is_withdrawn.send_replace(true);
+    }
+
+    fn is_withdrawn(&self) -> bool {
+        *self.is_withdrawn.borrow()
+    }
+
+    /// Sends a claim, and returns its jobs.
+    async fn send(&self, client: &Client, claim: ClaimRequest) -> Result<Vec<Work>, ClientError> {
+        if self.is_withdrawn() {
+            return Ok(Vec::new());
+        }
+        let withdrawn = async {
+            _ = self.is_withdrawn.subscribe().wait_for(|is_withdrawn| *is_withdrawn).await;
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = client.claim_batch(claim.clone()) => answer,
+            // Jobs may be on their way. The same claim without a wait gets them again.
+            () = withdrawn => client.claim_batch(ClaimRequest { wait_ms: None, ..claim }).await,
+        };
+        Ok(answer?.value.items)
     }
 
     fn lines(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Line>> {
@@ -199,10 +216,11 @@ async fn carry(
         let request = ClaimRequest {
             wait_ms: Some(milliseconds(until.saturating_duration_since(Instant::now()))),
             max: Some(u32::try_from(claimants.len()).unwrap_or(u32::MAX)),
+            request_id: Some(fresh_request_id()),
             ..claim.clone()
         };
-        let mut jobs = match client.claim_batch(request).await {
-            Ok(answer) => answer.value.items.into_iter(),
+        let mut jobs = match shared.send(&client, request).await {
+            Ok(jobs) => jobs.into_iter(),
             Err(error) => {
                 for claimant in claimants {
                     let _ = claimant.reply.send(Err(error.clone()));
@@ -213,7 +231,7 @@ async fn carry(
         let now = Instant::now();
         for claimant in claimants {
             let work = jobs.next();
-            if work.is_none() && claimant.until > now {
+            if work.is_none() && claimant.until > now && !shared.is_withdrawn() {
                 left.push(claimant);
                 continue;
             }

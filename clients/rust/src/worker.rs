@@ -4,8 +4,6 @@ use std::{
     error::Error,
     fmt, iter,
     ops::Deref,
-    panic,
-    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -15,20 +13,21 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::{RawValue, to_raw_value};
-use tokio::{
-    signal,
-    sync::watch,
-    task::{JoinError, JoinSet},
-    time::sleep,
-};
+use tokio::{signal, task::JoinError, time::sleep};
 
 use crate::{
     Client, ClientError, Coalescing,
     calls::milliseconds,
     leases::{Lease, Leases, Lost},
-    shared_claims::Grant,
-    wire::{AddRequest, ClaimRequest, Code, CompleteRequest, FailRequest, GrantedWork, Work},
+    wire::{
+        AddRequest, ClaimRequest, Code, CompleteRequest, FailRequest, GrantedWork, ReleaseRequest,
+        Work,
+    },
 };
+
+mod crew;
+
+use crew::Crew;
 
 /// How long one claim waits for a job, ms, unless the claim says otherwise.
 const CLAIM_WAITS_MS: u64 = 20_000;
@@ -38,9 +37,11 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Runs a function for each job, and keeps the jobs' leases meanwhile.
 ///
 /// The function's return value is the job's result. After an error the job is retried, unless the [`Failure`] says
-/// otherwise. If the job is lost, its function is dropped at the `await` where it waits.
+/// otherwise. If the job is lost, its function is dropped at the `await` where it waits. A job whose function can't
+/// begin within a second, because all threads of the runtime are blocked, goes back, and its attempt doesn't count.
 #[derive(Debug, Clone)]
 pub struct Worker {
+    /// The client for the calls that functions make.
     client: Coalescing,
     claim: ClaimRequest,
     concurrency: usize,
@@ -87,36 +88,16 @@ impl Worker {
         Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
         Output: Serialize + Send + 'static,
     {
-        let leases = Leases::new(self.client.client(), self.claim.node_id.clone());
-        let (ending, is_ending) = watch::channel(false);
-        let crew = Arc::new(Crew {
-            worker: self.clone(),
-            leases,
-            is_ending,
-            is_accepted: AtomicBool::new(false),
-            function,
-        });
-        let mut places: JoinSet<_> =
-            iter::repeat_n(crew, self.concurrency).map(Crew::work).collect();
-        let (mut end, mut outcome) = (pin!(end), Ok(()));
-        loop {
-            let ended = tokio::select! {
-                () = &mut end, if !*ending.borrow() => {
-                    ending.send_replace(true);
-                    continue;
-                }
-                ended = places.join_next() => ended,
-            };
-            match ended {
-                None => return outcome,
-                Some(Ok(Ok(()))) => {}
-                Some(Ok(Err(refused))) => {
-                    ending.send_replace(true);
-                    outcome = Err(refused);
-                }
-                Some(Err(error)) => panic::resume_unwind(error.into_panic()),
+        let crew = Crew::new(self, function);
+        let mut outcome = crew.start();
+        let outcome = tokio::select! {
+            outcome = &mut outcome => outcome,
+            () = end => {
+                crew.end();
+                outcome.await
             }
-        }
+        };
+        outcome.expect("the worker's thread doesn't panic")
     }
 }
 
@@ -133,86 +114,6 @@ async fn told_to_end() {
     _ = signal::ctrl_c().await;
 }
 
-/// The data that the parallel tasks of a worker share.
-struct Crew<Function> {
-    worker: Worker,
-    leases: Leases,
-    is_ending: watch::Receiver<bool>,
-    /// Whether a server has answered a claim. Until then, an answer of something else means a wrong address.
-    is_accepted: AtomicBool,
-    function: Function,
-}
-
-impl<Function, Doing, Output> Crew<Function>
-where
-    Function: Fn(Claimed) -> Doing + Send + Sync + 'static,
-    Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
-    Output: Serialize + Send + 'static,
-{
-    /// Processes one job after the other. Reports a job's outcome and claims the next job in the same request.
-    async fn work(self: Arc<Self>) -> Result<(), ClientError> {
-        let (client, claim) = (&self.worker.client, &self.worker.claim);
-        let mut is_ending = self.is_ending.clone();
-        let mut next = Grant::new(client.client(), None);
-        let mut report = JoinSet::new();
-        let outcome = loop {
-            let claimed = tokio::select! {
-                biased;
-                _ = is_ending.wait_for(|is_ending| *is_ending) => break Ok(()),
-                claimed = next.or_claim(|| client.claim(claim.clone())) => claimed,
-            };
-            self.is_accepted.fetch_or(claimed.is_ok(), Ordering::Relaxed);
-            match claimed {
-                Ok(Some(Work::Granted(work))) => {
-                    let job = Claimed::new(client.clone(), &self.leases, *work);
-                    let ended = self.carry_out(&job).await;
-                    while report.join_next().await.is_some() {}
-                    let Some(ended) = ended else { continue };
-                    let claim = (!*is_ending.borrow()).then(|| claim.clone());
-                    match job.end(&ended, claim).await {
-                        Ok(work) => next = Grant::new(client.client(), work),
-                        Err(error) => {
-                            report.spawn(async move { job.report_again(ended, error).await });
-                        }
-                    }
-                }
-                Ok(Some(Work::Lost(_)) | None) => {}
-                Err(error)
-                    if error.may_be_answered_yet()
-                        || (self.is_accepted.load(Ordering::Relaxed) && is_of_proxy(&error)) =>
-                {
-                    tracing::warn!(%error, "can't claim jobs, trying again");
-                    tokio::select! {
-                        _ = is_ending.wait_for(|is_ending| *is_ending) => {}
-                        () = sleep(PAUSE) => {}
-                    }
-                }
-                Err(error) => break Err(error),
-            }
-        };
-        while report.join_next().await.is_some() {}
-        outcome
-    }
-
-    /// Runs the function for a job; `None` if there is nothing to report.
-    async fn carry_out(&self, job: &Claimed) -> Option<Ended> {
-        // A separate task, because the function may panic, and must be dropped if the job is lost.
-        let mut doing = JoinSet::new();
-        doing.spawn((self.function)(job.clone()));
-        let done = tokio::select! {
-            done = doing.join_next() => done?,
-            why = job.lost() => {
-                tracing::warn!(job = %job.work_id, ?why, "stopped the function, because the job is lost");
-                return None;
-            }
-        };
-        if job.claimed.is_settled.load(Ordering::Relaxed) {
-            return None;
-        }
-        Some(done.map_or_else(panicked, |done| done.map_or_else(Ended::Failed, completed)))
-    }
-}
-
 /// Whether something answered in the servers' place, as a proxy does while they restart.
 const fn is_of_proxy(error: &ClientError) -> bool {
     matches!(error, ClientError::BadAnswer { .. })
@@ -222,6 +123,8 @@ const fn is_of_proxy(error: &ClientError) -> bool {
 enum Ended {
     Completed(Option<Box<RawValue>>),
     Failed(Failure),
+    /// The function wasn't called. The job goes back, and its attempt doesn't count.
+    NotBegun,
 }
 
 fn completed(result: impl Serialize) -> Ended {
@@ -288,6 +191,8 @@ struct Inner {
     work: GrantedWork,
     lease: Lease,
     client: Coalescing,
+    /// Whether the function has been called, or never will be.
+    is_decided: AtomicBool,
     is_settled: AtomicBool,
 }
 
@@ -308,9 +213,14 @@ impl fmt::Debug for Claimed {
 impl Claimed {
     fn new(client: Coalescing, leases: &Leases, work: GrantedWork) -> Self {
         let lease = leases.hold(&work);
-        Self {
-            claimed: Arc::new(Inner { work, lease, client, is_settled: AtomicBool::new(false) }),
-        }
+        let (is_decided, is_settled) = Default::default();
+        Self { claimed: Arc::new(Inner { work, lease, client, is_decided, is_settled }) }
+    }
+
+    /// Returns `true` once: either to the task that calls the function, or to the task that gives the job back. So a
+    /// job that has begun is never given back.
+    fn is_first_to_decide(&self) -> bool {
+        !self.claimed.is_decided.swap(true, Ordering::Relaxed)
     }
 
     /// Parses the payload as a type.
@@ -360,10 +270,10 @@ impl Claimed {
     /// Reports the job's outcome. With a claim, returns the next job, if there is one.
     async fn end(
         &self,
+        client: &Coalescing,
         ended: &Ended,
         claim: Option<ClaimRequest>,
     ) -> Result<Option<Work>, ClientError> {
-        let client = &self.claimed.client;
         let next = match ended {
             Ended::Completed(result) => {
                 let request = self.completion(result.clone());
@@ -385,6 +295,11 @@ impl Claimed {
                     None => client.client().fail(&request).await.map(|_| None)?,
                 }
             }
+            Ended::NotBegun => {
+                let (work_id, token) = (self.work_id.clone(), self.token);
+                let request = ReleaseRequest { work_id, token, delay_ms: None };
+                client.client().release(&request).await.map(|_| None)?
+            }
         };
         self.settled();
         Ok(next)
@@ -396,7 +311,7 @@ impl Claimed {
     }
 
     /// Repeats a report that got this error, until a server accepts it or the job is lost.
-    async fn report_again(&self, mut ended: Ended, mut error: ClientError) {
+    async fn report_again(&self, client: &Coalescing, mut ended: Ended, mut error: ClientError) {
         loop {
             tracing::warn!(job = %self.work_id, %error, "can't report the end of the job");
             if error.may_be_answered_yet() || is_of_proxy(&error) {
@@ -408,14 +323,15 @@ impl Claimed {
                 let is_lost =
                     matches!(&error, ClientError::Api(error) if error.code == Code::StaleToken);
                 // A refused access token says nothing about the result, so the job must not fail for it.
-                if is_lost || error.is_unauthorized() || matches!(ended, Ended::Failed(_)) {
+                if is_lost || error.is_unauthorized() || !matches!(ended, Ended::Completed(_)) {
+                    self.claimed.lease.end();
                     return;
                 }
                 ended = Ended::Failed(Failure::for_good(format!(
                     "the servers refuse its result: {error}"
                 )));
             }
-            match self.end(&ended, None).await {
+            match self.end(client, &ended, None).await {
                 Ok(_) => return,
                 Err(again) => error = again,
             }

@@ -166,6 +166,22 @@ async fn what_a_claimant_that_went_away_was_granted_is_given_back() {
     assert_eq!((&*asked[1].0, &asked[1].1["work_id"]), ("/work/release", &json!("a")));
 }
 
+// Situation: a worker ends while the answer to its claim is on its way. Claim: it learns of the job, so it can give the job back.
+#[tokio::test]
+async fn a_withdrawn_claim_still_brings_the_job_that_it_got() {
+    let (server, client) = scripted(vec![Reply::Hang, granted(&["a"])]).await;
+    let withdraw = async {
+        until(|| !server.asked().is_empty()).await;
+        client.withdraw_claims();
+    };
+    let (work, ()) = tokio::join!(client.claim(claim(9000)), withdraw);
+    assert!(matches!(work, Ok(Some(Work::Granted(_)))), "{work:?}");
+    assert!(client.claim(claim(9000)).await.unwrap().is_none());
+    let asked = server.asked();
+    let [(_, first), (_, again)] = &asked[..] else { panic!("{asked:?}") };
+    assert_eq!((&again["request_id"], again.get("wait_ms")), (&first["request_id"], None));
+}
+
 // Situation: three tasks complete their jobs at once, and one of them wants another kind of job. Claim: one request does it,
 // with a claim for the two that agree; a job that none of them gets is given back.
 #[tokio::test]

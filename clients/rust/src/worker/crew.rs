@@ -1,0 +1,232 @@
+//! The places of a worker: each claims a job, has its function run, and reports the outcome.
+//!
+//! The places run in a thread of their own, with their own connections. The functions run on the program's runtime. If
+//! they block all its threads, a job that arrives is still noticed, and goes back before its lease costs it an attempt.
+
+use std::{
+    future::pending,
+    iter, panic,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use serde::Serialize;
+use tokio::{
+    runtime::{Builder, Handle},
+    sync::{oneshot, watch},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use super::{Claimed, Ended, Failure, PAUSE, Worker, completed, is_of_proxy, panicked};
+use crate::{Client, ClientError, Coalescing, leases::Leases, wire::Work};
+
+/// How long a job may wait for a thread of the program's runtime before it is given back.
+const BEGIN_WITHIN: Duration = Duration::from_millis(750);
+/// How long a free place waits for a thread of the program's runtime before it warns.
+const BLOCKED_AFTER: Duration = Duration::from_secs(5);
+/// How long an ending worker waits to learn whether its last claim got a job, and for jobs that no place got to go back.
+const WITHDRAW_WITHIN: Duration = Duration::from_secs(2);
+
+/// The data that the places of a worker share.
+pub(super) struct Crew<Function> {
+    worker: Worker,
+    /// The client of the places. The connections of the worker's own client depend on the program's runtime.
+    client: Coalescing,
+    leases: Leases,
+    /// The program's runtime.
+    runtime: Handle,
+    is_ending: watch::Sender<bool>,
+    /// Whether a server has answered a claim. Until then, an answer of something else means a wrong address.
+    is_accepted: AtomicBool,
+    function: Function,
+}
+
+impl<Function, Doing, Output> Crew<Function>
+where
+    Function: Fn(Claimed) -> Doing + Send + Sync + 'static,
+    Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
+    Output: Serialize + Send + 'static,
+{
+    /// Creates a crew that runs the function on the current runtime.
+    pub(super) fn new(worker: &Worker, function: Function) -> Arc<Self> {
+        let client = worker.client.client();
+        let own = Client::trusting(client.transport.options(), client.transport.trust.clone());
+        Arc::new(Self {
+            worker: worker.clone(),
+            client: Coalescing::new(own),
+            leases: Leases::new(client, worker.claim.node_id.clone()),
+            runtime: Handle::current(),
+            is_ending: watch::Sender::default(),
+            is_accepted: AtomicBool::new(false),
+            function,
+        })
+    }
+
+    /// Starts the places. The receiver gets the outcome when all have ended; dropping it stops them at once.
+    pub(super) fn start(self: &Arc<Self>) -> oneshot::Receiver<Result<(), ClientError>> {
+        let (crew, (mut sender, outcome)) = (Arc::clone(self), oneshot::channel());
+        let run = move || {
+            let runtime = Builder::new_current_thread().enable_all().build();
+            runtime.expect("the system has descriptors left").block_on(async {
+                tokio::select! {
+                    () = sender.closed() => {}
+                    outcome = crew.run() => drop(sender.send(outcome)),
+                }
+            });
+        };
+        let thread = thread::Builder::new().name("worker".to_owned());
+        thread.spawn(run).expect("the system has a thread left");
+        outcome
+    }
+
+    /// Claims no more jobs. The places end when their running jobs have ended.
+    pub(super) fn end(&self) {
+        self.is_ending.send_replace(true);
+        self.client.withdraw_claims();
+    }
+
+    fn is_ending(&self) -> bool {
+        *self.is_ending.borrow()
+    }
+
+    async fn until_ending(&self) {
+        _ = self.is_ending.subscribe().wait_for(|is_ending| *is_ending).await;
+    }
+
+    async fn run(self: Arc<Self>) -> Result<(), ClientError> {
+        let mut places: JoinSet<_> =
+            iter::repeat_n(Arc::clone(&self), self.worker.concurrency).map(Self::work).collect();
+        let mut outcome = Ok(());
+        while let Some(ended) = places.join_next().await {
+            if let Err(refused) =
+                ended.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()))
+            {
+                self.end();
+                outcome = Err(refused);
+            }
+        }
+        _ = timeout(WITHDRAW_WITHIN, self.client.client().giving_back.closed()).await;
+        outcome
+    }
+
+    /// Processes one job after the other. Reports a job's outcome and claims the next job in the same request.
+    async fn work(self: Arc<Self>) -> Result<(), ClientError> {
+        let mut next = None;
+        let mut report = JoinSet::new();
+        let outcome = loop {
+            let claimed = match next.take() {
+                Some(work) => Ok(Some(work)),
+                None if self.is_ending() => break Ok(()),
+                None => self.claim().await,
+            };
+            self.is_accepted.fetch_or(claimed.is_ok(), Ordering::Relaxed);
+            match claimed {
+                Ok(Some(Work::Granted(work))) => {
+                    let job = Claimed::new(self.worker.client.clone(), &self.leases, *work);
+                    let ended = self.carry_out(&job).await;
+                    while report.join_next().await.is_some() {}
+                    let Some(ended) = ended else { continue };
+                    let claim = (!self.is_ending()).then(|| self.worker.claim.clone());
+                    match job.end(&self.client, &ended, claim).await {
+                        Ok(work) => next = work,
+                        Err(error) => {
+                            let client = self.client.clone();
+                            report.spawn(async move {
+                                job.report_again(&client, ended, error).await;
+                            });
+                        }
+                    }
+                }
+                Ok(Some(Work::Lost(_)) | None) => {}
+                Err(_) if self.is_ending() => break Ok(()),
+                Err(error)
+                    if error.may_be_answered_yet()
+                        || (self.is_accepted.load(Ordering::Relaxed) && is_of_proxy(&error)) =>
+                {
+                    tracing::warn!(%error, "can't claim jobs, trying again");
+                    _ = timeout(PAUSE, self.until_ending()).await;
+                }
+                Err(error) => break Err(error),
+            }
+        };
+        while report.join_next().await.is_some() {}
+        outcome
+    }
+
+    /// Claims a job as soon as its function could begin; `None` if no job came.
+    async fn claim(&self) -> Result<Option<Work>, ClientError> {
+        let claimed = async {
+            tokio::select! {
+                () = self.until_ending() => Ok(None),
+                () = self.until_thread_is_free() => self.client.claim(self.worker.claim.clone()).await,
+            }
+        };
+        let too_late = async {
+            self.until_ending().await;
+            sleep(WITHDRAW_WITHIN).await;
+        };
+        tokio::select! {
+            claimed = claimed => claimed,
+            () = too_late => Ok(None),
+        }
+    }
+
+    /// Waits until the program's runtime runs a new task. Ends the worker if that runtime has shut down.
+    async fn until_thread_is_free(&self) {
+        let mut probe = self.runtime.spawn(async {});
+        let probed = if let Ok(probed) = timeout(BLOCKED_AFTER, &mut probe).await {
+            probed
+        } else {
+            tracing::warn!(
+                "claims no jobs while all threads of the runtime are blocked; use `spawn_blocking` for long computations"
+            );
+            probe.await
+        };
+        if probed.is_err() {
+            self.end();
+        }
+    }
+
+    /// Runs the function for a job; `None` if there is nothing to report.
+    async fn carry_out(self: &Arc<Self>, job: &Claimed) -> Option<Ended> {
+        if self.is_ending() {
+            return Some(Ended::NotBegun);
+        }
+        // A separate task, because the function may panic, and must be dropped if the job is lost.
+        let mut doing = JoinSet::new();
+        let (crew, claimed) = (Arc::clone(self), job.clone());
+        let function = async move {
+            if !claimed.is_first_to_decide() {
+                return Ended::NotBegun;
+            }
+            (crew.function)(claimed).await.map_or_else(Ended::Failed, completed)
+        };
+        doing.spawn_on(function, &self.runtime);
+        let not_begun = async {
+            sleep(BEGIN_WITHIN).await;
+            if !job.is_first_to_decide() {
+                pending::<()>().await;
+            }
+        };
+        let done = tokio::select! {
+            done = doing.join_next() => done?,
+            () = not_begun => return Some(Ended::NotBegun),
+            why = job.lost() => {
+                tracing::warn!(job = %job.work_id, ?why, "stopped the function, because the job is lost");
+                return None;
+            }
+        };
+        match done {
+            _ if job.claimed.is_settled.load(Ordering::Relaxed) => None,
+            Ok(ended) => Some(ended),
+            Err(error) if error.is_panic() => Some(panicked(error)),
+            // The program's runtime has shut down.
+            Err(_) => job.is_first_to_decide().then_some(Ended::NotBegun),
+        }
+    }
+}
