@@ -605,17 +605,28 @@ fn output_is_kept_as_a_terminal_shows_it_and_an_error_begins_with_what_went_wron
     assert!(errors.lines().count() == 1 && errors.contains(" 2 no mailbox"), "{errors}");
 }
 
+// Situation: a command with a time limit hangs in the worker's only slot. Claim: the job says why it failed, and the slot is free for
+// the next job. While that job runs, the worker claims no job ahead.
 #[test]
-fn a_job_that_reached_its_time_limit_says_so() {
+fn a_time_limit_fails_the_attempt_and_frees_the_slot() {
     let site = Site::start();
     site.add("a", &["--max-attempts", "1", "--run-max", "500ms"]);
-    let _worker = site.worker(&["--no-gossip"], "sleep 600");
+    site.add("b", &[]);
+    site.add("c", &[]);
+    let worker = site.worker(&["--no-gossip"], "sleep 600");
     let job = site.until("a", "failed");
     let limit = "the time limit of 500 ms (`run_max_ms`) was reached";
     assert!(job["error"].as_str().unwrap().starts_with(limit), "{job}");
     assert_eq!(job["attempts"][0]["error"], limit);
     let why = site.user.queue(&["why", "a"]).with_code(0);
     assert!(why.contains("time limit"), "{why}");
+    site.until("b", "running");
+    let waiting = site.job("c");
+    assert!(waiting["state"] == "pending" && waiting["attempts"][0].is_null(), "{waiting}");
+    for id in ["c", "b"] {
+        site.user.queue(&["cancel", id]).with_code(0);
+    }
+    worker.terminate().with_code(0);
 }
 
 // Situation: short jobs wait for a worker. Claim: the end of each brings the next, so there is one claim for all.
