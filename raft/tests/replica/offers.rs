@@ -241,6 +241,11 @@ async fn three() -> [Voter; 3] {
 
 /// Returns a leader, its follower, and a stopped voter that needs the leader's snapshot.
 async fn one_behind() -> [Voter; 3] {
+    one_behind_by(0).await
+}
+
+/// Like [`one_behind`], with this many long entries after the snapshot, from before the leader's term.
+async fn one_behind_by(long_entries: usize) -> [Voter; 3] {
     let [first, next, mut late] = three().await;
     late.replica.take().unwrap().stop().await;
     for _ in 0..5 {
@@ -248,6 +253,9 @@ async fn one_behind() -> [Voter; 3] {
         next.replica().wait_applied(written.index).await.unwrap();
     }
     next.replica().snapshot().await.unwrap();
+    for _ in 0..long_entries {
+        first.replica().propose(vec![1; 1 << 20].into()).await.unwrap();
+    }
     // A leader keeps the entries that it tries to send to a silent follower. The next leader has purged them.
     assert!(first.replica().hand_over(PATIENCE).await);
     eventually("the next leader", || next.leads()).await;
@@ -337,12 +345,8 @@ async fn an_entry_that_waits_for_room_does_not_hold_up_the_next_leader() {
 // leader learns that the follower needs its snapshot.
 #[tokio::test(start_paused = true)]
 async fn entries_beyond_the_end_of_the_log_are_refused_without_room() {
-    let [leader, other, mut late] = one_behind().await;
-    for _ in 0..3 {
-        leader.replica().propose(vec![1; 1 << 20].into()).await.unwrap();
-    }
+    let [leader, _other, mut late] = one_behind_by(2).await;
     late.probe.free_bytes.store(SHORT, SeqCst);
     late.start().await;
-    let exports = |voter: &Voter| voter.probe.exports.load(SeqCst);
-    eventually("an offer", || exports(&leader) + exports(&other) > 0).await;
+    eventually("an offer", || leader.probe.exports.load(SeqCst) > 0).await;
 }
