@@ -3,10 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use hyper::{
-    HeaderMap, Method, Request,
-    header::{CONTENT_LENGTH, HeaderName},
-};
+use hyper::{HeaderMap, Method, Request, body::Body as _, header::HeaderName};
 
 use super::{
     access::Caller,
@@ -81,11 +78,13 @@ impl Taken for Call {
         let takes_body = !matches!(parts.method, Method::GET | Method::HEAD);
         let encoding = if takes_body { Encoding::of(&parts.headers) } else { Ok(None) };
         let encoding = encoding.map_err(Failure::unsupported_encoding)?;
+        let declared_bytes = body.size_hint().lower();
         // Reads the body even if nothing uses it, because hyper closes the connection otherwise.
         let body = body::read(&parts.headers, encoding, body, &site.limits, &site.budget).await?;
-        if !parts.headers.contains_key(CONTENT_LENGTH) {
-            // The gate only counted the length that a request declares.
-            site.shares.add_bytes(&caller, parts.uri.path(), body.len() as u64);
+        // The gate only counted the length that a request declares. A body may have none, or be compressed.
+        let more_bytes = (body.len() as u64).saturating_sub(declared_bytes);
+        if more_bytes > 0 {
+            site.shares.add_bytes(&caller, parts.uri.path(), more_bytes);
         }
         let body = if takes_body { body } else { Bytes::new() };
         if let Some(details) = details {

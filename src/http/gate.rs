@@ -29,6 +29,7 @@ use super::{
     routes::{Found, Router},
     shares::Shares,
     token_use::TokenUse,
+    tokens,
 };
 use crate::{
     node::{Handle, Overview},
@@ -132,7 +133,10 @@ impl Gate {
             Err(refusal) => Err(refusal),
         };
         let own_caller = found.as_ref().ok().map(|(_, caller)| caller.clone());
-        if let Some(credentials) = own_caller.as_ref().and_then(|caller| caller.credentials) {
+        if let Ok((found, caller)) = &found
+            && let Some(credentials) = caller.credentials
+            && !tokens::revokes_itself(found, caller)
+        {
             in_flight.uses(credentials);
         }
         let (route, mut response) = match found {

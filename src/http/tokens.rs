@@ -3,16 +3,17 @@
 use hyper::StatusCode;
 
 use super::{
-    access::{has_expired, hash},
+    access::{Caller, has_expired, hash},
     answer::{Answer, Failure},
     operator::LocalCall,
     read::consistency,
+    routes::Found,
 };
 use crate::{
     queue::{Action, CreateToken, Permission, State, TokenName, TokenRecord},
     wire::{
         AccessToken, CreateTokenRequest, CreateTokenResponse, Done, Freshness, OperationRequest,
-        RevokeTokenResponse, TokenInfo, TokensResponse,
+        RevokeTokenResponse, TokenInfo, TokensResponse, percent_decoded,
     },
 };
 
@@ -58,6 +59,14 @@ pub(super) async fn revoke(LocalCall(mut call): LocalCall) -> Result<Answer, Fai
     let (done, rev) = call.operate(request.request_id, Action::RevokeToken(name.clone())).await?;
     let (status, duplicate) = (Done::Deleted, done.duplicate);
     Ok(Answer::ok(&RevokeTokenResponse { status, name, duplicate, rev }).at(rev))
+}
+
+/// Whether a call revokes its own token. It must get its answer, although the token's other calls are cut.
+pub(super) fn revokes_itself(found: &Found<'_>, caller: &Caller) -> bool {
+    let is_own = |named: &String| {
+        caller.name().is_some_and(|own| percent_decoded(named).is_some_and(|it| it == own.as_str()))
+    };
+    found.route.path == "/tokens/{name}" && found.parameter.as_ref().is_some_and(is_own)
 }
 
 fn shown(token: &TokenRecord) -> TokenInfo {

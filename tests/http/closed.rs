@@ -11,7 +11,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::support::{PATIENCE, Reply, Setup, Site, encrypted};
+use crate::{
+    clients::gzip,
+    support::{PATIENCE, Reply, Setup, Site, encrypted},
+};
 
 async fn closed() -> Site {
     let site = Setup { key: Some(1), ..Setup::default() }.start().await;
@@ -99,6 +102,16 @@ async fn a_revoked_token_ends_streams_and_waiting_calls() {
     assert!(waiting.is_none(), "{waiting:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_that_revokes_itself_gets_the_answer() {
+    let site = closed().await;
+    for _ in 0..30 {
+        let token = create(&site, json!({"name": "me", "scopes": ["admin"]})).await;
+        assert_eq!(send(&site, "DELETE /tokens/me", &token, json!({})).await.status, 200);
+        send(&site, "GET /tokens", &token, json!({})).await.failed(401, "unauthorized");
+    }
+}
+
 /// api 1.tokens.queues
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_for_some_queues_sees_no_job_of_others() {
@@ -175,6 +188,17 @@ async fn a_token_gets_its_share_and_can_always_end_jobs() {
     let end = json!({"work_id": work["work_id"], "token": work["token"]});
     assert_eq!(send(&site, "POST /work/complete", &token, end).await.status, 200);
     assert_eq!(as_operator(&site, "POST /work/add", json!({})).await.status, 201);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compressed_body_counts_with_its_whole_length() {
+    let site = closed().await;
+    let token =
+        create(&site, json!({"name": "t", "scopes": ["add"], "bytes_per_second": 2000})).await;
+    let job = gzip(json!({"payload": "x".repeat(300_000)}).to_string().as_bytes());
+    let headers = [("Authorization", &*token), ("Content-Encoding", "gzip")];
+    assert_eq!(site.send("POST", "/work/add", &headers, &job).await.status, 201);
+    site.send("POST", "/work/add", &headers, &job).await.failed(429, "rate_limited");
 }
 
 /// api 1.tokens.share.next
