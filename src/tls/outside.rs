@@ -17,6 +17,11 @@ const RENEW_BEFORE_MS: u64 = 14 * 24 * 3_600_000;
 /// The id of the extension with the subject alternative names, 2.5.29.17, as DER.
 const ALTERNATIVE_NAMES: &[u8] = &[6, 3, 0x55, 0x1d, 0x11];
 
+/// The id of the extension with the extended key usage, 2.5.29.37, as DER.
+const PURPOSES: &[u8] = &[6, 3, 0x55, 0x1d, 0x25];
+/// The ids of the purposes `serverAuth` and `anyExtendedKeyUsage`, as DER.
+const FOR_SERVERS: [&[u8]; 2] = [&[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1], &[6, 4, 0x55, 0x1d, 0x25, 0]];
+
 /// A certificate from another CA than the cluster's, with its chain and its private key.
 #[derive(Debug, Clone)]
 pub struct OutsideCertificate {
@@ -60,6 +65,11 @@ pub enum OutsideError {
          with `subjectAltName=DNS:NAME`"
     )]
     Nameless,
+    /// The certificate's purposes don't include that of a server.
+    #[error(
+        "has a certificate that isn't for servers, so clients refuse it: have it issued again with `extendedKeyUsage=serverAuth`"
+    )]
+    NotForServers,
     /// No client would ever get the certificate.
     #[error(
         "has a certificate with no host name and none of this server's IP addresses, so no client would get it: add its address \
@@ -96,7 +106,9 @@ impl OutsideCertificate {
     /// # Errors
     /// [`OutsideError`].
     pub fn parse(chain_pem: &[u8], key_pem: &[u8]) -> Result<Self, OutsideError> {
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain_pem).collect();
+        let key_pem = &without_byte_order_marks(key_pem);
+        let chain: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(&without_byte_order_marks(chain_pem)).collect();
         let chain = chain.map_err(|_| OutsideError::Damaged)?;
         let own = chain.first().ok_or_else(|| without_certificate(chain_pem, key_pem))?;
         EndEntityCert::try_from(own).map_err(|error| match error {
@@ -117,6 +129,11 @@ impl OutsideCertificate {
             None => Err(OutsideError::OtherKey),
             Some(1..) => Err(OutsideError::Order),
             Some(0) if !contains(own, ALTERNATIVE_NAMES) => Err(OutsideError::Nameless),
+            Some(0)
+                if contains(own, PURPOSES) && !FOR_SERVERS.iter().any(|it| contains(own, it)) =>
+            {
+                Err(OutsideError::NotForServers)
+            }
             Some(0) => Ok(Self { certified: Arc::new(CertifiedKey::new(chain, key)), valid_ms }),
         }
     }
@@ -160,6 +177,11 @@ fn without_certificate(chain: &[u8], key: &[u8]) -> OutsideError {
     } else {
         OutsideError::NoCertificate
     }
+}
+
+/// Editors on Windows begin a file with such a mark, and a chain may be made of several files.
+fn without_byte_order_marks(pem: &[u8]) -> Vec<u8> {
+    String::from_utf8_lossy(pem).replace('\u{feff}', "").into_bytes()
 }
 
 fn contains(bytes: &[u8], part: &[u8]) -> bool {
@@ -252,6 +274,9 @@ mod tests {
         let both = format!("{chain}{nameless}{key}");
         OutsideCertificate::parse(both.as_bytes(), both.as_bytes()).expect("one file may have all");
 
+        let marked = format!("\u{feff}{chain}\u{feff}{key}").replace('\n', "\r\n");
+        OutsideCertificate::parse(marked.as_bytes(), marked.as_bytes()).expect("saved on Windows");
+
         let (of_address, key) = issue(&["127.0.0.9"]);
         let of_address =
             OutsideCertificate::parse(of_address.pem().as_bytes(), key.as_bytes()).unwrap();
@@ -263,6 +288,20 @@ mod tests {
             [check("127.0.0.9"), check("127.0.0.1")],
             [Ok(()), Err(OutsideError::OtherAddress)]
         );
+    }
+
+    #[test]
+    fn a_certificate_with_purposes_must_be_for_servers() {
+        use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+
+        let key = KeyPair::generate().unwrap();
+        let faults = [vec![ClientAuth, ServerAuth], vec![ClientAuth]].map(|purposes| {
+            let mut params = CertificateParams::new(["queue.test".to_owned()]).unwrap();
+            params.extended_key_usages = purposes;
+            let pem = params.self_signed(&key).unwrap().pem();
+            OutsideCertificate::parse(pem.as_bytes(), key.serialize_pem().as_bytes()).err()
+        });
+        assert_eq!(faults, [None, Some(OutsideError::NotForServers)]);
     }
 
     #[test]

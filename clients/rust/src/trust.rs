@@ -77,7 +77,8 @@ impl Trust {
     /// # Errors
     /// A sentence that says what is wrong, also if there is no certificate.
     pub fn parse(pem: &[u8]) -> Result<Self, String> {
-        let authorities: Vec<_> = CertificateDer::pem_slice_iter(pem)
+        let pem = String::from_utf8_lossy(pem).replace('\u{feff}', "");
+        let authorities: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes())
             .collect::<Result<_, _>>()
             .map_err(|fault| format!("is not PEM: {fault}"))?;
         if authorities.is_empty() {
