@@ -125,7 +125,8 @@ fn explain(error: &ApiError) -> String {
     let sentence = match error.code {
         // The server refuses a token that was sent.
         Code::Unauthorized if detail("field").is_none() => {
-            "The server requires an access token: name the file that has it with --access-token-file"
+            "The server requires an access token: name the file that has it with --access-token-file. If you did, a proxy has \
+             dropped the header `Authorization`"
         }
         _ => error.error.trim_end_matches('.'),
     };

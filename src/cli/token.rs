@@ -9,7 +9,7 @@ use super::{
     Exit, Failure, input,
     moments::{dated, from_now, now_ms},
     pages::items_of,
-    report::{Cell, Report, Table, serde_name},
+    report::{Cell, Report, Table, complain, serde_name},
     session::Session,
 };
 use crate::{
@@ -111,7 +111,15 @@ impl TokenArgs {
     pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
         let client = &session.client;
         let report = match self.verb {
-            Verb::Create(args) => created(&client.create_token(args.request()).await?),
+            Verb::Create(args) => {
+                let is_wide = |scope: &Scope| matches!(scope, Scope::Manage | Scope::Admin);
+                if !args.queue.is_empty() && args.scope.iter().any(is_wide) {
+                    complain(
+                        "note: with --queue, a token can only add, claim, end, cancel and show single jobs, whatever its scopes\n",
+                    );
+                }
+                created(&client.create_token(args.request()).await?)
+            }
             Verb::List => listed(&client.tokens().await?),
             Verb::Revoke(NameArg { name }) => revoked(&client.revoke_token(&name).await?),
             Verb::Repin => repinned(session).await?,
