@@ -4,6 +4,7 @@ import { execFileSync } from "node:child_process";
 import { after, before, test } from "node:test";
 import { button, fill, launchChromium, openPage, press, see } from "./support/browser.js";
 import { addFailedJobs, addJobs, CLEAN_ENV, finishJobs, QUEUE_BIN, startCluster, until } from "./support/cluster.js";
+import { DURATIONS, NOT_DURATIONS } from "./support/durations.js";
 
 let cluster, browser;
 before(async () => {
@@ -96,7 +97,10 @@ test("a schedule is created, edited, run, paused and deleted", async (t) => {
   await press(page, "Save");
   await see(page, "On weekdays at 03:00 (Europe/Berlin)");
   await press(page, "New schedule…");
-  await fill(page, { Name: "nightly", Cron: "1h" });
+  await fill(page, { Name: "nightly", Cron: "1h 30m", "Time zone": "Asia/Tokyo" });
+  await press(page, "Save");
+  await see(page, "An interval has no time zone");
+  await fill(page, { "Time zone": "" });
   await press(page, "Save");
   await see(page, "nightly already exists");
   await page.keyboard.press("Escape");
@@ -128,6 +132,9 @@ test("a queue is paused, resumed by Undo, limited and purged", async (t) => {
   await press(page, "Undo");
   await until("it is resumed", async () => !(await queue()).paused);
   await press(page, "Edit limits…");
+  await page.getByLabel("Concurrency").pressSequentially("5k");
+  await press(page, "Save");
+  await see(page.getByRole("alert"), "Concurrency must be a whole number");
   await fill(page, { Concurrency: "5", Unfinished: "" });
   await press(page, "Save");
   await see(page, "Limits of mail saved");
@@ -206,4 +213,36 @@ test("Discard and Cancel leave out jobs that arrive while their dialog is open",
   await press(page, "Cancel 2 jobs");
   await see(page, "2 jobs cancelled");
   assert.equal((await counts("late")).pending, 1);
+});
+
+test("no action is offered while a part of the filter isn't applied", async (t) => {
+  await addFailedJobs(cluster, "unclear", 2, () => "refused");
+  const page = await open(t, "jobs?state=failed&queue=other&queue=unclear");
+  await see(page.getByRole("alert"), "“queue” is there twice");
+  assert.equal(await button(page, "Discard…").count(), 0);
+  await press(page, "Remove queue other");
+  await button(page, "Discard…").waitFor();
+  const field = page.getByLabel("Filter jobs");
+  await field.fill("older:1month");
+  await button(page, "Discard…").waitFor({ state: "detached" });
+  await field.press("Enter");
+  await see(page.getByRole("alert"), "needs a duration");
+  assert.equal(await button(page, "Discard…").count(), 0);
+  await field.fill("newer:1h 30m error:refused");
+  await field.press("Enter");
+  await button(page, "Remove error refused").waitFor();
+  await press(page, "Discard…");
+  await runShownCommand(page);
+  assert.equal((await cluster.get("/work/list?queue=unclear&state=failed")).items.length, 0);
+});
+
+test("the server reads the durations of the page's table alike", async () => {
+  const add = (delay_ms) => cluster.post("/work/add", { queue: "durations", delay_ms });
+  for (const text of NOT_DURATIONS) await assert.rejects(add(text), /delay_ms/, text);
+  for (const [text, ms] of Object.entries(DURATIONS)) {
+    // The hour keeps a short delay from ending before it is read.
+    const { work_id } = await add(ms < 3_600_000 ? `1h ${text}` : text);
+    const { run_at_ms, added_at_ms } = await cluster.get(`/work/get/${work_id}`);
+    assert.equal(run_at_ms - added_at_ms, ms < 3_600_000 ? 3_600_000 + ms : ms, text);
+  }
 });

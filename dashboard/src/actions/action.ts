@@ -48,7 +48,8 @@ export interface Form<Name extends string = string> extends Button {
 
 export interface Field {
   label: string;
-  value?: string | number | null;
+  /** The first value. It may be a function, if making it takes long. */
+  value?: string | number | null | (() => string);
   placeholder?: string;
   kind?: "number" | "json" | "queue" | "fixed";
   /** Makes the field a choice: values, and their labels. */

@@ -25,7 +25,12 @@ export function matching(query: URLSearchParams, count: number | undefined): Tar
   return {
     where: filterOf(query),
     title: count === undefined ? "all matching jobs" : plural(count, "job"),
-    command: (...words) => command(...words, ...filterFlags(query), "--all"),
+    command: (...words) => {
+      const hasCondition = [...query.keys()].some((key) => key !== "state");
+      // `queue discard` takes only failed jobs, and has no `--state`. The commands require a condition besides the state.
+      const conditions = new URLSearchParams([...query].filter(([key]) => key !== "state" || words[0] !== "discard"));
+      return command(...words, ...filterFlags(conditions), ...(hasCondition ? [] : ["--added-before", "0s"]), "--all");
+    },
   };
 }
 

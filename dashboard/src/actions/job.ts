@@ -4,6 +4,7 @@ import { parseExactly, pretty } from "../api/json";
 import type { Job } from "../api/types.gen";
 import { command, flags } from "../text/command";
 import { capitalize } from "../text/format";
+import { parseWholeNumber } from "../text/parse";
 import type { Action, Form } from "./action";
 import { VERBS, type Verb } from "./bulk";
 
@@ -16,8 +17,6 @@ export function parsePayload(text: string): unknown {
     throw new Error(`The payload isn't valid JSON: ${(error as Error).message}`);
   }
 }
-
-export const optionalNumber = (text: string) => (text === "" ? undefined : Number(text));
 
 export function jobAction(verb: Verb, work_id: string): Action {
   const { tone, done, effect } = VERBS[verb];
@@ -63,7 +62,7 @@ export function addJob(queue?: string): Form<"queue" | "type" | "payload" | "pri
         payload,
         queue: queue || undefined,
         work_type: type || undefined,
-        priority: optionalNumber(priority),
+        priority: priority ? parseWholeNumber("Priority", priority) : undefined,
         delay_ms: delay || undefined,
       };
       return {
@@ -86,13 +85,13 @@ export function editJob(job: Job): Form<"queue" | "priority" | "payload"> {
     fields: {
       queue: { label: "Queue", kind: "queue", value: job.queue, isRequired: true },
       priority: { label: "Priority (0 to 100)", kind: "number", value: job.priority, isRequired: true },
-      payload: { label: "Payload (JSON)", kind: "json", value: pretty(job.payload) },
+      payload: { label: "Payload (JSON)", kind: "json", value: () => pretty(job.payload) },
     },
     toAction(values) {
       const edited = parsePayload(values.payload);
       const payload = pretty(edited) === pretty(job.payload) ? undefined : edited;
       const queue = values.queue === job.queue ? undefined : values.queue;
-      const priority = Number(values.priority) === job.priority ? undefined : Number(values.priority);
+      const priority = values.priority === String(job.priority) ? undefined : parseWholeNumber("Priority", values.priority);
       const changes = flags({ to: queue, priority, payload: JSON.stringify(payload) });
       return {
         command: [changes.length && command("change", work_id, ...changes), isRetry && command("retry", work_id)]

@@ -3,6 +3,7 @@ import { call } from "../api/client";
 import type { Queue } from "../api/types.gen";
 import { command, flags } from "../text/command";
 import { plural } from "../text/format";
+import { parseWholeNumber } from "../text/parse";
 import type { Action, Field, Form } from "./action";
 import { VERBS } from "./bulk";
 
@@ -58,7 +59,9 @@ export function editLimits(queue: Queue): Form<Limit> {
     fields: Object.fromEntries(LIMIT_NAMES.map((limit) => [limit, fieldOf(limit)])) as Record<Limit, Field>,
     toAction(values) {
       const changed = LIMIT_NAMES.filter((limit) => values[limit] !== String(queue[limit] ?? ""));
-      const limits = Object.fromEntries(changed.map((limit) => [limit, values[limit] ? Number(values[limit]) : null]));
+      const limits = Object.fromEntries(
+        changed.map((limit) => [limit, values[limit] ? parseWholeNumber(LIMITS[limit].label, values[limit]) : null]),
+      );
       return {
         command: command("set-queue", name, ...changed.flatMap((limit) => flags({ [LIMITS[limit].flag]: values[limit] || "none" }))),
         run: () => call("PUT /queues/{name}", { name }, limits).then(() => `Limits of ${name} saved`),

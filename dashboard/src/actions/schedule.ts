@@ -4,6 +4,7 @@ import { pretty } from "../api/json";
 import type { AddRequest, MissedTimes, Overlapping, Schedule, SetScheduleRequest } from "../api/types.gen";
 import { command, flags } from "../text/command";
 import { exactDuration } from "../text/format";
+import { parseDuration } from "../text/parse";
 import type { Action, Form } from "./action";
 import { parsePayload } from "./job";
 
@@ -70,11 +71,14 @@ export function editSchedule(old?: Schedule): Form<"name" | "times" | "zone" | "
       missed: { label: "Runs missed during an outage", options: MISSED, value: old?.missed ?? "last" },
       overlap: { label: "If the last job hasn't ended", options: OVERLAP, value: old?.overlap ?? "add" },
       type: { label: "Type", value: oldType, placeholder: "default" },
-      payload: { label: "Payload (JSON)", kind: "json", value: pretty(oldPayload) },
+      payload: { label: "Payload (JSON)", kind: "json", value: () => pretty(oldPayload) },
     },
     toAction({ name, times, zone, queue, type, missed, overlap, ...values }) {
       const payload = parsePayload(values.payload);
-      const isInterval = /^\d[\w.]*$/.test(times);
+      // This only tells the two forms apart. The server reads the text.
+      const isInterval = /^(\d[\w.]*$|P[\dT])/.test(times) || parseDuration(times) !== undefined;
+      if (isInterval && zone && zone !== "UTC")
+        throw new Error("An interval has no time zone. Clear the zone, or write a cron expression.");
       const request: SetScheduleRequest = {
         ...(isInterval ? { every_ms: times } : { cron: times, time_zone: zone || undefined }),
         missed: missed as MissedTimes,

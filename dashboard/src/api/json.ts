@@ -15,4 +15,15 @@ export function parseExactly(text: string): unknown {
   );
 }
 
-export const pretty = (value: unknown) => JSON.stringify(value ?? null, null, 2);
+/** Whether a value is a list or an object. */
+export const isContainer = (value: unknown): value is Record<string, unknown> =>
+  typeof value === "object" && value !== null && !(value instanceof ExactNumber);
+
+/** Indenting a payload of 1 MB that is both deep and wide would take 100 MB. */
+const INDENTS_MAX = 500_000;
+
+const countIndents = (value: unknown, depth: number): number =>
+  isContainer(value) ? Object.values(value).reduce((sum: number, item) => sum + countIndents(item, depth + 1), 2 * depth) : depth;
+
+/** Returns JSON, which is indented unless that makes it huge. */
+export const pretty = (value: unknown) => JSON.stringify(value ?? null, null, countIndents(value, 0) > INDENTS_MAX ? 0 : 2);

@@ -148,7 +148,7 @@ function SameError({ groupId }: { groupId: string }) {
 function ValuePanel({ title, value }: { title: string; value: unknown }) {
   if (value === undefined) return null;
   return (
-    <Panel title={title} side={<CopyButton text={pretty(value)} label={`Copy the ${title.toLowerCase()}`} />}>
+    <Panel title={title} side={<CopyButton text={() => pretty(value)} label={`Copy the ${title.toLowerCase()}`} />}>
       <Value value={value} />
     </Panel>
   );
@@ -279,7 +279,8 @@ function Details({ job }: { job: Job }) {
       <Fact name="Tags">
         {tags.length > 0 &&
           tags.map(([key, value]) => (
-            <a key={key} class="chip" href={href("jobs", "", { tag: `${key}:${value}` })}>
+            // A filter would end the key at its first colon.
+            <a key={key} class="chip" href={key.includes(":") ? undefined : href("jobs", "", { tag: `${key}:${value}` })}>
               {key}: {value}
             </a>
           ))}

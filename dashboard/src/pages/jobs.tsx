@@ -1,4 +1,5 @@
 // The jobs that meet the conditions in the URL, newest first.
+import { useSignal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { bulkAction, matching, moveJobs, selected, type Target } from "../actions/bulk";
 import { addJob } from "../actions/job";
@@ -10,6 +11,7 @@ import { FilterBar } from "../parts/filter-bar";
 import { STATE_GROUPS } from "../parts/totals";
 import { href, route, withParameter } from "../router";
 import { command, filterFlags } from "../text/command";
+import { problemOf } from "../text/filter";
 import { firstLine, number, percent, plural } from "../text/format";
 import { ActionButton } from "../ui/action-button";
 import { Empty, ErrorBox, Header } from "../ui/layout";
@@ -25,29 +27,31 @@ const TABS = [
 const ALL_STATES = [...WAITING, ...HELD, ...ENDED];
 
 /** Counts the matching jobs in each state. Counting reads all jobs, so the status is used where it has the numbers. */
-function useCounts(query: URLSearchParams): Counts | undefined {
+function useCounts(query: URLSearchParams, isEnabled: boolean): Counts | undefined {
   const conditions = withParameter(query, "state");
   const work = status.value?.work;
   const known = conditions.size === 0 ? work?.by_status : conditions.size === 1 ? work?.queues[conditions.get("queue") ?? ""] : undefined;
   const { data } = useLive(
     "GET /work/count",
     { ...parametersOf(conditions), by: "state", ...STALE },
-    { everyMs: 10_000, isEnabled: !known },
+    { everyMs: 10_000, isEnabled: isEnabled && !known },
   );
-  return known ?? data?.states;
+  return isEnabled ? (known ?? data?.states) : undefined;
 }
 
 export function JobsPage() {
   const after = route.value.query.get("after") ?? undefined;
   const query = withParameter(route.value.query, "after");
+  const problem = problemOf(query);
+  const typed = useSignal("");
   /** The selected jobs. The list stands still while there are any, so that rows don't move under the pointer. */
   const [selection, setSelection] = useState<Job[]>([]);
   const parameters = { ...parametersOf(query), limit: PAGE_SIZE, after, order: "newest", brief: true, ...STALE } as const;
-  const { data, error } = useLive("GET /work/list", parameters, { everyMs: selection.length ? Infinity : 4_000 });
+  const { data, error } = useLive("GET /work/list", parameters, { everyMs: selection.length ? Infinity : 4_000, isEnabled: !problem });
   useEffect(() => setSelection([]), [String(route.value.query)]);
   // An action reloads the list, and ends the selection of the jobs that it changed.
   useEffect(() => setSelection((old) => old.filter((job) => data?.items.some((other) => isSame(job, other)))), [data]);
-  const counts = useCounts(query);
+  const counts = useCounts(query, !problem);
   const states = statesOf(query);
   const total = counts && sumOf(counts, states.length ? states : ALL_STATES);
   const jobs = data?.items ?? [];
@@ -57,7 +61,7 @@ export function JobsPage() {
         <ActionButton action={addJob(query.get("queue") ?? undefined)} />
       </Header>
       <div class="job-list">
-        <FilterBar query={query} groupExample={firstLine(jobs[0]?.error ?? "")} />
+        <FilterBar query={query} text={typed} groupExample={firstLine(jobs[0]?.error ?? "")} />
         <nav class="tabs" aria-label="States">
           {TABS.map((tab) => (
             <a
@@ -69,11 +73,14 @@ export function JobsPage() {
             </a>
           ))}
         </nav>
-        <ErrorBox error={error} />
+        <ErrorBox error={problem ? new Error(`${problem} Remove it to see jobs.`) : error} />
         {data && !jobs.length && !data.next && <NoJobs query={query} />}
         {jobs.length > 0 &&
           isAllowed("POST /work/bulk") &&
-          (selection.length ? (
+          (typed.value.trim() ? (
+            // An action would ignore this text, and so affect more jobs than the user means.
+            <p class="buttons bulk soft">The text in the filter isn't applied. Apply it with Enter, or clear it, to act on these jobs.</p>
+          ) : selection.length ? (
             <BulkBar
               title={`${number(selection.length)} selected`}
               states={selection.map(({ state }) => state)}

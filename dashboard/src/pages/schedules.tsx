@@ -18,8 +18,10 @@ const TIMES = 25;
 const DAY_MS = 86_400_000;
 const POLLING = { everyMs: 4_000 };
 
-const describe = ({ cron, every_ms = 0 }: Schedule) =>
-  cron ? (describeCron(cron) ?? cron) : `Every ${exactDuration(every_ms).replace(/m$/, "min").replace(/\D+/, " $&")}`;
+const describe = ({ cron, time_zone, every_ms = 0 }: Schedule) =>
+  cron
+    ? `${describeCron(cron) ?? cron} (${time_zone ?? "UTC"})`
+    : `Every ${exactDuration(every_ms).replace(/m$/, "min").replace(/\D+/, " $&")}`;
 
 export function SchedulesPage() {
   const { data, error } = useLive("GET /schedules", { limit: SCHEDULES_MAX, times: TIMES, ...STALE }, POLLING);
@@ -64,17 +66,14 @@ export function SchedulesPage() {
 }
 
 function ScheduleRow({ schedule }: { schedule: Schedule }) {
-  const { schedule: name, time_zone, paused, times_ms, last } = schedule;
+  const { schedule: name, paused, times_ms, last } = schedule;
   return (
     <tr>
       <th scope="row">
         <a class="row-link" href={href("schedules", name)}>
           {name}
         </a>
-        <p class="remark">
-          {describe(schedule)}
-          {time_zone && ` (${time_zone})`}
-        </p>
+        <p class="remark">{describe(schedule)}</p>
       </th>
       <td class="wide">{!paused && <NextDay times={times_ms} />}</td>
       <td class="nowrap">
@@ -148,16 +147,11 @@ export function SchedulePage({ name }: { name: string }) {
       </>
     );
   const { schedule } = data;
-  const { paused, cron, time_zone, times_ms } = schedule;
+  const { paused, cron, times_ms } = schedule;
   return (
     <>
       <Header
-        subtitle={
-          <>
-            {describe(schedule)}
-            {time_zone && ` (${time_zone})`}
-          </>
-        }
+        subtitle={describe(schedule)}
         title={
           <>
             {name} {paused && <span class="badge">paused</span>}

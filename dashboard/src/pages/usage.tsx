@@ -6,7 +6,7 @@ import { chosen, href, route, setParameter, withParameter } from "../router";
 import { duration, number, percent } from "../text/format";
 import { Chart } from "../ui/chart";
 import { download } from "../ui/download";
-import { Bar, Empty, ErrorBox, Header, Panel, Switch } from "../ui/layout";
+import { Bar, Empty, ErrorBox, Header, Panel, Switch, UnknownChoice } from "../ui/layout";
 
 const GROUPINGS = { queue: { label: "Queue" }, type: { label: "Type" }, share: { label: "Share" } };
 const SPANS = {
@@ -42,6 +42,8 @@ export function UsagePage() {
           Download CSV
         </button>
       </Header>
+      <UnknownChoice parameter="by" options={GROUPINGS} />
+      <UnknownChoice parameter="span" options={SPANS} />
       <ErrorBox error={error} />
       {data && (
         <>

@@ -1,73 +1,65 @@
 // The conditions of the job list as removable chips, and a field that suggests the next condition.
-import { useSignal } from "@preact/signals";
+import { useSignal, type Signal } from "@preact/signals";
 import { useRef } from "preact/hooks";
+import { notify } from "../actions/action";
 import { now } from "../api/clock";
 import { splitPair } from "../api/jobs";
 import { status } from "../api/status";
-import { href, navigate, withParameter } from "../router";
+import { href, navigate } from "../router";
+import { conditionOf, CONDITIONS, isTime, looksLikeCondition, parseConditions } from "../text/filter";
 import { time } from "../text/format";
 import { Icon } from "../ui/icon";
 
-interface Condition {
-  /** The API's name. */
-  key: string;
-  /** The word that users type before the colon. */
-  word: string;
-  help: string;
-  values?: () => string[];
-}
+const AGES = ["15m", "1h", "1d"];
 
-const CONDITIONS: Condition[] = [
-  { key: "error", word: "error", help: "text in the error" },
-  { key: "text", word: "payload", help: "text in the payload" },
-  { key: "queue", word: "queue", help: "the queue", values: () => Object.keys(status.value?.work.queues ?? {}) },
-  { key: "work_type", word: "type", help: "the job type", values: () => Object.keys(status.value?.work.by_type ?? {}) },
-  { key: "tag", word: "tag", help: "a tag, such as customer:7" },
-  { key: "node_id", word: "worker", help: "the last worker" },
-  { key: "added_since_ms", word: "newer", help: "added within, such as 2h", values: () => ["15m", "1h", "1d"] },
-  { key: "added_before_ms", word: "older", help: "added longer ago than", values: () => ["15m", "1h", "1d"] },
-  { key: "error_group", word: "group", help: "the error group" },
-];
-const UNITS_MS: Record<string, number> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
-
-/** Turns `2h` into the time two hours ago. */
-function timeAgo(text: string): string | undefined {
-  const [, count, unit = ""] = /^(\d+)\s*([smhd])/.exec(text) ?? [];
-  return count && String(Math.round(now() - Number(count) * (UNITS_MS[unit] ?? 0)));
+/** Returns the values to suggest for a condition. */
+function valuesOf(key: string): string[] {
+  const work = status.value?.work;
+  return key.endsWith("_ms") ? AGES : Object.keys((key === "queue" ? work?.queues : key === "work_type" ? work?.by_type : {}) ?? {});
 }
 
 interface Props {
   query: URLSearchParams;
+  /** The text in the field, which isn't part of `query` yet. */
+  text: Signal<string>;
   /** An error of the selected error group, which says more than the group's id. */
   groupExample: string | undefined;
 }
 
-export function FilterBar({ query, groupExample }: Props) {
+export function FilterBar({ query, text, groupExample }: Props) {
   const input = useRef<HTMLInputElement>(null);
-  const text = useSignal("");
+  const problem = useSignal("");
   const isOpen = useSignal(false);
   const active = useSignal(-1);
   const chips = [...query].filter(([key]) => key !== "state");
-  const [word, value] = splitPair(text.value);
-  const typed = value === undefined ? undefined : CONDITIONS.find((condition) => condition.word === word.toLowerCase());
+
+  function describe([key, value]: [string, string]) {
+    const name = CONDITIONS.find((condition) => condition.key === key)?.word ?? key;
+    return { name, shown: key.endsWith("_ms") && isTime(value) ? time(Number(value)) : (key === "error_group" && groupExample) || value };
+  }
 
   function setText(next: string) {
     text.value = next;
+    problem.value = "";
     active.value = -1;
     isOpen.value = next !== "";
   }
 
-  function add({ key }: Condition, given: string) {
-    const parsed = key.endsWith("_ms") ? timeAgo(given.trim()) : given.trim();
-    if (!parsed) return;
+  /** Adds conditions. Each replaces an earlier one of its kind; a tag replaces one with the same key. */
+  function add(added: [string, string][]) {
+    const kindOf = ([key, value]: [string, string]) => (key === "tag" ? `tag:${splitPair(value)[0]}` : key);
+    const isReplaced = (old: [string, string]) => added.map(kindOf).includes(kindOf(old));
+    for (const { name, shown } of chips.filter(isReplaced).map(describe)) notify({ text: `The filter “${name} ${shown}” was replaced` });
     setText("");
-    navigate(
-      href(
-        "jobs",
-        "",
-        key === "tag" ? new URLSearchParams([...query, [key, parsed.replace(/^([^:]*?)=/, "$1:")]]) : withParameter(query, key, parsed),
-      ),
-    );
+    navigate(href("jobs", "", new URLSearchParams([...[...query].filter((old) => !isReplaced(old)), ...added])));
+  }
+
+  function addTyped(typed: string) {
+    try {
+      add(parseConditions(typed, now()));
+    } catch (error) {
+      problem.value = (error as Error).message;
+    }
   }
 
   function remove([key, value]: [string, string]) {
@@ -76,9 +68,13 @@ export function FilterBar({ query, groupExample }: Props) {
 
   function suggest(): { title: string; help?: string; run: () => void }[] {
     const search = text.value.trim();
+    const typed = conditionOf(search);
     if (typed) {
-      const values = typed.values?.().filter((known) => known.includes(value ?? "")) ?? [];
-      return values.slice(0, 8).map((known) => ({ title: `${typed.word}:${known}`, run: () => add(typed, known) }));
+      const value = splitPair(search)[1]?.trim() ?? "";
+      if (typed.isText && value && problem.value && (typed.key !== "tag" || value.includes(":")))
+        return [{ title: search, help: "as one text", run: () => add([[typed.key, value]]) }];
+      const titles = valuesOf(typed.key).flatMap((known) => (known.includes(value) ? `${typed.word}:${known}` : []));
+      return titles.slice(0, 8).map((title) => ({ title, run: () => addTyped(title) }));
     }
     const words = CONDITIONS.filter(({ word }) => word.startsWith(search)).map(({ word, help }) => ({
       title: `${word}:`,
@@ -89,7 +85,7 @@ export function FilterBar({ query, groupExample }: Props) {
     const searches = CONDITIONS.slice(0, 2).map((condition) => ({
       title: `${condition.word}:${search}`,
       help: condition.help,
-      run: () => add(condition, search),
+      run: () => add([[condition.key, search]]),
     }));
     return [...words, ...searches, { title: search, help: "open the job with this id", run: () => navigate(href("jobs", search)) }];
   }
@@ -101,7 +97,7 @@ export function FilterBar({ query, groupExample }: Props) {
     const lastChip = chips.at(-1);
     if (event.key === "ArrowDown") active.value = Math.min(suggestions.length - 1, active.value + 1);
     else if (event.key === "ArrowUp") active.value = Math.max(-1, active.value - 1);
-    else if (event.key === "Enter" && active.value < 0 && typed && value) add(typed, value);
+    else if (event.key === "Enter" && active.value < 0 && looksLikeCondition(text.value)) addTyped(text.value);
     else if (event.key === "Enter") suggestions[Math.max(0, active.value)]?.run();
     else if (event.key === "Backspace" && !text.value && lastChip && !event.repeat) remove(lastChip);
     else if (event.key === "Escape") input.current?.blur();
@@ -113,8 +109,7 @@ export function FilterBar({ query, groupExample }: Props) {
     <div class="filter">
       <Icon name="search" />
       {chips.map(([key, value]) => {
-        const name = CONDITIONS.find((condition) => condition.key === key)?.word ?? key;
-        const shown = key.endsWith("_ms") ? time(Number(value)) : (key === "error_group" && groupExample) || value;
+        const { name, shown } = describe([key, value]);
         return (
           <span key={key + value} class="condition">
             <span>{name}</span> <b>{shown}</b>
@@ -133,6 +128,7 @@ export function FilterBar({ query, groupExample }: Props) {
         aria-expanded={isExpanded}
         aria-controls="suggestions"
         aria-activedescendant={active.value >= 0 ? `suggestion-${active.value}` : undefined}
+        aria-invalid={problem.value !== ""}
         autocomplete="off"
         spellcheck={false}
         placeholder={chips.length ? "Add a filter" : "Filter by error, payload, queue, type, tag, worker or age"}
@@ -142,6 +138,11 @@ export function FilterBar({ query, groupExample }: Props) {
         onInput={({ currentTarget }) => setText(currentTarget.value)}
         onKeyDown={onKeyDown}
       />
+      {problem.value && (
+        <p class="problem bad" role="alert">
+          {problem.value}
+        </p>
+      )}
       {isExpanded && (
         <ul id="suggestions" class="options" role="listbox" aria-label="Filters" onMouseDown={(event) => event.preventDefault()}>
           {suggestions.map(({ title, help, run }, index) => (

@@ -6,7 +6,7 @@ import type { RatesResponse } from "../api/types.gen";
 import { chosen, setParameter } from "../router";
 import { duration, number } from "../text/format";
 import { Chart, type Marker, type Series } from "../ui/chart";
-import { ErrorBox, Fact, Panel, Switch } from "../ui/layout";
+import { ErrorBox, Fact, Panel, Switch, UnknownChoice } from "../ui/layout";
 
 const SPANS = {
   "5m": { label: "5 min", steps: 60, step_ms: 5_000 },
@@ -58,6 +58,7 @@ export function Throughput({ history, queue, markers }: { history: History; queu
       title="Throughput"
       side={<Switch label="Time span" options={SPANS} value={history.span} onChange={(span) => setParameter("span", span)} />}
     >
+      <UnknownChoice parameter="span" options={SPANS} />
       {series ? <Chart series={series} markers={markers} /> : <ErrorBox error={history.error} />}
       {series && (
         <dl class="facts inline">

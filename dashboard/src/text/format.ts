@@ -16,7 +16,11 @@ export const percent = (fraction: number) => `${Math.round(100 * fraction)} %`;
 
 export const capitalize = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 
-export const firstLine = (text: string) => text.split("\n", 1)[0] ?? "";
+/** Cuts a text after `max` characters, and marks the cut. */
+export const shorten = (text: string, max: number) => (text.length > max ? `${text.slice(0, max)}…` : text);
+
+/** The beginning of an error, for a row or a dialog. */
+export const firstLine = (text: string) => shorten(text.split("\n", 1)[0] ?? "", 300);
 
 /** `120 ms`, `1.8 s`, `47 s`, `21 min`, `4 h`. */
 export function duration(ms: number): string {
@@ -42,15 +46,22 @@ export function fromNow(at: number): string {
   return ms > 0 ? `${elapsed(ms)} ago` : `in ${elapsed(-ms)}`;
 }
 
-/** `02:41` or `02:41:07`. */
-export const timeOfDay = (at: number, precision: "minutes" | "seconds" = "minutes") =>
-  new Date(at).toTimeString().slice(0, precision === "minutes" ? 5 : 8);
+const CLOCK = { hourCycle: "h23", hour: "2-digit", minute: "2-digit", timeZoneName: "short" } as const;
+/** Making a format is slow, and a page can show hundreds of times. */
+const CLOCKS = { minutes: new Intl.DateTimeFormat("en", CLOCK), seconds: new Intl.DateTimeFormat("en", { ...CLOCK, second: "2-digit" }) };
 
-/** `25 Dec`. */
-export const day = (at: number, timeZone?: string) =>
-  new Date(at).toLocaleDateString("en-GB", { day: "numeric", month: "short", timeZone });
+/** `02:41 EST` or `02:41:07 GMT+1`, in the browser's zone. */
+export const timeOfDay = (at: number, precision: keyof typeof CLOCKS = "minutes") =>
+  Number.isNaN(new Date(at).getTime()) ? "–" : CLOCKS[precision].format(at);
 
-/** The time of day, after its date if that isn't today. */
+/** `25 Dec`, or `25 Dec 2031` in another year than this. */
+export function day(at: number, timeZone?: "UTC"): string {
+  const date = new Date(at);
+  const isThisYear = (timeZone ? date.getUTCFullYear() : date.getFullYear()) === new Date().getFullYear();
+  return date.toLocaleDateString("en-GB", { day: "numeric", month: "short", year: isThisYear ? undefined : "numeric", timeZone });
+}
+
+/** The time of day with its zone, after its date if that isn't today. */
 export function time(at: number, precision?: "minutes" | "seconds"): string {
   const isToday = new Date(at).toDateString() === new Date().toDateString();
   return `${isToday ? "" : `${day(at)}, `}${timeOfDay(at, precision)}`;

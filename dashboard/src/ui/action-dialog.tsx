@@ -1,7 +1,7 @@
 // The dialog before an action: a confirmation or a form.
 import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
-import { useEffect, useRef } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { notify, opened, type Action, type Confirmation, type Field, type Form } from "../actions/action";
 import { runTrial, type Trial } from "../actions/trial";
 import { refreshAll, STALE, useLive } from "../api/live";
@@ -111,11 +111,13 @@ function ConfirmDialog({ action, confirm: { title, text, error, button, trial } 
 
 function FormDialog({ form }: { form: Form }) {
   const fields = Object.entries(form.fields);
-  const values = useSignal(Object.fromEntries(fields.map(([name, { value }]) => [name, String(value ?? "")])));
-  const toAction = () => form.toAction(Object.fromEntries(Object.entries(values.value).map(([name, value]) => [name, value.trim()])));
+  const [values, setValues] = useState(() =>
+    Object.fromEntries(fields.map(([name, { value }]) => [name, typeof value === "function" ? value() : String(value ?? "")])),
+  );
+  const toAction = () => form.toAction(Object.fromEntries(Object.entries(values).map(([name, value]) => [name, value.trim()])));
   let command = "";
   try {
-    if (fields.every(([name, { isRequired }]) => !isRequired || values.value[name])) command = toAction().command;
+    if (fields.every(([name, { isRequired }]) => !isRequired || values[name])) command = toAction().command;
   } catch {
     // The error shows when the user submits the form, not while they type.
   }
@@ -128,8 +130,8 @@ function FormDialog({ form }: { form: Form }) {
             <Input
               id={`field-${name}`}
               field={field}
-              value={values.value[name] ?? ""}
-              onInput={(value) => (values.value = { ...values.value, [name]: value })}
+              value={values[name] ?? ""}
+              onInput={(value) => setValues((old) => ({ ...old, [name]: value }))}
             />
           </div>
         ))}
@@ -158,7 +160,8 @@ function Input({ id, field, value, onInput }: { id: string; field: Field; value:
       </select>
     );
   if (kind === "json") return <textarea {...common} rows={7} spellcheck={false} />;
-  if (kind === "number") return <input {...common} type="number" min={0} placeholder={placeholder} />;
+  // With `type="number"`, the browser would drop letters as they are typed, so that `10k` would be 10.
+  if (kind === "number") return <input {...common} type="text" inputMode="numeric" placeholder={placeholder} autocomplete="off" />;
   if (kind !== "queue") return <input {...common} type="text" placeholder={placeholder} disabled={kind === "fixed"} autocomplete="off" />;
   return (
     <>

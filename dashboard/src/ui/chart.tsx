@@ -38,7 +38,7 @@ function coverageOf({ from_ms, step_ms, since_ms, gaps }: Series, step: number):
 }
 
 function labelOf(at: number, stepMs: number): string {
-  if (stepMs >= DAY_MS) return day(at, "UTC");
+  if (stepMs >= DAY_MS) return `${day(at, "UTC")} UTC`;
   return stepMs < 60_000 ? timeOfDay(at, "seconds") : time(at);
 }
 

@@ -1,6 +1,6 @@
 // The building blocks of a page.
 import type { ComponentChildren } from "preact";
-import { href, type Page } from "../router";
+import { href, route, type Page } from "../router";
 import { capitalize } from "../text/format";
 
 interface Children {
@@ -87,6 +87,15 @@ export function Switch<Value extends string>({ label, options, value, onChange }
         </button>
       ))}
     </div>
+  );
+}
+
+/** Says so if the link has a value for a switch that the switch doesn't offer. */
+export function UnknownChoice({ parameter, options }: { parameter: string; options: object }) {
+  const value = route.value.query.get(parameter);
+  if (value === null || Object.hasOwn(options, value)) return null;
+  return (
+    <ErrorBox error={new Error(`The link's “${parameter}=${value}” is ignored. It must be one of ${Object.keys(options).join(", ")}.`)} />
   );
 }
 

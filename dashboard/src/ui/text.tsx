@@ -1,7 +1,7 @@
 // Small pieces of text: times, commands, and messages of the server.
 import { useSignal } from "@preact/signals";
 import type { Reason } from "../api/types.gen";
-import { capitalize, fromNow, fullTime, time } from "../text/format";
+import { capitalize, fromNow, fullTime, shorten, time } from "../text/format";
 import { Icon } from "./icon";
 
 /** Shows how long ago something was, or its time of day. The tooltip has the full time. */
@@ -24,10 +24,11 @@ export async function copyText(text: string) {
   area.remove();
 }
 
-export function CopyButton({ text, label }: { text: string; label: string }) {
+/** `text` may be a function, if making the text takes long. */
+export function CopyButton({ text, label }: { text: string | (() => string); label: string }) {
   const isCopied = useSignal(false);
   const copy = async () => {
-    await copyText(text);
+    await copyText(typeof text === "string" ? text : text());
     isCopied.value = true;
     setTimeout(() => (isCopied.value = false), 1_500);
   };
@@ -38,19 +39,24 @@ export function CopyButton({ text, label }: { text: string; label: string }) {
   );
 }
 
+/** A command can hold a whole payload. Its button copies all of it. */
+const COMMAND_CHARACTERS_MAX = 4_000;
+
 export function Command({ text }: { text: string }) {
   return text ? (
     <div class="command">
       <code>
-        {text.split(/( +)/).map((part, index) =>
-          part.startsWith("-") ? (
-            <span key={index} class="word">
-              {part}
-            </span>
-          ) : (
-            part
-          ),
-        )}
+        {shorten(text, COMMAND_CHARACTERS_MAX)
+          .split(/( +)/)
+          .map((part, index) =>
+            part.startsWith("-") ? (
+              <span key={index} class="word">
+                {part}
+              </span>
+            ) : (
+              part
+            ),
+          )}
       </code>
       <CopyButton text={text} label="Copy the command" />
     </div>

@@ -1,70 +1,102 @@
-// Shows a payload or a result: text as text and objects as fields, never as markup or a link.
-import { useState } from "preact/hooks";
-import { ExactNumber } from "../api/json";
-import { number } from "../text/format";
+// Shows a payload or a result: text as text and objects as fields, never as markup or a link. Of a large value it shows one part
+// at a time, so the page stays small however far the user goes.
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { isContainer } from "../api/json";
+import { number, plural, shorten } from "../text/format";
+import { outline, type Outline } from "../text/outline";
 
-const FIELDS_MAX = 100;
-const CHARACTERS_MAX = 2_000;
-const DEPTH_MAX = 8;
+/** A step into the value: along `path`, and there to the character or row number `from`. */
+interface Step {
+  path: string[];
+  from: number;
+}
 
 /** Quotes a text that would otherwise look like another value. */
 const needsQuotes = (text: string) => text === "" || text.trim() !== text || /^(true|false|null|-?\d+(\.\d+)?)$/.test(text);
 
-export function Value({ value, depth = 0 }: { value: unknown; depth?: number }) {
-  const [isExpanded, setExpanded] = useState(false);
-  if (value === null || value === undefined) return <span class="value-null">null</span>;
-  if (value instanceof ExactNumber) return <span class="value-number">{value.source}</span>;
-  if (typeof value === "string") {
-    const text = isExpanded || value.length <= CHARACTERS_MAX ? value : value.slice(0, CHARACTERS_MAX);
-    const more = text !== value && (
-      <button type="button" class="link" onClick={() => setExpanded(true)}>
-        Show all {number(value.length)} characters
-      </button>
-    );
-    if (value.includes("\n"))
-      return (
-        <div class="value-text">
-          <pre>{text}</pre>
-          {more}
-        </div>
-      );
+export function Value({ value }: { value: unknown }) {
+  const [steps, setSteps] = useState<Step[]>();
+  const element = useRef<HTMLDivElement>(null);
+  // The pressed button is gone after a step, and would take the focus with it.
+  useLayoutEffect(() => {
+    if (!steps) return;
+    element.current?.focus({ preventScroll: true });
+    element.current?.firstElementChild?.scrollIntoView({ block: "nearest" });
+  }, [steps]);
+  let part = value;
+  const labels = steps
+    ?.flatMap(({ path }) => path)
+    .map((key) => {
+      const label = Array.isArray(part) ? String(Number(key) + 1) : shorten(key, 40);
+      part = isContainer(part) ? part[key] : undefined;
+      return label;
+    });
+  const from = steps?.at(-1)?.from ?? 0;
+  const showMore = ({ path, text, rows }: Outline) =>
+    setSteps([...(steps ?? []), { path, from: path.length ? 0 : from + (text ?? rows).length }]);
+  return (
+    <div ref={element} class="value" tabIndex={-1}>
+      {steps && steps.length > 0 && (
+        <p class="value-place">
+          <button type="button" class="link" onClick={() => setSteps(steps.slice(0, -1))}>
+            Back
+          </button>{" "}
+          <code>{labels?.join(" › ")}</code> {from > 0 && <span class="soft">after the first {number(from)}</span>}
+        </p>
+      )}
+      <Part node={outline(part, from)} onMore={showMore} />
+    </div>
+  );
+}
+
+function Part({ node, onMore }: { node: Outline; onMore: (node: Outline) => void }) {
+  const { value, path, text, rows, rest } = node;
+  const isList = Array.isArray(value);
+  const noun = text !== undefined ? "character" : isList ? "item" : "field";
+  const more = rest > 0 && (
+    <button type="button" class="link" onClick={() => onMore(node)}>
+      {text || rows.length ? `… ${plural(rest, `more ${noun}`)}` : `Show ${plural(rest, noun)}`}
+    </button>
+  );
+  if (typeof value === "string" && text?.includes("\n"))
     return (
-      <span class="value-text">
-        {needsQuotes(value) ? JSON.stringify(text) : text}
+      <div class="value-text">
+        <pre tabIndex={0}>{text}</pre>
+        {more}
+      </div>
+    );
+  if (text !== undefined)
+    return (
+      <span class={typeof value === "string" ? "value-text" : (value ?? null) === null ? "value-null" : "value-number"}>
+        {typeof value === "string" && needsQuotes(value) ? JSON.stringify(text) : text}
         {more}
       </span>
     );
-  }
-  if (typeof value !== "object") return <span class="value-number">{JSON.stringify(value)}</span>;
-  const entries = Object.entries(value as Record<string, unknown>);
-  const isList = Array.isArray(value);
-  if (!entries.length) return <span class="value-null">{isList ? "[ ]" : "{ }"}</span>;
-  if (isList && entries.every(([, item]) => typeof item !== "object") && JSON.stringify(value).length < 80) {
+  if (!rows.length) return more || <span class="value-null">{isList ? "[ ]" : "{ }"}</span>;
+  if (isList && rows.length === value.length && rows.every((row) => row.text !== undefined) && JSON.stringify(value).length < 80)
     return (
       <span class="value-list">
-        {entries.map(([, item], index) => (
+        {rows.map((row, index) => (
           <span key={index}>
             {index > 0 && ", "}
-            <Value value={item} />
+            <Part node={row} onMore={onMore} />
           </span>
         ))}
       </span>
     );
-  }
-  const shown = isExpanded ? entries : entries.slice(0, FIELDS_MAX);
   return (
-    <dl class={depth ? "fields nested" : "fields"}>
-      {shown.map(([key, item]) => (
-        <div key={key}>
-          <dt>{isList ? Number(key) + 1 : key}</dt>
-          <dd>{depth > DEPTH_MAX ? <code>{JSON.stringify(item)}</code> : <Value value={item} depth={depth + 1} />}</dd>
-        </div>
-      ))}
-      {shown.length < entries.length && (
-        <button type="button" class="link" onClick={() => setExpanded(true)}>
-          Show all {number(entries.length)}
-        </button>
-      )}
-    </dl>
+    <>
+      <dl class={path.length ? "fields nested" : "fields"}>
+        {rows.map((row) => (
+          <div key={row.path.at(-1)}>
+            <dt>{row.label}</dt>
+            <dd>
+              <Part node={row} onMore={onMore} />
+            </dd>
+          </div>
+        ))}
+      </dl>
+      {more}
+    </>
   );
 }
