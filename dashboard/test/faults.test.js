@@ -62,7 +62,8 @@ test("the page outlives the leader, and then its own node", async (t) => {
   const page = await openPage(t, browser, own.page);
   await see(page, /^15 completed$/);
   await old.kill();
-  await see(page, new RegExp(`${old.name} crashed\\. (${own.name}|${other.name}) took over after [\\d.]+ m?s`));
+  // A killed process keeps its sockets until its write to a busy disk has ended, so the survivors may see silence.
+  await see(page, new RegExp(`${old.name} (crashed|stopped responding)\\. (${own.name}|${other.name}) took over after [\\d.]+ m?s`));
   await page.getByRole("heading", { level: 1, name: new RegExp(old.name) }).waitFor();
   await finishJobs(cluster, "mail", 5);
   await see(page, /^20 completed$/);

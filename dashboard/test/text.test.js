@@ -5,7 +5,7 @@ import { DURATIONS, NOT_DURATIONS } from "./support/durations.js";
 import { importSource } from "./support/source.js";
 
 process.env.TZ = "America/New_York";
-const source = await importSource("api/json", "text/filter", "text/format", "text/outline", "text/parse");
+const source = await importSource("api/json", "text/filter", "text/format", "text/leader", "text/outline", "text/parse");
 const { ExactNumber, firstLine, looksLikeCondition, outline, parseConditions, parseDuration } = source;
 const { parseWholeNumber, pretty, problemOf, time } = source;
 const NOW = 1_800_000_000_000;
@@ -106,4 +106,10 @@ test("a time names its zone, and its year if that is another", () => {
   assert.equal(time(Date.parse("2021-11-07T05:30Z")), "7 Nov 2021, 01:30 EDT");
   assert.equal(time(Date.parse("2021-11-07T06:30Z"), "seconds"), "7 Nov 2021, 01:30:00 EST");
   assert.match(time(Date.now()), /\d\d:\d\d E[SD]T$/);
+});
+
+test("a change of the leader names its cause", () => {
+  const said = (cause) => source.describeChange({ leader_id: "n2", cause, gap_ms: 46 }, "n1");
+  assert.equal(said("crash"), "n1 crashed. n2 took over after 46 ms.");
+  assert.equal(said("hang"), "n1 stopped responding. n2 took over after 46 ms.");
 });
