@@ -82,6 +82,7 @@ fn run(
         Command::Serve(args) => return args.run(file, environment, look, platform),
         Command::Restore(args) => return args.run(file, environment, look, platform),
         Command::Ca(args) => return args.run(file, environment, look),
+        Command::Keygen(args) => return args.run(look),
         command => command,
     };
     let session = Session::new(&config, environment, look)?;
@@ -90,7 +91,6 @@ fn run(
         Command::Worker(args) => return args.run(&config, &session, environment),
         Command::Completions(args) => return args.run(&session),
         Command::ManPages(args) => return args.run(&session),
-        Command::Keygen(args) => return args.run(&session),
         // Ctrl-C ends it also while it waits for an answer.
         Command::Setup(args) => return block_on(args.run(&session, environment)),
         command => command,

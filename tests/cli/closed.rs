@@ -22,8 +22,8 @@ impl Closed {
     /// Starts it. Returns a user with its address and a `q1_` token in the environment, too.
     pub(crate) fn start() -> (User, Self) {
         let mut operator = User::new();
-        operator.queue(&["keygen", "--cluster", "cluster.key"]).with_code(0);
         operator.set("QUEUE_CLUSTER_KEY_FILE", "cluster.key");
+        operator.queue(&["keygen", "--cluster", "cluster.key"]).with_code(0);
         let mut closed = Self { operator, server: None, port: two_ports(), token: String::new() };
         let address = closed.address();
         closed.operator.set("QUEUE_ADDR", &address);
