@@ -329,8 +329,9 @@ impl Server {
         let requests = requests.then(move |mut request| {
             let (keeper, entered) = (Arc::clone(&keeper), entered.clone());
             // Entries that don't continue the log need no room. Only Raft's refusal makes their leader send a snapshot.
-            let is_emptied =
-                !request.entries.is_empty() && request.prev_log_id > log.last_id().max(last_passed);
+            let (previous, end) = (request.prev_log_id, log.last_id().max(last_passed));
+            let is_beyond = previous > end || previous.map(|id| id.index) > end.map(|id| id.index);
+            let is_emptied = is_beyond && !request.entries.is_empty();
             if is_emptied {
                 request.entries.clear();
             }
