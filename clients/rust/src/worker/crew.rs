@@ -6,6 +6,7 @@
 use std::{
     future::pending,
     iter, panic,
+    pin::pin,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -17,7 +18,7 @@ use std::{
 use serde::Serialize;
 use tokio::{
     runtime::{Builder, Handle},
-    sync::{oneshot, watch},
+    sync::{Mutex, OwnedMutexGuard, oneshot, watch},
     task::JoinSet,
     time::{sleep, timeout},
 };
@@ -41,6 +42,10 @@ pub(super) struct Crew<Function> {
     /// The program's runtime.
     runtime: Handle,
     is_ending: watch::Sender<bool>,
+    /// Whether nobody waits for the worker any more. Then its functions stop.
+    is_abandoned: watch::Sender<bool>,
+    /// Places whose last job couldn't begin claim one at a time. Otherwise each thread that comes free would bring a job for all.
+    turn: Arc<Mutex<()>>,
     /// Whether a server has answered a claim. Until then, an answer of something else means a wrong address.
     is_accepted: AtomicBool,
     function: Function,
@@ -62,20 +67,28 @@ where
             leases: Leases::new(client, worker.claim.node_id.clone()),
             runtime: Handle::current(),
             is_ending: watch::Sender::default(),
+            is_abandoned: watch::Sender::default(),
+            turn: Arc::default(),
             is_accepted: AtomicBool::new(false),
             function,
         })
     }
 
-    /// Starts the places. The receiver gets the outcome when all have ended; dropping it stops them at once.
+    /// Starts the places. The receiver gets the outcome when all have ended; dropping it stops the functions at once, and
+    /// leaves the places a moment for their last reports.
     pub(super) fn start(self: &Arc<Self>) -> oneshot::Receiver<Result<(), ClientError>> {
         let (crew, (mut sender, outcome)) = (Arc::clone(self), oneshot::channel());
         let run = move || {
             let runtime = Builder::new_current_thread().enable_all().build();
             runtime.expect("the system has descriptors left").block_on(async {
+                let mut running = pin!(Arc::clone(&crew).run());
                 tokio::select! {
-                    () = sender.closed() => {}
-                    outcome = crew.run() => drop(sender.send(outcome)),
+                    outcome = &mut running => drop(sender.send(outcome)),
+                    () = sender.closed() => {
+                        crew.end();
+                        crew.is_abandoned.send_replace(true);
+                        drop(timeout(2 * WITHDRAW_WITHIN, running).await);
+                    }
                 }
             });
         };
@@ -116,9 +129,10 @@ where
 
     /// Processes one job after the other. Reports a job's outcome and claims the next job in the same request.
     async fn work(self: Arc<Self>) -> Result<(), ClientError> {
-        let mut next = None;
+        let (mut next, mut was_late) = (None, false);
         let mut report = JoinSet::new();
         let outcome = loop {
+            let turn = if was_late { self.turn().await } else { None };
             let claimed = match next.take() {
                 Some(work) => Ok(Some(work)),
                 None if self.is_ending() => break Ok(()),
@@ -128,7 +142,8 @@ where
             match claimed {
                 Ok(Some(Work::Granted(work))) => {
                     let job = Claimed::new(self.worker.client.clone(), &self.leases, *work);
-                    let ended = self.carry_out(&job).await;
+                    let ended = self.carry_out(&job, turn).await;
+                    was_late = matches!(ended, Some(Ended::NotBegun));
                     while report.join_next().await.is_some() {}
                     let Some(ended) = ended else { continue };
                     let claim = (!self.is_ending()).then(|| self.worker.claim.clone());
@@ -156,6 +171,14 @@ where
         };
         while report.join_next().await.is_some() {}
         outcome
+    }
+
+    /// Waits for a place's turn; `None` if the worker ends.
+    async fn turn(&self) -> Option<OwnedMutexGuard<()>> {
+        tokio::select! {
+            () = self.until_ending() => None,
+            turn = Arc::clone(&self.turn).lock_owned() => Some(turn),
+        }
     }
 
     /// Claims a job as soon as its function could begin; `None` if no job came.
@@ -192,8 +215,12 @@ where
         }
     }
 
-    /// Runs the function for a job; `None` if there is nothing to report.
-    async fn carry_out(self: &Arc<Self>, job: &Claimed) -> Option<Ended> {
+    /// Runs the function for a job; `None` if there is nothing to report. The turn ends when a thread has come for the job.
+    async fn carry_out(
+        self: &Arc<Self>,
+        job: &Claimed,
+        turn: Option<OwnedMutexGuard<()>>,
+    ) -> Option<Ended> {
         if self.is_ending() {
             return Some(Ended::NotBegun);
         }
@@ -201,6 +228,7 @@ where
         let mut doing = JoinSet::new();
         let (crew, claimed) = (Arc::clone(self), job.clone());
         let function = async move {
+            drop(turn);
             if !claimed.is_first_to_decide() {
                 return Ended::NotBegun;
             }
@@ -213,8 +241,13 @@ where
                 pending::<()>().await;
             }
         };
+        let abandoned = async {
+            _ = self.is_abandoned.subscribe().wait_for(|is_abandoned| *is_abandoned).await;
+        };
         let done = tokio::select! {
+            biased;
             done = doing.join_next() => done?,
+            () = abandoned => return job.is_first_to_decide().then_some(Ended::NotBegun),
             () = not_begun => return Some(Ended::NotBegun),
             why = job.lost() => {
                 tracing::warn!(job = %job.work_id, ?why, "stopped the function, because the job is lost");
