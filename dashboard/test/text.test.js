@@ -12,7 +12,7 @@ const NOW = 1_800_000_000_000;
 
 test("a duration is read whole, or refused", () => {
   for (const [text, ms] of Object.entries(DURATIONS)) assert.equal(parseDuration(text), ms, text);
-  for (const text of [...NOT_DURATIONS, "PT30S", "01:30:00", "5us"]) assert.equal(parseDuration(text), undefined, text);
+  for (const text of [...NOT_DURATIONS, "PT30S", "01:30:00", "5us", "1,440m"]) assert.equal(parseDuration(text), undefined, text);
 });
 
 test("a number has only digits", () => {

@@ -9,8 +9,8 @@ const UNITS: [names: string, ms: number][] = [
   ["s|secs?|seconds?", 1_000],
   ["ms|msecs?|millis?|milliseconds?", 1],
 ];
-/** Only the last unit may have a fraction, and only if it is an hour or less. */
-const FRACTION = String.raw`(?:[.,](\d{1,9})(?= *[hms][a-z]*$))?`;
+/** Only the last unit may have a fraction, and only if it is an hour or less. The comma in `1,440m` may stand for thousands. */
+const FRACTION = String.raw`(?:(?:\.|,(?!\d{3}\D))(\d{1,9})(?= *[hms][a-z]*$))?`;
 const DURATION = new RegExp(
   `^${UNITS.map(([names]) => String.raw`(?:(\d{1,15})${FRACTION} *(?:${names})(?:(?:, )? *(?=\d)|$))?`).join("")}$`,
 );
