@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use hyper::{HeaderMap, Method, Request, body::Body as _, header::HeaderName};
+use hyper::{
+    HeaderMap, Method, Request,
+    header::{CONTENT_LENGTH, HeaderName},
+};
 
 use super::{
     access::Caller,
@@ -78,11 +81,12 @@ impl Taken for Call {
         let takes_body = !matches!(parts.method, Method::GET | Method::HEAD);
         let encoding = if takes_body { Encoding::of(&parts.headers) } else { Ok(None) };
         let encoding = encoding.map_err(Failure::unsupported_encoding)?;
-        let declared_bytes = body.size_hint().lower();
         // Reads the body even if nothing uses it, because hyper closes the connection otherwise.
         let body = body::read(&parts.headers, encoding, body, &site.limits, &site.budget).await?;
         // The gate only counted the length that a request declares. A body may have none, or be compressed.
-        let more_bytes = (body.len() as u64).saturating_sub(declared_bytes);
+        let declared =
+            parts.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+        let more_bytes = (body.len() as u64).saturating_sub(declared.unwrap_or(0));
         if more_bytes > 0 {
             site.shares.add_bytes(&caller, parts.uri.path(), more_bytes);
         }

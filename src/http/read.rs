@@ -82,7 +82,8 @@ async fn hide_foreign_dependencies(call: &Call, job: &mut Job) -> Result<(), Fai
 async fn relatives(call: &Call, job: &Job) -> Result<(Vec<RelatedJob>, Vec<RelatedJob>), Failure> {
     let is_seen = |other: &JobOutline| call.sees(other.queue.as_ref());
     let looked = |state: &State| {
-        let dependencies = job.depends_on.iter().filter_map(|id| state.outline(id)).filter(is_seen);
+        let dependencies = state.dependencies(&job.work_id).into_iter().flatten();
+        let dependencies = dependencies.filter_map(|it| state.outline(&it.id)).filter(is_seen);
         let dependents = state.dependents(&job.work_id).take(DEPENDENTS_CHECKED_MAX);
         let dependents = dependents.filter(|other| !other.state.is_terminal() && is_seen(other));
         let dependents = dependents.take(DEPENDENTS_MAX);

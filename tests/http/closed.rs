@@ -191,10 +191,13 @@ async fn a_token_gets_its_share_and_can_always_end_jobs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_compressed_body_counts_with_its_whole_length() {
+async fn a_body_counts_once_and_with_its_whole_length() {
     let site = closed().await;
     let token =
         create(&site, json!({"name": "t", "scopes": ["add"], "bytes_per_second": 2000})).await;
+    // Counted twice, this would leave nothing of the first second for the next call.
+    let plain = send(&site, "POST /work/add", &token, json!({"payload": "x".repeat(1500)})).await;
+    assert_eq!(plain.status, 201);
     let job = gzip(json!({"payload": "x".repeat(300_000)}).to_string().as_bytes());
     let headers = [("Authorization", &*token), ("Content-Encoding", "gzip")];
     assert_eq!(site.send("POST", "/work/add", &headers, &job).await.status, 201);
