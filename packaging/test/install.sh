@@ -139,7 +139,8 @@ on n3 "sudo queue status"; works; says "voters n1,n2,n3"
 on n2 "sudo queue run -- echo done"; works; says done
 on n1 "stat -c '%U:%G %a %n' /etc/quorate/*; journalctl -u quorate -o cat | grep -E 'WARN|ERROR'"
 on n1 "systemd-analyze security --offline=true /usr/lib/systemd/system/quorate.service | tail -n 1"
-on n1 "systemctl reload quorate; journalctl -u quorate -o cat | tail -n 2"; works; says cluster_key_file
+on n1 "systemctl reload quorate"; works
+eventually n1 "journalctl -u quorate -o cat | tail -n 5" cluster_key_file
 on n1 "$setup"; works
 ready n1
 
