@@ -87,6 +87,14 @@ impl Known {
         self.says().filter(|said| !said.is_aside)?.has_room()
     }
 
+    /// Notes a sign of life. What the voter reported before a silence doesn't count again, because its disk may have changed.
+    fn note_life(&mut self, now: Instant) {
+        if now.saturating_duration_since(self.heard_at) >= SILENCE_MAX {
+            (self.said, self.room) = Default::default();
+        }
+        self.heard_at = now;
+    }
+
     fn question(&self) -> Request {
         let is_older = self.declined_at.is_some_and(|at| at.elapsed() < ASK_AGAIN);
         if is_older { Request::Health } else { Request::Room }
@@ -94,7 +102,7 @@ impl Known {
 
     /// Notes an answer. An older build says only how much is free, so its own files are taken to be those of `state`.
     fn hear(&mut self, answer: Option<&Response>, state: Footprint, now: Instant) {
-        self.heard_at = now;
+        self.note_life(now);
         (self.said, self.room) = match answer {
             Some(Response::Room(health, room)) => (Some(*health), *room),
             Some(Response::Health(health)) => {
@@ -314,7 +322,7 @@ impl Health {
         let known = voters.entry(voter).or_insert_with(|| Known::new(now));
         known.clock_ms = ahead_ms;
         if ahead_ms.is_some() {
-            known.heard_at = now;
+            known.note_life(now);
         }
     }
 
@@ -437,6 +445,20 @@ mod tests {
         assert_eq!(has_room(Some(100), 100), None, "it would be short itself in no time");
         assert_eq!(has_room(Some(125), 100), Some(true));
         assert_eq!(has_room(None, 100), None, "it does not look");
+    }
+
+    // Situation: a voter reports a full disk, is cut off, and then answers a question about its clock. Claim: the old report
+    // refuses nothing.
+    #[test]
+    fn a_report_from_before_a_silence_is_forgotten() {
+        let now = Instant::now();
+        let mut known = Known::new(now);
+        let full = VoterRoom { disk: Some(DiskRoom::default()), is_memory_spent: true };
+        known.hear(Some(&Response::Room(VoterHealth::default(), full)), Footprint::default(), now);
+        known.note_life(now + LOOK_EVERY);
+        assert_eq!(known.room, full);
+        known.note_life(now + LOOK_EVERY + SILENCE_MAX);
+        assert_eq!((known.said, known.room), (None, VoterRoom::default()));
     }
 
     #[test]
