@@ -43,6 +43,8 @@ pub const ADDS_AFTER_PURGES: &str = "adds after a purge";
 pub const LEFT_EARLY: &str = "jobs that left early";
 /// Schedules that added the jobs of several missed times.
 pub const CATCH_UPS: &str = "schedules that caught up";
+/// Disks that the queue had outgrown when a majority needed them. It is only counted: no run has to meet it.
+pub const DISKS_ENLARGED: &str = "disks enlarged";
 
 /// Returns the names of all conditions.
 pub fn all() -> impl Iterator<Item = &'static str> {

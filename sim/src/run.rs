@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::{
     cluster::Cluster,
-    conditions::{self, CLOSED, LEFT_EARLY},
+    conditions::{self, CLOSED, DISKS_ENLARGED, LEFT_EARLY},
     host::{FLIPS_REFUSED, Phase, Progress},
     logs::Logs,
     oracle::{Disk, Oracle},
@@ -35,6 +35,8 @@ const HEALED: Duration = Duration::from_secs(20);
 /// How long it may take until every host has a vote again, and when it is looked whether it has.
 const WHOLE: Duration = Duration::from_secs(45);
 const BETWEEN_ORDERS: Duration = Duration::from_secs(1);
+/// How long the cluster may stand still before its operator looks for a disk that is too small for the queue.
+const OPERATOR_LOOKS: Duration = Duration::from_secs(10);
 /// By then all clients have given up what they had begun.
 const DRAINED: Duration = Duration::from_secs(75);
 /// How long the election of a leader of a new term may take.
@@ -235,7 +237,9 @@ impl Run<'_> {
 
     fn step_until_whole(&mut self) -> Result<(), String> {
         let deadline = self.cluster.elapsed() + WHOLE;
+        let mut looks_at = Some(self.cluster.elapsed() + OPERATOR_LOOKS);
         while !self.cluster.is_whole() {
+            self.look_at_disks(&mut looks_at);
             if self.cluster.elapsed() > deadline {
                 let roles = described(&self.roles);
                 return Err(format!("not every host had a vote again in {WHOLE:?}: {roles}"));
@@ -244,6 +248,13 @@ impl Run<'_> {
             self.step_until(self.cluster.elapsed() + BETWEEN_ORDERS)?;
         }
         Ok(())
+    }
+
+    /// Enlarges the disks that the queue has outgrown, once, at this time. Nothing is promised unless a majority has room.
+    fn look_at_disks(&mut self, at: &mut Option<Duration>) {
+        if at.take_if(|at| *at <= self.cluster.elapsed()).is_some() {
+            self.cluster.enlarge_outgrown_disks();
+        }
     }
 
     fn enter(&self, phase: Phase) {
@@ -266,7 +277,11 @@ impl Run<'_> {
         limit: Duration,
     ) -> Result<(), String> {
         let deadline = self.cluster.elapsed() + limit;
+        // Later phases have all hosts, and a majority of them has room.
+        let is_minority_away = hosts.len() < self.cluster.size();
+        let mut looks_at = is_minority_away.then(|| self.cluster.elapsed() + OPERATOR_LOOKS);
         loop {
+            self.look_at_disks(&mut looks_at);
             let missing = self.progress.missing(phase, hosts);
             if missing.is_empty() {
                 return Ok(());
@@ -356,6 +371,8 @@ impl Run<'_> {
             coverage.extend(CHANGES.map(|what| (what, recorder.counted(what))));
         }
         coverage.extend([READS, PLACED].map(|what| (what, recorder.counted(what))));
+        coverage
+            .extend(Some((DISKS_ENLARGED, recorder.counted(DISKS_ENLARGED))).filter(|it| it.1 > 0));
         if self.cluster.gossips() {
             let [lost, repeated, overtaken] = self.cluster.weather();
             coverage.extend([

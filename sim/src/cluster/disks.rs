@@ -7,7 +7,8 @@ use rand::RngExt;
 
 use super::{Cluster, Host};
 use crate::{
-    conditions::PAYLOADS_DAMAGED,
+    conditions::{DISKS_ENLARGED, PAYLOADS_DAMAGED},
+    resources::RESERVE_BYTES,
     schedule::{HOSTS, Place},
     texts,
 };
@@ -22,6 +23,27 @@ impl Cluster<'_> {
         host.body.disk.set_capacity(Some(capacity));
         host.taken_until = Some(until);
         host.body.rounds.on_space_taken(until);
+    }
+
+    /// Doubles each disk that the queue has outgrown, as docs/recover.md tells operators to. Such a disk can't hold the leader's
+    /// state, one more snapshot and half of the reserve. The budget stops below that, so the queue grew while the host didn't count.
+    pub fn enlarge_outgrown_disks(&mut self) {
+        let state = self.leader().and_then(|leader| {
+            let handle =
+                self.hosts[leader].body.handle.lock().expect("nobody panics with a handle");
+            Some(handle.as_ref()?.state_bytes())
+        });
+        let Some((snapshot_bytes, payload_bytes)) = state else { return };
+        let least_bytes = RESERVE_BYTES / 2 + 2 * snapshot_bytes + payload_bytes;
+        for place in 0..self.hosts.len() {
+            let host = &mut self.hosts[place];
+            if host.disk_bytes < least_bytes {
+                host.disk_bytes *= 2;
+                host.body.disk.set_capacity(Some(host.disk_bytes));
+                self.recorder.count(DISKS_ENLARGED);
+                self.note(&format!("the disk of {} is enlarged", HOSTS[place]));
+            }
+        }
     }
 
     /// Flips a bit in about half of the payloads that may be damaged on this host, whether it runs or not.

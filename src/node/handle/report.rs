@@ -59,6 +59,12 @@ impl Handle {
         all.filter_map(|(label, said)| Some((label, said.free_bytes?))).collect()
     }
 
+    /// The most that this node's next snapshot takes, and the length of its long payloads, bytes.
+    pub fn state_bytes(&self) -> (u64, u64) {
+        let state = self.node().health.footprint();
+        (state.snapshot_bytes, state.payload_bytes)
+    }
+
     /// The lack of disk space that makes the cluster refuse adds, as far as this node knows.
     pub fn shortage(&self) -> Option<Shortage> {
         Shortage::of(self.node())
