@@ -345,6 +345,11 @@ export class Client {
     return masked(text, this.#servers.access.accessToken);
   }
 
+  /** Whether the access token is read from a file, which may get another one. For `Worker`. */
+  get hasTokenFile(): boolean {
+    return this.#servers.access.tokenFile !== undefined;
+  }
+
   /** Tells the keeper of the leases. For `Claimed`. */
   keep(order: Order): void {
     const { urls, access } = this.#servers;

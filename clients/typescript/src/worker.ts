@@ -19,6 +19,8 @@ const AHEAD_WAITS = 200;
 const REPORTS_MAX = 512;
 /** The pause after a call that failed, ms. */
 const PAUSE = 1000;
+/** How long a worker whose token is refused waits for another in its file, ms. A token's name is free only once it is revoked. */
+const REPLACED_WITHIN = 3000;
 /** How long jobs are ended and claimed by separate calls after a server refused `next`, ms: it is of release 0.2 or older. */
 const SEPARATE_FOR = 300_000;
 /** How long a worker that gives up tries to give its jobs back, ms. */
@@ -55,6 +57,8 @@ export class Worker {
   #lastsMs = Infinity;
   /** Until then, jobs are ended and claimed by separate calls. */
   #separateUntil = 0;
+  /** Since when its claims are refused for their token. */
+  #refusedSince: number | undefined;
   /** Ends the process, if a signal has stopped this worker. */
   #endProcess: (() => Promise<void>) | undefined;
 
@@ -177,14 +181,26 @@ export class Worker {
   async #claim(most: number): Promise<Claimed[]> {
     const { signal } = this.#stopping;
     try {
-      return await this.client.claim({ ...this.#which, most, waitMs: CLAIM_WAITS, signal });
+      // After a refusal the claim doesn't wait, so that the worker knows at once that its new token is good.
+      const jobs = await this.client.claim({ ...this.#which, most, waitMs: this.#refusedSince === undefined ? CLAIM_WAITS : 0, signal });
+      this.#refusedSince = undefined;
+      return jobs;
     } catch (error) {
       if (signal.aborted) return [];
-      if (!(error instanceof QuorateError) || (error instanceof ApiError && !error.retryable)) throw error;
-      this.#warn(`no jobs for now: ${error.message}`);
+      if (error instanceof ApiError && error.code === "unauthorized") this.#awaitToken(error);
+      else if (!(error instanceof QuorateError) || (error instanceof ApiError && !error.retryable)) throw error;
+      else this.#warn(`no jobs for now: ${error.message}`);
       await pause(PAUSE);
       return [];
     }
+  }
+
+  /** Throws the refusal unless the token's file may still get another token: for a moment, and while functions run. */
+  #awaitToken(refusal: ApiError): void {
+    if (!this.client.hasTokenFile) throw refusal;
+    if (this.#refusedSince === undefined) this.#warn(`the access token is refused, waiting for another in its file: ${refusal.message}`);
+    this.#refusedSince ??= performance.now();
+    if (this.#underWay.size === 0 && performance.now() - this.#refusedSince >= REPLACED_WITHIN) throw refusal;
   }
 
   /** Ends a job and claims the next one with the same call. If that fails, the report goes on without a claim. */

@@ -72,6 +72,29 @@ test("replacing a token costs no job and no worker", async () => {
   assert.deepEqual([runs, warnings], [["long", "next"], []]);
 });
 
+// Situation: a token's name is used again, so the old token is revoked first. A claim is refused before the file has the new one.
+test("a worker waits for the new token in its file", async () => {
+  const own = clientOf(write("renewed", await server.createToken("renewed")));
+  const warnings = [];
+  const work = async ({ payload }) => {
+    if (payload !== "first") return;
+    await server.queue("token", "revoke", "renewed");
+    await until("a claim is refused", () => warnings.some((told) => /revoked/.test(told)));
+    write("renewed", await server.createToken("renewed"));
+  };
+  const worker = new Worker("renewed", work, { client: own, concurrency: 2, onWarning: (told) => warnings.push(told) });
+  const running = worker.run();
+  try {
+    for (const payload of ["first", "next"]) {
+      const { state, attempt } = await Promise.race([running, (await client.add(payload, { queue: "renewed" })).wait({ timeoutMs: 30_000 })]);
+      assert.deepEqual([state, attempt], ["completed", 1]);
+    }
+  } finally {
+    worker.stop();
+    await running.finally(() => own.close());
+  }
+});
+
 test("a token with a new pin is read from its file, too", async () => {
   const own = clientOf(write("repinned", server.token.replace(/_[^_]+_/, `_${"a".repeat(52)}_`)));
   write("repinned", "");
