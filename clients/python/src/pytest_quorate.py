@@ -42,12 +42,22 @@ def _quorate_ports() -> tuple[int, int]:
     return free_ports()
 
 
+@pytest.fixture(autouse=True)
+def _quorate_first(request: pytest.FixtureRequest) -> None:
+    """Start a test's server before its other fixtures, and end it after them: they may add or cancel jobs, too."""
+    if "quorate_server" in request.fixturenames:
+        request.getfixturevalue("quorate_server")
+
+
 @pytest.fixture
 def quorate_server(_quorate_ports: tuple[int, int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """Return the address of an empty server that the test has for itself; `QUEUE_ADDR` has it as well.
 
+    All clients of the test, and of Python programs that it starts, use this server, whatever addresses they were given.
     It runs the program `queue` of the `PATH`, or the one that `QUEUE_BIN` names. The server requires no access token.
     """
+    from quorate import _testing  # pytest loads this file even if no test needs it.
+
     program = os.environ.get("QUEUE_BIN") or shutil.which("queue")
     if program is None:
         pytest.fail("the fixture quorate_server needs the program `queue` on the PATH", pytrace=False)
@@ -57,7 +67,9 @@ def quorate_server(_quorate_ports: tuple[int, int], tmp_path: Path, monkeypatch:
     # The developer's shell may have these for a real cluster. The test's server is open, and would refuse such a token.
     for name in ("QUEUE_ACCESS_TOKEN", "QUEUE_ACCESS_TOKEN_FILE", "QUEUE_CLUSTER_KEY_FILE"):
         monkeypatch.delenv(name, raising=False)
-    monkeypatch.setenv("QUEUE_ADDR", f"http://127.0.0.1:{port}")
+    address = f"http://127.0.0.1:{port}"
+    for name in ("QUEUE_ADDR", _testing.VARIABLE):
+        monkeypatch.setenv(name, address)
     with (tmp_path / "quorate.log").open("wb") as log:
         server = subprocess.Popen(command, stdout=log, stderr=log)
     try:
@@ -66,7 +78,8 @@ def quorate_server(_quorate_ports: tuple[int, int], tmp_path: Path, monkeypatch:
             if server.poll() is not None or time.monotonic() > until:
                 pytest.fail(f"{program} doesn't start:\n{(tmp_path / 'quorate.log').read_text()}", pytrace=False)
             time.sleep(0.01)
-        yield f"http://127.0.0.1:{port}"
+        with _testing.instead(address):
+            yield address
     finally:
         server.kill()
         server.wait()

@@ -4,9 +4,11 @@ import os
 import signal
 import subprocess
 import sys
+import textwrap
 import time
 
 import pytest
+from servers import until
 
 import quorate
 
@@ -15,6 +17,12 @@ import multiprocessing, os, pathlib, signal, time
 import quorate
 
 app = quorate.App()
+IMPORTED_BY = os.getpid()
+
+
+@app.task
+def has_imported() -> bool:
+    return IMPORTED_BY == os.getpid()
 
 
 @app.task
@@ -65,11 +73,10 @@ def start(quorate_server, tmp_path):  # noqa: ARG001
             os.killpg(process.pid, signal.SIGKILL)
 
 
-@pytest.fixture(params=["fork", "spawn"])
-def program(request, tmp_path):
-    """A program whose tasks are in its main module, which is read again in each process if they are spawned."""
-    how = f"multiprocessing.set_start_method({request.param!r}, force=True)"
-    (tmp_path / "program.py").write_text(f"{TASKS}\n\n{how}\napp.run(processes=2, concurrency=2, drain=5)\n")
+@pytest.fixture
+def program(tmp_path):
+    """A program whose tasks are in its main module, which each process reads again."""
+    (tmp_path / "program.py").write_text(f"{TASKS}\n\napp.run(processes=2, concurrency=2, drain=5)\n")
     return "program.py"
 
 
@@ -79,23 +86,48 @@ def jobs(type, number=1, **options):
 
 def wait_for(file):
     """Wait until a task has made a file, and remove it."""
-    until = time.monotonic() + 20
+    ends_at = time.monotonic() + 20
     while not file.exists():
-        assert time.monotonic() < until
+        assert time.monotonic() < ends_at
         time.sleep(0.02)
     file.unlink()
 
 
+def both_processes():
+    """Return the ids of two processes, once both work."""
+    ids = set()
+    until(lambda: ids.update(job.result(30) for job in jobs("process", 6)) or len(ids) == 2, 60)
+    return ids
+
+
+@pytest.mark.parametrize(
+    ("text", "is_imported"),
+    [
+        (f"{TASKS}\nif __name__ == '__main__':\n    app.run(processes=1)", True),
+        (f"{TASKS}\nif __name__ == '__main__':\n    app.task(type='late')(lambda: 1)\n    app.run(processes=1)", False),
+        (f"def main():\n{textwrap.indent(TASKS, '    ')}\n    app.run(processes=1)\nmain()", False),
+        (f"open('lock', 'x')\n{TASKS}\napp.run(processes=1)", False),
+    ],
+    ids=["global", "late task", "local", "only once"],
+)
+def test_processes_import_the_app_or_fork_with_a_warning(start, tmp_path, capfd, text, is_imported):
+    (tmp_path / "program.py").write_text(text)
+    worker = start("program.py")
+    assert jobs("has_imported")[0].result(60) == is_imported
+    worker.terminate()
+    assert worker.wait(20) == 0
+    assert capfd.readouterr().err.count("so they are forked") == (not is_imported)
+
+
 def test_processes_are_replaced(start, program):
     worker = start(program)
-    ids = {job.result(20) for job in jobs("process", 20)}
-    assert len(ids) == 2
+    ids = both_processes()
     assert worker.pid not in ids
     for how in ("exit", "kill"):
         # The attempt counts, and the other process, or a new one, has the next.
         [job] = jobs("end", payload={"how": how})
         assert job.wait(20).attempt == 2
-    assert len({job.result(20) for job in jobs("process", 20)} - ids) >= 1
+    until(lambda: {job.result(30) for job in jobs("process", 6)} - ids, 60)
     worker.terminate()
     assert worker.wait(20) == 0
 
@@ -110,6 +142,15 @@ def test_a_function_beyond_its_time_ends_with_its_process(start, program, type):
     assert [job.result(30) for job in others] == [1, 1, 1]
     worker.terminate()
     assert worker.wait(20) == 0
+
+
+def test_a_job_with_one_attempt_ends_before_its_process_does(start, tmp_path):
+    start("-m", "quorate", "worker", "tasks:app", "--processes", "1", "--concurrency", "2")
+    [once] = jobs("long", payload={"seconds": 4}, max_attempts=1)
+    wait_for(tmp_path / "begun")
+    [slow] = jobs("slow", run_max=0.5, max_attempts=1)
+    assert (slow.wait(30).state, once.result(30)) == ("failed", 1)
+    assert not (tmp_path / "begun").exists()
 
 
 def test_ctrl_c_lets_jobs_finish_and_a_second_one_does_not(start, program, tmp_path):
@@ -129,8 +170,9 @@ def test_ctrl_c_lets_jobs_finish_and_a_second_one_does_not(start, program, tmp_p
     time.sleep(0.5)
     os.killpg(worker.pid, signal.SIGINT)
     assert worker.wait(20) != 0
-    job = client.get(job.id)
-    assert (job.state, job.attempt) == ("pending", 0)
+    # The keeper gives it back, and outlives its worker.
+    until(lambda: client.get(job.id).state == "pending")
+    assert client.get(job.id).attempt == 0
 
 
 def test_a_signal_that_comes_twice_at_once_lets_jobs_finish(start, tmp_path):
@@ -147,7 +189,7 @@ def test_a_signal_that_comes_twice_at_once_lets_jobs_finish(start, tmp_path):
 
 def test_a_signal_to_all_processes_lets_jobs_finish(start, program, tmp_path):
     worker = start(program)
-    pids = {job.result(20) for job in jobs("process", 20)}
+    pids = both_processes()
     [job] = jobs("long", payload={"seconds": 2})
     wait_for(tmp_path / "begun")
     # As systemd does.
@@ -159,13 +201,12 @@ def test_a_signal_to_all_processes_lets_jobs_finish(start, program, tmp_path):
 
 def test_processes_end_with_their_parent(start, program):
     worker = start(program)
-    children = {job.result(20) for job in jobs("process", 20)}
-    assert len(children) == 2
+    children = both_processes()
     worker.kill()
-    until = time.monotonic() + 20
+    ends_at = time.monotonic() + 20
     for child in children:
         with pytest.raises(ProcessLookupError):
-            while time.monotonic() < until:
+            while time.monotonic() < ends_at:
                 os.kill(child, 0)
                 time.sleep(0.05)
 
@@ -183,9 +224,9 @@ def test_the_command_starts_again_when_a_file_changes(start, tmp_path):
     assert jobs("process")[0].result(20) > 0
     (tmp_path / "tasks.py").write_text(TASKS.replace("return os.getpid()", "return 0"))
     # The worker of before may still take some.
-    until = time.monotonic() + 20
+    ends_at = time.monotonic() + 20
     while jobs("process")[0].result(20) != 0:
-        assert time.monotonic() < until
+        assert time.monotonic() < ends_at
     worker.terminate()
     assert worker.wait(20) == 0
 

@@ -2,21 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+import time
+from asyncio import AbstractEventLoop
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import suppress
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Protocol, Self
 
 from ._failures import described, failure
 from ._ids import new_id
 from ._json import encoded
-from .errors import JobEnded
+from ._leases import Leases
+from ._results import with_note
+from ._servers import Settings
+from .errors import JobEnded, QuorateError
 from .jobs import Dependency, Job, Seconds, as_sent, milliseconds
-
-if TYPE_CHECKING:
-    from .aio import AsyncClient
 
 #: The most bytes of a progress.
 _PROGRESS_MAX = 256 << 10
+
+
+class Caller(Protocol):
+    """What a job needs of its `AsyncClient`."""
+
+    _servers: Settings
+
+    async def call(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> dict[str, Any]:
+        """Make any call of the HTTP API."""
+
+    async def get(self, id: str) -> Job | None:
+        """Return a job as it stands."""
+
+    async def wait(self, id: str, timeout: Seconds | None = None) -> Job:
+        """Return a job once it has ended."""
+
+    def _complete(self, end: bytes) -> Awaitable[object]: ...
 
 
 def check_progress(progress: Any) -> None:
@@ -28,7 +48,7 @@ def check_progress(progress: Any) -> None:
 class AsyncAdded:
     """A job that was added."""
 
-    def __init__(self, client: AsyncClient, id: str, *, is_duplicate: bool = False) -> None:
+    def __init__(self, client: Caller, id: str, *, is_duplicate: bool = False) -> None:
         self._client = client
         #: The job's id.
         self.id = id
@@ -53,7 +73,13 @@ class AsyncAdded:
 class AsyncClaimed:
     """A job that this client holds, until it ends it or loses it."""
 
-    def __init__(self, client: AsyncClient, raw: Mapping[str, Any]) -> None:
+    #: For the job of a worker: its slot on the board, until when it may begin, and the worker's event loop.
+    _slot, _begins_by = 0, 0.0
+    _loop: AbstractEventLoop | None = None
+    _leases: Leases
+    _progress: Any = None
+
+    def __init__(self, client: Caller, raw: Mapping[str, Any]) -> None:
         self._client = client
         #: The job as it was claimed.
         self.job = Job.of({"state": "claimed"} | dict(raw))
@@ -90,7 +116,7 @@ class AsyncClaimed:
             body["result"] = result
         if follow := [{"work_id": new_id()} | as_sent(it.get("payload"), _without_payload(it)) for it in then]:
             body["then"] = follow
-        await self._client._sessions.get().completes.put(encoded(body))
+        await self._client._complete(encoded(body))
         self._settle()
 
     async def fail(self, error: str, *, retry: bool = True, retry_in: Seconds | None = None) -> None:
@@ -104,21 +130,44 @@ class AsyncClaimed:
     def progress(self, progress: Any) -> None:
         """Report how far the job is: any JSON of up to 256 KiB."""
         check_progress(progress)
-        self._client._leases.get().progress(self.token, progress)
+        self._progress = progress
+        self._leases.progress(self.token, progress)
+
+    async def _note(self, note: dict[str, str]) -> None:
+        """Say in the job's progress that its result is changed, before the job ends. Nothing here fails the job."""
+        # The job's own progress may leave no room.
+        for before in (self._progress, None):
+            with suppress(QuorateError, TypeError, ValueError):
+                # The keeper may still have an earlier progress to send.
+                self.progress(progress := with_note(before, self.attempt, note))
+                item = {"work_id": self.id, "token": self.token, "progress": progress}
+                await self._client.call("POST", "/work/heartbeat", {"items": [item]})
+                return
 
     async def _end(self, path: str, body: dict[str, Any]) -> None:
         await self._client.call("POST", path, {"work_id": self.id, "token": self.token} | body)
         self._settle()
 
-    async def _end_and_claim(self, result: Any, error: BaseException | None, *queues: str, **claim: Any) -> list[AsyncClaimed]:
-        """End the job with what its function returned or raised, and claim the next one in the same request."""
+    def _as_end(self, result: Any, error: BaseException | None) -> tuple[str, dict[str, Any]]:
+        """Return the path and the body of the call that ends the job with what its function returned or raised."""
+        body = {"work_id": self.id, "token": self.token}
         if error is not None:
-            path, body = "/work/fail", self._as_failure(**failure(error, self._masked))
-        else:
-            path, body = "/work/complete", {} if result is None else {"result": result}
-        claimed = await self._client._end_and_claim(path, {"work_id": self.id, "token": self.token} | body, *queues, **claim)
-        self._settle()
-        return claimed
+            return "/work/fail", body | self._as_failure(**failure(error, self._masked))
+        return "/work/complete", body | ({} if result is None else {"result": result})
+
+    def _begin(self) -> bool:
+        """Mark the job as begun. Returns `False` if that is too late, and gives it back: the keeper may have done so."""
+        self._leases.board.marks[self._slot] = -self.token
+        if time.monotonic() <= self._begins_by:
+            return True
+        self._leases.board.marks[self._slot] = self.token
+        self._leave(None)
+        return False
+
+    def _return(self) -> None:
+        """Mark that the job's function has no place of the worker any more."""
+        if (marks := self._leases.board.marks)[self._slot] == -self.token:
+            marks[self._slot] = 0
 
     def _as_failure(self, error: str, *, retry: bool = True, retry_in: Seconds | None = None) -> dict[str, Any]:
         """Return the end of an attempt as `POST /work/fail` takes it."""
@@ -133,7 +182,7 @@ class AsyncClaimed:
 
     def _settle(self) -> None:
         self.is_settled = True
-        self._client._leases.get().drop(self.token)
+        self._leases.drop(self.token)
 
     def _lose(self, why: str) -> None:
         self.lost = why
@@ -144,7 +193,7 @@ class AsyncClaimed:
         """Give the job back without waiting: as a failed attempt, or as none if there is no reason."""
         if not self.is_settled and self.lost is None:
             self.is_settled = True
-            self._client._leases.get().give_back(self.token, why)
+            self._leases.give_back(self.token, why)
 
     async def _end_with(self, error: BaseException | None) -> None:
         """End the job as its function or block ended, unless that has done so itself."""

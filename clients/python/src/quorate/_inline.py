@@ -5,14 +5,21 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
+from importlib import import_module
 from typing import Any, Unpack
 
 from ._handles import AsyncAdded, AsyncClaimed, check_progress
+from ._hooks import has_django
 from ._ids import new_id
+from ._io import has_loop
 from ._json import encoded
+from ._pins import Trust
+from ._results import with_note
+from ._servers import Settings
+from ._token import AccessToken
 from .aio import AsyncClient
 from .client import Claimed
 from .errors import Refuse
@@ -24,7 +31,7 @@ class InlineClient(AsyncClient):
     """A client that does each job as it is added, and knows those that it has done."""
 
     def __init__(self, function_for: Callable[[AsyncClaimed], Callable[[Any], Any]]) -> None:
-        super().__init__()
+        self._set_up(Settings((), AccessToken(""), Trust.of(None), 30.0, 3.0), None)
         self._function_for = function_for
         self._done: dict[str, Job] = {}
 
@@ -42,8 +49,22 @@ class InlineClient(AsyncClient):
                 "dependencies": [{"work_id": it.id, "state": it.state, "result": it.result} for it in before],
                 "token": 0,
             }
-            self._done[name] = await self._try(raw, options.get("max_attempts", 3))
+            completed = sum(it.state == "completed" for it in before)
+            if completed < (options.get("depends_min") or len(before)) and options.get("on_dependency_failure") != "run":
+                self._done[name] = Job.of(raw | {"state": "failed", "error": "a job that it depends on didn't complete"})
+            else:
+                self._done[name] = await self._try(raw, options.get("max_attempts", 3))
         return AsyncAdded(self, name, is_duplicate=not is_new)
+
+    async def add_all(
+        self,
+        payloads: Iterable[Any],
+        *,
+        progress: bool = False,  # noqa: ARG002
+        **options: Unpack[JobOptions],
+    ) -> list[AsyncAdded]:
+        """Do a job for each payload."""
+        return [await self.add(payload, **options) for payload in payloads]
 
     async def get(self, id: str) -> Job | None:
         """Return a job that was done."""
@@ -56,7 +77,7 @@ class InlineClient(AsyncClient):
     async def _try(self, raw: Mapping[str, Any], attempts: int) -> Job:
         attempt = 1
         while True:
-            job = _InlineJob(self, {**raw, "attempt": attempt, "max_attempts": attempts})
+            job = InlineJob(self, {**raw, "attempt": attempt, "max_attempts": attempts})
             try:
                 end = {"state": "completed", "result": json.loads(encoded(await self._call(job)))}
             except Exception as error:
@@ -64,28 +85,43 @@ class InlineClient(AsyncClient):
                     raise
                 attempt += 1
             else:
-                return Job.of({**raw, **end, **job.end, "attempt": attempt})
+                return Job.of({**raw, **end, **job.end, "attempt": attempt, "progress": job._progress})
 
     async def _call(self, job: AsyncClaimed) -> Any:
         function = self._function_for(job)
         is_async = inspect.iscoroutinefunction(function)
-        before = _current.set(job if is_async else Claimed(job))
-        try:
-            if not is_async:
-                job._client = self._blocking()
-                return function(Claimed(job))
+        # What the job sets stays within it.
+        context = copy_context()
+        context.run(_current.set, job if is_async else Claimed(job))
+        if is_async:
+            job._client = self._looping()
             if self._io.by_loop:
-                return await function(job)
-            # The caller may have an event loop, but doesn't wait for it.
-            with ThreadPoolExecutor(1) as thread:
-                return thread.submit(copy_context().run, asyncio.run, function(job)).result()
-        finally:
-            _current.reset(before)
+                return await asyncio.create_task(function(job), context=context)
+            return context.run(finish, lambda: function(job))
+        job._client = self._blocking()
+        if self._io.by_loop and has_django():
+            # Django refuses queries in the thread of an event loop.
+            return await import_module("asgiref.sync").sync_to_async(lambda: context.run(function, Claimed(job)))()
+        return context.run(function, Claimed(job))
 
 
-class _InlineJob(AsyncClaimed):
+def finish(begin: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+    """Return what a coroutine comes to. The caller may have an event loop, but doesn't wait for it."""
+
+    async def work() -> Any:
+        return await begin()
+
+    if has_django() and not has_loop():
+        # Its queries come back to this thread, which has the test's transaction.
+        return import_module("asgiref.sync").async_to_sync(work)()
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(copy_context().run, asyncio.run, work()).result()
+
+
+class InlineJob(AsyncClaimed):
     """A job that no server knows."""
 
+    _client: AsyncClient
     #: How the function itself has ended it, if it has.
     end: Mapping[str, Any] = {}
 
@@ -98,6 +134,13 @@ class _InlineJob(AsyncClaimed):
     def progress(self, progress: Any) -> None:
         """Look at a progress, which nobody will see."""
         check_progress(progress)
+        self._progress = progress
+
+    async def _note(self, note: dict[str, str]) -> None:
+        self._progress = with_note(self._progress, self.attempt, note)
+
+    def _leave(self, why: str | None = None) -> None:
+        self.end, self.is_settled = {"state": "failed", "error": why}, True
 
     async def _end(self, path: str, body: dict[str, Any]) -> None:  # noqa: ARG002
         self.end, self.is_settled = {"state": "failed", "error": body.get("error")}, True

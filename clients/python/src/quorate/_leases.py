@@ -10,13 +10,14 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from importlib import resources
 from pathlib import Path
 from typing import IO, Any
 
 from . import _keeper
+from ._board import Board, OpenClaim
 from ._ids import new_id
 from ._io import has_loop
 from ._servers import Settings
@@ -24,14 +25,15 @@ from .errors import ApiError, api_error
 
 #: What is called when a job is lost, with the reason: `lost`, `cancel_requested` or `expired`. It runs in a thread of its own.
 OnLost = Callable[[str], None]
-_Held = tuple[str, int, float, OnLost]
+#: What the keeper knows of a job: the first fields of its `_Lease`, which begin with the job's id and its token.
+Fields = tuple[Any, ...]
 
 #: How long an event loop gathers ended jobs before it names them, s. A heartbeat that comes too late does no harm.
 _GATHERS_FOR = 0.05
 #: A keeper that ends sooner never began, s.
 _STARTS_WITHIN = 2.0
 #: The keeper's modules by their names in its process, with their files, in the order of their imports.
-_MODULES = {"keeper._token": "_token.py", "keeper._pins": "_pins.py", "__main__": "_keeper.py"}
+_MODULES = {f"keeper.{it}": f"{it}.py" for it in ("_token", "_pins", "_line", "_board")} | {"__main__": "_keeper.py"}
 #: Reads their sources from the keeper's first line, so that it starts from a zip file, too.
 _START = """import sys,json
 sys.modules['keeper']=type(sys)('keeper')
@@ -49,27 +51,51 @@ class Leases:
         self._settings = settings
         self._lock = threading.RLock()
         self._orders: IO[bytes] | None = None
-        #: By token: the job, its lease in ms, since when, and what to call when it is lost.
-        self._held: dict[int, _Held] = {}
+        #: By token.
+        self._held: dict[int, tuple[Fields, OnLost]] = {}
         # Jobs that have ended, which the keeper doesn't know yet.
         self._gone: list[int] = []
         self._started_at, self._uses_thread = 0.0, False
         #: Each is called when a server refuses the keeper's access token, in a thread of its own.
         self.on_refusal: set[Callable[[ApiError], object]] = set()
+        #: Each is called with the token of a job whose function outlasts its time limit, in a thread of its own.
+        self.on_overdue: set[Callable[[int], object]] = set()
+        self.board = Board.create()
+        self._free_claims = self.board.claims[::-1]
+        self._may_kill = False
 
-    def prepare(self) -> None:
-        """Start the keeper, which takes a moment, before there is a job to hold."""
-        with self._lock:
-            if self._orders is None:
-                self._tell({})
+    def prepare(self, *, may_kill: bool = False) -> None:
+        """Start the keeper, which takes a moment, before there is a job to hold.
 
-    def hold(self, jobs: Iterable[tuple[str, int, int, OnLost]]) -> None:
-        """Keep these until they are dropped: each a job with its token, its lease in ms, and what to call when it is lost."""
-        now = time.monotonic()
-        new = {token: (job, lease_ms, now, on_lost) for job, token, lease_ms, on_lost in jobs}
+        With `may_kill` it ends this process when a job blocks it beyond its time limit.
+        """
         with self._lock:
-            self._held |= new
-            self._tell({"hold": _lines(new)})
+            self._may_kill = may_kill
+            self._tell({"may_kill": may_kill})
+
+    @contextmanager
+    def claims(self) -> Iterator[OpenClaim]:
+        """Lend a worker's run an area of the board for its claims."""
+        try:
+            area = self._free_claims.pop()
+        except IndexError:
+            area = Board.create().claims[0]  # The keeper doesn't see this one, and leaves its claims alone.
+        try:
+            yield area
+        finally:
+            area.close()
+            self._free_claims.append(area)
+
+    def enter(self, tokens: Iterable[int]) -> list[int]:
+        """Mark jobs as waiting, and return their slots on the board."""
+        with self._lock:
+            return [*map(self.board.enter, tokens)]
+
+    def hold(self, jobs: Sequence[tuple[Fields, OnLost]]) -> None:
+        """Keep these jobs until they are dropped, each with what to call when it is lost."""
+        with self._lock:
+            self._held |= {job[0][1]: job for job in jobs}
+            self._tell({"hold": [fields for fields, _ in jobs]})
 
     def drop(self, token: int) -> None:
         """Forget a job: it has ended."""
@@ -101,7 +127,7 @@ class Leases:
         """
         with self._lock:
             if (held := self._held.pop(token, None)) is not None:
-                self._tell({"end": [held[0], token, why]})
+                self._tell({"end": [held[0][0], token, why]})
 
     def close(self) -> None:
         """Give everything back that is still held, as failed attempts."""
@@ -115,7 +141,7 @@ class Leases:
     def _tell(self, order: dict[str, Any]) -> None:
         if self._orders is None:
             self._start()
-            order |= {"hold": _lines(self._held)}
+            order |= {"hold": [fields for fields, _ in self._held.values()], "may_kill": self._may_kill}
         gone, self._gone = self._gone, []
         self._write(order | ({"drop": gone} if gone else {}))
 
@@ -134,13 +160,13 @@ class Leases:
         news: IO[bytes]
         self._started_at = time.monotonic()
         if self._uses_thread or (program := _program()) is None:
-            news, self._orders = _start_thread()
+            news, self._orders = _start_thread(self.board)
         else:
             python, sources = program
             # A session of its own: a signal that a terminal sends to all is the worker's to answer.
             command = [python, "-IS", "-c", _START]
-            pipe = subprocess.PIPE
-            process = subprocess.Popen(command, bufsize=0, stdin=pipe, stdout=pipe, start_new_session=True)
+            pipe, shared = subprocess.PIPE, [self.board.source] if isinstance(self.board.source, int) else []
+            process = subprocess.Popen(command, bufsize=0, stdin=pipe, stdout=pipe, start_new_session=True, pass_fds=shared)
             assert process.stdin is not None
             assert process.stdout is not None
             self._orders, news = process.stdin, process.stdout
@@ -148,7 +174,7 @@ class Leases:
             threading.Thread(target=process.wait, name="quorate-keeper", daemon=True).start()
         urls, token, trust = self._settings.urls, self._settings.token, self._settings.trust
         access = {"servers": urls, "token": [token.current, token.file], "trust": [trust.ca_file, trust.authorities.copy()]}
-        self._write({"access": access, "node_id": self.node_id, "parent": os.getpid()})
+        self._write({"access": access, "node_id": self.node_id, "parent": os.getpid(), "board": self.board.source})
         threading.Thread(target=self._hear, args=[news, self._orders], name="quorate-leases", daemon=True).start()
 
     def _hear(self, news: IO[bytes], orders: IO[bytes]) -> None:
@@ -159,10 +185,14 @@ class Leases:
                 for listener in list(self.on_refusal):
                     listener(api_error(401, said["refused"] | {"error": told}))
                 continue
+            if "overdue" in said:
+                for watcher in list(self.on_overdue):
+                    watcher(said["overdue"])
+                continue
             with self._lock:
                 held = self._held.pop(said["lost"], None)
             if held is not None:
-                held[3](said["why"])
+                held[1](said["why"])
         with self._lock:
             if self._orders is orders:
                 self._orders = None
@@ -170,10 +200,6 @@ class Leases:
                 self._uses_thread = time.monotonic() - self._started_at < _STARTS_WITHIN
                 if self._held:
                     self._tell({})
-
-
-def _lines(held: dict[int, _Held]) -> list[tuple[str, int, int, float]]:
-    return [(job, token, lease_ms, since) for token, (job, lease_ms, since, _) in held.items()]
 
 
 def _program() -> tuple[str, dict[str, str]] | None:
@@ -189,9 +215,9 @@ def _program() -> tuple[str, dict[str, str]] | None:
     return None
 
 
-def _start_thread() -> tuple[IO[bytes], IO[bytes]]:
+def _start_thread(board: Board) -> tuple[IO[bytes], IO[bytes]]:
     """Start the keeper in this process, where there is no other way: a function that holds the interpreter may lose its job."""
     (orders, orders_in), (news, news_in) = os.pipe(), os.pipe()
     ends = (os.fdopen(orders, "rb"), os.fdopen(news_in, "wb", buffering=0))
-    threading.Thread(target=_keeper.main, args=ends, name="quorate-keeper", daemon=True).start()
+    threading.Thread(target=_keeper.main, args=(*ends, board), name="quorate-keeper", daemon=True).start()
     return os.fdopen(news, "rb"), os.fdopen(orders_in, "wb", buffering=0)

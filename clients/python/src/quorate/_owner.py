@@ -1,7 +1,8 @@
 """Says which process and which event loop a thing belongs to.
 
 Connections, batches and lease keepers don't survive a `fork`, and those of asyncio don't survive their event loop. They are
-never kept in a client itself, but in an `Owner`, which makes them anew for each process and each loop.
+never kept in a client itself, but in an `Owner`, which makes them anew for each process and each loop,
+and for the server of a test.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 from typing import Generic, Protocol, TypeVar
 
+from . import _testing
+
 
 class Closeable(Protocol):
     """Something that an owner can end."""
@@ -21,6 +24,7 @@ class Closeable(Protocol):
 
 
 T = TypeVar("T", bound=Closeable)
+_Key = tuple[asyncio.AbstractEventLoop | None, str | None]
 
 
 def running_loop() -> asyncio.AbstractEventLoop:
@@ -37,7 +41,7 @@ class Owner(Generic[T]):
     def __init__(self, make: Callable[[], T], *, by_loop: bool) -> None:
         self._make, self._by_loop = make, by_loop
         self._process = os.getpid()
-        self._made: dict[asyncio.AbstractEventLoop | None, tuple[T, AsyncGenerator[None] | None]] = {}
+        self._made: dict[_Key, tuple[T, AsyncGenerator[None] | None]] = {}
 
     def get(self) -> T:
         """Return the one of this process and loop. The first call makes it."""
@@ -45,30 +49,31 @@ class Owner(Generic[T]):
             # What the parent made stays the parent's: its other threads may have been in the middle of using it.
             self._process, self._made = os.getpid(), {}
         loop = running_loop() if self._by_loop else None
-        if (found := self._made.get(loop)) is None:
-            for ended in [it for it in self._made if it is not None and it.is_closed()]:
+        if (found := self._made.get(key := (loop, _testing.address))) is None:
+            for ended in [it for it in self._made if it[0] is not None and it[0].is_closed()]:
                 self._made.pop(ended, None)
             # Two threads may come here at once: the first one's counts.
-            found = self._made.setdefault(loop, (self._make(), None))
+            found = self._made.setdefault(key, (self._make(), None))
             if loop is not None:
-                self._made[loop] = (found[0], self._close_with(loop))
+                self._made[key] = (found[0], self._close_with(key))
         return found[0]
 
     def close(self) -> None:
         """End the one of this process and loop, if it was made."""
         if self._process == os.getpid():
             loop = running_loop() if self._by_loop else None
-            if (found := self._made.pop(loop, None)) is not None:
-                found[0].close()
+            for key in [it for it in self._made if it[0] is loop]:
+                if (found := self._made.pop(key, None)) is not None:
+                    found[0].close()
 
-    def _close_with(self, loop: asyncio.AbstractEventLoop) -> AsyncGenerator[None]:
-        """Return a generator that `loop` closes before it ends itself, as `asyncio.run` has it do with all of them."""
+    def _close_with(self, key: _Key) -> AsyncGenerator[None]:
+        """Return a generator that the key's loop closes before it ends itself, as `asyncio.run` has it do with all of them."""
 
         async def last() -> AsyncGenerator[None]:
             try:
                 yield
             finally:
-                if (found := self._made.pop(loop, None)) is not None:
+                if (found := self._made.pop(key, None)) is not None:
                     found[0].close()
 
         closing = last()

@@ -6,29 +6,27 @@ import asyncio
 import logging
 import multiprocessing
 import os
+import pickle
 import signal
 import sys
 import threading
 import time
-from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from multiprocessing import connection
 from types import FrameType
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from ._logs import log_to_terminal
 from ._signals import Signals
-from .errors import NotPermitted, QuorateError
+from .errors import NotPermitted
 from .jobs import milliseconds
-
-if TYPE_CHECKING:
-    from .app import App
+from .worker import Worker
 
 log = logging.getLogger("quorate")
 
-#: How often functions are looked at that may run too long, and how much longer than `run_max` they may take, s.
-_LOOKS_EVERY, _GRACE = 0.5, 1.0
+#: How often the processes are looked at, s.
+_LOOKS_EVERY = 0.5
 #: How long a process has to give back its jobs, s.
 _ENDS_WITHIN = 5.0
 #: A process that lived that long didn't fail at once, s.
@@ -37,8 +35,20 @@ _STANDS_AFTER = 10.0
 _PAUSE, _PAUSE_MAX = 0.5, 30.0
 
 
+class App(Protocol):
+    """What the processes need of a `quorate.App`."""
+
+    def worker(self) -> Worker:
+        """Return a worker for all tasks."""
+
+    def _outline(self) -> list[str]: ...
+
+
 class Processes:
-    """Keeps that many processes at work."""
+    """Keeps that many processes at work.
+
+    Each is a new interpreter that imports the app, so that it has its own connections. If that fails, they are forked.
+    """
 
     def __init__(self, app: App, count: int, options: Mapping[str, Any]) -> None:
         if count < 1:
@@ -48,6 +58,14 @@ class Processes:
         self._pause = self._next_at = 0.0
         self._ends_at: float | None = None
         self._refusal: NotPermitted | None = None
+        #: The tasks and hooks that a process must find, until one has: later ones may find newer code.
+        self._outline: list[str] | None = app._outline()
+        #: How a new interpreter finds the app; `None` once processes are forked.
+        self._pickled: bytes | None = None
+        try:
+            self._pickled = pickle.dumps(app)
+        except TypeError as error:
+            self._fork(str(error))
 
     def run(self) -> None:
         """Watch over them until this process is told to end, and they have ended.
@@ -78,27 +96,38 @@ class Processes:
         """Start what is missing, and wait a moment for something to happen."""
         now = time.monotonic()
         if self._ends_at is None and len(self._children) < self._count and now >= self._next_at:
-            self._children.append(_Child(self._app, self._options))
+            self._children.append(_Child(self._pickled or self._app, self._outline, self._options))
             if self._ends_at is not None:
                 self._children[-1].stop()  # The signal came while it started.
             return
         connection.wait([child.process.sentinel for child in self._children], _LOOKS_EVERY)
         for child in list(self._children):
-            if child.is_overdue:
-                log.warning("process %d ends with a function that has exceeded its run_max", child.process.pid)
-                child.give_up()
-                child.kill(_ENDS_WITHIN)
-            elif now > (self._ends_at or now):
+            if now > (self._ends_at or now):
                 child.kill(0)
-            if child.process.exitcode is not None:
+            code = child.process.exitcode
+            child.listen()
+            if child.has_app and child.is_spawned:
+                self._outline = None
+            if code is not None:
                 self._children.remove(child)
-                self._replace(child, child.process.exitcode)
+                self._replace(child, code)
+
+    def _fork(self, why: str) -> None:
+        """Fork processes from now on, because they can't import the app."""
+        if not hasattr(os, "fork"):
+            raise RuntimeError(f"worker processes can't import the app: {why}")
+        log.warning("processes can't import the app, so they are forked, and share the connections that are open now: %s", why)
+        self._pickled = None
 
     def _replace(self, child: _Child, code: int) -> None:
-        self._refusal = self._refusal or child.refusal()
+        self._refusal = self._refusal or child.refusal
         if self._refusal is not None and self._ends_at is None:
             self._stop()
         if self._ends_at is not None:
+            return
+        if child.is_spawned and not child.has_app and self._outline is not None and code >= 0:
+            if self._pickled is not None:
+                self._fork(child.trouble or f"one has ended with exit code {code} while it read the program")
             return
         lived = time.monotonic() - child.began_at
         self._pause = min(max(self._pause * 2, _PAUSE), _PAUSE_MAX) if lived < _STANDS_AFTER else 0.0
@@ -110,26 +139,23 @@ class Processes:
 class _Child:
     """A process that works."""
 
-    def __init__(self, app: App, options: Mapping[str, Any]) -> None:
-        context = multiprocessing.get_context()
-        # For each function that runs, when it must have ended by the monotonic clock; 0 for none.
-        self._limits = context.RawArray("d", options["concurrency"])
-        self._refusals, refusals = context.Pipe(duplex=False)
-        self.process = context.Process(target=_work, args=(app, options, self._limits, refusals))
-        with refusals:
+    def __init__(self, app: App | bytes, outline: list[str] | None, options: Mapping[str, Any]) -> None:
+        self.is_spawned = isinstance(app, bytes)
+        #: What it has said: whether it has found the app, why it hasn't, and the refusal that it has ended with.
+        self.has_app, self.trouble = False, ""
+        self.refusal: NotPermitted | None = None
+        context: Any = multiprocessing.get_context("spawn" if self.is_spawned else "fork")
+        self._news, news = context.Pipe(duplex=False)
+        self.process = context.Process(target=_work, args=(app, outline, options, news, multiprocessing.get_start_method()))
+        with news:
             self.process.start()
         self.began_at = time.monotonic()
 
-    def refusal(self) -> NotPermitted | None:
-        """Return the refusal that the process has ended with, if any. Call it once."""
-        with self._refusals, suppress(EOFError, OSError):
-            return self._refusals.recv() if self._refusals.poll() else None
-        return None
-
-    @property
-    def is_overdue(self) -> bool:
-        """Whether a function has exceeded its `run_max`."""
-        return any(0 < limit < time.monotonic() for limit in self._limits)
+    def listen(self) -> None:
+        """Take note of what it has said."""
+        with suppress(EOFError, OSError):
+            while self._news.poll():
+                setattr(self, *self._news.recv())
 
     def stop(self) -> None:
         """Have it claim no more, and end once its jobs have ended."""
@@ -163,41 +189,33 @@ class _Orders(Signals):
             raise SystemExit(1)
 
 
-def _work(app: App, options: Mapping[str, Any], limits: Any, refusals: Any) -> None:
+def _work(app: App | bytes, outline: list[str] | None, options: Mapping[str, Any], news: Any, start_method: str) -> None:
     """Work in a process of its own."""
     if hasattr(os, "setpgrp"):
         os.setpgrp()
+    # The pools of tasks start their processes as they would in the parent.
+    multiprocessing.set_start_method(start_method, force=True)
+    try:
+        found: App = pickle.loads(app) if isinstance(app, bytes) else app
+        worker = found.worker(**options)
+        if missing := set(outline or ()) - set(found._outline()):
+            raise LookupError(f"importing the app doesn't define {', '.join(sorted(missing))}")
+    except Exception as error:
+        if outline is None or not isinstance(app, bytes):
+            raise
+        news.send(("trouble", f"{type(error).__name__}: {error}"[:1000]))
+        sys.exit(1)
+    news.send(("has_app", True))
     log_to_terminal()
-    running: dict[int, tuple[Any, float]] = {}
-    free = deque(range(len(limits)))
-
-    @app.around
-    def limited(job: Any) -> Iterator[None]:
-        place, now = free.popleft(), time.monotonic()
-        run_max = milliseconds("run_max", app._tasks[job.type]._options.get("run_max", 0)) / 1000
-        limits[place], running[place] = now + run_max + _GRACE if run_max else 0, (job, now)
-        try:
-            yield
-        finally:
-            del running[place]
-            limits[place] = 0
-            free.append(place)
+    worker._owns_process = worker._is_replaced = True
 
     def watch() -> None:
         parent, parent_id = multiprocessing.parent_process(), os.getppid()
         while parent is not None and parent.is_alive() and os.getppid() == parent_id:
             time.sleep(1)
-            for place, (job, began_at) in list(running.items()):
-                if job.lost and not limits[place]:
-                    # Its own `run_max` may be the reason, which only the servers know.
-                    with suppress(QuorateError):
-                        known = app.client.get(job.id)
-                        run_max = known.raw.get("run_max_ms") if known else None
-                        limits[place] = began_at + run_max / 1000 + _GRACE if run_max else float("inf")
         os.kill(os.getpid(), signal.SIGTERM)
 
     threading.Thread(target=watch, name="quorate-watch", daemon=True).start()
-    worker = app.worker(**options)
 
     def give_up() -> None:
         for run in list(worker._runs):
@@ -207,5 +225,5 @@ def _work(app: App, options: Mapping[str, Any], limits: Any, refusals: Any) -> N
         try:
             asyncio.run(worker.work())
         except NotPermitted as refusal:
-            refusals.send(refusal)
+            news.send(("refusal", refusal))
             sys.exit(1)

@@ -18,12 +18,12 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
-from . import _pins
+from . import _pins, _testing
 from ._http import Answer, NoHandshake, Request, WrongAddress
 from ._io import IO, Connection, Tls
 from ._pins import Trust
 from ._token import HIDDEN, REFUSALS, AccessToken, Secret, without_tokens
-from .errors import ApiError, OutcomeUnknown, Unreachable, api_error
+from .errors import ApiError, OutcomeUnknown, QuorateError, Unreachable, api_error
 
 #: A server that failed is asked last for that long, s.
 _AVOIDED_FOR = 5.0
@@ -77,6 +77,12 @@ class Settings:
             # Such a token is never sent in clear, so a proxy's port is 443 unless the address has one.
             urls = tuple(url.replace("http://", "https://", 1) for url in urls)
         return cls(urls, token, trust, timeout, patience)
+
+    def in_force(self) -> Settings:
+        """Return these settings, or within a test those for its own server."""
+        if (address := _testing.address) is None:
+            return self
+        return Settings((_url(address),) if address else (), AccessToken(""), Trust.of(None), self.timeout, self.patience)
 
 
 def _url(address: str) -> str:
@@ -246,6 +252,8 @@ class Servers:
         """
         if not (method.isalpha() and path.isascii() and path.isprintable()) or " " in path or path[:1] != "/":
             raise ValueError(f"{method} {path!r} isn't a call of the API: quote what isn't part of the path itself")
+        if not self._servers:
+            raise QuorateError(f"{method} {path} needs a server, and `app.inline()` has none: use the fixture `quorate_server`")
         begun = time.monotonic()
         deadline = begun + (self._settings.timeout if timeout is None else timeout) + waits
         was_sent, was_reached, pause = False, False, _PAUSE

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from types import TracebackType
 from typing import Any, Self, Unpack
@@ -92,13 +92,13 @@ class AsyncClient:
 
     def _set_up(self, settings: Settings, node_id: str | None) -> None:
         self._servers, self._given_name = settings, node_id
-        self._leases = Owner(lambda: Leases(settings, node_id), by_loop=False)
+        self._leases = Owner(lambda: Leases(settings.in_force(), node_id), by_loop=False)
         self._next_refused_until = 0.0
         self._wait_with(Looping())
 
     def _wait_with(self, io: IO) -> None:
         settings = self._servers
-        self._io, self._sessions = io, Owner(lambda: Session(settings, io), by_loop=io.by_loop)
+        self._io, self._sessions = io, Owner(lambda: Session(settings.in_force(), io), by_loop=io.by_loop)
 
     def _blocking(self) -> AsyncClient:
         """Return this client for threads: none of its calls waits for an event loop. Both hold the same jobs."""
@@ -327,8 +327,11 @@ class AsyncClient:
 
         Waits up to `wait` for the first of them. Their leases are kept until they are ended, or this client is gone.
         """
-        body = self._as_claim(queues, types, lease, ability) | {"max": most}
-        waits = min(milliseconds("wait", wait) / 1000, _WAIT_MAX)
+        body = self._as_claim(queues, types, lease, **ability) | {"max": most}
+        return self._hold(body, await self._claim(body, min(milliseconds("wait", wait) / 1000, _WAIT_MAX)))
+
+    async def _claim(self, body: dict[str, Any], waits: float) -> list[dict[str, Any]]:
+        """Return the jobs that a claim gets within that many seconds."""
         try:
             answer = await self.call("POST", "/work/claim_batch", body | {"wait_ms": round(waits * 1000)}, waits=waits)
         except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
@@ -336,23 +339,14 @@ class AsyncClient:
                 # The server may have granted something just now, and nobody would end it.
                 await self._io.finish(self._give_back(body))
             raise
-        return self._hold(body, answer["items"])
+        return list(answer["items"])
 
-    async def _end_and_claim(
-        self,
-        path: str,
-        end: Mapping[str, Any],
-        *queues: str,
-        types: Sequence[str] = (),
-        lease: Seconds | None = None,
-        **ability: Unpack[Ability],
-    ) -> list[AsyncClaimed]:
+    async def _end_and_claim(self, path: str, end: Mapping[str, Any], claim: dict[str, Any]) -> list[dict[str, Any]]:
         """End a job, and claim the next one in the same request. Returns no job if none waits or the server can't do this."""
-        claim = self._as_claim(queues, types, lease, ability)
         if self._knows_next:
             try:
                 answer = await self.call("POST", path, {**end, "next": claim})
-                return self._hold(claim, [answer["next"]] if answer.get("next") else [])
+                return [answer["next"]] if answer.get("next") else []
             except InvalidArgument as refusal:
                 if not str(refusal.details.get("field")).startswith("next"):
                     raise
@@ -363,27 +357,35 @@ class AsyncClient:
         await self.call("POST", path, end)
         return []
 
+    def _complete(self, end: bytes) -> Awaitable[object]:
+        return self._sessions.get().completes.put(end)
+
     @property
     def _knows_next(self) -> bool:
         """Whether the servers can claim a job with the end of another one, as far as is known."""
         return time.monotonic() >= self._next_refused_until
 
-    def _as_claim(
-        self, queues: Sequence[str], types: Sequence[str], lease: Seconds | None, ability: Mapping[str, Any]
-    ) -> dict[str, Any]:
+    def _as_claim(self, queues: Sequence[str], types: Sequence[str], lease: Seconds | None, **ability: Any) -> dict[str, Any]:
         """Return a new claim as the servers take it."""
         body: dict[str, Any] = {"node_id": self.node_id, "request_id": new_id()}
         body |= {"queues": list(queues)} if queues else {}
         body |= {"work_types": [types] if isinstance(types, str) else list(types)} if types else {}
         body |= {} if lease is None else {"lease_ms": milliseconds("lease", lease)}
-        return body | dict(ability)
+        return body | ability
 
     def _hold(self, asked: Mapping[str, Any], items: Iterable[Mapping[str, Any]]) -> list[AsyncClaimed]:
+        """Return the jobs of a claim, and have their leases kept."""
+        if claimed := self._handles(asked, items, leases := self._leases.get()):
+            now = time.monotonic()
+            leases.hold([((it.id, it.token, it.job.raw["lease_expires_in_ms"] / 1000, now), it._lose) for it in claimed])
+        return claimed
+
+    def _handles(self, asked: Mapping[str, Any], items: Iterable[Mapping[str, Any]], leases: Leases) -> list[AsyncClaimed]:
         # A job that depends on none comes without the field.
         known: dict[str, Any] = {"dependencies": []} if asked.get("dependencies") else {}
         claimed = [AsyncClaimed(self, {**known, **raw}) for raw in items if not raw.get("lost")]
-        if claimed:
-            self._leases.get().hold((it.id, it.token, it.job.raw["lease_expires_in_ms"], it._lose) for it in claimed)
+        for job in claimed:
+            job._leases = leases
         return claimed
 
     async def _give_back(self, body: dict[str, Any]) -> None:
@@ -417,7 +419,9 @@ class AsyncClient:
         claimed: list[AsyncClaimed] = []
         if last is not None and not last.is_settled and last.lost is None:
             try:
-                claimed = await last._end_and_claim(None, None, *queues, **claim)
+                asked = self._as_claim(queues, **claim)
+                claimed = self._hold(asked, await self._end_and_claim(*last._as_end(None, None), asked))
+                last._settle()
             except StaleToken:
                 last.lost = "lost"
         while not claimed:

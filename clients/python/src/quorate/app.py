@@ -2,29 +2,38 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import inspect
 import logging
 import os
 import sys
-import time
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+import threading
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from importlib import import_module
 from inspect import Parameter
-from types import GenericAlias
-from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, get_type_hints, overload
+from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
+from . import _testing
+from ._definitions import Loading, is_same, name_of
+from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
+from ._equality import outline
 from ._handles import AsyncAdded, AsyncClaimed
-from ._inline import InlineClient
+from ._hooks import Hook, keep_transactions, surround, surround_async
+from ._inline import InlineClient, InlineJob, finish
+from ._io import run
 from ._logs import log_to_terminal
+from ._results import text_of
+from ._signatures import bound, by_parameter, kind_of, signature_of
+from ._task_schedules import is_scheduled, set_schedules
 from ._values import Values
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
-from .errors import OutcomeUnknown, Unreachable
-from .jobs import Ability, JobOptions, Seconds, check_name
+from .errors import Refuse
+from .jobs import Ability, JobOptions, Seconds, check_name, milliseconds
 from .schedules import ScheduleOptions
-from .worker import Worker
+from .worker import Worker, _current, is_coroutine_function, refuse_generator
 
 log = logging.getLogger("quorate")
 
@@ -33,8 +42,6 @@ P = ParamSpec("P")
 R = TypeVar("R")
 C = TypeVar("C")
 
-#: In a payload, `{"$result": "ID"}` stands for the result of a job that this one depends on.
-_RESULT = "$result"
 #: The most types that one claim names.
 _TYPES_MAX = 100
 
@@ -80,14 +87,19 @@ class Task(Generic[P, R, C]):
     """
 
     def __init__(self, app: App, function: Callable[P, C], options: ScheduleOptions) -> None:
+        refuse_generator(function)
         self._app, self._function, self._options = app, function, options
-        self._signature = inspect.signature(function)
+        self._signature, self._is_async = signature_of(function), is_coroutine_function(function)
+        self._loading = Loading.current()
+        #: The types of its parameters that were looked at, and under `return` that of its result.
+        self._kinds: dict[str, Values] = {}
         functools.update_wrapper(self, function, updated=())
+        if not (options.get("type") or hasattr(function, "__name__")):
+            raise TypeError(f"{function!r} has no name: give its task a `type`")
         #: The type of its jobs: the function's name, unless the option `type` says otherwise.
-        self.type = options.setdefault("type", function.__name__)
-        self._is_scheduled = "cron" in options or "every" in options
+        self.type = options["type"] = options.get("type") or function.__name__
 
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> C:
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> C:
         """Call the function itself, here and now."""
         return self._function(*args, **kwargs)
 
@@ -100,106 +112,143 @@ class Task(Generic[P, R, C]):
         other.__dict__ |= self.__dict__ | {"_options": {**self._options, **options}}
         return other
 
-    def add(self, *args: P.args, **kwargs: P.kwargs) -> AddedTask[R]:
-        """Add a call as a job. Raises `TypeError` or `ValueError` for a wrong argument.
+    def add(self, /, *args: P.args, **kwargs: P.kwargs) -> AddedTask[R]:
+        """Add a call as a job. Raises `TypeError` or `ValueError` for an argument that wouldn't arrive as it is.
 
         An argument may be an added job or a list of them. The new job waits for those, and its function gets their results.
         """
-        return AddedTask(self._app.client.add(**self.job(*args, **kwargs))._added, self._values["return"])
+        return AddedTask(self._app.client.add(**self.job(*args, **kwargs))._added, self._values("return"))
 
-    async def add_async(self, *args: P.args, **kwargs: P.kwargs) -> AsyncAddedTask[R]:
+    async def add_async(self, /, *args: P.args, **kwargs: P.kwargs) -> AsyncAddedTask[R]:
         """Add a call as a job, for asyncio."""
-        return AsyncAddedTask(await self._app.async_client.add(**self.job(*args, **kwargs)), self._values["return"])
+        return AsyncAddedTask(await self._app.async_client.add(**self.job(*args, **kwargs)), self._values("return"))
 
-    def job(self, *args: P.args, **kwargs: P.kwargs) -> dict[str, Any]:
+    def job(self, /, *args: P.args, **kwargs: P.kwargs) -> dict[str, Any]:
         """Return a call as `Client.add` takes it, or `then` of `Claimed.complete`: the payload and the options."""
         options: dict[str, Any] = {name: it for name, it in self._options.items() if name in JobOptions.__annotations__}
         tags = {name: value for hook in self._app._tags for name, value in hook().items()} | dict(options.get("tags") or {})
-        needs = list(options.get("depends_on") or ())
+        given = options.get("depends_on") or ()
+        needs = [given] if isinstance(given, str) or _is_job(given) else list(given)
         payload: dict[str, Any] = {}
-        for name, value in self._signature.bind(*args, **kwargs).arguments.items():
-            if self._signature.parameters[name].kind is Parameter.VAR_POSITIONAL:
-                value = list(value)
-            listed = value if isinstance(value, list | tuple) else [value]
-            if added := [it for it in listed if isinstance(it, Added | AsyncAdded)]:
-                needs += added
-                sent = [{_RESULT: it.id} if isinstance(it, Added | AsyncAdded) else it for it in listed]
-                payload[name] = sent if listed is value else sent[0]
-                continue
-            try:
-                self._values[name].check(value)
-                payload[name] = self._values[name].dump(value)
-            except (TypeError, ValueError) as error:
-                kind = TypeError if isinstance(error, TypeError) else ValueError
-                raise kind(f"{self.type}, argument `{name}`: {error}") from None
+        arguments = self._signature.bind(*args, **kwargs).arguments
+        needs += [it for name in arguments for it in items_of(arguments[name], self._is_rest(name)).values() if _is_job(it)]
+        for name, value in arguments.items():
+            payload[name] = self._send(name, value, needs)
         extra = {"depends_on": needs, "tags": tags}
         return options | {name: it for name, it in extra.items() if it} | {"payload": payload}
 
-    @functools.cached_property
-    def _values(self) -> Mapping[str, Values]:
-        """The types of its parameters, and under `return` that of its result."""
-        try:
-            kinds = get_type_hints(self._function, include_extras=True)
-        except NameError as error:
-            raise TypeError(f"{self.type}: an annotation means nothing when the program runs: {error}") from None
-        values = {"return": Values.of_result(kinds.get("return", Any))}
-        for name, parameter in self._signature.parameters.items():
-            kind = kinds.get(name, Any)
-            if parameter.kind is Parameter.VAR_POSITIONAL:
-                kind = GenericAlias(list, kind)
-            elif parameter.kind is Parameter.VAR_KEYWORD:
-                kind = GenericAlias(dict, (str, kind))
+    def _is_rest(self, name: str) -> bool:
+        return self._signature.parameters[name].kind is Parameter.VAR_KEYWORD
+
+    def _values(self, name: str) -> Values:
+        """Return the type of a parameter, or with `return` that of the result."""
+        if name not in self._kinds:
+            kind = kind_of(self._function, self._signature, name)
             try:
-                values[name] = Values(kind)
+                self._kinds[name] = Values.of_result(kind) if name == "return" else Values(kind)
             except TypeError as error:
                 raise TypeError(f"{self.type}, parameter `{name}`: {error}") from None
-        return values
+        return self._kinds[name]
 
-    def _arguments(self, job: Claimed | AsyncClaimed) -> inspect.BoundArguments:
-        """Return the arguments that a job has, with the results of other jobs in their places."""
-        names = self._signature.parameters.keys()
-        if not isinstance(job.payload, dict) or not job.payload.keys() <= names:
-            raise TypeError(f"{self.type} takes a JSON object with {', '.join(names) or 'nothing'}, got {job.payload!r:.200}")
-        results = {it.id: it.result for it in job.dependencies if not it.omitted}
-
-        def read(value: Any) -> Any:
-            other = value.get(_RESULT) if isinstance(value, dict) and len(value) == 1 else None
-            if not isinstance(other, str):
-                return value
-            if other not in results:
-                # It was too large to come along, or this job was put back long after its end.
-                this = self._app.client.get(job.id)
-                if this is None or other not in this.raw.get("depends_on", ()):
-                    return value  # An argument that only looks like one.
-                found = self._app.client.get(other)
-                if found is None or found.raw.get("tombstone"):
-                    raise LookupError(f"the result of job {other} is gone")
-                results[other] = found.result
-            return results[other]
-
-        arguments: dict[str, Any] = {}
-        for name, value in job.payload.items():
-            try:
-                arguments[name] = self._values[name].load([*map(read, value)] if isinstance(value, list) else read(value))
-            except (TypeError, ValueError) as error:
-                raise TypeError(f"{self.type}, argument `{name}`: {error}") from None
-        return inspect.BoundArguments(self._signature, arguments)
-
-    def _result(self, value: Any) -> Any:
+    def _send(self, name: str, value: Any, needs: list[Any]) -> Any:
+        """Return an argument as JSON, with references in the places of jobs."""
+        values, is_rest = self._values(name), self._is_rest(name)
+        if self._signature.parameters[name].kind is Parameter.VAR_POSITIONAL:
+            value = list(value)
+        jobs = {place: {REFERENCE: it.id} for place, it in items_of(value, is_rest).items() if _is_job(it)} if needs else {}
         try:
-            return self._values["return"].dump(value)
-        except (TypeError, ValueError):
-            return value  # The work is done: the worker keeps it as text.
+            if None in jobs:
+                return jobs[None]
+            sent = send_around(values, filled(value, dict.fromkeys(jobs))) if jobs else values.send(value)
+            if needs and set(references(sent, is_rest).values()) & {getattr(it, "id", it) for it in needs}:
+                raise ValueError(f"its value would arrive as the result of a job, because it has the key `{REFERENCE}`")
+            return filled(sent, jobs)
+        except (TypeError, ValueError, RecursionError) as error:
+            kind = TypeError if isinstance(error, TypeError) else ValueError
+            raise kind(f"{self.type}, argument `{name}`: {error}") from None
+
+    async def _arguments(self, job: AsyncClaimed) -> inspect.BoundArguments:
+        """Return the arguments that a job has, with the results of other jobs in their places."""
+        try:
+            sent = by_parameter(self._signature, job.payload)
+        except TypeError as error:
+            raise TypeError(f"{self.type} {error}") from None
+        arguments: dict[str, Any] = {}
+        for name, value in sent.items():
+            values, named = self._values(name), references(value, self._is_rest(name))
+            others = await dependencies(job, named) if named else {}
+            try:
+                arguments[name] = load(values, value, others, self._app._result_type)
+            except (TypeError, ValueError, Refuse) as error:
+                raise (Refuse if isinstance(error, Refuse) else TypeError)(f"{self.type}, argument `{name}`: {error}") from None
+        try:
+            return bound(self._signature, arguments)
+        except TypeError as error:
+            raise TypeError(f"{self.type} {error}") from None
+
+    async def _result(self, job: AsyncClaimed, value: Any) -> Any:
+        """Return what a job keeps of its function's result. The work is done, so a change is only noted."""
+        values = self._values("return")
+        try:
+            kept, change = values.dump(value)
+        except Exception as error:  # A model's own code may raise anything.
+            kept, change = text_of(value), f" is kept as text, because it isn't JSON: {error}"
+        if change is not None and not job.is_settled and job.lost is None:
+            log.warning("%s: no task can take its result as an argument: the result%s", job.id, change)
+            await job._note({"change": text_of(change)[:200], "outline": "" if values.converts else outline(value)})
+        return kept
 
     def _do(self, job: Claimed) -> Any:
-        with self._app._surroundings(job):
-            given = self._arguments(job)
-            return self._result(self._function(*given.args, **given.kwargs))
+        with surround(self._app._hooks(job._claimed), job):
+            given = run(self._arguments(job._claimed))
+            value = self._function(*given.args, **given.kwargs)
+            if inspect.isawaitable(value):
+                value = _wait_for(job._claimed, value)
+            return run(self._result(job._claimed, self._ran(value)))
 
     async def _do_async(self, job: AsyncClaimed) -> Any:
-        with self._app._surroundings(job):
-            given = self._arguments(job)
-            return self._result(await cast(Any, self._function(*given.args, **given.kwargs)))
+        async def work() -> Any:
+            given = await self._arguments(job)
+            return await self._result(job, self._ran(await cast(Any, self._function(*given.args, **given.kwargs))))
+
+        hooks = self._app._hooks(job)
+        return await (surround_async(hooks, job, work) if hooks else work())
+
+    def _ran(self, value: Any) -> Any:
+        """Return a function's result. Raises `Refuse` if a decorator has hidden a `yield`, and no line has run."""
+        if inspect.isasyncgen(value) or (inspect.isgenerator(value) and value.gi_code.co_name != "<genexpr>"):
+            raise Refuse(f"{self.type} has returned a generator: its function has a `yield`, so that calling it does no work")
+        return value
+
+
+def _is_job(value: Any) -> bool:
+    return isinstance(value, Added | AsyncAdded)
+
+
+def _wait_for(job: AsyncClaimed, begun: Awaitable[Any]) -> Any:
+    """Return what comes of an `async` function that a plain decorator has hidden, in the thread that has the hooks."""
+
+    async def go_on() -> Any:
+        _current.set(job)
+        job._client = blocking._looping()
+        try:
+            return await begun, None
+        except (SystemExit, KeyboardInterrupt) as error:  # They would end the event loop.
+            return None, error
+
+    blocking = cast(AsyncClient, job._client)
+    try:
+        if job._loop is None:
+            result, error = finish(go_on)
+        else:
+            ended = asyncio.run_coroutine_threadsafe(go_on(), job._loop)
+            job._on_lose = ended.cancel
+            result, error = ended.result()
+    finally:
+        job._client = blocking
+    if error is not None:
+        raise error
+    return result
 
 
 class _Decorator(Protocol):
@@ -232,15 +281,22 @@ class App:
         self._home = sys._getframe(1).f_globals.get("__name__", "")
         self._clients: tuple[AsyncClient, Client] | None = None
         self._tasks: dict[str, Task[Any, Any, Any]] = {}
-        self._around: list[Callable[[Any], Any]] = []
+        self._around: list[Hook] = []
         self._tags: list[Callable[[], Mapping[str, str]]] = []
 
     def __reduce__(self) -> Any:
         """Let it cross to another process, which finds it by its name."""
-        for name, value in vars(sys.modules[self._home]).items():
-            if value is self:
-                return _named, (self._home, name)
+        # An app that a function has made is a variable of the module that called the function.
+        for module in dict.fromkeys([self._home, "__main__", *sys.modules]):
+            for name, value in list(getattr(sys.modules.get(module), "__dict__", {}).items()):
+                if value is self:
+                    return _named, (module, name, self._modules_of_tasks())
         raise TypeError(f"another process can't find this app: make it a global variable of {self._home}")
+
+    def _modules_of_tasks(self) -> list[str]:
+        """Name the modules that have defined tasks: the program may have imported them later than the app."""
+        named = dict.fromkeys(task._loading.module for task in self._tasks.values())
+        return [name for name in named if name in sys.modules and name not in ("__main__", "__mp_main__")]
 
     @property
     def client(self) -> Client:
@@ -278,10 +334,19 @@ class App:
 
     def _add_task(self, options: ScheduleOptions, function: Callable[..., Any]) -> Task[Any, Any, Any]:
         task: Task[Any, Any, Any] = Task(self, function, {**options})
+        now = task._loading
+        if now.file is not None:
+            # A module that is loaded again replaces all of its tasks.
+            self._tasks = {name: it for name, it in self._tasks.items() if not now.repeats(it._loading)}
         before = self._tasks.get(task.type, task)
-        if _name(before) != _name(task):
-            raise ValueError(f"both {_name(before)} and {_name(task)} are `{task.type}`: give one of them another `type`")
-        if task._is_scheduled:
+        names = name_of(before._function), name_of(function)
+        # In a notebook, a cell that runs again replaces its function. What a factory makes in another cell is another function.
+        is_typed_again = now.repeats(before._loading) and names[0] == names[1] and "<" not in names[0]
+        if not (is_typed_again or is_same(before._function, function)):
+            both = f"two different functions {names[0]}" if names[0] == names[1] else f"both {names[0]} and {names[1]}"
+            hint = ", or use `functools.wraps` in their decorator" if "<locals>" in names[1] else ""
+            raise ValueError(f"{both} are `{task.type}`: give one of them another `type`{hint}")
+        if is_scheduled(options):
             try:
                 task._signature.bind()
             except TypeError as error:
@@ -297,20 +362,7 @@ class App:
         """
         if not inspect.isgeneratorfunction(hook):
             raise TypeError(f"{hook} needs a `yield`, at which the job's function runs")
-
-        @contextmanager
-        def surround(job: Any) -> Iterator[None]:
-            raised = None
-            with contextmanager(hook)(job):
-                try:
-                    yield
-                except BaseException as error:
-                    raised = error
-                    raise
-            if raised is not None:
-                raise raised
-
-        self._around.append(surround)
+        self._around.append(hook)
         return hook
 
     def tags(self, hook: Callable[[], Mapping[str, str]]) -> Callable[[], Mapping[str, str]]:
@@ -322,12 +374,14 @@ class App:
     def inline(self) -> Iterator[None]:
         """Have `add` run tasks at once and in this process, until the block ends: for tests that need no server.
 
-        A task that fails is tried again without a pause; `add` raises what its last attempt raises.
+        A task that fails is tried again without a pause; `add` raises what its last attempt raises. No client of the
+        process reaches a server meanwhile, except for that of the fixture `quorate_server`: their calls raise `QuorateError`.
         """
         made = InlineClient(self._function_for)
         before, self._clients = self._clients, (made, Client._of(made))
         try:
-            yield
+            with _testing.instead(""):
+                yield
         finally:
             self._clients = before
 
@@ -354,8 +408,9 @@ class App:
         """Work on jobs of all tasks until SIGTERM or Ctrl-C, then finish those that are under way.
 
         `concurrency` is how many jobs a process does at a time; `queues` are claimed from strictly in their order. With
-        `processes` that many others do the work: one that ends is replaced, and a task beyond its `run_max` ends with its
-        process. The rest is as for `Worker`. Raises `NotPermitted` when the servers refuse the access token.
+        `processes` that many others do the work: each imports the app, one that ends is replaced, and a task beyond its
+        `run_max` ends with its process. The rest is as for `Worker`.
+        Raises `NotPermitted` when the servers refuse the access token.
         """
         import multiprocessing  # It takes a while, and only workers need it.
 
@@ -364,36 +419,31 @@ class App:
         log_to_terminal()
         options: dict[str, Any] = {"queues": queues, "concurrency": concurrency, "drain": drain, **ability}
         worker = self.worker(**options)
-        self._set_schedules()
+        set_schedules(self.client, {name: task._options for name, task in self._tasks.items()})
         if processes is None:
+            worker._owns_process = threading.current_thread() is threading.main_thread()
             worker.run()
         else:
             from ._processes import Processes
 
             Processes(self, processes, options).run()
 
-    def _set_schedules(self) -> None:
-        for task in self._tasks.values():
-            while task._is_scheduled:
-                try:
-                    self.client.set_schedule(task.type, {}, **task._options)
-                    break
-                except (Unreachable, OutcomeUnknown) as error:
-                    log.warning("the schedule of %s isn't set yet: %s", task.type, error)
-                    time.sleep(1)
+    def _outline(self) -> list[str]:
+        """Name its tasks and hooks, which another process must find, too."""
+        hooks = [getattr(it, "__qualname__", "hook") for it in (*self._around, *self._tags)]
+        return sorted([*self._tasks, *hooks])
 
-    @contextmanager
-    def _surroundings(self, job: Claimed | AsyncClaimed) -> Iterator[None]:
-        with ExitStack() as stack:
-            for hook in self._around:
-                stack.enter_context(hook(job))
-            yield
+    def _hooks(self, job: AsyncClaimed) -> list[Hook]:
+        return [keep_transactions, *self._around] if isinstance(job, InlineJob) else self._around
+
+    def _result_type(self, type: str) -> Values | None:
+        return self._tasks[type]._values("return") if type in self._tasks else None
 
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:
         task = self._tasks.get(job.type)
         if task is None:
             return _leave
-        return task._do_async if inspect.iscoroutinefunction(task._function) else task._do
+        return task._do_async if task._is_async else task._do
 
 
 class _AppWorker(Worker):
@@ -407,12 +457,15 @@ class _AppWorker(Worker):
                 f"the app of {app._home} has no tasks: import the modules that have them, or name them in `modules`"
             )
         for task in app._tasks.values():
-            task._values  # noqa: B018  # What is wrong with a type is told now, not by each job.
+            for name in task._signature.parameters:
+                task._values(name)  # That Pydantic is missing is told now, not by each job.
         types = list(app._tasks) if len(app._tasks) <= _TYPES_MAX else []
         named = queues or dict.fromkeys(task._options.get("queue", "default") for task in app._tasks.values())
         options |= {"types": types, "client": app.async_client, "dependencies": True}
         super().__init__(_leave, *named, **options)
         self._app, self._takes_turns = app, not queues
+        limits = {name: task._options.get("run_max") for name, task in app._tasks.items()}
+        self._limits = {name: milliseconds("run_max", it) / 1000 for name, it in limits.items() if it}
 
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:
         if self._takes_turns:
@@ -426,9 +479,8 @@ def _leave(job: Claimed) -> None:
     job.release(1)
 
 
-def _name(task: Task[Any, Any, Any]) -> str:
-    return f"{task._function.__module__}.{task._function.__qualname__}"
-
-
-def _named(module: str, name: str) -> App:
-    return cast(App, getattr(import_module(module), name))
+def _named(module: str, name: str, others: Sequence[str] = ()) -> App:
+    app = getattr(import_module(module), name)
+    for other in others:
+        import_module(other)
+    return cast(App, app)

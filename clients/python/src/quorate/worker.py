@@ -5,28 +5,28 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
-import json
 import logging
 import os
-import queue
 import sys
-import threading
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from contextvars import ContextVar
+from contextvars import Context, ContextVar, copy_context
 from typing import Any, Unpack
 
-from ._failures import as_text, described, failure
+from ._board import OpenClaim
+from ._failures import described, failure
 from ._handles import AsyncClaimed
 from ._io import has_loop, in_a_loop
 from ._json import encoded
+from ._results import cut, text_of
 from ._signals import Signals
+from ._threads import Threads
 from ._token import Secret
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
-from .errors import ApiError, QuorateError, StaleToken, TooLarge
+from .errors import ApiError, InvalidArgument, QuorateError, StaleToken, TooLarge
 from .jobs import Ability, JobOptions, Seconds, milliseconds
 
 log = logging.getLogger("quorate")
@@ -35,16 +35,20 @@ log = logging.getLogger("quorate")
 _CLAIM_WAITS = 20.0
 #: A worker claims ahead what it does in this time, s, and at most that many jobs.
 _AHEAD, _AHEAD_MAX = 0.02, 256
-#: When no job has begun for this time, s, those that were claimed ahead go back, so that other workers get them.
-_AHEAD_WAITS = 0.2
+#: A job that hasn't begun this long after its claim goes back, s, so that other workers get it.
+_BEGINS_WITHIN = 0.4
+#: A shorter lease may be a time limit, s, which a job would use up while it waits.
+_SHORT_LEASE = 2.0
+#: After a job that must not wait, a worker claims nothing ahead until that many others have come in a row.
+_WARY_FOR = 1000
+#: How many more functions than it has places may go on beyond their time limits before a worker ends.
+_OVERDUE_MAX = 8
 #: How many ends of jobs may be on their way to the queue.
 _REPORTS_MAX = 512
 #: The pause after a claim or a report that failed, s.
 _PAUSE = 1.0
 #: How long a worker whose token is refused waits for another in its file, s. A token's name is free only once it is revoked.
 _REPLACED_WITHIN = 3.0
-#: How much is kept of a result that is too large, bytes.
-_RESULT_MAX = 200 << 10
 
 _current: ContextVar[Claimed | AsyncClaimed | None] = ContextVar("quorate_job", default=None)
 
@@ -63,6 +67,11 @@ class Worker:
     then they go back, and the attempt doesn't count. Calling the worker calls the function.
     """
 
+    #: Whether its process does nothing else, and may be ended to end a function; and whether another then takes its place.
+    _owns_process = _is_replaced = False
+    #: The time limit of each type of job, s, for jobs that have none.
+    _limits: Mapping[str, float] = {}
+
     def __init__(
         self,
         function: Callable[[Any], Any],
@@ -76,8 +85,7 @@ class Worker:
     ) -> None:
         if concurrency < 1:
             raise ValueError("concurrency must be at least 1")
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise TypeError(f"{function} has a `yield`: calling it does no work")
+        refuse_generator(function)
         self._function, self._concurrency = function, concurrency
         self._drain = None if drain is None else milliseconds("drain", drain) / 1000
         self._client = client or AsyncClient()
@@ -113,7 +121,8 @@ class Worker:
         """Work until the process is told to end, then finish the jobs that are under way.
 
         When it is told a second time, or after `drain` seconds, the jobs go back without that the attempt counts.
-        Raises `NotPermitted` when the servers refuse the access token, and its file has no other.
+        Raises `NotPermitted` when the servers refuse the access token, and its file has no other. Raises `RuntimeError` when
+        too many functions go on beyond the time limits of their jobs.
         """
         run = _Run(self)
         with Signals(run.stop, run.give_up):
@@ -143,17 +152,28 @@ class _Run:
         self._refused: tuple[Secret, float] | None = None
         #: Why the run ends, if that is its token.
         self._refusal: ApiError | None = None
+        #: Whether it ends because of functions that outlast their time limits.
+        self._is_stuck = False
+        self._leases = self._client._leases.get()
+        self._open_claim: OpenClaim
+        #: Each `async` function gets a copy.
+        self._context = copy_context()
         #: Whether a claim is on its way, alone or with the end of a job.
         self._is_claiming = False
-        self._threads = _Threads()
+        self._threads = Threads()
         #: How long the function takes, s, smoothed.
         self._lasts = float("inf")
-        self._began_at = 0.0
-        self._look: asyncio.TimerHandle | None = None
+        #: How long jobs may wait for their beginning, s, and whether one has begun, or was too late, since the last claim.
+        self._patience, self._has_begun, self._was_late = _BEGINS_WITHIN, False, False
+        #: For how many more jobs nothing is claimed ahead.
+        self._wary_for = 0
+        self._pulse: asyncio.TimerHandle | None = None
         self._ready: deque[AsyncClaimed] = deque()
         self._under_way: dict[asyncio.Task[None], AsyncClaimed] = {}
         #: Jobs that have been done, while that is reported.
         self._reports: dict[asyncio.Task[None], AsyncClaimed] = {}
+        #: Functions that go on beyond the time limits of their jobs. They have no places.
+        self._overdue: set[asyncio.Task[None]] = set()
 
     def stop(self) -> None:
         """Claim nothing more. Any thread may call it, and a signal's handler."""
@@ -181,6 +201,24 @@ class _Run:
         with suppress(RuntimeError):  # The loop has just ended.
             self._loop.call_soon_threadsafe(self._on_refusal, refusal)
 
+    def _hear_overdue(self, token: int) -> None:
+        """Pass on what the keeper says, from its thread."""
+        assert self._loop is not None
+        with suppress(RuntimeError):  # The loop has just ended.
+            self._loop.call_soon_threadsafe(self._on_overdue, token)
+
+    def _on_overdue(self, token: int) -> None:
+        """Free the place of a function that outlasts its time limit. Only the end of the process can end the function."""
+        for task, job in [it for it in self._under_way.items() if it[1].token == token]:
+            job._return()
+            self._overdue.add(task)
+            self._free(task)
+            if self._worker._is_replaced or len(self._overdue) > self._worker._concurrency + _OVERDUE_MAX:
+                log.error("%s has exceeded its run_max, and its function goes on: this worker ends", job.id)
+                self._is_stopping = self._is_stuck = True
+            else:
+                log.error("%s has exceeded its run_max, and its function goes on: other jobs get its place", job.id)
+
     def _on_refusal(self, refusal: ApiError) -> None:
         """End the run unless another token may come: without one it can neither keep a job nor report it."""
         token = self._client._servers.token
@@ -203,11 +241,15 @@ class _Run:
     async def work(self) -> None:
         """Claim jobs and have them done, until told to stop."""
         self._loop = asyncio.get_running_loop()
+        with self._leases.claims() as self._open_claim:
+            await self._work()
+
+    async def _work(self) -> None:
         self._worker._runs.add(self)
-        leases = self._client._leases.get()
-        leases.prepare()
-        leases.on_refusal.add(self._hear_refusal)
-        claiming: asyncio.Task[list[AsyncClaimed]] | None = None
+        self._leases.prepare(may_kill=self._worker._owns_process)
+        self._leases.on_refusal.add(self._hear_refusal)
+        self._leases.on_overdue.add(self._hear_overdue)
+        claiming: asyncio.Task[None] | None = None
         try:
             while not self._is_stopping:
                 self._begin()
@@ -218,62 +260,113 @@ class _Run:
                 await self._wake.wait()
                 self._wake.clear()
                 if claiming is not None and claiming.done():
-                    self._ready.extend(claiming.result())
+                    claiming.result()
                     claiming, self._is_claiming = None, False
             if claiming is not None:
                 claiming.cancel()
                 await asyncio.wait([claiming])
                 if not claiming.cancelled():
-                    self._ready.extend(claiming.result())
+                    claiming.result()
                 claiming = None
             await self._release_ready()
-            while self._under_way or self._reports:
-                await asyncio.wait([*self._under_way, *self._reports])
-            if self._refusal is not None:
-                raise self._refusal
+            await self._finish()
         finally:
-            leases.on_refusal.discard(self._hear_refusal)
+            self._leases.on_refusal.discard(self._hear_refusal)
+            self._leases.on_overdue.discard(self._hear_overdue)
             self._worker._runs.discard(self)
             # Ends of jobs may still be on their way, and a job that comes with one must go back.
             self._is_stopping = True
             self._leave_all()
-            for task in [*self._under_way, *([claiming] if claiming else [])]:
+            for task in [*self._under_way, *self._overdue, *([claiming] if claiming else [])]:
                 task.cancel()
             self._threads.end()
+
+    async def _finish(self) -> None:
+        """Wait for the jobs that are under way, and raise the reason for the end of the run, if there is one."""
+        # A worker that is stuck waits only for the jobs that can't begin again elsewhere.
+        while self._reports or any(not self._is_stuck or job.job.max_attempts == 1 for job in self._under_way.values()):
+            await self._wake.wait()
+            self._wake.clear()
+        if self._refusal is not None:
+            raise self._refusal
+        if self._overdue and self._worker._owns_process:
+            # Python's own end would wait for such functions.
+            self._leave_all()
+            logging.shutdown()
+            with suppress(AttributeError, OSError, ValueError):
+                sys.stdout.flush()
+            os._exit(int(self._is_stuck))
+        if self._is_stuck:
+            raise RuntimeError("too many functions go on beyond their run_max, and only the end of this process ends them")
 
     def _room(self) -> int:
         """Return for how many more jobs there is room."""
         # What is done in a moment is claimed ahead. Longer jobs could run elsewhere meanwhile.
         concurrency = self._worker._concurrency
-        ahead = min(int(concurrency * _AHEAD / max(self._lasts, 1e-6)), _AHEAD_MAX)
+        ahead = 0 if self._wary_for else min(int(concurrency * _AHEAD / max(self._lasts, 1e-6)), _AHEAD_MAX)
         return concurrency + ahead - len(self._under_way) - len(self._ready)
 
     async def _release_ready(self) -> None:
         """Give back the jobs that have not begun."""
-        ready = [job for job in self._ready if job.lost is None]
+        ready = list(self._ready)
         self._ready.clear()
-        await asyncio.gather(*(job.release() for job in ready), return_exceptions=True)
+        await _release(ready)
 
     def _begin(self) -> None:
         """Start as many jobs as there is room for."""
         while self._ready and len(self._under_way) < self._worker._concurrency:
             if (job := self._ready.popleft()).lost is None:
-                self._began_at = time.monotonic()
-                task = asyncio.create_task(self._do(job))
+                task = asyncio.create_task(self._do(job), context=self._context.copy())
                 self._under_way[task] = job
                 task.add_done_callback(self._end)
-        if self._ready and self._look is None:
-            self._look = asyncio.get_running_loop().call_later(_AHEAD_WAITS, self._look_at_ready)
+        if self._under_way and self._pulse is None:
+            self._keep_claim()
 
-    def _look_at_ready(self) -> None:
-        """Give back what was claimed ahead, when it waits for a job that takes long."""
-        self._look = None
-        if self._ready and time.monotonic() - self._began_at >= _AHEAD_WAITS:
-            self._lasts = max(self._lasts, _AHEAD_WAITS)
-            while self._ready:
-                self._ready.popleft()._leave(None)
-        elif self._ready:
-            self._look = asyncio.get_running_loop().call_later(_AHEAD_WAITS, self._look_at_ready)
+    def _keep_claim(self) -> None:
+        """Show the keeper that the event loop runs, for as long as there are jobs that could block it."""
+        self._open_claim.renew(self._claim_deadline())
+        self._pulse = asyncio.get_running_loop().call_later(_BEGINS_WITHIN / 4, self._keep_claim) if self._under_way else None
+
+    def _claim_deadline(self) -> float:
+        return time.monotonic() + _BEGINS_WITHIN if self._under_way else float("inf")
+
+    async def _take(self, claim: dict[str, Any], answer: Callable[[], Awaitable[list[dict[str, Any]]]]) -> None:
+        """Make a claim that the keeper knows of. Its jobs become ready, unless they can't wait for a place."""
+        self._open_claim.open(encoded(claim), self._claim_deadline())
+        try:
+            jobs = self._hold(claim, await answer())
+        finally:
+            is_in_time = self._open_claim.close()
+        free = self._worker._concurrency - len(self._under_way) - len(self._ready)
+        kept: list[AsyncClaimed] = []
+        unwanted: list[AsyncClaimed] = []
+        for job in jobs:
+            # If the whole worker dies, the attempts of all its jobs count: the last one would fail a job that never ran.
+            cannot_wait = job.attempt == job.job.max_attempts or job.job.raw["lease_expires_in_ms"] < _SHORT_LEASE * 1000
+            self._wary_for = _WARY_FOR if cannot_wait else self._wary_for and self._wary_for - 1
+            (unwanted if not is_in_time or (cannot_wait and len(kept) >= free) else kept).append(job)
+        try:
+            if unwanted:
+                await _release(unwanted)
+        finally:
+            self._ready.extend(kept)
+
+    def _hold(self, claim: dict[str, Any], items: list[dict[str, Any]]) -> list[AsyncClaimed]:
+        """Return the jobs of a claim, and have the keeper watch them."""
+        if not (jobs := self._client._handles(claim, items, self._leases)):
+            return jobs
+        # If something else than jobs keeps the event loop busy, no job would ever begin in time.
+        is_starved = self._was_late and not self._has_begun
+        self._patience = self._patience * 2 if is_starved else _BEGINS_WITHIN
+        self._has_begun = self._was_late = False
+        now, limits = time.monotonic(), self._worker._limits
+        begins_by, held = now + self._patience, []
+        for job, slot in zip(jobs, self._leases.enter([job.token for job in jobs]), strict=True):
+            job._slot, job._begins_by, job._loop = slot, begins_by, self._loop
+            lease, runs_once = job.job.raw["lease_expires_in_ms"] / 1000, job.job.max_attempts == 1
+            held.append(((job.id, job.token, lease, now, slot, begins_by, limits.get(job.type, 0), runs_once), job._lose))
+        self._leases.hold(held)
+        return jobs
 
     def _free(self, task: asyncio.Task[None]) -> None:
         self._under_way.pop(task, None)
@@ -281,13 +374,14 @@ class _Run:
 
     def _end(self, task: asyncio.Task[None]) -> None:
         self._reports.pop(task, None)
+        self._overdue.discard(task)
         self._free(task)
 
-    async def _claim(self, most: int) -> list[AsyncClaimed]:
+    async def _claim(self, most: int) -> None:
         """Wait for jobs, through whatever happens to the servers."""
-        worker = self._worker
+        claim = self._client._as_claim(self._worker._queues, **self._worker._claims) | {"max": most}
         try:
-            return await self._client.claim(*worker._queues, most=most, wait=_CLAIM_WAITS, **worker._claims)
+            return await self._take(claim, lambda: self._client._claim(claim, _CLAIM_WAITS))
         except ApiError as error:
             if error.status == 401:
                 self._on_refusal(error)
@@ -297,14 +391,16 @@ class _Run:
                 raise
         except QuorateError as error:
             log.warning("no jobs for now: %s", error)
-        await asyncio.sleep(_PAUSE)
-        return []
+        return await asyncio.sleep(_PAUSE)
 
     async def _do(self, job: AsyncClaimed) -> None:
         """Have the function do a job, free its place for another, and report what came of it."""
         begun = time.monotonic()
-        log.info("%s begins: %s, attempt %d", job.id, job.type, job.attempt)
-        result, error = await self._call(job)
+        if (outcome := await self._call(job)) is None:
+            # It waited for a job that took long, and has gone back.
+            self._lasts, self._was_late = max(self._lasts, _BEGINS_WITHIN), True
+            return
+        result, error = outcome
         lasted = time.monotonic() - begun
         # One slow job among many short ones says little.
         self._lasts = lasted if self._lasts == float("inf") else self._lasts * 0.9 + min(lasted, self._lasts * 4 + 1e-4) * 0.1
@@ -312,7 +408,7 @@ class _Run:
             log.warning("%s isn't this worker's any more: %s", job.id, job.lost)
         elif error is not None and not job.is_settled:
             log.warning("%s failed after %.3f s: %s", job.id, lasted, described(error, job._masked))
-        else:
+        elif log.isEnabledFor(logging.INFO):
             log.info("%s ended after %.3f s", job.id, lasted)
         if job.is_settled or job.lost is not None:
             return
@@ -321,8 +417,8 @@ class _Run:
         if this is not None and len(self._reports) < _REPORTS_MAX:
             self._reports[this] = job
             self._free(this)
-            can_claim = self._client._knows_next and not (self._is_claiming or self._is_stopping)
-            if can_claim and await self._end_and_claim(job, result, error):
+            can_claim = not (self._is_claiming or self._is_stopping) and self._room() <= 1
+            if can_claim and self._client._knows_next and await self._end_and_claim(job, result, error):
                 return
         await self._report(job, result, error)
 
@@ -335,28 +431,32 @@ class _Run:
             await asyncio.sleep(0)
             if self._room() != 1:
                 return False  # Others ended at the same time. One claim gets the next jobs for all of them.
-            claimed = await job._end_and_claim(result, error, *self._worker._queues, **self._worker._claims)
+            claim = self._client._as_claim(self._worker._queues, **self._worker._claims)
+            await self._take(claim | {"max": 1}, lambda: self._client._end_and_claim(*job._as_end(result, error), claim))
+            job._settle()
         except (QuorateError, TypeError, ValueError, RecursionError):
             return False
         finally:
             self._is_claiming = False
             self._wake.set()
-        self._ready.extend(claimed)
         if self._is_stopping:
             await self._release_ready()
         return True
 
-    async def _call(self, job: AsyncClaimed) -> tuple[Any, BaseException | None]:
-        """Return what the function returns, or what it raises: whatever that is, the worker lives."""
+    async def _call(self, job: AsyncClaimed) -> tuple[Any, BaseException | None] | None:
+        """Return what the function returns, or what it raises: whatever that is, the worker lives. `None`: it was too late."""
         function = self._worker._function_for(job)
-        if not _is_async(function):
+        if _is_async(function):
+            if not self._may_begin(job):
+                return None
+        else:
             # The job's own calls come from that thread.
             job._client = self._worker._adder._client
-            result, error = await self._threads.call(function, Claimed(job))
+            outcome = await self._threads.call(lambda: Context().run(self._call_here, function, job))
             job._client = self._client
-            if not inspect.isawaitable(result):
-                return result, error
-            function = _returning(result)
+            if outcome is None or not inspect.isawaitable(outcome[0]):
+                return outcome
+            function = _returning(outcome[0])
         this = asyncio.current_task()
         assert this is not None
         assert self._loop is not None
@@ -372,6 +472,31 @@ class _Run:
             return None, error
         finally:
             job._on_lose = None
+            job._return()
+
+    def _call_here(self, function: Callable[[Claimed], Any], job: AsyncClaimed) -> tuple[Any, BaseException | None] | None:
+        """Do the same for a function that blocks, in its thread."""
+        if not self._may_begin(job):
+            return None
+        _current.set(claimed := Claimed(job))
+        result = None
+        try:
+            return (result := function(claimed)), None
+        except BaseException as error:  # A function may raise anything, `SystemExit` and `StopIteration` as well.
+            return None, error
+        finally:
+            if not inspect.isawaitable(result):
+                job._return()
+
+    def _may_begin(self, job: AsyncClaimed) -> bool:
+        # A job that was given back at the end of the run must not begin either.
+        if not job._begin() or job.is_settled:
+            job._return()
+            return False
+        self._has_begun = True
+        if log.isEnabledFor(logging.INFO):
+            log.info("%s begins: %s, attempt %d", job.id, job.type, job.attempt)
+        return True
 
     async def _report(self, job: AsyncClaimed, result: Any, error: BaseException | None) -> None:
         """Say what became of a job until a server has heard it, or the job is lost."""
@@ -386,15 +511,19 @@ class _Run:
             except (TypeError, ValueError, RecursionError) as trouble:
                 # The work is done all the same.
                 log.warning("%s: its result is kept as text, for it isn't JSON: %s", job.id, trouble)
-                result = _text_of(result)
+                result = text_of(result)
                 continue
             except TooLarge:
                 log.warning("%s: its result is too large, and only its beginning is kept", job.id)
-                result = encoded(result)[:_RESULT_MAX].decode(errors="ignore") + "… (the rest was too large for a result)"
+                result = cut(result)
                 continue
             except ApiError as refusal:
                 if refusal.status == 401:
                     self._on_refusal(refusal)
+                elif isinstance(refusal, InvalidArgument) and error is None and not isinstance(result, str):
+                    log.warning("%s: its result is kept as text, because the server refuses it: %s", job.id, refusal)
+                    result = cut(result)
+                    continue
                 elif not refusal.retryable:
                     log.warning("%s: what became of it is refused: %s", job.id, refusal)
                     error, result = (refusal, None) if error is None else (QuorateError(str(refusal)), None)
@@ -404,55 +533,34 @@ class _Run:
         return None
 
 
-class _Threads:
-    """Threads for functions that block. They don't keep a program from ending, as those of an executor do."""
-
-    def __init__(self) -> None:
-        self._calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
-        self._started = self._busy = 0
-
-    async def call(self, function: Callable[[Claimed], Any], job: Claimed) -> tuple[Any, BaseException | None]:
-        """Return what a function returns, or what it raises."""
-        loop = asyncio.get_running_loop()
-        ended: asyncio.Future[tuple[Any, BaseException | None]] = loop.create_future()
-
-        def settle(outcome: tuple[Any, BaseException | None]) -> None:
-            if not ended.done():
-                ended.set_result(outcome)
-
-        def call() -> None:
-            _current.set(job)
-            outcome: tuple[Any, BaseException | None]
-            try:
-                outcome = function(job), None
-            except BaseException as error:  # A function may raise anything, `SystemExit` and `StopIteration` as well.
-                outcome = None, error
-            if not loop.is_closed():
-                loop.call_soon_threadsafe(settle, outcome)
-
-        self._busy += 1
-        if self._busy > self._started:
-            self._started += 1
-            threading.Thread(target=self._work, name=f"quorate-job-{self._started}", daemon=True).start()
-        self._calls.put(call)
-        try:
-            return await ended
-        finally:
-            self._busy -= 1
-
-    def end(self) -> None:
-        """Let the threads end once they have nothing to do."""
-        for _ in range(self._started):
-            self._calls.put(None)
-
-    def _work(self) -> None:
-        while (call := self._calls.get()) is not None:
-            call()
+async def _release(jobs: list[AsyncClaimed]) -> None:
+    """Give back jobs that haven't begun. If that fails or is interrupted, the keeper does it."""
+    try:
+        await asyncio.gather(*(job.release() for job in jobs if job.lost is None), return_exceptions=True)
+    finally:
+        for job in jobs:
+            job._leave(None)
 
 
-@functools.lru_cache
-def _is_async(function: Callable[[Any], Any]) -> bool:
-    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(getattr(type(function), "__call__", None))  # noqa: B004
+def _called(function: Callable[..., Any]) -> list[Any]:
+    """Return what may run when something is called: itself, or its method `__call__`."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    return [function, getattr(type(function), "__call__", None)]  # noqa: B004
+
+
+def refuse_generator(function: Callable[..., Any]) -> None:
+    """Raise `TypeError` if a call of the function doesn't run it."""
+    if any(inspect.isgeneratorfunction(it) or inspect.isasyncgenfunction(it) for it in _called(function)):
+        raise TypeError(f"{function} has a `yield`: calling it does no work")
+
+
+def is_coroutine_function(function: Callable[..., Any]) -> bool:
+    """Return whether a function, a partial or another callable is `async`."""
+    return any(map(inspect.iscoroutinefunction, _called(function)))
+
+
+_is_async = functools.lru_cache(is_coroutine_function)
 
 
 def _returning(begun: Awaitable[Any]) -> Callable[[Any], Awaitable[Any]]:
@@ -460,14 +568,6 @@ def _returning(begun: Awaitable[Any]) -> Callable[[Any], Awaitable[Any]]:
         return await begun
 
     return go_on
-
-
-def _text_of(result: Any) -> str:
-    """Return what can be kept of a result that isn't JSON."""
-    try:
-        return as_text(json.dumps(result, default=str) if isinstance(result, dict | list | tuple) else str(result))
-    except (TypeError, ValueError, RecursionError):
-        return as_text(repr(result))
 
 
 def worker(

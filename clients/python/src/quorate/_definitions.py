@@ -1,0 +1,61 @@
+"""Where tasks are defined: tells a module that is loaded again from two functions under one name."""
+
+from __future__ import annotations
+
+import functools
+import sys
+from dataclasses import dataclass
+from types import CodeType, FrameType, FunctionType
+from typing import Any, Self
+
+
+@dataclass(frozen=True, eq=False)
+class Loading:
+    """One execution of a module, or of one statement in a notebook or a shell."""
+
+    module: str
+    #: `None` in a notebook or a shell.
+    file: str | None
+    code: CodeType | None
+
+    @classmethod
+    def current(cls) -> Self:
+        """Return the innermost one that is under way in this thread."""
+        frame: FrameType | None = sys._getframe(1)
+        while frame is not None and frame.f_code.co_name != "<module>":
+            frame = frame.f_back
+        if frame is None:
+            return cls("", None, None)
+        return cls(frame.f_globals.get("__name__", ""), frame.f_globals.get("__file__"), frame.f_code)
+
+    def repeats(self, earlier: Loading) -> bool:
+        """Whether this is a later execution of the same module."""
+        return self.code is not earlier.code and (self.module, self.file) == (earlier.module, earlier.file)
+
+
+def name_of(function: Any) -> str:
+    """Return a function's name with its module."""
+    return f"{function.__module__}.{function.__qualname__}" if hasattr(function, "__qualname__") else repr(function)
+
+
+def is_same(one: Any, other: Any, depth: int = 0) -> bool:
+    """Return whether two functions certainly do the same: they have the same code, and the same values went into them."""
+    if one is other or type(one) is not type(other) or depth > 20:
+        return one is other
+    if isinstance(one, FunctionType | functools.partial):
+        try:
+            return is_same(_made_of(one), _made_of(other), depth + 1)
+        except ValueError:  # A variable of the enclosing function has no value yet.
+            return False
+    if isinstance(one, tuple):
+        return len(one) == len(other) and all(is_same(*pair, depth + 1) for pair in zip(one, other, strict=True))
+    # Two lists that are equal now may differ later.
+    return type(one).__hash__ is not None and (one == other) is True
+
+
+def _made_of(function: Any) -> tuple[Any, ...]:
+    if isinstance(function, functools.partial):
+        return function.func, function.args, tuple(function.keywords.items())
+    cells = tuple(cell.cell_contents for cell in function.__closure__ or ())
+    defaults = function.__defaults__, tuple((function.__kwdefaults__ or {}).items())
+    return function.__code__, id(function.__globals__), cells, defaults

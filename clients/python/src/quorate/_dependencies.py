@@ -1,0 +1,115 @@
+"""The results of jobs as the arguments of a task."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any
+
+from ._equality import difference, outline
+from ._handles import AsyncClaimed
+from ._results import note_of
+from ._values import Values
+from .errors import NotPermitted, Refuse
+from .jobs import Job
+
+#: In a payload, `{"$result": "ID"}` stands for the result of a job that this one depends on.
+REFERENCE = "$result"
+#: Where a job stands within an argument: an index, the name of one of `**kwargs`, or `None` for the argument itself.
+Place = int | str | None
+
+
+def items_of(value: Any, is_rest: bool) -> Mapping[Any, Any]:
+    """Return the parts of an argument that can be jobs, by their places. `is_rest` says that it is `**kwargs`."""
+    if is_rest:
+        return dict(value)
+    return dict(enumerate(value)) if isinstance(value, list | tuple) else {None: value}
+
+
+def references(sent: Any, is_rest: bool) -> dict[Place, str]:
+    """Return the ids of the jobs that the JSON of an argument seems to name."""
+    if not isinstance(sent, list | tuple | dict):
+        return {}
+    items = items_of(sent, is_rest).items()
+    return {at: it[REFERENCE] for at, it in items if type(it) is dict and len(it) == 1 and isinstance(it.get(REFERENCE), str)}
+
+
+def filled(value: Any, parts: Mapping[Any, Any]) -> Any:
+    """Return an argument with other values in some places."""
+    if not parts or None in parts:
+        return parts.get(None, value)
+    if isinstance(value, dict):
+        return value | dict(parts)
+    items = [parts.get(place, it) for place, it in enumerate(value)]
+    return tuple(items) if isinstance(value, tuple) else items
+
+
+def send_around(values: Values, argument: Any) -> Any:
+    """Return the JSON of an argument that has `None` in the places of jobs."""
+    if isinstance(argument, dict):
+        return values.with_gaps.send(argument)
+    # A list or a tuple of jobs suits every collection. So its other items are checked only if it has any.
+    if all(it is None for it in argument):
+        return list(argument)
+    try:
+        return values.with_gaps.send(list(argument))
+    except (TypeError, ValueError):
+        return values.with_gaps.send(tuple(argument))
+
+
+async def dependencies(job: AsyncClaimed, named: Mapping[Place, str]) -> dict[Place, Job]:
+    """Return the jobs that an argument names, without those that only look like dependencies."""
+    claimed = {it.id: it for it in job.dependencies}
+    needs = set(claimed)
+    # The claim doesn't have a dependency if this job was put back long after its end.
+    if not needs.issuperset(named.values()) and (this := await job._client.get(job.id)) is not None:
+        needs.update(this.raw.get("depends_on", ()))
+    others: dict[Place, Job] = {}
+    for place, name in named.items():
+        if name not in needs:
+            continue
+        known = claimed.get(name)
+        other = None if known is None or known.omitted else Job(name, known.state, result=known.result)
+        if other is None or other.state == "completed":
+            # Only the job itself says whether its result is whole. A worker may lack the right to read it.
+            with suppress(*([NotPermitted] if other else [])):
+                found = await job._client.get(name)
+                if found is not None and not (found.raw.get("tombstone") and found.state == "completed"):
+                    other = found
+        if other is None:
+            raise LookupError(f"the result of job {name} is gone")
+        others[place] = other
+    return others
+
+
+def load(values: Values, sent: Any, others: Mapping[Place, Job], result_type: Callable[[str], Values | None]) -> Any:
+    """Return an argument with the results of these jobs, and `None` for those that didn't complete.
+
+    Raises `Refuse` if a result would arrive as something else than its function has returned.
+    """
+    if not others:
+        return values.load(sent)
+    whole = {place: it for place, it in others.items() if it.state == "completed"}
+    if None in others and not whole:
+        return None
+    notes = {place: note for place, it in whole.items() if (note := note_of(it)) is not None}
+    results = {place: it.result if place in whole else None for place, it in others.items()}
+    for place, note in notes.items():
+        if not note.get("outline"):
+            raise _changed(whole[place], note.get("change"))
+    argument = (values if len(whole) == len(others) else values.with_gaps).load(filled(sent, results))
+    for place, other in whole.items():
+        if place is not None and not isinstance(argument, list | tuple | dict):
+            continue  # A set has no places.
+        arrived, returned = argument if place is None else argument[place], result_type(other.type)
+        if place in notes:
+            # The parameter's type may restore what the result has lost, such as the numbers that were its keys.
+            if outline(arrived) != notes[place]["outline"]:
+                raise _changed(other, notes[place].get("change"))
+        elif returned is not None and returned.converts and (told := difference(returned.load(other.result), arrived)):
+            raise _changed(other, f" {told}: give the parameter the type of the result")
+    return argument
+
+
+def _changed(job: Job, change: object) -> Refuse:
+    return Refuse(f"the result of job {job.id}{change}")

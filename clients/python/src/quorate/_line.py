@@ -1,0 +1,112 @@
+"""The keeper's connections to the servers. Its process runs this file, which imports only `_token` and `_pins`."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import ssl
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import SplitResult, urlsplit
+
+from ._pins import PATH, Trust, name_of, unverified
+from ._token import REFUSALS, AccessToken
+
+#: How long a server has for its answer, s.
+_ANSWER_WITHIN = 2.0
+
+
+@dataclass
+class Access:
+    """The servers, and how the client reaches them."""
+
+    servers: list[str]
+    #: The keeper reads the token's file and fetches a CA by itself, because its client may be computing.
+    token: AccessToken
+    trust: Trust
+
+
+class Line:
+    """A connection to any of the servers."""
+
+    def __init__(self, access: Access) -> None:
+        self._access = access
+        self._servers = [urlsplit(server) for server in access.servers]
+        #: The token that the connection was made for.
+        self._token = access.token.current
+        self._connection: http.client.HTTPConnection | None = None
+        #: By pin.
+        self._contexts: dict[str, ssl.SSLContext] = {}
+
+    def call(self, path: str, body: dict[str, Any] | None = None, waits: float = 0) -> tuple[int, dict[str, Any]] | None:
+        """Ask each server once, again if the token was replaced, and return a status with its answer; `None` for none.
+
+        With a body the method is POST, else GET.
+        """
+        text = "" if body is None else json.dumps(body)
+        answer = self._try_each(path, text, waits)
+        if (answer is None or answer[0] in REFUSALS) and self._access.token.renew(self._token):
+            return self._try_each(path, text, waits)
+        return answer
+
+    def _try_each(self, path: str, body: str, waits: float) -> tuple[int, dict[str, Any]] | None:
+        for _ in range(len(self._servers)):
+            with suppress(OSError, http.client.HTTPException, ValueError):
+                answer = self._ask(self._servers[0].path + path, body, waits)
+                said = json.loads(answer.read())
+                if answer.status < 500 and isinstance(said, dict):
+                    return answer.status, said
+            self._close()
+            self._servers.append(self._servers.pop(0))
+        return None
+
+    def _ask(self, path: str, body: str, waits: float) -> http.client.HTTPResponse:
+        # After `Connection: close` there is no socket. Servers and proxies also close idle connections without a word.
+        if self._connection is not None and self._connection.sock is not None and self._token == self._access.token.current:
+            with suppress(ConnectionError, ssl.SSLError):
+                return self._send(self._connection, path, body, waits)
+            # A server cuts the calls of a revoked token.
+            self._access.token.renew(self._token)
+        self._close()
+        self._token = self._access.token.current
+        self._connection = self._connect(self._servers[0])
+        return self._send(self._connection, path, body, waits)
+
+    def _send(self, connection: http.client.HTTPConnection, path: str, body: str, waits: float) -> http.client.HTTPResponse:
+        connection.sock.settimeout(_ANSWER_WITHIN + waits)
+        headers = {"Authorization": f"Bearer {self._token}"} if self._token else {}
+        connection.request("POST" if body else "GET", path, body or None, headers)
+        return connection.getresponse()
+
+    def _connect(self, server: SplitResult) -> http.client.HTTPConnection:
+        if not (server.scheme == "https" or self._token.pin):
+            return _open(server, None, "")
+        trust = self._access.trust
+        pin = trust.pin_for(self._token)
+        if pin and pin not in trust.authorities:
+            with closing(_open(server, unverified(), pin)) as connection:
+                connection.request("GET", server.path + PATH)
+                if not trust.learn(pin, connection.getresponse().read()):
+                    raise ConnectionError("the server doesn't have the CA that the access token names")
+        if pin not in self._contexts:
+            self._contexts[pin] = trust.context(pin)
+        return _open(server, self._contexts[pin], pin)
+
+    def _close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+
+def _open(server: SplitResult, tls: ssl.SSLContext | None, pin: str) -> http.client.HTTPConnection:
+    port = server.port or (443 if server.scheme == "https" else 80)
+    connection = http.client.HTTPConnection(server.hostname or "", port, timeout=_ANSWER_WITHIN)
+    # The header `Host` leaves this port out, as the client's own calls do.
+    connection.default_port = 443 if server.scheme == "https" else 80
+    # If it connected again by itself, that would be without TLS.
+    connection.auto_open = 0
+    connection.connect()
+    if tls is not None:
+        connection.sock = tls.wrap_socket(connection.sock, server_hostname=name_of(pin) if pin else server.hostname)
+    return connection

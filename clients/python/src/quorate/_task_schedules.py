@@ -1,0 +1,69 @@
+"""Sets the schedules of an app's tasks when a worker starts, and says what it can't set or finds left over."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Mapping
+
+from .client import Client
+from .errors import NotPermitted, OutcomeUnknown, QuorateError, Unreachable
+from .schedules import Schedule, ScheduleOptions
+
+log = logging.getLogger("quorate")
+
+
+def is_scheduled(options: ScheduleOptions) -> bool:
+    """Return whether a task with these options runs by itself."""
+    return options.get("cron") is not None or options.get("every") is not None
+
+
+def set_schedules(client: Client, tasks: Mapping[str, ScheduleOptions]) -> None:
+    """Set the schedules of tasks, given by their names. Raises `NotPermitted` if the servers refuse the token altogether."""
+    for name, options in tasks.items():
+        while is_scheduled(options):
+            try:
+                _set(client, name, options)
+                break
+            except (Unreachable, OutcomeUnknown) as error:
+                log.warning("the schedule of %s isn't set yet: %s", name, error)
+                time.sleep(1)
+    try:
+        schedules = client.schedules()
+    except QuorateError:
+        return  # The worker needs no right to read them, and waits for its servers itself.
+    queues = {options.get("queue") or "default" for options in tasks.values()}
+    for schedule in schedules:
+        name, (queue, kind) = schedule.name, _target(schedule)
+        is_of_a_task = kind == name and schedule.raw["job"].get("payload") == {}
+        if is_of_a_task and queue in queues and not is_scheduled(tasks.get(name, {})):
+            told = "no task has `cron` or `every` for the schedule %s, which remains: `queue schedule delete %s` removes it"
+            log.warning(told, name, name)
+
+
+def _set(client: Client, name: str, options: ScheduleOptions) -> None:
+    before = None
+    try:
+        before = client.schedule(name)
+    except NotPermitted as refusal:
+        log.debug("the schedule of %s can't be read: %s", name, refusal)
+    try:
+        after = client.set_schedule(name, {}, **options)
+    except NotPermitted as refusal:
+        if refusal.status != 403:
+            raise
+        told = "the schedule of %s can't be set: that requires an access token for all queues with the scope `manage` (%s)"
+        log.warning(told, name, "it stays as it is" if before else "until then the task doesn't run by itself")
+        return
+    if before is not None and _target(before) != _target(after):
+        told = (
+            "the schedule %s added jobs to the queue %s (type %s), and is overwritten. If it was another app's, that app's task"
+            " no longer runs: give one of the two tasks another `type`"
+        )
+        log.warning(told, name, *_target(before))
+
+
+def _target(schedule: Schedule) -> tuple[str, str]:
+    """Return the queue and the type of a schedule's jobs."""
+    job = schedule.raw["job"]
+    return job.get("queue", "default"), job.get("work_type", "default")

@@ -1,0 +1,31 @@
+"""Keeps the clients of a test away from real servers, whatever addresses they have."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+#: Has the address of the test's server for the processes that the test starts.
+VARIABLE = "QUORATE_TEST_SERVER"
+
+#: The address that all clients of this process use instead of theirs; empty for no server at all, `None` outside tests.
+address: str | None = os.environ.get(VARIABLE) or None
+_blocks: list[str] = [address] if address else []
+
+
+@contextmanager
+def instead(server: str) -> Iterator[None]:
+    """Have all clients use this server until the block ends. With an empty address they use none, unless the test has one."""
+    _blocks.append(server)
+    _choose()
+    try:
+        yield
+    finally:
+        _blocks.remove(server)
+        _choose()
+
+
+def _choose() -> None:
+    global address
+    address = next(filter(None, reversed(_blocks)), "") if _blocks else None

@@ -1,0 +1,154 @@
+"""Claiming ahead fails no job, and a time limit frees its place."""
+
+import asyncio
+import os
+import subprocess
+import sys
+import threading
+import time
+
+import pytest
+from servers import until
+from test_queue import running
+
+import quorate
+from quorate._board import Board
+
+TASKS = """
+import asyncio, os, sys, time, quorate
+app, queue = quorate.App(), sys.argv[1]
+
+@app.task(queue=queue)
+async def do(what: str) -> None:
+    job = quorate.current_job()
+    if what != "nothing" and job.attempt == 1:
+        print(job.id, flush=True)
+        os._exit(1) if what == "crash" else time.sleep(120)
+
+app.run(concurrency=int(sys.argv[2]))
+"""
+
+
+@pytest.fixture
+def queue(request):
+    return "".join(it for it in request.node.name if it.isalnum())
+
+
+@pytest.fixture
+def start(server, queue):
+    started = []
+
+    def start(concurrency=1):
+        command, environment = [sys.executable, "-c", TASKS, queue, str(concurrency)], {"QUEUE_ADDR": server.address}
+        started.append(subprocess.Popen(command, env=os.environ | environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE))
+        return started[-1]
+
+    yield start
+    for process in started:
+        process.kill()
+        process.communicate()
+
+
+def add(client, queue, whats, **options):
+    return client.add_all([{"what": it} for it in whats], queue=queue, type="do", **options)
+
+
+def listed(client, queue):
+    return client.call("GET", f"/work/list?queue={queue}&limit=1000")["items"]
+
+
+# Situation: a job ends or blocks its worker, which has claimed others ahead, and has a claim under way. Claim: they all go back
+# long before their leases end, and only the attempt of the job that began counts.
+@pytest.mark.parametrize("what", ["crash", "block"])
+def test_jobs_that_have_not_begun_go_back_uncounted(start, client, queue, what):
+    jobs = add(client, queue, ["nothing"] * 30 + [what] + ["nothing"] * 30, lease=600)
+    assert start(concurrency=4).stdout.readline().strip().decode() == jobs[30].id
+    # A claim that waits gets these, and nobody reads its answer.
+    later = {job.id for job in jobs[31:] + add(client, queue, ["nothing"] * 3, lease=600)}
+
+    def others():
+        return [it for it in listed(client, queue) if it["work_id"] in later]
+
+    until(lambda: all((it["state"], it["attempt"]) in {("pending", 0), ("completed", 1)} for it in others()))
+    assert any(attempt["end"] == "released" for it in others() for attempt in it["attempts"])
+    until(lambda: (it := client.get(jobs[30].id)).attempt == 1 and (it.state == "pending") == (what == "crash"))
+
+
+def test_jobs_on_their_last_attempt_never_wait_in_a_worker(server, client, queue):
+    client.add_all(range(30), queue=queue)
+    client.add_all(range(20), queue=queue, max_attempts=1)
+    holder, held = quorate.AsyncClient(server.address), []
+
+    async def work(job):
+        [run] = worker._runs
+        held.append((job.job.max_attempts, sum(it.job.max_attempts == 1 for it in run._ready)))
+
+    with running(worker := quorate.Worker(work, queue, client=holder)):
+        until(lambda: client.count(queue=queue, state="completed") == 50)
+    assert sorted(held) == [(1, 0)] * 20 + [(3, 0)] * 30
+
+
+def test_a_job_that_went_back_does_not_begin_as_well(server, client, queue):
+    jobs, begun = client.add_all(range(3), queue=queue, max_attempts=1), []
+
+    async def work(job):
+        begun.append(job.id)
+        if len(begun) == 1:
+            # It blocks the event loop, so the other two have places, but can't begin.
+            until(lambda: client.count(queue=queue, state="pending") == 2)
+
+    with running(quorate.Worker(work, queue, concurrency=3, client=quorate.AsyncClient(server.address))):
+        assert [job.wait(30).state for job in jobs] == ["completed"] * 3
+    assert sorted(begun) == sorted(job.id for job in jobs)
+
+
+def test_a_claim_that_the_keeper_may_have_taken_stays_late():
+    claim, now = Board.create().claims[0], time.monotonic()
+    claim.open(b"{}", now - 1)
+    assert (claim.abandoned(0, now), claim.abandoned(0, now - 2)) == (b"{}", None)
+    claim.renew(now + 600)
+    assert (claim.close(), claim.abandoned(0, now + 600)) == (False, None)
+    claim.open(b"{}", now + 600)
+    assert claim.close()
+
+
+# Situation: functions outlast the limit of their job, or of their task, and take no notice. Claim: the attempts count, and
+# other jobs get the places. A job's longer limit wins.
+def test_a_time_limit_frees_the_place(server, client, queue, caplog):
+    app, is_over = quorate.App(server.address), threading.Event()
+    task = app.task(queue=queue, run_max=1, max_attempts=1)
+
+    @task
+    def hang() -> None:
+        is_over.wait(120)
+
+    @task
+    async def resist() -> None:
+        while not is_over.is_set():
+            try:  # noqa: SIM105
+                await asyncio.sleep(0.05)
+            except asyncio.CancelledError:
+                pass
+
+    @task
+    def outlast() -> None:
+        assert until(lambda: caplog.text.count("other jobs get its place") == 3, 60)
+
+    longer = outlast.options(run_max=600).add()
+    # Another language knows nothing of the task's limit.
+    hung = [hang.options(run_max=2).add(), resist.options(run_max=2).add(), client.add({}, queue=queue, type="hang")]
+    later = [outlast.options(run_max=600).add() for _ in range(3)]
+    with running(app.worker(concurrency=4)):
+        try:
+            assert {job.wait(60).state for job in [longer, *later]} == {"completed"}
+        finally:
+            is_over.set()
+    for job in [job.wait(20) for job in hung]:
+        assert (job.state, job.attempt, "time limit" in job.error) == ("failed", 1, True)
+
+
+def test_a_function_that_blocks_the_loop_beyond_its_limit_ends_the_worker(start, client, queue):
+    [job] = add(client, queue, ["block"], run_max=1, max_attempts=1)
+    worker = start()
+    assert f"job {job.id} blocks its worker beyond its run_max" in worker.communicate(timeout=60)[1].decode()
+    assert (worker.returncode, job.wait(20).state) == (-9, "failed")

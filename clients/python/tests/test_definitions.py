@@ -1,0 +1,154 @@
+"""A job runs the function that it was added for, and schedules belong to their apps."""
+
+import ast
+import functools
+import graphlib
+import importlib
+import sys
+from pathlib import Path
+
+import pytest
+
+import quorate
+from quorate._task_schedules import set_schedules
+
+
+def without_wraps(function):
+    def wrapper(*args):
+        return function(*args)
+
+    return wrapper
+
+
+def closure(shop):
+    return lambda: shop
+
+
+def with_default(shop):
+    def sync(shop=shop): ...
+
+    return sync
+
+
+class Shop:
+    def __init__(self, name):
+        self.name = name
+
+    def sync(self): ...
+
+    async def __call__(self):
+        return self.name
+
+
+@pytest.mark.parametrize(
+    "make",
+    [closure, with_default, Shop, lambda it: Shop(it).sync, lambda it: functools.partial(closure, it)]
+    + [lambda it: without_wraps(closure(it)), lambda it: closure([])],
+)
+def test_two_functions_of_one_factory_are_refused(make):
+    task = quorate.App().task(type="sync")
+    task(make("test"))
+    with pytest.raises(ValueError, match="are `sync`: give one of them another `type`"):
+        task(make("live"))
+
+
+def test_the_same_function_may_be_made_again():
+    app = quorate.App()
+    for _ in range(2):
+        task = app.task(type="sync")(closure("test"))
+    with app.inline():
+        assert task.add().result() == "test"
+        assert app.task(type="object")(Shop("a")).add().result() == "a"
+        assert app.task(type="partial")(functools.partial(Shop("b"))).add().result() == "b"
+
+
+def test_a_module_that_is_loaded_again_replaces_its_tasks(tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    monkeypatch.setattr(quorate, "reloaded", app := quorate.App(), raising=False)
+    task = "@quorate.reloaded.task\ndef {}(): return {}\n".format
+    (file := tmp_path / "saved.py").write_text("import quorate\n" + task("send", 1) + task("gone", 1))
+    module = importlib.import_module("saved")
+    try:
+        file.write_text("import quorate\n" + task("send", 2))
+        with app.inline():
+            assert importlib.reload(module).send.add().result() == 2
+        assert list(app._tasks) == ["send"]
+        file.write_text("import quorate\n" + task("send", 2) + task("send", 3))
+        with pytest.raises(ValueError, match=r"two different functions saved\.send"):
+            importlib.reload(module)
+    finally:
+        del sys.modules["saved"]
+
+
+def test_a_cell_that_runs_again_replaces_its_task():
+    notebook = {"__name__": "__main__", "app": (app := quorate.App()), "closure": closure}
+    for number in (1, 2):
+        exec(f"@app.task\ndef send(): return {number}", notebook)
+    with app.inline():
+        assert notebook["send"].add().result() == 2
+    exec("app.task(type='sync')(closure('test'))", notebook)
+    with pytest.raises(ValueError, match="two different functions"):
+        exec("app.task(type='sync')(closure('live'))", notebook)
+
+
+def steps():
+    yield
+
+
+async def steps_async():
+    yield
+
+
+class Steps:
+    def __call__(self):
+        yield
+
+
+@pytest.mark.parametrize("function", [steps, steps_async, functools.partial(steps), Steps(), Steps().__call__])
+def test_a_function_with_yield_is_refused(function):
+    app = quorate.App()
+    with pytest.raises(TypeError, match="has a `yield`"):
+        app.task(type="steps")(function)
+    with app.inline(), pytest.raises(quorate.Refuse, match="has a `yield`"):
+        app.task(without_wraps(function)).add()
+
+
+def test_a_worker_names_schedules_that_it_takes_or_leaves(client, caplog):
+    def start(**tasks):
+        caplog.clear()
+        set_schedules(client, {name: {"type": name, **options} for name, options in tasks.items()})
+        return caplog.text
+
+    assert start(tidy={"queue": "shop", "cron": "@yearly"}) == start(tidy={"queue": "shop", "cron": "@monthly"}) == ""
+    assert "the schedule tidy added jobs to the queue shop" in start(tidy={"queue": "blog", "cron": "@yearly"})
+    assert start(other={"queue": "shop"}) == ""
+    for tasks in ({"tidy": {"queue": "blog"}}, {"other": {"queue": "blog"}}):
+        assert "`queue schedule delete tidy`" in start(**tasks)
+    client.delete_schedule("tidy")
+
+
+@pytest.mark.parametrize("scope", ["work", "claim"])
+def test_a_worker_that_may_not_set_schedules_runs(server, client, caplog, scope):
+    app = quorate.App(server.address, access_token=server.new_token(f"cron-{scope}", scope))
+
+    @app.task(queue=f"cron-{scope}", cron="@yearly")
+    def report() -> None:
+        for run in app_worker._runs:
+            run.stop()
+
+    job = client.add({}, type="report", queue=f"cron-{scope}")
+    app_worker = app.worker()
+    app.worker = lambda **_: app_worker
+    app.run()
+    assert client.get(job.id).state == "completed"
+    assert "the schedule of report can't be set" in caplog.text
+    assert "the scope `manage`" in caplog.text
+
+
+def test_no_modules_import_each_other():
+    imports = {}
+    for file in Path(quorate.__file__).parent.glob("*.py"):
+        nodes = [it for it in ast.walk(ast.parse(file.read_text())) if isinstance(it, ast.ImportFrom) and it.level]
+        imports[file.stem] = {node.module or name.name for node in nodes for name in node.names}
+    graphlib.TopologicalSorter(imports).prepare()
