@@ -187,6 +187,7 @@ class Program:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
+            process_group=0,
         )
         atexit.register(self.process.kill)
 

@@ -136,7 +136,11 @@ def test_a_time_limit_frees_the_place(server, client, queue, caplog):
 
     longer = outlast.options(run_max=600).add()
     # Another language knows nothing of the task's limit.
-    hung = [hang.options(run_max=2).add(), resist.options(run_max=2).add(), client.add({}, queue=queue, type="hang")]
+    hung = [
+        hang.options(run_max=2).add(),
+        resist.options(run_max=2).add(),
+        client.add({}, queue=queue, type="hang", max_attempts=1),
+    ]
     later = [outlast.options(run_max=600).add() for _ in range(3)]
     with running(app.worker(concurrency=4)):
         try:

@@ -42,8 +42,15 @@ class Shop:
 
 @pytest.mark.parametrize(
     "make",
-    [closure, with_default, Shop, lambda it: Shop(it).sync, lambda it: functools.partial(closure, it)]
-    + [lambda it: without_wraps(closure(it)), lambda it: closure([])],
+    [
+        closure,
+        with_default,
+        Shop,
+        lambda it: Shop(it).sync,
+        lambda it: functools.partial(closure, it),
+        lambda it: without_wraps(closure(it)),
+        lambda _: closure([]),
+    ],
 )
 def test_two_functions_of_one_factory_are_refused(make):
     task = quorate.App().task(type="sync")

@@ -102,7 +102,8 @@ def test_the_fixture_takes_the_place_of_every_server(server, client, tmp_path):
 DJANGO = """
 import asyncio, contextvars, threading, django, django.conf, quorate
 database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}
-django.conf.settings.configure(DATABASES={"default": database}, INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes"])
+apps = ["django.contrib.auth", "django.contrib.contenttypes"]
+django.conf.settings.configure(DATABASES={"default": database}, INSTALLED_APPS=apps)
 django.setup()
 from asgiref.sync import async_to_sync, sync_to_async
 from django.core.management import call_command

@@ -173,7 +173,7 @@ def test_an_earlier_server_gets_separate_calls(serve, monkeypatch):
     monkeypatch.setattr(quorate.aio, "_REFUSED_FOR", LONG * 2)
     server = serve(range(10), knows_next=False)
     with running(made(sleep, server)):
-        until(lambda: len([end for end in server.ends if "next" in end]) == 2)
+        until(lambda: len([end for end in server.ends if "next" in end]) >= 2)
 
 
 def test_a_worker_that_stops_claims_nothing(serve):

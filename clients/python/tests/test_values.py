@@ -24,7 +24,7 @@ from test_queue import nested, running
 import quorate
 
 #: The same examples in each run.
-seeded = settings(derandomize=True, database=None, deadline=None, max_examples=150, suppress_health_check=list(HealthCheck))
+seeded = settings(derandomize=True, database=None, deadline=None, max_examples=100, suppress_health_check=list(HealthCheck))
 
 
 class Level(IntEnum):

@@ -9,6 +9,8 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any
 
+from ._failures import as_text
+
 #: The modules whose values are equal if their types and their texts are.
 _SIMPLE = ("builtins", "datetime", "decimal", "pathlib", "pathlib._local", "uuid")
 
@@ -61,9 +63,11 @@ def outline(value: Any) -> str:
             return [*map(types, it)]
         if type(it).__module__ not in _SIMPLE or isinstance(it, bytes | bytearray | set | frozenset):
             raise TypeError
+        if as_text(str(it)) != str(it):
+            raise ValueError
         return type(it).__name__
 
     try:
         return hashlib.sha256(repr(types(value)).encode()).hexdigest()[:16]
-    except (TypeError, RecursionError):
+    except (TypeError, ValueError, RecursionError):
         return ""

@@ -6,6 +6,7 @@ import time
 from asyncio import AbstractEventLoop
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
+from functools import cached_property
 from types import TracebackType
 from typing import Any, Protocol, Self
 
@@ -81,13 +82,15 @@ class AsyncClaimed:
 
     def __init__(self, client: Caller, raw: Mapping[str, Any]) -> None:
         self._client = client
-        #: The job as it was claimed.
-        self.job = Job.of({"state": "claimed"} | dict(raw))
-        self.id, self.queue, self.type = self.job.id, self.job.queue, self.job.type
+        self._raw = raw
+        self.id: str = raw["work_id"]
+        self.queue: str = raw.get("queue", "")
+        self.type: str = raw.get("work_type", "")
         #: What it was added with.
-        self.payload = self.job.payload
+        self.payload: Any = raw.get("payload")
         #: Which attempt this is, from 1.
-        self.attempt = self.job.attempt
+        self.attempt: int = raw.get("attempt", 0)
+        self._max_attempts: int = raw.get("max_attempts", 0)
         #: The fencing token: a store that takes only the greatest is safe from late writes.
         self.token = int(raw["token"])
         #: Why the job is no longer this client's: `lost`, `cancel_requested` or `expired`; `None` while it is.
@@ -96,14 +99,19 @@ class AsyncClaimed:
         self.is_settled = False
         self._on_lose: Callable[[], object] | None = None
 
+    @cached_property
+    def job(self) -> Job:
+        """The job as it was claimed."""
+        return Job.of({"state": "claimed", **self._raw})
+
     @property
     def dependencies(self) -> list[Dependency]:
         """What has become of the jobs that it depends on. Only a claim with `dependencies=True` asks for it."""
-        if "dependencies" not in self.job.raw:
+        if "dependencies" not in self._raw:
             raise AttributeError("a worker that wants to know the dependencies of its jobs says so: dependencies=True")
         return [
             Dependency(it["work_id"], it["state"], it.get("result"), it.get("omitted", False))
-            for it in self.job.raw["dependencies"]
+            for it in self._raw["dependencies"]
         ]
 
     async def complete(self, result: Any = None, *, then: Iterable[Mapping[str, Any]] = ()) -> None:
@@ -114,7 +122,7 @@ class AsyncClaimed:
         body: dict[str, Any] = {"work_id": self.id, "token": self.token}
         if result is not None:
             body["result"] = result
-        if follow := [{"work_id": new_id()} | as_sent(it.get("payload"), _without_payload(it)) for it in then]:
+        if then and (follow := [{"work_id": new_id()} | as_sent(it.get("payload"), _without_payload(it)) for it in then]):
             body["then"] = follow
         await self._client._complete(encoded(body))
         self._settle()

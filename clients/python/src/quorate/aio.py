@@ -377,7 +377,7 @@ class AsyncClient:
         """Return the jobs of a claim, and have their leases kept."""
         if claimed := self._handles(asked, items, leases := self._leases.get()):
             now = time.monotonic()
-            leases.hold([((it.id, it.token, it.job.raw["lease_expires_in_ms"] / 1000, now), it._lose) for it in claimed])
+            leases.hold([((it.id, it.token, it._raw["lease_expires_in_ms"] / 1000, now), it._lose) for it in claimed])
         return claimed
 
     def _handles(self, asked: Mapping[str, Any], items: Iterable[Mapping[str, Any]], leases: Leases) -> list[AsyncClaimed]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
 from types import TracebackType
 from typing import Any, Self, Unpack
 
@@ -46,8 +47,6 @@ class Claimed:
 
     def __init__(self, claimed: AsyncClaimed) -> None:
         self._claimed = claimed
-        #: The job as it was claimed.
-        self.job = claimed.job
         self.id, self.queue, self.type = claimed.id, claimed.queue, claimed.type
         #: What it was added with.
         self.payload = claimed.payload
@@ -55,6 +54,11 @@ class Claimed:
         self.attempt = claimed.attempt
         #: The fencing token: a store that takes only the greatest is safe from late writes.
         self.token = claimed.token
+
+    @cached_property
+    def job(self) -> Job:
+        """The job as it was claimed."""
+        return self._claimed.job
 
     @property
     def lost(self) -> str | None:

@@ -284,7 +284,7 @@ class _Run:
     async def _finish(self) -> None:
         """Wait for the jobs that are under way, and raise the reason for the end of the run, if there is one."""
         # A worker that is stuck waits only for the jobs that can't begin again elsewhere.
-        while self._reports or any(not self._is_stuck or job.job.max_attempts == 1 for job in self._under_way.values()):
+        while self._reports or any(not self._is_stuck or job._max_attempts == 1 for job in self._under_way.values()):
             await self._wake.wait()
             self._wake.clear()
         if self._refusal is not None:
@@ -342,7 +342,7 @@ class _Run:
         unwanted: list[AsyncClaimed] = []
         for job in jobs:
             # If the whole worker dies, the attempts of all its jobs count: the last one would fail a job that never ran.
-            cannot_wait = job.attempt == job.job.max_attempts or job.job.raw["lease_expires_in_ms"] < _SHORT_LEASE * 1000
+            cannot_wait = job.attempt == job._max_attempts or job._raw["lease_expires_in_ms"] < _SHORT_LEASE * 1000
             self._wary_for = _WARY_FOR if cannot_wait else self._wary_for and self._wary_for - 1
             (unwanted if not is_in_time or (cannot_wait and len(kept) >= free) else kept).append(job)
         try:
@@ -363,7 +363,7 @@ class _Run:
         begins_by, held = now + self._patience, []
         for job, slot in zip(jobs, self._leases.enter([job.token for job in jobs]), strict=True):
             job._slot, job._begins_by, job._loop = slot, begins_by, self._loop
-            lease, runs_once = job.job.raw["lease_expires_in_ms"] / 1000, job.job.max_attempts == 1
+            lease, runs_once = job._raw["lease_expires_in_ms"] / 1000, job._max_attempts == 1
             held.append(((job.id, job.token, lease, now, slot, begins_by, limits.get(job.type, 0), runs_once), job._lose))
         self._leases.hold(held)
         return jobs
