@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 import time
+from itertools import takewhile
 
 import pytest
 from servers import until
@@ -15,14 +16,13 @@ import quorate
 from quorate._board import Board
 
 TASKS = """
-import asyncio, os, sys, time, quorate
+import os, sys, time, quorate
 app, queue = quorate.App(), sys.argv[1]
 
 @app.task(queue=queue)
 async def do(what: str) -> None:
-    job = quorate.current_job()
-    if what != "nothing" and job.attempt == 1:
-        print(job.id, flush=True)
+    print(quorate.current_job().id, flush=True)
+    if what != "nothing":
         os._exit(1) if what == "crash" else time.sleep(120)
 
 app.run(concurrency=int(sys.argv[2]))
@@ -62,15 +62,13 @@ def listed(client, queue):
 @pytest.mark.parametrize("what", ["crash", "block"])
 def test_jobs_that_have_not_begun_go_back_uncounted(start, client, queue, what):
     jobs = add(client, queue, ["nothing"] * 30 + [what] + ["nothing"] * 30, lease=600)
-    assert start(concurrency=4).stdout.readline().strip().decode() == jobs[30].id
+    lines = (line.strip().decode() for line in start(concurrency=4).stdout)
+    begun = {jobs[30].id, *takewhile(lambda it: it != jobs[30].id, lines)}
     # A claim that waits gets these, and nobody reads its answer.
-    later = {job.id for job in jobs[31:] + add(client, queue, ["nothing"] * 3, lease=600)}
-
-    def others():
-        return [it for it in listed(client, queue) if it["work_id"] in later]
-
-    until(lambda: all((it["state"], it["attempt"]) in {("pending", 0), ("completed", 1)} for it in others()))
-    assert any(attempt["end"] == "released" for it in others() for attempt in it["attempts"])
+    add(client, queue, ["nothing"] * 3, lease=600)
+    until(
+        lambda: {(it["state"], it["attempt"]) for it in listed(client, queue) if it["work_id"] not in begun} == {("pending", 0)}
+    )
     until(lambda: (it := client.get(jobs[30].id)).attempt == 1 and (it.state == "pending") == (what == "crash"))
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import sys
 from dataclasses import dataclass
+from pathlib import PurePath
 from types import CodeType, FrameType, FunctionType
 from typing import Any, Self
 
@@ -14,9 +15,10 @@ class Loading:
     """One execution of a module, or of one statement in a notebook or a shell."""
 
     module: str
-    #: `None` in a notebook or a shell.
+    #: `None` in a notebook or a shell, and within `exec`.
     file: str | None
     code: CodeType | None
+    names: object
 
     @classmethod
     def current(cls) -> Self:
@@ -25,12 +27,16 @@ class Loading:
         while frame is not None and frame.f_code.co_name != "<module>":
             frame = frame.f_back
         if frame is None:
-            return cls("", None, None)
-        return cls(frame.f_globals.get("__name__", ""), frame.f_globals.get("__file__"), frame.f_code)
+            return cls("", None, None, None)
+        names, code = frame.f_globals, frame.f_code
+        # `exec` and some notebooks run other code among the names of a file.
+        is_of_file = PurePath(names.get("__file__") or "").stem == PurePath(code.co_filename).stem
+        return cls(names.get("__name__", ""), names.get("__file__") if is_of_file else None, code, names)
 
     def repeats(self, earlier: Loading) -> bool:
         """Whether this is a later execution of the same module."""
-        return self.code is not earlier.code and (self.module, self.file) == (earlier.module, earlier.file)
+        is_another = self.code is not earlier.code or self.names is not earlier.names
+        return is_another and (self.module, self.file) == (earlier.module, earlier.file)
 
 
 def name_of(function: Any) -> str:

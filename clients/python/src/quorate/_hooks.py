@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Callable, Coroutine, Iterator, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, nullcontext
 from contextvars import copy_context
+from functools import partial
 from importlib import import_module
 from typing import Any
 
@@ -56,15 +57,27 @@ async def surround_async(hooks: Sequence[Hook], job: Any, work: Callable[[], Cor
         # The hooks and the function share one context, so that a hook can reset the variables that it has set.
         context, stack = copy_context(), ExitStack()
         there = threads.sync_to_async(lambda *call: context.run(*call))
-        surroundings: AbstractContextManager[None] = surround(hooks, job)
         try:
-            await there(stack.enter_context, surroundings)
-            result = await asyncio.create_task(work(), context=context)
+            await there(stack.enter_context, surround(hooks, job))
+            result = (await asyncio.create_task(outcome(work()), context=context))()
         except BaseException as error:
             await there(stack.__exit__, type(error), error, error.__traceback__)
             raise
         await there(stack.close)
         return result
+
+
+async def outcome(begun: Awaitable[Any]) -> Callable[[], Any]:
+    """Return a function that returns the result, or raises what would end the event loop if a task of asyncio raised it."""
+    try:
+        result = await begun
+    except (SystemExit, KeyboardInterrupt) as error:
+        return partial(_raise, error)
+    return lambda: result
+
+
+def _raise(error: BaseException) -> None:
+    raise error
 
 
 def keep_transactions(_: Any) -> Iterator[None]:

@@ -20,7 +20,7 @@ from ._definitions import Loading, is_same, name_of
 from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
 from ._equality import outline
 from ._handles import AsyncAdded, AsyncClaimed
-from ._hooks import Hook, keep_transactions, surround, surround_async
+from ._hooks import Hook, keep_transactions, outcome, surround, surround_async
 from ._inline import InlineClient, InlineJob, finish
 from ._io import run
 from ._logs import log_to_terminal
@@ -194,7 +194,7 @@ class Task(Generic[P, R, C]):
         except Exception as error:  # A model's own code may raise anything.
             kept, change = text_of(value), f" is kept as text, because it isn't JSON: {error}"
         if change is not None and not job.is_settled and job.lost is None:
-            log.warning("%s: no task can take its result as an argument: the result%s", job.id, change)
+            log.warning("%s: a job that takes its result as an argument may fail: the result%s", job.id, change)
             await job._note({"change": text_of(change)[:200], "outline": "" if values.converts else outline(value)})
         return kept
 
@@ -231,24 +231,17 @@ def _wait_for(job: AsyncClaimed, begun: Awaitable[Any]) -> Any:
     async def go_on() -> Any:
         _current.set(job)
         job._client = blocking._looping()
-        try:
-            return await begun, None
-        except (SystemExit, KeyboardInterrupt) as error:  # They would end the event loop.
-            return None, error
+        return await outcome(begun)
 
     blocking = cast(AsyncClient, job._client)
     try:
         if job._loop is None:
-            result, error = finish(go_on)
-        else:
-            ended = asyncio.run_coroutine_threadsafe(go_on(), job._loop)
-            job._on_lose = ended.cancel
-            result, error = ended.result()
+            return finish(go_on)()
+        ended = asyncio.run_coroutine_threadsafe(go_on(), job._loop)
+        job._on_lose = ended.cancel
+        return ended.result()()
     finally:
         job._client = blocking
-    if error is not None:
-        raise error
-    return result
 
 
 class _Decorator(Protocol):

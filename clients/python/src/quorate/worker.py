@@ -273,6 +273,8 @@ class _Run:
         finally:
             self._leases.on_refusal.discard(self._hear_refusal)
             self._leases.on_overdue.discard(self._hear_overdue)
+            if self._worker._owns_process:
+                self._leases.prepare(may_kill=False)
             self._worker._runs.discard(self)
             # Ends of jobs may still be on their way, and a job that comes with one must go back.
             self._is_stopping = True
