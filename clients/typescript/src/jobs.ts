@@ -112,15 +112,17 @@ const NAMES: Record<keyof JobOptions, string> = {
 };
 
 /** A job as `POST /work/add` takes it. Throws for a payload or an option that JSON would change. */
-export function asSent(payload: unknown, { dependsOn, backoff, ...options }: JobOptions): Record<string, unknown> {
-  const { initialMs: initial_ms, maxMs: max_ms, ...rest } = (faultless("backoff", backoff ?? {}) ?? {}) as Backoff;
-  const ids = dependsOn && Array.from(dependsOn, (job) => (typeof job === "string" ? job : job.id));
-  return {
-    payload: faultless("payload", payload ?? null),
-    ...renamed(options, NAMES, "a job"),
-    ...(backoff && { backoff: { ...rest, initial_ms, max_ms } }),
-    ...(ids && { depends_on: faultless("dependsOn", ids) }),
-  };
+export function asSent(payload: unknown, options: JobOptions): Record<string, unknown> {
+  // Every add comes through here, so the usual job makes one object and copies none.
+  const { dependsOn, backoff } = options;
+  const body = renamed(dependsOn === undefined ? options : { ...options, dependsOn: undefined }, NAMES, "a job");
+  body["payload"] = faultless("payload", payload ?? null);
+  if (dependsOn) body["depends_on"] = faultless("dependsOn", Array.from(dependsOn, (job) => (typeof job === "string" ? job : job.id)));
+  if (backoff) {
+    const { initialMs: initial_ms, maxMs: max_ms, ...rest } = backoff;
+    body["backoff"] = { ...rest, initial_ms, max_ms };
+  } else if ("backoff" in body) delete body["backoff"];
+  return body;
 }
 
 /** The payload and the options that `asSent` made a body of. */
