@@ -61,6 +61,8 @@ const send: Platform["ask"] = async (address, method, body, { accessToken, autho
       else if (isDistrusted) distrust(url, error, pin).then(reject, reject);
       else reject(connectionFailure(url, error, pin));
     });
+    // Bun 1.3 reports no error for a request that is aborted. Node has by then.
+    request.on("close", () => { if (signal.aborted) setImmediate(reject, signal.reason); });
     request.end(body);
   });
 };
