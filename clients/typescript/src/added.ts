@@ -1,14 +1,21 @@
 // A job that was added, and its end.
 
-import type { Client } from "./client.js";
+import { platform } from "#platform";
+
 import { JobEnded } from "./errors.js";
 import type { Job, Json } from "./jobs.js";
+import { intactResult } from "./results.js";
+
+/** What a job that was added needs of its client. */
+interface Waiter {
+  wait: (id: string, options?: WaitOptions) => Promise<Job>;
+}
 
 /** A job that was added, and what it produces. */
 export class Added<Result = Json | undefined> {
-  readonly #client: Client;
+  readonly #client: Waiter;
 
-  constructor(client: Client, readonly id: string, readonly isDuplicate: boolean) {
+  constructor(client: Waiter, readonly id: string, readonly isDuplicate: boolean) {
     this.#client = client;
   }
 
@@ -22,6 +29,16 @@ export class Added<Result = Json | undefined> {
     const job = await this.wait(options);
     if (job.state !== "completed") throw new JobEnded(job);
     return job.result as Result;
+  }
+}
+
+/** A call of a task that was added. */
+export class AddedCall<Result> extends Added<Result> {
+  /** In a job's function it also throws `Refuse` for a result that was cut or changed. */
+  override async result(options?: WaitOptions): Promise<Result> {
+    const job = await this.wait(options);
+    if (job.state !== "completed") throw new JobEnded(job);
+    return (platform.currentJob() === undefined ? job.result : intactResult(job)) as Result;
   }
 }
 

@@ -1,18 +1,26 @@
 // Functions whose calls are jobs.
 
-import type { Added } from "./added.js";
+import { platform } from "#platform";
+
+import { AddedCall, type Added } from "./added.js";
 import type { Claimed } from "./claimed.js";
-import { Client, type ClientOptions } from "./client.js";
-import { ApiError, OutcomeUnknown, Unreachable } from "./errors.js";
+import { Client, inlining, type ClientOptions } from "./client.js";
+import { readWhole } from "./dependencies.js";
+import { ApiError, Refuse } from "./errors.js";
 import { InlineClient } from "./inline.js";
 import type { JobOptions } from "./jobs.js";
+import { changeOf, isGenerator } from "./json.js";
+import type { Origin } from "./platform/platform.js";
 import type { ScheduleOptions } from "./schedules.js";
+import { setSchedules, type Timed } from "./timetable.js";
 import { Worker, type WorkerOptions } from "./worker.js";
 
 /** The most types that one claim names. */
 const TYPES_MAX = 100;
-/** The pause before a schedule is set again that no server took, ms. */
+/** How long a job waits that this worker has no task for, ms. */
 const PAUSE = 1000;
+/** The tag of a job whose input is `undefined`. Its payload is `null`, for which a parameter wouldn't take its default. */
+const NO_INPUT = "quorate.input";
 
 /** How the jobs of a task are added, unless a call says otherwise. With `cron` or `everyMs` the task also runs by itself. */
 export interface TaskOptions
@@ -41,19 +49,20 @@ export interface RunOptions extends Omit<WorkerOptions, "types" | "client"> {
 /** Runs around each job, for traces, error reporters and database connections. The job's function runs in `next`. */
 export type Hook = (job: Claimed, next: () => Promise<void>) => unknown;
 
-interface Entry {
-  work: (input: never, job: Claimed) => unknown;
-  queue: string;
-  /** What its schedule is set to, if it has one. */
-  schedule: ScheduleOptions | undefined;
+/** A function of the program, and where it was handed over. */
+interface Defined<Work> {
+  work: Work;
+  origin: Origin;
 }
 
 /** The tasks of a program, and the workers that do them. */
 export class App {
   readonly #settings: ClientOptions;
-  readonly #tasks = new Map<string, Entry>();
-  readonly #hooks: Hook[] = [];
-  readonly #tags: (() => Record<string, string | undefined>)[] = [];
+  readonly #tasks = new Map<string, Timed & Defined<(input: never, job: Claimed) => unknown>>();
+  #hooks: Defined<Hook>[] = [];
+  #tags: Defined<() => Record<string, string | undefined>>[] = [];
+  /** The clients of the calls of `inline` that haven't ended. */
+  readonly #inlines: Client[] = [];
   #client: Client | undefined;
 
   /** The settings are those of its client, which is made at the first use: by then `QUEUE_ADDR` must be set. */
@@ -63,31 +72,51 @@ export class App {
 
   /** The client that tasks use, for all that is not a task's: `app.client.cancel(job.id)`. */
   get client(): Client {
-    return (this.#client ??= new Client(this.#settings));
+    return inlining.getStore()?.get(this) ?? this.#inlines.at(-1) ?? (this.#client ??= new Client(this.#settings));
   }
 
   /**
    * Makes a task of a function, which gets a call's input, any JSON, and the job. The type says which function a job is for: a
-   * worker leaves those that it doesn't know to others.
+   * worker leaves those that it doesn't know to others. Throws if the type is taken, unless its module is loaded again.
    */
   task<Input = void, Output = unknown>(
     type: string, work: (input: Input, job: Claimed) => Output | Promise<Output>, options: TaskOptions = {},
   ): Task<Input, Output> {
-    if (this.#tasks.has(type)) throw new TypeError(`this app has two tasks of the type ${type}`);
+    const origin = originOf("task");
+    const before = this.#tasks.get(type);
+    if (before !== undefined && !isReload(before.origin, origin)) {
+      const files = [...new Set([before.origin, origin].flatMap((frames) => frames.at(-1)?.file ?? []))];
+      const where = files.length > 0 ? ` (in ${files.join(" and ")})` : "";
+      throw new TypeError(`this app has two tasks of the type ${type}${where}: give each function a type of its own`);
+    }
+    if (typeof work !== "function") throw new TypeError(`${type} needs a function`);
+    if (isGenerator(work)) throw new TypeError(`${type} is a generator (\`function*\`): calling it does no work`);
     const { cron, timeZone, everyMs, missed, missedMax, overlap, payload, ...common } = options;
     const isScheduled = cron !== undefined || everyMs !== undefined;
     if (isScheduled && work.length > 0 && payload === undefined) {
       throw new TypeError(`${type} runs by a schedule: its options need the payload that it gets then`);
     }
-    const times = { cron, timeZone, everyMs, missed, missedMax, overlap, job: { payload, ...common, type } } as ScheduleOptions;
-    this.#tasks.set(type, { work, queue: common.queue ?? "default", schedule: isScheduled ? times : undefined });
-    const job: Task<Input, Output>["job"] = (input, more) => {
-      const tags = Object.assign({}, ...this.#tags.map((hook) => hook()), common.tags, more?.tags) as Record<string, string>;
-      return { ...common, ...more, type, ...(Object.keys(tags).length > 0 && { tags }), payload: input };
+    const isInputRead = readsInput(work);
+    const jobWith = <Given>(input: Given, more: JobOptions = {}, traced: object[] = []): { payload: Given } & JobOptions => {
+      const change = input === undefined ? undefined : changeOf(input);
+      if (change !== undefined) throw new TypeError(`${type}: input${change}, and wouldn't arrive as it is. Pass plain JSON`);
+      const mark = input === undefined && isInputRead && { [NO_INPUT]: "undefined" };
+      const tags = Object.assign({}, ...traced, common.tags, more.tags, mark) as Record<string, string>;
+      // An option that is `undefined` isn't given, so the task's own holds.
+      const given = Object.fromEntries(Object.entries(more).filter(([, value]) => value !== undefined));
+      return { ...common, ...given, type, ...(Object.keys(tags).length > 0 && { tags }), payload: input };
     };
+    const schedule = isScheduled ? { cron, timeZone, everyMs, missed, missedMax, overlap, job: jobWith(payload) } : undefined;
+    this.#tasks.set(type, { work, origin, queue: common.queue ?? "default", schedule: schedule as ScheduleOptions | undefined });
+    const job: Task<Input, Output>["job"] = (input, more) => jobWith(input, more, this.#tags.map((hook) => hook.work()));
     const add: Task<Input, Output>["add"] = async (input, more) => {
-      const { payload, ...how } = job(input, more);
-      return (await this.client.add(payload, how)) as Added<unknown> as Added<Output>;
+      const [{ payload, ...how }, { client }] = [job(input, more), this];
+      const { id, isDuplicate } = await client.add(payload, how).catch((error: unknown) => {
+        // Release 0.3 may have added the same job without this tag.
+        if (!(error instanceof ApiError && error.code === "id_conflict" && how.tags?.[NO_INPUT] !== undefined)) throw error;
+        return client.add(payload, { ...how, tags: Object.fromEntries(Object.entries(how.tags).filter(([key]) => key !== NO_INPUT)) });
+      });
+      return new AddedCall<Output>(client, id, isDuplicate);
     };
     const call = async (input: Input): Promise<Output> => work(input, InlineClient.job(type, input));
     return Object.assign(call, { type, add, job });
@@ -95,40 +124,40 @@ export class App {
 
   /** Runs a function around each job. The first one is the outermost. */
   around(hook: Hook): void {
-    this.#hooks.push(hook);
+    this.#hooks = withHook(this.#hooks, { work: hook, origin: originOf("around") });
   }
 
   /** Gives each job that a task adds the tags that a function returns: whose it is, or the trace that it belongs to. */
   tags(hook: () => Record<string, string | undefined>): void {
-    this.#tags.push(hook);
+    this.#tags = withHook(this.#tags, { work: hook, origin: originOf("tags") });
   }
 
   /** A worker for all tasks, which `run` would run. */
   worker({ queues, ...options }: RunOptions = {}): Worker {
     if (this.#tasks.size === 0) throw new TypeError("this app has no tasks: import the modules that have them");
     const named = queues ?? [...new Set(Array.from(this.#tasks.values(), ({ queue }) => queue))];
+    const { client } = this;
     const work = (job: Claimed): Promise<unknown> => {
       // The servers look at the first queue first, and at the others when it is empty.
       if (queues === undefined) named.push(...named.splice(0, 1));
-      return this.#do(job);
+      return this.#do(job, client);
     };
     const types = this.#tasks.size > TYPES_MAX ? undefined : Array.from(this.#tasks.keys());
-    return new Worker(named, work, { ...options, ...(types && { types }), client: this.client });
+    return new Worker(named, work, { killWhenBlocked: true, ...options, ...(types && { types }), client });
   }
 
   /** Works on the jobs of all tasks until it is stopped, as `Worker.run` does, and sets the schedules of those that have one. */
   async run(options?: RunOptions): Promise<void> {
     const worker = this.worker(options);
-    const setSchedules = async (): Promise<void> => {
-      try {
-        for (const [type, { schedule }] of this.#tasks) if (schedule !== undefined) await this.#setSchedule(type, schedule);
-      } catch (error) {
-        worker.stop();
-        throw error;
-      }
-    };
+    let isRunning = true;
     // The worker comes first, so that it hears of a signal from the start.
-    const ends = await Promise.allSettled([worker.run(), setSchedules()]);
+    const working = worker.run().finally(() => { isRunning = false; });
+    const setter = { client: worker.client, warn: options?.onWarning ?? worker.client.warn, isRunning: () => isRunning };
+    const setting = setSchedules(this.#tasks, setter).catch((error: unknown) => {
+      worker.stop();
+      throw error;
+    });
+    const ends = await Promise.allSettled([working, setting]);
     for (const end of ends.reverse()) if (end.status === "rejected") throw end.reason as Error;
   }
 
@@ -137,36 +166,53 @@ export class App {
    * without a pause, and `add` throws what its last attempt throws.
    */
   async inline<Result>(doing: () => Result | Promise<Result>): Promise<Result> {
-    const before = this.#client;
-    this.#client = new InlineClient((job) => this.#do(job));
+    const client: Client = new InlineClient((job) => this.#do(job, client));
+    this.#inlines.push(client);
     try {
-      return await doing();
+      return await inlining.run(new Map([...(inlining.getStore() ?? []), [this, client]]), doing);
     } finally {
-      this.#client = before;
+      this.#inlines.splice(this.#inlines.indexOf(client), 1);
     }
   }
 
-  async #do(job: Claimed): Promise<unknown> {
-    const task = this.#tasks.get(job.job.type);
+  async #do(job: Claimed, client: Client): Promise<unknown> {
+    const { type, tags, raw } = job.job;
+    const task = this.#tasks.get(type);
     if (task === undefined) return job.release(PAUSE);
+    const hasDependencies = raw["dependencies"] !== undefined && job.dependencies.length > 0;
+    job.becomeTask(hasDependencies ? await readWhole(job.dependencies, client) : undefined);
+    const input = job.payload === null && tags[NO_INPUT] === "undefined" ? undefined : job.payload;
     let result: { is: unknown } | undefined;
-    const work = async (): Promise<void> => { result = { is: await task.work(job.payload as never, job) }; };
-    await this.#hooks.reduceRight<() => Promise<void>>((next, hook) => async () => { await hook(job, next); }, work)();
+    const work = async (): Promise<void> => {
+      const { work } = task;
+      result = { is: await work(input as never, job) };
+      if (isGenerator(result.is)) throw new Refuse(`${type} has returned a generator (\`function*\`), which nobody runs`);
+    };
+    await this.#hooks.reduceRight<() => Promise<void>>((next, { work: hook }) => async () => { await hook(job, next); }, work)();
     if (result === undefined) throw new TypeError("a hook around the job has not run it: it must call `next`");
     return result.is;
   }
+}
 
-  async #setSchedule(name: string, schedule: ScheduleOptions): Promise<void> {
-    for (;;) {
-      try {
-        await this.client.setSchedule(name, schedule);
-        return;
-      } catch (error) {
-        const mayPass = error instanceof Unreachable || error instanceof OutcomeUnknown || (error instanceof ApiError && error.retryable);
-        if (!mayPass) throw error;
-        this.client.warn(`the schedule of ${name} is not set yet: ${error.message}`);
-        await new Promise((resolve) => setTimeout(resolve, PAUSE));
-      }
-    }
-  }
+/** False for `() => …` and `(_, job) => …`, whose jobs need no tag for `undefined`. `length` doesn't count a parameter with a default. */
+function readsInput(work: (...given: never[]) => unknown): boolean {
+  const text = String(work);
+  return !/^[\w\s]*\(\s*(\)|_\s*,)/.test(text) || /\barguments\b|\[native code\]/.test(text);
+}
+
+/** Where the running call of a method of `App` comes from. */
+function originOf(method: "task" | "around" | "tags"): Origin {
+  return platform.originOf(Reflect.get(App.prototype, method));
+}
+
+/** Whether two calls come by the same files, of which one has been loaded again. */
+function isReload(before: Origin, now: Origin): boolean {
+  const other = now.findIndex(({ file, load }, depth) => file !== before[depth]?.file || load !== before[depth].load);
+  return other >= 0 && now[other]?.file === before[other]?.file;
+}
+
+/** The hooks with one more. It takes the place of the first one that an earlier load of its module has added. */
+function withHook<Work>(hooks: Defined<Work>[], hook: Defined<Work>): Defined<Work>[] {
+  const place = hooks.findIndex(({ origin }) => isReload(origin, hook.origin));
+  return place < 0 ? [...hooks, hook] : hooks.map((other, at) => (at === place ? hook : other));
 }

@@ -2,20 +2,32 @@
 
 import { platform } from "#platform";
 
-import type { Client, NextOptions } from "./client.js";
+import type { NextOptions } from "./claims.js";
 import { failureOf, type Failure } from "./failures.js";
 import { newId } from "./ids.js";
 import { asSent, jobOf, type Job, type JobOptions, type Json, type RawJob, type State } from "./jobs.js";
-import { resultOf } from "./json.js";
-import type { Lost } from "./keeper.js";
+import { changeOf, resultOf } from "./json.js";
 import { amountOf, faultless } from "./names.js";
+import { Mark, setIfOpen, type Lost, type Order, type Place } from "./orders.js";
+import { withNote } from "./results.js";
+
+/** What a job needs of the client that holds it. */
+export interface Holder {
+  call: (method: string, path: string, body?: Record<string, unknown>) => Promise<unknown>;
+  settle: (body: string) => Promise<void>;
+  endAndClaim: (path: string, body: string, options: NextOptions) => Promise<Claimed[]>;
+  keep: (order: Order) => void;
+  drop: (job: Claimed) => void;
+  masked: (text: string) => string;
+  warn: (told: string) => void;
+}
 
 /** Why a client no longer holds a job: it went to another worker, was cancelled, its lease ended, or its worker gave it back. */
-export type Why = Lost["why"] | "released";
+export type Why = Lost["why"];
 
 /** The job that the running code works on, for log records. Always `undefined` in a browser. */
 export function currentJob(): Claimed | undefined {
-  return platform.currentJob();
+  return platform.currentJob() as Claimed | undefined;
 }
 
 /** A job that another one depends on. */
@@ -31,6 +43,12 @@ export interface Dependency {
 /** How a job's function ended: with a result or an error. */
 export type End = { result: unknown } | Failure;
 
+/** The body of a call that ends a job, and a call that must be over before it. */
+interface Ending {
+  body: string;
+  noting?: Promise<void> | undefined;
+}
+
 /** A job that this client holds, until it ends it or loses it. */
 export class Claimed {
   readonly id: string;
@@ -44,13 +62,20 @@ export class Claimed {
   readonly job: Job;
   /** Whether this client has ended it. */
   isSettled = false;
-  readonly #client: Client;
+  /** Hears that the job is lost, and whether at its time limit. For `Worker`. */
+  onLose: ((isOverdue: boolean) => void) | undefined;
+  readonly #client: Holder;
+  readonly #mark: Place | undefined;
   #why: Why | undefined;
+  #progress: unknown;
+  #isTask = false;
+  #dependencies: Dependency[] | undefined;
   /** Made when the function asks for it: most don't, and it takes a tenth of the time that a short job costs. */
   #losing: AbortController | undefined;
 
-  constructor(client: Client, raw: RawJob) {
+  constructor(client: Holder, raw: RawJob, mark?: Place) {
     this.#client = client;
+    this.#mark = mark;
     this.job = jobOf(raw);
     ({ id: this.id, payload: this.payload, attempt: this.attempt } = this.job);
     this.token = Number(raw["token"]);
@@ -58,15 +83,16 @@ export class Claimed {
 
   /** The jobs that it depends on. Throws unless it was claimed with `dependencies: true`. */
   get dependencies(): Dependency[] {
+    if (this.#dependencies !== undefined) return this.#dependencies;
     const raw = this.job.raw["dependencies"] as (RawJob & { state: State; result?: Json; omitted?: boolean })[] | undefined;
     if (raw === undefined) throw new TypeError(`job ${this.id} was claimed without \`dependencies: true\``);
     return raw.map(({ work_id: id, ...rest }) => ({ id, ...rest }));
   }
 
-  /** Aborted when the job is no longer this client's. `lost` is its reason. */
+  /** Aborted when the job is no longer this client's, with an `AbortError` as its reason. `lost` says why. */
   get signal(): AbortSignal {
     this.#losing ??= new AbortController();
-    if (this.#why !== undefined) this.#losing.abort(this.#why);
+    if (this.#why !== undefined) this.lose(this.#why);
     return this.#losing.signal;
   }
 
@@ -76,9 +102,27 @@ export class Claimed {
   }
 
   /** Notes that the job is no longer this client's. */
-  lose(why: Why): void {
+  lose(why: Why, { isOverdue = false }: { isOverdue?: boolean } = {}): void {
+    if (this.#why === undefined) this.onLose?.(isOverdue);
     this.#why ??= why;
-    this.#losing?.abort(this.#why);
+    this.#losing?.abort(new DOMException(`job ${this.id} is no longer held: ${this.#why}`, "AbortError"));
+  }
+
+  /** Marks the job as begun. Returns false if it is lost, or its keeper gives it back. For `Worker`. */
+  begin(mark: typeof Mark.Taken | typeof Mark.TakenStrictly): boolean {
+    return this.#why === undefined && (this.#mark === undefined || setIfOpen(this.#mark, mark) === Mark.Open);
+  }
+
+  /** Marks the job's function as ended. For `Worker`. */
+  finish(): void {
+    this.onLose = undefined;
+    if (this.#mark !== undefined) Atomics.store(this.#mark.marks, this.#mark.place, Mark.Over);
+  }
+
+  /** Makes it the job of a task: it has these dependencies, and notes if its result is changed. For `App`. */
+  becomeTask(dependencies: Dependency[] | undefined): void {
+    this.#isTask = true;
+    this.#dependencies = dependencies;
   }
 
   /**
@@ -87,7 +131,9 @@ export class Claimed {
    */
   async complete(result?: unknown, then: Iterable<{ payload?: unknown } & JobOptions> = []): Promise<void> {
     const follow = Array.from(then, ({ payload, ...options }) => ({ work_id: newId(), ...asSent(payload, options) }));
-    await this.#client.settle(this.#completion(result, follow));
+    const { body, noting } = this.#completion(result, follow);
+    if (noting !== undefined) await noting;
+    await this.#client.settle(body);
     this.#end();
   }
 
@@ -102,9 +148,10 @@ export class Claimed {
    * 0.2 or older. For `Worker`.
    */
   async endAndClaim(end: End, next: NextOptions): Promise<Claimed[]> {
-    const [path, body] = "error" in end
-      ? ["/work/fail", JSON.stringify({ work_id: this.id, token: this.token, ...this.#failure(end) })]
+    const [path, { body, noting }]: [string, Ending] = "error" in end
+      ? ["/work/fail", { body: JSON.stringify({ work_id: this.id, token: this.token, ...this.#failure(end) }) }]
       : ["/work/complete", this.#completion(end.result)];
+    if (noting !== undefined) await noting;
     const jobs = await this.#client.endAndClaim(path, body, next);
     this.#end();
     return jobs;
@@ -118,6 +165,7 @@ export class Claimed {
   /** Reports how far the job is: any JSON of up to 256 KiB. */
   progress(progress: unknown): void {
     this.#client.keep({ progress: [this.token, faultless("progress", progress ?? null)] });
+    this.#progress = progress;
   }
 
   /**
@@ -142,12 +190,26 @@ export class Claimed {
     return !this.isSettled && this.lost === undefined;
   }
 
-  /** The body of a call that completes the job. */
-  #completion(result: unknown, follow: unknown[] = []): string {
+  /** The call that completes the job. */
+  #completion(result: unknown, follow: unknown[] = []): Ending {
     const { json, flaw } = resultOf(result);
     if (flaw !== undefined) this.#client.warn(`job ${this.id} has its result as a text, because that${flaw}`);
     const body = JSON.stringify({ work_id: this.id, token: this.token, ...(follow.length > 0 && { then: follow }) });
-    return json === undefined ? body : `${body.slice(0, -1)},"result":${json}}`;
+    if (json === undefined) return { body };
+    const change = this.#isTask ? (flaw ?? changeOf(result)) : undefined;
+    return { body: `${body.slice(0, -1)},"result":${json}}`, noting: change === undefined ? undefined : this.#note(change) };
+  }
+
+  /** Says in the job's progress that its result is changed, for the jobs that will read it. */
+  async #note(change: string): Promise<void> {
+    const send = async (before: unknown): Promise<void> => {
+      const progress = withNote(before, this.attempt, change.slice(0, 200).toWellFormed());
+      // The keeper may still have an earlier progress to send.
+      this.#client.keep({ progress: [this.token, progress] });
+      await this.#client.call("POST", "/work/heartbeat", { items: [{ work_id: this.id, token: this.token, progress }] });
+    };
+    // The job's own progress may be one that no server takes. Nothing here may fail the job.
+    await send(this.#progress).catch(() => send(undefined)).catch(() => undefined);
   }
 
   /** The body of a call that fails the job. Everybody who may read jobs sees the error, so it must not have the access token. */

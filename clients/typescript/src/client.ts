@@ -6,12 +6,14 @@ import { Added, type WaitOptions } from "./added.js";
 import { Batches } from "./batches.js";
 import { asChanges, type JobChanges } from "./changes.js";
 import { Claimed } from "./claimed.js";
+import { asClaim, type ClaimOptions, type NextOptions } from "./claims.js";
 import { ApiError, type ErrorBody } from "./errors.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
 import { newId } from "./ids.js";
 import { asSent, hasEnded, jobOf, type Job, type JobOptions, type RawJob } from "./jobs.js";
-import type { Lost, Order } from "./keeper.js";
 import { amountOf, partOf, renamed } from "./names.js";
+import { Mark, newMarks, setIfOpen, type Held, type Lost, type Marks, type Order } from "./orders.js";
+import type { Keeping } from "./platform/platform.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
 import { masked } from "./secrets.js";
 import { Servers, type Patience } from "./servers.js";
@@ -50,39 +52,8 @@ export interface ClientOptions {
   onWarning?: (told: string) => void;
 }
 
-/** Which jobs are claimed. */
-export interface ClaimOptions {
-  /** Strictly in this order; all queues without it. */
-  queues?: string[] | undefined;
-  types?: string[] | undefined;
-  /** At most so many jobs: 1. */
-  most?: number;
-  /** How long to wait for the first of them: 0. */
-  waitMs?: number;
-  /** How long each is held without a sign of life: as long as the job says. */
-  leaseMs?: number | undefined;
-  /** What it has for all of its jobs together, by name: an amount, a kind, or several kinds. */
-  capacity?: Record<string, number | string | string[]> | undefined;
-  /** 0 to 100: of the workers that wait, the highest gets a job first. */
-  rank?: number | undefined;
-  /** Whether each job has its `dependencies`, which costs the server a read: false. */
-  dependencies?: boolean | undefined;
-  /** Ends the waiting. What was granted meanwhile goes back. */
-  signal?: AbortSignal | undefined;
-}
-
-/** Which job is claimed with the end of another. */
-export type NextOptions = Omit<ClaimOptions, "most" | "waitMs" | "signal">;
-
-const CLAIM_NAMES: Record<keyof Omit<ClaimOptions, "waitMs" | "signal">, string> = {
-  queues: "queues",
-  types: "work_types",
-  most: "max",
-  leaseMs: "lease_ms",
-  capacity: "capacity",
-  rank: "rank",
-  dependencies: "dependencies",
-};
+/** In `App.inline`: the client of each app that runs its tasks in place. No call from there reaches a real server. */
+export const inlining = platform.newContext<ReadonlyMap<object, Client>>();
 
 /** Which calls may wait at a server now, of all clients together. */
 const ENDS = new Turns(platform.waits.ends);
@@ -106,7 +77,7 @@ export class Client {
   readonly #held = new Map<number, Claimed>();
   /** What has ended, and the keeper is not told of yet. */
   readonly #gone: number[] = [];
-  #keeper: ReturnType<typeof platform.keepLeases> | undefined;
+  #keeper: Keeping | undefined;
 
   constructor(options: ClientOptions = {}) {
     const { addresses, accessToken, caFile, timeoutMs = 30_000, patienceMs = 3000, nodeId, onWarning } = options;
@@ -120,20 +91,24 @@ export class Client {
   /** Ends what it keeps running. Jobs that it still holds go to others when their leases end. */
   async close(): Promise<void> {
     this.#held.clear();
-    await this.#keeper?.close();
+    const keeper = this.#keeper;
     this.#keeper = undefined;
+    await keeper?.close();
   }
 
   /** Makes any call of the HTTP API. A call that changes something needs its identity in the body. */
-  call(method: string, path: string, body?: Record<string, unknown>, patience?: Patience): Promise<Record<string, unknown>> {
-    return this.#servers.call(method, path, body === undefined ? "" : JSON.stringify(body), patience);
+  async call(method: string, path: string, body?: Record<string, unknown>, patience?: Patience): Promise<Record<string, unknown>> {
+    this.#checkInline();
+    return this.#target.call(method, path, body === undefined ? "" : JSON.stringify(body), patience);
   }
 
   /** Adds a job. `payload` is any JSON of up to 1 MiB. */
   async add(payload?: unknown, options: JobOptions = {}): Promise<Added> {
-    const body = { work_id: newId(), ...asSent(payload, options) };
+    this.#checkInline();
+    const body = asSent(payload, options);
+    const id = (body["work_id"] ??= newId()) as string;
     const answer = await this.#adds.put(JSON.stringify(body));
-    return new Added(this, body.work_id, answer["duplicate"] === true);
+    return new Added(this, id, answer["duplicate"] === true);
   }
 
   /** Adds a job for each payload, with the same options. */
@@ -280,8 +255,9 @@ export class Client {
   }
 
   /** Claims jobs. Their leases are kept until they are ended, or this program is gone. */
-  async claim({ waitMs = 0, signal, ...options }: ClaimOptions = {}): Promise<Claimed[]> {
-    const which = renamed({ most: 1, ...options }, CLAIM_NAMES, "a claim");
+  async claim({ waitMs = 0, signal, mustBegin = false, ...options }: ClaimOptions = {}): Promise<Claimed[]> {
+    this.#checkInline();
+    const which = asClaim({ most: 1, ...options });
     const until = performance.now() + amountOf("waitMs", waitMs);
     // The keeper is there when the first job is.
     if (this.#keeper === undefined) this.keep({});
@@ -289,10 +265,9 @@ export class Client {
       const body = { node_id: this.nodeId, request_id: newId(), ...which };
       const longest = Math.min(WAIT_MAX, Math.max(until - performance.now(), 0));
       try {
-        const answer = await CLAIMS.take(longest, (waitsMs) =>
-          this.call("POST", "/work/claim_batch", { ...body, wait_ms: waitsMs }, { waitsMs, signal }),
+        const jobs = await this.#claimBy(mustBegin ? body : undefined, options, () =>
+          CLAIMS.take(longest, (waitsMs) => this.call("POST", "/work/claim_batch", { ...body, wait_ms: waitsMs }, { waitsMs, signal })),
         );
-        const jobs = this.#hold(answer, options.dependencies);
         if (jobs.length > 0 || performance.now() >= until) return jobs;
       } catch (error) {
         if (signal?.aborted) {
@@ -329,10 +304,12 @@ export class Client {
    * the errors of the call without a claim, and an `ApiError` for the field `next` if the server is of release 0.2 or older. For
    * `Claimed`.
    */
-  async endAndClaim(path: string, body: string, options: NextOptions): Promise<Claimed[]> {
-    const next = { node_id: this.nodeId, request_id: newId(), ...renamed(options, CLAIM_NAMES, "a claim") };
-    const answer = await this.#servers.call("POST", path, `${body.slice(0, -1)},"next":${JSON.stringify(next)}}`);
-    return this.#hold({ items: answer["next"] ? [answer["next"]] : [] }, options.dependencies);
+  async endAndClaim(path: string, body: string, { mustBegin = false, ...options }: NextOptions): Promise<Claimed[]> {
+    const next = { node_id: this.nodeId, request_id: newId(), ...asClaim(options) };
+    return this.#claimBy(mustBegin ? { ...next, max: 1 } : undefined, options, async () => {
+      const answer = await this.#target.call("POST", path, `${body.slice(0, -1)},"next":${JSON.stringify(next)}}`);
+      return { items: answer["next"] ? [answer["next"]] : [] };
+    });
   }
 
   /** Ends a job that is held, by its JSON. For `Claimed`. */
@@ -352,14 +329,19 @@ export class Client {
 
   /** Tells the keeper of the leases. For `Claimed`. */
   keep(order: Order): void {
-    const { urls, access } = this.#servers;
-    const onLost = ({ token, why }: Lost): void => {
-      this.#held.get(token)?.lose(why);
-      this.#held.delete(token);
+    const { urls, access } = this.#target;
+    const onLost = (lost: Lost): void => {
+      this.#held.get(lost.token)?.lose(lost.why, lost);
+      this.#held.delete(lost.token);
     };
     const settings = { servers: urls, access, nodeId: this.nodeId };
-    this.#keeper ??= platform.keepLeases(settings, onLost, () => Array.from(this.#held.values(), leaseOf));
+    this.#keeper ??= platform.keepLeases(settings, onLost, () => Array.from(this.#held.values(), (job) => leaseOf(job)));
     this.#keeper.tell(order);
+  }
+
+  /** Gives back the jobs that its workers haven't begun, and blocks meanwhile. For `Worker`. */
+  leave(): void {
+    this.#keeper?.leave?.();
   }
 
   /** Lets a job go that has ended. For `Claimed`. */
@@ -371,12 +353,42 @@ export class Client {
     }, GATHERS_FOR);
   }
 
-  #hold(answer: Record<string, unknown>, dependencies = false): Claimed[] {
+  /** Its servers, or the one for tests. The jobs of the others are lost then. */
+  get #target(): Servers {
+    if (this.#servers.turnToTests()) {
+      for (const job of this.#held.values()) job.lose("lost");
+      void this.close();
+    }
+    return this.#servers;
+  }
+
+  #checkInline(): void {
+    if (inlining.getStore() === undefined || this.#target.isForTests) return;
+    throw new TypeError("`inline` reaches no server: use `app.client` of an app that is inline, or `startServer` of quorate/testing");
+  }
+
+  /** Holds the jobs that a call claims. The keeper learns of a worker's claim first: it gives back what the worker doesn't begin. */
+  async #claimBy(
+    ofWorker: Record<string, unknown> | undefined, { most = 1, dependencies }: ClaimOptions, ask: () => Promise<Record<string, unknown>>,
+  ): Promise<Claimed[]> {
+    if (ofWorker === undefined) return this.#hold(await ask(), dependencies);
+    const claim = { marks: newMarks(most), place: 0 };
+    this.keep({ claim: JSON.stringify(ofWorker), marks: claim.marks });
+    try {
+      const answer = await ask();
+      const isTaken = (answer["items"] as RawJob[]).length > 0 && setIfOpen(claim, Mark.Taken) === Mark.Open;
+      return isTaken ? this.#hold(answer, dependencies, claim.marks) : [];
+    } finally {
+      setIfOpen(claim, Mark.Over);
+    }
+  }
+
+  #hold(answer: Record<string, unknown>, dependencies = false, marks?: Marks): Claimed[] {
     const items = (answer["items"] as RawJob[]).filter((raw) => raw["lost"] !== true);
     // A server leaves out an empty list.
-    const jobs = items.map((raw) => new Claimed(this, dependencies ? { dependencies: [], ...raw } : raw));
+    const jobs = items.map((raw, at) => new Claimed(this, dependencies ? { dependencies: [], ...raw } : raw, marks && { marks, place: at + 1 }));
     for (const job of jobs) this.#held.set(job.token, job);
-    if (jobs.length > 0) this.keep({ hold: jobs.map(leaseOf) });
+    if (jobs.length > 0) this.keep({ hold: jobs.map((job, at) => leaseOf(job, at + 1)), marks });
     return jobs;
   }
 
@@ -410,7 +422,7 @@ export class Client {
 
   /** Sends items that were gathered; each has its own answer. */
   async #send(path: string, head: string, items: string[]): Promise<(Record<string, unknown> | Error)[]> {
-    const answer = await this.#servers.call("POST", path, `{${head}"items":[${items.join(",")}]}`);
+    const answer = await this.#target.call("POST", path, `{${head}"items":[${items.join(",")}]}`);
     const said = answer["items"] as Record<string, unknown>[];
     return said.map((item, place) => ("code" in item ? refusal(place, item) : item));
   }
@@ -420,8 +432,8 @@ function jobPath(call: "get" | "why", id: string): string {
   return `/work/${call}/${partOf("id of a job", id)}`;
 }
 
-function leaseOf({ id, token, job }: Claimed): [id: string, token: number, leaseMs: number] {
-  return [id, token, Number(job.raw["lease_expires_in_ms"])];
+function leaseOf({ id, token, job }: Claimed, place = 0): Held {
+  return [id, token, Number(job.raw["lease_expires_in_ms"]), place];
 }
 
 async function completeOrLose(job: Claimed): Promise<void> {

@@ -33,7 +33,8 @@ export class InlineClient extends Client {
     return this.#run({ work_id: newId(), ...asSent(payload, options) });
   }
 
-  override call(_: string, path: string, body: Record<string, unknown> = {}): Promise<Record<string, unknown>> {
+  override call(_: string, path: string, given: Record<string, unknown> = {}): Promise<Record<string, unknown>> {
+    const body = path === "/work/heartbeat" ? ((given["items"] as Record<string, unknown>[])[0] ?? {}) : given;
     const asked = decodeURIComponent(/^\/work\/get\/([^?]*)/.exec(path)?.[1] ?? "");
     const job = this.#jobs.get((body["work_id"] as string | undefined) ?? asked);
     if (job === undefined) {
@@ -43,7 +44,8 @@ export class InlineClient extends Client {
       job.state = body["retry"] === false || job.attempt >= job.max_attempts ? "failed" : "pending";
       job["error"] = body["error"];
     }
-    return Promise.resolve(job);
+    if ("progress" in body) job["progress"] = body["progress"];
+    return Promise.resolve(copyOf(job));
   }
 
   override async settle(body: string): Promise<void> {
@@ -63,18 +65,40 @@ export class InlineClient extends Client {
   async #run(sent: RawJob): Promise<Added> {
     const id = sent.work_id;
     if (this.#jobs.has(id)) return new Added(this, id, true);
-    const body = JSON.parse(JSON.stringify(sent)) as RawJob;
+    const body = copyOf(sent);
     const dependencies = ((body["depends_on"] ?? []) as string[]).map((id) => this.#jobs.get(id) ?? { work_id: id });
     const common = { queue: "default", work_type: "default", tags: {}, token: 0, dependencies, max_attempts: 3 };
     const job: InlineJob = { ...common, ...body, state: "pending", attempt: 0 };
     this.#jobs.set(id, job);
     while (job.state === "pending") {
       job.attempt += 1;
-      const claimed = new Claimed(this, { ...job });
-      await claimed.do(() => this.#work(claimed)).catch((error: unknown) => {
+      const claimed = new Claimed(this, copyOf(job));
+      await claimed.do(() => this.#inTime(claimed, job)).catch((error: unknown) => {
         if (job.state === "failed") throw error;
       });
     }
     return new Added(this, id, false);
   }
+
+  /** Runs a job's function, and ends the attempt at the job's time limit. */
+  #inTime(claimed: Claimed, job: InlineJob): Promise<unknown> {
+    const limitMs = job["run_max_ms"];
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    return new Promise((resolve, reject) => {
+      const onLimit = (): void => {
+        if (!claimed.isHeld) return;
+        const error = new Error(`the time limit of ${String(limitMs)} ms (\`runMaxMs\`) was reached`);
+        void claimed.fail(error.message);
+        claimed.lose("lost");
+        reject(error);
+      };
+      if (typeof limitMs === "number") timer = setTimeout(onLimit, Math.min(limitMs, 2 ** 31 - 1));
+      Promise.resolve(this.#work(claimed)).then(resolve, reject);
+    }).finally(() => { clearTimeout(timer); });
+  }
+}
+
+/** A job as a server would send it: a function that changes it changes nothing for the next attempt or another job. */
+function copyOf(job: RawJob): RawJob {
+  return JSON.parse(JSON.stringify(job)) as RawJob;
 }

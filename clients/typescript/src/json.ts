@@ -38,6 +38,49 @@ export function flawOf(value: unknown, levelsMax = Infinity, above: unknown[] = 
   return undefined;
 }
 
+/**
+ * What would come back from JSON as something else, with its place, such as `.due is a Date`; `undefined` if all comes back equal.
+ * `JSON.parse` makes only JSON's own values, so any other is a change. An omitted `undefined` and a 0 for -0 count as equal.
+ */
+export function changeOf(value: unknown, above: unknown[] = []): string | undefined {
+  if (typeof value !== "object" || value === null) return typeof value === "bigint" ? " is a bigint" : flawOf(value);
+  if (above.includes(value)) return " contains itself";
+  if (!isPlain(value)) return ` is a ${classOf(value)}`;
+  if (hasOwnJson(value)) return " has a `toJSON`";
+  const isListed = (key: symbol): boolean => Object.prototype.propertyIsEnumerable.call(value, key);
+  if (Object.getOwnPropertySymbols(value).some(isListed)) return " has a symbol as a key";
+  const isArray = Array.isArray(value);
+  above.push(value);
+  for (const key of isArray ? value.keys() : Object.keys(value)) {
+    const inner = (value as Record<string | number, unknown>)[key];
+    if (inner === undefined && !isArray) continue;
+    const change = typeof key === "string" && !key.isWellFormed() ? HALF : changeOf(inner, above);
+    if (change !== undefined) return isArray ? `[${key}]${change}` : `.${key}${change}`;
+  }
+  above.pop();
+  return isArray && Object.keys(value).length > value.length ? " is an array with properties" : undefined;
+}
+
+/** Whether an array or object inherits nothing of its own. It may come from another window or `vm` context, or have no prototype. */
+function isPlain(value: object): boolean {
+  const parent = Object.getPrototypeOf(value) as object | null;
+  if (Array.isArray(value)) return Array.isArray(parent);
+  if (parent === Object.prototype) return kindOf(value) === "Object";
+  return parent === null || (Object.getPrototypeOf(parent) === null && (classOf(value) === "Object" || Reflect.ownKeys(parent).length === 0));
+}
+
+function classOf(value: object): string {
+  const parent = Object.getPrototypeOf(value) as object | null;
+  const name = parent !== null && Object.hasOwn(parent, "constructor") ? (parent.constructor as { name?: string } | undefined)?.name : "";
+  if (kindOf(value) !== "Object" && (!name || name === "Object")) return kindOf(value);
+  return name === undefined || name === "" ? "value with a prototype" : name;
+}
+
+/** Whether something is a generator, or a function that makes one: calling it runs no line of it. */
+export function isGenerator(value: unknown): boolean {
+  return /^(Async)?Generator(Function)?$/.test(kindOf(value));
+}
+
 /** Whether something is a date, also one that another window or `vm` context made. */
 export function isDate(value: unknown): value is Date {
   return kindOf(value) === "Date";

@@ -3,7 +3,9 @@
 // While a job is held, a call also waits at a server for news of it: a cancelled job is known at once. That its connection is
 // open tells the servers that this worker lives.
 
-import type { Access, Answer, Platform } from "./platform/platform.js";
+import { Mark, markAt, type Lost, type Order, type Place } from "./orders.js";
+import type { Answer, KeeperSettings, Platform } from "./platform/platform.js";
+import { Returns } from "./returns.js";
 
 /** A lease is extended when so much of it has passed. */
 const SHARE = 1 / 3;
@@ -23,43 +25,29 @@ const WATCH_PAUSE = 100;
 const WATCH_PAUSE_MAX = 400;
 /** How long nobody is asked for news after a server refused to wait, ms: it is of release 0.2 or older. */
 const REFUSED_FOR = 60_000;
+/** A job that is lost at most this long before the known end of its lease, ms, has reached its time limit. */
+const LIMIT_SLACK = 250;
 
-/** What a keeper is told when it begins. */
-export interface KeeperSettings {
-  servers: string[];
-  access: Access;
-  nodeId: string;
+/** Where a keeper runs. */
+export interface Host {
+  onLost: (lost: Lost, lease: Lease) => void;
+  /** Hears of each call that waits for news. */
+  onWatch?: () => void;
+  /** For how long the client's event loop has been blocked, ms, if the keeper has another one. */
+  blockedMs?: () => number;
 }
 
-/** What it is told later. */
-export interface Order {
-  /** Keep these: a job, its token, and how long its lease is, ms. */
-  hold?: [id: string, token: number, leaseMs: number][];
-  /** Let these go. */
-  drop?: number[];
-  /** Report this with a heartbeat at once. */
-  progress?: [token: number, progress: unknown];
-}
-
-/** A job that is no longer held, and why. */
-export interface Lost {
-  token: number;
-  why: "lost" | "cancel_requested" | "expired";
-}
-
-/** Starts a keeper somewhere. `held` says what it has to keep, should it have to begin again. */
-export type KeepLeases = (
-  settings: KeeperSettings,
-  onLost: (lost: Lost) => void,
-  held: () => NonNullable<Order["hold"]>,
-) => { tell(order: Order): void; close(): Promise<void> };
-
-interface Lease {
+/** A job that is kept. */
+export interface Lease {
   id: string;
   token: number;
   lastsMs: number;
   heldAt: number;
   endsAt: number;
+  /** When its time limit may end it. A claim doesn't name the limit, but a heartbeat extends a lease only up to it. */
+  limitAt: number;
+  /** Its mark, if a worker has claimed it. */
+  mark: Place | undefined;
   /** It is extended no earlier: a call is under way that does so, or the last one failed just now. */
   notBefore: number;
   progress?: { value: unknown };
@@ -68,6 +56,7 @@ interface Lease {
 interface Beaten {
   token: number;
   status: string;
+  lease_expires_in_ms?: number;
 }
 
 /** What a server says to a heartbeat. */
@@ -87,8 +76,8 @@ export class Keeper {
   readonly #leases = new Map<number, Lease>();
   readonly #settings: KeeperSettings;
   readonly #ask: Platform["ask"];
-  readonly #onLost: (lost: Lost) => void;
-  readonly #onWatch: () => void;
+  readonly #host: Host;
+  readonly #returns: Returns;
   readonly #closing = new AbortController();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #isBeating = false;
@@ -96,23 +85,44 @@ export class Keeper {
   #watchFrom = 0;
   #watchPause = 0;
 
-  /** `onWatch` hears of each call that waits for news. */
-  constructor(
-    settings: KeeperSettings, ask: Platform["ask"], onLost: (lost: Lost) => void, onWatch: () => void = () => undefined,
-  ) {
+  constructor(settings: KeeperSettings, ask: Platform["ask"], host: Host) {
     this.#settings = settings;
     this.#ask = ask;
-    this.#onLost = onLost;
-    this.#onWatch = onWatch;
+    this.#host = host;
+    this.#returns = new Returns({
+      post: (path, body) => this.#post(path, body, [200, 404, 409]),
+      blockedMs: host.blockedMs ?? (() => 0),
+      onReturned: (token) => { this.#lose({ token, status: "released" }); },
+    });
+  }
+
+  /** Whether a function runs for a job that it keeps. */
+  get hasRunningJobs(): boolean {
+    const running: number[] = [Mark.Taken, Mark.TakenStrictly];
+    return Array.from(this.#leases.values()).some(({ mark }) => mark === undefined || running.includes(markAt(mark)));
+  }
+
+  /** Gives back the jobs that haven't begun. */
+  leave(): Promise<void> {
+    return this.#returns.leave();
   }
 
   /** Does what an order says. */
-  tell(order: Order): void {
-    const now = performance.now();
-    for (const [id, token, lastsMs] of order.hold ?? []) {
-      this.#leases.set(token, { id, token, lastsMs, heldAt: now, endsAt: now + lastsMs, notBefore: 0 });
+  tell({ claim, marks, ...order }: Order): void {
+    if (claim !== undefined && marks !== undefined) {
+      this.#returns.expect(claim, marks);
+      return;
     }
-    for (const token of order.drop ?? []) this.#leases.delete(token);
+    const now = performance.now();
+    for (const [id, token, lastsMs, place = 0] of order.hold ?? []) {
+      const [mark, endsAt] = [marks && { marks, place }, now + lastsMs];
+      this.#leases.set(token, { id, token, lastsMs, heldAt: now, endsAt, limitAt: endsAt, mark, notBefore: 0 });
+      if (mark !== undefined) this.#returns.add(id, token, mark);
+    }
+    for (const token of order.drop ?? []) {
+      this.#leases.delete(token);
+      this.#returns.forget(token);
+    }
     const [token, value] = order.progress ?? [];
     const lease = token === undefined ? undefined : this.#leases.get(token);
     if (lease !== undefined) Object.assign(lease, { progress: { value }, notBefore: 0 });
@@ -122,6 +132,7 @@ export class Keeper {
   /** Keeps nothing any more. */
   close(): void {
     this.#leases.clear();
+    this.#returns.close();
     this.#closing.abort();
     clearTimeout(this.#timer);
   }
@@ -147,7 +158,7 @@ export class Keeper {
     const isSoon = (lease: Lease): boolean => dueAt(lease) - now < (lease.lastsMs * SHARE) / 2;
     const due = Array.from(this.#leases.values()).filter(isSoon).slice(0, ITEMS_MAX);
     const told = due.map((lease) => lease.progress);
-    const news = await this.#post(due);
+    const news = await this.#heartbeat(due);
     // A progress that no server takes costs nobody a lease: the next heartbeat goes without.
     const isSpoilt = news?.refused !== undefined && told.some((progress) => progress !== undefined);
     due.forEach((lease, place) => {
@@ -164,14 +175,14 @@ export class Keeper {
   /** Extends the leases of jobs that are not short, and waits until one is lost or the next is due. */
   async #watch(leases: Lease[]): Promise<void> {
     this.#isWatching = true;
-    this.#onWatch();
+    this.#host.onWatch?.();
     const now = performance.now();
     const held = leases.filter(({ heldAt }) => heldAt + WATCHED_AFTER / 2 <= now).slice(0, ITEMS_MAX);
     const waitsMs = Math.floor(Math.min(WATCH_MAX, ...leases.map(({ lastsMs }) => lastsMs * SHARE)));
     // Should no answer come, there is time left for another heartbeat. This call carries no progress, which must not wait for it.
     for (const lease of held) if (!lease.progress) lease.notBefore = now + lease.lastsMs * SHARE * 1.3;
     this.#plan();
-    const news = await this.#post(held, waitsMs);
+    const news = await this.#heartbeat(held, waitsMs);
     for (const lease of held) lease.notBefore = 0;
     this.#note(held, news, now);
     for (const beaten of news?.lost ?? []) this.#lose(beaten);
@@ -187,30 +198,44 @@ export class Keeper {
   #note(leases: Lease[], news: News | undefined, askedAt: number): void {
     leases.forEach((lease, place) => {
       const beaten = news?.items[place];
-      if (beaten?.status === "extended") lease.endsAt = askedAt + lease.lastsMs;
-      else if (beaten !== undefined) this.#lose(beaten);
+      if (beaten?.status === "extended") {
+        const { lease_expires_in_ms: leftMs = Infinity } = beaten;
+        lease.endsAt = askedAt + lease.lastsMs;
+        lease.limitAt = leftMs < lease.lastsMs ? askedAt + leftMs : Infinity;
+      } else if (beaten !== undefined) this.#lose(beaten);
       else if (lease.endsAt <= performance.now()) this.#lose({ token: lease.token, status: "expired" });
     });
   }
 
   #lose({ token, status }: Beaten): void {
-    const why = status === "cancel_requested" || status === "expired" ? status : "lost";
-    if (this.#leases.delete(token)) this.#onLost({ token, why });
+    const why = status === "cancel_requested" || status === "expired" || status === "released" ? status : "lost";
+    const lease = this.#leases.get(token);
+    if (lease === undefined) return;
+    this.#leases.delete(token);
+    // A lease that was never extended may have been as short as the limit, and may end before a server has answered.
+    const hasEnded = why === "lost" || why === "expired";
+    const isAtLimit = lease.limitAt === lease.endsAt ? hasEnded : performance.now() >= lease.limitAt - LIMIT_SLACK;
+    this.#host.onLost({ token, why, isOverdue: isAtLimit }, lease);
   }
 
-  /** Asks each server once; `undefined` when none answers. */
-  async #post(leases: Lease[], waitsMs?: number): Promise<News | undefined> {
-    const { servers, access, nodeId } = this.#settings;
+  /** Extends leases; `undefined` when no server answers. */
+  async #heartbeat(leases: Lease[], waitsMs?: number): Promise<News | undefined> {
     const items = leases.map(({ id, token, progress }) => ({
       work_id: id, token, ...(progress && waitsMs === undefined && { progress: progress.value }),
     }));
-    const body = JSON.stringify({ node_id: nodeId, items, wait_ms: waitsMs });
+    const body = JSON.stringify({ node_id: this.#settings.nodeId, items, wait_ms: waitsMs });
+    const answer = await this.#post("/work/heartbeat", body, [200, 400, 413], waitsMs);
+    return answer && (answer.status === 200 ? (JSON.parse(answer.body) as News) : { items: [], refused: fieldOf(answer) });
+  }
+
+  /** Asks each server once, until one answers with JSON and one of these statuses; `undefined` when none does. */
+  async #post(path: string, body: string, statuses: number[], waitsMs = 0): Promise<Answer | undefined> {
+    const { servers, access } = this.#settings;
     for (const server of [...servers]) {
       try {
-        const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(ANSWER_WITHIN + (waitsMs ?? 0))]);
-        const answer = await this.#ask(`${server}/work/heartbeat`, "POST", body, access, signal);
-        if (answer.status === 200) return JSON.parse(answer.body) as News;
-        if (answer.status === 400 || answer.status === 413) return { items: [], refused: fieldOf(answer) };
+        const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(ANSWER_WITHIN + waitsMs)]);
+        const answer = await this.#ask(server + path, "POST", body, access, signal);
+        if (statuses.includes(answer.status) && JSON.parse(answer.body)) return answer;
       } catch {
         // The next one is asked.
       }

@@ -44,8 +44,10 @@ export interface Patience {
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
 export class Servers {
-  readonly access: Access;
-  readonly #servers: Server[];
+  access: Access;
+  /** Whether a server for tests has taken the place of the given ones. */
+  isForTests = false;
+  #servers: Server[];
   readonly #timeoutMs: number;
   readonly #patienceMs: number;
   #preferred = 0;
@@ -54,7 +56,7 @@ export class Servers {
     const named = addresses ?? platform.addresses();
     const listed = (typeof named === "string" ? named.split(",") : named).map((address) => address.trim()).filter(Boolean);
     if (listed.length === 0) throw new TypeError("a client needs the address of a server: in `addresses`, or in QUEUE_ADDR");
-    this.#servers = listed.map((address) => ({ url: baseUrl(address), failedAt: -Infinity, heardAt: -Infinity }));
+    this.#servers = listed.map(serverAt);
     const token = given.accessToken == null ? platform.token() : { accessToken: given.accessToken.trim() };
     if (!isToken(token.accessToken ?? "-")) throw new TypeError("the access token is empty, or has a space or a line break, or is damaged");
     this.access = { ...token, authorities: platform.authorities(given.caFile), caFile: given.caFile };
@@ -65,6 +67,17 @@ export class Servers {
   /** Their base URLs. */
   get urls(): string[] {
     return this.#servers.map((server) => server.url);
+  }
+
+  /**
+   * Turns to the server for tests if one runs, and returns whether that is a change. There is no way back, because a worker or a
+   * timer that outlives its test must not reach the real servers.
+   */
+  turnToTests(): boolean {
+    const test = platform.testServer(this.access);
+    if (test === undefined || (this.isForTests && this.#servers[0]?.url === test.url)) return false;
+    [this.#servers, this.#preferred, this.access, this.isForTests] = [[serverAt(test.url)], 0, test.access, true];
+    return true;
   }
 
   /** What a server answers; tries again until the time is up. */
@@ -85,7 +98,7 @@ export class Servers {
         wasReached = true;
         const parsed = parse(answer, server, this.access);
         if (answer.status < 400) {
-          this.#preferred = this.#servers.indexOf(server);
+          this.#preferred = Math.max(this.#servers.indexOf(server), 0);
           server.failedAt = -Infinity;
           return parsed;
         }
@@ -183,6 +196,10 @@ export class Servers {
     server.heardAt = performance.now();
     return true;
   }
+}
+
+function serverAt(address: string): Server {
+  return { url: baseUrl(address), failedAt: -Infinity, heardAt: -Infinity };
 }
 
 function baseUrl(address: string): string {

@@ -6,13 +6,15 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import { tokenOfEnvironment } from "./platform/token.js";
+import { isForeign, tokenOfEnvironment } from "./platform/token.js";
 import type { Worker } from "./worker.js";
 
 /** How long a server may take to start, ms. */
 const STARTS_WITHIN = 20_000;
 /** Connections get their ports from here on. */
 const PORT_END = 32_766;
+/** The settings that could make the server a part of a real cluster. */
+const OF_A_CLUSTER = ["QUEUE_CONFIG", "QUEUE_CLUSTER", "QUEUE_JOIN", "QUEUE_BOOTSTRAP_EXPECT", "QUEUE_PEER_ADVERTISE"];
 
 /** An empty server that tests have for themselves. */
 export interface TestServer {
@@ -29,7 +31,10 @@ type Variables = Record<string, string | undefined>;
 /** The same for all servers of a process: so clients that a program keeps reach the server of each test. */
 let port: Promise<number> | undefined;
 
-/** Starts a server. Needs the program `queue` on the `PATH`, or in `QUEUE_BIN`. */
+/**
+ * Starts a server. All clients of this process and its children use it, whatever their addresses. Needs the program `queue` on the
+ * `PATH`, or in `QUEUE_BIN`.
+ */
 export async function startServer(): Promise<TestServer> {
   const at = await (port ??= freePort());
   const url = `http://127.0.0.1:${at}`;
@@ -39,7 +44,8 @@ export async function startServer(): Promise<TestServer> {
   const output = openSync(log, "w");
   const program = process.env["QUEUE_BIN"] ?? "queue";
   const words = ["serve", "--node-id", "test", "--data-dir", join(folder, "data"), ...where];
-  const server = spawn(program, words, { stdio: ["ignore", output, output] });
+  const env = { ...process.env, ...Object.fromEntries(OF_A_CLUSTER.map((name) => [name, undefined])) };
+  const server = spawn(program, words, { stdio: ["ignore", output, output], env });
   closeSync(output);
   let failure: string | undefined;
   const ended = new Promise<void>((resolve) => {
@@ -61,25 +67,27 @@ export async function startServer(): Promise<TestServer> {
     await end();
     throw new Error(`${program} doesn't start: ${told}`);
   }
-  const restore = setEnvironment({ QUEUE_ADDR: url, ...withoutForeignToken() });
+  const restore = setEnvironment({ QUEUE_ADDR: url, QUORATE_TEST_SERVER: url, ...withoutForeignToken() });
   const running = new Map<Worker, Promise<void>>();
   return {
     url,
     run: (worker) => { running.set(worker, worker.run()); },
     async stop() {
       for (const worker of running.keys()) worker.stop();
-      await Promise.all(running.values());
-      restore();
-      await end();
+      try {
+        await Promise.all(running.values());
+      } finally {
+        await end();
+        restore();
+      }
     },
   };
 }
 
-/** Hides the token of a developer's own cluster, which a new server would refuse. With the key, it knows the operator's. */
+/** Hides the token of a developer's own cluster. */
 function withoutForeignToken(): Variables {
   try {
-    const isForeign = /^q[01]_/.test(tokenOfEnvironment().accessToken ?? "") && !process.env["QUEUE_CLUSTER_KEY_FILE"];
-    return isForeign ? { QUEUE_ACCESS_TOKEN: undefined, QUEUE_ACCESS_TOKEN_FILE: undefined } : {};
+    return isForeign(tokenOfEnvironment()) ? { QUEUE_ACCESS_TOKEN: undefined, QUEUE_ACCESS_TOKEN_FILE: undefined } : {};
   } catch {
     // The first client says what is wrong with the token's file.
     return {};

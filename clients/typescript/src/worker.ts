@@ -3,18 +3,25 @@
 import { platform } from "#platform";
 
 import type { Claimed, End } from "./claimed.js";
-import { Client, type ClaimOptions, type NextOptions } from "./client.js";
+import type { ClaimOptions, NextOptions } from "./claims.js";
+import { Client } from "./client.js";
 import { ApiError, QuorateError } from "./errors.js";
 import { described, failureOf } from "./failures.js";
+import { isGenerator } from "./json.js";
 import { amountOf } from "./names.js";
+import { Mark } from "./orders.js";
 
 /** How long one claim waits for jobs, ms. */
 const CLAIM_WAITS = 20_000;
 /** A worker has the work of so much time at hand, ms, and at most so many jobs. */
 const AHEAD = 20;
 const AHEAD_MAX = 256;
-/** When no job has begun for this time, ms, those that were claimed ahead go back, so that other workers get them. */
-const AHEAD_WAITS = 200;
+/** A job whose lease is shorter than this, ms, may have a time limit that waiting would use up. */
+const LEASE_MIN = 2000;
+/** After a job that must not wait, so many others must come in a row before the worker claims ahead again. */
+const CAREFUL_FOR = 1000;
+/** How long a function has to end once its job is lost, ms. */
+const ENDS_WITHIN = 1000;
 /** How many ends may be on their way to the queue. */
 const REPORTS_MAX = 512;
 /** The pause after a call that failed, ms. */
@@ -32,6 +39,11 @@ export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | 
   concurrency?: number;
   /** How long running jobs may go on once the worker is told to stop; then they go back, uncounted. For ever, unless it says so. */
   drainMs?: number;
+  /**
+   * Whether the process is killed when a function still blocks the event loop 3 s after its job's time limit: true for the
+   * workers of an app, else false.
+   */
+  killWhenBlocked?: boolean;
   /** By default one of its own. */
   client?: Client;
   /** Hears of what goes wrong; by default `console.warn`. */
@@ -55,6 +67,8 @@ export class Worker {
   readonly #reports = new Set<Promise<void>>();
   /** How long the function takes, smoothed. */
   #lastsMs = Infinity;
+  /** How many more jobs that may wait must come before it claims ahead. */
+  #carefulFor = 0;
   /** Until then, jobs are ended and claimed by separate calls. */
   #separateUntil = 0;
   /** Since when its claims are refused for their token. */
@@ -63,6 +77,7 @@ export class Worker {
   #endProcess: (() => Promise<void>) | undefined;
 
   constructor(queues: string | string[], work: (job: Claimed) => unknown, options: WorkerOptions = {}) {
+    if (isGenerator(work)) throw new TypeError("the worker's function is a generator (`function*`): calling it does no work");
     this.#queues = typeof queues === "string" ? [queues] : queues;
     this.#work = work;
     this.#options = options;
@@ -90,6 +105,7 @@ export class Worker {
         this.stop();
       },
       giveBack: () => this.#giveBack(),
+      leave: () => { this.client.leave(); },
       warn: (told, error) => { this.#warn(`${told}: ${this.client.masked(described(error))}`); },
     });
     try {
@@ -110,21 +126,25 @@ export class Worker {
     let claiming: Promise<void> | undefined;
     let refused: unknown;
     let wake = (): void => undefined;
-    let begunAt = performance.now();
-    const look = setInterval(() => {
-      if (ready.length === 0 || performance.now() - begunAt < AHEAD_WAITS) return;
-      this.#lastsMs = Math.max(this.#lastsMs, AHEAD_WAITS);
-      void giveBack(ready.splice(0));
-    }, AHEAD_WAITS);
+    let isGivingBack = false;
+    const mark = this.#options.killWhenBlocked === true ? Mark.TakenStrictly : Mark.Taken;
     signal.addEventListener("abort", () => { wake(); });
     const room = (): number => {
       // Short jobs are claimed ahead. Longer ones could run elsewhere meanwhile.
       const ahead = Math.min(Math.floor((this.#concurrency * AHEAD) / Math.max(this.#lastsMs, 0.001)), AHEAD_MAX);
-      return this.#concurrency + ahead - this.#underWay.size - ready.length;
+      return this.#concurrency + (this.#carefulFor > 0 ? 0 : ahead) - this.#underWay.size - ready.length;
     };
     const keep = (claimed: Promise<Claimed[]>): void => {
-      const take = (jobs: Claimed[]): void => {
-        ready.push(...jobs);
+      const take = async (jobs: Claimed[]): Promise<void> => {
+        const surplus: Claimed[] = [];
+        for (const job of jobs) {
+          this.#carefulFor = mayWait(job) ? Math.max(this.#carefulFor - 1, 0) : CAREFUL_FOR;
+          (mayWait(job) || this.#underWay.size + ready.length < this.#concurrency ? ready : surplus).push(job);
+        }
+        // No job begins meanwhile: one that ends the process would take these along.
+        isGivingBack = surplus.length > 0;
+        if (isGivingBack) await within(GIVES_BACK_WITHIN, giveBack(surplus));
+        isGivingBack = false;
         claiming = undefined;
       };
       // After a refusal `claiming` stays set, so that no other claim follows.
@@ -136,13 +156,17 @@ export class Worker {
       if (wouldClaimOne && job.isHeld && performance.now() >= this.#separateUntil) keep(this.#endAndClaim(job, how));
       else await this.#report(job, how);
     };
+    const mayBegin = (): boolean => !isGivingBack && !signal.aborted && this.#underWay.size < this.#concurrency;
     while (!signal.aborted && refused === undefined) {
       const woken = new Promise<void>((resolve) => { wake = resolve; });
-      while (this.#underWay.size < this.#concurrency) {
+      while (mayBegin()) {
         const job = ready.shift();
         if (job === undefined) break;
-        if (job.lost !== undefined) continue;
-        begunAt = performance.now();
+        if (!job.begin(mark)) {
+          // It has waited too long, so the jobs aren't as short as they were.
+          this.#lastsMs = Math.max(this.#lastsMs, AHEAD * 10);
+          continue;
+        }
         const doing = this.#do(job, end).finally(() => {
           this.#underWay.delete(job);
           wake();
@@ -153,7 +177,6 @@ export class Worker {
       if (claiming === undefined && most > 0) keep(this.#claim(most));
       await woken;
     }
-    clearInterval(look);
     await claiming;
     await giveBack(ready);
     return refused;
@@ -174,7 +197,7 @@ export class Worker {
   /** Which jobs the worker claims. */
   get #which(): NextOptions {
     const { types, leaseMs, capacity, rank, dependencies } = this.#options;
-    return { queues: this.#queues, types, leaseMs, capacity, rank, dependencies };
+    return { queues: this.#queues, types, leaseMs, capacity, rank, dependencies, mustBegin: true };
   }
 
   /** Waits for jobs, through whatever happens to the servers. */
@@ -220,17 +243,33 @@ export class Worker {
   /** Runs the function for a job, and hands over how it ended. */
   async #do(job: Claimed, end: (job: Claimed, how: End) => Promise<void>): Promise<void> {
     const begun = performance.now();
-    let how: End;
-    try {
-      how = { result: await platform.runFor(job, () => this.#work(job)) };
-    } catch (thrown) {
-      how = failureOf(thrown);
-    }
+    const how = await new Promise<End | undefined>((resolve) => { void this.#call(job, resolve); });
     const lasted = performance.now() - begun;
     // One slow job among many short ones says little.
     const counts = Math.min(lasted, this.#lastsMs * 4 + 0.1);
     this.#lastsMs = this.#lastsMs === Infinity ? lasted : this.#lastsMs * 0.9 + counts * 0.1;
-    if (!job.isSettled) await end(job, how);
+    if (how !== undefined && !job.isSettled) await end(job, how);
+  }
+
+  /** Calls the function, and tells how it ended; or `undefined` if it runs on after its time limit, because nothing can stop it. */
+  async #call(job: Claimed, tell: (how: End | undefined) => void): Promise<void> {
+    let late: ReturnType<typeof setTimeout> | undefined;
+    job.onLose = (isOverdue) => {
+      late = setTimeout(() => {
+        if (job.isSettled || job.lost === "released") return;
+        const told = isOverdue ? "has reached its time limit, and its place goes to the next job" : `is no longer held (${String(job.lost)})`;
+        this.#warn(`job ${job.id} ${told}, but its function still runs: pass \`job.signal\` to what it waits for`);
+        if (isOverdue) tell(undefined);
+      }, ENDS_WITHIN);
+    };
+    try {
+      tell({ result: await platform.runFor(job, () => this.#work(job)) });
+    } catch (thrown) {
+      tell(failureOf(thrown));
+    } finally {
+      job.finish();
+      clearTimeout(late);
+    }
   }
 
   /** Reports the end of a job while the next one runs, unless too many reports are under way. */
@@ -271,6 +310,11 @@ export class Worker {
     }
     this.#warn(`job ${job.id} is no longer held: ${job.lost ?? "another worker has it"}`);
   }
+}
+
+/** Whether a job may wait for a place. On its last attempt it would fail if the process died, though it never ran. */
+function mayWait({ attempt, job: { raw } }: Claimed): boolean {
+  return !(attempt >= Number(raw["max_attempts"]) || Number(raw["lease_ms"]) < LEASE_MIN);
 }
 
 /** Gives jobs back that this worker hasn't begun, or won't end. */

@@ -126,16 +126,18 @@ test("a progress isn't held up by the call that waits", async (context) => {
 });
 
 test("a cancelled job tells its function", async () => {
-  let heard;
+  let [heard, signal] = [];
   const wait = (job) =>
     new Promise((resolve) => {
-      job.signal.addEventListener("abort", () => resolve((heard = job.lost)));
+      ({ signal } = job);
+      signal.addEventListener("abort", () => resolve((heard = job.lost)));
       void client.cancel(job.id);
     });
   await working("cancels", wait, {}, async () => {
     assert.equal((await (await client.add(1, { queue: "cancels", leaseMs: 400 })).wait()).state, "cancelled");
   });
   assert.equal(heard, "cancel_requested");
+  await assert.rejects(fetch(server.url, { signal }), (error) => error instanceof Error && error.name === "AbortError");
 });
 
 test("a plain loop completes what it leaves", async () => {

@@ -38,6 +38,8 @@ for (const [name, { type = "commonjs", ...options }] of Object.entries(PROJECTS)
       for (const file of files) copyFileSync(new URL(file, import.meta.url), join(folder, file));
       if (type === "module") files.push(...writeManual(folder));
       const common = { target: "es2022", lib: ["es2022", "dom"], strict: true, exactOptionalPropertyTypes: true, types: [], noEmit: true };
+      // TypeScript's own files take most of the time. Those of the client are checked.
+      common.skipDefaultLibCheck = true;
       writeFileSync(join(folder, "tsconfig.json"), JSON.stringify({ compilerOptions: { ...common, ...options }, files }));
       const { stdout } = spawnSync(process.execPath, [join(root, "node_modules/typescript/bin/tsc"), "-p", folder], { encoding: "utf8" });
       assert.equal(stdout, "");

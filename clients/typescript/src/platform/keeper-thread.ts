@@ -3,10 +3,14 @@
 import { spawn, type ChildProcess } from "node:child_process";
 import { parentPort, workerData } from "node:worker_threads";
 
-import { Keeper, type KeeperSettings, type Order } from "../keeper.js";
+import { Keeper, type Lease } from "../keeper.js";
+import type { Lost, Order } from "../orders.js";
 import { ask } from "./http.js";
+import { Overdue } from "./overdue.js";
+import type { KeeperSettings } from "./platform.js";
 
-const settings = workerData as KeeperSettings;
+const { settings, asked } = workerData as { settings: KeeperSettings; asked: Int32Array };
+let askedAt = 0;
 let gossip: ChildProcess | undefined;
 
 /** Where the program `queue` is installed, it gossips for this worker: other machines notice within a second when this one dies. */
@@ -22,5 +26,28 @@ function beginGossip(): void {
   gossip.stdin?.on("error", () => undefined);
 }
 
-const keeper = new Keeper(settings, ask, (lost) => parentPort?.postMessage(lost), beginGossip);
-parentPort?.on("message", (order: Order) => { keeper.tell(order); });
+/** For how long the other thread has left a message unread, ms. Sends one if it has read the last. */
+function blockedMs(): number {
+  if (Atomics.exchange(asked, 0, 1) === 0) {
+    askedAt = performance.now();
+    parentPort?.postMessage(null);
+  }
+  return performance.now() - askedAt;
+}
+
+function onLost(lost: Lost, lease: Lease): void {
+  parentPort?.postMessage(lost);
+  if (lost.isOverdue) overdue.add(lease);
+}
+
+const keeper = new Keeper(settings, ask, { onLost, onWatch: beginGossip, blockedMs });
+const overdue = new Overdue(blockedMs, () => keeper.hasRunningJobs);
+parentPort?.on("message", ({ left, ...order }: Order & { left?: Int32Array }) => {
+  if (left === undefined) keeper.tell(order);
+  else {
+    void keeper.leave().finally(() => {
+      Atomics.store(left, 0, 1);
+      Atomics.notify(left, 0);
+    });
+  }
+});

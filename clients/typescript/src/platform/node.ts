@@ -1,23 +1,35 @@
 // Node, where a thread keeps the leases.
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { hostname } from "node:os";
 import { inspect } from "node:util";
 import { Worker } from "node:worker_threads";
 
-import { Keeper, type Lost, type Order } from "../keeper.js";
+import { Keeper } from "../keeper.js";
+import type { Lost, Order } from "../orders.js";
 import { authoritiesIn } from "./authorities.js";
 import { ask } from "./http.js";
+import { originOf } from "./origin.js";
 import type { Platform } from "./platform.js";
-import { attend, currentJob } from "./process.js";
-import { tokenOfEnvironment } from "./token.js";
+import { attend, currentJob, runFor } from "./process.js";
+import { isForeign, tokenOfEnvironment } from "./token.js";
 
 /** `keeper-thread.ts` as one script: it comes along into bundles, and is found wherever this file is. */
 declare const KEEPER_THREAD: string;
+
+/** How long a process that ends waits until its jobs have gone back, ms. */
+const LEAVES_WITHIN = 5000;
 
 export const platform: Platform = {
   addresses: () => process.env["QUEUE_ADDR"] ?? "http://127.0.0.1:8770",
 
   token: tokenOfEnvironment,
+
+  testServer(access) {
+    const url = process.env["QUORATE_TEST_SERVER"];
+    if (!url) return undefined;
+    return { url, access: isForeign(access) ? { accessToken: undefined, authorities: undefined, caFile: undefined } : access };
+  },
 
   authorities(caFile = process.env["QUEUE_CA_FILE"]) {
     return caFile === undefined || caFile === "" ? undefined : authoritiesIn(caFile);
@@ -34,30 +46,44 @@ export const platform: Platform = {
 
   keepLeases(settings, onLost, held) {
     let tell = (order: Order): void => { thread?.postMessage(order); };
+    const leave = (): void => {
+      if (thread === undefined) return;
+      const left = new Int32Array(new SharedArrayBuffer(4));
+      thread.postMessage({ left });
+      Atomics.wait(left, 0, 0, LEAVES_WITHIN);
+    };
     let close = async (): Promise<void> => { await thread?.terminate(); };
     const keepHere = (error: unknown): void => {
       // A function that computes for longer than its lease loses its job then.
       process.emitWarning(`no thread for the leases of jobs: ${String(error)}. They are kept between other work.`);
-      const keeper = new Keeper(settings, ask, onLost);
+      const keeper = new Keeper(settings, ask, { onLost });
+      thread = undefined;
       tell = (order) => { keeper.tell(order); };
       close = () => { keeper.close(); return Promise.resolve(); };
       tell({ hold: held() });
     };
     let thread: Worker | undefined;
     try {
+      // The keeper sets this and sends a message. Until it is cleared here, this thread counts as blocked.
+      const asked = new Int32Array(new SharedArrayBuffer(4));
       // Without `execArgv` it would inherit `--input-type=module`, and whatever else is meant for the program.
-      thread = new Worker(KEEPER_THREAD, { eval: true, execArgv: [], workerData: settings });
-      thread.on("message", (lost: Lost) => { onLost(lost); });
+      thread = new Worker(KEEPER_THREAD, { eval: true, execArgv: [], workerData: { settings, asked } });
+      thread.on("message", (lost: Lost | null) => {
+        if (lost === null) Atomics.store(asked, 0, 0);
+        else onLost(lost);
+      });
       thread.on("error", keepHere);
       thread.unref();
     } catch (error) {
       keepHere(error);
     }
-    return { tell: (order) => { tell(order); }, close: () => close() };
+    return { tell: (order) => { tell(order); }, leave, close: () => close() };
   },
 
   inspect: (value) => inspect(value, { depth: 4, breakLength: 120, maxArrayLength: 1000 }),
-  runFor: (job, work) => currentJob.run(job, work),
+  runFor,
+  newContext: () => new AsyncLocalStorage(),
+  originOf,
   currentJob: () => currentJob.getStore(),
   attend,
 };

@@ -1,7 +1,9 @@
 // What differs between Node and a browser.
 
-import type { Claimed } from "../claimed.js";
-import type { KeepLeases } from "../keeper.js";
+import type { Held, Lost, Order } from "../orders.js";
+
+/** The symbol of `process` under which the keeper's thread finds a function that returns the token of the running job. */
+export const CURRENT_TOKEN = "quorate.currentToken";
 
 /** What a server said. */
 export interface Answer {
@@ -42,12 +44,44 @@ export class NotSent extends Error {}
 /** Something else than a server answers there. */
 export class Misdirected extends Error {}
 
+/** What a keeper is told when it begins. */
+export interface KeeperSettings {
+  servers: string[];
+  access: Access;
+  nodeId: string;
+}
+
+/** A keeper, wherever it runs. */
+export interface Keeping {
+  tell: (order: Order) => void;
+  /** Gives back the jobs that haven't begun, and blocks meanwhile: the process ends. */
+  leave?: () => void;
+  close: () => Promise<void>;
+}
+
+/** A job that code works on. */
+export interface Current {
+  id: string;
+  token: number;
+}
+
+/** A value that follows the calls, promises and timers of some code, where the platform can do that. */
+export interface Context<Value> {
+  run: <T>(value: Value, work: () => T) => T;
+  getStore: () => Value | undefined;
+}
+
+/** The functions that have led to a call, the innermost first: the file of each, and a value for that load of the file. */
+export type Origin = { file: string; load: unknown }[];
+
 /** A worker that runs, for the signals and errors of its process. */
 export interface Running {
   /** Claims nothing more, because of this signal. `endProcess` gives back the jobs of all workers first. */
   stop: (signal: string, endProcess: () => Promise<void>) => void;
   /** Gives back what it still holds. */
   giveBack: () => Promise<void>;
+  /** Gives back the jobs that it hasn't begun, and blocks meanwhile. */
+  leave: () => void;
   /** Says in the worker's log what an error was about. */
   warn: (told: string, error: unknown) => void;
 }
@@ -58,6 +92,8 @@ export interface Platform {
   addresses: () => string;
   /** The access token that is shown when nobody names one. */
   token: () => Token;
+  /** While a server for tests runs: its address, and what a client with this access shows it. */
+  testServer: (access: Access) => { url: string; access: Access } | undefined;
   /** The certificates (PEM) in this file, by default the one in the environment. Throws when it has none. */
   authorities: (caFile: string | undefined) => string | undefined;
   /** The name of a worker that has none. */
@@ -68,14 +104,18 @@ export interface Platform {
   soon: (callback: () => void) => void;
   /** How many requests may wait for ends of jobs at the same time, how many for new jobs, and how long one of them may, ms. */
   waits: { ends: number; jobs: number; longestMs: number };
-  /** Keeps leases, even while this program computes where that can be done. */
-  keepLeases: KeepLeases;
+  /** Keeps leases, even while this program computes where that can be done. `held` says what to keep, should it begin again. */
+  keepLeases: (settings: KeeperSettings, onLost: (lost: Lost) => void, held: () => Held[]) => Keeping;
   /** Any value as a text, of several lines if need be. */
   inspect: (value: unknown) => string;
-  /** Calls a function that works on a job. */
-  runFor: <T>(job: Claimed, work: () => T) => T;
+  /** Calls a function that works on a job, in a context of its own. */
+  runFor: <T>(job: Current, work: () => T) => T;
   /** The job that the running code works on, where the platform can tell. */
-  currentJob: () => Claimed | undefined;
+  currentJob: () => Current | undefined;
+  /** Makes a context. */
+  newContext: <Value>() => Context<Value>;
+  /** Where the running call of this function comes from; empty where the platform can't tell. */
+  originOf: (callee: (...given: never[]) => unknown) => Origin;
   /** Tells a worker of the signals and errors of its process, until the returned function is called. */
   attend: (worker: Running) => () => void;
 }

@@ -1,16 +1,20 @@
 // What happens to a process in which workers run: signals, and promises that nobody looks after.
 
-import { AsyncLocalStorage } from "node:async_hooks";
+import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 
-import type { Claimed } from "../claimed.js";
-import type { Running } from "./platform.js";
+import { CURRENT_TOKEN, type Current, type Running } from "./platform.js";
 
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 /** `npm start` passes on Ctrl-C, which the terminal has sent already: within this, ms, another one is the same. */
 const ONE_SIGNAL_WITHIN = 300;
 
 /** The job that the running code works on. */
-export const currentJob = new AsyncLocalStorage<Claimed>();
+export const currentJob = new AsyncLocalStorage<Current>();
+
+/** Calls a function that works on a job. Without a resource of its own, its `enterWith` would reach the next jobs. */
+export function runFor<T>(job: Current, work: () => T): T {
+  return new AsyncResource("quorate.job").runInAsyncScope(() => currentJob.run(job, work));
+}
 
 const running = new Set<Running>();
 /** Keeps the process: it would end while a job waits for nothing but the news that it is cancelled. */
@@ -24,6 +28,8 @@ export function attend(worker: Running): () => void {
     signalled = undefined;
     for (const signal of SIGNALS) process.on(signal, onSignal);
     process.on("unhandledRejection", onRejection);
+    process.on("exit", onExit);
+    Object.defineProperty(process, Symbol.for(CURRENT_TOKEN), { value: () => currentJob.getStore()?.token ?? 0, configurable: true });
     alive = setInterval(() => undefined, 2 ** 30);
   }
   running.add(worker);
@@ -37,6 +43,12 @@ function detach(): void {
   clearInterval(alive);
   for (const signal of SIGNALS) process.off(signal, onSignal);
   process.off("unhandledRejection", onRejection);
+  process.off("exit", onExit);
+}
+
+/** `process.exit` or an uncaught error ends the process while workers run. */
+function onExit(): void {
+  for (const worker of running) worker.leave();
 }
 
 function stop(worker: Running, signal: NodeJS.Signals): void {

@@ -26,6 +26,11 @@ export function tokenOfEnvironment(): Token {
   return { accessToken, ...(statSync(file).isFile() && { tokenFile: resolve(file) }) };
 }
 
+/** Whether a token is for a developer's own cluster, so that a server for tests would refuse it. With the key, it knows the operator's. */
+export function isForeign({ accessToken = "" }: Token): boolean {
+  return /^q[01]_/.test(accessToken) && !process.env["QUEUE_CLUSTER_KEY_FILE"];
+}
+
 /** Reads the token's file again. The token stays if the file has none, because it may be in the middle of being replaced. */
 export function reload(access: Access): void {
   if (access.tokenFile === undefined) return;

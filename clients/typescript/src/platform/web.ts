@@ -11,6 +11,7 @@ export const platform: Platform = {
   },
 
   token: () => ({ accessToken: undefined }),
+  testServer: () => undefined,
   authorities(caFile) {
     if (caFile === undefined) return undefined;
     throw new TypeError("caFile: a browser decides itself whom it trusts");
@@ -31,7 +32,7 @@ export const platform: Platform = {
   waits: { ends: 2, jobs: 1, longestMs: 5000 },
 
   keepLeases(settings, onLost) {
-    const keeper = new Keeper(settings, platform.ask, onLost);
+    const keeper = new Keeper(settings, platform.ask, { onLost });
     return { tell: (order) => { keeper.tell(order); }, close: () => { keeper.close(); return Promise.resolve(); } };
   },
 
@@ -41,5 +42,7 @@ export const platform: Platform = {
   }),
   runFor: (_, work) => work(),
   currentJob: () => undefined,
+  newContext: () => ({ run: (_, work) => work(), getStore: () => undefined }),
+  originOf: () => [],
   attend: () => () => undefined,
 };

@@ -1,0 +1,44 @@
+// Which jobs are claimed.
+
+import { renamed } from "./names.js";
+
+/** Which jobs are claimed. */
+export interface ClaimOptions {
+  /** Strictly in this order; all queues without it. */
+  queues?: string[] | undefined;
+  types?: string[] | undefined;
+  /** At most so many jobs: 1. */
+  most?: number;
+  /** How long to wait for the first of them: 0. */
+  waitMs?: number;
+  /** How long each is held without a sign of life: as long as the job says. */
+  leaseMs?: number | undefined;
+  /** What it has for all of its jobs together, by name: an amount, a kind, or several kinds. */
+  capacity?: Record<string, number | string | string[]> | undefined;
+  /** 0 to 100: of the workers that wait, the highest gets a job first. */
+  rank?: number | undefined;
+  /** Whether each job has its `dependencies`, which costs the server a read: false. */
+  dependencies?: boolean | undefined;
+  /** Whether a job goes back unless `Claimed.begin` is called soon: false. For `Worker`. */
+  mustBegin?: boolean;
+  /** Ends the waiting. What was granted meanwhile goes back. */
+  signal?: AbortSignal | undefined;
+}
+
+/** Which job is claimed with the end of another. */
+export type NextOptions = Omit<ClaimOptions, "most" | "waitMs" | "signal">;
+
+const NAMES: Record<keyof Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin">, string> = {
+  queues: "queues",
+  types: "work_types",
+  most: "max",
+  leaseMs: "lease_ms",
+  capacity: "capacity",
+  rank: "rank",
+  dependencies: "dependencies",
+};
+
+/** The fields of `POST /work/claim_batch` that say which jobs it gets. */
+export function asClaim(options: Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin">): Record<string, unknown> {
+  return renamed(options, NAMES, "a claim");
+}

@@ -1,0 +1,66 @@
+// What a client and the keeper of its leases tell each other. The keeper may have another thread.
+
+/**
+ * The marks of a worker's claim, in memory that both threads share: first the claim's, then one for each of its jobs. A mark
+ * leaves `Open` by one atomic step. So either the worker begins a job or the keeper gives it back, never both.
+ */
+export type Marks = Int32Array;
+
+/** The values of a mark. */
+export const Mark = {
+  /** The claim has no answer yet, or the job hasn't begun. */
+  Open: 0,
+  /** The worker has read the claim's jobs, or runs the job's function. */
+  Taken: 1,
+  /** As `Taken`, and the process ends if the function blocks it beyond the job's time limit. */
+  TakenStrictly: 2,
+  /** The keeper gives the job back, or all jobs of the claim. */
+  Returned: 3,
+  /** The claim has brought the worker no job, or the job's function has ended. */
+  Over: 4,
+} as const;
+
+/** One mark: that of a job, or at place 0 that of its claim. */
+export interface Place {
+  marks: Marks;
+  place: number;
+}
+
+/** Open marks for a claim of so many jobs. A browser may have no shared memory, and needs none. */
+export function newMarks(jobs: number): Marks {
+  return new Int32Array(new (typeof SharedArrayBuffer === "undefined" ? ArrayBuffer : SharedArrayBuffer)(4 * (jobs + 1)));
+}
+
+/** Sets a mark if it is open, and returns the value that it had. */
+export function setIfOpen({ marks, place }: Place, mark: number): number {
+  return Atomics.compareExchange(marks, place, Mark.Open, mark);
+}
+
+/** The value of a mark. */
+export function markAt({ marks, place }: Place): number {
+  return Atomics.load(marks, place);
+}
+
+/** A lease to keep: a job, its token, how long the lease is, ms, and the place of the job's mark. */
+export type Held = [id: string, token: number, leaseMs: number, place?: number];
+
+/** What a keeper is told. */
+export interface Order {
+  /** Keep these. With `marks`, give back those that don't begin soon. */
+  hold?: Held[];
+  /** A worker sends this claim, as `POST /work/claim_batch` takes it. Needs `marks`. */
+  claim?: string;
+  marks?: Marks | undefined;
+  /** Let these go. */
+  drop?: number[];
+  /** Report this with a heartbeat at once. */
+  progress?: [token: number, progress: unknown];
+}
+
+/** A job that is no longer held, and why. */
+export interface Lost {
+  token: number;
+  why: "lost" | "cancel_requested" | "expired" | "released";
+  /** Whether it was lost at its time limit. */
+  isOverdue: boolean;
+}

@@ -1,0 +1,57 @@
+// Where a task is defined: that tells a module that is loaded again from a second function under the same name.
+
+import { createRequire } from "node:module";
+import { isAbsolute } from "node:path";
+
+import type { Origin } from "./platform.js";
+
+/** Files that load modules, or aren't the user's. */
+const FOREIGN = /^node:|^internal\/|[/\\]node_modules[/\\]/;
+const FRAMES_MAX = 30;
+
+/** Stands for this turn of the event loop. */
+let turn: number | undefined;
+let turns = 0;
+
+/** The user's functions that have led to the call of `callee`, the innermost first. */
+export function originOf(callee: (...given: never[]) => unknown): Origin {
+  const origin: Origin = [];
+  for (const site of sitesBelow(callee)) {
+    const name = site.getScriptNameOrSourceURL() as string | null | undefined;
+    if (!name) continue;
+    if (!FOREIGN.test(name)) origin.push({ file: name.replace(/[?#].*/, ""), load: loadOf(name, site) });
+    else if (origin.length > 0) break;
+  }
+  return origin;
+}
+
+/** A value that is another one when the module has been loaded again. */
+function loadOf(name: string, site: NodeJS.CallSite): unknown {
+  // Node evaluates an ES module once for each URL, and a CommonJS module once for each entry of its cache.
+  if (name.startsWith("file:")) return name;
+  const cached = isAbsolute(name) ? createRequire(name).cache[name] : undefined;
+  if (cached !== undefined) return cached;
+  // Vite and webpack evaluate modules themselves. A module's body defines its tasks in one turn; a named function isn't a body.
+  const isBody = ["", "eval", "module code"].includes(site.getFunctionName() ?? "");
+  if (turn === undefined) {
+    turn = turns += 1;
+    setImmediate(() => { turn = undefined; });
+  }
+  return `${name} ${(site as Partial<NodeJS.CallSite>).getScriptHash?.() ?? ""} ${isBody ? turn : ""}`;
+}
+
+function sitesBelow(callee: (...given: never[]) => unknown): NodeJS.CallSite[] {
+  const { prepareStackTrace, stackTraceLimit } = Error as { prepareStackTrace: unknown; stackTraceLimit: number };
+  try {
+    Object.assign(Error, { prepareStackTrace: (_: unknown, sites: unknown) => sites, stackTraceLimit: FRAMES_MAX });
+    const holder: { stack?: unknown } = {};
+    Error.captureStackTrace(holder, callee);
+    return Array.isArray(holder.stack) ? (holder.stack as NodeJS.CallSite[]).filter((site) => !site.isAsync()) : [];
+  } catch {
+    // `Error` is frozen: no module counts as loaded again.
+    return [];
+  } finally {
+    Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
+    Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+  }
+}

@@ -1,0 +1,87 @@
+// Ends the process when a function blocks it beyond its job's time limit: nothing else can stop that function.
+
+import { writeSync } from "node:fs";
+
+import type { Lease } from "../keeper.js";
+import { Mark, markAt } from "../orders.js";
+import { CURRENT_TOKEN } from "./platform.js";
+
+/** How long a function may block the process after its time limit, ms. */
+const GRACE = 3000;
+/** The pause between two looks, ms. */
+const LOOKS_EVERY = 250;
+/** How long the blocked thread has to say which job it runs, ms. */
+const ANSWER_WITHIN = 1000;
+/** How many jobs are watched. Promises that never settle would pile up. */
+const WATCHED_MAX = 1000;
+
+/** Watches the functions that still run after their time limits, from the keeper's thread. */
+export class Overdue {
+  readonly #jobs: { lease: Lease; since: number }[] = [];
+  readonly #blockedMs: () => number;
+  readonly #hasOtherJobs: () => boolean;
+  #isWatching = false;
+
+  constructor(blockedMs: () => number, hasOtherJobs: () => boolean) {
+    this.#blockedMs = blockedMs;
+    this.#hasOtherJobs = hasOtherJobs;
+  }
+
+  /** Watches a job that has reached its time limit. */
+  add(lease: Lease): void {
+    if (this.#jobs.push({ lease, since: performance.now() }) > WATCHED_MAX) this.#jobs.shift();
+    if (!this.#isWatching) void this.#watch();
+  }
+
+  async #watch(): Promise<void> {
+    this.#isWatching = true;
+    while (this.#jobs.some(({ lease }) => isRunning(lease))) {
+      await new Promise((resolve) => setTimeout(resolve, LOOKS_EVERY));
+      const blocker = await this.#blocker();
+      if (blocker === undefined) continue;
+      // `console` would need the blocked thread.
+      const advice = "This process ends, so that it can be started again. Raise `runMaxMs`, or compute in a thread or a child process";
+      try {
+        writeSync(2, `job ${blocker.id} still blocks the event loop ${GRACE / 1000} s after its time limit. ${advice}.\n`);
+      } finally {
+        process.kill(process.pid, "SIGKILL");
+      }
+    }
+    this.#jobs.length = 0;
+    this.#isWatching = false;
+  }
+
+  /** The job that has used up its grace and blocks the process, if there is one. */
+  async #blocker(): Promise<Lease | undefined> {
+    if (this.#blockedMs() < GRACE) return undefined;
+    const token = await currentToken();
+    const [now, blockedMs] = [performance.now(), this.#blockedMs()];
+    // Without an answer, only the circumstances tell: no other job runs, and the process has been blocked since the limit.
+    const isBlocker = ({ lease, since }: { lease: Lease; since: number }): boolean =>
+      token === undefined ? !this.#hasOtherJobs() && now - blockedMs < since + 2 * LOOKS_EVERY : token === lease.token;
+    return this.#jobs.find((job) => isRunning(job.lease) && Math.min(now - job.since, blockedMs) >= GRACE && isBlocker(job))?.lease;
+  }
+}
+
+function isRunning({ mark }: Lease): boolean {
+  return mark !== undefined && markAt(mark) === Mark.TakenStrictly;
+}
+
+/**
+ * Interrupts the main thread to ask for the token of the job that it runs; 0 for other code. `undefined` if it doesn't say: it
+ * waits in a system call, the worker has another thread, or there is no inspector.
+ */
+async function currentToken(): Promise<number | undefined> {
+  try {
+    const session = new (await import("node:inspector")).Session();
+    session.connectToMainThread();
+    return await new Promise<number | undefined>((resolve) => {
+      setTimeout(resolve, ANSWER_WITHIN, undefined);
+      session.post("Runtime.evaluate", { expression: `process[Symbol.for("${CURRENT_TOKEN}")]?.()` }, (error, answer) => {
+        resolve(error === null ? (answer.result.value as number | undefined) : undefined);
+      });
+    }).finally(() => { session.disconnect(); });
+  } catch {
+    return undefined;
+  }
+}

@@ -1,0 +1,24 @@
+// Results that didn't reach the servers as they were returned. Their own jobs are complete; a job that reads one fails.
+
+import { Refuse } from "./errors.js";
+import type { Job, Json } from "./jobs.js";
+
+/** The field of a job's progress that says what happened to its result. */
+const NOTE = "quorate.result";
+/** How this client and the Python client end a result that was too large. */
+const CUT = /… \((cut: \d+ characters|the rest was too large for a result)\)$/;
+
+/** A job's progress, with the note that the result of this attempt was changed. */
+export function withNote(progress: unknown, attempt: number, change: string): Record<string, unknown> {
+  const isObject = typeof progress === "object" && !Array.isArray(progress);
+  return { ...(isObject ? progress : { progress }), [NOTE]: { attempt, change } };
+}
+
+/** The result of a job, for another job. Throws `Refuse` if it was cut or changed. */
+export function intactResult({ id, result, progress, attempt }: Pick<Job, "id"> & Partial<Job>): Json | undefined {
+  const note = (progress as Record<string, { attempt?: number; change?: string } | undefined> | null | undefined)?.[NOTE];
+  const isCut = typeof result === "string" && CUT.test(result.slice(-60));
+  const change = note?.attempt === attempt ? note?.change : undefined;
+  if (change === undefined && !isCut) return result;
+  throw new Refuse(`job ${id} didn't keep what its function returned: result${change ?? " was cut"}. Return JSON of up to 256 KiB`);
+}

@@ -1,0 +1,125 @@
+// Gives back the jobs that a worker has claimed and doesn't begin. The keeper does it, because a function may block the worker.
+//
+// A blocked worker doesn't read the answer to its claim either. The same `request_id` brings the keeper the same jobs.
+
+import { Mark, markAt, setIfOpen, type Marks, type Place } from "./orders.js";
+import type { Answer } from "./platform/platform.js";
+
+/** A job goes back when it hasn't begun within this, ms, and a claim is repeated when the worker has been blocked that long. */
+const BEGINS_WITHIN = 300;
+/** The pause between two looks, ms. */
+const LOOKS_EVERY = 100;
+/** How many jobs go back at a time. Each needs a request. */
+const RELEASES_MAX = 32;
+
+interface Waiting {
+  id: string;
+  mark: Place;
+  since: number;
+}
+
+/** What `Returns` needs of its keeper. */
+export interface Returning {
+  /** Makes a call; `undefined` when no server answers. */
+  post: (path: string, body: string) => Promise<Answer | undefined>;
+  /** For how long the worker's event loop has been blocked, ms. */
+  blockedMs: () => number;
+  /** Hears of a job that went back. */
+  onReturned: (token: number) => void;
+}
+
+/** The claims and jobs of a client's workers, until they are answered and have begun. */
+export class Returns {
+  readonly #keeper: Returning;
+  /** By their tokens. */
+  readonly #jobs = new Map<number, Waiting>();
+  readonly #claims = new Map<string, Place>();
+  #timer: ReturnType<typeof setTimeout> | undefined;
+  #looking = Promise.resolve();
+
+  constructor(keeper: Returning) {
+    this.#keeper = keeper;
+  }
+
+  /** Notes a claim that a worker sends. */
+  expect(claim: string, marks: Marks): void {
+    this.#claims.set(claim, { marks, place: 0 });
+    this.#plan();
+  }
+
+  /** Notes a job that a worker has got. */
+  add(id: string, token: number, mark: Place): void {
+    if (markAt(mark) !== Mark.Open) return;
+    this.#jobs.set(token, { id, mark, since: performance.now() });
+    this.#plan();
+  }
+
+  /** Forgets a job that is no longer held. */
+  forget(token: number): void {
+    this.#jobs.delete(token);
+  }
+
+  /** Gives back all that hasn't begun, because the process ends. */
+  async leave(): Promise<void> {
+    await this.#looking;
+    await this.#look(0);
+  }
+
+  /** Forgets everything. */
+  close(): void {
+    this.#jobs.clear();
+    this.#claims.clear();
+    clearTimeout(this.#timer);
+  }
+
+  #plan(): void {
+    if (this.#jobs.size + this.#claims.size === 0) return;
+    this.#timer ??= setTimeout(() => {
+      this.#looking = this.#look(BEGINS_WITHIN).finally(() => {
+        this.#timer = undefined;
+        this.#plan();
+      });
+    }, LOOKS_EVERY);
+  }
+
+  async #look(patienceMs: number): Promise<void> {
+    await this.#releaseOlderThan(patienceMs);
+    // The claims come second, because they may have got the jobs that just went back.
+    for (const [claim, mark] of this.#claims) {
+      if (markAt(mark) !== Mark.Open) this.#claims.delete(claim);
+      else if (this.#keeper.blockedMs() >= patienceMs) await this.#takeOver(claim, mark);
+    }
+    await this.#releaseOlderThan(patienceMs);
+  }
+
+  /** Repeats a claim. Its jobs are to go back, unless the worker has read them meanwhile. */
+  async #takeOver(claim: string, mark: Place): Promise<void> {
+    const answer = await this.#keeper.post("/work/claim_batch", claim);
+    if (answer?.status !== 200) return;
+    const { items } = JSON.parse(answer.body) as { items: { work_id: string; token: number }[] };
+    if (items.length === 0 || setIfOpen(mark, Mark.Returned) === Mark.Taken) return;
+    const returned = { marks: Int32Array.of(Mark.Returned), place: 0 };
+    for (const { work_id: id, token } of items) this.#jobs.set(token, { id, mark: returned, since: -Infinity });
+  }
+
+  /** A job that no server takes back now is tried again at the next look. */
+  async #releaseOlderThan(ms: number): Promise<void> {
+    const due: [number, Waiting][] = [];
+    const now = performance.now();
+    for (const [token, job] of this.#jobs) {
+      if (now - job.since >= ms) setIfOpen(job.mark, Mark.Returned);
+      const mark = markAt(job.mark);
+      if (mark === Mark.Returned) due.push([token, job]);
+      else if (mark !== Mark.Open) this.#jobs.delete(token);
+    }
+    const next = due.values();
+    const release = async (): Promise<void> => {
+      for (const [token, { id }] of next) {
+        if ((await this.#keeper.post("/work/release", JSON.stringify({ work_id: id, token }))) === undefined) return;
+        this.#jobs.delete(token);
+        this.#keeper.onReturned(token);
+      }
+    };
+    await Promise.all(due.slice(0, RELEASES_MAX).map(release));
+  }
+}

@@ -1,0 +1,69 @@
+// The schedules of an app's tasks, beside those that the servers have.
+
+import type { Client } from "./client.js";
+import { ApiError, OutcomeUnknown, Unreachable } from "./errors.js";
+import type { Schedule, ScheduleOptions } from "./schedules.js";
+
+/** The pause before a call is repeated that no server took, ms. */
+const PAUSE = 1000;
+
+/** The queue of a task, and its schedule if it has one. */
+export interface Timed {
+  queue: string;
+  schedule: ScheduleOptions | undefined;
+}
+
+/** The worker that sets the schedules. */
+export interface Setter {
+  client: Client;
+  warn: (told: string) => void;
+  /** Whether it still runs. */
+  isRunning: () => boolean;
+}
+
+/** Sets the schedules of tasks, by their types, and warns of all that may surprise. Throws if the servers refuse one as wrong. */
+export async function setSchedules(tasks: ReadonlyMap<string, Timed>, setter: Setter): Promise<void> {
+  const { client, warn } = setter;
+  // A worker may lack the right to read, and the claims report whatever else is wrong.
+  const present = (await persist(setter, () => client.schedules()).catch(() => undefined)) ?? [];
+  const queues = new Set(Array.from(tasks.values(), ({ queue }) => queue));
+  for (const { name, job } of present) {
+    if (name !== job.type || !queues.has(job.queue ?? "default") || tasks.get(name)?.schedule !== undefined) continue;
+    const advice = `Unless it belongs to another program, delete it: queue schedule delete ${name}`;
+    warn(`warning: the schedule ${name} remains, but no task of this app has it (\`cron\`, \`everyMs\`). ${advice}`);
+  }
+  for (const [type, { queue, schedule }] of tasks) {
+    if (schedule === undefined) continue;
+    const before = present.find(({ name }) => name === type);
+    try {
+      const set = await persist(setter, () => client.setSchedule(type, schedule), `the schedule of ${type} is not set yet`);
+      if (set === undefined || before === undefined || jobsOf(before) === jobsOf(set)) continue;
+      const advice = "If another app set it, give one of the two tasks another type";
+      warn(`warning: the schedule ${type} added ${jobsOf(before)}, and now adds its jobs to ${queue} for this app. ${advice}`);
+    } catch (error) {
+      if (!(error instanceof ApiError && error.code === "forbidden")) throw error;
+      const outcome = before === undefined ? "doesn't run by itself" : "keeps the schedule that the servers have";
+      warn(`warning: the schedule ${type} can't be set without the scope \`manage\`, so the task ${outcome}: ${error.message}`);
+    }
+  }
+}
+
+function jobsOf({ job }: Schedule): string {
+  return `jobs of the type ${job.type ?? "default"} to the queue ${job.queue ?? "default"}`;
+}
+
+/** Repeats a call while it may still succeed. Returns `undefined` once the worker has ended. */
+async function persist<Answer>({ warn, isRunning }: Setter, call: () => Promise<Answer>, told?: string): Promise<Answer | undefined> {
+  for (;;) {
+    try {
+      return await call();
+    } catch (error) {
+      // A refused token may be replaced. If it isn't, the worker ends.
+      const isPassing = error instanceof ApiError && (error.retryable || error.code === "unauthorized");
+      if (!(isPassing || error instanceof Unreachable || error instanceof OutcomeUnknown)) throw error;
+      if (!isRunning()) return undefined;
+      if (told !== undefined) warn(`${told}: ${error.message}`);
+      await new Promise((resolve) => setTimeout(resolve, PAUSE));
+    }
+  }
+}

@@ -1,0 +1,214 @@
+// The promises of a task that need a server: claiming ahead, time limits, chains, schedules.
+
+import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { after, before, describe, test } from "node:test";
+
+import { App, Client } from "quorate";
+
+import { listen, startClosedServer, until as untilWithin, withEnvironment } from "./server.js";
+
+let [server, client] = [];
+
+/** Several processes start at once, which takes long on a busy machine. */
+const until = (what, check) => untilWithin(what, check, 120_000);
+
+before(async () => {
+  server = await startClosedServer();
+  client = new Client({ patienceMs: 20_000 });
+});
+
+after(async () => {
+  await client.close();
+  await server.stop();
+});
+
+/** Runs a worker in a process of its own. Its function can `say` a line, and `block` holds the event loop. */
+function start(context, queue, work, options = {}) {
+  const program = `import { App } from "quorate"; import { readSync, writeSync } from "node:fs";
+    const app = new App({ patienceMs: 20_000 }), say = (text) => writeSync(1, text + "\\n");
+    const block = (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+    app.task("default", ${work}, { queue: "${queue}" });
+    await app.worker(${JSON.stringify(options)}).run();`;
+  const child = spawn(process.execPath, ["--input-type=module", "-e", program], { cwd: import.meta.dirname });
+  const running = { child, stdout: "", stderr: "", ended: once(child, "close") };
+  for (const name of ["stdout", "stderr"]) child[name].on("data", (part) => { running[name] += part; });
+  context.after(() => child.kill("SIGKILL"));
+  return running;
+}
+
+const numbers = (count) => Array.from({ length: count }, (_, n) => n);
+const jobsOf = async (queue) => (await client.call("GET", `/work/list?queue=${queue}&limit=1000`)).items;
+const isUntouched = ({ state, attempt }) => state === "pending" && attempt === 0;
+
+/** Runs an app's worker during a test. */
+function work(context, app, options) {
+  const warnings = [];
+  const worker = app.worker({ ...options, onWarning: (told) => warnings.push(told) });
+  const running = worker.run();
+  context.after(async () => { worker.stop(); await running; await app.client.close(); });
+  return warnings;
+}
+
+// Most of their time is waiting.
+describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
+  // Situation: short jobs are claimed ahead, also by a claim that is under way. The leases are longer than the test.
+  for (const [name, deed] of [["blocks the worker", "block(Infinity)"], ["ends the process", "process.exit(1)"]]) {
+    test(`jobs that haven't begun go back when one ${name}`, async (context) => {
+      const queue = name.split(" ")[0];
+      await client.addAll(numbers(60), { queue, leaseMs: 600_000 });
+      const running = start(context, queue, `(n) => { if (n === 40) { say("here"); ${deed}; } }`, { concurrency: 2 });
+      await until("the job has begun", () => running.stdout);
+      await until("the later jobs are back", async () => (await jobsOf(queue)).filter(({ payload }) => payload > 41).every(isUntouched));
+      assert.equal((await jobsOf(queue)).find(({ payload }) => payload === 40).attempt, 1);
+    });
+  }
+
+  test("a job goes back that a blocked worker's waiting claim gets", async (context) => {
+    await client.add(0, { queue: "unread", leaseMs: 600_000 });
+    const running = start(context, "unread", `async (n) => {
+      say(n);
+      if (n === 0) await new Promise((resolve) => process.once("SIGUSR2", resolve) && say("listens"));
+      if (n === 0) say("blocks"), readSync(0, Buffer.alloc(1));
+    }`, { concurrency: 2 });
+    await until("the job listens", () => running.stdout.includes("listens"));
+    await until("a claim waits", async () => (await client.call("GET", "/workers")).workers.some(({ queues }) => queues?.includes("unread")));
+    running.child.kill("SIGUSR2");
+    await until("the job blocks", () => running.stdout.includes("blocks"));
+    const job = await client.add(1, { queue: "unread", leaseMs: 600_000, maxAttempts: 1 });
+    await until("the job is back", async () => (await client.get(job.id)).raw.attempts[0]?.end === "released");
+    running.child.stdin.write("x");
+    assert.equal((await job.wait()).state, "completed");
+    await until("the worker has said so", () => running.stdout.endsWith("1\n"));
+    assert.equal(running.stdout, "0\nlistens\nblocks\n1\n");
+  });
+
+  test("a worker keeps no job ahead that is on its last attempt", async (context) => {
+    await client.addAll(numbers(10), { queue: "last", priority: 60 });
+    await client.addAll(numbers(30).map((n) => n + 10), { queue: "last", maxAttempts: 1 });
+    const running = start(context, "last", `(n) => {
+      say(n);
+      if (n >= 10 && (globalThis.count = (globalThis.count ?? 0) + 1) === 5) process.kill(process.pid, "SIGKILL");
+    }`);
+    await running.ended;
+    const begun = running.stdout.trim().split("\n").map(Number);
+    const waiting = (await jobsOf("last")).filter(({ payload }) => payload >= 10 && !begun.includes(payload));
+    assert.equal(new Set(begun).size, begun.length);
+    assert.deepEqual([waiting.length, waiting.filter(isUntouched).length], [25, 25]);
+  });
+
+  test("a function that blocks beyond its time limit ends the process", async (context) => {
+    const [, job] = await Promise.all([{}, { runMaxMs: 2000, maxAttempts: 100 }].map((more, n) => client.add(n, { queue: "loops", ...more })));
+    const running = start(context, "loops", `async (n) => { await (n ? 0 : new Promise(() => {})); block(Infinity); }`, { concurrency: 2 });
+    assert.deepEqual(await running.ended, [null, "SIGKILL"]);
+    assert.match(running.stderr, new RegExp(`job ${job.id} still blocks the event loop`));
+    await until("the attempt has counted", async () => (await client.get(job.id)).raw.attempts_lost > 0);
+  });
+
+  test("a function may block while another job reaches its time limit", async (context) => {
+    const running = start(context, "innocent", `async (n) => { say(n); await (n ? new Promise(() => {}) : 0); block(5500); }`, { concurrency: 2 });
+    const hung = await client.add(1, { queue: "innocent", runMaxMs: 2000, maxAttempts: 1 });
+    await until("the first job has begun", () => running.stdout);
+    const job = await client.add(0, { queue: "innocent", maxAttempts: 1 });
+    assert.deepEqual([(await hung.wait()).state, (await job.wait()).state], ["failed", "completed"], running.stderr);
+  });
+
+  test("a time limit holds when no heartbeat gets an answer in time", async (context) => {
+    const items = [{ work_id: "late", work_type: "default", payload: 1, token: 1, attempt: 1, lease_ms: 300, lease_expires_in_ms: 300 }];
+    const answer = JSON.stringify({ items });
+    const silent = createServer((request, response) => { if (request.url === "/work/claim_batch") response.end(answer); });
+    context.after(() => silent.close().closeAllConnections());
+    const env = { QUEUE_ADDR: `127.0.0.1:${await listen(silent)}`, QUEUE_ACCESS_TOKEN: "" };
+    const running = withEnvironment(env, () => start(context, "late", "() => block(Infinity)"));
+    assert.deepEqual(await running.ended, [null, "SIGKILL"]);
+    assert.match(running.stderr, /job late still blocks/);
+  });
+
+  test("a promise that hangs loses its place at the time limit", async (context) => {
+    const app = new App();
+    const call = app.task("call", (hangs) => (hangs ? new Promise(() => undefined) : "done"), { queue: "hangs", maxAttempts: 1 });
+    const warnings = work(context, app);
+    await (await call.add(false)).result();
+    const [hung, next] = [await call.add(true, { runMaxMs: 2000 }), await call.add(false)];
+    assert.equal(await next.result(), "done");
+    assert.match((await hung.wait()).error, /time limit/);
+    assert.match(warnings.join(), /has reached its time limit/);
+  });
+});
+
+test("a job doesn't see the context of an earlier one", async (context) => {
+  const [app, user] = [new App(), new AsyncLocalStorage()];
+  const whose = app.task("whose", (name) => { const before = user.getStore(); user.enterWith(name); return before ?? "nobody"; }, { queue: "users" });
+  const jobs = await Promise.all(numbers(20).map((n) => whose.add(n)));
+  work(context, app, { concurrency: 4 });
+  assert.deepEqual(await Promise.all(jobs.map((job) => job.result())), Array(20).fill("nobody"));
+});
+
+test("a call without input is the job that release 0.3 added", async () => {
+  const daily = new App().task("daily", (day = "today") => day, { queue: "released" });
+  await client.add(undefined, { id: "daily", type: "daily", queue: "released" });
+  assert.ok((await daily.add(undefined, { id: "daily" })).isDuplicate);
+  await assert.rejects(daily.add(undefined, { id: "daily", priority: 1 }), { code: "id_conflict" });
+});
+
+test("a job fails that reads a result which was cut or changed", async (context) => {
+  const app = new App({ onWarning() {} });
+  const results = { long: "a".repeat(300_000), date: { at: new Date(0) }, map: new Map(), large: "b".repeat(250_000) };
+  const make = app.task("make", (kind, job) => { job.progress({ done: 1 }); return results[kind]; }, { queue: "chains" });
+  const sum = app.task("sum", (_, job) => job.dependencies.reduce((all, { result }) => all + (result?.length ?? 0), 0), { queue: "chains" });
+  const order = app.task("order", (_, job) => job.dependencies[0].state, { queue: "chains" });
+  const pass = app.task("pass", async (kind) => (await make.add(kind)).result(), { queue: "chains" });
+  const check = async () => {
+    for (const kind of ["long", "date", "map"]) {
+      const first = await make.add(kind);
+      await assert.rejects(async () => (await sum.add(0, { dependsOn: [first] })).result(), /didn't keep what its function returned/, kind);
+      assert.equal(await (await order.add(0, { dependsOn: [first] })).result(), "completed");
+      assert.equal((await first.wait()).progress.done, 1);
+    }
+    await assert.rejects(async () => (await pass.add("date")).result(), /result\.at is a Date/);
+  };
+  context.mock.method(console, "warn", () => undefined);
+  await app.inline(check);
+  work(context, app, { dependencies: true, concurrency: 2 });
+  await check();
+  // One claim has 1 MiB of results. A job that didn't complete has none.
+  const [never, ...large] = await Promise.all([make.add("large", { delayMs: 600_000 }), ...numbers(5).map(() => make.add("large"))]);
+  await client.cancel(never.id);
+  assert.equal(await (await sum.add(0, { dependsOn: [never, ...large], onDependencyFailure: "run" })).result(), 1_250_000);
+});
+
+/** Runs an app until it has warned of something. Returns all its warnings. */
+async function warningsOf(define, expected, settings) {
+  const warnings = [];
+  const app = new App({ ...settings, onWarning: (told) => warnings.push(told) });
+  const ping = define(app);
+  const running = app.run();
+  try {
+    await until("the worker warns", () => warnings.some((told) => expected.test(told)));
+    await (await ping.add()).result();
+  } finally {
+    process.emit("SIGTERM", "SIGTERM");
+    await running;
+    await app.client.close();
+  }
+  return warnings;
+}
+
+test("a worker names the schedules that it takes over or leaves behind", async () => {
+  const set = (name, queue, type = name) => client.setSchedule(name, { cron: "0 3 1 1 *", job: { queue, type } });
+  await Promise.all([set("cleanup", "shop"), set("own", "blog"), set("plain", "blog"), set("deleted", "blog"), set("foreign", "shop"), set("manual", "blog", "plain")]);
+  const warnings = await warningsOf((app) => {
+    for (const type of ["own", "cleanup"]) app.task(type, () => 1, { queue: "blog", cron: "0 4 1 1 *" });
+    return app.task("plain", () => 1, { queue: "blog" });
+  }, /cleanup/);
+  assert.deepEqual(warnings.map((told) => /the schedule (\w+ \w+)/.exec(told)[1]), ["deleted remains", "plain remains", "cleanup added"]);
+});
+
+test("a worker with a token for `work` runs without its schedules", async () => {
+  const define = (app) => app.task("nightly", () => 1, { queue: "scoped", cron: "@yearly" });
+  await warningsOf(define, /nightly can't be set without the scope `manage`/, { accessToken: await server.createToken("scoped") });
+  assert.equal(await client.schedule("nightly"), undefined);
+});
