@@ -45,6 +45,7 @@ class Leases:
     """What a client holds in one process. Threads share it."""
 
     def __init__(self, settings: Settings, node_id: str | None) -> None:
+        _refuse_at_exit()
         host = "".join(it if it.isascii() and (it.isalnum() or it in "._-") else "-" for it in socket.gethostname())
         #: The name under which this process claims jobs.
         self.node_id = node_id or f"{host[:64]}-{os.getpid()}-{new_id()[-6:]}"
@@ -154,9 +155,7 @@ class Leases:
                 rest = rest[self._orders.write(rest) :]
 
     def _start(self) -> None:
-        if sys.is_finalizing():
-            # A thread would never begin, and Python waits for it.
-            raise RuntimeError("the interpreter is ending, and can hold no jobs any more: claim them earlier")
+        _refuse_at_exit()
         news: IO[bytes]
         self._started_at = time.monotonic()
         if self._uses_thread or (program := _program()) is None:
@@ -200,6 +199,12 @@ class Leases:
                 self._uses_thread = time.monotonic() - self._started_at < _STARTS_WITHIN
                 if self._held:
                     self._tell({})
+
+
+def _refuse_at_exit() -> None:
+    if sys.is_finalizing():
+        # A thread would never begin, and Python waits for it.
+        raise RuntimeError("the interpreter is ending, and can hold no jobs any more: claim them earlier")
 
 
 def _program() -> tuple[str, dict[str, str]] | None:
