@@ -321,7 +321,10 @@ class _Run:
                 task = asyncio.create_task(self._do(job), context=self._context.copy())
                 self._under_way[task] = job
                 task.add_done_callback(self._end)
-        if self._under_way and self._pulse is None:
+        if self._pulse is not None:
+            # The claim may have been made while no job was under way, and have no deadline yet.
+            self._open_claim.renew(self._claim_deadline())
+        elif self._under_way:
             self._keep_claim()
 
     def _keep_claim(self) -> None:
