@@ -103,6 +103,15 @@ test("the system has authorities", async () => {
   await client.close();
 });
 
+test("a file may have a byte-order mark before each certificate", async () => {
+  const text = `\uFEFF${readFileSync(caFile, "utf8")}\n`.replaceAll("\n", "\r\n").repeat(2);
+  const marked = join(folder, "marked.pem");
+  for (const bytes of [Buffer.from(text), Buffer.from(text, "utf16le"), Buffer.from(text, "utf16le").swap16()]) {
+    writeFileSync(marked, bytes);
+    await new Client({ ...withoutPin(), caFile: marked, patienceMs: 20_000 }).count();
+  }
+});
+
 test("a wrong file is named", () => {
   const wrong = join(folder, "wrong.pem");
   const faultOf = (text) => {

@@ -16,7 +16,7 @@ export function authoritiesIn(caFile: string): string {
   const setting = `caFile (QUEUE_CA_FILE): ${caFile}`;
   let certificates: string[];
   try {
-    certificates = certificatesIn(readFileSync(caFile, "utf8"));
+    certificates = certificatesIn(textIn(caFile));
   } catch (error) {
     throw new TypeError(`${setting} can't be read: ${String(error)}`);
   }
@@ -27,6 +27,11 @@ export function authoritiesIn(caFile: string): string {
     throw new TypeError(`${setting} has an invalid certificate: ${String(error)}`);
   }
   return certificates.join("\n");
+}
+
+/** A PEM file without byte-order marks, which joined files have before each part. PEM is ASCII, so UTF-16 only adds zeros. */
+function textIn(file: string): string {
+  return readFileSync(file, "latin1").replace(/\0|\xEF\xBB\xBF|\xFF\xFE|\xFE\xFF/g, "");
 }
 
 /** The certificates in a text. */
@@ -41,7 +46,7 @@ function ofSystem(): string {
   if (certificates.length > 0) return certificates.join("\n");
   for (const file of [process.env["SSL_CERT_FILE"] ?? "", ...OF_SYSTEMS]) {
     try {
-      return readFileSync(file, "utf8");
+      return textIn(file);
     } catch {
       // The next one is tried.
     }
