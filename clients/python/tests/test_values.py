@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum, IntEnum
+from threading import Event
 from types import ModuleType
 from typing import Annotated, Any
 from uuid import UUID
@@ -309,6 +310,42 @@ def test_a_changed_result_fails_only_the_next_job(server, is_async):
         failed = taken["set"]
         job = anyway.options(on_dependency_failure="run").add(failed, [date(2026, 1, 2), failed])
         assert job.result(60) == [None, "2026-01-02", "None"]
+
+
+# Situation: the keeper's heartbeat with a job's own progress is slow. Claim: it can't overwrite the note on the result.
+def test_the_note_on_a_result_comes_after_earlier_progress(server, monkeypatch):
+    app, is_sending, has_noted, has_sent = quorate.App(server.address), Event(), Event(), Event()
+    call = quorate._line.Line.call
+
+    def slow_call(line, path, body=None, waits=0):
+        progress = (body or {}).get("items", [{}])[0].get("progress")
+        if progress is None:
+            return call(line, path, body, waits)
+        if progress != "early":
+            return None  # The job may end before the keeper's next heartbeat.
+        is_sending.set()
+        has_noted.wait(0.3)  # A note that doesn't wait for this call comes sooner.
+        answer = call(line, path, body)
+        has_sent.set()
+        return answer
+
+    monkeypatch.setattr(quorate._leases, "_program", lambda: None)
+    monkeypatch.setattr(quorate._line.Line, "call", slow_call)
+
+    @app.around
+    def end_late(_):
+        yield
+        has_noted.set()
+        has_sent.wait(30)
+
+    @app.task(queue="overtaken")
+    def give():
+        quorate.current_job().progress("early")
+        is_sending.wait(30)
+        return {1: 2}
+
+    with running(app.worker()):
+        assert "quorate.result" in give.add().wait(60).progress
 
 
 def test_an_annotation_that_only_type_checkers_know_takes_json(monkeypatch):

@@ -12,6 +12,7 @@ from typing import Any, Protocol, Self
 
 from ._failures import described, failure
 from ._ids import new_id
+from ._io import IO
 from ._json import encoded
 from ._leases import Leases
 from ._results import with_note
@@ -21,12 +22,15 @@ from .jobs import Dependency, Job, Seconds, as_sent, milliseconds
 
 #: The most bytes of a progress.
 _PROGRESS_MAX = 256 << 10
+#: How long a job waits for an answer of the keeper, and how often it looks for that, s.
+_ECHO_WITHIN, _LOOKS_EVERY = 15.0, 0.002
 
 
 class Caller(Protocol):
     """What a job needs of its `AsyncClient`."""
 
     _servers: Settings
+    _io: IO
 
     async def call(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Make any call of the HTTP API."""
@@ -146,8 +150,12 @@ class AsyncClaimed:
         # The job's own progress may leave no room.
         for before in (self._progress, None):
             with suppress(QuorateError, TypeError, ValueError):
-                # The keeper may still have an earlier progress to send.
                 self.progress(progress := with_note(before, self.attempt, note))
+                # An earlier progress that the keeper is sending would overwrite the note.
+                with self._leases.echo(self.token) as heard:
+                    until = time.monotonic() + _ECHO_WITHIN
+                    while not heard.is_set() and time.monotonic() < until:
+                        await self._client._io.sleep(_LOOKS_EVERY)
                 item = {"work_id": self.id, "token": self.token, "progress": progress}
                 await self._client.call("POST", "/work/heartbeat", {"items": [item]})
                 return

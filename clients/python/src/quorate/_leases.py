@@ -64,6 +64,7 @@ class Leases:
         self.board = Board.create()
         self._free_claims = self.board.claims[::-1]
         self._may_kill = False
+        self._echoes: dict[int, threading.Event] = {}
 
     def prepare(self, *, may_kill: bool = False) -> None:
         """Start the keeper, which takes a moment, before there is a job to hold.
@@ -120,6 +121,17 @@ class Leases:
         """Report how far a job is, with a heartbeat at once."""
         with self._lock:
             self._tell({"progress": [token, progress]})
+
+    @contextmanager
+    def echo(self, token: int) -> Iterator[threading.Event]:
+        """Return an event that is set once the keeper sends no other progress of a job than the latest."""
+        try:
+            with self._lock:
+                heard = self._echoes[token] = threading.Event()
+                self._tell({"echo": token})
+            yield heard
+        finally:
+            self._echoes.pop(token, None)
 
     def give_back(self, token: int, why: str | None) -> None:
         """Give a job back without waiting for a server: as a failed attempt, or as none if there is no reason.
@@ -183,6 +195,9 @@ class Leases:
                 told = f"{said['refused'].get('error')} {self._settings.token.advice()}"
                 for listener in list(self.on_refusal):
                     listener(api_error(401, said["refused"] | {"error": told}))
+                continue
+            if "echo" in said:
+                self._echoes.get(said["echo"], threading.Event()).set()
                 continue
             if "overdue" in said:
                 for watcher in list(self.on_overdue):
