@@ -5,6 +5,7 @@ import json
 import sys
 from collections import Counter, OrderedDict
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -257,6 +258,37 @@ def test_values_beside_jobs_are_checked_and_converted():
                 days.add([job], changing)
         with pytest.raises(quorate.Refuse, match="is a date that would arrive as the str"):
             days.add([], job)
+
+
+@pytest.mark.parametrize(
+    ("returns", "value", "takes", "arrives"),
+    [
+        (Cat, Cat(name="a"), dict, [{"name": "a"}]),
+        (Cat, Cat(name="a"), Dog, [Dog(name="a")]),
+        (list[date], [date(2026, 1, 2)], list[str], [["2026-01-02"]]),
+        (Cat, None, Cat | None, [None]),
+        (Cat, {"name": "a"}, dict, [{"name": "a"}]),
+        (Cat, Cat(name="a"), Any, []),
+        (Dog, Dog(name="a"), Cat | Dog, []),
+        (Tiger, Tiger(name="a", stripes=1), Cat, []),
+        (dict[int, int], {1: 2}, dict, []),
+        (bytes, b"a", str, []),
+    ],
+)
+def test_a_result_is_converted_only_if_the_parameter_asks_for_it(returns, value, takes, arrives):
+    app, arrived = quorate.App(), []
+
+    @app.task
+    def give() -> returns:
+        return value
+
+    @app.task
+    def take(it: takes) -> None:
+        arrived.append(it)
+
+    with app.inline(), suppress(quorate.Refuse):
+        take.add(give.add())
+    assert arrived == arrives
 
 
 RESULTS = {

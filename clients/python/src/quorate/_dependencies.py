@@ -97,7 +97,9 @@ def load(values: Values, sent: Any, others: Mapping[Place, Job], result_type: Ca
     for place, note in notes.items():
         if not note.get("outline"):
             raise _changed(whole[place], note.get("change"))
-    argument = (values if len(whole) == len(others) else values.with_gaps).load(filled(sent, results))
+    values = values if len(whole) == len(others) else values.with_gaps
+    argument = values.load(filled(sent, results))
+    changed: dict[Place, tuple[Any, str]] = {}
     for place, other in whole.items():
         if place is not None and not isinstance(argument, list | tuple | dict):
             continue  # A set has no places.
@@ -106,8 +108,15 @@ def load(values: Values, sent: Any, others: Mapping[Place, Job], result_type: Ca
             # The parameter's type may restore what the result has lost, such as the numbers that were its keys.
             if outline(arrived) != notes[place]["outline"]:
                 raise _changed(other, notes[place].get("change"))
-        elif returned is not None and returned.converts and (told := difference(returned.load(other.result), arrived)):
-            raise _changed(other, f" {told}: give the parameter the type of the result")
+        elif returned is not None and returned.converts:
+            with suppress(ValueError):  # The function has returned something else than its annotation says.
+                if told := difference(original := returned.load(other.result), arrived):
+                    changed[place] = original, told
+    # A parameter that doesn't take the result itself asks for a conversion, as `dict` does of a model. Base64 is none.
+    originals = {place: original for place, (original, _) in changed.items()}
+    if changed and (bytes in map(type, originals.values()) or values.takes(filled(argument, originals))):
+        place, (_, told) = changed.popitem()
+        raise _changed(whole[place], f" {told}: give the parameter the type of the result")
     return argument
 
 

@@ -18,7 +18,7 @@ from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cas
 from . import _testing
 from ._definitions import Loading, is_same, name_of
 from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
-from ._equality import outline
+from ._equality import difference, outline
 from ._handles import AsyncAdded, AsyncClaimed
 from ._hooks import Hook, keep_transactions, outcome, surround, surround_async
 from ._inline import InlineClient, InlineJob, finish
@@ -195,7 +195,9 @@ class Task(Generic[P, R, C]):
             kept, change = text_of(value), f" is kept as text, because it isn't JSON: {error}"
         if change is not None and not job.is_settled and job.lost is None:
             log.warning("%s: a job that takes its result as an argument may fail: the result%s", job.id, change)
-            await job._note({"change": text_of(change)[:200], "outline": "" if values.converts else outline(value)})
+            # What Pydantic has converted may have lost more than its types.
+            is_whole = not values.converts or difference(value, kept) is None
+            await job._note({"change": text_of(change)[:200], "outline": outline(value) if is_whole else ""})
         return kept
 
     def _do(self, job: Claimed) -> Any:
