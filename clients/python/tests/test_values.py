@@ -344,6 +344,19 @@ def test_a_changed_result_fails_only_the_next_job(server, is_async):
         assert job.result(60) == [None, "2026-01-02", "None"]
 
 
+def test_a_worker_that_may_not_read_jobs_asks_once(server, monkeypatch):
+    app, asked, get = (
+        quorate.App(server.address, access_token=server.new_token("adder", "add,claim")),
+        [],
+        quorate.AsyncClient.get,
+    )
+    monkeypatch.setattr(quorate.AsyncClient, "get", lambda client, id: asked.append(id) or get(client, id))
+    one, total = app.task(queue="unread", type="one")(lambda: 1), app.task(queue="unread", type="total")(lambda of: sum(of))
+    with running(app.worker()), quorate.Client(server.address) as reader:
+        assert reader.wait(total.add([one.add() for _ in range(3)]).id, 60).result == 3
+    assert len(asked) == 1
+
+
 # Situation: the keeper's heartbeat with a job's own progress is slow. Claim: it can't overwrite the note on the result.
 def test_the_note_on_a_result_comes_after_earlier_progress(server, monkeypatch):
     app, is_sending, has_noted, has_sent = quorate.App(server.address), Event(), Event(), Event()

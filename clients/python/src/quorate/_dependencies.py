@@ -65,17 +65,24 @@ async def dependencies(job: AsyncClaimed, named: Mapping[Place, str]) -> dict[Pl
     if not needs.issuperset(named.values()) and (this := await job._client.get(job.id)) is not None:
         needs.update(this.raw.get("depends_on", ()))
     others: dict[Place, Job] = {}
+    may_read = True
     for place, name in named.items():
         if name not in needs:
             continue
         known = claimed.get(name)
         other = None if known is None or known.omitted else Job(name, known.state, result=known.result)
-        if other is None or other.state == "completed":
-            # Only the job itself says whether its result is whole. A worker may lack the right to read it.
-            with suppress(*([NotPermitted] if other else [])):
+        # Only the job itself says whether its result is whole. A worker may lack the right to read it.
+        if other is None or (other.state == "completed" and may_read):
+            try:
                 found = await job._client.get(name)
-                if found is not None and not (found.raw.get("tombstone") and found.state == "completed"):
-                    other = found
+            except NotPermitted:
+                if other is None:
+                    raise
+                found, may_read = None, False
+            is_gone = found is None or (found.raw.get("tombstone") and found.state == "completed")
+            # Its id may belong to another job by now.
+            if found and not is_gone and (other is None or found.state == other.state):
+                other = found
         if other is None:
             raise LookupError(f"the result of job {name} is gone")
         others[place] = other
