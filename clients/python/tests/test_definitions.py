@@ -1,6 +1,7 @@
 """A job runs the function that it was added for, and schedules belong to their apps."""
 
 import ast
+import dataclasses
 import functools
 import graphlib
 import importlib
@@ -8,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from test_queue import running
 
 import quorate
 from quorate._task_schedules import set_schedules
@@ -97,6 +99,18 @@ def test_a_cell_that_runs_again_replaces_its_task():
     exec("app.task(type='sync')(closure('test'))", notebook)
     with pytest.raises(ValueError, match="two different functions"):
         exec("app.task(type='sync')(closure('live'))", notebook)
+
+
+def test_a_function_needs_no_hash(server):
+    @dataclasses.dataclass
+    class Multiply:
+        by: int
+
+        def __call__(self, job):
+            return job.payload * self.by
+
+    with running(worker := quorate.Worker(Multiply(2), "no-hash", client=quorate.AsyncClient(server.address))):
+        assert worker.add(3).result(60) == 6
 
 
 def steps():

@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from contextvars import Context, ContextVar, copy_context
+from types import FunctionType, MethodType
 from typing import Any, Unpack
 
 from ._board import OpenClaim
@@ -565,7 +566,14 @@ def is_coroutine_function(function: Callable[..., Any]) -> bool:
     return any(map(inspect.iscoroutinefunction, _called(function)))
 
 
-_is_async = functools.lru_cache(is_coroutine_function)
+def _is_async(function: Callable[..., Any]) -> bool:
+    """Do the same for each job, quickly where that is possible."""
+    plain = function.__func__ if isinstance(function, MethodType) else function
+    return _is_async_function(plain) if isinstance(plain, FunctionType) else is_coroutine_function(function)
+
+
+# Other callables may have no hash.
+_is_async_function = functools.lru_cache(is_coroutine_function)
 
 
 def _returning(begun: Awaitable[Any]) -> Callable[[Any], Awaitable[Any]]:
