@@ -5,6 +5,7 @@ import dataclasses
 import functools
 import graphlib
 import importlib
+import runpy
 import sys
 from pathlib import Path
 
@@ -88,6 +89,25 @@ def test_a_module_that_is_loaded_again_replaces_its_tasks(tmp_path, monkeypatch)
             importlib.reload(module)
     finally:
         del sys.modules["saved"]
+
+
+def test_a_module_or_cell_that_runs_again_replaces_its_hooks(tmp_path):
+    app, calls = quorate.App(), []
+    around = "@app.around\ndef {}(_):\n calls.append({!r})\n yield\n".format
+    tags = "@app.tags\ndef tags(): return calls.append('tags') or {}\n"
+    notebook = {"__name__": "__main__", "app": app, "calls": calls}
+
+    def load(text):
+        (file := tmp_path / "hooks.py").write_text(text)
+        runpy.run_path(str(file), {"app": app, "calls": calls}, "hooks")
+
+    load(tags + around("outer", "old") + around("gone", "gone"))
+    for said in ("old", "cell"):
+        exec(around("inner", said), notebook)
+    load(tags + around("outer", "new"))
+    with app.inline():
+        app.task(type="nothing")(lambda: None).add()
+    assert calls == ["tags", "new", "cell"]
 
 
 def test_a_cell_that_runs_again_replaces_its_task():

@@ -7,7 +7,9 @@ import sys
 from dataclasses import dataclass
 from pathlib import PurePath
 from types import CodeType, FrameType, FunctionType
-from typing import Any, Self
+from typing import Any, Generic, Self, TypeVar
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, eq=False)
@@ -37,6 +39,34 @@ class Loading:
         """Whether this is a later execution of the same module."""
         is_another = self.code is not earlier.code or self.names is not earlier.names
         return is_another and (self.module, self.file) == (earlier.module, earlier.file)
+
+    def types_again(self, earlier: Loading, before: Any, function: Any) -> bool:
+        """Whether a notebook's cell that runs again replaces a function. What a factory makes there is another function."""
+        return self.repeats(earlier) and name_of(before) == name_of(function) and "<" not in name_of(function)
+
+
+class Hooks(Generic[T]):
+    """Functions in the order of their definition. Those of a module that is loaded again take the places of its earlier ones."""
+
+    def __init__(self) -> None:
+        self._places: list[tuple[Loading, T | None]] = []
+        #: The functions, in their order.
+        self.all: list[T] = []
+
+    def forget(self, now: Loading) -> None:
+        """Remove what an earlier execution of this module has defined."""
+        self._keep([(at, None if now.repeats(at) else it) for at, it in self._places])
+
+    def add(self, hook: T, now: Loading) -> None:
+        """Add a function, or replace the one that it repeats."""
+        places = self._places.copy()
+        free = (i for i, (at, it) in enumerate(places) if now.repeats(at) and (it is None or now.types_again(at, it, hook)))
+        index = next(free, len(places))
+        places[index : index + 1] = [(now, hook)]
+        self._keep(places)
+
+    def _keep(self, places: list[tuple[Loading, T | None]]) -> None:
+        self._places, self.all = places, [it for _, it in places if it is not None]
 
 
 def name_of(function: Any) -> str:

@@ -16,7 +16,7 @@ from inspect import Parameter
 from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
 from . import _testing
-from ._definitions import Loading, is_same, name_of
+from ._definitions import Hooks, Loading, is_same, name_of
 from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
 from ._equality import difference, outline
 from ._handles import AsyncAdded, AsyncClaimed
@@ -126,7 +126,7 @@ class Task(Generic[P, R, C]):
     def job(self, /, *args: P.args, **kwargs: P.kwargs) -> dict[str, Any]:
         """Return a call as `Client.add` takes it, or `then` of `Claimed.complete`: the payload and the options."""
         options: dict[str, Any] = {name: it for name, it in self._options.items() if name in JobOptions.__annotations__}
-        tags = {name: value for hook in self._app._tags for name, value in hook().items()} | dict(options.get("tags") or {})
+        tags = {name: value for hook in self._app._tags.all for name, value in hook().items()} | dict(options.get("tags") or {})
         given = options.get("depends_on") or ()
         needs = [given] if isinstance(given, str) or _is_job(given) else list(given)
         payload: dict[str, Any] = {}
@@ -276,8 +276,8 @@ class App:
         self._home = sys._getframe(1).f_globals.get("__name__", "")
         self._clients: tuple[AsyncClient, Client] | None = None
         self._tasks: dict[str, Task[Any, Any, Any]] = {}
-        self._around: list[Hook] = []
-        self._tags: list[Callable[[], Mapping[str, str]]] = []
+        self._around: Hooks[Hook] = Hooks()
+        self._tags: Hooks[Callable[[], Mapping[str, str]]] = Hooks()
 
     def __reduce__(self) -> Any:
         """Let it cross to another process, which finds it by its name."""
@@ -329,15 +329,10 @@ class App:
 
     def _add_task(self, options: ScheduleOptions, function: Callable[..., Any]) -> Task[Any, Any, Any]:
         task: Task[Any, Any, Any] = Task(self, function, {**options})
-        now = task._loading
-        if now.file is not None:
-            # A module that is loaded again replaces all of its tasks.
-            self._tasks = {name: it for name, it in self._tasks.items() if not now.repeats(it._loading)}
+        now = self._loading()
         before = self._tasks.get(task.type, task)
         names = name_of(before._function), name_of(function)
-        # In a notebook, a cell that runs again replaces its function. What a factory makes in another cell is another function.
-        is_typed_again = now.repeats(before._loading) and names[0] == names[1] and "<" not in names[0]
-        if not (is_typed_again or is_same(before._function, function)):
+        if not (now.types_again(before._loading, before._function, function) or is_same(before._function, function)):
             both = f"two different functions {names[0]}" if names[0] == names[1] else f"both {names[0]} and {names[1]}"
             hint = ", or use `functools.wraps` in their decorator" if "<locals>" in names[1] else ""
             raise ValueError(f"{both} are `{task.type}`: give one of them another `type`{hint}")
@@ -349,6 +344,14 @@ class App:
         self._tasks[task.type] = task
         return task
 
+    def _loading(self) -> Loading:
+        """Return the module that defines something now. If it is loaded again, forget its earlier tasks and hooks."""
+        if (now := Loading.current()).file is not None:
+            self._tasks = {name: it for name, it in self._tasks.items() if not now.repeats(it._loading)}
+            self._around.forget(now)
+            self._tags.forget(now)
+        return now
+
     def around(self, hook: Callable[[Any], Iterator[None]]) -> Callable[[Any], Iterator[None]]:
         """Run a generator function around each job: up to its `yield` before the job's function, and the rest after it.
 
@@ -357,12 +360,12 @@ class App:
         """
         if not inspect.isgeneratorfunction(hook):
             raise TypeError(f"{hook} needs a `yield`, at which the job's function runs")
-        self._around.append(hook)
+        self._around.add(hook, self._loading())
         return hook
 
     def tags(self, hook: Callable[[], Mapping[str, str]]) -> Callable[[], Mapping[str, str]]:
         """Give each job that a task adds the tags that a function returns: whose it is, or the trace that it belongs to."""
-        self._tags.append(hook)
+        self._tags.add(hook, self._loading())
         return hook
 
     @contextmanager
@@ -425,11 +428,11 @@ class App:
 
     def _outline(self) -> list[str]:
         """Name its tasks and hooks, which another process must find, too."""
-        hooks = [getattr(it, "__qualname__", "hook") for it in (*self._around, *self._tags)]
+        hooks = [getattr(it, "__qualname__", "hook") for it in (*self._around.all, *self._tags.all)]
         return sorted([*self._tasks, *hooks])
 
     def _hooks(self, job: AsyncClaimed) -> list[Hook]:
-        return [keep_transactions, *self._around] if isinstance(job, InlineJob) else self._around
+        return [keep_transactions, *self._around.all] if isinstance(job, InlineJob) else self._around.all
 
     def _result_type(self, type: str) -> Values | None:
         return self._tasks[type]._values("return") if type in self._tasks else None
