@@ -55,6 +55,7 @@ def long(seconds: float) -> int:
     time.sleep(seconds)
     return quorate.current_job().attempt
 """
+MAIN = "\nif __name__ == '__main__':\n    "
 
 
 @pytest.fixture
@@ -76,7 +77,7 @@ def start(quorate_server, tmp_path):  # noqa: ARG001
 @pytest.fixture
 def program(tmp_path):
     """A program whose tasks are in its main module, which each process reads again."""
-    (tmp_path / "program.py").write_text(f"{TASKS}\n\napp.run(processes=2, concurrency=2, drain=5)\n")
+    (tmp_path / "program.py").write_text(f"{TASKS}{MAIN}app.run(processes=2, concurrency=2, drain=5)\n")
     return "program.py"
 
 
@@ -103,12 +104,14 @@ def both_processes():
 @pytest.mark.parametrize(
     ("text", "is_imported"),
     [
-        (f"{TASKS}\nif __name__ == '__main__':\n    app.run(processes=1)", True),
-        (f"{TASKS}\nif __name__ == '__main__':\n    app.task(type='late')(lambda: 1)\n    app.run(processes=1)", False),
-        (f"def main():\n{textwrap.indent(TASKS, '    ')}\n    app.run(processes=1)\nmain()", False),
-        (f"open('lock', 'x')\n{TASKS}\napp.run(processes=1)", False),
+        (f"{TASKS}{MAIN}app.run(processes=1)", True),
+        (f"{TASKS}{MAIN}app.task(type='late')(lambda: 1); app.run(processes=1)", False),
+        (f"{TASKS}IMPORTED_BY = None{MAIN}IMPORTED_BY = os.getpid(); app.run(processes=1)", False),
+        (f"def main():\n{textwrap.indent(TASKS, '    ')}\n    app.run(processes=1){MAIN}main()", False),
+        (f"open('lock', 'x')\n{TASKS}{MAIN}app.run(processes=1)", False),
+        (f"{TASKS}multiprocessing.set_start_method('fork', force=True)\napp.run(processes=1)", False),
     ],
-    ids=["global", "late task", "local", "only once"],
+    ids=["global", "late task", "late variable", "local", "only once", "no guard"],
 )
 def test_processes_import_the_app_or_fork_with_a_warning(start, tmp_path, capfd, text, is_imported):
     (tmp_path / "program.py").write_text(text)

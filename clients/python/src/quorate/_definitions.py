@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import dis
 import functools
+import inspect
 import sys
 from dataclasses import dataclass
 from pathlib import PurePath
@@ -72,6 +74,16 @@ class Hooks(Generic[T]):
 def name_of(function: Any) -> str:
     """Return a function's name with its module."""
     return f"{function.__module__}.{function.__qualname__}" if hasattr(function, "__qualname__") else repr(function)
+
+
+def variables_of_main(function: Any) -> list[str]:
+    """Name the variables of the main program that a function reads, if they have a value other than `None`."""
+    function = inspect.unwrap(function)
+    names = getattr(function, "__globals__", {})
+    if names.get("__name__") not in ("__main__", "__mp_main__"):
+        return []
+    read = {it.argval for it in dis.get_instructions(function) if it.opname == "LOAD_GLOBAL"}
+    return [name for name in read if names.get(name) is not None]
 
 
 def is_same(one: Any, other: Any, depth: int = 0) -> bool:

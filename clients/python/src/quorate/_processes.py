@@ -66,6 +66,8 @@ class Processes:
             self._pickled = pickle.dumps(app)
         except TypeError as error:
             self._fork(str(error))
+        if self._pickled is not None and multiprocessing.get_start_method() == "fork" and _lacks_a_guard():
+            self._fork('each would run the whole program again: put what must happen once below `if __name__ == "__main__":`')
 
     def run(self) -> None:
         """Watch over them until this process is told to end, and they have ended.
@@ -134,6 +136,18 @@ class Processes:
         self._next_at = time.monotonic() + self._pause
         how = signal.Signals(-code).name if code < 0 else f"exit code {code}"
         log.warning("process %d ended (%s), another starts in %.1f s", child.process.pid, how, self._pause)
+
+
+def _lacks_a_guard() -> bool:
+    """Whether a new interpreter would read a main program that never asks if it is `__main__`."""
+    main = sys.modules["__main__"]
+    name = getattr(getattr(main, "__spec__", None), "name", "")
+    if not hasattr(main, "__file__") or name.rpartition(".")[2] == "__main__":
+        return False  # `multiprocessing` doesn't read these.
+    frame = sys._current_frames().get(threading.main_thread().ident or 0)
+    while frame is not None and not (frame.f_globals is vars(main) and frame.f_code.co_name == "<module>"):
+        frame = frame.f_back
+    return frame is not None and "__main__" not in frame.f_code.co_consts
 
 
 class _Child:

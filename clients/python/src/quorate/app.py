@@ -16,7 +16,7 @@ from inspect import Parameter
 from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
 from . import _testing
-from ._definitions import Hooks, Loading, is_same, name_of
+from ._definitions import Hooks, Loading, is_same, name_of, variables_of_main
 from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
 from ._equality import difference, outline
 from ._handles import AsyncAdded, AsyncClaimed
@@ -427,9 +427,10 @@ class App:
             Processes(self, processes, options).run()
 
     def _outline(self) -> list[str]:
-        """Name its tasks and hooks, which another process must find, too."""
+        """Name its tasks, their variables and its hooks, which another process must find, too."""
         hooks = [getattr(it, "__qualname__", "hook") for it in (*self._around.all, *self._tags.all)]
-        return sorted([*self._tasks, *hooks])
+        variables = [name for task in self._tasks.values() for name in variables_of_main(task._function)]
+        return sorted([*self._tasks, *hooks, *variables])
 
     def _hooks(self, job: AsyncClaimed) -> list[Hook]:
         return [keep_transactions, *self._around.all] if isinstance(job, InlineJob) else self._around.all
