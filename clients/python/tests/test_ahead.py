@@ -149,6 +149,20 @@ def test_a_time_limit_frees_the_place(server, client, queue, caplog):
         assert (job.state, job.attempt, "time limit" in job.error) == ("failed", 1, True)
 
 
+def test_a_worker_in_a_notebook_never_ends_its_process(monkeypatch):
+    app, owns = quorate.App("127.0.0.1:1"), []
+    app.task(type="nothing")(lambda: None)
+    monkeypatch.setattr(quorate.app, "set_schedules", lambda *_: None)
+    monkeypatch.setattr(quorate.app, "log_to_terminal", lambda: None)
+    monkeypatch.setattr(quorate.Worker, "run", lambda worker: owns.append(worker._owns_process))
+
+    async def cell():
+        app.run()
+
+    asyncio.run(cell())
+    assert owns == [False]
+
+
 def test_a_function_that_blocks_the_loop_beyond_its_limit_ends_the_worker(start, client, queue):
     [job] = add(client, queue, ["block"], run_max=1, max_attempts=1)
     worker = start()

@@ -22,7 +22,7 @@ from ._equality import difference, outline
 from ._handles import AsyncAdded, AsyncClaimed
 from ._hooks import Hook, keep_transactions, outcome, surround, surround_async
 from ._inline import InlineClient, InlineJob, finish
-from ._io import run
+from ._io import has_loop, run
 from ._logs import log_to_terminal
 from ._results import text_of
 from ._signatures import bound, by_parameter, kind_of, signature_of
@@ -419,7 +419,8 @@ class App:
         worker = self.worker(**options)
         set_schedules(self.client, {name: task._options for name, task in self._tasks.items()})
         if processes is None:
-            worker._owns_process = threading.current_thread() is threading.main_thread()
+            # A notebook has an event loop, and more to lose than a worker.
+            worker._owns_process = threading.current_thread() is threading.main_thread() and not has_loop()
             worker.run()
         else:
             from ._processes import Processes
