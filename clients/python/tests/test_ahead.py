@@ -16,7 +16,8 @@ import quorate
 from quorate._board import Board
 
 TASKS = """
-import os, sys, time, quorate
+import os, signal, sys, time, quorate
+signal.alarm(100)  # No test waits for its output for ever.
 app, queue = quorate.App(), sys.argv[1]
 
 @app.task(queue=queue)

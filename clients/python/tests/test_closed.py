@@ -1,6 +1,7 @@
 """The servers that a client trusts, and what it says of the others."""
 
 import asyncio
+import codecs
 import os
 import re
 import socket
@@ -176,6 +177,15 @@ def test_a_certificate_for_another_name_is_refused(closed, authority, monkeypatc
     address = closed[0].replace("http://127.0.0.1", "https://queue.invalid")
     with quorate.Client(address, ca_file=authority) as client, pytest.raises(quorate.Unreachable, match="not valid for 'queue"):
         client.add(1)
+
+
+def test_a_ca_file_may_have_byte_order_marks(closed, authority, tmp_path):
+    # As Windows writes files, and as they are after one was appended to another.
+    parts = [Path(it).read_bytes().replace(b"\n", b"\r\n") for it in (AUTHORITY.file(tmp_path), authority)]
+    for marked in (parts[1:], parts):
+        (file := tmp_path / "marked.pem").write_bytes(b"".join(codecs.BOM_UTF8 + it for it in marked))
+        with quorate.Client(closed[0], ca_file=file) as client:
+            assert client.get("none") is None
 
 
 @pytest.mark.parametrize(

@@ -159,7 +159,8 @@ def test_a_worker_names_schedules_that_it_takes_or_leaves(client, caplog):
     def start(**tasks):
         caplog.clear()
         set_schedules(client, {name: {"type": name, **options} for name, options in tasks.items()})
-        return caplog.text
+        # Threads of earlier tests may still log.
+        return "".join(it.getMessage() for it in caplog.records if it.module == "_task_schedules")
 
     assert start(tidy={"queue": "shop", "cron": "@yearly"}) == start(tidy={"queue": "shop", "cron": "@monthly"}) == ""
     assert "the schedule tidy added jobs to the queue shop" in start(tidy={"queue": "blog", "cron": "@yearly"})
