@@ -21,6 +21,8 @@ const TYPES_MAX = 100;
 const PAUSE = 1000;
 /** The tag of a job whose input is `undefined`. Its payload is `null`, for which a parameter wouldn't take its default. */
 const NO_INPUT = "quorate.input";
+/** The most tags of a job. A schedule takes one of them. */
+const TAGS_MAX = 16;
 
 /** How the jobs of a task are added, unless a call says otherwise. With `cron` or `everyMs` the task also runs by itself. */
 export interface TaskOptions
@@ -97,18 +99,23 @@ export class App {
       throw new TypeError(`${type} runs by a schedule: its options need the payload that it gets then`);
     }
     const isInputRead = readsInput(work);
-    const jobWith = <Given>(input: Given, more: JobOptions = {}, traced: object[] = []): { payload: Given } & JobOptions => {
+    const jobWith = <Given>(input: Given, more: JobOptions, traced: object[], tagsMax: number): { payload: Given } & JobOptions => {
       const change = input === undefined ? undefined : changeOf(input);
       if (change !== undefined) throw new TypeError(`${type}: input${change}, and wouldn't arrive as it is. Pass plain JSON`);
-      const mark = input === undefined && isInputRead && { [NO_INPUT]: "undefined" };
-      const tags = Object.assign({}, ...traced, common.tags, more.tags, mark) as Record<string, string>;
+      const tags = Object.assign({}, ...traced, common.tags, more.tags) as Record<string, string>;
+      // A job that passes its tags on must not change the input of the next one.
+      Reflect.deleteProperty(tags, NO_INPUT);
+      const isMarked = input === undefined && isInputRead && Object.values<unknown>(tags).filter((tag) => tag !== undefined).length < tagsMax;
+      if (isMarked) tags[NO_INPUT] = "undefined";
       // An option that is `undefined` isn't given, so the task's own holds.
       const given = Object.fromEntries(Object.entries(more).filter(([, value]) => value !== undefined));
-      return { ...common, ...given, type, ...(Object.keys(tags).length > 0 && { tags }), payload: input };
+      const hasTags = Object.keys(tags).length > 0 || (more.tags ?? common.tags) !== undefined;
+      return { ...common, ...given, type, ...(hasTags && { tags }), payload: input };
     };
-    const schedule = isScheduled ? { cron, timeZone, everyMs, missed, missedMax, overlap, job: jobWith(payload) } : undefined;
+    const times = { cron, timeZone, everyMs, missed, missedMax, overlap };
+    const schedule = isScheduled ? { ...times, job: jobWith(payload, {}, [], TAGS_MAX - 1) } : undefined;
     this.#tasks.set(type, { work, origin, queue: common.queue ?? "default", schedule: schedule as ScheduleOptions | undefined });
-    const job: Task<Input, Output>["job"] = (input, more) => jobWith(input, more, this.#tags.map((hook) => hook.work()));
+    const job: Task<Input, Output>["job"] = (input, more) => jobWith(input, more ?? {}, this.#tags.map((hook) => hook.work()), TAGS_MAX);
     const add: Task<Input, Output>["add"] = async (input, more) => {
       const [{ payload, ...how }, { client }] = [job(input, more), this];
       const { id, isDuplicate } = await client.add(payload, how).catch((error: unknown) => {

@@ -40,7 +40,8 @@ export function flawOf(value: unknown, levelsMax = Infinity, above: unknown[] = 
 
 /**
  * What would come back from JSON as something else, with its place, such as `.due is a Date`; `undefined` if all comes back equal.
- * `JSON.parse` makes only JSON's own values, so any other is a change. An omitted `undefined` and a 0 for -0 count as equal.
+ * `JSON.parse` makes only JSON's own values, so any other is a change. These count as equal: an omitted `undefined`, a 0 for -0, and
+ * an object for an instance of a class that has only fields.
  */
 export function changeOf(value: unknown, above: unknown[] = []): string | undefined {
   if (typeof value !== "object" || value === null) return typeof value === "bigint" ? " is a bigint" : flawOf(value);
@@ -65,8 +66,15 @@ export function changeOf(value: unknown, above: unknown[] = []): string | undefi
 function isPlain(value: object): boolean {
   const parent = Object.getPrototypeOf(value) as object | null;
   if (Array.isArray(value)) return Array.isArray(parent);
-  if (parent === Object.prototype) return kindOf(value) === "Object";
-  return parent === null || (Object.getPrototypeOf(parent) === null && (classOf(value) === "Object" || Reflect.ownKeys(parent).length === 0));
+  if (parent === null) return true;
+  return kindOf(value) === "Object" && (parent === Object.prototype || givesNothing(parent));
+}
+
+/** Whether a prototype has no methods, accessors or values, except for those of `Object`. */
+function givesNothing(prototype: object): boolean {
+  const parent = Object.getPrototypeOf(prototype) as object | null;
+  if (parent === null && (prototype as { constructor?: { name?: string } }).constructor?.name === "Object") return true;
+  return Reflect.ownKeys(prototype).every((key) => key === "constructor") && (parent === null || givesNothing(parent));
 }
 
 function classOf(value: object): string {

@@ -26,7 +26,7 @@ let arrived;
 const take = app.task("take", (input) => { arrived = input; });
 const arrive = async (input) => { await app.inline(() => take.add(input)); return arrived; };
 
-class Money { constructor(cents) { this.cents = cents; } }
+class Money { constructor(cents) { this.cents = cents; } get euros() { return this.cents / 100; } }
 class Rows extends Array {}
 
 /** A value without the differences that count as none: omitted `undefined`, -0, and a missing prototype. */
@@ -70,6 +70,21 @@ test("a refusal names the place and the kind", async () => {
   for (const [input, told] of refused) assert.throws(() => take.job(input), ({ message }) => message.startsWith(`take: input${told},`), told);
   assert.throws(() => app.task("since", (at) => at, { cron: "@daily", payload: new Date() }), /since: input is a Date/);
   assert.deepEqual(await arrive(runInNewContext("({ a: [{}] })")), { a: [{}] });
+});
+
+test("an instance of a class that has only fields arrives as an object", async () => {
+  class Named { name = "a"; }
+  class Order extends Named { lines = [new Named()]; }
+  assert.deepEqual(await arrive(new Order()), { name: "a", lines: [{ name: "a" }] });
+  class Price extends Money {}
+  for (const input of [new Price(1), new (class extends Map {})()]) assert.throws(() => take.job(input), TypeError);
+});
+
+test("the tag for `undefined` takes no place that a job needs, and isn't passed on", () => {
+  const tags = Object.fromEntries(Array.from({ length: 16 }, (_, n) => [`t${n}`, "a"]));
+  assert.deepEqual(take.job(undefined, { tags }).tags, tags);
+  const { tags: marked } = take.job(undefined, null);
+  assert.deepEqual([marked, take.job(null, { tags: marked }).tags], [{ "quorate.input": "undefined" }, {}]);
 });
 
 test("a parameter takes its default only for `undefined`", async () => {
