@@ -215,7 +215,10 @@ function originOf(method: "task" | "around" | "tags"): Origin {
 /** Whether two calls come by the same files, of which one has been loaded again. */
 function isReload(before: Origin, now: Origin): boolean {
   const other = now.findIndex(({ file, load }, depth) => file !== before[depth]?.file || load !== before[depth].load);
-  return other >= 0 && now[other]?.file === before[other]?.file;
+  const [first, second] = [before[other], now[other]];
+  if (first === undefined || first.file !== second?.file) return false;
+  // Two places in the same text are two definitions, also with an `await` between them.
+  return !first.hash || first.hash !== second.hash || first.at === second.at;
 }
 
 /** The hooks with one more. It takes the place of the first one that an earlier load of its module has added. */

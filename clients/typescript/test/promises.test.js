@@ -139,6 +139,14 @@ for (const [ending, loader] of Object.entries(LOADERS)) {
   });
 }
 
+test("a module that waits between two hooks keeps both", async () => {
+  const own = globalThis.reloaded = Object.assign(new App(), { seen: [], nextTurn });
+  const hook = (name) => `reloaded.around((_, next) => { reloaded.seen.push("${name}"); return next(); });`;
+  await LOADERS.ts(join(folder, "waits.ts"), `${hook("a")} await reloaded.nextTurn(); ${hook("b")}`);
+  await own.inline(() => own.task("waits", () => 1).add());
+  assert.deepEqual(own.seen, ["a", "b"]);
+});
+
 test("a function that a call doesn't run is refused", async () => {
   for (const work of [function* () {}, async function* () {}, function* () {}.bind(null)]) {
     assert.throws(() => app.task("yields", work), /yields is a generator/);

@@ -19,14 +19,15 @@ export function originOf(callee: (...given: never[]) => unknown): Origin {
   for (const site of sitesBelow(callee)) {
     const name = site.getScriptNameOrSourceURL() as string | null | undefined;
     if (!name) continue;
-    if (!FOREIGN.test(name)) origin.push({ file: name.replace(/[?#].*/, ""), load: loadOf(name, site) });
+    const [hash, at] = [(site as Partial<NodeJS.CallSite>).getScriptHash?.(), [site.getLineNumber(), site.getColumnNumber()].join()];
+    if (!FOREIGN.test(name)) origin.push({ file: name.replace(/[?#].*/, ""), load: loadOf(name, hash, site), hash, at });
     else if (origin.length > 0) break;
   }
   return origin;
 }
 
 /** A value that is another one when the module has been loaded again. */
-function loadOf(name: string, site: NodeJS.CallSite): unknown {
+function loadOf(name: string, hash: string | undefined, site: NodeJS.CallSite): unknown {
   // Node evaluates an ES module once for each URL, and a CommonJS module once for each entry of its cache.
   if (name.startsWith("file:")) return name;
   const cached = isAbsolute(name) ? createRequire(name).cache[name] : undefined;
@@ -37,7 +38,7 @@ function loadOf(name: string, site: NodeJS.CallSite): unknown {
     turn = turns += 1;
     setImmediate(() => { turn = undefined; });
   }
-  return `${name} ${(site as Partial<NodeJS.CallSite>).getScriptHash?.() ?? ""} ${isBody ? turn : ""}`;
+  return `${name} ${hash ?? ""} ${isBody ? turn : ""}`;
 }
 
 function sitesBelow(callee: (...given: never[]) => unknown): NodeJS.CallSite[] {

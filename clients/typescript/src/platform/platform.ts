@@ -72,7 +72,14 @@ export interface Context<Value> {
 }
 
 /** The functions that have led to a call, the innermost first: the file of each, and a value for that load of the file. */
-export type Origin = { file: string; load: unknown }[];
+export type Origin = {
+  file: string;
+  load: unknown;
+  /** The hash of the file's text, where the platform has it. */
+  hash: string | undefined;
+  /** The line and column of the call. */
+  at: string;
+}[];
 
 /** A worker that runs, for the signals and errors of its process. */
 export interface Running {
