@@ -8,7 +8,7 @@ import { newId } from "./ids.js";
 import { asSent, jobOf, type Job, type JobOptions, type Json, type RawJob, type State } from "./jobs.js";
 import { changeOf, resultOf } from "./json.js";
 import { amountOf, faultless } from "./names.js";
-import { Mark, setIfOpen, type Lost, type Order, type Place } from "./orders.js";
+import { Mark, markAt, setIfOpen, type Lost, type Order, type Place } from "./orders.js";
 import { withNote } from "./results.js";
 
 /** What a job needs of the client that holds it. */
@@ -62,8 +62,8 @@ export class Claimed {
   readonly job: Job;
   /** Whether this client has ended it. */
   isSettled = false;
-  /** Hears that the job is lost, and whether at its time limit. For `Worker`. */
-  onLose: ((isOverdue: boolean) => void) | undefined;
+  /** Hears that the job is lost. For `Worker`. */
+  onLose: (() => void) | undefined;
   readonly #client: Holder;
   readonly #mark: Place | undefined;
   #why: Why | undefined;
@@ -102,8 +102,8 @@ export class Claimed {
   }
 
   /** Notes that the job is no longer this client's. */
-  lose(why: Why, { isOverdue = false }: { isOverdue?: boolean } = {}): void {
-    if (this.#why === undefined) this.onLose?.(isOverdue);
+  lose(why: Why): void {
+    if (this.#why === undefined) this.onLose?.();
     this.#why ??= why;
     this.#losing?.abort(new DOMException(`job ${this.id} is no longer held: ${this.#why}`, "AbortError"));
   }
@@ -111,6 +111,11 @@ export class Claimed {
   /** Marks the job as begun. Returns false if it is lost, or its keeper gives it back. For `Worker`. */
   begin(mark: typeof Mark.Taken | typeof Mark.TakenStrictly): boolean {
     return this.#why === undefined && (this.#mark === undefined || setIfOpen(this.#mark, mark) === Mark.Open);
+  }
+
+  /** Whether the job's function still runs after its time limit. For `Worker`. */
+  get isOverdue(): boolean {
+    return this.#mark !== undefined && markAt(this.#mark) === Mark.Overdue;
   }
 
   /** Marks the job's function as ended. For `Worker`. */

@@ -331,7 +331,7 @@ export class Client {
   keep(order: Order): void {
     const { urls, access } = this.#target;
     const onLost = (lost: Lost): void => {
-      this.#held.get(lost.token)?.lose(lost.why, lost);
+      this.#held.get(lost.token)?.lose(lost.why);
       this.#held.delete(lost.token);
     };
     const settings = { servers: urls, access, nodeId: this.nodeId };

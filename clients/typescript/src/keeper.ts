@@ -3,7 +3,7 @@
 // While a job is held, a call also waits at a server for news of it: a cancelled job is known at once. That its connection is
 // open tells the servers that this worker lives.
 
-import { Mark, markAt, type Lost, type Order, type Place } from "./orders.js";
+import { Mark, markAt, replace, type Lost, type Order, type Place } from "./orders.js";
 import type { Answer, KeeperSettings, Platform } from "./platform/platform.js";
 import { Returns } from "./returns.js";
 
@@ -27,10 +27,14 @@ const WATCH_PAUSE_MAX = 400;
 const REFUSED_FOR = 60_000;
 /** A job that is lost at most this long before the known end of its lease, ms, has reached its time limit. */
 const LIMIT_SLACK = 250;
+/** The longest pause between two looks at a function whose job is lost, ms. */
+const LOOKS_EVERY = 1000;
 
 /** Where a keeper runs. */
 export interface Host {
-  onLost: (lost: Lost, lease: Lease) => void;
+  onLost: (lost: Lost) => void;
+  /** Hears of a function that has reached its time limit, and must not block the process. */
+  onOverdue?: (lease: Lease) => void;
   /** Hears of each call that waits for news. */
   onWatch?: () => void;
   /** For how long the client's event loop has been blocked, ms, if the keeper has another one. */
@@ -72,6 +76,12 @@ function dueAt({ endsAt, lastsMs, notBefore, progress }: Lease): number {
   return Math.max(progress ? 0 : endsAt - lastsMs * (1 - SHARE), notBefore);
 }
 
+/** Whether the function of a job runs, and isn't overdue. */
+function isRunning(mark: Place): boolean {
+  const value = markAt(mark);
+  return value === Mark.Taken || value === Mark.TakenStrictly;
+}
+
 export class Keeper {
   readonly #leases = new Map<number, Lease>();
   readonly #settings: KeeperSettings;
@@ -90,7 +100,7 @@ export class Keeper {
     this.#ask = ask;
     this.#host = host;
     this.#returns = new Returns({
-      post: (path, body) => this.#post(path, body, [200, 404, 409]),
+      post: (path, body) => this.#call("POST", path, body, [200, 404, 409]),
       blockedMs: host.blockedMs ?? (() => 0),
       onReturned: (token) => { this.#lose({ token, status: "released" }); },
     });
@@ -98,8 +108,7 @@ export class Keeper {
 
   /** Whether a function runs for a job that it keeps. */
   get hasRunningJobs(): boolean {
-    const running: number[] = [Mark.Taken, Mark.TakenStrictly];
-    return Array.from(this.#leases.values()).some(({ mark }) => mark === undefined || running.includes(markAt(mark)));
+    return Array.from(this.#leases.values()).some(({ mark }) => mark === undefined || isRunning(mark));
   }
 
   /** Gives back the jobs that haven't begun. */
@@ -212,10 +221,31 @@ export class Keeper {
     const lease = this.#leases.get(token);
     if (lease === undefined) return;
     this.#leases.delete(token);
+    this.#host.onLost({ token, why });
     // A lease that was never extended may have been as short as the limit, and may end before a server has answered.
     const hasEnded = why === "lost" || why === "expired";
     const isAtLimit = lease.limitAt === lease.endsAt ? hasEnded : performance.now() >= lease.limitAt - LIMIT_SLACK;
-    this.#host.onLost({ token, why, isOverdue: isAtLimit }, lease);
+    if (lease.mark !== undefined && (hasEnded || isAtLimit)) void this.#markOverdue(lease, lease.mark, isAtLimit ? lease.limitAt : Infinity);
+  }
+
+  /** Marks the function of a lost job once it has run for the job's time limit. Jobs without a limit get lost, too. */
+  async #markOverdue(lease: Lease, mark: Place, guess: number): Promise<void> {
+    let limitAt: number | undefined;
+    while (isRunning(mark) && !this.#closing.signal.aborted) {
+      limitAt ??= await this.#limitOf(lease, guess);
+      if (limitAt === Infinity) return;
+      const leftMs = limitAt === undefined ? LOOKS_EVERY : limitAt - performance.now();
+      if (leftMs > 0) await new Promise((resolve) => setTimeout(resolve, Math.min(leftMs, LOOKS_EVERY)));
+      else if (replace(mark, Mark.TakenStrictly, Mark.Overdue)) this.#host.onOverdue?.(lease);
+      else replace(mark, Mark.Taken, Mark.Overdue);
+    }
+  }
+
+  /** When a job reaches its time limit: `guess` if this worker may not read jobs, and `undefined` when no server answers. */
+  async #limitOf({ id, heldAt }: Lease, guess: number): Promise<number | undefined> {
+    const answer = await this.#call("GET", `/work/get/${encodeURIComponent(id)}`, "", [200, 403, 404]);
+    if (answer === undefined) return undefined;
+    return answer.status === 403 ? guess : heldAt + ((JSON.parse(answer.body) as { run_max_ms?: number }).run_max_ms ?? Infinity);
   }
 
   /** Extends leases; `undefined` when no server answers. */
@@ -224,17 +254,17 @@ export class Keeper {
       work_id: id, token, ...(progress && waitsMs === undefined && { progress: progress.value }),
     }));
     const body = JSON.stringify({ node_id: this.#settings.nodeId, items, wait_ms: waitsMs });
-    const answer = await this.#post("/work/heartbeat", body, [200, 400, 413], waitsMs);
+    const answer = await this.#call("POST", "/work/heartbeat", body, [200, 400, 413], waitsMs);
     return answer && (answer.status === 200 ? (JSON.parse(answer.body) as News) : { items: [], refused: fieldOf(answer) });
   }
 
   /** Asks each server once, until one answers with JSON and one of these statuses; `undefined` when none does. */
-  async #post(path: string, body: string, statuses: number[], waitsMs = 0): Promise<Answer | undefined> {
+  async #call(method: string, path: string, body: string, statuses: number[], waitsMs = 0): Promise<Answer | undefined> {
     const { servers, access } = this.#settings;
     for (const server of [...servers]) {
       try {
         const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(ANSWER_WITHIN + waitsMs)]);
-        const answer = await this.#ask(server + path, "POST", body, access, signal);
+        const answer = await this.#ask(server + path, method, body, access, signal);
         if (statuses.includes(answer.status) && JSON.parse(answer.body)) return answer;
       } catch {
         // The next one is asked.

@@ -18,6 +18,8 @@ export const Mark = {
   Returned: 3,
   /** The claim has brought the worker no job, or the job's function has ended. */
   Over: 4,
+  /** The job's function still runs after its time limit. */
+  Overdue: 5,
 } as const;
 
 /** One mark: that of a job, or at place 0 that of its claim. */
@@ -34,6 +36,11 @@ export function newMarks(jobs: number): Marks {
 /** Sets a mark if it is open, and returns the value that it had. */
 export function setIfOpen({ marks, place }: Place, mark: number): number {
   return Atomics.compareExchange(marks, place, Mark.Open, mark);
+}
+
+/** Sets a mark if it has the value `from`, and returns whether it had. */
+export function replace({ marks, place }: Place, from: number, to: number): boolean {
+  return Atomics.compareExchange(marks, place, from, to) === from;
 }
 
 /** The value of a mark. */
@@ -61,6 +68,4 @@ export interface Order {
 export interface Lost {
   token: number;
   why: "lost" | "cancel_requested" | "expired" | "released";
-  /** Whether it was lost at its time limit. */
-  isOverdue: boolean;
 }

@@ -73,6 +73,8 @@ export class Worker {
   #separateUntil = 0;
   /** Since when its claims are refused for their token. */
   #refusedSince: number | undefined;
+  /** Whether `run` is under way. */
+  #isRunning = false;
   /** Ends the process, if a signal has stopped this worker. */
   #endProcess: (() => Promise<void>) | undefined;
 
@@ -108,12 +110,14 @@ export class Worker {
       leave: () => { this.client.leave(); },
       warn: (told, error) => { this.#warn(`${told}: ${this.client.masked(described(error))}`); },
     });
+    this.#isRunning = true;
     try {
       const refused = await this.#claimAndWork();
       if (refused instanceof Error && this.#underWay.size > 0) this.#warn(`this worker ends after its running jobs: ${refused.message}`);
       if (!(await within(this.#drainMs, this.#end()))) await (this.#endProcess ?? (() => this.#giveBack()))();
       if (refused !== undefined) throw refused as Error;
     } finally {
+      this.#isRunning = false;
       leave();
       if (this.#options.client === undefined) await this.client.close();
     }
@@ -254,14 +258,15 @@ export class Worker {
   /** Calls the function, and tells how it ended; or `undefined` if it runs on after its time limit, because nothing can stop it. */
   async #call(job: Claimed, tell: (how: End | undefined) => void): Promise<void> {
     let late: ReturnType<typeof setTimeout> | undefined;
-    job.onLose = (isOverdue) => {
-      late = setTimeout(() => {
-        if (job.isSettled || job.lost === "released") return;
-        const told = isOverdue ? "has reached its time limit, and its place goes to the next job" : `is no longer held (${String(job.lost)})`;
-        this.#warn(`job ${job.id} ${told}, but its function still runs: pass \`job.signal\` to what it waits for`);
-        if (isOverdue) tell(undefined);
-      }, ENDS_WITHIN);
+    const look = (isFirst: boolean): void => {
+      if (job.isSettled || job.lost === "released" || !this.#isRunning) return;
+      const { isOverdue } = job;
+      const told = isOverdue ? "has reached its time limit, and its place goes to the next job" : `is no longer held (${String(job.lost)})`;
+      if (isOverdue || isFirst) this.#warn(`job ${job.id} ${told}, but its function still runs: pass \`job.signal\` to what it waits for`);
+      if (isOverdue) tell(undefined);
+      else late = setTimeout(look, ENDS_WITHIN, false);
     };
+    job.onLose = () => { late = setTimeout(look, ENDS_WITHIN, true); };
     try {
       tell({ result: await platform.runFor(job, () => this.#work(job)) });
     } catch (thrown) {

@@ -116,15 +116,26 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
     assert.deepEqual([(await hung.wait()).state, (await job.wait()).state], ["failed", "completed"], running.stderr);
   });
 
-  test("a time limit holds when no heartbeat gets an answer in time", async (context) => {
+  /** Runs a worker whose server has one job with these fields, and extends no lease. */
+  async function startUnheard(context, fields, work) {
     const items = [{ work_id: "late", work_type: "default", payload: 1, token: 1, attempt: 1, lease_ms: 300, lease_expires_in_ms: 300 }];
-    const answer = JSON.stringify({ items });
-    const silent = createServer((request, response) => { if (request.url === "/work/claim_batch") response.end(answer); });
-    context.after(() => silent.close().closeAllConnections());
-    const env = { QUEUE_ADDR: `127.0.0.1:${await listen(silent)}`, QUEUE_ACCESS_TOKEN: "" };
-    const running = withEnvironment(env, () => start(context, "late", "() => block(Infinity)"));
+    const answers = { "/work/claim_batch": { items }, "/work/get/late": fields };
+    const deaf = createServer(({ url }, response) => response.writeHead(url in answers ? 200 : 503).end(JSON.stringify(answers[url])));
+    context.after(() => deaf.close().closeAllConnections());
+    const env = { QUEUE_ADDR: `127.0.0.1:${await listen(deaf)}`, QUEUE_ACCESS_TOKEN: "" };
+    return withEnvironment(env, () => start(context, "late", work));
+  }
+
+  test("a time limit holds when no heartbeat gets through", async (context) => {
+    const running = await startUnheard(context, { run_max_ms: 300 }, "() => block(Infinity)");
     assert.deepEqual(await running.ended, [null, "SIGKILL"]);
     assert.match(running.stderr, /job late still blocks/);
+  });
+
+  test("a job that loses its lease has reached no time limit by that", async (context) => {
+    const running = await startUnheard(context, {}, "() => new Promise(() => {})");
+    await until("the worker warns", () => running.stderr.includes("still runs"));
+    assert.match(running.stderr, /job late is no longer held \(expired\)/);
   });
 
   test("a promise that hangs loses its place at the time limit", async (context) => {

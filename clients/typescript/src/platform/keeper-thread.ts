@@ -35,12 +35,15 @@ function blockedMs(): number {
   return performance.now() - askedAt;
 }
 
-function onLost(lost: Lost, lease: Lease): void {
+function onLost(lost: Lost): void {
   parentPort?.postMessage(lost);
-  if (lost.isOverdue) overdue.add(lease);
 }
 
-const keeper = new Keeper(settings, ask, { onLost, onWatch: beginGossip, blockedMs });
+function onOverdue(lease: Lease): void {
+  overdue.add(lease);
+}
+
+const keeper = new Keeper(settings, ask, { onLost, onOverdue, onWatch: beginGossip, blockedMs });
 const overdue = new Overdue(blockedMs, () => keeper.hasRunningJobs);
 parentPort?.on("message", ({ left, ...order }: Order & { left?: Int32Array }) => {
   if (left === undefined) keeper.tell(order);

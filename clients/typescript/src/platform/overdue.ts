@@ -64,7 +64,7 @@ export class Overdue {
 }
 
 function isRunning({ mark }: Lease): boolean {
-  return mark !== undefined && markAt(mark) === Mark.TakenStrictly;
+  return mark !== undefined && markAt(mark) === Mark.Overdue;
 }
 
 /**
