@@ -8,8 +8,11 @@ import { newId } from "./ids.js";
 import { asSent, jobOf, type Job, type JobOptions, type Json, type RawJob, type State } from "./jobs.js";
 import { changeOf, resultOf } from "./json.js";
 import { amountOf, faultless } from "./names.js";
-import { Mark, markAt, setIfOpen, type Lost, type Order, type Place } from "./orders.js";
+import { Mark, markAt, newMarks, setIfOpen, type Lost, type Order, type Place } from "./orders.js";
 import { withNote } from "./results.js";
+
+/** How long the end of a job waits for the keeper to report its last progress, ms. */
+const HEARD_WITHIN = 30_000;
 
 /** What a job needs of the client that holds it. */
 export interface Holder {
@@ -170,7 +173,7 @@ export class Claimed {
   /** Reports how far the job is: any JSON of up to 256 KiB. */
   progress(progress: unknown): void {
     this.#client.keep({ progress: [this.token, faultless("progress", progress ?? null)] });
-    this.#progress = progress;
+    this.#progress = progress ?? null;
   }
 
   /**
@@ -209,12 +212,19 @@ export class Claimed {
   async #note(change: string): Promise<void> {
     const send = async (before: unknown): Promise<void> => {
       const progress = withNote(before, this.attempt, change.slice(0, 200).toWellFormed());
-      // The keeper may still have an earlier progress to send.
-      this.#client.keep({ progress: [this.token, progress] });
+      if (this.#progress !== undefined) await this.#overtake(progress);
       await this.#client.call("POST", "/work/heartbeat", { items: [{ work_id: this.id, token: this.token, progress }] });
     };
     // The job's own progress may be one that no server takes. Nothing here may fail the job.
     await send(this.#progress).catch(() => send(undefined)).catch(() => undefined);
+  }
+
+  /** Has the keeper report a progress, and waits for that: an earlier one that is still under way would overwrite it. */
+  async #overtake(progress: unknown): Promise<void> {
+    const heard = { marks: newMarks(0), place: 0 };
+    this.#client.keep({ progress: [this.token, progress, heard] });
+    const until = performance.now() + HEARD_WITHIN;
+    while (markAt(heard) === Mark.Open && this.isHeld && performance.now() < until) await new Promise((resolve) => setTimeout(resolve, 5));
   }
 
   /** The body of a call that fails the job. Everybody who may read jobs sees the error, so it must not have the access token. */

@@ -6,6 +6,7 @@ import { Client } from "./client.js";
 import { ApiError } from "./errors.js";
 import { newId } from "./ids.js";
 import { asSent, type JobOptions, type RawJob, type State } from "./jobs.js";
+import { Mark, setIfOpen, type Order } from "./orders.js";
 
 /** A job that no server knows. */
 interface InlineJob extends RawJob {
@@ -54,12 +55,14 @@ export class InlineClient extends Client {
     for (const job of then) await this.#run(job);
   }
 
-  override keep(): void {
-    // Nobody else can get the jobs.
+  override keep({ progress }: Order): void {
+    const heard = progress?.[2];
+    // Nobody else can get the jobs, and no progress is under way.
+    if (heard !== undefined) setIfOpen(heard, Mark.Over);
   }
 
   override drop(): void {
-    // As above.
+    // Nothing was kept.
   }
 
   async #run(sent: RawJob): Promise<Added> {

@@ -3,7 +3,7 @@
 // While a job is held, a call also waits at a server for news of it: a cancelled job is known at once. That its connection is
 // open tells the servers that this worker lives.
 
-import { Mark, markAt, replace, type Lost, type Order, type Place } from "./orders.js";
+import { Mark, markAt, replace, setIfOpen, type Lost, type Order, type Place } from "./orders.js";
 import type { Answer, KeeperSettings, Platform } from "./platform/platform.js";
 import { Returns } from "./returns.js";
 
@@ -54,7 +54,7 @@ export interface Lease {
   mark: Place | undefined;
   /** It is extended no earlier: a call is under way that does so, or the last one failed just now. */
   notBefore: number;
-  progress?: { value: unknown };
+  progress?: { value: unknown; heard: Place | undefined };
 }
 
 interface Beaten {
@@ -132,9 +132,10 @@ export class Keeper {
       this.#leases.delete(token);
       this.#returns.forget(token);
     }
-    const [token, value] = order.progress ?? [];
+    const [token, value, heard] = order.progress ?? [];
     const lease = token === undefined ? undefined : this.#leases.get(token);
-    if (lease !== undefined) Object.assign(lease, { progress: { value }, notBefore: 0 });
+    if (lease !== undefined) Object.assign(lease, { progress: { value, heard }, notBefore: 0 });
+    else if (heard !== undefined) setIfOpen(heard, Mark.Over);
     this.#plan();
   }
 
@@ -171,6 +172,8 @@ export class Keeper {
     // A progress that no server takes costs nobody a lease: the next heartbeat goes without.
     const isSpoilt = news?.refused !== undefined && told.some((progress) => progress !== undefined);
     due.forEach((lease, place) => {
+      const heard = told[place]?.heard;
+      if (news !== undefined && heard !== undefined) setIfOpen(heard, Mark.Over);
       if (news !== undefined && lease.progress === told[place]) delete lease.progress;
       if (news?.items[place] === undefined && !isSpoilt) {
         lease.notBefore = performance.now() + Math.min(500, (lease.lastsMs * SHARE) / 4);

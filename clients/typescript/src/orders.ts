@@ -60,8 +60,8 @@ export interface Order {
   marks?: Marks | undefined;
   /** Let these go. */
   drop?: number[];
-  /** Report this with a heartbeat at once. */
-  progress?: [token: number, progress: unknown];
+  /** Report this with a heartbeat at once, and set the mark when a server has answered. */
+  progress?: [token: number, progress: unknown, heard?: Place];
 }
 
 /** A job that is no longer held, and why. */

@@ -5,7 +5,9 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:http";
+import { json } from "node:stream/consumers";
 import { after, before, describe, test } from "node:test";
+import { setTimeout as pause } from "node:timers/promises";
 
 import { App, Client } from "quorate";
 
@@ -189,6 +191,37 @@ test("a job fails that reads a result which was cut or changed", async (context)
   const [never, ...large] = await Promise.all([make.add("large", { delayMs: 600_000 }), ...numbers(5).map(() => make.add("large"))]);
   await client.cancel(never.id);
   assert.equal(await (await sum.add(0, { dependsOn: [never, ...large], onDependencyFailure: "run" })).result(), 1_250_000);
+});
+
+test("a progress that is under way doesn't overwrite the note of a changed result", async (context) => {
+  const raw = { work_id: "noted", work_type: "dated", attempt: 1, lease_ms: 600_000, lease_expires_in_ms: 600_000 };
+  let [token, hasBegun, isUnderWay, stored, atEnd] = [0, false];
+  const slow = createServer(async (request, response) => {
+    const body = await json(request).catch(() => ({}));
+    const progress = body.items?.[0].progress;
+    // On a slow machine the job may go back before it begins.
+    if (request.url === "/work/claim_batch") return response.end(JSON.stringify({ items: hasBegun ? [] : [{ ...raw, token: ++token }] }));
+    if (request.url.startsWith("/work/complete")) atEnd ??= { isUnderWay, stored };
+    if (progress === "first") {
+      // A slow way. However long it takes, the job must not end meanwhile.
+      isUnderWay = true;
+      await pause(200);
+      isUnderWay = false;
+    }
+    stored = progress ?? stored;
+    return response.end(JSON.stringify({ items: [{ token, status: "extended" }] }));
+  });
+  const app = new App({ addresses: `127.0.0.1:${await listen(slow)}`, accessToken: "none", patienceMs: 20_000 });
+  app.task("dated", async (_, job) => {
+    hasBegun = true;
+    job.progress("first");
+    await until("the progress is under way", () => isUnderWay !== undefined);
+    return new Date(0);
+  });
+  work(context, app);
+  context.after(() => slow.close().closeAllConnections());
+  await until("the job has ended", () => atEnd);
+  assert.deepEqual([atEnd.isUnderWay, atEnd.stored["quorate.result"]?.change], [false, " is a Date"]);
 });
 
 /** Runs an app until it has warned of something. Returns all its warnings. */
