@@ -140,10 +140,13 @@ export class Worker {
     };
     const keep = (claimed: Promise<Claimed[]>): void => {
       const take = async (jobs: Claimed[]): Promise<void> => {
+        const places = this.#concurrency - this.#underWay.size - ready.length;
+        // If one of those that must not wait has no place, all of them go back: the others would wait for its release.
+        const isCrowded = jobs.some((job, at) => at >= places && !mayWait(job));
         const surplus: Claimed[] = [];
         for (const job of jobs) {
           this.#carefulFor = mayWait(job) ? Math.max(this.#carefulFor - 1, 0) : CAREFUL_FOR;
-          (mayWait(job) || this.#underWay.size + ready.length < this.#concurrency ? ready : surplus).push(job);
+          (isCrowded && !mayWait(job) ? surplus : ready).push(job);
         }
         // No job begins meanwhile: one that ends the process would take these along.
         isGivingBack = surplus.length > 0;

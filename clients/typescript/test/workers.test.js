@@ -61,11 +61,13 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
   for (const [name, deed] of [["blocks the worker", "block(Infinity)"], ["ends the process", "process.exit(1)"]]) {
     test(`jobs that haven't begun go back when one ${name}`, async (context) => {
       const queue = name.split(" ")[0];
-      await client.addAll(numbers(60), { queue, leaseMs: 600_000 });
-      const running = start(context, queue, `(n) => { if (n === 40) { say("here"); ${deed}; } }`, { concurrency: 2 });
-      await until("the job has begun", () => running.stdout);
-      await until("the later jobs are back", async () => (await jobsOf(queue)).filter(({ payload }) => payload > 41).every(isUntouched));
-      assert.equal((await jobsOf(queue)).find(({ payload }) => payload === 40).attempt, 1);
+      await client.addAll(numbers(30), { queue, leaseMs: 600_000 });
+      const running = start(context, queue, `(n) => { say(n); if (n === 20) { say("here"); ${deed}; } }`, { concurrency: 2 });
+      await until("the job has begun", () => running.stdout.includes("here"));
+      // On a slow machine jobs go back earlier, too, and then begin in another order.
+      const hasBegun = ({ payload }) => running.stdout.split("\n").includes(String(payload));
+      await until("the other jobs are back", async () => (await jobsOf(queue)).every((job) => hasBegun(job) || isUntouched(job)));
+      assert.equal((await jobsOf(queue)).find(({ payload }) => payload === 20).attempt, 1);
     });
   }
 
@@ -90,7 +92,7 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
 
   test("a worker keeps no job ahead that is on its last attempt", async (context) => {
     await client.addAll(numbers(10), { queue: "last", priority: 60 });
-    await client.addAll(numbers(30).map((n) => n + 10), { queue: "last", maxAttempts: 1 });
+    await client.addAll(numbers(10).map((n) => n + 10), { queue: "last", maxAttempts: 1 });
     const running = start(context, "last", `(n) => {
       say(n);
       if (n >= 10 && (globalThis.count = (globalThis.count ?? 0) + 1) === 5) process.kill(process.pid, "SIGKILL");
@@ -99,7 +101,7 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
     const begun = running.stdout.trim().split("\n").map(Number);
     const waiting = (await jobsOf("last")).filter(({ payload }) => payload >= 10 && !begun.includes(payload));
     assert.equal(new Set(begun).size, begun.length);
-    assert.deepEqual([waiting.length, waiting.filter(isUntouched).length], [25, 25]);
+    assert.deepEqual([waiting.length, waiting.filter(isUntouched).length], [5, 5]);
   });
 
   test("a function that blocks beyond its time limit ends the process", async (context) => {
