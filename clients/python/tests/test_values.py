@@ -345,12 +345,9 @@ def test_a_changed_result_fails_only_the_next_job(server, is_async):
 
 
 def test_a_worker_that_may_not_read_jobs_asks_once(server, monkeypatch):
-    app, asked, get = (
-        quorate.App(server.address, access_token=server.new_token("adder", "add,claim")),
-        [],
-        quorate.AsyncClient.get,
-    )
-    monkeypatch.setattr(quorate.AsyncClient, "get", lambda client, id: asked.append(id) or get(client, id))
+    app = quorate.App(server.address, access_token=server.new_token("adder", "add,claim"))
+    asked, get = [], quorate.AsyncClient.get
+    monkeypatch.setattr(quorate.AsyncClient, "get", lambda client, job: asked.append(job) or get(client, job))
     one, total = app.task(queue="unread", type="one")(lambda: 1), app.task(queue="unread", type="total")(lambda of: sum(of))
     with running(app.worker()), quorate.Client(server.address) as reader:
         assert reader.wait(total.add([one.add() for _ in range(3)]).id, 60).result == 3

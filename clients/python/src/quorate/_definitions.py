@@ -48,7 +48,7 @@ class Loading:
 
 
 class Hooks(Generic[T]):
-    """Functions in the order of their definition. Those of a module that is loaded again take the places of its earlier ones."""
+    """Functions in the order of their definition. Those of a reloaded module take the places of its earlier ones."""
 
     def __init__(self) -> None:
         self._places: list[tuple[Loading, T | None]] = []
