@@ -68,8 +68,7 @@ def quorate_server(_quorate_ports: tuple[int, int], tmp_path: Path, monkeypatch:
     for name in ("QUEUE_ACCESS_TOKEN", "QUEUE_ACCESS_TOKEN_FILE", "QUEUE_CLUSTER_KEY_FILE"):
         monkeypatch.delenv(name, raising=False)
     address = f"http://127.0.0.1:{port}"
-    for name in ("QUEUE_ADDR", _testing.VARIABLE):
-        monkeypatch.setenv(name, address)
+    monkeypatch.setenv("QUEUE_ADDR", address)
     with (tmp_path / "quorate.log").open("wb") as log:
         server = subprocess.Popen(command, stdout=log, stderr=log)
     try:

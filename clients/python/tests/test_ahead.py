@@ -2,10 +2,12 @@
 
 import asyncio
 import os
+import select
 import subprocess
 import sys
 import threading
 import time
+from functools import partial
 from itertools import takewhile
 
 import pytest
@@ -52,6 +54,12 @@ def start(server, queue):
 
 def add(client, queue, whats, **options):
     return client.add_all([{"what": it} for it in whats], queue=queue, type="do", **options)
+
+
+def add_until_begun(add_one, has_begun, client):
+    """Add jobs until one begins. A job's own limit counts from its claim, so a stall can end it before that."""
+    jobs = [add_one()]
+    until(lambda: has_begun() or (client.get(jobs[-1].id).state == "failed" and jobs.append(add_one())), 60)
 
 
 def listed(client, queue):
@@ -115,14 +123,16 @@ def test_a_claim_that_the_keeper_may_have_taken_stays_late():
 # other jobs get the places. A job's longer limit wins.
 def test_a_time_limit_frees_the_place(server, client, queue, caplog):
     app, is_over = quorate.App(server.address), threading.Event()
-    task = app.task(queue=queue, run_max=1, max_attempts=1)
+    task, begun, all_places = app.task(queue=queue, run_max=1, max_attempts=1), {}, threading.Barrier(4)
 
     @task
-    def hang() -> None:
+    def hang(name: str) -> None:
+        begun[name] = quorate.current_job().id
         is_over.wait(120)
 
     @task
-    async def resist() -> None:
+    async def resist(name: str) -> None:
+        begun[name] = quorate.current_job().id
         while not is_over.is_set():
             try:  # noqa: SIM105
                 await asyncio.sleep(0.05)
@@ -131,23 +141,37 @@ def test_a_time_limit_frees_the_place(server, client, queue, caplog):
 
     @task
     def outlast() -> None:
-        assert until(lambda: caplog.text.count("other jobs get its place") == 3, 60)
+        all_places.wait(60)
 
-    longer = outlast.options(run_max=600).add()
     # Another language knows nothing of the task's limit.
-    hung = [
-        hang.options(run_max=2).add(),
-        resist.options(run_max=2).add(),
-        client.add({}, queue=queue, type="hang", max_attempts=1),
-    ]
-    later = [outlast.options(run_max=600).add() for _ in range(3)]
+    hung = {"own": ("hang", {"run_max": 2}), "async": ("resist", {"run_max": 2}), "task's": ("hang", {})}
     with running(app.worker(concurrency=4)):
         try:
+            longer = outlast.options(run_max=600).add()
+            for name, (kind, options) in hung.items():
+                add_one = partial(client.add, {"name": name}, queue=queue, type=kind, max_attempts=1, **options)
+                add_until_begun(add_one, partial(begun.get, name), client)
+            later = [outlast.options(run_max=600).add() for _ in range(3)]
             assert {job.wait(60).state for job in [longer, *later]} == {"completed"}
         finally:
             is_over.set()
-    for job in [job.wait(20) for job in hung]:
+    for job in [client.wait(it, 20) for it in begun.values()]:
         assert (job.state, job.attempt, "time limit" in job.error) == ("failed", 1, True)
+        assert f"{job.id} has exceeded its run_max, and its function goes on: other jobs get its place" in caplog.text
+
+
+def test_a_tasks_limit_holds_in_a_process_that_may_not_read_jobs(server, client, queue, caplog):
+    app = quorate.App(server.address, access_token=server.new_token("limited", "claim"))
+
+    @app.task(queue=queue, run_max=0.1)
+    async def hang() -> None:
+        await asyncio.sleep(60)
+
+    job, worker = client.add(queue=queue, type="hang", max_attempts=1), app.worker()
+    worker._is_replaced = True  # As with `--processes`.
+    with running(worker):
+        assert "`run_max` of its task" in job.wait(50).error
+    assert f"{job.id} has reached its run_max" in caplog.text
 
 
 def test_a_worker_in_a_notebook_never_ends_its_process(monkeypatch):
@@ -165,7 +189,9 @@ def test_a_worker_in_a_notebook_never_ends_its_process(monkeypatch):
 
 
 def test_a_function_that_blocks_the_loop_beyond_its_limit_ends_the_worker(start, client, queue):
-    [job] = add(client, queue, ["block"], run_max=1, max_attempts=1)
     worker = start()
-    assert f"job {job.id} blocks its worker beyond its run_max" in worker.communicate(timeout=60)[1].decode()
-    assert (worker.returncode, job.wait(20).state) == (-9, "failed")
+    add_one = partial(client.add, {"what": "block"}, queue=queue, type="do", run_max=1, max_attempts=1)
+    add_until_begun(add_one, lambda: select.select([worker.stdout], [], [], 0)[0], client)
+    job, said = (it.decode().strip() for it in worker.communicate(timeout=60))
+    assert f"job {job} blocks its worker beyond its run_max" in said
+    assert (worker.returncode, client.wait(job, 20).state) == (-9, "failed")

@@ -167,6 +167,8 @@ def test_a_worker_names_schedules_that_it_takes_or_leaves(client, caplog):
     assert start(other={"queue": "shop"}) == ""
     for tasks in ({"tidy": {"queue": "blog"}}, {"other": {"queue": "blog"}}):
         assert "`queue schedule delete tidy`" in start(**tasks)
+    client.set_schedule("tidy", queue="blog", type="tidy", cron="@yearly")  # As TypeScript does: without a payload.
+    assert "`queue schedule delete tidy`" in start(tidy={"queue": "blog"})
     client.delete_schedule("tidy")
 
 

@@ -6,6 +6,7 @@ import functools
 import os
 import subprocess
 import sys
+import types
 
 import pytest
 from test_pages import program  # noqa: F401
@@ -63,7 +64,35 @@ def test_inline_reaches_no_server(server, client):
         for call in calls:
             with pytest.raises(quorate.QuorateError, match=r"`app.inline\(\)` has none"):
                 call(real.id)
+        child = [sys.executable, "-c", f"import quorate; quorate.Client({server.address!r}).add(queue='real')"]
+        assert b"`app.inline()` has none" in subprocess.run(child, capture_output=True, timeout=120).stderr
+    assert "QUORATE_TEST_SERVER" not in os.environ
     assert kept.count(queue="real", state="pending") == 1
+
+
+def test_inline_keeps_time_limits(monkeypatch):
+    app, clock = quorate.App(), types.SimpleNamespace(now=0, monotonic=lambda: clock.now)
+    monkeypatch.setattr(quorate._inline, "time", clock)
+
+    @app.task(run_max=2)
+    def slow() -> None:
+        clock.now += 3
+
+    @app.task(run_max=2)
+    async def hang() -> None:
+        slow()
+        await asyncio.sleep(60)
+        pytest.fail("it wasn't cancelled")
+
+    @app.task(run_max=2)
+    def add_slow() -> None:
+        slow.options(run_max=4).add()
+
+    with app.inline():
+        for task in (slow, hang):
+            with pytest.raises(TimeoutError, match="the time limit of 2 s"):
+                task.add()
+        assert (clock.now, add_slow.add().wait().state) == (18, "completed")
 
 
 FIXTURE = """

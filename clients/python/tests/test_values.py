@@ -344,6 +344,42 @@ def test_a_changed_result_fails_only_the_next_job(server, is_async):
         assert job.result(60) == [None, "2026-01-02", "None"]
 
 
+@pytest.mark.parametrize("is_inline", [False, True])
+def test_no_way_of_ending_hides_a_changed_result(server, is_inline):
+    app = quorate.App(server.address)
+    take = app.task(queue="endings", type="take")(lambda it: it)
+
+    @app.task(queue="endings")
+    def give(how: str):
+        quorate.current_job().progress("half")
+        if how == "complete":
+            quorate.current_job().complete({1: 2})
+        return {"return": {1: 2}, "large": RESULTS["large"]}.get(how)
+
+    with app.inline() if is_inline else running(app.worker()):
+        for how in ("return", "complete", "large"):
+            given = give.add(how)
+            assert given.wait(60).state == "completed"
+            with pytest.raises((quorate.Refuse, quorate.JobEnded), match=f"the result of job {given.id}"):
+                take.add(given).result(60)
+
+
+def test_a_job_waits_for_its_arguments_through_an_outage(server, monkeypatch):
+    app, get = quorate.App(server.address), quorate.AsyncClient.get
+    errors = [quorate.Unreachable(), quorate.OutcomeUnknown(), quorate.ApiError(503, {"retryable": True})]
+
+    async def get_at_last(client, job):
+        if errors:
+            raise errors.pop()
+        return await get(client, job)
+
+    monkeypatch.setattr(quorate.AsyncClient, "get", get_at_last)
+    monkeypatch.setattr(quorate._dependencies, "_PAUSE", 0)
+    echo = app.task(queue="outage", type="echo", max_attempts=1)(lambda it: it)
+    with running(app.worker()):
+        assert (echo.add(echo.add(7)).result(60), errors) == (7, [])
+
+
 def test_a_worker_that_may_not_read_jobs_asks_once(server, monkeypatch):
     app = quorate.App(server.address, access_token=server.new_token("adder", "add,claim"))
     asked, get = [], quorate.AsyncClient.get
@@ -414,6 +450,7 @@ def totals(day: datetime.date, by: Mapping[str, int], box: Box = None, lock: thr
 @pytest.mark.parametrize(
     ("payload", "call"),
     [
+        (None, [1, 2, [], None, {}]),
         ({"b": 5}, [1, 5, [], None, {}]),
         ({"rest": [3]}, [1, 2, [3], None, {}]),
         ({"newer": 1, "more": {"a": 9}}, [1, 2, [], None, {"newer": 1, "a": 9}]),

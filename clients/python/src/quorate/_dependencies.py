@@ -10,13 +10,15 @@ from ._equality import difference, outline
 from ._handles import AsyncClaimed
 from ._results import note_of
 from ._values import Values
-from .errors import NotPermitted, Refuse
+from .errors import ApiError, NotPermitted, OutcomeUnknown, Refuse, Unreachable
 from .jobs import Job
 
 #: In a payload, `{"$result": "ID"}` stands for the result of a job that this one depends on.
 REFERENCE = "$result"
 #: Where a job stands within an argument: an index, the name of one of `**kwargs`, or `None` for the argument itself.
 Place = int | str | None
+#: The pause before a job is read again that no server has shown, s.
+_PAUSE = 0.2
 
 
 def items_of(value: Any, is_rest: bool) -> Mapping[Any, Any]:
@@ -62,7 +64,7 @@ async def dependencies(job: AsyncClaimed, named: Mapping[Place, str]) -> dict[Pl
     claimed = {it.id: it for it in job.dependencies}
     needs = set(claimed)
     # The claim doesn't have a dependency if this job was put back long after its end.
-    if not needs.issuperset(named.values()) and (this := await job._client.get(job.id)) is not None:
+    if not needs.issuperset(named.values()) and (this := await _read(job, job.id)) is not None:
         needs.update(this.raw.get("depends_on", ()))
     others: dict[Place, Job] = {}
     may_read = True
@@ -74,7 +76,7 @@ async def dependencies(job: AsyncClaimed, named: Mapping[Place, str]) -> dict[Pl
         # Only the job itself says whether its result is whole. A worker may lack the right to read it.
         if other is None or (other.state == "completed" and may_read):
             try:
-                found = await job._client.get(name)
+                found = await _read(job, name)
             except NotPermitted:
                 if other is None:
                     raise
@@ -87,6 +89,17 @@ async def dependencies(job: AsyncClaimed, named: Mapping[Place, str]) -> dict[Pl
             raise LookupError(f"the result of job {name} is gone")
         others[place] = other
     return others
+
+
+async def _read(job: AsyncClaimed, name: str) -> Job | None:
+    """Read a job for one that hasn't run yet. An outage doesn't fail that one: it waits for as long as it is held."""
+    while True:
+        try:
+            return await job._client.get(name)
+        except (Unreachable, OutcomeUnknown, ApiError) as error:
+            if job.lost is not None or job.is_settled or (isinstance(error, ApiError) and not error.retryable):
+                raise
+        await job._client._io.sleep(_PAUSE)
 
 
 def load(values: Values, sent: Any, others: Mapping[Place, Job], result_type: Callable[[str], Values | None]) -> Any:

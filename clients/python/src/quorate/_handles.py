@@ -83,6 +83,8 @@ class AsyncClaimed:
     _loop: AbstractEventLoop | None = None
     _leases: Leases
     _progress: Any = None
+    #: While the function of a task runs: what looks at a result that it gives to `complete`.
+    _check: Callable[[AsyncClaimed, Any], Awaitable[None]] | None = None
 
     def __init__(self, client: Caller, raw: Mapping[str, Any]) -> None:
         self._client = client
@@ -123,6 +125,8 @@ class AsyncClaimed:
 
         Each of `then` has a `payload` and the options of `add`. Raises `StaleToken` when the job was lost.
         """
+        if self._check is not None:
+            await self._check(self, result)
         body: dict[str, Any] = {"work_id": self.id, "token": self.token}
         if result is not None:
             body["result"] = result

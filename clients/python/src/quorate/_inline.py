@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+import time
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from contextvars import copy_context
 from importlib import import_module
+from math import inf
 from typing import Any, Unpack
 
 from ._handles import AsyncAdded, AsyncClaimed, check_progress
@@ -17,14 +20,17 @@ from ._ids import new_id
 from ._io import has_loop
 from ._json import encoded
 from ._pins import Trust
-from ._results import with_note
+from ._results import cut, with_note
 from ._servers import Settings
 from ._token import AccessToken
 from .aio import AsyncClient
 from .client import Claimed
-from .errors import Refuse
-from .jobs import Job, JobOptions, Seconds
+from .errors import Refuse, TooLarge
+from .jobs import Job, JobOptions, Seconds, milliseconds
 from .worker import _current
+
+#: The most bytes of a result that a server takes.
+_RESULT_MAX = 256 << 10
 
 
 class InlineClient(AsyncClient):
@@ -53,7 +59,9 @@ class InlineClient(AsyncClient):
             if completed < (options.get("depends_min") or len(before)) and options.get("on_dependency_failure") != "run":
                 self._done[name] = Job.of(raw | {"state": "failed", "error": "a job that it depends on didn't complete"})
             else:
-                self._done[name] = await self._try(raw, options.get("max_attempts", 3))
+                limit = milliseconds("run_max", it) / 1000 if (it := options.get("run_max")) else None
+                with _time_stopped():
+                    self._done[name] = await self._try(raw, options.get("max_attempts", 3), limit)
         return AsyncAdded(self, name, is_duplicate=not is_new)
 
     async def add_all(
@@ -74,12 +82,16 @@ class InlineClient(AsyncClient):
         """Return a job that was done."""
         return self._done[id]
 
-    async def _try(self, raw: Mapping[str, Any], attempts: int) -> Job:
+    async def _try(self, raw: Mapping[str, Any], attempts: int, limit: float | None) -> Job:
         attempt = 1
         while True:
             job = InlineJob(self, {**raw, "attempt": attempt, "max_attempts": attempts})
+            job.ends_at = time.monotonic() + (limit or inf)
             try:
-                end = {"state": "completed", "result": json.loads(encoded(await self._call(job)))}
+                text = encoded(result := await self._call(job))
+                if job.is_late:
+                    raise TimeoutError(f"{job.type}: the time limit of {limit:g} s (`run_max`) was reached")
+                end = {"state": "completed", "result": json.loads(text) if len(text) <= _RESULT_MAX else cut(result)}
             except Exception as error:
                 if attempt == attempts or isinstance(error, Refuse):
                     raise
@@ -87,7 +99,7 @@ class InlineClient(AsyncClient):
             else:
                 return Job.of({**raw, **end, **job.end, "attempt": attempt, "progress": job._progress})
 
-    async def _call(self, job: AsyncClaimed) -> Any:
+    async def _call(self, job: InlineJob) -> Any:
         function = self._function_for(job)
         is_async = inspect.iscoroutinefunction(function)
         # What the job sets stays within it.
@@ -96,13 +108,49 @@ class InlineClient(AsyncClient):
         if is_async:
             job._client = self._looping()
             if self._io.by_loop:
-                return await asyncio.create_task(function(job), context=context)
-            return context.run(finish, lambda: function(job))
+                return await asyncio.create_task(_within_limit(function, job), context=context)
+            return context.run(finish, lambda: _within_limit(function, job))
         job._client = self._blocking()
         if self._io.by_loop and has_django():
             # Django refuses queries in the thread of an event loop.
             return await import_module("asgiref.sync").sync_to_async(lambda: context.run(function, Claimed(job)))()
         return context.run(function, Claimed(job))
+
+
+@contextmanager
+def _time_stopped() -> Iterator[None]:
+    """Keep a block from using up the time limit of the job that runs: with a server, it wouldn't wait for jobs that it adds."""
+    job = getattr(current := _current.get(), "_claimed", current)
+    if not isinstance(job, InlineJob):
+        yield
+        return
+    begun = time.monotonic()
+    job.stops += 1
+    try:
+        yield
+    finally:
+        job.ends_at += time.monotonic() - begun
+        job.stops -= 1
+
+
+async def _within_limit(function: Callable[[Any], Any], job: InlineJob) -> Any:
+    """Return what an `async` function comes to, or cancel it when its job is late."""
+
+    async def watch() -> None:
+        while not job.is_late:  # noqa: ASYNC110  # The limit moves.
+            await asyncio.sleep(0.01)
+        limit.reschedule(0)
+
+    try:
+        async with asyncio.timeout(None) as limit:
+            watching = asyncio.create_task(watch())
+            try:
+                return await function(job)
+            finally:
+                watching.cancel()
+    except TimeoutError:
+        if not limit.expired():
+            raise
 
 
 def finish(begin: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
@@ -124,10 +172,23 @@ class InlineJob(AsyncClaimed):
     _client: AsyncClient
     #: How the function itself has ended it, if it has.
     end: Mapping[str, Any] = {}
+    #: When its time limit is reached, by the monotonic clock, and how many jobs that it has added are running.
+    ends_at, stops = inf, 0
+
+    @property
+    def is_late(self) -> bool:
+        """Whether it has reached its time limit before its end."""
+        return not (self.is_settled or self.stops) and time.monotonic() > self.ends_at
 
     async def complete(self, result: Any = None, *, then: Iterable[Mapping[str, Any]] = ()) -> None:
         """End the job, and do those that follow from it."""
-        self.end, self.is_settled = {"state": "completed", "result": result}, True
+        if self._check is not None:
+            await self._check(self, result)
+        if len(text := encoded(result)) > _RESULT_MAX:
+            raise TooLarge(413, {"error": "a result has at most 256 KiB of JSON", "code": "payload_too_large"})
+        if self.is_late:
+            return
+        self.end, self.is_settled = {"state": "completed", "result": json.loads(text)}, True
         for job in then:
             await self._client.add(**job)
 

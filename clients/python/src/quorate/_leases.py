@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import os
 import socket
 import subprocess
@@ -22,6 +23,8 @@ from ._ids import new_id
 from ._io import has_loop
 from ._servers import Settings
 from .errors import ApiError, api_error
+
+log = logging.getLogger("quorate")
 
 #: What is called when a job is lost, with the reason: `lost`, `cancel_requested` or `expired`. It runs in a thread of its own.
 OnLost = Callable[[str], None]
@@ -206,6 +209,8 @@ class Leases:
             with self._lock:
                 held = self._held.pop(said["lost"], None)
             if held is not None:
+                if said["at_limit"]:
+                    log.warning("%s has reached its run_max: its attempt has ended", held[0][0])
                 held[1](said["why"])
         with self._lock:
             if self._orders is orders:

@@ -54,7 +54,7 @@ def by_parameter(signature: inspect.Signature, payload: Any) -> dict[str, Any]:
 
     The program that added the job may have had a parameter where this one has `**kwargs`, or the other way round.
     """
-    names = signature.parameters
+    names, payload = signature.parameters, {} if payload is None else payload
     rest = next((name for name, it in names.items() if it.kind is Parameter.VAR_KEYWORD), None)
     if not isinstance(payload, dict) or not (rest or payload.keys() <= names.keys()):
         raise TypeError(f"takes a JSON object with {', '.join(names) or 'nothing'}, got {payload!r:.200}")

@@ -35,7 +35,7 @@ def set_schedules(client: Client, tasks: Mapping[str, ScheduleOptions]) -> None:
     queues = {options.get("queue") or "default" for options in tasks.values()}
     for schedule in schedules:
         name, (queue, kind) = schedule.name, _target(schedule)
-        is_of_a_task = kind == name and schedule.raw["job"].get("payload") == {}
+        is_of_a_task = kind == name and schedule.raw["job"].get("payload") in ({}, None)  # TypeScript sets none.
         if is_of_a_task and queue in queues and not is_scheduled(tasks.get(name, {})):
             told = "no task has `cron` or `every` for the schedule %s, which remains: `queue schedule delete %s` removes it"
             log.warning(told, name, name)

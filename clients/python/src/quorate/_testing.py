@@ -6,12 +6,15 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-#: Has the address of the test's server for the processes that the test starts.
+#: Has the address of the test's server for the processes that the test starts, or `_NO_SERVER`.
 VARIABLE = "QUORATE_TEST_SERVER"
+#: Not an address, so no client can dial it. An empty value wouldn't do: Windows drops it.
+_NO_SERVER = "no server"
 
 #: The address that all clients of this process use instead of theirs; empty for no server at all, `None` outside tests.
 address: str | None = os.environ.get(VARIABLE) or None
-_blocks: list[str] = [address] if address else []
+address = "" if address == _NO_SERVER else address
+_blocks: list[str] = [] if address is None else [address]
 
 
 @contextmanager
@@ -29,3 +32,7 @@ def instead(server: str) -> Iterator[None]:
 def _choose() -> None:
     global address
     address = next(filter(None, reversed(_blocks)), "") if _blocks else None
+    if address is None:
+        os.environ.pop(VARIABLE, None)
+    else:
+        os.environ[VARIABLE] = address or _NO_SERVER

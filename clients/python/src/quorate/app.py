@@ -169,6 +169,7 @@ class Task(Generic[P, R, C]):
 
     async def _arguments(self, job: AsyncClaimed) -> inspect.BoundArguments:
         """Return the arguments that a job has, with the results of other jobs in their places."""
+        job._check = _check_result
         try:
             sent = by_parameter(self._signature, job.payload)
         except TypeError as error:
@@ -188,16 +189,14 @@ class Task(Generic[P, R, C]):
 
     async def _result(self, job: AsyncClaimed, value: Any) -> Any:
         """Return what a job keeps of its function's result. The work is done, so a change is only noted."""
-        values = self._values("return")
+        values, job._check = self._values("return"), None
         try:
             kept, change = values.dump(value)
         except Exception as error:  # A model's own code may raise anything.
             kept, change = text_of(value), f" is kept as text, because it isn't JSON: {error}"
-        if change is not None and not job.is_settled and job.lost is None:
-            log.warning("%s: a job that takes its result as an argument may fail: the result%s", job.id, change)
+        if change is not None:
             # What Pydantic has converted may have lost more than its types.
-            is_whole = not values.converts or difference(value, kept) is None
-            await job._note({"change": text_of(change)[:200], "outline": outline(value) if is_whole else ""})
+            await _note_change(job, value, change, is_whole=not values.converts or difference(value, kept) is None)
         return kept
 
     def _do(self, job: Claimed) -> Any:
@@ -221,6 +220,18 @@ class Task(Generic[P, R, C]):
         if inspect.isasyncgen(value) or (inspect.isgenerator(value) and value.gi_code.co_name != "<genexpr>"):
             raise Refuse(f"{self.type} has returned a generator: its function has a `yield`, so that calling it does no work")
         return value
+
+
+async def _check_result(job: AsyncClaimed, value: Any) -> None:
+    """Note it if JSON changes a result with which a function completes its job itself."""
+    if (change := Values(Any).dump(value)[1]) is not None:
+        await _note_change(job, value, change, is_whole=True)
+
+
+async def _note_change(job: AsyncClaimed, value: Any, change: str, *, is_whole: bool) -> None:
+    if not job.is_settled and job.lost is None:
+        log.warning("%s: a job that takes its result as an argument may fail: the result%s", job.id, change)
+        await job._note({"change": text_of(change)[:200], "outline": outline(value) if is_whole else ""})
 
 
 def _is_job(value: Any) -> bool:
@@ -373,7 +384,8 @@ class App:
         """Have `add` run tasks at once and in this process, until the block ends: for tests that need no server.
 
         A task that fails is tried again without a pause; `add` raises what its last attempt raises. No client of the
-        process reaches a server meanwhile, except for that of the fixture `quorate_server`: their calls raise `QuorateError`.
+        process, or of a Python program that it starts, reaches a server meanwhile, except for that of the fixture
+        `quorate_server`: their calls raise `QuorateError`.
         """
         made = InlineClient(self._function_for)
         before, self._clients = self._clients, (made, Client._of(made))

@@ -370,7 +370,8 @@ class _Run:
         for job, slot in zip(jobs, self._leases.enter([job.token for job in jobs]), strict=True):
             job._slot, job._begins_by, job._loop = slot, begins_by, self._loop
             lease, runs_once = job._raw["lease_expires_in_ms"] / 1000, job._max_attempts == 1
-            held.append(((job.id, job.token, lease, now, slot, begins_by, limits.get(job.type, 0), runs_once), job._lose))
+            limit, is_strict = limits.get(job.type, 0), self._worker._is_replaced
+            held.append(((job.id, job.token, lease, now, slot, begins_by, limit, runs_once, is_strict), job._lose))
         self._leases.hold(held)
         return jobs
 
