@@ -5,12 +5,13 @@ import { platform } from "#platform";
 import { AddedCall, type Added } from "./added.js";
 import type { Claimed } from "./claimed.js";
 import { Client, inlining, type ClientOptions } from "./client.js";
-import { readWhole } from "./dependencies.js";
+import { giveBackUnread, readWhole, referencesIn, refuseReferences } from "./dependencies.js";
 import { ApiError, Refuse } from "./errors.js";
 import { InlineClient } from "./inline.js";
 import type { JobOptions } from "./jobs.js";
 import { changeOf, isGenerator } from "./json.js";
 import type { Origin } from "./platform/platform.js";
+import { roundingOf } from "./rounded.js";
 import type { ScheduleOptions } from "./schedules.js";
 import { setSchedules, type Timed } from "./timetable.js";
 import { Worker, type WorkerOptions } from "./worker.js";
@@ -175,10 +176,12 @@ export class App {
   async inline<Result>(doing: () => Result | Promise<Result>): Promise<Result> {
     const client: Client = new InlineClient((job) => this.#do(job, client));
     this.#inlines.push(client);
+    const endInline = platform.beginInline();
     try {
       return await inlining.run(new Map([...(inlining.getStore() ?? []), [this, client]]), doing);
     } finally {
       this.#inlines.splice(this.#inlines.indexOf(client), 1);
+      endInline();
     }
   }
 
@@ -187,7 +190,14 @@ export class App {
     const task = this.#tasks.get(type);
     if (task === undefined) return job.release(PAUSE);
     const hasDependencies = raw["dependencies"] !== undefined && job.dependencies.length > 0;
-    job.becomeTask(hasDependencies ? await readWhole(job.dependencies, client) : undefined);
+    const [rounding, references] = [roundingOf(raw, "payload"), referencesIn(job.payload)];
+    if (rounding !== undefined) throw new Refuse(`${type}: input${rounding}`);
+    try {
+      if (references.length > 0) await refuseReferences(job, references, client);
+      job.becomeTask(hasDependencies ? await readWhole(job, client) : undefined);
+    } catch (error) {
+      return giveBackUnread(job, error, client);
+    }
     const input = job.payload === null && tags[NO_INPUT] === "undefined" ? undefined : job.payload;
     let result: { is: unknown } | undefined;
     const work = async (): Promise<void> => {

@@ -386,7 +386,8 @@ export class Client {
   #hold(answer: Record<string, unknown>, dependencies = false, marks?: Marks): Claimed[] {
     const items = (answer["items"] as RawJob[]).filter((raw) => raw["lost"] !== true);
     // A server leaves out an empty list.
-    const jobs = items.map((raw, at) => new Claimed(this, dependencies ? { dependencies: [], ...raw } : raw, marks && { marks, place: at + 1 }));
+    if (dependencies) for (const raw of items) raw["dependencies"] ??= [];
+    const jobs = items.map((raw, at) => new Claimed(this, raw, marks && { marks, place: at + 1 }));
     for (const job of jobs) this.#held.set(job.token, job);
     if (jobs.length > 0) this.keep({ hold: jobs.map((job, at) => leaseOf(job, at + 1)), marks });
     return jobs;

@@ -1,21 +1,56 @@
 // The results that the job of a task gets from the jobs that it depends on.
 
-import type { Dependency } from "./claimed.js";
+import type { Claimed, Dependency } from "./claimed.js";
 import type { Client } from "./client.js";
-import { ApiError } from "./errors.js";
-import type { Job, Json } from "./jobs.js";
+import { ApiError, QuorateError, Refuse } from "./errors.js";
+import type { Job, Json, RawJob } from "./jobs.js";
 import { intactResult } from "./results.js";
 
 /** How many dependencies of a job are read at a time. */
 const READS_MAX = 16;
+/** In an argument from Python, `{"$result": "ID"}` stands for the result of a dependency. */
+const REFERENCE = "$result";
+/** The pause before a job is given back again, and before it can be claimed then, ms. */
+const PAUSE = 1000;
+
+/** The ids that a payload names where Python puts references: as an argument, or as an item of one. */
+export function referencesIn(payload: Json): string[] {
+  const ids: string[] = [];
+  if (typeof payload !== "object" || payload === null || Array.isArray(payload)) return ids;
+  for (const argument of Object.values(payload)) {
+    for (const item of Array.isArray(argument) ? argument : [argument]) {
+      const id = typeof item === "object" ? (item as Record<string, Json> | null)?.[REFERENCE] : undefined;
+      if (typeof id === "string" && Object.keys(item as object).length === 1) ids.push(id);
+    }
+  }
+  return ids;
+}
+
+/** Throws `Refuse` if one of these ids is a dependency of the job, or may be one. Otherwise they only look like references. */
+export async function refuseReferences({ id, job }: Claimed, ids: string[], client: Client): Promise<void> {
+  const found = await client.get(id).catch(unlessForbidden);
+  const needs = found === undefined ? ids : ((found.raw["depends_on"] ?? []) as string[]);
+  const named = ids.find((other) => needs.includes(other));
+  if (named === undefined) return;
+  const advice = "Add the job with `depends_on`, and read `job.dependencies`";
+  throw new Refuse(`${job.type}: input stands for the result of job ${named} (\`${REFERENCE}\`), which only Python fills in. ${advice}`);
+}
+
+/** Gives a job back, uncounted, because a read for it has failed. Tries for as long as the job is held. Throws other errors. */
+export async function giveBackUnread(job: Claimed, error: unknown, client: Client): Promise<void> {
+  if (!(error instanceof QuorateError)) throw error;
+  client.warn(`job ${job.id} goes back, because its dependencies can't be read: ${error.message}`);
+  while (job.isHeld) await job.release(PAUSE).catch(() => new Promise((resolve) => setTimeout(resolve, PAUSE)));
+}
 
 /** A job's dependencies, also with the results that the claim has left out. Reading one that was cut or changed throws `Refuse`. */
-export async function readWhole(dependencies: Dependency[], client: Client): Promise<Dependency[]> {
+export async function readWhole({ dependencies, job: { raw } }: Claimed, client: Client): Promise<Dependency[]> {
+  const claimed = new Map((raw["dependencies"] as RawJob[]).map((other) => [other.work_id, other]));
   const read = async ({ id, state, result, omitted = false }: Dependency): Promise<Dependency> => {
     const mayDiffer = omitted || (state === "completed" && result !== undefined);
     const found = mayDiffer ? await client.get(id).catch(unlessForbidden) : undefined;
     if (omitted && found?.result === undefined) return { id, state, omitted };
-    const job: Pick<Job, "id"> & Partial<Job> = { ...found, id, ...(result !== undefined && { result }) };
+    const job: Pick<Job, "id"> & Partial<Job> = { ...found, id, ...(result !== undefined && { result, raw: claimed.get(id) as RawJob }) };
     return mayDiffer ? { id, state, get result() { return intactResult(job) as Json; } } : { id, state };
   };
   const whole: Dependency[] = [];

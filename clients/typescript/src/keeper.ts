@@ -233,22 +233,24 @@ export class Keeper {
 
   /** Marks the function of a lost job once it has run for the job's time limit. Jobs without a limit get lost, too. */
   async #markOverdue(lease: Lease, mark: Place, guess: number): Promise<void> {
-    let limitAt: number | undefined;
+    let known: number | "forbidden" | undefined;
     while (isRunning(mark) && !this.#closing.signal.aborted) {
-      limitAt ??= await this.#limitOf(lease, guess);
+      known ??= await this.#limitOf(lease);
+      const limitAt = known === "forbidden" ? guess : known;
       if (limitAt === Infinity) return;
       const leftMs = limitAt === undefined ? LOOKS_EVERY : limitAt - performance.now();
       if (leftMs > 0) await new Promise((resolve) => setTimeout(resolve, Math.min(leftMs, LOOKS_EVERY)));
-      else if (replace(mark, Mark.TakenStrictly, Mark.Overdue)) this.#host.onOverdue?.(lease);
-      else replace(mark, Mark.Taken, Mark.Overdue);
+      else if (!replace(mark, Mark.TakenStrictly, Mark.Overdue)) replace(mark, Mark.Taken, Mark.Overdue);
+      // A guess may free the job's place, but must not end the process.
+      else if (known !== "forbidden") this.#host.onOverdue?.(lease);
     }
   }
 
-  /** When a job reaches its time limit: `guess` if this worker may not read jobs, and `undefined` when no server answers. */
-  async #limitOf({ id, heldAt }: Lease, guess: number): Promise<number | undefined> {
+  /** When a job reaches its time limit: `forbidden` if this worker may not read jobs, and `undefined` when no server answers. */
+  async #limitOf({ id, heldAt }: Lease): Promise<number | "forbidden" | undefined> {
     const answer = await this.#call("GET", `/work/get/${encodeURIComponent(id)}`, "", [200, 403, 404]);
     if (answer === undefined) return undefined;
-    return answer.status === 403 ? guess : heldAt + ((JSON.parse(answer.body) as { run_max_ms?: number }).run_max_ms ?? Infinity);
+    return answer.status === 403 ? "forbidden" : heldAt + ((JSON.parse(answer.body) as { run_max_ms?: number }).run_max_ms ?? Infinity);
   }
 
   /** Extends leases; `undefined` when no server answers. */

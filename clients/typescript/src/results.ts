@@ -2,6 +2,7 @@
 
 import { Refuse } from "./errors.js";
 import type { Job, Json } from "./jobs.js";
+import { roundingOf } from "./rounded.js";
 
 /** The field of a job's progress that says what happened to its result. */
 const NOTE = "quorate.result";
@@ -15,7 +16,9 @@ export function withNote(progress: unknown, attempt: number, change: string): Re
 }
 
 /** The result of a job, for another job. Throws `Refuse` if it was cut or changed. */
-export function intactResult({ id, result, progress, attempt }: Pick<Job, "id"> & Partial<Job>): Json | undefined {
+export function intactResult({ id, result, progress, attempt, raw }: Pick<Job, "id"> & Partial<Job>): Json | undefined {
+  const rounding = roundingOf(raw, "result");
+  if (rounding !== undefined) throw new Refuse(`the result of job ${id}${rounding}`);
   const note = (progress as Record<string, { attempt?: number; change?: string } | undefined> | null | undefined)?.[NOTE];
   const isCut = typeof result === "string" && CUT.test(result.slice(-60));
   const change = note?.attempt === attempt ? note?.change : undefined;

@@ -7,6 +7,7 @@ import { platform } from "#platform";
 import { ApiError, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
 import { amountOf } from "./names.js";
 import { isToken, Misdirected, NotSent, type Access, type Answer } from "./platform/platform.js";
+import { noteRounded } from "./rounded.js";
 import { hasSecret, masked } from "./secrets.js";
 
 /** A server that failed is asked last for so long, ms. */
@@ -98,6 +99,7 @@ export class Servers {
         wasReached = true;
         const parsed = parse(answer, server, this.access);
         if (answer.status < 400) {
+          noteRounded(answer.body, parsed);
           this.#preferred = Math.max(this.#servers.indexOf(server), 0);
           server.failedAt = -Infinity;
           return parsed;

@@ -25,16 +25,16 @@ export interface Setter {
 export async function setSchedules(tasks: ReadonlyMap<string, Timed>, setter: Setter): Promise<void> {
   const { client, warn } = setter;
   // A worker may lack the right to read, and the claims report whatever else is wrong.
-  const present = (await persist(setter, () => client.schedules()).catch(() => undefined)) ?? [];
+  const present = await persist(setter, () => client.schedules()).catch(() => undefined);
   const queues = new Set(Array.from(tasks.values(), ({ queue }) => queue));
-  for (const { name, job } of present) {
+  for (const { name, job } of present ?? []) {
     if (name !== job.type || !queues.has(job.queue ?? "default") || tasks.get(name)?.schedule !== undefined) continue;
     const advice = `Unless it belongs to another program, delete it: queue schedule delete ${name}`;
     warn(`warning: the schedule ${name} remains, but no task of this app has it (\`cron\`, \`everyMs\`). ${advice}`);
   }
   for (const [type, { queue, schedule }] of tasks) {
     if (schedule === undefined) continue;
-    const before = present.find(({ name }) => name === type);
+    const before = present?.find(({ name }) => name === type);
     try {
       const set = await persist(setter, () => client.setSchedule(type, schedule), `the schedule of ${type} is not set yet`);
       if (set === undefined || before === undefined || jobsOf(before) === jobsOf(set)) continue;
@@ -43,7 +43,9 @@ export async function setSchedules(tasks: ReadonlyMap<string, Timed>, setter: Se
     } catch (error) {
       if (!(error instanceof ApiError && error.code === "forbidden")) throw error;
       const outcome = before === undefined ? "doesn't run by itself" : "keeps the schedule that the servers have";
-      warn(`warning: the schedule ${type} can't be set without the scope \`manage\`, so the task ${outcome}: ${error.message}`);
+      const lack = "scope" in error.details ? "the scope `manage`" : "a token for all queues";
+      const then = present === undefined ? "runs by itself only if the servers have its schedule" : outcome;
+      warn(`warning: the schedule ${type} can't be set without ${lack}, so the task ${then}: ${error.message}`);
     }
   }
 }

@@ -2,6 +2,8 @@
 
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
+import { execFile } from "node:child_process";
+import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
@@ -9,8 +11,9 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
-import { isDeepStrictEqual } from "node:util";
+import { isDeepStrictEqual, promisify } from "node:util";
 import { runInNewContext, runInThisContext } from "node:vm";
+import { Worker as Thread } from "node:worker_threads";
 
 import fc from "fast-check";
 import { App, Client, Worker } from "quorate";
@@ -196,4 +199,15 @@ test("inline, no client reaches its server", async () => {
   });
   assert.equal(await late, 1);
   assert.equal(own.client, kept);
+});
+
+test("inline, no child process or thread reaches its server", async () => {
+  const settings = { addresses: "127.0.0.1:1", patienceMs: 0 };
+  const program = `new (require(${JSON.stringify(require.resolve("quorate"))}).Client)(${JSON.stringify(settings)}).add(1)`;
+  await app.inline(async () => {
+    await app.inline(() => undefined);
+    await assert.rejects(promisify(execFile)(process.execPath, ["-e", program]), /`inline` has started reaches no server/);
+    assert.match((await once(new Thread(program, { eval: true }), "error"))[0].message, /`inline` has started reaches no server/);
+  });
+  assert.equal(process.env.QUORATE_TEST_SERVER, undefined);
 });

@@ -9,7 +9,7 @@ import { json } from "node:stream/consumers";
 import { after, before, describe, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 
-import { App, Client } from "quorate";
+import { App, Client, Unreachable } from "quorate";
 
 import { listen, startClosedServer, until as untilWithin, withEnvironment } from "./server.js";
 
@@ -124,7 +124,8 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
   async function startUnheard(context, fields, work) {
     const items = [{ work_id: "late", work_type: "default", payload: 1, token: 1, attempt: 1, lease_ms: 300, lease_expires_in_ms: 300 }];
     const answers = { "/work/claim_batch": { items }, "/work/get/late": fields };
-    const deaf = createServer(({ url }, response) => response.writeHead(url in answers ? 200 : 503).end(JSON.stringify(answers[url])));
+    const statusOf = (url) => (answers[url]?.code === "forbidden" ? 403 : url in answers ? 200 : 503);
+    const deaf = createServer(({ url }, response) => response.writeHead(statusOf(url)).end(JSON.stringify(answers[url])));
     context.after(() => deaf.close().closeAllConnections());
     const env = { QUEUE_ADDR: `127.0.0.1:${await listen(deaf)}`, QUEUE_ACCESS_TOKEN: "" };
     return withEnvironment(env, () => start(context, "late", work));
@@ -134,6 +135,11 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
     const running = await startUnheard(context, { run_max_ms: 300 }, "() => block(Infinity)");
     assert.deepEqual(await running.ended, [null, "SIGKILL"]);
     assert.match(running.stderr, /job late still blocks/);
+  });
+
+  test("a worker that may not read a time limit doesn't kill its process", async (context) => {
+    const running = await startUnheard(context, { code: "forbidden" }, `() => { block(5500); say("alive"); process.exit(); }`);
+    assert.deepEqual([await running.ended, running.stdout], [[0, null], "alive\n"]);
   });
 
   test("a job that loses its lease has reached no time limit by that", async (context) => {
@@ -193,6 +199,37 @@ test("a job fails that reads a result which was cut or changed", async (context)
   const [never, ...large] = await Promise.all([make.add("large", { delayMs: 600_000 }), ...numbers(5).map(() => make.add("large"))]);
   await client.cancel(never.id);
   assert.equal(await (await sum.add(0, { dependsOn: [never, ...large], onDependencyFailure: "run" })).result(), 1_250_000);
+});
+
+test("a task fails whose input from another language would be changed", async (context) => {
+  const [app, seen] = [new App(), []];
+  const echo = app.task("echo", (input, job) => seen.push([input, ...job.dependencies.map(({ result }) => result)]), { queue: "foreign" });
+  // `JSON.stringify` can't write such an integer.
+  const stringify = JSON.stringify;
+  const writer = context.mock.method(JSON, "stringify", (...given) => stringify(...given)?.replace('"LARGE"', "1234567890123456789"));
+  const large = await client.add({ ids: ["LARGE"] }, { type: "echo", queue: "foreign" });
+  const first = await client.add(1, { queue: "python" });
+  await (await client.claim({ queues: ["python"], leaseMs: 600_000 }))[0].complete({ id: "LARGE" });
+  writer.mock.restore();
+  const [reference, dependsOn] = [{ $result: first.id }, [first]];
+  const failing = [[large, /input has the integer 1234567890123456789/], [await echo.add(1, { dependsOn }), /result of job \w+ has the integer/]];
+  for (const x of [reference, [1, reference]]) failing.push([await echo.add({ x }, { dependsOn }), /only Python fills in/]);
+  const equal = { reference, numbers: [2 ** 60, -1e20, 1e300, 0.1 + 0.2], text: '":1234567890123456789' };
+  const good = await echo.add(equal);
+  work(context, app, { dependencies: true, concurrency: 5 });
+  for (const [job, error] of failing) await assert.rejects(job.result(), error);
+  await good.result();
+  assert.deepEqual(seen, [[equal]]);
+});
+
+test("a job goes back uncounted if its dependencies can't be read", async (context) => {
+  const app = new App({ onWarning() {} });
+  const attempt = app.task("attempt", (_, job) => job.attempt, { queue: "unreadable" });
+  const job = await attempt.add(0, { dependsOn: [await attempt.add(0)] });
+  const get = context.mock.method(app.client, "get");
+  get.mock.mockImplementationOnce(() => Promise.reject(new Unreachable("no server answers")));
+  work(context, app, { dependencies: true });
+  assert.deepEqual([await job.result(), get.mock.callCount()], [1, 2]);
 });
 
 test("a progress that is under way doesn't overwrite the note of a changed result", async (context) => {
@@ -257,4 +294,10 @@ test("a worker with a token for `work` runs without its schedules", async () => 
   const define = (app) => app.task("nightly", () => 1, { queue: "scoped", cron: "@yearly" });
   await warningsOf(define, /nightly can't be set without the scope `manage`/, { accessToken: await server.createToken("scoped") });
   assert.equal(await client.schedule("nightly"), undefined);
+});
+
+test("a worker with a token for some queues is told that it needs one for all", async () => {
+  const accessToken = await server.queue("token", "create", "some", "--scope", "work,manage", "--queue", "some", "-o", "plain");
+  const define = (app) => app.task("weekly", () => 1, { queue: "some", cron: "@yearly" });
+  assert.match((await warningsOf(define, /weekly can't be set/, { accessToken })).join(), /set without a token for all queues/);
 });

@@ -19,6 +19,13 @@ declare const KEEPER_THREAD: string;
 
 /** How long a process that ends waits until its jobs have gone back, ms. */
 const LEAVES_WITHIN = 5000;
+/** The server for tests that the children of `App.inline` inherit: none. The Python client has the same text. */
+const NO_SERVER = "no server";
+
+/** How many calls of `App.inline` haven't ended. */
+let inlines = 0;
+/** Whether `NO_SERVER` was set here, and not inherited. */
+let isParent = false;
 
 export const platform: Platform = {
   addresses: () => process.env["QUEUE_ADDR"] ?? "http://127.0.0.1:8770",
@@ -27,8 +34,17 @@ export const platform: Platform = {
 
   testServer(access) {
     const url = process.env["QUORATE_TEST_SERVER"];
-    if (!url) return undefined;
+    if (!url || (url === NO_SERVER && isParent)) return undefined;
+    if (url === NO_SERVER) throw new TypeError("a process or thread that `inline` has started reaches no server: use `startServer` of quorate/testing");
     return { url, access: isForeign(access) ? { accessToken: undefined, authorities: undefined, caFile: undefined } : access };
+  },
+
+  beginInline() {
+    inlines += 1;
+    if (!process.env["QUORATE_TEST_SERVER"]) [process.env["QUORATE_TEST_SERVER"], isParent] = [NO_SERVER, true];
+    return () => {
+      if (--inlines === 0 && isParent && process.env["QUORATE_TEST_SERVER"] === NO_SERVER) delete process.env["QUORATE_TEST_SERVER"];
+    };
   },
 
   authorities(caFile = process.env["QUEUE_CA_FILE"]) {

@@ -99,8 +99,10 @@ export interface Platform {
   addresses: () => string;
   /** The access token that is shown when nobody names one. */
   token: () => Token;
-  /** While a server for tests runs: its address, and what a client with this access shows it. */
+  /** While a server for tests runs: its address, and what a client with this access shows it. Throws in a child of `App.inline`. */
   testServer: (access: Access) => { url: string; access: Access } | undefined;
+  /** Keeps the processes and threads that start from now on from real servers, until the returned function is called. */
+  beginInline: () => () => void;
   /** The certificates (PEM) in this file, by default the one in the environment. Throws when it has none. */
   authorities: (caFile: string | undefined) => string | undefined;
   /** The name of a worker that has none. */

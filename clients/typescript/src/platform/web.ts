@@ -12,6 +12,7 @@ export const platform: Platform = {
 
   token: () => ({ accessToken: undefined }),
   testServer: () => undefined,
+  beginInline: () => () => undefined,
   authorities(caFile) {
     if (caFile === undefined) return undefined;
     throw new TypeError("caFile: a browser decides itself whom it trusts");
