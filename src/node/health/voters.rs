@@ -55,6 +55,8 @@ pub(crate) struct Known {
     pub(crate) said: Option<VoterHealth>,
     /// The same for its room.
     pub(crate) room: VoterRoom,
+    /// The time of that report.
+    reported_at: Instant,
     /// The time at which the voter said that it doesn't know [`Request::Room`]. Its build is older, and is asked for less.
     declined_at: Option<Instant>,
     /// How far the voter's wall clock is ahead of this node's, ms.
@@ -67,6 +69,7 @@ impl Known {
             heard_at: now,
             said: None,
             room: VoterRoom::default(),
+            reported_at: now,
             declined_at: None,
             clock_ms: None,
         }
@@ -87,12 +90,10 @@ impl Known {
         self.says().filter(|said| !said.is_aside)?.has_room()
     }
 
-    /// Notes a sign of life. What the voter reported before a silence doesn't count again, because its disk may have changed.
-    fn note_life(&mut self, now: Instant) {
-        if now.saturating_duration_since(self.heard_at) >= SILENCE_MAX {
-            (self.said, self.room) = Default::default();
-        }
-        self.heard_at = now;
+    /// The voter's room, if its report is recent. A voter may answer other questions while its reports get lost.
+    fn recent_room(&self, now: Instant) -> VoterRoom {
+        let is_recent = now.saturating_duration_since(self.reported_at) < SILENCE_MAX;
+        if is_recent { self.room } else { VoterRoom::default() }
     }
 
     fn question(&self) -> Request {
@@ -102,7 +103,7 @@ impl Known {
 
     /// Notes an answer. An older build says only how much is free, so its own files are taken to be those of `state`.
     fn hear(&mut self, answer: Option<&Response>, state: Footprint, now: Instant) {
-        self.note_life(now);
+        self.heard_at = now;
         (self.said, self.room) = match answer {
             Some(Response::Room(health, room)) => (Some(*health), *room),
             Some(Response::Health(health)) => {
@@ -124,6 +125,7 @@ impl Known {
                 (None, VoterRoom::default())
             }
         };
+        self.reported_at = now;
     }
 }
 
@@ -244,7 +246,7 @@ impl Health {
             let room = match self.of(voter.id) {
                 _ if voter.id == me => VoterRoom { disk: self.disk.room(), is_memory_spent: false },
                 Some(known) if known.is_silent() => return None,
-                known => known.map(|known| known.room).unwrap_or_default(),
+                known => known.map(|known| known.recent_room(Instant::now())).unwrap_or_default(),
             };
             is_memory_spent |= room.is_memory_spent;
             Some((voter, room.disk))
@@ -322,7 +324,7 @@ impl Health {
         let known = voters.entry(voter).or_insert_with(|| Known::new(now));
         known.clock_ms = ahead_ms;
         if ahead_ms.is_some() {
-            known.note_life(now);
+            known.heard_at = now;
         }
     }
 
@@ -447,18 +449,17 @@ mod tests {
         assert_eq!(has_room(None, 100), None, "it does not look");
     }
 
-    // Situation: a voter reports a full disk, is cut off, and then answers a question about its clock. Claim: the old report
+    // Situation: a voter reports a full disk, and then only its answers about the clock arrive. Claim: the old report
     // refuses nothing.
     #[test]
-    fn a_report_from_before_a_silence_is_forgotten() {
+    fn an_old_report_of_room_does_not_count() {
         let now = Instant::now();
         let mut known = Known::new(now);
         let full = VoterRoom { disk: Some(DiskRoom::default()), is_memory_spent: true };
         known.hear(Some(&Response::Room(VoterHealth::default(), full)), Footprint::default(), now);
-        known.note_life(now + LOOK_EVERY);
-        assert_eq!(known.room, full);
-        known.note_life(now + LOOK_EVERY + SILENCE_MAX);
-        assert_eq!((known.said, known.room), (None, VoterRoom::default()));
+        known.heard_at = now + SILENCE_MAX;
+        assert_eq!(known.recent_room(now + LOOK_EVERY), full);
+        assert_eq!(known.recent_room(now + SILENCE_MAX), VoterRoom::default());
     }
 
     #[test]
