@@ -230,7 +230,7 @@ impl Transport {
                     denial = Some(error);
                 }
                 Attempt::Refused(error) => return Some(Err(ClientError::Api(error))),
-                Attempt::NotSent(reason) => story.last_reason = reason,
+                Attempt::NotSent(reason) => story.on_unsent(reason),
                 Attempt::Lost(reason) => story.on_loss(reason),
                 Attempt::OfProxy(reason) => {
                     story.on_loss(reason);
@@ -615,6 +615,13 @@ impl Story {
         self.last_reason.clone_from(&error.error);
         self.last_refusal = Some(error);
         self.proxy = None;
+    }
+
+    /// A server that is there but isn't trusted says more than one that is down, whichever was tried last.
+    fn on_unsent(&mut self, reason: String) {
+        if crate::trust::is_distrust(&reason) || !crate::trust::is_distrust(&self.last_reason) {
+            self.last_reason = reason;
+        }
     }
 
     fn on_loss(&mut self, reason: String) {

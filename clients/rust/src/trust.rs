@@ -174,6 +174,8 @@ impl PinVerifier {
     }
 }
 
+const NOT_PINNED: &str = "the server isn't in the cluster that the access token belongs to";
+
 /// Says why a certificate from another CA isn't accepted, and what to do.
 fn not_pinned(certificate: &[u8]) -> String {
     let is_of_a_cluster =
@@ -184,7 +186,12 @@ fn not_pinned(certificate: &[u8]) -> String {
         "its certificate is from another CA. If a proxy ends HTTPS there, set ca_file (QUEUE_CA_FILE) to a file with that \
          CA's certificate, or to `system`"
     };
-    format!("the server isn't in the cluster that the access token belongs to: {cause}")
+    format!("{NOT_PINNED}: {cause}")
+}
+
+/// Whether a connection failed for this reason because the server isn't trusted.
+pub(super) fn is_distrust(reason: &str) -> bool {
+    reason.contains(NOT_PINNED) || reason.contains("certificate")
 }
 
 impl fmt::Debug for PinVerifier {
