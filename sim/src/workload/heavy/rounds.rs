@@ -18,8 +18,9 @@ const CALM: Duration = Duration::from_secs(9);
 const FILLING: Duration = Duration::from_secs(12);
 /// How long they press on when it is full.
 const FULL: Duration = Duration::from_secs(4);
-/// How long servers may take to notice that others have given disk space back.
-const NOTICING: Duration = Duration::from_secs(3);
+/// How long servers may take to notice that others have given disk space back. A voter measures its disk each second, a leader that
+/// is then cut off trusts its last report for three seconds, and it draws up its budget each second.
+const NOTICING: Duration = Duration::from_secs(5);
 
 /// The part of the cluster that a round fills.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
