@@ -35,13 +35,13 @@ impl Cluster<'_> {
         });
         let Some((snapshot_bytes, payload_bytes)) = state else { return };
         let least_bytes = RESERVE_BYTES / 2 + 2 * snapshot_bytes + payload_bytes;
-        for place in 0..self.hosts.len() {
-            let host = &mut self.hosts[place];
+        let now = self.elapsed();
+        for host in &mut self.hosts {
             if host.disk_bytes < least_bytes {
                 host.disk_bytes *= 2;
                 host.body.disk.set_capacity(Some(host.disk_bytes));
                 self.recorder.count(DISKS_ENLARGED);
-                self.note(&format!("the disk of {} is enlarged", HOSTS[place]));
+                self.recorder.note(now, &format!("the disk of {} is enlarged", host.body.name));
             }
         }
     }
