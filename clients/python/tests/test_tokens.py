@@ -93,6 +93,8 @@ def busy_workers(server, client, folder, prefix, **environment):
         for process, _ in started.values():
             process.kill()
             process.wait()
+    # A keeper outlives its worker to give jobs back, and tries for seconds if the server is gone. Its gossip ends after it.
+    until(lambda: not any(line.startswith(f"{folder}/queue\0gossip\0") for line in command_lines()), within=60)
 
 
 def command_lines():
