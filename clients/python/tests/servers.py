@@ -36,6 +36,12 @@ def until(what, within=20):
     return found
 
 
+def wait_until_stopping(capfd):
+    """Wait until a worker in another process logs that it has handled its first signal."""
+    said = []
+    until(lambda: said.append(capfd.readouterr().err) or "claiming no more jobs" in "".join(said))
+
+
 def listens(port):
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
@@ -147,7 +153,7 @@ class Scripted(ThreadingHTTPServer):
     """A server that speaks only TLS, by default as one of the cluster that `AUTHORITY.token` belongs to."""
 
     def __init__(self, handler, certificate=None):
-        super().__init__(("127.0.0.1", free_ports()[0]), handler)
+        super().__init__(("127.0.0.1", 0), handler)
         self.address = f"http://127.0.0.1:{self.server_port}"
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         (certificate or AUTHORITY.ca.issue_cert(AUTHORITY.name, "127.0.0.1")).configure_cert(self.tls)

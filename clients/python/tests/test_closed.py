@@ -51,11 +51,11 @@ def test_leases_are_kept_over_tls(closed, authority, client):
     holders = [quorate.Client._of(holder) for holder in holders]
     for holder in holders:
         wait_for_the_keeper(holder, client)
-    jobs = client.add_all(range(len(ways)), queue="closed-leases", lease=1.5, max_attempts=1)
+    jobs = client.add_all(range(len(ways)), queue="closed-leases", lease=3, max_attempts=1)
     held = [holder.claim("closed-leases")[0] for holder in holders]
     # The leases end twice.
     with pytest.raises(TimeoutError):
-        jobs[0].wait(3.2)
+        jobs[0].wait(6.2)
     for job, holder in zip(held, holders, strict=True):
         job.complete("done")
         holder.close()

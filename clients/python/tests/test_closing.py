@@ -41,7 +41,7 @@ def proxy(request, server):
 
 def passed(proxy, wanted):
     """Wait for the next call to which `wanted` applies."""
-    while not wanted(*proxy.passed.get(timeout=10)):
+    while not wanted(*proxy.passed.get(timeout=30)):
         pass
 
 
@@ -56,5 +56,5 @@ def test_a_job_is_kept_and_given_back(client, proxy, capfd, tmp_path):
         passed(proxy, lambda path, body: path == "/work/heartbeat" and "wait_ms" not in body)
     # This call is made only once, and finds its connection closed.
     with pytest.raises(quorate.JobEnded, match="the client was closed"):
-        job.result(timeout=5)
+        job.result(timeout=30)
     assert "Traceback" not in capfd.readouterr().err

@@ -108,17 +108,19 @@ def test_four_prompts_go_to_four_devices(client, example):
 def test_credits_are_spent_once_and_jobs_run_without_a_network(client, example):
     grid = example("grid")
     grid.signup(client, "alice")
-    paid = []
+    paid = {}
 
     def submit(number):
-        paid.append(grid.submit(client, "alice", f"job-{number}", f"print({number})"))
+        paid[number] = grid.submit(client, "alice", f"job-{number}", f"print({number})")
 
     threads = [threading.Thread(target=submit, args=(number,)) for number in range(14)]
     for thread in threads:
         thread.start()
     for thread in threads:
         thread.join(20)
-    assert paid.count(True) == grid.CREDITS // grid.PRICE
+    # Any of the threads may come too late.
+    accepted = [number for number, is_paid in paid.items() if is_paid]
+    assert len(accepted) == grid.CREDITS // grid.PRICE
     for job in client.claim(most=1000):
         assert not job.queue.startswith("account"), "only who names an account gets it"
         job.release()
@@ -129,7 +131,7 @@ def test_credits_are_spent_once_and_jobs_run_without_a_network(client, example):
     )
     with running(grid.offer(4)):
         assert client.wait("token", 20).result == "[]\n"
-        assert client.wait("job-0", 20).result == "0\n"
+        assert client.wait(f"job-{accepted[0]}", 20).result == f"{accepted[0]}\n"
         assert client.wait("network", 20).result == "1\n", "loopback alone"
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import sys
 import threading
 import time
 from collections import deque
@@ -92,6 +93,8 @@ class Handler(ScriptedHandler):
 def serve(monkeypatch):
     """Start a queue with jobs."""
     monkeypatch.setenv("QUEUE_ACCESS_TOKEN", AUTHORITY.token)
+    # Otherwise a stall makes the keeper give a job back or repeat a claim, and the tests count the calls.
+    monkeypatch.setattr(sys.modules["quorate.worker"], "_BEGINS_WITHIN", 60)
     with ExitStack() as servers:
         yield lambda jobs, **options: servers.enter_context(Queue(jobs, **options))
 
@@ -155,7 +158,7 @@ def test_an_end_that_is_repeated_claims_the_same_job(serve):
 def test_an_error_does_not_keep_the_worker(serve, answer):
     server = serve(range(3))
     server.refuse = lambda end: answer if end["work_id"] == "job-1" and (answer[0] or "next" in end) else None
-    client = quorate.AsyncClient(server.address, timeout=0.3)
+    client = quorate.AsyncClient(server.address, timeout=3)
     with running(quorate.Worker(sleep, "mail", client=client)):
         until(lambda: len(server.calls("/work/claim_batch")) == 3)
     assert "next" not in server.calls("/work/complete_batch")[0]["items"][0]
@@ -178,14 +181,17 @@ def test_an_earlier_server_gets_separate_calls(serve, monkeypatch):
 
 def test_a_worker_that_stops_claims_nothing(serve):
     server = serve(range(3))
-    begun = threading.Event()
+    begun, is_stopped = threading.Event(), threading.Event()
 
     def work(_):
         begun.set()
-        time.sleep(LONG * 5)
+        time.sleep(LONG)
+        is_stopped.wait(30)
 
-    with running(made(work, server)):
-        assert begun.wait(10)
+    with running(worker := made(work, server)):
+        assert begun.wait(30)
+        worker.stop()
+        is_stopped.set()
     assert [("next" in end, end["token"]) for end in server.ends] == [(False, 1)]
     assert len(server.calls("/work/claim_batch")) == 1
 
@@ -222,8 +228,7 @@ def test_a_job_that_comes_too_late_goes_back(serve, how):
 def test_one_claim_at_a_time(serve):
     server = serve([0])
     with running(made(sleep, server, concurrency=2)):
-        until(lambda: server.ends)
-    assert len(server.calls("/work/claim_batch")) >= 2
+        until(lambda: server.ends and len(server.calls("/work/claim_batch")) >= 2)
     assert "next" not in server.ends[0]
 
 

@@ -6,9 +6,10 @@ import subprocess
 import sys
 import textwrap
 import time
+from contextlib import suppress
 
 import pytest
-from servers import until
+from servers import until, wait_until_stopping
 
 import quorate
 
@@ -156,7 +157,7 @@ def test_a_job_with_one_attempt_ends_before_its_process_does(start, tmp_path):
     assert not (tmp_path / "begun").exists()
 
 
-def test_ctrl_c_lets_jobs_finish_and_a_second_one_does_not(start, program, tmp_path):
+def test_ctrl_c_lets_jobs_finish_and_a_second_one_does_not(start, program, tmp_path, capfd):
     client = quorate.Client()
 
     def begin(seconds):
@@ -169,8 +170,11 @@ def test_ctrl_c_lets_jobs_finish_and_a_second_one_does_not(start, program, tmp_p
     worker, job = begin(1)
     assert worker.wait(20) == 0
     assert client.get(job.id).state == "completed"
+    capfd.readouterr()
     worker, job = begin(60)
-    time.sleep(0.5)
+    wait_until_stopping(capfd)
+    # Two within a fifth of a second count as one.
+    time.sleep(0.3)
     os.killpg(worker.pid, signal.SIGINT)
     assert worker.wait(20) != 0
     # The keeper gives it back, and outlives its worker.
@@ -178,13 +182,29 @@ def test_ctrl_c_lets_jobs_finish_and_a_second_one_does_not(start, program, tmp_p
     assert client.get(job.id).attempt == 0
 
 
-def test_a_signal_that_comes_twice_at_once_lets_jobs_finish(start, tmp_path):
+#: By this clock, signals come 50 ms apart, however long a process stalls between them.
+TWO_SIGNALS = """
+import types
+
+signals = []
+quorate._signals.time = types.SimpleNamespace(monotonic=lambda: signals.append(1) or 0.05 * len(signals))
+
+@app.task
+def outlast_two_signals() -> None:
+    pathlib.Path("begun").touch()
+    while len(signals) < 2:
+        time.sleep(0.01)
+"""
+
+
+def test_a_signal_that_comes_twice_at_once_lets_jobs_finish(start, tmp_path, capfd):
+    (tmp_path / "tasks.py").write_text(TASKS + TWO_SIGNALS)
     worker = start("-m", "quorate", "worker", "tasks:app")
-    [job] = jobs("long", payload={"seconds": 1})
+    [job] = jobs("outlast_two_signals")
     wait_for(tmp_path / "begun")
     # A launcher passes on what the terminal has sent to all.
     worker.send_signal(signal.SIGINT)
-    time.sleep(0.05)
+    wait_until_stopping(capfd)
     worker.send_signal(signal.SIGINT)
     assert worker.wait(20) == 0
     assert quorate.Client().get(job.id).state == "completed"
@@ -193,11 +213,12 @@ def test_a_signal_that_comes_twice_at_once_lets_jobs_finish(start, tmp_path):
 def test_a_signal_to_all_processes_lets_jobs_finish(start, program, tmp_path):
     worker = start(program)
     pids = both_processes()
-    [job] = jobs("long", payload={"seconds": 2})
+    [job] = jobs("long", payload={"seconds": 3})
     wait_for(tmp_path / "begun")
     # As systemd does.
     for pid in pids | {worker.pid}:
-        os.kill(pid, signal.SIGTERM)
+        with suppress(ProcessLookupError):  # The idle process may have ended on its parent's signal.
+            os.kill(pid, signal.SIGTERM)
     assert worker.wait(20) == 0
     assert quorate.Client().get(job.id).state == "completed"
 

@@ -13,7 +13,6 @@ from servers import AUTHORITY, Scripted, ScriptedHandler, Server, nginx, until
 from test_queue import running
 
 import quorate
-from pytest_quorate import free_ports
 
 
 class Passes(socketserver.BaseRequestHandler):
@@ -37,7 +36,7 @@ class Passes(socketserver.BaseRequestHandler):
 
 @pytest.fixture
 def passthrough(server):
-    with socketserver.ThreadingTCPServer(("127.0.0.1", free_ports()[0]), Passes) as balancer:
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Passes) as balancer:
         balancer.daemon_threads, balancer.behind, balancer.refused, balancer.drops = True, server.port, [], 0
         balancer.address = f"127.0.0.1:{balancer.server_address[1]}"
         threading.Thread(target=balancer.serve_forever, args=[0.01]).start()
@@ -71,7 +70,7 @@ def test_a_handshake_that_is_cut_is_tried_again(passthrough):
 
 # Situation: the first server hangs, so that only its kernel accepts connections. Claim: the second gets the call in time.
 def test_a_handshake_that_hangs_is_left_for_another_server(server):
-    with socket.create_server(("127.0.0.1", free_ports()[0])) as hangs:
+    with socket.create_server(("127.0.0.1", 0)) as hangs:
         addresses = [f"127.0.0.1:{hangs.getsockname()[1]}", server.address]
         assert quorate.Client(addresses, timeout=4.5, patience=0).count(queue="none") == 0
 
@@ -82,7 +81,7 @@ def test_tasks_leave_a_server_that_hangs_together(server, monkeypatch):
         return await asyncio.gather(*(client.count(queue="none") for _ in range(20)))
 
     monkeypatch.setattr(quorate._servers, "_CONNECTS_MAX", 1)
-    with socket.create_server(("127.0.0.1", free_ports()[0])) as hangs:
+    with socket.create_server(("127.0.0.1", 0)) as hangs:
         client = quorate.AsyncClient([f"127.0.0.1:{hangs.getsockname()[1]}", server.address], timeout=15)
         assert asyncio.run(count(client)) == [0] * 20
 

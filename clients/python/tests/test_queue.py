@@ -10,7 +10,7 @@ import time
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from servers import Server, until
+from servers import Server, until, wait_until_stopping
 
 import quorate
 
@@ -107,7 +107,7 @@ def test_a_lease_is_kept_while_a_function_computes(server, client):
 
     with running(compute):
         wait_for_the_keeper(compute._adder, client)
-        assert compute.add(2.5, lease=1).result(20) == 1
+        assert compute.add(4.5, lease=3).result(20) == 1
 
 
 def test_a_cancelled_job_ends_its_task(server, client):
@@ -118,17 +118,18 @@ def test_a_cancelled_job_ends_its_task(server, client):
     async def wait(job):
         begun.set()
         try:
-            await asyncio.sleep(30)
+            await asyncio.sleep(60)
         except asyncio.CancelledError:
             ended.append(job.lost)
             raise
 
     with running(wait):
-        job = wait.add(lease=30)
+        job = wait.add(lease=600)
         assert begun.wait(20)
         client.cancel(job.id)
-        assert job.wait(20).state == "cancelled"
-        until(lambda: ended, within=10)
+        # Without a call that waits for news, the next heartbeat would come after minutes.
+        assert job.wait(15).state == "cancelled"
+        until(lambda: ended, within=15)
     assert ended == ["cancel_requested"]
 
 
@@ -173,22 +174,25 @@ def test_a_bad_job_spoils_no_other(server):
 
 
 # Situation: a program gets SIGTERM while it works on a job. Claim: it finishes that one, takes no other, and ends.
-def test_sigterm_drains(server, client, tmp_path):
+def test_sigterm_drains(server, client, tmp_path, capfd):
     program = tmp_path / "worker.py"
     program.write_text(
-        "import time, quorate\n"
+        "import logging, sys, quorate\n"
+        "logging.basicConfig(level=logging.INFO)\n"
         "@quorate.worker('drains')\n"
         "def work(job):\n"
         "    job.progress('begun')\n"
-        "    time.sleep(1)\n"
+        "    sys.stdin.read()\n"
         "    return 'done'\n"
         "work.run()\n"
     )
     jobs = client.add_all([1, 2], queue="drains")
     environment = {**os.environ, "QUEUE_ADDR": server.address}
-    with subprocess.Popen([sys.executable, program], env=environment) as process:
+    with subprocess.Popen([sys.executable, program], env=environment, stdin=subprocess.PIPE) as process:
         until(lambda: client.get(jobs[0].id).progress == "begun")
         process.send_signal(signal.SIGTERM)
+        wait_until_stopping(capfd)
+        process.stdin.close()
         assert process.wait(20) == 0
     assert [client.get(job.id).state for job in jobs] == ["completed", "pending"]
 

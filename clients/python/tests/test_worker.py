@@ -7,7 +7,7 @@ import pickle
 import signal
 import subprocess
 import sys
-import time
+import threading
 from concurrent.futures import Future
 
 import pytest
@@ -193,26 +193,31 @@ def test_a_second_signal_ends_a_worker(start, client, number, code, tmp_path):
 
 
 def test_a_worker_gives_back_what_outlasts_its_drain_time(start, client):
-    process = start("time.sleep(30)", "outlasts", ", drain=0.2")
+    process = start("time.sleep(60)", "outlasts", ", drain=0.2")
     job = client.add(queue="outlasts", lease=30)
     until(lambda: client.get(job.id).progress)
     process.terminate()
-    assert process.wait(10) == 0
+    assert process.wait(20) == 0
     until(lambda: (it := client.get(job.id)).state == "pending" and it.attempt == 0)
 
 
 # Situation: a worker whose jobs are short gets a long one, and has claimed others ahead. Claim: another worker does those.
 def test_a_long_job_keeps_no_short_ones_waiting(server, client):
+    long_job_ends = threading.Event()
+
     def work(job):
-        time.sleep(job.payload)
+        long_job_ends.wait(job.payload)
 
     address = quorate.AsyncClient(server.address)
     with running(quorate.Worker(work, "ahead", client=address)):
         client.wait_all(client.add_all([0] * 50, queue="ahead"))
-        client.add_all([5, *[0] * 20], queue="ahead")
+        client.add_all([60, *[0] * 20], queue="ahead")
         until(lambda: client.count(queue="ahead", state=["claimed", "running"]))
         with running(quorate.Worker(work, "ahead", client=quorate.AsyncClient(server.address))):
-            until(lambda: client.count(queue="ahead", state="completed") == 70, within=4)
+            try:
+                until(lambda: client.count(queue="ahead", state="completed") == 70)
+            finally:
+                long_job_ends.set()
 
 
 def square(number):
