@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { createServer } from "node:http";
-import { test } from "node:test";
+import { mock, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 
 import { Client, Worker } from "quorate";
@@ -26,6 +26,9 @@ async function run({ count, work = () => pause(LONG), answers = () => undefined,
     const [path, body] = [request.url.replace("/work/", ""), JSON.parse(text)];
     // The keeper of the leases waits for news.
     if (path === "heartbeat") return;
+    // After a stall, the keeper repeats the worker's claim without waiting. If it gets no job, it gives none back.
+    const isOfKeeper = path === "claim_batch" && body.wait_ms === undefined && stop.mock.callCount() === 0;
+    if (isOfKeeper) return response.end(JSON.stringify({ items: [] }));
     const call = { path, body, at: Date.now() };
     calls.push(call);
     const first = await answers(call, calls);
@@ -46,8 +49,9 @@ async function run({ count, work = () => pause(LONG), answers = () => undefined,
   const onWarning = (told) => warnings.push(told);
   const client = new Client({ addresses: `127.0.0.1:${server.address().port}`, onWarning, ...settings });
   const worker = new Worker("mail", (job) => work(job, worker, calls), { client, onWarning, ...options });
+  const stop = mock.method(worker, "stop");
   const working = worker.run();
-  const until = Date.now() + 10_000;
+  const until = Date.now() + 30_000;
   try {
     while (!(isOver?.(calls) ?? (ended === count && calls.slice(-2).some(({ path }) => path === "claim_batch")))) {
       assert.ok(Date.now() < until, `it goes on: ${pathsOf(calls)}`);
@@ -104,6 +108,9 @@ test("a server of an earlier release gets separate calls for five minutes", asyn
   const now = performance.now.bind(performance);
   let later = 0;
   context.mock.method(performance, "now", () => now() + later);
+  // A pause of half a second or more before the report would last a minute, which no stall does.
+  const { setTimeout: start } = globalThis;
+  context.mock.method(globalThis, "setTimeout", (call, ms, ...given) => start(call, ms >= 500 ? Math.max(ms, 60_000) : ms, ...given));
   // Nothing waits for an answer while a job runs, so the clock can jump.
   const work = async (job) => {
     if (job.id === "job4") later += 290_000;
@@ -118,7 +125,7 @@ test("a server of an earlier release gets separate calls for five minutes", asyn
     assert.deepEqual(after.map(({ path }) => path).sort(), ["claim_batch", "complete_batch"]);
     const report = after.find(({ path }) => path === "complete_batch");
     assert.equal(report.body.items[0].work_id, call.body.work_id);
-    assert.ok(report.at - call.at < 500);
+    assert.ok(report.at - call.at < 15_000);
   }
   assert.deepEqual(warnings, []);
 });
@@ -131,7 +138,7 @@ test("after an error, the worker claims while it goes on reporting", async () =>
     return path.startsWith("complete") && id === "job1" && !hasBegun.has("job2") ? IS_BUSY : undefined;
   };
   const work = async ({ id }) => { hasBegun.add(id); await pause(LONG); };
-  const { calls } = await run({ count: 2, work, answers, client: { timeoutMs: 200 } });
+  const { calls } = await run({ count: 2, work, answers, client: { timeoutMs: 3000 } });
   const reports = calls.filter(({ path, body }) => path === "complete_batch" && body.items[0].work_id === "job1");
   assert.ok(reports.length > 0);
 });

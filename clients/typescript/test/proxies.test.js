@@ -16,7 +16,7 @@ import { authority, forLoopback } from "./certificates.js";
 import { freePort, listen, startClosedServer, startKeeper, until } from "./server.js";
 
 const nginx = ["/usr/sbin/nginx", "/usr/bin/nginx"].find(existsSync);
-const LEASE = 2000;
+const LEASE = 3000;
 let server;
 
 before(async () => { server = await startClosedServer(); });
@@ -95,7 +95,7 @@ test("a long job outlasts a restart behind nginx", { skip: !nginx && "nginx isn'
   const client = new Client({ addresses: `https://127.0.0.1:${port}/tools/queue/`, caFile: issuer.file, patienceMs: 20_000 });
   await until("nginx answers", () => client.count().then(() => true));
   // The lease is longer than a restart on a busy machine.
-  await doLongJob(client, "nginx", 3 * LEASE, () => server.restart());
+  await doLongJob(client, "nginx", 2 * LEASE, () => server.restart());
 });
 
 test("a path that the server doesn't know isn't taken for a missing job", async () => {

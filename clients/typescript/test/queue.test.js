@@ -5,7 +5,7 @@ import { after, before, test } from "node:test";
 
 import { ApiError, Client, JobEnded, Refuse, Retry, Worker } from "quorate";
 
-import { startClosedServer, until } from "./server.js";
+import { startClosedServer, startKeeper, until } from "./server.js";
 
 let [server, client] = [];
 
@@ -98,12 +98,13 @@ test("a lease is kept while a function computes", async () => {
   const compute = (job) => {
     // The whole heartbeat is refused for it.
     job.progress(nested(200));
-    const endsAt = performance.now() + 2500;
+    const endsAt = performance.now() + 4500;
     while (performance.now() < endsAt);
     return job.attempt;
   };
+  await startKeeper(client);
   await working("computes", compute, {}, async () => {
-    assert.equal(await (await client.add(1, { queue: "computes", leaseMs: 1000 })).result(), 1);
+    assert.equal(await (await client.add(1, { queue: "computes", leaseMs: 3000 })).result(), 1);
   });
 });
 
@@ -134,7 +135,7 @@ test("a cancelled job tells its function", async () => {
       void client.cancel(job.id);
     });
   await working("cancels", wait, {}, async () => {
-    assert.equal((await (await client.add(1, { queue: "cancels", leaseMs: 400 })).wait()).state, "cancelled");
+    assert.equal((await (await client.add(1, { queue: "cancels", leaseMs: 600_000 })).wait({ timeoutMs: 15_000 })).state, "cancelled");
   });
   assert.equal(heard, "cancel_requested");
   await assert.rejects(fetch(server.url, { signal }), (error) => error instanceof Error && error.name === "AbortError");

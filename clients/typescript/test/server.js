@@ -27,18 +27,22 @@ export async function until(what, check, timeoutMs = 30_000) {
 }
 
 /** Has a server listen on a free port, below those that the system gives to outgoing connections. Returns the port. */
-export async function listen(server) {
+export async function listen(server, from = 12_000, to = 16_000) {
   for (;;) {
-    const port = randomInt(12_000, 20_000);
+    const port = randomInt(from, to);
     if (await once(server.listen(port, "127.0.0.1"), "listening").catch(() => false)) return port;
   }
 }
 
+/** Returns a port for another program. This process holds the port 1,500 above it, so that no other test chooses the same. */
 export async function freePort() {
-  const probe = createServer();
-  const port = await listen(probe);
-  await once(probe.close(), "close");
-  return port;
+  for (;;) {
+    const port = (await listen(createServer().unref(), 17_500, 19_000)) - 1500;
+    const probe = createServer().listen(port, "127.0.0.1");
+    if (!(await once(probe, "listening").catch(() => false))) continue;
+    await once(probe.close(), "close");
+    return port;
+  }
 }
 
 /**

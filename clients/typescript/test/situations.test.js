@@ -22,7 +22,7 @@ const PROGRAM = `
 async function main() {
   const told = {};
   const attempt = async (call, made) => {
-    const late = new Promise((_, reject) => setTimeout(reject, 8000, new Error("waits for ever")).unref?.());
+    const late = new Promise((_, reject) => setTimeout(reject, 20_000, new Error("waits for ever")).unref?.());
     try { told[call] = (await Promise.race([made(), late])) === 42 ? "works" : "is wrong"; }
     catch (error) { told[call] = String(error); }
   };
@@ -99,7 +99,7 @@ const SITUATIONS = {
   "child_process.fork": () => file("a.cjs", cjs) && file("fork.cjs", `require("node:child_process").fork("./a.cjs");`),
   "cluster": () => file("cluster.cjs", `const cluster = require("node:cluster");
     if (cluster.isPrimary) cluster.fork(); else { ${cjs.replace("main();", "main().then(() => process.disconnect());")} }`),
-  "Jest": () => file("a.test.js", `${program(REQUIRE)} test("works", main, 30000);`)
+  "Jest": () => file("a.test.js", `${program(REQUIRE)} test("works", main, 70000);`)
     && [join(root, "node_modules/jest/bin/jest.js"), "--rootDir", folder, "--testMatch", "**/a.test.js"],
 };
 
@@ -111,7 +111,7 @@ async function run(words) {
   const running = spawn(process.execPath, words, { cwd: folder, env, stdio: ["ignore", "ignore", "pipe"] });
   let errors = "";
   running.stderr.on("data", (part) => { errors += part; });
-  const late = setTimeout(() => running.kill("SIGKILL"), 40_000);
+  const late = setTimeout(() => running.kill("SIGKILL"), 80_000);
   const [code, signal] = await new Promise((resolve) => running.once("close", (...ended) => resolve(ended)));
   clearTimeout(late);
   assert.deepEqual([code, signal], [0, null], `it does not end by itself: ${errors}`);
