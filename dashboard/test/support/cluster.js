@@ -30,16 +30,25 @@ export async function until(what, check, timeoutMs = 30_000) {
   throw new Error(`timed out waiting until ${what}`, { cause });
 }
 
-const usedPorts = new Set();
+/** Returns a server that listens on a port, or `false` if the port is taken. */
+function occupy(port) {
+  const server = createServer().listen(port, "127.0.0.1");
+  return once(server, "listening").then(
+    () => server,
+    () => false,
+  );
+}
 
 /** Returns a free port below those that the system gives to outgoing connections. */
 export async function freePort() {
   for (;;) {
-    const port = 26_000 + Math.floor(Math.random() * 1_000);
-    if (usedPorts.has(port)) continue;
-    usedPorts.add(port);
-    const server = createServer().listen(port, "127.0.0.1");
-    if (await once(server, "listening").catch(() => false)) return new Promise((resolve) => server.close(() => resolve(port)));
+    const port = 26_000 + Math.floor(Math.random() * 500);
+    // This process holds a second port until it ends, so that no other test chooses the same before a node listens.
+    const reservation = await occupy(port + 500);
+    if (!reservation) continue;
+    reservation.unref();
+    const server = await occupy(port);
+    if (server) return new Promise((resolve) => server.close(() => resolve(port)));
   }
 }
 
@@ -63,6 +72,8 @@ export async function startCluster({ size = 1, isOpen = false, isFromDisk = Bool
     nodes.push({ name: `n${nodes.length + 1}`, address: `127.0.0.1:${await freePort()}`, peer: `127.0.0.1:${await freePort()}` });
   const flags = ["--bootstrap-expect", String(size)];
   if (size > 1) flags.push("--join", nodes.map(({ peer }) => peer).join());
+  // With the default timers, a leader that stalls for 200 ms is replaced, and tests would meet changes that they didn't cause.
+  if (size > 1) flags.push("--timing", "wide", "--lifeline", "false");
   const key = join(folder, "cluster.key");
   const env = { ...CLEAN_ENV, ...(!isOpen && { QUEUE_CLUSTER_KEY_FILE: key }) };
   const asOperator = (...words) =>
