@@ -81,6 +81,11 @@ pub(crate) struct Engine {
     repeat_due_us: u64,
     /// When this member last had to renew itself, µs, and by how many incarnations.
     renewal: (u64, u64),
+    /// When this member last opened a datagram, µs.
+    heard_us: u64,
+    /// Whether this member has concluded a death without hearing anybody. Then the fault may be its own, so it spreads
+    /// nothing until it hears somebody.
+    is_deaf: bool,
     /// Set once this member has begun to leave. From then on it only listens for acknowledgements of its goodbye.
     goodbye: Option<Goodbye>,
     figures: Figures,
@@ -120,6 +125,8 @@ impl Engine {
             published: None,
             repeat_due_us: u64::MAX,
             renewal: (0, 0),
+            heard_us: now.us,
+            is_deaf: false,
             goodbye: None,
             figures: Figures::default(),
         }
@@ -249,6 +256,7 @@ impl Engine {
         if let Some(goodbye) = &mut self.goodbye {
             return goodbye.on_gossip(gossip);
         }
+        (self.heard_us, self.is_deaf) = (now.us, false);
         self.maybe_change_cluster(mark, now);
         self.effects.now_us = now.us;
         let is_understood = self.foca.handle_data(gossip, &mut self.effects).is_ok();
@@ -427,11 +435,13 @@ impl Engine {
 
     /// Seals and queues a datagram of foca's, except false death notices. foca 2.0.0 sends a death notice at the end of
     /// every suspicion, even of a refuted one (`Timer::ChangeSuspectToDown`), and that would make a living member renew
-    /// itself.
+    /// itself. A deaf member only announces itself, because an announcement carries no rumours.
     fn send(&mut self, datagram: Datagram, now: Now) {
         let Datagram { to, gossip, is_death_notice_of } = datagram;
         let state = is_death_notice_of.and_then(|member| self.state_of(&member));
-        if matches!(state, Some(State::Alive | State::Suspect)) {
+        let announces =
+            || Codec.decode_header(&gossip[..]).is_ok_and(|it| it.message == Message::Announce);
+        if matches!(state, Some(State::Alive | State::Suspect)) || (self.is_deaf && !announces()) {
             return;
         }
         let datagram = self.envelope.close(&gossip, now.wall_ms);
@@ -494,6 +504,7 @@ impl Engine {
     /// Marks a life as down. If other lives with the same name are alive, the latest of them is shown instead.
     fn on_down(&mut self, identity: &Identity, now: Now) {
         write(&self.roster).on_down(identity, now.wall_ms);
+        self.is_deaf |= now.us - self.heard_us >= 1_000 * self.profile.timers().suspicion_ms;
         let living = self.foca.iter_members().map(foca::Member::id);
         let namesakes = living.chain([self.foca.identity()]);
         let namesakes = namesakes.filter(|other| other.name() == identity.name());

@@ -146,3 +146,22 @@ fn a_seed_that_starts_late_is_found() {
     world.start(seed);
     world.run_until(3_000, World::is_whole);
 }
+
+// Situation: one member still sends but receives nothing, as behind a firewall or with a gossip key that was replaced.
+// Claim: the others consider it down, and none of the deaths that it assumes reaches them.
+#[test]
+fn who_hears_nobody_has_nobody_declared_down() {
+    for seed in 0..100 {
+        let mut world = World::of(5, Profile::Lan, seed);
+        world.run_ms(1_000 + seed);
+        world.cut(|_, to| to != 0);
+        world.run_ms(3_000);
+        for viewer in 1..5 {
+            assert_eq!(world.state(viewer, 0), Some(MemberState::Down), "seed {seed}");
+            let is_false = |(_, event): &&(u64, Event)| matches!(event, Event::Down(member) if member.identity.name() != "n0");
+            assert_eq!(world.nodes[viewer].events.iter().find(is_false), None, "seed {seed}");
+        }
+        world.cut(|_, _| true);
+        world.run_until(10_000, World::is_whole);
+    }
+}
