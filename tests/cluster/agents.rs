@@ -239,9 +239,7 @@ fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
 #[test]
 fn an_agent_that_gossips_holds_its_job_through_an_outage() {
     let mut cluster = Cluster::of_three();
-    let body = json!({"work_id": "a", "payload": 1});
-    let added = Caller::to(&cluster.addresses()).insist("POST", "/work/add", Some(&body));
-    assert_eq!(added.0, 201, "{}", added.1);
+    Caller::to(&cluster.addresses()).add_new(&json!({"work_id": "a", "payload": 1}));
     let port = free_port();
     let go = cluster.directory.path().join("go");
     let script = format!("until [ -e {} ]; do sleep 0.05; done; echo 7", go.display());

@@ -14,7 +14,7 @@ fn a_flipped_bit_in_the_log_is_refused_at_the_start() {
     let mut caller = Caller::to(&cluster.addresses());
     for number in 0..200 {
         let body = json!({"work_id": format!("job-{number}"), "payload": "x".repeat(200)});
-        assert_eq!(caller.insist("POST", "/work/add", Some(&body)).0, 201);
+        caller.add_new(&body);
     }
     let victim = (cluster.leader() + 1) % 3;
     cluster.kill(victim);
@@ -36,9 +36,7 @@ fn a_flipped_bit_in_the_log_is_refused_at_the_start() {
         .filter(|index| *index != victim)
         .map(|index| cluster.voters[index].http.clone())
         .collect();
-    let (status, answer) =
-        Caller::to(&survivors).insist("POST", "/work/add", Some(&json!({"work_id": "after"})));
-    assert_eq!(status, 201, "{answer}");
+    Caller::to(&survivors).add_new(&json!({"work_id": "after"}));
 }
 
 fn largest_log_file(data_dir: &Path) -> std::path::PathBuf {

@@ -47,8 +47,7 @@ fn a_cluster_gets_its_key_one_server_at_a_time() {
             Caller::to(&addresses).starting_at(step + 1),
         );
         let id = format!("job-{step}");
-        let (status, _) = adder.insist("POST", "/work/add", Some(&json!({"work_id": id})));
-        assert_eq!(status, 201, "{id}");
+        adder.add_new(&json!({"work_id": id}));
         let claim = json!({"node_id": "w", "wait_ms": 10_000});
         let (_, claimed) = worker.insist("POST", "/work/claim", Some(&claim));
         assert_eq!(claimed["work"]["work_id"], id, "{claimed}");

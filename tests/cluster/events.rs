@@ -88,8 +88,7 @@ fn kill_the_leader_and_listen(cluster: &mut Cluster, id: &str) -> Value {
     cluster.start(leader);
     let online = await_event(&hosts, "it is back", |event| is_it(event, "host_online"));
     assert!(online["incarnation"].as_u64() > offline["incarnation"].as_u64(), "{online}");
-    let (status, added) = caller.insist("POST", "/work/add", Some(&json!({"work_id": id})));
-    assert_eq!(status, 201, "{added}");
+    let added = caller.add_new(&json!({"work_id": id}));
     let event = await_event(&jobs, "the job", |event| event["work_id"] == id);
     assert_eq!((&event["type"], &event["rev"]), (&json!("job_added"), &added["rev"]));
     elected["cause"].clone()

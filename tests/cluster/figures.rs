@@ -31,9 +31,7 @@ fn a_node_that_is_asked_for_its_figures_without_pause_works_on() {
                     if is_over.load(Ordering::Relaxed) {
                         return;
                     }
-                    let body = json!({"work_id": format!("{writer}-{number}")});
-                    let reply = caller.call("POST", "/work/add", Some(&body));
-                    assert!(matches!(reply, Reply::Answer { status: 201, .. }), "{reply:?}");
+                    caller.add_new(&json!({"work_id": format!("{writer}-{number}")}));
                     added.fetch_add(1, Ordering::Relaxed);
                 }
             });

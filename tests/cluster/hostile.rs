@@ -16,7 +16,7 @@ use proptest::{
 };
 use serde_json::json;
 
-use crate::support::{Caller, Cluster, Reply, SetOnFailure};
+use crate::support::{Caller, Cluster, SetOnFailure};
 
 const ROUNDS: usize = 40;
 /// After so many of them caches and the allocator have what they want.
@@ -133,9 +133,7 @@ fn who_means_ill_costs_nobody_a_request_and_no_memory_that_stays() {
                     assert!(number > 0, "nothing was added meanwhile");
                     return;
                 }
-                let body = json!({"work_id": number.to_string()});
-                let reply = caller.call("POST", "/work/add", Some(&body));
-                assert!(matches!(reply, Reply::Answer { status: 201, .. }), "{reply:?}");
+                caller.add_new(&json!({"work_id": number.to_string()}));
                 std::thread::park_timeout(PACE);
             }
         });

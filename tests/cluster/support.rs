@@ -361,6 +361,19 @@ impl Caller {
         Reply::Answer { status, body }
     }
 
+    /// Adds a job with a new `work_id` in one call, and returns the answer.
+    pub(crate) fn add_new(&mut self, job: &Value) -> Value {
+        let reply = self.call("POST", "/work/add", Some(job));
+        let Reply::Answer { status, body } = reply else { panic!("{reply:?}") };
+        if status != 201 {
+            // A busy machine can hold up any leader until it is replaced. The server then repeats the add itself.
+            assert_eq!((status, &body["duplicate"]), (200, &Value::Bool(true)), "{body}");
+            let (_, election) = self.insist("GET", "/election/status", None);
+            assert!(election["term"].as_u64() > Some(1), "a duplicate without an election: {body}");
+        }
+        body
+    }
+
     /// Repeats a request that is safe to repeat until an answer below 500 comes, for two minutes.
     pub(crate) fn insist(
         &mut self,

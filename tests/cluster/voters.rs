@@ -285,8 +285,7 @@ fn a_voter_that_is_told_to_start_while_nobody_leads_does_so_once_it_has_a_quorum
     let started = change(&cluster, asked, "/election/start", &json!({}));
     assert_eq!(started["leader_id"], cluster.voters[asked].label.as_str());
     assert_eq!(cluster.leader(), asked);
-    let (status, _) = Caller::to(&at).insist("POST", "/work/add", Some(&json!({"work_id": "x"})));
-    assert_eq!(status, 201);
+    Caller::to(&at).add_new(&json!({"work_id": "x"}));
 }
 
 // Situation: a voter comes back at another address, and a name is mistyped. Claims: the log of every node has the
