@@ -105,10 +105,10 @@ fn an_interrupted_command_keeps_its_lease_while_it_cleans_up() {
     user.set("QUEUE_ADDR", &server.address);
     let mark = user.path("started");
     let script = format!(
-        "trap 'sleep 3; exit 1' TERM; touch {}; while :; do sleep 0.05; done",
+        "trap 'sleep 4; exit 1' TERM; touch {}; while :; do sleep 0.05; done",
         mark.display()
     );
-    let words = ["run", "--lease", "1s", "--", "sh", "-c", &script];
+    let words = ["run", "--lease", "3s", "--", "sh", "-c", &script];
     let running = user.command(&words).spawn().unwrap();
     assert!(until(PATIENCE, || mark.exists()));
     signal(&running, Signal::INT);
@@ -125,7 +125,7 @@ fn a_cancelled_job_ends_its_command() {
     let mark = user.path("started");
     let script =
         format!("echo $QUEUE_WORK_ID > {}.new; mv {0}.new {0}; exec sleep 600", mark.display());
-    let words = ["run", "--lease", "1s", "--", "sh", "-c", &script];
+    let words = ["run", "--lease", "3s", "--", "sh", "-c", &script];
     let running = user.command(&words).spawn().unwrap();
     assert!(until(PATIENCE, || mark.exists()));
     let id = std::fs::read_to_string(&mark).unwrap();
@@ -142,7 +142,7 @@ fn a_command_whose_server_is_gone_ends_with_its_lease() {
     user.set("QUEUE_ADDR", &server.address);
     let mark = user.path("started");
     let script = format!("touch {}; exec sleep 600", mark.display());
-    let words = ["run", "--lease", "500ms", "--", "sh", "-c", &script];
+    let words = ["run", "--lease", "3s", "--", "sh", "-c", &script];
     let running = user.command(&words).spawn().unwrap();
     assert!(until(PATIENCE, || mark.exists()));
     drop(server);

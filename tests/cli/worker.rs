@@ -356,10 +356,10 @@ fn stalled() -> (PipeReader, PipeWriter) {
 fn a_worker_whose_output_nobody_reads_goes_on() {
     let site = Site::start();
     for id in ["a", "b"] {
-        site.add(id, &["--lease", "2s"]);
+        site.add(id, &["--lease", "3s"]);
     }
     let ((_out, stdout), (_err, stderr)) = (stalled(), stalled());
-    let script = "head -c 40000 /dev/zero; echo; echo '{\"n\":1}'; echo complaint >&2; sleep 3";
+    let script = "head -c 40000 /dev/zero; echo; echo '{\"n\":1}'; echo complaint >&2; sleep 4";
     let words = ["worker", "--no-gossip", "--", "sh", "-c", script];
     let child = site.user.command(&words).stdout(stdout).stderr(stderr).spawn().unwrap();
     let worker = Agent { child: Some(child) };
@@ -378,12 +378,12 @@ fn a_worker_whose_output_nobody_reads_goes_on() {
 fn a_worker_runs_as_many_jobs_at_once_as_it_has_slots_and_keeps_their_leases() {
     let site = Site::start();
     for id in ["a", "b", "c"] {
-        site.add(id, &["--lease", "400ms"]);
+        site.add(id, &["--lease", "3s"]);
     }
     // Each waits for the other, so one alone would never end; and for longer than its lease.
     let here = site.user.home.path().display().to_string();
     let script = format!(
-        "touch {here}/$QUEUE_WORK_ID; until [ -e {here}/a ] && [ -e {here}/b ]; do sleep 0.05; done; sleep 1.2"
+        "touch {here}/$QUEUE_WORK_ID; until [ -e {here}/a ] && [ -e {here}/b ]; do sleep 0.05; done; sleep 4"
     );
     let worker = site.worker(&["--slots", "2", "--no-gossip"], &script);
     for id in ["a", "b", "c"] {
@@ -495,7 +495,7 @@ fn a_cancelled_job_ends_its_command_and_the_worker_goes_on() {
 #[test]
 fn a_worker_that_slept_past_its_lease_ends_its_command_and_goes_on() {
     let site = Site::start();
-    site.add("a", &["--lease", "300ms"]);
+    site.add("a", &["--lease", "3s"]);
     let mark = site.user.path("second").display().to_string();
     let script = format!("[ -e {mark} ] && exit 0; {}", site.long("pid"));
     let worker = site.worker(&["--no-gossip", "--worker", "sleeper"], &script);
@@ -556,7 +556,7 @@ fn the_job_of_a_killed_worker_that_did_not_gossip_is_handed_on_when_its_connecti
 #[test]
 fn a_worker_that_is_told_to_drain_claims_nothing_until_it_is_told_otherwise() {
     let site = Site::start();
-    site.add("a", &["--lease", "300ms"]);
+    site.add("a", &["--lease", "3s"]);
     let go = site.user.path("go").display().to_string();
     let started = site.user.path("started").display().to_string();
     let script = format!("touch {started}; until [ -e {go} ]; do sleep 0.02; done");

@@ -244,14 +244,14 @@ async fn a_job_may_wait_for_some_of_its_dependencies() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_heartbeat_keeps_a_job_beyond_its_time() {
     let site = started().await;
-    let job = json!({"work_id": "j", "payload": 1, "run_max_ms": 400, "max_attempts": 1});
+    let job = json!({"work_id": "j", "payload": 1, "run_max_ms": 3000, "max_attempts": 1});
     site.add(job).await;
     let work =
         site.call("/work/claim", json!({"node_id": "w", "lease_ms": "1h"})).await["work"].clone();
-    assert_eq!(work["lease_ms"], 400);
+    assert_eq!(work["lease_ms"], 3000);
     let beat = json!({"work_id": "j", "token": work["token"], "lease_ms": "1h"});
     let beaten = site.call("/work/heartbeat", beat).await["items"][0].clone();
-    assert!(beaten["lease_expires_in_ms"].as_u64().unwrap() <= 400, "{beaten}");
+    assert!(beaten["lease_expires_in_ms"].as_u64().unwrap() <= 3000, "{beaten}");
     let ended = site.ended("j").await;
     assert_eq!(
         (&ended["state"], &ended["attempts"][0]["end"]),

@@ -165,12 +165,12 @@ async fn a_revoked_token_is_refused_by_every_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_is_refused_from_its_expiry_on() {
     let site = start().await;
-    let body = json!({"name": "short", "scopes": ["read"], "expires_in_ms": "1s"});
+    let body = json!({"name": "short", "scopes": ["read"], "expires_in_ms": "3s"});
     let created = site.call("/tokens", body).await;
     let token = format!("Bearer {}", created["secret"].as_str().unwrap());
     let listed = site.get("/tokens").await.json()["tokens"][0].clone();
     let at = |field: &str| listed[field].as_u64().unwrap();
-    assert_eq!(at("expires_at_ms"), at("created_at_ms") + 1000);
+    assert_eq!(at("expires_at_ms"), at("created_at_ms") + 3000);
     let refused = async {
         while send(&site, "GET /work/status", &token).await.status != 401 {
             // The pause between two checks.

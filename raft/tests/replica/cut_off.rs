@@ -8,6 +8,8 @@ use tokio::time::{Instant, timeout};
 use crate::{
     cluster::{Node, PATIENCE, converged, eventually, fresh, leader, write},
     cut_net::CutNet,
+    switchboard::Link,
+    wired::Wired,
 };
 
 async fn three_with_cables() -> (Vec<Node>, Vec<CutNet>) {
@@ -65,22 +67,22 @@ async fn a_leader_that_is_cut_off_is_replaced_and_what_it_took_alone_is_unknown(
     assert_eq!(alone, Err(ProposeError::Unknown), "its place in the log was taken by another's");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
-    let (nodes, cables) = three_with_cables().await;
-    write(&nodes, "before").await;
-    let at = leader(&nodes).await;
+    let wired = Wired::start(3, |_| {}).await;
+    let nodes = &wired.nodes;
+    let at = leader(nodes).await;
     let term = nodes[at].status().term;
     let other = (at + 1) % 3;
-    cables[other].set_cut(true);
+    wired.set_all(other, Link::Cut);
     // The cut lasts two seconds. Meanwhile the follower tries to stand for election repeatedly, but gets
     // no further than pre-votes.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let written = nodes[at].replica().propose("during".into()).await.unwrap();
-    cables[other].set_cut(false);
-    converged(&nodes, written.index).await;
+    wired.set_all(other, Link::Up);
+    converged(nodes, written.index).await;
     assert_eq!(nodes[at].status().term, term, "the term has not risen");
-    assert_eq!(leader(&nodes).await, at);
+    assert_eq!(leader(nodes).await, at);
 }
 
 // Situation: first a follower is cut off, then the leader too, and no voter can be elected. Claim: no node

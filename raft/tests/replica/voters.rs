@@ -135,9 +135,9 @@ async fn a_snapshot_that_the_disk_damaged_is_written_anew_for_a_newcomer() {
     write(&nodes, "y").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_removed_follower_learns_it_and_stands_in_no_election() {
-    let mut nodes = three().await;
+    let mut nodes = Wired::start(3, |_| {}).await.nodes;
     let out = (leader(&nodes).await + 1) % 3;
     let label = nodes[out].options.label.clone();
     assert_eq!(change(&nodes, &remove(&label)).await, MADE);
@@ -255,9 +255,9 @@ async fn a_removal_that_would_leave_no_quorum_is_refused() {
     write(&nodes, "x").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_removed_voter_that_was_not_told_disturbs_nobody_when_it_returns() {
-    let mut nodes = three().await;
+    let mut nodes = Wired::start(3, |_| {}).await.nodes;
     let out = (leader(&nodes).await + 1) % 3;
     let label = nodes[out].options.label.clone();
     nodes[out].stop().await;
@@ -557,9 +557,9 @@ async fn a_leader_at_another_address_has_the_configuration_say_so() {
 }
 
 // Situation: a voter is dead. Claim: handing leadership to it is refused at once, and writes continue.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leadership_is_not_handed_to_a_voter_that_does_not_answer() {
-    let mut nodes = three().await;
+    let mut nodes = Wired::start(3, |_| {}).await.nodes;
     let at = leader(&nodes).await;
     let dead = (at + 1) % 3;
     nodes[dead].stop().await;
