@@ -20,6 +20,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    time::{Duration, Instant},
 };
 
 use sled::{Db, IVec, Tree};
@@ -40,6 +41,9 @@ const PART_BYTES: usize = 4 << 10;
 /// The most entries of `order` that one history reads.
 const SCAN_MAX: usize = 100_000;
 const KEY_BYTES: usize = 16;
+/// How long to wait for the lock on the files, and the pause between two tries.
+const LOCK_PATIENCE: Duration = Duration::from_secs(5);
+const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
 type Key = [u8; KEY_BYTES];
 
@@ -76,6 +80,23 @@ struct Heading {
     id: Vec<u8>,
 }
 
+/// Opens the database. If it was closed a moment ago, sled's threads may still hold its lock.
+fn open_when_free(config: &sled::Config) -> sled::Result<Db> {
+    let deadline = Instant::now() + LOCK_PATIENCE;
+    loop {
+        match config.open() {
+            // sled tells this error apart only by its text.
+            Err(error)
+                if error.to_string().contains("could not acquire lock")
+                    && Instant::now() < deadline =>
+            {
+                std::thread::sleep(LOCK_PAUSE);
+            }
+            opened => return opened,
+        }
+    }
+}
+
 impl Store {
     /// Opens or creates the files in `directory`, and counts their jobs.
     pub(super) fn open(
@@ -85,7 +106,7 @@ impl Store {
         guarded(|| {
             // Without sled's own flushing thread: the writer flushes, where panics are caught.
             let config = sled::Config::new().path(directory).cache_capacity(CACHE_BYTES);
-            let db = config.flush_every_ms(None).open()?;
+            let db = open_when_free(&config.flush_every_ms(None))?;
             let [order, records, ids] = ["order", "records", "ids"].map(|name| db.open_tree(name));
             let store = Self { db, order: order?, records: records?, ids: ids?, unreadable };
             let totals = store.count()?;

@@ -147,6 +147,13 @@ fn what_is_not_whole_or_cannot_be_read_is_passed_over() {
 // most 2.65.
 #[test]
 fn the_files_take_a_small_multiple_of_the_records_however_long_jobs_come_and_go() {
+    // sled reuses space only when no thread of the process is within any database, so this test needs its own process.
+    if std::env::var_os("IS_ALONE").is_none() {
+        let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
+        let ran = alone.arg("the_files_take_a_small_multiple").env("IS_ALONE", "1").output();
+        let said = String::from_utf8(ran.unwrap().stdout).unwrap();
+        return assert!(said.contains("ok. 1 passed"), "{said}");
+    }
     let mut shelf = Shelf::new();
     let jobs = samples::departed_with(500, 3_000);
     let mut most = 0;
