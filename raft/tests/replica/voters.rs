@@ -489,23 +489,15 @@ fn lag(at: &Node, label: &str) -> Option<Lag> {
     lagging.into_iter().find(|it| it.voter.label == label).map(|it| it.lag)
 }
 
-/// Stops a node and starts it at another address.
-async fn move_away(node: &mut Node) {
-    node.stop().await;
-    let elsewhere = std::net::SocketAddr::from((std::net::Ipv4Addr::LOCALHOST, free_port()));
-    node.options.listen = elsewhere;
-    node.options.advertise = elsewhere.to_string();
-    node.start().await;
-}
-
 // Situation: a follower comes back at another address. Claims: every node reports that. A change that names the
 // new address makes the follower follow again, and repeating the change finds nothing to do.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_voter_at_another_address_is_told_of_and_follows_once_it_is_added_there() {
-    let mut nodes = three().await;
-    let moved = (leader(&nodes).await + 1) % 3;
+    let mut wired = Wired::start(3, |_| {}).await;
+    let moved = (wired.leader().await + 1) % 3;
+    wired.move_away(moved).await;
+    let nodes = wired.nodes;
     let label = nodes[moved].options.label.clone();
-    move_away(&mut nodes[moved]).await;
     eventually("the others look for it in vain, and it knows", || {
         nodes.iter().enumerate().all(|(at, node)| match lag(node, &label) {
             Some(Lag::Moved { address }) => at == moved && address == node.options.advertise,
@@ -542,13 +534,11 @@ async fn a_voter_at_another_address_is_told_of_and_follows_once_it_is_added_ther
 
 // Situation: the only voter is restarted at another address. Claim: the configuration gets the new address, so
 // that a later voter can find the first one.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_at_another_address_has_the_configuration_say_so() {
-    let mut alone = Node::new("alone");
-    alone.start().await;
-    let mut nodes = vec![alone];
-    write(&nodes, "x").await;
-    move_away(&mut nodes[0]).await;
+    let mut wired = Wired::start(1, |_| {}).await;
+    wired.move_away(0).await;
+    let nodes = wired.nodes;
     let address = nodes[0].options.advertise.clone();
     eventually("the configuration has its address", || {
         nodes[0].status().voters.iter().all(|voter| voter.address == address)

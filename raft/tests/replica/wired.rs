@@ -10,7 +10,7 @@ use raft::{
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    cluster::{Node, PATIENCE, fresh, leader, write},
+    cluster::{Node, PATIENCE, free_port, fresh, leader, write},
     switchboard::{Link, Switchboard},
 };
 
@@ -57,6 +57,16 @@ impl Wired {
         node.start().await;
         self.nodes.push(node);
         self.nodes.len() - 1
+    }
+
+    /// Stops a node and starts it at another address.
+    pub(crate) async fn move_away(&mut self, at: usize) {
+        let node = &mut self.nodes[at];
+        node.stop().await;
+        node.options.listen.set_port(free_port());
+        node.options.advertise = node.options.listen.to_string();
+        node.net = self.switchboard.net(node.options.listen);
+        node.start().await;
     }
 
     pub(crate) async fn leader(&self) -> usize {
