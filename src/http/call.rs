@@ -197,11 +197,19 @@ impl Call {
         }
         // This node may be the last to learn that the cluster has switched its version, so it asks for the newest
         // state.
-        let view = handle.read(Consistency::Linearizable, self.hold, State::version).await?;
-        if view.value >= version {
-            return Ok(());
-        }
-        let waits_for = handle.log_version().waits_for;
+        let deadline = tokio::time::Instant::now() + self.hold;
+        let (view, waits_for) = loop {
+            let view = handle.read(Consistency::Linearizable, self.hold, State::version).await?;
+            if view.value >= version {
+                return Ok(());
+            }
+            // If no server holds it up, the switch is under way, as in a new cluster's first moments.
+            let waits_for = handle.log_version().waits_for;
+            if waits_for.is_some() || tokio::time::Instant::now() >= deadline {
+                break (view, waits_for);
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        };
         let waits_for = waits_for.unwrap_or_else(|| "the leader, which is about to".to_owned());
         let error = format!(
             "This call requires version {version} of the log, and the cluster hasn't switched to it yet. The switch \

@@ -291,3 +291,12 @@ async fn a_claim_brings_what_its_jobs_depend_on() {
     let expected = json!([{"work_id": "part", "state": "completed", "result": {"sum": 7}}]);
     assert_eq!((&whole["work_id"], &whole["dependencies"]), (&json!("whole"), &expected));
 }
+
+// Situation: a script starts a new server, and calls it at once. Claim: the call waits for the first switch of the log.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_takes_what_needs_a_later_version_of_the_log_from_its_first_moment() {
+    for _ in 0..5 {
+        let site = Setup::default().start().await;
+        site.add(json!({"payload": 1, "needs": {"cores": 1}})).await;
+    }
+}
