@@ -4,15 +4,18 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use foca::{Header, Message, Notification, Runtime, Timer};
 
-use crate::Identity;
+use crate::{Identity, Profile, distances::Distances};
 
 /// Collects foca's requests during one call. Timers stay until they are due.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Effects {
     /// The time of the call, µs.
     pub(crate) now_us: u64,
     pub(crate) datagrams: Vec<Datagram>,
     pub(crate) notices: Vec<Notice>,
+    pub(crate) distances: Distances,
+    /// The factor for the length of the probe that is just starting.
+    probe_stretch: u64,
     timers: Timers,
 }
 
@@ -49,6 +52,18 @@ pub(crate) enum Notice {
 }
 
 impl Effects {
+    /// Creates the state of a member that has requested nothing yet.
+    pub(crate) fn new(profile: Profile) -> Self {
+        Self {
+            now_us: 0,
+            datagrams: Vec::new(),
+            notices: Vec::new(),
+            distances: Distances::new(profile.timers().rtt_ms),
+            probe_stretch: 1,
+            timers: Timers::default(),
+        }
+    }
+
     /// Removes and returns the next timer that is due at `now_us`.
     pub(crate) fn take_due(&mut self) -> Option<Timer<Identity>> {
         self.timers.take_due(self.now_us)
@@ -80,9 +95,11 @@ impl Runtime<Identity> for Effects {
             Notification::Rejoin(_) => Notice::Renewed,
             Notification::ProbeFailed(_, identity) => Notice::ProbeFailed(identity.clone()),
             Notification::DataSent(Header { dst, message: Message::Ping(number), .. }) => {
+                self.distances.on_probe(dst.address(), *number, self.now_us);
                 Notice::Probed(dst.clone(), *number)
             }
             Notification::DataReceived(Header { src, message: Message::Ack(number), .. }) => {
+                self.distances.on_answer(src.address(), *number, self.now_us);
                 Notice::Answered(src.clone(), *number)
             }
             Notification::DataReceived(Header { src, .. }) => Notice::Heard(src.clone()),
@@ -104,7 +121,19 @@ impl Runtime<Identity> for Effects {
 
     fn submit_after(&mut self, event: Timer<Identity>, after: Duration) {
         let after_us = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
-        self.timers.set(self.now_us.saturating_add(after_us), event);
+        // foca sets the two timers of a probe in this order.
+        let stretch = match &event {
+            Timer::SendIndirectProbe { probed_id, .. } => {
+                self.probe_stretch = self.distances.stretch(probed_id.address());
+                self.probe_stretch
+            }
+            Timer::ProbeRandomMember(_) => std::mem::replace(&mut self.probe_stretch, 1),
+            Timer::ChangeSuspectToDown { member_id, .. } => {
+                self.distances.stretch(member_id.address())
+            }
+            _ => 1,
+        };
+        self.timers.set(self.now_us.saturating_add(after_us.saturating_mul(stretch)), event);
     }
 }
 

@@ -107,7 +107,7 @@ impl Engine {
         write(&roster).on_up(&identity, None, now.wall_ms);
         Self {
             foca: new_foca(identity, profile.config(1), seed, &bulletins),
-            effects: Effects::default(),
+            effects: Effects::new(profile),
             envelope,
             roster,
             bulletins,
@@ -277,6 +277,9 @@ impl Engine {
         while let Some(timer) = self.effects.take_due() {
             if let Timer::RemoveDown(forgotten) = &timer {
                 write(&self.roster).on_forgotten(forgotten);
+                if self.foca.iter_members().all(|it| it.id().address() != forgotten.address()) {
+                    self.effects.distances.forget(forgotten.address());
+                }
             }
             if let Err(error) = self.foca.handle_timer(timer, &mut self.effects) {
                 tracing::debug!(%error, "a timer failed");
@@ -504,7 +507,9 @@ impl Engine {
     /// Marks a life as down. If other lives with the same name are alive, the latest of them is shown instead.
     fn on_down(&mut self, identity: &Identity, now: Now) {
         write(&self.roster).on_down(identity, now.wall_ms);
-        self.is_deaf |= now.us - self.heard_us >= 1_000 * self.profile.timers().suspicion_ms;
+        let stretch = self.effects.distances.stretch(identity.address());
+        self.is_deaf |=
+            now.us - self.heard_us >= 1_000 * self.profile.timers().suspicion_ms * stretch;
         let living = self.foca.iter_members().map(foca::Member::id);
         let namesakes = living.chain([self.foca.identity()]);
         let namesakes = namesakes.filter(|other| other.name() == identity.name());

@@ -12,6 +12,7 @@
 mod codec;
 mod complaints;
 mod copies;
+mod distances;
 mod effects;
 mod engine;
 mod envelope;

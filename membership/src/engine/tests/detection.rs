@@ -249,3 +249,20 @@ fn curve() {
         }
     }
 }
+
+// Situation: two of five members are far from all others, with the profile for one building. Claim: none is declared
+// down, and none is suspected once its distance is known. The death of a near member is still noticed soon.
+#[test]
+fn far_members_get_more_time() {
+    for (seed, round_trip_ms) in (0..30).zip([30, 80, 160].into_iter().cycle()) {
+        let mut world = World::of(5, Profile::Lan, seed);
+        world.nodes[3..].iter_mut().for_each(|node| node.away_us = 500 * round_trip_ms);
+        let suspicions = |world: &World| world.count(|event| matches!(event, Event::Suspect(_)));
+        world.run_ms(5_000);
+        let before = suspicions(&world);
+        world.run_ms(60_000);
+        assert_eq!((world.downs(), suspicions(&world)), (0, before), "{round_trip_ms} ms");
+        world.kill(0);
+        world.run_until(2_500, |world| world.state(1, 0) == Some(MemberState::Down));
+    }
+}

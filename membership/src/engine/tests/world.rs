@@ -53,6 +53,8 @@ pub(super) struct Node {
     kept: Option<Vec<Vec<u8>>>,
     /// The error of the node's wall clock, ms.
     pub(super) skew_ms: i64,
+    /// The additional time that its datagrams take in each direction, µs, and up to a fifth more.
+    pub(super) away_us: u64,
     wake_us: u64,
 }
 
@@ -113,6 +115,7 @@ impl World {
             events: Vec::new(),
             kept: None,
             skew_ms: 0,
+            away_us: 0,
             wake_us: u64::MAX,
         });
         self.start(place);
@@ -202,7 +205,10 @@ impl World {
         self.sent.1 += datagram.len() as u64;
         let Some(&to) = self.places.get(&to) else { return };
         let is_lost = self.rng.random_range(0..100) < self.loss_percent;
-        let delay_us = self.rng.random_range(DELAY_US);
+        let mut delay_us = self.rng.random_range(DELAY_US);
+        if let away_us @ 1.. = self.nodes[from].away_us.max(self.nodes[to].away_us) {
+            delay_us += self.rng.random_range(away_us..away_us * 6 / 5);
+        }
         if is_lost || !(self.is_open)(from, to) {
             return;
         }
