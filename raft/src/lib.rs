@@ -12,6 +12,7 @@
 //! | `layout` | the encodings of openraft's data, on disk and between peers |
 //! | `transport` | frames, connections, and the identity of the peer at the other end |
 //! | `lifeline` | a fast failure detector between voters, which replaces a failed leader before the timers would |
+//! | `distance` | the round trips to the other voters, which all timers follow |
 //! | `bootstrap` | the formation of one cluster from fresh nodes |
 //! | [`change`], [`lagging`] | changes of the voters at runtime; voters that don't follow |
 //!
@@ -24,6 +25,7 @@ mod codec;
 mod consensus;
 pub mod directory;
 pub mod disk;
+mod distance;
 pub mod error;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;

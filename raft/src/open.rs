@@ -20,9 +20,10 @@ use crate::{
     change::{self, Changer, Changes},
     consensus::{
         Raft, blocking::Blocking, config, log_store::LogStore, machine_store::MachineStore,
-        network::Network, seeded, spawn,
+        network::Network, seeded, spawn, stretch,
     },
     directory::{self, DataDirectory},
+    distance::Distance,
     lagging,
     lifeline::{self, Lifelines},
     log::{Log, LogOptions, Recovered},
@@ -40,6 +41,7 @@ use crate::{
         server::{self, Server},
         snapshot_client::Taken,
         snapshot_server::SnapshotIntake,
+        spares::Spares,
     },
 };
 
@@ -101,7 +103,8 @@ async fn begin(
     // and openraft panics.
     let allow_log_reversion = Some(cfg!(not(feature = "simulation")));
     let config = Arc::new(Config { allow_log_reversion, ..(*config(&options)?).clone() });
-    let raft = Raft::new(identity.me.id, config, network, log_store.clone(), machine.clone()).await;
+    let raft = Raft::new(identity.me.id, config, network, log_store.clone(), machine.clone());
+    let raft = stretch::following(dialer.distance.clone(), Box::pin(raft)).await;
     let raft = raft.map_err(|fatal| cannot("recover", std::io::Error::other(fatal.to_string())))?;
     // Store the version only after recovery. If this build can't read the data, the directory must stay open
     // to the build that can.
@@ -197,7 +200,8 @@ impl Parts {
         let (heard, stood) = (self.heard, self.stood.subscribe());
         let (lifelines, listening) = self.lifelines.unzip();
         let limit = Duration::from_millis(2 * options.timing.election_max_ms);
-        let silence = tasks::Silence::new(heard.latest(), limit, stall(options));
+        let silence =
+            tasks::Silence::new(heard.latest(), limit, stall(options), dialer.distance.clone());
         let (status, observer) =
             tasks::observe(&raft, identity.clone(), recovery, silence, stood, failed);
         let server = Server {
@@ -343,7 +347,8 @@ fn network(
     // The limit is twice the time after which a peer counts as silent. After a partition has healed, an old
     // connection or connection attempt would recover slowly, because TCP retransmits at ever longer intervals.
     let deadline = (2 * election).max(Duration::from_millis(250));
-    let dialer = Arc::new(Dialer { net, identity, deadline });
+    let distance = Arc::new(Distance::new(Duration::from_millis(options.timing.heartbeat_ms)));
+    let dialer = Arc::new(Dialer { net, identity, deadline, distance, spares: Spares::default() });
     let callers = Arc::new(Callers::new(dialer.clone()));
     let (stall, polls, taken) = (stall(options), Arc::default(), Arc::default());
     Network { dialer, callers, stall, taken, machine, blocking, polls }

@@ -238,7 +238,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Sends a request to a peer, whose [`CallHandler`] must answer within `timeout`. If the peer's id is 0, it
-    /// is identified only by its label and address.
+    /// is identified only by its label and address. The caller waits longer by the time on the way to a voter and back.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -252,7 +252,7 @@ impl<S: StateMachine> Replica<S> {
             return Err(CallError::Unreachable);
         }
         let body = call_body(request, timeout);
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout + self.inner.dialer.distance.to(peer.id) * 3 / 2;
         self.inner.callers.ask(peer, Channel::Calls, Kind::Call, body, deadline).await
     }
 
@@ -317,7 +317,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Hands leadership to the voter with the longest log, if that log has all committed entries, and waits up to
-    /// `timeout` until it leads. Returns `false` if this replica doesn't lead or no other voter took over in
+    /// `timeout`, and longer if the voters are far apart, until it leads. Returns `false` if this replica doesn't lead or no other voter took over in
     /// time. In the latter case, this replica has tried to be elected again.
     pub async fn hand_over(&self, timeout: Duration) -> bool {
         self.inner.hand_over(None, timeout).await
@@ -343,7 +343,7 @@ impl<S: StateMachine> Replica<S> {
         if to.id == self.inner.me.id {
             return Ok(());
         }
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout + self.inner.dialer.distance.to(to.id) * 3 / 2;
         timeout_at(deadline, self.inner.must_be_fit(&to))
             .await
             .map_err(|_| ChangeError::NoSuccessor)??;
@@ -462,7 +462,9 @@ impl Inner {
     /// Runs in a task of its own, because a transfer that fails must be undone even if the caller is gone. Otherwise this
     /// replica would lead on and refuse writes.
     async fn hand_over(&self, to: Option<PeerId>, timeout: Duration) -> bool {
-        let (raft, me, deadline) = (self.raft.clone(), self.me.id, Instant::now() + timeout);
+        // The transfer, the vote, the successor's new connection and its first entry take up to six round trips.
+        let deadline = Instant::now() + timeout + 6 * self.dialer.distance.farthest();
+        let (raft, me) = (self.raft.clone(), self.me.id);
         let seed = self.seeds.fetch_add(1, Ordering::Relaxed);
         let handed = async move { tasks::hand_over(&raft, me, to, deadline).await };
         tokio::spawn(seeded(seed, handed)).await.unwrap_or(false)

@@ -21,6 +21,7 @@ use crate::{
         Raft, observe, spawn,
         types::{TypeConfig, Vote, VoteRequest},
     },
+    distance::Distance,
     transport::{caller::Callers, link::Identity},
 };
 
@@ -68,6 +69,8 @@ pub(crate) struct Silence {
     /// The time after which a leader without a quorum's acknowledgement counts as cut off. It is longer than `limit`,
     /// because an acknowledgement is as old as its request, and so includes the wait for the disks of a quorum.
     quorum_limit: Duration,
+    /// Stretches both limits, as it does the time between heartbeats.
+    distance: Arc<Distance>,
     /// The term that this replica leads, and when it began to.
     leads: Option<(u64, Instant)>,
 }
@@ -78,21 +81,24 @@ impl Silence {
         last_heard: watch::Receiver<Option<(PeerId, Instant)>>,
         limit: Duration,
         quorum_limit: Duration,
+        distance: Arc<Distance>,
     ) -> Self {
-        Self { last_heard, limit, quorum_limit, leads: None }
+        Self { last_heard, limit, quorum_limit, distance, leads: None }
     }
 
     /// Whether the leader was heard recently or, if this replica leads, whether a quorum was.
     fn is_leader_heard(&mut self, metrics: &RaftMetrics<TypeConfig>, now: Instant) -> bool {
+        let stretch = self.distance.stretch();
         if metrics.state == ServerState::Leader {
             let term = metrics.current_term;
             let known = self.leads.filter(|(led, _)| *led == term);
             let (_, since) = *self.leads.insert(known.unwrap_or((term, now)));
-            return observe::unacknowledged_for(metrics, since, now) < self.quorum_limit;
+            return observe::unacknowledged_for(metrics, since, now) < self.quorum_limit * stretch;
         }
         let heard = *self.last_heard.borrow();
-        heard
-            .is_some_and(|(from, at)| metrics.current_leader == Some(from) && now < at + self.limit)
+        heard.is_some_and(|(from, at)| {
+            metrics.current_leader == Some(from) && now < at + self.limit * stretch
+        })
     }
 }
 
@@ -318,7 +324,7 @@ mod tests {
     #[test]
     fn a_leader_is_silent_when_nothing_came_from_it_whatever_came_from_others() {
         let (heard, last_heard) = watch::channel(None);
-        let mut silence = Silence::new(last_heard, LIMIT, 2 * LIMIT);
+        let mut silence = Silence::new(last_heard, LIMIT, 2 * LIMIT, Arc::default());
         let follower = metrics(ServerState::Follower, 7);
         let now = Instant::now();
         assert!(!silence.is_leader_heard(&follower, now), "nothing came yet");
@@ -332,7 +338,7 @@ mod tests {
     #[test]
     fn a_leader_whom_no_quorum_has_ever_acknowledged_is_cut_off_in_time() {
         let (_heard, last_heard) = watch::channel(None);
-        let mut silence = Silence::new(last_heard, LIMIT, 2 * LIMIT);
+        let mut silence = Silence::new(last_heard, LIMIT, 2 * LIMIT, Arc::default());
         let mut leader = metrics(ServerState::Leader, 1);
         leader.current_term = 4;
         let now = Instant::now();

@@ -63,12 +63,12 @@ pub enum Bootstrap {
     },
 }
 
-/// Election timers, by distance between the voters.
+/// Election timers. With lifelines, they grow with the distance between the voters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum TimingPreset {
     /// One building: a dead leader is replaced within tens of milliseconds.
     Lan,
-    /// Tens of milliseconds apart.
+    /// Machines that pause, or voters without lifelines that are tens of milliseconds apart.
     Wide,
 }
 

@@ -226,7 +226,7 @@ server_settings! {
     /// Servers of the cluster to join: their `peer_listen` addresses. One running server is enough. This server's own
     /// address may be among them.
     join: Vec<String> = Is(""), Text("HOST:PORT,…", dial_list);
-    /// Election timers: `lan` for voters in one building, `wide` for voters tens of milliseconds apart.
+    /// Election timers: `lan`, or the slower `wide` for machines that pause. With `lifeline`, both grow with the distance.
     timing: TimingPreset = Is("lan"), Word("PRESET", words::<TimingPreset>);
     /// Replace a dead leader faster, with an additional connection between voters. It takes tens of milliseconds, or about
     /// 150 ms if the leader hangs, instead of 250 ms. Works only between voters that all have this on.

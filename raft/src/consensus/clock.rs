@@ -28,6 +28,8 @@ use tokio::{
     time::{self, Sleep, Timeout, error::Elapsed},
 };
 
+use super::stretch::{self, factor};
+
 thread_local! {
     /// The time that [`Moment::now`] returns instead of the real one, if set.
     static INSTEAD: Cell<Option<time::Instant>> = const { Cell::new(None) };
@@ -49,7 +51,7 @@ pub(crate) fn counting_from<T>(since: Option<time::Instant>, hand_out: impl FnOn
     hand_out()
 }
 
-/// An instant in the type that openraft requires.
+/// An instant in the type that openraft requires. Its arithmetic follows the distance between the voters ([`stretch`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment(time::Instant);
 
@@ -63,13 +65,13 @@ impl Add<Duration> for Moment {
     type Output = Self;
 
     fn add(self, duration: Duration) -> Self {
-        Self(self.0 + duration)
+        Self(self.0 + duration * factor())
     }
 }
 
 impl AddAssign<Duration> for Moment {
     fn add_assign(&mut self, duration: Duration) {
-        self.0 += duration;
+        *self = *self + duration;
     }
 }
 
@@ -77,13 +79,13 @@ impl Sub<Duration> for Moment {
     type Output = Self;
 
     fn sub(self, duration: Duration) -> Self {
-        Self(self.0 - duration)
+        Self(self.0 - duration * factor())
     }
 }
 
 impl SubAssign<Duration> for Moment {
     fn sub_assign(&mut self, duration: Duration) {
-        self.0 -= duration;
+        *self = *self - duration;
     }
 }
 
@@ -91,7 +93,7 @@ impl Sub for Moment {
     type Output = Duration;
 
     fn sub(self, earlier: Self) -> Duration {
-        self.0 - earlier.0
+        (self.0 - earlier.0) / factor()
     }
 }
 
@@ -117,11 +119,14 @@ impl AsyncRuntime for ClockedRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        task::spawn(future)
+        match stretch::inherited() {
+            Some(distance) => task::spawn(stretch::following(distance, Box::pin(future))),
+            None => task::spawn(Box::pin(future)),
+        }
     }
 
     fn sleep(duration: Duration) -> Sleep {
-        time::sleep(duration)
+        time::sleep(duration.saturating_mul(factor()))
     }
 
     fn sleep_until(deadline: Moment) -> Sleep {
@@ -132,7 +137,7 @@ impl AsyncRuntime for ClockedRuntime {
         duration: Duration,
         future: F,
     ) -> Timeout<F> {
-        time::timeout(duration, future)
+        time::timeout(duration.saturating_mul(factor()), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

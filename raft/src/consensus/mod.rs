@@ -19,6 +19,7 @@ pub(crate) mod observe;
 mod scope;
 #[cfg(all(test, feature = "faults"))]
 mod storage_suite;
+pub(crate) mod stretch;
 pub(crate) mod types;
 
 pub use config::NOISY_LOG_TARGET;

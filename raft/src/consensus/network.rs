@@ -123,7 +123,7 @@ impl Client {
         option: &RPCOption,
     ) -> Result<A, RpcError> {
         let body = Bytes::from(codec::encode(request));
-        let deadline = Instant::now() + option.hard_ttl();
+        let deadline = Instant::now() + option.hard_ttl() * self.network.dialer.distance.stretch();
         let callers = &self.network.callers;
         let reply = callers.ask(&self.target, Channel::Control, kind, body, deadline).await;
         let reply = reply.map_err(|error| match error {

@@ -1,6 +1,9 @@
 //! The evidence on which a voter doubts a leader: the signs of life that it receives from the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use tokio::sync::watch;
 
@@ -18,6 +21,8 @@ const WITNESSED_TICKS: u32 = 2;
 pub(crate) struct Detector {
     /// The number of ticks without a sign of life after which a peer counts as silent.
     limit: u32,
+    /// The length of a tick.
+    ping: Duration,
     /// The newest append or heartbeat.
     last_heard: watch::Receiver<Sign>,
     /// The last append or heartbeat that was counted as a sign of life.
@@ -32,6 +37,9 @@ struct Ear {
     /// Whether the peer has answered a ping since this voter began to listen. A peer that hasn't is
     /// never doubted, because it may not support lifelines.
     has_answered: bool,
+    /// The whole ticks of a round trip to the peer. Every limit is longer by them: the answer to a first ping takes that long,
+    /// and so does the repeat of a lost packet.
+    trip_ticks: u32,
     /// Ticks since the last sign of life: a pong, an append or a heartbeat.
     silent_ticks: u32,
     /// Ticks since the last pong. Only a pong proves that the peer also receives this voter's messages.
@@ -54,12 +62,25 @@ impl Detector {
     pub(crate) fn new(lifeline: Lifeline, last_heard: watch::Receiver<Sign>) -> Self {
         let limit = u32::try_from(lifeline.silence_ms.div_ceil(lifeline.ping_ms));
         let limit = limit.expect("both are checked when the replica opens");
-        Self { limit, last_heard, last_counted: None, peers: BTreeMap::new() }
+        let ping = Duration::from_millis(lifeline.ping_ms);
+        Self { limit, ping, last_heard, last_counted: None, peers: BTreeMap::new() }
     }
 
     /// Returns the number of ticks without a sign of life after which a peer counts as silent.
     pub(crate) fn limit(&self) -> u32 {
         self.limit
+    }
+
+    /// Returns the whole ticks in this time.
+    pub(crate) fn ticks_in(&self, time: Duration) -> u32 {
+        u16::try_from(time.as_micros() / self.ping.as_micros()).unwrap_or(u16::MAX).into()
+    }
+
+    /// Notes the round trip to a peer, and returns its ticks.
+    pub(crate) fn on_round_trip(&mut self, to: PeerId, round_trip: Duration) -> u32 {
+        let ticks = self.ticks_in(round_trip);
+        self.with(to, |ear| ear.trip_ticks = ticks);
+        ticks
     }
 
     /// Sets the peers to listen to.
@@ -121,13 +142,13 @@ impl Detector {
     pub(crate) fn doubt(&mut self, leader: PeerId, term: u64) -> Option<Suspicion> {
         self.count_latest();
         let ear = self.peers.get(&leader).filter(|ear| ear.has_answered)?;
-        let is_witnessed = ear.witnessed_ticks.is_some_and(|ticks| ticks >= WITNESSED_TICKS);
+        let is_witnessed = ear.witnessed_ticks >= Some(WITNESSED_TICKS + ear.trip_ticks);
         if ear.is_refused {
             Some(Suspicion::Refused)
         } else if term <= ear.opened_in {
             Some(Suspicion::Restarted)
-        } else if ear.silent_ticks >= self.limit
-            || ear.unanswered_ticks >= self.deaf_limit()
+        } else if ear.silent_ticks >= self.limit + ear.trip_ticks
+            || ear.unanswered_ticks >= self.deaf_limit(ear)
             || is_witnessed
         {
             Some(Suspicion::Silent { takes_connections: ear.takes_connections })
@@ -140,15 +161,15 @@ impl Detector {
     /// arrive. Appends may come from a peer that no longer receives anything (a cut in one direction),
     /// and also from a healthy peer whose lifelines are delayed. So appends count as signs of life, but
     /// only for a limited time.
-    fn deaf_limit(&self) -> u32 {
-        self.limit + self.limit.div_ceil(2)
+    fn deaf_limit(&self, ear: &Ear) -> u32 {
+        self.limit + self.limit.div_ceil(2) + ear.trip_ticks
     }
 
     /// Returns the peers that currently answer pings. If one of them is the leader, this voter hears
     /// it.
     pub(crate) fn heard(&self) -> BTreeSet<PeerId> {
         let is_heard = |ear: &Ear| {
-            ear.has_answered && !ear.is_refused && ear.unanswered_ticks < self.deaf_limit()
+            ear.has_answered && !ear.is_refused && ear.unanswered_ticks < self.deaf_limit(ear)
         };
         self.peers.iter().filter(|(_, ear)| is_heard(ear)).map(|(id, _)| *id).collect()
     }

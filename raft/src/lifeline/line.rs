@@ -44,12 +44,15 @@ pub(super) async fn keep(lifelines: Arc<Lifelines>, peer: Peer, mut asks: mpsc::
     loop {
         declining(&mut asks, sleep_until(redial.due())).await;
         redial.on_dial();
+        let dialled = Instant::now();
         let on_connected = || lifelines.detector().on_connected(peer.id);
         let opening = lifelines.dialer.dial_patiently(&peer, Channel::Lifeline, on_connected);
         match declining(&mut asks, opening).await {
             Ok(link) => {
                 let (opened, mut has_answered) = (Instant::now(), false);
-                let ended = serve(&lifelines, &peer, link, &mut asks, &mut has_answered).await;
+                let ended = serve(&lifelines, &peer, (link, dialled), &mut asks, &mut has_answered);
+                let ended = ended.await;
+                lifelines.prepare_to_succeed(Some(peer.id));
                 tracing::debug!(peer = %peer.label, ?ended, "a lifeline ended");
                 if has_answered && opened.elapsed() >= SHORT {
                     redial.on_success();
@@ -93,7 +96,7 @@ fn note(lifelines: &Lifelines, peer: &Peer, error: &DialError) {
 async fn serve(
     lifelines: &Arc<Lifelines>,
     peer: &Peer,
-    mut link: Link,
+    (mut link, dialled): (Link, Instant),
     asks: &mut mpsc::Receiver<Ask>,
     has_answered: &mut bool,
 ) -> Result<(), FrameError> {
@@ -102,7 +105,12 @@ async fn serve(
     let mut asked = BTreeMap::new();
     let mut next_id = 1_u64;
     let (mut unanswered, mut is_answered) = (0, false);
-    link.writer.queue_raw(Kind::Ping, 0, &[])?;
+    // Until the pongs tell better, a round trip may take as long as opening the connection did.
+    let mut trip_ticks =
+        lifelines.detector().ticks_in(dialled.elapsed().min(lifelines.dialer.deadline));
+    // A ping's id is its time, µs, and the pong repeats it.
+    let stamp = || u64::try_from(dialled.elapsed().as_micros()).unwrap_or(u64::MAX);
+    link.writer.queue_raw(Kind::Ping, stamp(), &[])?;
     loop {
         let has_queued = link.writer.has_queued();
         tokio::select! { biased;
@@ -111,8 +119,15 @@ async fn serve(
                 match frame.kind {
                     Kind::Pong => {
                         let Pong { opened_in } = codec::decode(&frame.body)?;
-                        lifelines.detector().on_pong(peer.id, opened_in);
-                        (*has_answered, is_answered, unanswered) = (true, true, 0);
+                        let took = Duration::from_micros(stamp().saturating_sub(frame.id));
+                        let round_trip = lifelines.dialer.distance.note(peer.id, took, Instant::now());
+                        let mut detector = lifelines.detector();
+                        if let Some(round_trip) = round_trip {
+                            trip_ticks = detector.on_round_trip(peer.id, round_trip);
+                        }
+                        detector.on_pong(peer.id, opened_in);
+                        // The line doesn't rest until its round trip is known.
+                        (*has_answered, is_answered, unanswered) = (true, round_trip.is_some(), 0);
                     }
                     Kind::Reply => {
                         let answer: Option<oneshot::Sender<Answer>> = asked.remove(&frame.id);
@@ -135,19 +150,23 @@ async fn serve(
             ticked = ticks.changed() => {
                 ticked.map_err(|_| FrameError::Closed)?;
                 let rests = is_answered && !ticks.borrow().is_multiple_of(REST_TICKS);
-                if rests && !lifelines.follows(peer.id) {
+                let follows = lifelines.follows(peer.id);
+                if rests && !follows {
                     lifelines.detector().on_rest(peer.id);
                     continue;
                 }
                 is_answered = false;
                 unanswered += 1;
-                if unanswered <= PINGS_MAX {
-                    link.writer.queue_raw(Kind::Ping, 0, &[])?;
+                let is_under_way = !follows && (2..=trip_ticks + 1).contains(&unanswered);
+                if unanswered <= PINGS_MAX + trip_ticks && !is_under_way {
+                    link.writer.queue_raw(Kind::Ping, stamp(), &[])?;
                 }
-                if unanswered == limit.div_ceil(2) {
+                // A leader's pongs follow each other closely at any distance, and the probe needs a round trip itself.
+                if unanswered == limit.div_ceil(2) + if follows { 0 } else { trip_ticks } {
                     lifelines.probe(peer);
+                    lifelines.prepare_to_succeed(Some(peer.id));
                 }
-                if unanswered >= 2 * limit {
+                if unanswered >= 2 * limit + trip_ticks {
                     return Err(FrameError::Idle);
                 }
             }

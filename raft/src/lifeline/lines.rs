@@ -12,6 +12,7 @@ use std::{
 
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
+    runtime::Handle,
     sync::{Notify, mpsc, watch},
     task::{AbortHandle, JoinHandle, JoinSet},
     time::{MissedTickBehavior, interval, timeout},
@@ -41,6 +42,8 @@ pub(crate) struct Lifelines {
     /// The term of the vote with which this replica's current run began.
     pub(super) opened_in: u64,
     pub(super) home: Home,
+    /// The runtime of the replica's other tasks.
+    runtime: Handle,
     /// The number of ticks so far.
     pub(super) ticks: watch::Sender<u64>,
     /// Notified when a doubt may have arisen between two ticks.
@@ -83,6 +86,7 @@ impl Lifelines {
             dialer,
             opened_in,
             home: Home::of(parts.blocking)?,
+            runtime: Handle::current(),
             ticks: watch::Sender::new(0),
             wake: Notify::new(),
             is_aside: AtomicBool::new(false),
@@ -144,23 +148,26 @@ impl Lifelines {
             ticks.tick().await;
             let membership = self.raft.metrics().borrow_watched().membership_config.clone();
             if known.as_ref() != Some(&membership) {
-                self.redraw(&mut tasks, &mut lines, self.others(&membership));
+                let others = self.others(&membership);
+                let is_other = |id: &PeerId| others.iter().any(|peer| peer.id == *id);
+                self.detector().listen_to(&membership.voter_ids().filter(is_other).collect());
+                self.redraw(&mut tasks, &mut lines, others);
                 known = Some(membership);
             }
             self.detector().on_tick();
+            self.dialer.spares.close_old();
             self.ticks.send_modify(|tick| *tick += 1);
         }
     }
 
-    /// Returns the other voters, or none if this replica isn't a voter.
+    /// Returns the other voters and the learners, or none if this replica isn't a voter. A learner's distance must be known
+    /// before it is needed for a majority.
     fn others(&self, membership: &StoredMembership) -> BTreeSet<Peer> {
         let membership = membership.membership();
-        let voters: BTreeSet<PeerId> = membership.voter_ids().collect();
-        if !voters.contains(&self.me) {
+        if membership.voter_ids().all(|id| id != self.me) {
             return BTreeSet::new();
         }
-        let others = voters.iter().filter(|id| **id != self.me);
-        others.filter_map(|id| membership.get_node(id)).cloned().collect()
+        membership.nodes().filter(|(id, _)| **id != self.me).map(|(_, peer)| peer.clone()).collect()
     }
 
     /// Keeps exactly one lifeline to each of `peers`.
@@ -170,7 +177,6 @@ impl Lifelines {
         lines: &mut BTreeMap<Peer, AbortHandle>,
         peers: BTreeSet<Peer>,
     ) {
-        self.detector().listen_to(&peers.iter().map(|peer| peer.id).collect());
         let mut askers = self.askers.lock().expect("no holder of this lock panics");
         lines.retain(|peer, line| {
             let stays = peers.contains(peer);
@@ -210,6 +216,18 @@ impl Lifelines {
     /// Returns the channel for questions to a voter.
     pub(super) fn asker(&self, id: PeerId) -> Option<mpsc::Sender<Ask>> {
         self.askers.lock().expect("no holder of this lock panics").get(&id).cloned()
+    }
+
+    /// Opens the connections of a leader, if the voters are so far apart that it pays. `faltering` is a peer that may have
+    /// failed: then nothing is opened unless this voter follows it, and nothing to that peer.
+    pub(crate) fn prepare_to_succeed(&self, faltering: Option<PeerId>) {
+        if self.dialer.distance.stretch() == 1 || faltering.is_some_and(|id| !self.follows(id)) {
+            return;
+        }
+        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
+        for peer in self.others(&membership).iter().filter(|peer| Some(peer.id) != faltering) {
+            self.dialer.dial_ahead(peer, &self.runtime);
+        }
     }
 
     /// Tests whether the machine of a silent peer still accepts connections. It does if only the

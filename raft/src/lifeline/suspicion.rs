@@ -28,7 +28,8 @@ use crate::{
     },
 };
 
-/// The time limit for asking the others: a round trip, and the wait in openraft's queue before it.
+/// The time limit for asking near voters: a round trip, and the wait in openraft's queue before it. This limit and the next
+/// ones grow with the distance between the voters.
 pub(super) const EXCHANGE: Duration = Duration::from_millis(100);
 /// The time that a voter waits for each better candidate before it stands itself.
 const RANK: Duration = Duration::from_millis(25);
@@ -192,7 +193,8 @@ impl Watcher {
             } else if now >= doubt.next_exchange {
                 if self.pursue(&suspect).await == Pursued::Elected {
                     self.patience.on_election(now);
-                    let until = doubt.since + self.election_max;
+                    let until =
+                        doubt.since + self.election_max * lifelines.dialer.distance.stretch();
                     let (leader, term) = (suspect.leader(), suspect.term());
                     self.on_trial = Some(OnTrial { leader, term, until });
                 }
@@ -236,7 +238,8 @@ impl Watcher {
     /// Asks the other voters. If a quorum doesn't hear the leader either, makes sure that one of them
     /// stands for election.
     async fn pursue(&self, suspect: &Suspect) -> Pursued {
-        let until = Instant::now() + PURSUIT;
+        let round_trip = self.lifelines.dialer.distance.farthest();
+        let until = Instant::now() + PURSUIT + 8 * round_trip;
         let mut given_up_at = None;
         while Instant::now() < until {
             let Some(Found { mine, verdict, reached }) = self.exchange(suspect).await else {
@@ -254,7 +257,7 @@ impl Watcher {
                 return Pursued::Elected;
             }
             let since = *given_up_at.get_or_insert_with(Instant::now);
-            let turn = since + leaves_the_field_for(rank, is_contested);
+            let turn = since + leaves_the_field_for(rank, is_contested, round_trip);
             if Instant::now() < turn {
                 self.vote_has_changed(mine.vote, turn.min(Instant::now() + RANK)).await;
                 continue;
@@ -316,7 +319,8 @@ impl Watcher {
         let asker = self.lifelines.asker(id)?;
         let (answer, answered) = oneshot::channel();
         asker.try_send(Ask { question, answer }).ok()?;
-        let answer = timeout(EXCHANGE, answered).await.ok()?.ok()?;
+        let patience = EXCHANGE + self.lifelines.dialer.distance.to(id) * 3 / 2;
+        let answer = timeout(patience, answered).await.ok()?.ok()?;
         Some((id, answer))
     }
 
@@ -342,7 +346,8 @@ impl Watcher {
             leader: suspect.leader(),
             suspicion: suspect.suspicion,
         }));
-        let deadline = Instant::now() + self.election_min;
+        let deadline =
+            Instant::now() + self.election_min * self.lifelines.dialer.distance.stretch();
         tokio::select! { biased;
             () = self.vote_has_changed(candidacy, deadline) => Attempt::Over,
             () = self.polls.lost(&candidacy, reached, &suspect.configs) => Attempt::Lost,
@@ -350,10 +355,12 @@ impl Watcher {
     }
 }
 
-/// Returns how long this voter waits for better candidates.
-fn leaves_the_field_for(rank: usize, is_contested: bool) -> Duration {
-    let ranks = RANK * u32::try_from(rank).expect("a cluster has few voters");
-    if is_contested { ranks + CANDIDACY } else { ranks }
+/// Returns how long this voter waits for better candidates. One that learns of the failure from this voter's question
+/// has to ask for itself, so its vote request arrives a round trip after its answer.
+fn leaves_the_field_for(rank: usize, is_contested: bool, round_trip: Duration) -> Duration {
+    let rank = u32::try_from(rank).expect("a cluster has few voters");
+    let ranks = (RANK + round_trip * 3 / 2) * rank;
+    if is_contested { ranks + CANDIDACY + round_trip } else { ranks }
 }
 
 #[cfg(test)]
@@ -362,9 +369,9 @@ mod tests {
 
     #[test]
     fn better_voters_go_first_and_one_that_stands_has_the_time_of_a_vote() {
-        assert_eq!(leaves_the_field_for(0, false), Duration::ZERO);
-        assert_eq!(leaves_the_field_for(2, false), Duration::from_millis(50));
-        assert_eq!(leaves_the_field_for(1, true), Duration::from_millis(125));
+        assert_eq!(leaves_the_field_for(0, false, Duration::ZERO), Duration::ZERO);
+        assert_eq!(leaves_the_field_for(2, false, Duration::ZERO), Duration::from_millis(50));
+        assert_eq!(leaves_the_field_for(1, true, Duration::ZERO), Duration::from_millis(125));
     }
 
     // With a lifeline, the election timers wait for the lease and the minimum timeout. Claim: even the
@@ -374,7 +381,7 @@ mod tests {
         let timing = Timing::lan_beside_lifeline();
         let timers = timing.election_max_ms + timing.election_min_ms;
         let silence = crate::Lifeline::lan().silence_ms;
-        let waits = leaves_the_field_for(3, true).as_millis();
+        let waits = leaves_the_field_for(3, true, Duration::ZERO).as_millis();
         assert!(u128::from(silence) + waits < u128::from(timers));
     }
 }

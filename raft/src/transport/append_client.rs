@@ -311,7 +311,13 @@ mod tests {
             me: Peer::default(),
             cluster_id: watch::Sender::new(0),
         };
-        let dialer = Dialer { net: Arc::new(OsNet), identity: Arc::new(identity), deadline: STALL };
+        let dialer = Dialer {
+            net: Arc::new(OsNet),
+            identity: Arc::new(identity),
+            deadline: STALL,
+            distance: Arc::default(),
+            spares: crate::transport::spares::Spares::default(),
+        };
         let mut lane = AppendLane::new(Arc::new(dialer), Peer::default(), Channel::Append, STALL);
         lane.link = Some(Link { reader, writer: FrameWriter::new(sink), welcome });
         (lane, theirs)

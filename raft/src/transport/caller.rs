@@ -167,7 +167,8 @@ async fn run(
         redial.on_dial();
         let mut waiting = vec![first];
         let dialling = dialer.dial_patiently(&peer, channel, || {});
-        let dialled = refusing(dialer.deadline, &mut waiting, &mut requests, dialling).await;
+        let limit = dialer.deadline * dialer.distance.stretch();
+        let dialled = refusing(limit, &mut waiting, &mut requests, dialling).await;
         let mut link = match dialled {
             Ok(link) => link,
             Err(error) => {

@@ -4,12 +4,14 @@ use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::{
+    runtime::Handle,
     sync::watch,
     time::{Instant, timeout, timeout_at},
 };
 
 use crate::{
     Connection, Net, Peer,
+    distance::Distance,
     log_version::LogVersion,
     net::Distrust,
     transport::{
@@ -17,6 +19,7 @@ use crate::{
         hello::{
             Channel, HELLO_BYTES_MAX, Hello, HelloError, HelloReply, Refusal, Welcome, check_label,
         },
+        spares::Spares,
         ways::Ways,
     },
 };
@@ -37,6 +40,12 @@ pub(crate) struct Link {
     pub(crate) writer: FrameWriter,
     /// The other side's identity, as it stated it.
     pub(crate) welcome: Welcome,
+}
+
+impl std::fmt::Debug for Link {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Link").field("welcome", &self.welcome).finish_non_exhaustive()
+    }
 }
 
 /// The reason why there is no connection. No request was sent.
@@ -76,6 +85,8 @@ pub(crate) struct Dialer {
     pub(crate) identity: Arc<Identity>,
     /// The time limit for a connection attempt.
     pub(crate) deadline: Duration,
+    pub(crate) distance: Arc<Distance>,
+    pub(crate) spares: Spares,
 }
 
 /// The identity of this replica. The cluster's id is set by the bootstrap.
@@ -99,6 +110,9 @@ impl Dialer {
     /// Connects to `peer` for one purpose. If the peer's id is 0, it is identified only by its address, and by its
     /// label if that isn't empty.
     pub(crate) async fn dial(&self, peer: &Peer, channel: Channel) -> Result<Link, DialError> {
+        if let Some(link) = self.spares.take(peer, channel).await {
+            return Ok(link);
+        }
         let patience = match channel {
             // Replication keeps the attempt open and uses the connection as soon as it is ready.
             Channel::Append | Channel::Heartbeat | Channel::Snapshot => PATIENCE,
@@ -106,6 +120,17 @@ impl Dialer {
             Channel::Bootstrap | Channel::Control | Channel::Calls | Channel::Lifeline => 1,
         };
         self.attempt(peer, channel, patience, || {}).await
+    }
+
+    /// Starts to open the connections that a leader needs to `peer`, on the runtime that will use them.
+    pub(crate) fn dial_ahead(self: &Arc<Self>, peer: &Peer, runtime: &Handle) {
+        for channel in [Channel::Append, Channel::Heartbeat] {
+            self.spares.open(peer, channel, || {
+                let (dialer, peer) = (self.clone(), peer.clone());
+                runtime
+                    .spawn(async move { dialer.dial_patiently(&peer, channel, || {}).await.ok() })
+            });
+        }
     }
 
     /// Connects to `peer` like [`Dialer::dial`], but waits longer for its answer. This is for callers that would
@@ -137,7 +162,8 @@ impl Dialer {
         // notice its return late.
         let reached = timeout_at(began + self.deadline, reach).await;
         let (mut ways, mut connection) = reached.map_err(|_| DialError::Unreached)??;
-        let greeted_by = began + self.deadline * patience;
+        // The connection took one round trip, and TLS and the hello take one each.
+        let greeted_by = began + self.deadline * patience + 3 * began.elapsed();
         loop {
             on_connected();
             // Another node may have this address by now, so reserve some of the time for the remaining addresses.

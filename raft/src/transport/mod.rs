@@ -12,8 +12,8 @@
 //!             └───────────────┘                                          └────────────────┘
 //! ```
 //!
-//! Lifelines open separate connections (`lifeline`). `redial` decides when to dial a peer again, and `ways` tries the
-//! addresses of a name.
+//! Lifelines open separate connections (`lifeline`). `redial` decides when to dial a peer again, `ways` tries the
+//! addresses of a name, and `spares` keeps connections that were opened ahead.
 //!
 //! Heartbeats never wait for log entries, votes never wait for proxied requests, and nothing waits for a snapshot.
 //! Every wait has a time limit, and every received length is checked before it is used.
@@ -31,4 +31,5 @@ pub(crate) mod redial;
 pub(crate) mod server;
 pub(crate) mod snapshot_client;
 pub(crate) mod snapshot_server;
+pub(crate) mod spares;
 pub(crate) mod ways;

@@ -127,7 +127,13 @@ mod tests {
             cluster_id: watch::Sender::new(0),
         };
         let deadline = Duration::from_millis(500);
-        let dialer = Dialer { net: Arc::new(OsNet), identity: Arc::new(identity), deadline };
+        let dialer = Dialer {
+            net: Arc::new(OsNet),
+            identity: Arc::new(identity),
+            deadline,
+            distance: Arc::default(),
+            spares: crate::transport::spares::Spares::default(),
+        };
         Redial::new(&dialer, &Peer::default(), channel)
     }
 

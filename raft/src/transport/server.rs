@@ -409,6 +409,9 @@ impl Server {
             }
             (Channel::Control, Kind::TransferLeader) => {
                 let request: layout::TransferRequest = codec::decode(body)?;
+                if let Some(lifelines) = &self.lifelines {
+                    lifelines.prepare_to_succeed(None);
+                }
                 Box::pin(answer_by(VOTE_DEADLINE, async move {
                     let response = raft.handle_transfer_leader(request.into()).await;
                     response.map(layout::TransferResponse::from)

@@ -10,6 +10,7 @@ mod copied;
 mod cut_net;
 mod cut_off;
 mod disks;
+mod far;
 mod late;
 mod late_answers;
 mod lifelines;

@@ -52,6 +52,7 @@ impl Wired {
     pub(crate) async fn waiting(&mut self, label: &str) -> usize {
         let mut node = Node::new(label);
         node.options.bootstrap = Bootstrap::Join { seeds: vec![] };
+        node.options.lifeline = self.nodes[0].options.lifeline;
         node.disk = Arc::new(MemoryDisk::new(Loss::Lose, 1 + self.nodes.len() as u64));
         node.net = self.switchboard.net(node.options.listen);
         node.start().await;

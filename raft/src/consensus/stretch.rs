@@ -1,0 +1,49 @@
+//! Makes openraft's fixed timers follow the distance between the voters.
+//!
+//! Within openraft's tasks, [`super::clock`] multiplies every duration by [`factor`], and divides every difference of
+//! two instants by it. The instants themselves stay real, and so does their order, on which reads rely.
+
+use std::{cell::Cell, future::poll_fn, pin::pin, sync::Arc};
+
+use crate::distance::Distance;
+
+tokio::task_local! {
+    /// The distance of the replica to which this task belongs.
+    static DISTANCE: Arc<Distance>;
+}
+
+thread_local! {
+    static FACTOR: Cell<u32> = const { Cell::new(1) };
+}
+
+/// Returns the factor of the current task; 1 outside of openraft.
+pub(super) fn factor() -> u32 {
+    FACTOR.get()
+}
+
+/// Returns the distance that the current task follows, for the tasks that it spawns.
+pub(super) fn inherited() -> Option<Arc<Distance>> {
+    DISTANCE.try_with(Arc::clone).ok()
+}
+
+/// Runs `task` with timers that follow `distance`.
+///
+/// The factor stays the same during one poll. openraft's tick subtracts its start from now and adds the result to that
+/// start again; if the factor rose in between, the next tick could be hours away.
+pub(crate) async fn following<F: Future>(distance: Arc<Distance>, task: F) -> F::Output {
+    /// Restores the previous factor, even after a panic.
+    struct Before(u32);
+
+    impl Drop for Before {
+        fn drop(&mut self) {
+            FACTOR.set(self.0);
+        }
+    }
+
+    let mut task = pin!(task);
+    let polled = poll_fn(|context| {
+        let _before = Before(FACTOR.replace(distance.stretch()));
+        task.as_mut().poll(context)
+    });
+    DISTANCE.scope(distance.clone(), polled).await
+}

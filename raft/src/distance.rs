@@ -1,0 +1,159 @@
+//! The round trips to the other voters, which the lifelines measure and all timers follow.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, MutexGuard,
+        atomic::{AtomicU32, Ordering},
+    },
+    time::Duration,
+};
+
+use tokio::time::Instant;
+
+use crate::PeerId;
+
+/// A round trip is the shortest of the last one or two periods of this length. Longer ones show a busy machine and not a
+/// distance, and must not slow down the next failover.
+const PERIOD: Duration = Duration::from_secs(2);
+/// A voter that hasn't answered for this long no longer counts, once another answers.
+const KNOWN_FOR: Duration = Duration::from_secs(30);
+/// Timers follow round trips up to this length.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
+/// The factor falls by one in this time. After a sudden fall, a leader would take the long pause before its next heartbeat for
+/// a lost quorum.
+const FALL: Duration = Duration::from_secs(1);
+
+/// The distance of one replica from the other voters. Without lifelines it is always zero.
+#[derive(Debug)]
+pub(crate) struct Distance {
+    heartbeat: Duration,
+    peers: Mutex<BTreeMap<PeerId, Trips>>,
+    stretch: AtomicU32,
+    /// When the factor last changed.
+    changed: Mutex<Instant>,
+}
+
+/// The shortest round trips to one voter.
+#[derive(Debug, Clone, Copy)]
+struct Trips {
+    /// The start of the current period.
+    since: Instant,
+    current: Duration,
+    before: Duration,
+    /// Whether there was more than one answer. A single one may have met a pause.
+    is_known: bool,
+}
+
+impl Trips {
+    fn least(&self) -> Option<Duration> {
+        self.is_known.then(|| self.current.min(self.before).min(ROUND_TRIP_MAX))
+    }
+}
+
+impl Distance {
+    /// Creates the distance of a replica with this time between heartbeats, which must not be zero.
+    pub(crate) fn new(heartbeat: Duration) -> Self {
+        let (stretch, changed) = (AtomicU32::new(1), Mutex::new(Instant::now()));
+        Self { heartbeat, peers: Mutex::default(), stretch, changed }
+    }
+
+    /// Notes that an answer of this voter took so long. Returns the round trip to it, from its second answer on.
+    pub(crate) fn note(&self, peer: PeerId, took: Duration, now: Instant) -> Option<Duration> {
+        let mut peers = self.peers();
+        let first = Trips { since: now, current: took, before: took, is_known: false };
+        let trips = peers.entry(peer).and_modify(|trips| trips.is_known = true).or_insert(first);
+        if now >= trips.since + PERIOD {
+            *trips = Trips { before: trips.current, is_known: true, ..first };
+        }
+        trips.current = trips.current.min(took);
+        let round_trip = trips.least();
+        peers.retain(|_, trips| now < trips.since + KNOWN_FOR);
+        // openraft gives up a heartbeat when the next is due. So that time must have room for the round trip, a quarter
+        // more for jitter, and most of what it allows for a disk.
+        let needed = farthest(&peers) * 5 / 4 + self.heartbeat / 2;
+        let stretch = 1 + needed.as_micros() / self.heartbeat.as_micros();
+        let (wanted, known) = (u32::try_from(stretch).expect("at most 1251"), self.stretch());
+        let mut changed = self.changed.lock().expect("no holder of this lock panics");
+        if wanted > known || (wanted < known && now >= *changed + FALL) {
+            self.stretch.store(wanted.max(known - 1), Ordering::Relaxed);
+            *changed = now;
+        }
+        round_trip
+    }
+
+    /// Returns the round trip to a voter; zero if it isn't known.
+    pub(crate) fn to(&self, peer: PeerId) -> Duration {
+        self.peers().get(&peer).and_then(Trips::least).unwrap_or_default()
+    }
+
+    /// Returns the round trip to the farthest voter.
+    pub(crate) fn farthest(&self) -> Duration {
+        farthest(&self.peers())
+    }
+
+    /// Returns the factor for the timers of [`crate::Timing`]. It is 1 while all voters are near.
+    pub(crate) fn stretch(&self) -> u32 {
+        self.stretch.load(Ordering::Relaxed)
+    }
+
+    fn peers(&self) -> MutexGuard<'_, BTreeMap<PeerId, Trips>> {
+        self.peers.lock().expect("no holder of this lock panics")
+    }
+}
+
+#[cfg(test)]
+impl Default for Distance {
+    fn default() -> Self {
+        Self::new(Duration::from_millis(50))
+    }
+}
+
+fn farthest(peers: &BTreeMap<PeerId, Trips>) -> Duration {
+    peers.values().filter_map(Trips::least).max().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// Returns the distance of a replica that got two answers of voter 1 now, each after `took`.
+    fn after(took: Duration, now: Instant) -> Distance {
+        let distance = Distance::default();
+        assert_eq!((distance.note(1, took, now), distance.stretch()), (None, 1));
+        distance.note(1, took, now);
+        distance
+    }
+
+    #[test]
+    fn timers_stretch_with_the_round_trip() {
+        for (ms, stretch) in [(0, 1), (19, 1), (30, 2), (80, 3), (160, 5), (60_000, 26)] {
+            assert_eq!(after(ms * MS, Instant::now()).stretch(), stretch, "{ms} ms");
+        }
+    }
+
+    #[test]
+    fn a_pause_is_no_distance_but_a_lasting_delay_is() {
+        let now = Instant::now();
+        let distance = after(MS, now);
+        assert_eq!(distance.note(1, 900 * MS, now + 9 * PERIOD), Some(MS));
+        assert_eq!(distance.note(1, 80 * MS, now + 9 * PERIOD), Some(MS));
+        assert_eq!(distance.note(1, 90 * MS, now + 10 * PERIOD), Some(80 * MS));
+        assert_eq!(distance.note(1, MS, now + 10 * PERIOD), Some(MS));
+    }
+
+    #[test]
+    fn a_far_voter_that_is_gone_is_forgotten_and_the_timers_shrink_in_steps() {
+        let now = Instant::now();
+        let distance = after(160 * MS, now);
+        let stretch_at = |later: Duration| {
+            distance.note(2, MS, now + later);
+            distance.stretch()
+        };
+        assert_eq!([KNOWN_FOR / 3, KNOWN_FOR / 2].map(stretch_at), [5, 5]);
+        let steps = [0, 0, 1, 2, 3, 4].map(|falls| stretch_at(KNOWN_FOR + falls * FALL));
+        assert_eq!((steps, distance.farthest()), ([4, 4, 3, 2, 1, 1], MS));
+    }
+}

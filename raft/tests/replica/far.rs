@@ -1,0 +1,151 @@
+//! Tests of voters that are far apart, with the timers for one building and in virtual time.
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use raft::{Connection, Lifeline, Listener, Net, Options, Timing, net::BoxFuture};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    sync::mpsc,
+    time::{Instant, sleep, sleep_until},
+};
+
+use crate::{
+    cluster::{PATIENCE, write},
+    switchboard::Link,
+    voters::{add, change},
+    wired::Wired,
+};
+
+/// A network on which everything takes half of this round trip. A new connection takes two, as it does with TLS.
+#[derive(Debug)]
+struct Far(Arc<dyn Net>, Duration);
+
+impl Net for Far {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
+        Box::pin(async move {
+            sleep(self.1).await;
+            let (from_peer, to_peer) = tokio::io::split(self.0.connect(address).await?);
+            let (ours, relay) = tokio::io::duplex(64 << 10);
+            let (from_us, to_us) = tokio::io::split(relay);
+            tokio::spawn(delay(from_us, to_peer, self.1 / 2, Instant::now() + self.1));
+            tokio::spawn(delay(from_peer, to_us, self.1 / 2, Instant::now()));
+            Ok(Box::new(ours) as Box<dyn Connection>)
+        })
+    }
+
+    fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
+        self.0.listen(address)
+    }
+}
+
+/// From `opens` on, passes each piece and the end `by` later.
+async fn delay(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    by: Duration,
+    opens: Instant,
+) {
+    sleep_until(opens).await;
+    let (sender, mut pieces) = mpsc::unbounded_channel();
+    let read = async move {
+        let mut buffer = vec![0; 4096];
+        while let Ok(length @ 1..) = from.read(&mut buffer).await {
+            let _ = sender.send((Instant::now() + by, buffer[..length].to_vec()));
+        }
+        sleep(by).await;
+    };
+    let pass = async move {
+        while let Some((due, piece)) = pieces.recv().await {
+            sleep_until(due).await;
+            let _ = to.write_all(&piece).await;
+        }
+        let _ = to.shutdown().await;
+    };
+    tokio::join!(read, pass);
+}
+
+async fn apart(voters: usize, round_trip: Duration) -> Wired {
+    let lan = |options: &mut Options| {
+        options.timing = Timing::lan_beside_lifeline();
+        options.lifeline = Some(Lifeline::lan());
+    };
+    let wired = Wired::start_over(voters, lan, |net| Arc::new(Far(net, round_trip))).await;
+    // Every voter has measured its round trips by then.
+    sleep(Duration::from_secs(5)).await;
+    wired
+}
+
+const ROUND_TRIPS: [Duration; 2] = [ms(80), ms(300)];
+
+const fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_far_leader_stays_known_and_answers_every_read_and_write() {
+    for round_trip in ROUND_TRIPS {
+        let wired = apart(3, round_trip).await;
+        let (leader, terms) = (wired.nodes[wired.leader().await].replica(), wired.terms());
+        for round in 0..30 {
+            sleep(ms(round * 37)).await;
+            assert!(
+                wired.nodes.iter().all(|node| node.status().leader.is_some()),
+                "{round_trip:?}"
+            );
+            match round % 2 {
+                0 => assert_eq!(leader.read_index().await.err(), None, "{round_trip:?}"),
+                _ => assert_eq!(leader.propose("x".into()).await.err(), None, "{round_trip:?}"),
+            }
+        }
+        assert_eq!(wired.terms(), terms, "{round_trip:?}");
+    }
+}
+
+// Claim: besides the silence and the way of the last pong, a failover takes the round trips of the question, the vote,
+// the first entry and the write, and less than one more for the new leader's connections.
+#[tokio::test(start_paused = true)]
+async fn a_far_leader_that_fails_is_replaced_in_a_few_round_trips() {
+    for round_trip in ROUND_TRIPS {
+        for (voters, fault) in [(3, Link::Held), (3, Link::Refused), (5, Link::Cut)] {
+            let mut wired = apart(voters, round_trip).await;
+            let at = wired.leader().await;
+            let (term, began) = (wired.nodes[at].status().term, Instant::now());
+            wired.set_all(at, fault);
+            let others: Vec<usize> = (0..voters).filter(|node| *node != at).collect();
+            let (successor, ..) = wired.successor(&others).await;
+            let leader = wired.nodes[successor].replica();
+            // A leader takes entries once a quorum has answered its first.
+            while leader.propose("after".into()).await.is_err() {
+                assert!(began.elapsed() < PATIENCE, "{round_trip:?}, {fault:?}");
+                sleep(ms(1)).await;
+            }
+            let (took, case) = (began.elapsed(), (round_trip, fault));
+            assert!(took < ms(160) + round_trip * 13 / 2, "{case:?}: {took:?}");
+            assert_eq!(wired.nodes[successor].status().term, term + 1, "{case:?}");
+            wired.nodes.remove(at);
+            write(&wired.nodes, "later").await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_far_leader_hands_over_in_one_term() {
+    for round_trip in ROUND_TRIPS {
+        let wired = apart(3, round_trip).await;
+        let at = wired.leader().await;
+        let (to, term) = ((at + 1) % 3, wired.nodes[at].status().term);
+        let label = &wired.nodes[to].options.label;
+        assert_eq!(wired.nodes[at].replica().hand_over_to(label, ms(700)).await, Ok(()));
+        assert_eq!((wired.leader().await, wired.terms()), (to, vec![term + 1; 3]));
+    }
+}
+
+// Situation: the first voter knows no distance yet, and needs the second for its majority.
+#[tokio::test(start_paused = true)]
+async fn a_single_voter_takes_in_a_far_one() {
+    let mut wired = apart(1, ms(160)).await;
+    let new = wired.waiting("far").await;
+    let added = change(&wired.nodes[..1], &add(&wired.nodes[new])).await;
+    assert!(added.is_ok(), "{added:?}");
+    write(&wired.nodes, "with both").await;
+}
