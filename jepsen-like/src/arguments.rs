@@ -120,6 +120,9 @@ pub(crate) struct FailoverArgs {
     /// Number of clients that keep the cluster busy; 0: idle
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub(crate) load: u16,
+    /// Round trip between the nodes in ms, with up to a fifth of jitter. With `2,80`, only the last node is 80 ms away
+    #[arg(long, value_name = "MS[,MS]")]
+    pub(crate) round_trip: Option<crate::network::Distance>,
     /// Number of trials
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub(crate) trials: u16,

@@ -17,7 +17,7 @@ use crate::{
     cluster::{Binary, Cluster, Plan, Sizes},
     exit::Failure,
     measure::Machine,
-    network::{self, Way},
+    network::{self, Distance, Way},
     sweeper::Sweeper,
 };
 
@@ -63,6 +63,7 @@ impl Setup {
             nodes: arguments.nodes,
             binary,
             way,
+            distance: None,
             folder: Some(disk),
             serve_flags: arguments.serve_flag.clone(),
             is_encrypted: arguments.encrypted,
@@ -73,6 +74,18 @@ impl Setup {
         let folder = folder(&arguments.store, verb, seed);
         let (is_verbose, keeps_directories) = (arguments.verbose, arguments.keep);
         Ok(Self { plan, sweeper, machine, seed, is_verbose, folder, keeps_directories })
+    }
+
+    /// Like [`Setup::begin`], for nodes that may be far apart.
+    pub(crate) fn begin_apart(
+        verb: &str,
+        arguments: &ClusterArgs,
+        way: Way,
+        distance: Option<Distance>,
+    ) -> Result<Self, Failure> {
+        let mut setup = Self::begin(verb, arguments, distance.map_or(way, |_| Way::Namespaces))?;
+        setup.plan.distance = distance;
+        Ok(setup)
     }
 
     /// Starts a cluster for `act`. Keeps its directory on request, and after a failure for its logs.
@@ -99,7 +112,8 @@ impl Setup {
                 Way::Namespaces => "a network namespace each",
                 Way::Proxies => "loopback, through proxies",
             }
-            .to_owned(),
+            .to_owned()
+                + &self.plan.distance.map(|distance| format!(", {distance}")).unwrap_or_default(),
             reproduce: reproduce(self.seed),
         }
     }

@@ -15,6 +15,8 @@ use crate::{
 
 /// A node that does not answer within this is taken for one that cannot.
 const LIMIT: Duration = Duration::from_millis(700);
+/// A read that takes longer has failed.
+const READ_LIMIT: Duration = Duration::from_secs(5);
 
 /// Connections to every node that was ever asked, for one thread.
 pub(crate) struct Control {
@@ -38,6 +40,11 @@ impl Control {
     pub(crate) fn get(&self, address: SocketAddr, path: &str) -> Option<Value> {
         let answer = self.call(address, Method::GET, path, Bytes::new(), LIMIT).ok()?;
         answer.is_ok().then(|| answer.json())
+    }
+
+    /// Whether a `GET` succeeds within the time that a client would wait.
+    pub(crate) fn reads(&self, address: SocketAddr, path: &str) -> bool {
+        self.call(address, Method::GET, path, Bytes::new(), READ_LIMIT).is_ok_and(|it| it.is_ok())
     }
 
     /// The status of a `GET` with this access token.

@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::{Agent, Binary, Control, Limits, Process, Sizes};
 use crate::{
     exit::Failure,
-    network::{Network, Proxies, Way, run_tool},
+    network::{Distance, Network, Proxies, Way, run_tool},
     setup::tell,
     sweeper::Sweeper,
 };
@@ -34,6 +34,8 @@ pub(crate) struct Plan {
     pub(crate) nodes: u8,
     pub(crate) binary: Binary,
     pub(crate) way: Way,
+    /// The round trips between the nodes, which need namespaces.
+    pub(crate) distance: Option<Distance>,
     /// Below which the data directories are; the system's temporary folder unless it is given.
     pub(crate) folder: Option<PathBuf>,
     /// Flags of `queue serve` beyond the harness's own.
@@ -121,6 +123,9 @@ impl Cluster {
         let mut network = Network::new(plan.way)?;
         let nodes =
             (1..=plan.nodes).map(|number| place(&mut network, number)).collect::<Result<_, _>>()?;
+        if let (Network::Hub(hub), Some(distance)) = (&mut network, plan.distance) {
+            hub.set_apart(plan.nodes, distance)?;
+        }
         let mut cluster = Self {
             nodes,
             agents: vec![],

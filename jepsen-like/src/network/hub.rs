@@ -7,6 +7,7 @@ use std::{
 };
 
 use super::{
+    Distance,
     impairment::{Handled, Impairment},
     isolation::run,
     rules::{Rule, packets, script},
@@ -20,11 +21,14 @@ pub(crate) struct Hub {
     legs: Vec<(String, String)>,
     /// Sends on what the rules drop, when links are impaired.
     switch: Option<Switch>,
+    /// The links that are long for the whole run, and their switches. Their rules stand behind those of the faults.
+    long_links: Vec<Rule>,
+    delays: Vec<Switch>,
 }
 
 impl Hub {
     pub(crate) const fn new() -> Self {
-        Self { rules: vec![], legs: vec![], switch: None }
+        Self { rules: vec![], legs: vec![], switch: None, long_links: vec![], delays: vec![] }
     }
 
     /// A namespace of this name with one leg to the hub; the answer is its address. No two legs share a
@@ -44,6 +48,19 @@ impl Hub {
         run("ip", &["-n", name, "link", "set", "lo", "up"])?;
         run("ip", &["-n", name, "route", "add", "default", "via", &gateway.to_string()])?;
         Ok(address)
+    }
+
+    /// Delays the packets between the nodes with these numbers from now on. Of the faults, only those that drop all packets of a
+    /// protocol work on such links.
+    pub(crate) fn set_apart(&mut self, nodes: u8, distance: Distance) -> Result<(), Failure> {
+        let addresses: Vec<_> = (1..=nodes).map(address_of).collect();
+        for (seed, (rules, delay)) in (0..).zip(distance.links(&addresses)) {
+            self.long_links.extend(rules.iter().cloned());
+            self.delays.push(Switch::start(rules, delay, seed)?);
+        }
+        self.set(vec![])?;
+        self.delays.iter().for_each(Switch::turn_on);
+        Ok(())
     }
 
     /// Delays, reorders or damages the packets that these rules would drop.
@@ -74,12 +91,14 @@ impl Hub {
             .spawn()
             .map_err(failed())?;
         let mut input = process.stdin.take().expect("it is a pipe");
-        input.write_all(script(&rules).as_bytes()).map_err(failed())?;
+        let table = [&rules[..], &self.long_links].concat();
+        input.write_all(script(&table).as_bytes()).map_err(failed())?;
         drop(input);
         let status = process.wait().map_err(failed())?;
         if !status.success() {
             return Err(failed()(std::io::Error::other(format!("ended with {status}"))));
         }
+        self.delays.iter().for_each(|delay| delay.cut(rules.clone()));
         self.rules = rules;
         self.switch = None;
         Ok(())
@@ -98,7 +117,7 @@ impl Hub {
             .output()
             .map_err(Failure::harness("iptables -L"))?;
         let counts = packets(&String::from_utf8_lossy(&output.stdout));
-        if counts.len() != self.rules.len() {
+        if counts.len() != self.rules.len() + self.long_links.len() {
             let wrong = format!("shows {} rules of {}", counts.len(), self.rules.len());
             return Err(Failure::harness("iptables -L")(std::io::Error::other(wrong)));
         }

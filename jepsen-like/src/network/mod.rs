@@ -32,6 +32,7 @@
 //! done in a user namespace.
 
 mod datagram;
+mod distance;
 mod hub;
 mod impairment;
 mod isolation;
@@ -44,6 +45,7 @@ mod tap;
 mod way;
 
 pub(crate) use datagram::Datagram;
+pub(crate) use distance::Distance;
 pub(crate) use hub::Hub;
 pub(crate) use impairment::{Handled, Impairment};
 pub(crate) use isolation::{

@@ -47,6 +47,8 @@ struct Desk {
     /// How many packets were held so far.
     number: u64,
     handled: Handled,
+    /// The packets that these rules drop aren't sent on.
+    cut: Vec<Rule>,
 }
 
 /// A packet that waits; the earliest is the least.
@@ -92,6 +94,11 @@ impl Switch {
         self.shared.is_on.store(true, Ordering::Relaxed);
     }
 
+    /// From now on it sends on no packet that these rules drop.
+    pub(super) fn cut(&self, rules: Vec<Rule>) {
+        self.shared.desk().cut = rules;
+    }
+
     /// The counts so far.
     pub(super) fn handled(&self) -> Handled {
         self.shared.desk().handled.clone()
@@ -127,8 +134,10 @@ fn take(input: &OwnedFd, rules: &[Rule], mut links: Links, shared: &Shared) {
         let Ok((length, _)) = recv(input, &mut buffer[..], RecvFlags::empty()) else { continue };
         let came = Instant::now();
         let Some(packet) = Packet::parse(&buffer[..length]) else { continue };
+        let takes = |rule: &Rule| rule.takes(packet.from, packet.to, packet.protocol);
         if !shared.is_on.load(Ordering::Relaxed)
-            || !rules.iter().any(|rule| rule.takes(packet.from, packet.to, packet.protocol))
+            || !rules.iter().any(takes)
+            || shared.desk().cut.iter().any(takes)
         {
             continue;
         }

@@ -27,6 +27,16 @@ pub(crate) struct Goal {
 }
 
 impl GapGoal {
+    /// The goal for nodes with this longest round trip: the table's limits are for one network.
+    pub(crate) const fn at(self, round_trip: Duration) -> Self {
+        match (self, round_trip.as_millis()) {
+            (Self::Table, ..=80) => Self::Given(Goal::at_most(1_000)),
+            (Self::Table, ..=160) => Self::Given(Goal::at_most(2_000)),
+            (Self::Table, _) => Self::None,
+            (given, _) => given,
+        }
+    }
+
     /// The limits for these trials, if any.
     pub(crate) const fn of(
         self,

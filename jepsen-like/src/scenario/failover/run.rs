@@ -18,7 +18,7 @@ use crate::{
         },
         agents,
     },
-    network::Way,
+    network::{Distance, Way},
     report::Results,
     scenario::play::{Stage, conclude, measure},
     setup::{Setup, tell},
@@ -32,18 +32,24 @@ const OF_WORKERS: [MemberFault; 5] = [Kill, Stop, Partition, Restart, Twin];
 
 /// `failover`: the exit code.
 pub(crate) fn failover(arguments: &FailoverArgs) -> Result<u8, Failure> {
-    let FailoverArgs { cluster, fault, target, load, trials, gap_goal } = arguments;
+    let FailoverArgs { cluster, fault, target, load, round_trip, trials, gap_goal } = arguments;
+    let gap_goal = round_trip.map_or(*gap_goal, |distance| gap_goal.at(distance.longest()));
     let Some((faults, is_of_workers)) = fault.faults() else {
         let load = if *load == 0 { 64 } else { *load };
-        let (cluster, trials, gap_goal) = (cluster.clone(), *trials, *gap_goal);
-        return matrix(&MatrixArgs { cluster, load, trials, quick: false, gap_goal });
+        let all =
+            MatrixArgs { cluster: cluster.clone(), load, trials: *trials, quick: false, gap_goal };
+        return matrix_apart(&all, *round_trip);
     };
     let target = if is_of_workers { Target::Worker } else { *target };
-    run(cluster, vec![Row::new(&faults, target, *load, *gap_goal)], *trials)
+    run(cluster, *round_trip, vec![Row::new(&faults, target, *load, gap_goal)], *trials)
 }
 
 /// `failover-matrix`: the exit code.
 pub(crate) fn matrix(arguments: &MatrixArgs) -> Result<u8, Failure> {
+    matrix_apart(arguments, None)
+}
+
+fn matrix_apart(arguments: &MatrixArgs, distance: Option<Distance>) -> Result<u8, Failure> {
     let MatrixArgs { cluster, load, trials, quick, gap_goal } = arguments;
     let row = |faults: &[_], target, load| Row::new(faults, target, load, *gap_goal);
     let of_nodes = [Target::Leader, Target::Follower].into_iter().flat_map(|target| {
@@ -53,14 +59,19 @@ pub(crate) fn matrix(arguments: &MatrixArgs) -> Result<u8, Failure> {
     let of_workers = OF_WORKERS.iter().map(|fault| row(&[*fault], Target::Worker, 0));
     // All rows use the same network, so that their figures are comparable.
     let cluster = ClusterArgs { netns: true, ..cluster.clone() };
-    run(&cluster, of_nodes.chain(of_workers).collect(), if *quick { 3 } else { *trials })
+    run(&cluster, distance, of_nodes.chain(of_workers).collect(), if *quick { 3 } else { *trials })
 }
 
 /// Measures each row on a cluster of its own, and reports all rows together.
-fn run(arguments: &ClusterArgs, rows: Vec<Row>, trials: u16) -> Result<u8, Failure> {
+fn run(
+    arguments: &ClusterArgs,
+    distance: Option<Distance>,
+    rows: Vec<Row>,
+    trials: u16,
+) -> Result<u8, Failure> {
     let needs_hub = rows.iter().flat_map(|row| &row.faults).any(|f| f.is_of_the_network());
     let way = if needs_hub { Way::Namespaces } else { Way::Loopback };
-    let setup = Setup::begin("failover", arguments, way)?;
+    let setup = Setup::begin_apart("failover", arguments, way, distance)?;
     let mut all = Results::default();
     for row in rows {
         let folder = format!("{}-{}-{}", row.fault_name(), target(row.target), row.load);

@@ -13,9 +13,12 @@ pub(crate) struct SoakArgs {
     /// Length of the run in minutes, such as 10 or 0.5
     #[arg(long, default_value = "10", value_parser = minutes)]
     pub(crate) minutes: Duration,
-    /// Number of clients that keep the cluster busy
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    /// Number of clients that keep the cluster busy; 0: nothing is written, and there is a read now and then
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub(crate) load: u16,
+    /// Round trip between the nodes in ms, with up to a fifth of jitter. With `2,80`, only the last node is 80 ms away
+    #[arg(long, value_name = "MS[,MS]")]
+    pub(crate) round_trip: Option<crate::network::Distance>,
     /// Number of extra processes that keep a core busy each
     #[arg(long, default_value_t = 0, value_name = "N", value_parser = clap::value_parser!(u16).range(0..=256))]
     pub(crate) burn: u16,

@@ -1,34 +1,47 @@
 //! `soak`: full load for a long time, also with other programs on the cores. No node may start an election.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{
     SoakArgs,
     burners::Burners,
-    stage::{Played, trouble},
+    stage::{Played, trouble_in},
     traffic::Traffic,
 };
-use crate::{exit::Failure, network::Way};
+use crate::{exit::Failure, network::Way, report::Check, setup::Setup};
 
 /// The interval of the writer whose latency is reported.
 const WRITE_EVERY: Duration = Duration::from_millis(5);
+/// The pause between two reads. It is long enough for the cluster to be idle in between.
+const READ_PAUSE: Duration = Duration::from_secs(1);
 
 /// The exit code.
 pub(crate) fn soak(arguments: &SoakArgs) -> Result<u8, Failure> {
-    let SoakArgs { cluster: common, minutes, load, burn } = arguments;
-    trouble("soak", common, Way::Loopback, |cluster, stage| {
+    let SoakArgs { cluster: common, minutes, load, round_trip, burn } = arguments;
+    let setup = Setup::begin_apart("soak", common, Way::Loopback, *round_trip)?;
+    trouble_in(&setup, "soak", common, |cluster, stage| {
         let leader = cluster.wait_settled("the cluster is settled before the run")?;
         // Through a follower, so that the latency includes the way to the leader.
-        let writer = (leader + 1) % cluster.nodes.len();
-        let traffic = Traffic::start(cluster, stage, (&[writer], WRITE_EVERY), *load)?;
+        let writer = (*load > 0).then_some((leader + 1) % cluster.nodes.len());
+        let traffic = Traffic::start(cluster, stage, (writer.as_slice(), WRITE_EVERY), *load)?;
         let burners = Burners::start(*burn, &cluster.sweeper)?;
         let from = stage.recorder.now();
-        stage.last(*minutes, &traffic, || {});
+        let (mut reads, mut failed_reads, mut read_at) = (0, 0, Instant::now());
+        stage.last(*minutes, &traffic, || {
+            if Instant::now() >= read_at {
+                let node = &cluster.nodes[reads % cluster.nodes.len()];
+                failed_reads += u64::from(!cluster.control.reads(node.http, "/work/status"));
+                (reads, read_at) = (reads + 1, Instant::now() + READ_PAUSE);
+            }
+        });
         let until = stage.recorder.now();
         let burnt = burners.check();
         drop(burners);
         let observed = traffic.finish(cluster, stage);
-        let mut checks = vec![observed.elections(0), observed.failed_requests()];
+        let read = Check::at_most("failed reads", failed_reads, 0);
+        let read = read.told(format!("{failed_reads} of {reads}")).if_tested(reads > 0);
+        let mut checks = vec![observed.elections(0), read];
+        checks.extend(writer.map(|_| observed.failed_requests()));
         checks.extend(observed.load(*load));
         checks.extend(observed.latency());
         checks.extend([observed.voters(), observed.looks()]);

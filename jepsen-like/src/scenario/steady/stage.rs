@@ -39,8 +39,17 @@ pub(super) fn trouble(
     way: Way,
     act: impl FnOnce(&mut Cluster, &Stage) -> Result<Played, Failure>,
 ) -> Result<u8, Failure> {
-    let setup = Setup::begin(verb, arguments, way)?;
-    let results = measure(&setup, &setup.folder, |cluster, stage| {
+    trouble_in(&Setup::begin(verb, arguments, way)?, verb, arguments, act)
+}
+
+/// Like [`trouble`], in a run that has begun.
+pub(super) fn trouble_in(
+    setup: &Setup,
+    verb: &str,
+    arguments: &ClusterArgs,
+    act: impl FnOnce(&mut Cluster, &Stage) -> Result<Played, Failure>,
+) -> Result<u8, Failure> {
+    let results = measure(setup, &setup.folder, |cluster, stage| {
         let Played { name, nodes, from, until, checks } = act(cluster, stage)?;
         if !nodes.is_empty() {
             let fault = Fault {
