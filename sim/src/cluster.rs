@@ -155,6 +155,8 @@ pub struct Cluster<'a> {
     /// When the leader crashes, because a follower is back then that is behind.
     leader_dies_at: Option<Duration>,
     slow_until: Option<Duration>,
+    /// The least latency of every link.
+    one_way: Duration,
     /// Whether its voters change.
     has_changes: bool,
     is_upgrade_held: Arc<AtomicBool>,
@@ -180,13 +182,14 @@ impl Cluster<'_> {
         phase: &watch::Receiver<Phase>,
         progress: &Progress,
     ) -> Self {
+        let one_way = schedule::round_trip(seed) / 2;
         let mut sim = turmoil::Builder::new()
             .epoch(UNIX_EPOCH + Duration::from_millis(EPOCH_MS))
             .rng_seed(rng.random())
             .simulation_duration(LONGEST)
             .tick_duration(STEP)
-            .min_message_latency(Duration::ZERO)
-            .max_message_latency(FAST)
+            .min_message_latency(one_way)
+            .max_message_latency(one_way + FAST)
             .tcp_capacity(SOCKET_PACKETS)
             .enable_random_order()
             .build();
@@ -245,6 +248,7 @@ impl Cluster<'_> {
             jumps: Vec::new(),
             leader_dies_at: None,
             slow_until: None,
+            one_way,
             has_changes: schedule::has_changes(seed),
             is_upgrade_held,
             orders,
@@ -787,6 +791,6 @@ impl Cluster<'_> {
 
     fn set_slow(&mut self, until: Option<Duration>) {
         self.slow_until = until;
-        self.sim.set_max_message_latency(if until.is_some() { SLOW } else { FAST });
+        self.sim.set_max_message_latency(self.one_way + if until.is_some() { SLOW } else { FAST });
     }
 }

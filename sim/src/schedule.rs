@@ -54,6 +54,12 @@ pub fn timers(seed: u64) -> (Timing, Option<Lifeline>) {
     (timing, has_lifelines(seed).then_some(lifeline))
 }
 
+/// The round trip between the hosts of a seed, beyond that of one network. Only hosts with lifelines follow a distance.
+pub fn round_trip(seed: u64) -> Duration {
+    let is_far = seed.is_multiple_of(11) && has_lifelines(seed);
+    Duration::from_millis(if is_far { [160, 30, 80][(seed / 11 % 3) as usize] } else { 0 })
+}
+
 /// Whether the hosts of a seed gossip, and have agents; of four seeds one has neither.
 pub fn has_gossip(seed: u64) -> bool {
     seed % 4 != 1
