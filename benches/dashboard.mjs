@@ -13,7 +13,7 @@ const MEASURE_MS = 20_000;
 const LISTS = ["state=failed", "queue=backlog&state=pending", "queue=mail&error=mailbox", "text=nowhere"];
 const PAGES = ["overview", "overview", "overview", "queues", "queues/mail", "queues/backlog", "jobs", "jobs?state=failed", "workers", "cluster"];
 
-const cluster = await startCluster({ size: 3, isOpen: true });
+const cluster = await startCluster({ size: 3, isPatient: false, isOpen: true });
 const browser = await launchChromium();
 const bench = (...words) => run(["bench", ...words, "--addr", cluster.nodes[1].url]);
 

@@ -7,7 +7,7 @@ import { startCompany } from "./company.js";
 const build = () => spawnSync(process.execPath, ["scripts/build.js"], { stdio: "inherit" });
 
 build();
-const cluster = await startCluster({ size: 3, isOpen: true, isFromDisk: true });
+const cluster = await startCluster({ size: 3, isPatient: false, isOpen: true, isFromDisk: true });
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => cluster.stop().then(() => process.exit()));
 await startCompany(cluster);
 for (const { name, page, child } of cluster.nodes) console.log(`${name}: ${page} (\`kill -9 ${child.pid}\` crashes it)`);

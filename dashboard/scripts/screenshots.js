@@ -8,7 +8,7 @@ import { startCompany } from "./company.js";
 
 const [folder, seconds = 60] = process.argv.slice(2);
 if (!folder) throw new Error("usage: npm run screenshots -- FOLDER [SECONDS]");
-const cluster = await startCluster({ size: 3, isOpen: true });
+const cluster = await startCluster({ size: 3, isPatient: false, isOpen: true });
 const browser = await launchChromium();
 const page = await browser.newPage();
 

@@ -63,9 +63,14 @@ export function run(args, options) {
 
 /**
  * Starts a closed cluster, whose `token` is for `admin`. An open one has no token and no key.
- * `stop` fails if a client has sent a token unencrypted.
+ * A patient one has slow election timers. `stop` fails if a client has sent a token unencrypted.
  */
-export async function startCluster({ size = 1, isOpen = false, isFromDisk = Boolean(process.env.DASHBOARD_FROM_DISK) } = {}) {
+export async function startCluster({
+  size = 1,
+  isOpen = false,
+  isPatient = true,
+  isFromDisk = Boolean(process.env.DASHBOARD_FROM_DISK),
+} = {}) {
   const folder = mkdtempSync(join(tmpdir(), "quorate-dashboard-"));
   const nodes = [];
   while (nodes.length < size)
@@ -73,7 +78,7 @@ export async function startCluster({ size = 1, isOpen = false, isFromDisk = Bool
   const flags = ["--bootstrap-expect", String(size)];
   if (size > 1) flags.push("--join", nodes.map(({ peer }) => peer).join());
   // With the default timers, a leader that stalls for 200 ms is replaced, and tests would meet changes that they didn't cause.
-  if (size > 1) flags.push("--timing", "wide", "--lifeline", "false");
+  if (size > 1 && isPatient) flags.push("--timing", "wide", "--lifeline", "false");
   const key = join(folder, "cluster.key");
   const env = { ...CLEAN_ENV, ...(!isOpen && { QUEUE_CLUSTER_KEY_FILE: key }) };
   const asOperator = (...words) =>
