@@ -127,7 +127,8 @@ fn the_list_says_which_tokens_are_used_and_which_are_exposed() {
 /// api 1.gossip.revoked
 #[test]
 fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
-    let mut cluster = Cluster::stopped(Path::new(QUEUE), &[], &[]);
+    // With the default profile, a worker that a busy machine holds up for half a second is down. A wrong key lasts longer.
+    let mut cluster = Cluster::stopped(Path::new(QUEUE), &[], &["--gossip-profile", "wan"]);
     // This is loopback, too, but servers take it for an address that others reach, and seal their gossip.
     cluster.set_peer_host("[::ffff:127.0.0.1]");
     let closed = Closed::of(cluster);
