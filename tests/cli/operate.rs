@@ -186,11 +186,12 @@ fn a_queue_is_set_shown_and_deleted() {
     let limited = json(&user, &["queues", "mail"]);
     assert_eq!((&limited["max_jobs"], &limited["default_lease_ms"]), (&2.into(), &60_000.into()));
     add(&user, "mail", &["a", "b"]);
-    let full = ["add", "mail", "--id", "c", "--timeout", "1s"];
-    assert!(user.queue(&full).complaint(5).contains("queue_full"));
+    let third = ["add", "mail", "--id", "c"];
+    let refused = user.queue(&[&third[..], &["--timeout", "1s"]].concat()).complaint(5);
+    assert!(refused.contains("queue_full"), "{refused}");
     let open = ["set-queue", "mail", "--max-jobs", "none"];
     user.queue(&open).with_code(0);
-    user.queue(&full).with_code(0);
+    user.queue(&third).with_code(0);
     let shown = user.queue(&["queues", "mail"]).with_code(0);
     assert!(shown.contains("max_jobs none\n") && shown.contains("rate_per_second 50"), "{shown}");
     user.queue(&["set-queue", "other"]).with_code(0);

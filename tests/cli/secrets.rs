@@ -230,8 +230,11 @@ fn root_restores_for_the_owner_and_a_start_names_another() {
     let others = Command::new("find").arg(user.path("lib")).args(["!", "-uid", "65534"]).output();
     assert_eq!(String::from_utf8(others.unwrap().stdout).unwrap(), "");
 
-    // The build's folder may be closed to other users.
-    fs::copy(env!("CARGO_BIN_EXE_queue"), user.path("queue")).unwrap();
+    // The build's folder may be closed to other users. Another process makes the copy: a child that another test starts
+    // meanwhile would inherit the open file for a moment, and a file that is open for writing can't be executed.
+    let copy = Command::new("cp").arg(env!("CARGO_BIN_EXE_queue")).arg(user.path("queue")).status();
+    assert!(copy.unwrap().success());
+    fs::set_permissions(user.path("queue"), fs::Permissions::from_mode(0o755)).unwrap();
     fs::set_permissions(user.home.path(), fs::Permissions::from_mode(0o755)).unwrap();
     for (of_root, directory) in [("lib/new/node/identity", "lib/new/node"), ("data", "data")] {
         chown(user.path(of_root), Some(0), Some(0)).unwrap();

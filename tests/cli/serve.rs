@@ -50,11 +50,8 @@ fn no_flags_is_a_single_voter_that_is_ready_to_use() {
     server.await_leader(&user);
     user.set("QUEUE_ADDR", &server.address);
     user.queue(&["add", "--id", "a"]).with_code(0);
-    let log = server.log(&user);
-    assert!(
-        log.contains(&format!("serves http://127.0.0.1:{port}, peers 127.0.0.1:{}", port + 1)),
-        "{log}"
-    );
+    let greeting = format!("serves http://127.0.0.1:{port}, peers 127.0.0.1:{}", port + 1);
+    assert!(until(PATIENCE, || server.log(&user).contains(&greeting)), "{}", server.log(&user));
     assert!(user.path(".local/share/quorate").is_dir(), "in the user's data folder");
 }
 
@@ -86,8 +83,10 @@ fn a_data_directory_may_be_a_bare_name() {
 #[test]
 fn a_port_in_use_is_one_line_and_nothing_is_written() {
     let user = User::new();
-    let port = two_ports();
-    for taken in [port, port + 1] {
+    for offset in [0, 1] {
+        // New ports each time: a child that another test is starting may still have the last holder's socket.
+        let port = two_ports();
+        let taken = port + offset;
         let holder = TcpListener::bind(("127.0.0.1", taken)).unwrap();
         let complaint = refusal(&user, &["--listen", &port.to_string()]);
         assert!(complaint.contains(&format!("127.0.0.1:{taken} is in use")), "{complaint}");
@@ -161,8 +160,8 @@ fn a_port_that_was_taken_for_the_other_is_named() {
     let address = format!("http://127.0.0.1:{}", first.port + 1);
     let said = user.queue(&["status", "--addr", &address, "--timeout", "1s"]);
     assert!(said.code != Some(0), "{said:?}");
-    let log = first.log(&user);
-    assert!(log.contains("it sent HTTP to the port for other servers"), "{log}");
+    let is_logged = || first.log(&user).contains("it sent HTTP to the port for other servers");
+    assert!(until(PATIENCE, is_logged), "{}", first.log(&user));
 }
 
 /// api 5.fault.nothing-written
@@ -238,7 +237,14 @@ fn one_cluster_file_starts_three_nodes_and_one_may_die() {
     let all: Vec<String> = servers.iter().map(|server| server.address.clone()).collect();
     let all = all.join(",");
     assert_eq!(user.queue(&["add", "--id", "a", "--addr", &all]).with_code(0), "a");
-    let leader = user.queue(&["leader", "--addr", &all]).with_code(0);
+    // A leader that stalls is replaced, and for a moment there is none.
+    let mut leader = String::new();
+    let is_known = until(PATIENCE, || {
+        let said = user.queue(&["leader", "--addr", &all]);
+        said.stdout.trim().clone_into(&mut leader);
+        said.code == Some(0)
+    });
+    assert!(is_known, "no server knows a leader");
     let place: usize = leader.trim_start_matches('n').parse().unwrap();
     drop(servers.remove(place - 1));
     // One command, no retry of its caller's: the address that is gone costs a step, the election a wait.

@@ -41,7 +41,9 @@ fn a_server_is_trusted_by_the_file_of_its_ca() {
     let is_done = || user.queue(&["get", "j"]).with_code(0).contains("completed");
     assert!(until(PATIENCE, is_done), "{:?}", user.queue(&["get", "j", "-o", "json"]));
     signal(&worker, Signal::TERM);
-    assert!(finish(worker).with_code(0).contains("running"), "it saw its own job");
+    // The worker reports the start while the command already runs.
+    let seen = finish(worker).with_code(0);
+    assert!(seen.contains("running") || seen.contains("claimed"), "it saw its own job: {seen}");
     let bench = ["bench", "--duration", "100ms", "--producers", "1", "--consumers", "1"];
     user.queue(&bench).with_code(0);
 

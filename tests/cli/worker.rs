@@ -74,6 +74,14 @@ impl Site {
         job
     }
 
+    /// Waits until a heartbeat has brought the output of a job's command. The worker has then reported the job's start,
+    /// and its call for news, which it began before its claim, waits at the server.
+    #[track_caller]
+    fn has_output(&self, id: &str) {
+        let is_there = || self.job(id)["progress"]["log"].is_string();
+        assert!(until(PATIENCE, is_there), "no output: {}", self.job(id));
+    }
+
     /// Waits for a file that a script writes, and returns its text.
     #[track_caller]
     fn written(&self, name: &str) -> String {
@@ -480,9 +488,10 @@ fn a_worker_can_be_stopped_while_no_server_answers() {
 fn a_cancelled_job_ends_its_command_and_the_worker_goes_on() {
     let site = Site::start();
     site.add("a", &[]);
-    let script = format!("[ $QUEUE_WORK_ID = b ] && exit 0; {}", site.long("pid"));
+    let script = format!("[ $QUEUE_WORK_ID = b ] && exit 0; echo up; {}", site.long("pid"));
     let worker = site.worker(&["--no-gossip"], &script);
     let pid = site.written("pid");
+    site.has_output("a");
     site.user.queue(&["cancel", "a"]).with_code(0);
     // It takes milliseconds, and the next heartbeat is ten seconds away.
     assert!(until(std::time::Duration::from_secs(5), || has_ended(&pid)));
@@ -540,8 +549,10 @@ fn a_later_worker_of_the_same_name_takes_over_and_the_earlier_one_ends() {
 fn the_job_of_a_killed_worker_that_did_not_gossip_is_handed_on_when_its_connection_ends() {
     let site = Site::start();
     site.add("a", &["--lease", "1h"]);
-    let dead = site.worker(&["--no-gossip", "--worker", "dead"], &site.long("pid"));
+    let script = format!("echo up; {}", site.long("pid"));
+    let dead = site.worker(&["--no-gossip", "--worker", "dead"], &script);
     let pid = site.written("pid");
+    site.has_output("a");
     drop(dead);
     let next = site.worker(&["--no-gossip", "--worker", "next"], "exit 0");
     let job = site.until("a", "completed");
