@@ -22,8 +22,9 @@ fn a_server_that_wants_access_tokens_is_used_with_one() {
     assert!(until(PATIENCE, || user.queue(&["leader"]).code == Some(0)));
     user.queue(&["add", "--id", "j"]).with_code(0);
     assert!(user.queue(&["purge", "default"]).complaint(6).contains("for `admin`"));
-    // The command of a worker finds the same variable.
-    let command = "\"$0\" get \"$QUEUE_WORK_ID\" -o json";
+    // The command of a worker finds the same variable. It may be faster than the worker's report that the job runs.
+    let command = "while \"$0\" get \"$QUEUE_WORK_ID\" | grep -q claimed; do sleep 0.02; done; \
+                   \"$0\" get \"$QUEUE_WORK_ID\" -o json";
     let program = env!("CARGO_BIN_EXE_queue");
     let worker = ["worker", "--", "sh", "-c", command, program];
     let worker = user.command(&worker).spawn().unwrap();

@@ -59,7 +59,7 @@ fn a_directory_keeps_its_node_when_the_host_gets_another_name() {
         server.await_leader(&user);
         let job = user.queue(&["get", "mine", "--addr", &server.address]).with_code(0);
         assert_eq!(job, "mine pending");
-        assert!(server.log(&user).contains(&origin), "{}", server.log(&user));
+        assert!(until(PATIENCE, || server.log(&user).contains(&origin)), "{}", server.log(&user));
         assert_eq!(server.terminate(), Some(0));
     }
 }
@@ -112,6 +112,8 @@ fn a_node_behind_a_proxy_answers_to_the_names_that_it_was_given() {
         let words = [&["serve", "--data-dir", &data, "--listen", &listen], flags].concat();
         let server = Server::spawn(&user, port, &words);
         server.await_leader(&user);
+        // A node leads a moment before it is ready.
+        assert!(until(PATIENCE, || status(port, "/ready", "Host: localhost\r\n") == 200));
         assert_eq!(status(port, "/ready", through_proxy), answer);
         assert_eq!(status(port, "/ready", "Host: evil.example\r\n"), 403);
         assert_eq!(status(port, "/admin/config", through_proxy), 403);

@@ -147,8 +147,9 @@ fn an_unknown_key_and_a_value_out_of_range_are_one_line_that_names_them() {
 #[test]
 fn a_port_in_use_is_one_line_that_names_it() {
     let user = User::new();
-    let port = two_ports();
-    for taken in [port, port + 1] {
+    // Each case has its own ports: a process that another test is starting may keep a closed listener for a moment.
+    for (port, above) in [(two_ports(), 0), (two_ports(), 1)] {
+        let taken = port + above;
         let _holder = TcpListener::bind(("127.0.0.1", taken)).unwrap();
         let complaint = refusal(&user, &["--listen", &port.to_string()]);
         assert!(complaint.contains(&format!("127.0.0.1:{taken} is in use")), "{complaint}");

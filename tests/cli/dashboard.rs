@@ -45,15 +45,31 @@ impl Shown {
     }
 
     fn of(user: User, server: Server, flags: &[&str]) -> Self {
+        let mut shown =
+            Self { user, _server: server, dashboard: None, port: 0, key: String::new() };
+        shown.start(flags);
+        shown
+    }
+
+    /// Starts the dashboard, in place of one that runs.
+    fn start(&mut self, flags: &[&str]) {
+        self.stop();
         let words = [&["dashboard", "-o", "json"], flags].concat();
-        let mut dashboard = user.command(&words).spawn().unwrap();
+        let mut dashboard = self.user.command(&words).spawn().unwrap();
         let mut line = String::new();
         BufReader::new(dashboard.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         let said: Value = serde_json::from_str(&line).unwrap();
         let url = said["url"].as_str().unwrap().strip_prefix("http://127.0.0.1:").unwrap();
         let (port, key) = url.split_once("/?key=").unwrap();
-        let (port, key) = (port.parse().unwrap(), key.to_owned());
-        Self { user, _server: server, dashboard: Some(dashboard), port, key }
+        (self.port, self.key) = (port.parse().unwrap(), key.to_owned());
+        self.dashboard = Some(dashboard);
+    }
+
+    fn stop(&mut self) {
+        if let Some(mut dashboard) = self.dashboard.take() {
+            dashboard.kill().unwrap();
+            dashboard.wait().unwrap();
+        }
     }
 
     fn key_header(&self) -> String {
@@ -95,10 +111,7 @@ impl Shown {
 
 impl Drop for Shown {
     fn drop(&mut self) {
-        if let Some(mut dashboard) = self.dashboard.take() {
-            dashboard.kill().unwrap();
-            dashboard.wait().unwrap();
-        }
+        self.stop();
     }
 }
 
@@ -213,7 +226,17 @@ fn a_write_that_may_have_arrived_is_not_repeated() {
         (Server::start(&user, &user.path("1")), Server::start(&user, &user.path("2")));
     let (port, other) = (first.port, second.address.clone());
     let both = format!("{},{other}", first.address);
-    let shown = Shown::of(user, second, &["--addr", &both]);
+    user.queue(&["add", "--id", "mark", "--addr", &first.address]).with_code(0);
+    let mut shown = Shown::of(user, second, &["--addr", &both]);
+    // A dashboard stays with the second server if the first was slow to answer at its start.
+    let is_at_first = || {
+        let has_mark = shown.get("/work/get/mark").starts_with("HTTP/1.1 200 ");
+        if !has_mark {
+            shown.start(&["--addr", &both]);
+        }
+        has_mark
+    };
+    assert!(until(PATIENCE, is_at_first), "it asks the first server first");
     drop(first);
     let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
     listener.set_nonblocking(true).unwrap();

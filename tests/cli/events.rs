@@ -9,7 +9,7 @@ use std::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::harness::{PATIENCE, Server, User, signal, until};
+use crate::harness::{PATIENCE, Server, User, signal, two_ports, until};
 
 /// A `queue events` under way.
 struct Listening {
@@ -136,13 +136,16 @@ fn what_cannot_be_listened_to_is_said_and_why() {
 #[test]
 fn events_goes_on_at_the_next_address_and_tells_what_nobody_can_tell_any_more() {
     let user = User::new();
-    let [first, second] = [server(&user, "first"), server(&user, "second")];
-    let addresses = format!("{},{}", first.address, second.address);
+    let (first, port) = (server(&user, "first"), two_ports());
+    let addresses = format!("{},http://127.0.0.1:{port}", first.address);
     let words = ["--types", "job_added", "-o", "jsonl"];
     let listening = Listening::start_at(&user, &first, &addresses, &words);
-    let (gone, there) = (first.address.clone(), second.address.clone());
+    let gone = first.address.clone();
     user.queue(&["add", "--id", "a", "--addr", &gone]).with_code(0);
     let event: Value = serde_json::from_str(&listening.line()).unwrap();
+    // Only now, or it would get the listener whenever the first is slow to answer.
+    let second = Server::start_at(&user, &user.path("second"), port);
+    let there = second.address.clone();
     assert_eq!(first.terminate(), Some(0), "a listener does not hold it up");
     let gap: Value = serde_json::from_str(&listening.line()).unwrap();
     assert_eq!((&gap["type"], &gap["reason"]), (&"gap".into(), &"other_run".into()));

@@ -2,7 +2,7 @@
 
 use std::{
     io::{Read, Write as _},
-    net::{SocketAddr, TcpListener, TcpStream, UdpSocket},
+    net::{SocketAddr, TcpStream, UdpSocket},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
     sync::atomic::{AtomicU16, Ordering},
@@ -11,6 +11,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 /// Longer than anything here takes on a machine that does something else besides.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
@@ -170,7 +171,11 @@ pub(crate) fn two_ports() -> u16 {
         let port = 22_000 + (of_process + NEXT.fetch_add(2, Ordering::Relaxed)) % 10_000;
         let is_free = |port| {
             let address = SocketAddr::from(([127, 0, 0, 1], port));
-            TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
+            // It doesn't listen: a process that another test is starting has a copy of each socket for a moment, and a
+            // copy that listens would take the port.
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.set_reuseaddr(true).unwrap();
+            socket.bind(address).is_ok() && UdpSocket::bind(address).is_ok()
         };
         if is_free(port) && is_free(port + 1) {
             return port;
@@ -189,7 +194,12 @@ impl Server {
     /// Starts a node in `data_dir` and waits until it leads or follows somebody.
     #[track_caller]
     pub(crate) fn start(user: &User, data_dir: &Path) -> Self {
-        let port = two_ports();
+        Self::start_at(user, data_dir, two_ports())
+    }
+
+    /// The same at a port from [`two_ports`].
+    #[track_caller]
+    pub(crate) fn start_at(user: &User, data_dir: &Path, port: u16) -> Self {
         let listen = format!("127.0.0.1:{port}");
         let data_dir = data_dir.display().to_string();
         let words = ["serve", "--listen", &listen, "--data-dir", &data_dir, "--node-id", "n1"];

@@ -90,6 +90,8 @@ fn a_damaged_archive_costs_a_killed_node_its_history_and_nothing_else() {
     fs::write(&file, [0xa5; 200]).unwrap();
     let server = Server::start(&user, &data_dir);
     assert_eq!(history(&user, &server), "");
+    // A thread of its own writes the log.
+    assert!(until(PATIENCE, || server.log(&user).contains("is damaged")), "{}", server.log(&user));
     let log = server.log(&user);
     let lines = log.lines().filter(|line| line.contains("archive of finished jobs"));
     let warnings: Vec<_> = lines.filter(|line| line.contains("WARN")).collect();
