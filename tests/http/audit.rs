@@ -37,6 +37,8 @@ async fn every_server_knows_who_changed_the_cluster() {
     }
     let ops = sites[0].call("/tokens", json!({"name": "ops", "scopes": ["manage"]})).await;
     let ops = format!("Bearer {}", ops["secret"].as_str().unwrap());
+    // Each server writes its records in the background, so those of two servers have no order by themselves.
+    audited(&sites[0], |call| call["path"] == "/tokens").await;
     let headers = [("Authorization", &*ops), ("X-Forwarded-For", "203.0.113.7")];
     let body = br#"{"max_jobs": 5, "paused": true}"#;
     let set = sites[1].send("PUT", "/queues/mail", &headers, body).await;

@@ -233,7 +233,7 @@ async fn each_item_of_complete_batch_answers_for_itself() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_answer_says_who_answered_at_which_revision() {
     let site = Site::start().await;
-    let headers = [("X-Request-Id", "mine-1"), ("X-Queue-Hold-Ms", "100")];
+    let headers = [("X-Request-Id", "mine-1"), ("X-Queue-Hold-Ms", "20000")];
     let reply = site.send("POST", "/work/add", &headers, b"{}").await;
     let header = |name: &str| reply.headers[name].as_str();
     assert_eq!((header("x-queue-node"), header("x-queue-leader")), ("n1", "n1"));

@@ -173,13 +173,13 @@ async fn higher_priorities_go_first_and_equal_ones_in_the_order_of_their_adds() 
 async fn a_delayed_job_is_scheduled_and_handed_out_no_earlier() {
     let site = Site::start().await;
     let start = Instant::now();
-    site.add(json!({"work_id": "j", "delay_ms": 300})).await;
+    site.add(json!({"work_id": "j", "delay_ms": 2000})).await;
     let job = site.job("j").await;
     assert_eq!(job["state"], "scheduled");
-    assert_eq!(job["run_at_ms"].as_u64(), job["added_at_ms"].as_u64().map(|at| at + 300));
+    assert_eq!(job["run_at_ms"].as_u64(), job["added_at_ms"].as_u64().map(|at| at + 2000));
     assert_eq!(site.claim().await, Value::Null);
     assert_eq!(site.claim_soon().await["work_id"], "j");
-    assert!(start.elapsed() >= Duration::from_millis(290), "{:?}", start.elapsed());
+    assert!(start.elapsed() >= Duration::from_millis(1990), "{:?}", start.elapsed());
 }
 
 /// api 2.add.run-at
@@ -275,13 +275,15 @@ async fn a_failed_job_backs_off_a_second_more_or_less_a_tenth_unless_it_says_oth
     let work = site.claim().await;
     let backoff_ms = backoff_of(&site, &work).await;
     assert!((900..=1100).contains(&backoff_ms), "{backoff_ms}");
-    let job = site.job("j").await;
-    assert_eq!((&job["state"], &job["attempt"]), (&json!("scheduled"), &json!(1)));
+    assert_eq!(site.job("j").await["attempt"], 1);
+    // It would be back in a second, and the next claims would get it.
+    site.call("/work/cancel", json!({"work_id": "j"})).await;
     // The other fields have their defaults: the wait doubles, up to five minutes.
     let doubled = backoffs(&site, "doubled", json!({"jitter": 0.0}), 3).await;
     assert_eq!(doubled, [4_000]);
     let long = json!({"initial_ms": "100s", "jitter": 0.0});
     assert_eq!(backoffs(&site, "long", long, 3).await, [300_000]);
+    assert_eq!(site.job("long").await["state"], "scheduled");
 }
 
 /// The backoffs of a job after each attempt.

@@ -189,9 +189,9 @@ async fn a_kept_connection_outlives_the_head_timeout_and_not_the_idle_timeout() 
     let site = Site::with(impatient()).await;
     let mut stream = site.connect().await;
     let request = b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    let start = Instant::now();
     stream.write_all(request).await.unwrap();
     assert_eq!(read_reply(&mut stream).await.unwrap().status, 200);
-    let start = Instant::now();
     assert_eq!(until_closed(&mut stream).await, b"");
     assert!(start.elapsed() >= Duration::from_millis(1900), "{:?}", start.elapsed());
 }

@@ -28,7 +28,8 @@ async fn the_end_of_a_job_brings_the_next_or_null() {
     let work = &ended["next"];
     assert_eq!((&work["work_id"], &work["attempt"]), (&json!("b"), &json!(1)));
     assert!(work["token"].as_u64() > ended["rev"].as_u64(), "the completion was first: {ended}");
-    let ended = site.settle("fail", work, next()).await;
+    let for_long = json!({"retry_in_ms": "1h", "next": next()["next"]});
+    let ended = site.settle("fail", work, for_long).await;
     assert_eq!((&ended["status"], &ended["next"]["work_id"]), (&json!("retrying"), &json!("c")));
     let ended = site.settle("complete", &ended["next"], next()).await;
     assert_eq!(ended.get("next"), Some(&Value::Null), "it does not wait for a job");

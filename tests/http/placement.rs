@@ -70,6 +70,8 @@ async fn the_best_of_those_who_wait_gets_the_job_also_through_a_follower() {
             tokio::task::yield_now().await;
         }
         sites[2].add(json!({"work_id": "first", "payload": 1})).await;
+        // Two claims that are woken at once may reach the log in either order.
+        sites[2].job_when("first", "state", json!("claimed")).await;
         sites[2].add(json!({"work_id": "second", "payload": 1})).await;
         while parked(&sites).await > 1 {
             tokio::task::yield_now().await;

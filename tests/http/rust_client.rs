@@ -74,7 +74,7 @@ async fn add(client: &Client, id: &str, payload: Value) {
     let job = AddRequest::new(&payload).unwrap();
     let backoff = Some(Backoff { initial_ms: 1, ..Default::default() });
     let job =
-        AddRequest { work_id: Some(id.parse().unwrap()), backoff, lease_ms: Some(1_000), ..job };
+        AddRequest { work_id: Some(id.parse().unwrap()), backoff, lease_ms: Some(3_000), ..job };
     client.add(job).await.unwrap();
 }
 
@@ -89,8 +89,8 @@ async fn end(client: &Client, id: &str) -> (String, Value, String) {
 async fn work(job: Claimed) -> Result<Value, Failure> {
     let payload: Value = job.read()?;
     match payload["does"].as_str().unwrap_or_default() {
-        // Blocks the thread for two and a half leases.
-        "computes" => std::thread::sleep(Duration::from_millis(2_500)),
+        // Blocks the thread for one and a half leases.
+        "computes" => std::thread::sleep(Duration::from_millis(4_500)),
         "stumbles" if job.attempt == 1 => return Err(std::io::Error::other("stumbled").into()),
         "panics" => panic!("on purpose"),
         "refuses" => return Err(Failure::for_good("no such address")),

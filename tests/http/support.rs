@@ -2,8 +2,11 @@
 
 use std::{
     collections::BTreeMap,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
-    sync::Arc,
+    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    sync::{
+        Arc,
+        atomic::{AtomicU16, Ordering},
+    },
     time::Duration,
 };
 
@@ -92,9 +95,7 @@ impl Default for Setup {
 impl Setup {
     /// Three voters of one cluster. Their timeouts are long, so that a busy machine causes no elections.
     pub(crate) fn three() -> Vec<Self> {
-        // Creates all at once, so that they differ.
-        let ports = [(); 3].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
-        let peers = ports.map(|port| port.local_addr().unwrap());
+        let peers = [(); 3].map(|()| free_address());
         let seeds: Vec<_> = peers.iter().map(ToString::to_string).collect();
         let bootstrap = Bootstrap::Expect { voters: 3, seeds, only: None };
         let setup = |(number, peer)| Self {
@@ -169,6 +170,20 @@ impl Setup {
             is_closed: Arc::default(),
         };
         Box::pin(Node::open(options, environment, RaftRuntime::Current)).await.unwrap()
+    }
+}
+
+/// An address that is free for TCP and UDP. Its port is below those that the system hands out, and this process gives it
+/// out once, so no other test takes it before its node listens.
+fn free_address() -> SocketAddr {
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let base = 12_000 + u16::try_from(std::process::id() % 90).unwrap() * 200;
+    loop {
+        let port = base + NEXT.fetch_add(1, Ordering::Relaxed) % 2_000;
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
+            return address;
+        }
     }
 }
 

@@ -26,8 +26,7 @@ use tokio_rustls::{
 use crate::support::{PATIENCE, Setup, Site, encrypted, key};
 
 async fn closed(number: u8) -> Site {
-    let limits = Limits { header_timeout: Duration::from_millis(300), ..Limits::default() };
-    let site = Setup { key: Some(number), http: limits, ..Setup::default() }.start().await;
+    let site = Setup { key: Some(number), ..Setup::default() }.start().await;
     site.until_ready().await;
     site
 }
@@ -151,7 +150,9 @@ async fn http2_is_chosen_when_tls_begins() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_that_says_nothing_is_closed_in_time() {
-    let site = closed(1).await;
+    // The test doesn't ask whether the node is ready, because a handshake may take longer than this.
+    let http = Limits { header_timeout: Duration::from_millis(300), ..Limits::default() };
+    let site = Setup { key: Some(1), http, ..Setup::default() }.start().await;
     for begun in [&b""[..], b"\x16\x03\x01"] {
         let mut stream = site.connect().await;
         tokio::io::AsyncWriteExt::write_all(&mut stream, begun).await.unwrap();

@@ -158,8 +158,11 @@ async fn a_worker_that_is_heard_at_any_node_keeps_its_jobs() {
     let [held, other] = [claimed(&sites[0], "held").await, claimed(&sites[0], "other").await];
     let mut waiting = attend(&sites[0], &[&held]).await;
     until_it_waits(&sites[0], &mut waiting, &held).await;
+    // A node answers the worker's waiting calls when it begins to listen for the worker.
+    let mut elsewhere = attend(&sites[1], &[&other]).await;
+    until_it_waits(&sites[1], &mut elsewhere, &other).await;
     drop(waiting);
-    sleep(Duration::from_millis(150)).await;
+    news(&mut elsewhere).await;
     sites[1].settle("complete", &other, json!({})).await;
     let mut waiting = attend(&sites[2], &[&held]).await;
     drop(read_reply_within(&mut waiting, Duration::from_secs(2)).await);
