@@ -16,6 +16,7 @@ use tokio::{
     sync::Notify,
     time::{Instant, sleep},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
     connection::Connection,
@@ -52,6 +53,8 @@ pub(super) struct Scene {
     pub(super) last: Cell<Instant>,
     /// Notified when jobs are completed.
     pub(super) progress: Notify,
+    /// Ends the run early.
+    pub(super) stop: CancellationToken,
 }
 
 /// A job that a consumer was granted.
@@ -65,7 +68,7 @@ struct Held<'a> {
 }
 
 impl Scene {
-    pub(super) fn new(plan: Plan) -> Self {
+    pub(super) fn new(plan: Plan, stop: CancellationToken) -> Self {
         let (begun, wall) = (Instant::now(), SystemTime::now().duration_since(UNIX_EPOCH));
         let completions_claim = Cell::new(!plan.claims_apart);
         Self {
@@ -81,6 +84,7 @@ impl Scene {
             completions_claim,
             last: Cell::new(begun),
             progress: Notify::new(),
+            stop,
         }
     }
 
@@ -132,9 +136,12 @@ impl Scene {
         Pace::new(self.begun, (number, self.plan.producers), requests)
     }
 
-    /// The number of jobs for the request that is due at `due`; `None` if the producer is done.
-    pub(super) fn due(&self, due: Instant) -> Option<u64> {
-        if due.duration_since(self.begun) >= self.plan.duration { None } else { self.take() }
+    /// Waits until the next request is due. Returns that time and its number of jobs; `None` if the producer is done.
+    pub(super) async fn next(&self, pace: &mut Pace) -> Option<(Instant, u64)> {
+        let due = self.stop.run_until_cancelled(pace.next()).await?;
+        let is_over =
+            self.stop.is_cancelled() || due.duration_since(self.begun) >= self.plan.duration;
+        if is_over { None } else { Some((due, self.take()?)) }
     }
 
     /// The JSON of a job's payload, which contains the time at which the job was due.
@@ -187,8 +194,7 @@ pub(super) async fn produce(scene: Rc<Scene>, number: usize) {
     let mut connection = scene.connection(number);
     let mut pace = scene.pace(number);
     'requests: loop {
-        let due = pace.next().await;
-        let Some(count) = scene.due(due) else { return };
+        let Some((due, count)) = scene.next(&mut pace).await else { return };
         let job = format!(r#"{{"queue":"{}","payload":{}}}"#, plan.queue, scene.payload(due));
         let (path, body) = if plan.batch == 1 {
             ("/work/add", job)
@@ -198,7 +204,7 @@ pub(super) async fn produce(scene: Rc<Scene>, number: usize) {
         };
         let begun = Instant::now();
         while scene.ask(&mut connection, path, body.clone()).await.is_none() {
-            if plan.jobs.is_none() || begun.elapsed() > STALLED {
+            if plan.jobs.is_none() || begun.elapsed() > STALLED || scene.stop.is_cancelled() {
                 continue 'requests;
             }
         }

@@ -7,6 +7,7 @@ use tokio::{
     task::{JoinSet, LocalSet},
     time::{Instant, MissedTickBehavior, interval, sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
     Latencies, Plan, Spent, Work,
@@ -77,11 +78,15 @@ pub struct Outcome {
 }
 
 /// Measures according to the plan. Calls `tell` each second with the progress. For a [`Work::Drain`], jobs
-/// are added first, and the figures don't include that.
+/// are added first, and the figures don't include that. After `stop`, it ends once the adds in flight are answered.
 ///
 /// # Errors
 /// [`BenchError::Unreachable`], if a server's metrics can't be read before or after the measurement.
-pub async fn run(plan: Plan, mut tell: impl FnMut(Moment)) -> Result<Outcome, BenchError> {
+pub async fn run(
+    plan: Plan,
+    stop: CancellationToken,
+    mut tell: impl FnMut(Moment),
+) -> Result<Outcome, BenchError> {
     let all = async {
         if plan.work == Work::Drain {
             let filling = Plan {
@@ -93,10 +98,10 @@ pub async fn run(plan: Plan, mut tell: impl FnMut(Moment)) -> Result<Outcome, Be
                 rate: None,
                 ..plan.clone()
             };
-            play(&Rc::new(Scene::new(filling)), &mut |_| {}).await;
+            play(&Rc::new(Scene::new(filling, stop.clone())), &mut |_| {}).await;
         }
         let before = Spent::by(&plan).await?;
-        let scene = Rc::new(Scene::new(plan));
+        let scene = Rc::new(Scene::new(plan, stop));
         play(&scene, &mut tell).await;
         let spent = Spent::by(&scene.plan).await?.since(before);
         Ok(scene.outcome(spent))
@@ -160,7 +165,10 @@ async fn play(scene: &Rc<Scene>, tell: &mut impl FnMut(Moment)) {
     let work = async {
         while producers.join_next().await.is_some() {}
         let is_done = || scene.completed.get() >= scene.to_complete();
-        while !is_done() && timeout(STALLED, scene.progress.notified()).await.is_ok() {}
+        let completing = async {
+            while !is_done() && timeout(STALLED, scene.progress.notified()).await.is_ok() {}
+        };
+        scene.stop.run_until_cancelled(completing).await;
     };
     let mut seconds = interval(Duration::from_secs(1));
     seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);

@@ -16,8 +16,7 @@ use crate::{
 pub(super) async fn produce(scene: Rc<Scene>, client: Coalescing, number: usize) {
     let mut pace = scene.pace(number);
     loop {
-        let due = pace.next().await;
-        let Some(count) = scene.due(due) else { return };
+        let Some((due, count)) = scene.next(&mut pace).await else { return };
         let payload = RawValue::from_string(scene.payload(due)).expect("it is a string");
         let queue = Some(scene.plan.queue.clone());
         let job = AddRequest { queue, payload: Some(payload), ..AddRequest::default() };

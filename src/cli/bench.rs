@@ -1,10 +1,12 @@
 //! `queue bench`: measures the speed of a cluster, and its use of processor and disk.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::{Map, Value, json};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use ulid::Ulid;
 
 use super::{
@@ -30,6 +32,9 @@ Examples:
 
 Latency counts from when a request was due, even if a slow answer delayed it. The benchmark uses a
 new queue and removes it at the end, unless you name one with --queue.";
+
+/// How long an interrupted run waits for the answers to its last adds.
+const LAST_ADDS: Duration = Duration::from_secs(5);
 
 /// Measure the speed of a cluster.
 #[derive(Debug, Args)]
@@ -113,9 +118,19 @@ impl BenchArgs {
         let plan = Plan { access_token, trust, ..self.plan(addresses)? };
         let bar = progress_bar();
         let tell = |moment| bar.set_message(so_far(moment));
-        let measured = until_interrupted(&mut signals, bench::run(plan.clone(), tell)).await;
-        bar.finish_and_clear();
         let stays = self.queue.is_some() || self.work == Workload::Fill || cluster.is_some();
+        let measured = {
+            let stop = CancellationToken::new();
+            let mut running = pin!(bench::run(plan.clone(), stop.clone(), tell));
+            let measured = until_interrupted(&mut signals, &mut running).await;
+            if measured.is_none() && !stays {
+                // An add that arrived after the removal of the queue would create it again.
+                stop.cancel();
+                until_interrupted(&mut signals, timeout(LAST_ADDS, running)).await;
+            }
+            measured
+        };
+        bar.finish_and_clear();
         let cleared = if stays { Ok(()) } else { bench::clean_up(&plan).await };
         let Some(outcome) = measured else {
             cleared?;
