@@ -45,6 +45,8 @@ const GATHER: Duration = Duration::from_millis(50);
 const SILENCE: Duration = Duration::from_millis(450);
 /// How long to listen for workers that were cut off: until all workers that were cut off with them are known.
 const SILENCE_OF_MANY: Duration = Duration::from_secs(4);
+/// A node that wakes up this much too late was stalled itself.
+const STALLED: Duration = Duration::from_millis(100);
 /// How long a node may take to say whether it has heard of the workers.
 const ASK_PATIENCE: Duration = Duration::from_millis(250);
 /// How long to check a worker again and again while its claims still wait at a node.
@@ -258,7 +260,7 @@ impl MissedWorkers {
         self.listen_for(workers);
         let request = Request::ListenFor { workers: workers.to_vec() }.encode();
         let told = peers.ask_each(peers.all(), &request, ASK_PATIENCE);
-        sleep_until(began + silence).await;
+        wait_out(began, silence).await;
         drop(told);
         let rev = self.shared.replica.look(|machine| machine.state().rev());
         let status = self.shared.replica.status().borrow().clone();
@@ -318,6 +320,14 @@ impl Hearing {
     }
 }
 
+/// Waits until `silence` has passed since `began`. A node that was stalled meanwhile couldn't hear, so it waits once more.
+async fn wait_out(began: Instant, silence: Duration) {
+    sleep_until(began + silence).await;
+    if began.elapsed() > silence + STALLED {
+        sleep(silence).await;
+    }
+}
+
 /// Whether too many workers are gone at once for each to have failed by itself: more than a quarter, and at least three.
 pub(in crate::node) fn is_storm(missed: usize, present: usize) -> bool {
     missed >= STORM_MIN && missed * STORM_SHARE > missed + present
@@ -347,4 +357,19 @@ fn holding_of(job: &JobView) -> Option<Holding> {
 fn holder_under(state: &State, holding: &Holding) -> Option<WorkerId> {
     let Found::Job(job) = state.job(&holding.job)? else { return None };
     job.lease.filter(|lease| lease.token == holding.token).map(|lease| lease.holder)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_of_this_node_is_no_silence_of_a_worker() {
+        for (stall, waited) in [(Duration::ZERO, SILENCE), (SILENCE * 2, SILENCE * 3)] {
+            let began = Instant::now();
+            tokio::time::advance(stall).await;
+            wait_out(began, SILENCE).await;
+            assert_eq!(began.elapsed(), waited);
+        }
+    }
 }
