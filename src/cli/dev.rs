@@ -108,6 +108,8 @@ struct Console {
     said: Vec<watch::Receiver<Option<Says>>>,
     work: Work,
     is_freezing: bool,
+    /// Whether the last key asked to kill the leader while there was none.
+    awaits_leader: bool,
 }
 
 impl Console {
@@ -118,7 +120,7 @@ impl Console {
         }
         keep_the_dashboard(&cluster).await?;
         let work = Work::new(&cluster.addresses);
-        Ok(Self { cluster, said, work, is_freezing: false })
+        Ok(Self { cluster, said, work, is_freezing: false, awaits_leader: false })
     }
 
     /// Runs until a key or a signal ends it, or the terminal is closed.
@@ -141,6 +143,9 @@ impl Console {
                 self.work.spread()?;
             }
             answered = answer;
+            if self.awaits_leader && picture.leader().is_some() {
+                self.press(b'l', &picture).await?;
+            }
             if screen.draw(&picture.draw(look.is_colored)).map_err(failed)? == Reader::Gone {
                 return Ok(Exit::INTERRUPTED);
             }
@@ -169,6 +174,7 @@ impl Console {
 
     async fn press(&mut self, key: u8, picture: &Picture) -> Result<(), Failure> {
         let was_freezing = std::mem::replace(&mut self.is_freezing, key == b'f');
+        self.awaits_leader = key == b'l' && picture.leader().is_none();
         let place = match key {
             b'l' => picture.leader().map(|(place, _)| place),
             b'1'..=b'9' => Some(usize::from(key - b'1')),
