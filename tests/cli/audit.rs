@@ -24,7 +24,7 @@ fn the_audit_shows_who_changed_what() {
     ];
     assert_eq!(calls, expected);
     assert_eq!(audit(&["--limit", "1", "-o", "jsonl"]).lines().count(), 1);
-    assert_eq!(audit(&["--since", "2030-01-01"]), "");
+    assert_eq!(audit(&["--since", "2200-01-01"]), "");
     let table = audit(&["-o", "table"]);
     assert!(table.contains("CALLER") && table.contains("POST /queues/mail/purge"), "{table}");
     user.queue(&["audit", "--access-token-file", &token]).complaint(6);

@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// How long the attempts may take. The cluster recognizes a repeated request for 5 minutes.
 const WRITTEN_WITHIN: Duration = Duration::from_mins(4);
 /// How long a server that stops waits for its last records.
-const LAST_WITHIN: Duration = Duration::from_secs(1);
+const LAST_WITHIN: Duration = Duration::from_secs(2);
 
 /// The records that the cluster doesn't have yet.
 #[derive(Debug, Default)]
