@@ -7,7 +7,7 @@ import sys
 
 from celery import Celery, group
 
-from meter import CALLERS, PAYLOAD, WORK, Meter, adds, adds_all
+from meter import CALLERS, PAYLOAD, WORK, Meter, adds, adds_all, warm_up
 
 #: How many jobs wait for each worker.
 JOBS = 2000
@@ -25,6 +25,7 @@ def work(_: str) -> None:
 
 def main() -> None:
     """Add jobs, then work on them."""
+    warm_up(lambda: work.delay(PAYLOAD))
     adds("add, 1 thread", 1, lambda: work.delay(PAYLOAD))
     adds(f"add, {CALLERS} threads", CALLERS, lambda: work.delay(PAYLOAD))
     adds_all(JOBS, lambda jobs: group(work.s(PAYLOAD) for _ in range(jobs)).apply_async())

@@ -5,7 +5,7 @@ import time
 
 import quorate
 
-from meter import CALLERS, PAYLOAD, SECONDS, WORK, Meter, adds, adds_all, say
+from meter import CALLERS, PAYLOAD, SECONDS, WORK, Meter, adds, adds_all, say, warm_up
 
 #: How many jobs wait for each worker: more than it does in the time.
 JOBS = 30_000
@@ -36,6 +36,7 @@ def work(kind: str, what: str, places: int) -> None:
 
 
 queue = quorate.Client()
+warm_up(lambda: queue.add(PAYLOAD, queue="adds"))
 adds("add, 1 thread", 1, lambda: queue.add(PAYLOAD, queue="adds"))
 adds(f"add, {CALLERS} threads", CALLERS, lambda: queue.add(PAYLOAD, queue="adds"))
 asyncio.run(adds_of_tasks())

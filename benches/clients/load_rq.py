@@ -7,7 +7,7 @@ from signal import SIGTERM
 from redis import Redis
 from rq import Queue, SimpleWorker
 
-from meter import CALLERS, PAYLOAD, WORK, Meter, adds, adds_all
+from meter import CALLERS, PAYLOAD, WORK, Meter, adds, adds_all, warm_up
 
 #: How many jobs wait for each worker.
 JOBS = 500
@@ -25,6 +25,7 @@ def main() -> None:
     global meter
     connection = Redis.from_url(os.environ["BROKER"])
     queue = Queue("adds", connection=connection)
+    warm_up(lambda: queue.enqueue(work, PAYLOAD))
     adds("add, 1 thread", 1, lambda: queue.enqueue(work, PAYLOAD))
     adds(f"add, {CALLERS} threads", CALLERS, lambda: queue.enqueue(work, PAYLOAD))
     queue = Queue("work", connection=connection)

@@ -9,6 +9,8 @@ from collections.abc import Callable
 PAYLOAD = "x" * 128
 #: How long each figure is measured, s.
 SECONDS = 1.0
+#: How long a client adds jobs before it is measured, s. Node compiles its code meanwhile.
+WARM_UP = 3.0
 #: The calls that are made at a time, and the places of a worker.
 CALLERS = PLACES = 64
 #: What a worker is measured with: its places, and how long a job takes, s. Of the last, the wait between two jobs counts.
@@ -18,6 +20,13 @@ WORK = {"1 place": (1, 0.0), f"{PLACES} places": (PLACES, 0.0), "wait": (1, 0.01
 def say(what: str, figure: float) -> None:
     """Print a figure."""
     print(json.dumps([what, figure]), flush=True)
+
+
+def warm_up(add: Callable[[], object]) -> None:
+    """Add jobs without measuring."""
+    ends = time.perf_counter() + WARM_UP
+    while time.perf_counter() < ends:
+        add()
 
 
 def adds(what: str, callers: int, add: Callable[[], object]) -> None:
