@@ -12,13 +12,13 @@
 mod load;
 mod took;
 
-use std::{process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use load::{Load, granted};
 use queue::{
-    Action, Add, Answer, BulkAction, Claim, Command, Delay, Fail, Filter, GroupName, Holding,
-    JOBS_AT_ONCE, JobChange, JobState, Limits, NewJob, OnJobs, Operation, QueueName, RequestId,
-    Retry, State, Totals,
+    Action, Add, AddWith, Answer, BulkAction, Claim, Command, Conditions, Delay, Fail, Filter,
+    GroupName, Holding, JOBS_AT_ONCE, JobChange, JobState, Limits, NewJob, OnJobs, Operation,
+    QueueName, RequestId, Retry, State, Totals, Version,
 };
 use took::{Took, timed};
 
@@ -35,6 +35,7 @@ fn main() -> ExitCode {
     let mut holds = true;
     for sharing in [Sharing::None, Sharing::Snapshot] {
         holds &= purge(jobs, sharing);
+        holds &= purge_of_shares(jobs / 20, sharing);
         holds &= second_purge(jobs, sharing);
         holds &= burial(jobs, sharing);
         holds &= failed_dependency(jobs / 10, sharing);
@@ -74,6 +75,23 @@ fn purge(jobs: u64, sharing: Sharing) -> bool {
         assert_eq!(totals.queues[&queue("default")].unfinished, 0);
     });
     applies.report("purge", jobs, sharing)
+}
+
+/// A purge of jobs of which each has its own share.
+fn purge_of_shares(jobs: u64, sharing: Sharing) -> bool {
+    let mut bench = Bench::new();
+    bench.apply(vec![Command::Switch(Version(queue::VERSION))]);
+    for number in 0..jobs {
+        let share = format!("user-{number}").parse().ok();
+        let conditions = vec![Conditions { share, ..Conditions::default() }];
+        let add = AddWith { jobs: vec![bench.load.job()], conditions, private: BTreeSet::new() };
+        bench.apply(vec![Command::AddWith(add)]);
+    }
+    let purge = bench.operation(Action::PurgeQueue(queue("default")));
+    let applies = bench.work_off(purge, sharing, |totals, _| {
+        assert_eq!(count(totals, JobState::Cancelled), jobs);
+    });
+    applies.report("purge, a share for each job", jobs, sharing)
 }
 
 /// A purge of what was added while an earlier purge was being cleared.

@@ -211,6 +211,11 @@ const WAITING: &[Shape] = &[
     ("one group", |fed| _ = fed.add(|_, job, _| job.group = Some(named(0, 128)))),
     ("own shares", |fed| _ = fed.add(|n, _, with| with.share = Some(named(n, 12)))),
     ("one share", |fed| _ = fed.add(|_, _, with| with.share = Some(named(0, 12)))),
+    ("own queues with a share", |fed| {
+        fed.add_from(0, 1000, |n, job, with| {
+            (job.queue, with.share) = (named(n, 12), Some(named(0, 12)));
+        });
+    }),
     ("shares by types", |fed| {
         fed.add(|n, job, with| {
             (job.work_type, with.share) = (named(n % 40, 8), Some(named(n / 40, 8)));
