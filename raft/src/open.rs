@@ -351,7 +351,7 @@ fn network(
     let dialer = Arc::new(Dialer { net, identity, deadline, distance, spares: Spares::default() });
     let callers = Arc::new(Callers::new(dialer.clone()));
     let (stall, polls, taken) = (stall(options), Arc::default(), Arc::default());
-    Network { dialer, callers, stall, taken, machine, blocking, polls }
+    Network { dialer, callers, stall, taken, machine, blocking, polls, voted_logs: Arc::default() }
 }
 
 /// Returns how long a peer may leave an append unanswered, without accepting more of its bytes, before the

@@ -21,6 +21,7 @@ mod scope;
 mod storage_suite;
 pub(crate) mod stretch;
 pub(crate) mod types;
+pub(crate) mod voted_logs;
 
 pub use config::NOISY_LOG_TARGET;
 pub(crate) use config::config;

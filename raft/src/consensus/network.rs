@@ -26,11 +26,13 @@ use crate::{
     CallError, Peer, PeerId, codec,
     consensus::{
         blocking::Blocking,
+        clock,
         machine_store::{Export, MachineStore},
         types::{
             AppendRequest, AppendResult, LogId, RpcError, Snapshot, SnapshotResponse,
             TransferRequest, TransferResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
         },
+        voted_logs::{VotedLog, VotedLogs},
     },
     layout::{self, Layout},
     lifeline::polls::Polls,
@@ -69,6 +71,7 @@ pub(crate) struct Network {
     pub(crate) blocking: Blocking,
     /// Records the answers to vote requests.
     pub(crate) polls: Arc<Polls>,
+    pub(crate) voted_logs: Arc<VotedLogs>,
 }
 
 /// The client of one peer. Appends, heartbeats and snapshots each have their own connection,
@@ -77,6 +80,7 @@ pub(crate) struct Network {
 pub(crate) struct Client {
     network: Network,
     target: Peer,
+    channel: Channel,
     /// The append connection. It is only used through `&mut`; the lock exists because openraft
     /// requires the type to be `Sync`.
     lane: Mutex<AppendLane>,
@@ -95,6 +99,7 @@ impl Network {
         Client {
             network: self.clone(),
             target,
+            channel,
             lane: Mutex::new(lane),
             acknowledged: None,
             exported: None,
@@ -160,11 +165,11 @@ impl NetVote<TypeConfig> for Client {
         rpc: VoteRequest,
         option: RPCOption,
     ) -> Result<VoteResponse, RpcError> {
-        let vote = rpc.vote;
-        let request = layout::VoteRequest::from(rpc);
+        let (request, asked_at) = (layout::VoteRequest::from(rpc.clone()), Instant::now());
         let response: layout::VoteResponse = self.ask(Kind::Vote, &request, &option).await?;
         let response = response.into();
-        self.network.polls.on_response(&vote, self.target.id, &response);
+        self.network.polls.on_response(&rpc.vote, self.target.id, &response);
+        self.network.voted_logs.set(self.target.id, VotedLog::of(&rpc, asked_at, &response));
         Ok(response)
     }
 
@@ -226,7 +231,21 @@ impl NetStreamAppend<TypeConfig> for Client {
             // openraft waits for its backoff inside `input`. Polling it before dialling limits the
             // dials of an unreachable peer to the backoff's pace.
             let mut input = PiggybackedCommits::new(input);
-            let first = input.next().await;
+            let voted_logs = &self.network.voted_logs;
+            let voted = (self.channel == Channel::Append).then(|| voted_logs.get(target)).flatten();
+            // An answer that comes from the vote confirms the leader only for the time of the vote.
+            let since = voted.map(|log| log.asked_at);
+            let first = future::poll_fn(|context| {
+                clock::counting_from(since, || input.poll_next_unpin(context))
+            });
+            let first = first.await;
+            let with_entries = first.as_ref().filter(|request| !request.entries.is_empty());
+            if let Some((log, request)) = voted.zip(with_entries) {
+                if let Some(has) = log.has_of(request) {
+                    return Ok(stream::iter([Ok(Ok(Some(has)))]).boxed());
+                }
+                voted_logs.set(target, None);
+            }
             lane.connect().await.map_err(to_rpc_error)?;
             let replies = lane.stream(stream::iter(first).chain(input));
             let replies = replies.map(move |reply| {

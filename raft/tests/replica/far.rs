@@ -2,6 +2,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use raft::{Connection, Lifeline, Listener, Net, Options, Timing, net::BoxFuture};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -102,13 +103,20 @@ async fn a_far_leader_stays_known_and_answers_every_read_and_write() {
 }
 
 // Claim: besides the silence and the way of the last pong, a failover takes the round trips of the question, the vote,
-// the first entry and the write, and less than one more for the new leader's connections.
+// the first entry and the write, and less than one more for the new leader's connections. The length of the log
+// doesn't matter.
 #[tokio::test(start_paused = true)]
 async fn a_far_leader_that_fails_is_replaced_in_a_few_round_trips() {
     for round_trip in ROUND_TRIPS {
         for (voters, fault) in [(3, Link::Held), (3, Link::Refused), (5, Link::Cut)] {
             let mut wired = apart(voters, round_trip).await;
             let at = wired.leader().await;
+            if fault == Link::Held {
+                let leader = wired.nodes[at].replica();
+                let written = join_all((0..5000).map(|_| leader.propose("before".into()))).await;
+                assert!(written.iter().all(Result::is_ok));
+                sleep(round_trip * 2).await;
+            }
             let (term, began) = (wired.nodes[at].status().term, Instant::now());
             wired.set_all(at, fault);
             let others: Vec<usize> = (0..voters).filter(|node| *node != at).collect();
