@@ -35,8 +35,9 @@ use crate::{
     worker::{Orphans, find},
 };
 
-/// How quickly a server has to answer to be used.
+/// How quickly a server has to answer to be used: at the default address, and at one that the user named.
 const PROBE: Duration = Duration::from_millis(500);
+const PROBE_OF_NAMED: Duration = Duration::from_secs(3);
 /// How long claiming the new job may take, including an election.
 const CLAIM_WAIT: Duration = Duration::from_secs(10);
 /// How long a command may take to end after SIGTERM, before it is killed.
@@ -105,8 +106,9 @@ impl RunArgs {
             .map_err(|error| Failure::new(Exit::FAILED, "signals", error.to_string()))?;
         tokio::spawn(orphans.collect());
         let without_token = Credentials { access_token: None, ..access.clone() };
+        let within = if config.is_addressed { PROBE_OF_NAMED } else { PROBE };
         let probe =
-            |credentials| session::client(&config.addresses, PROBE, Duration::ZERO, credentials);
+            |credentials| session::client(&config.addresses, within, Duration::ZERO, credentials);
         let (plain, pinned) = (probe(&without_token)?, probe(access)?);
         // At an `https://` address, only the token's pin may vouch for the server.
         let has_pin = access.access_token.as_ref().is_some_and(|token| token.pin().is_some());

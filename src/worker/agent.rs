@@ -350,6 +350,11 @@ impl Agent {
             });
             self.claiming = Some((claim, claimed));
         }
+        self.publish_next_session();
+    }
+
+    /// Tells the attempts whether the end of a job may claim the next.
+    fn publish_next_session(&self) {
         let may_claim = self.claiming.is_none() && !self.is_ending() && !self.is_drained;
         self.next_session.send_replace(may_claim.then(|| *self.session.borrow()));
     }
@@ -406,6 +411,10 @@ impl Agent {
         match claimed {
             Ok(answer) => {
                 self.refusals = Refusals::default();
+                if answer.value.items.len() >= self.places() {
+                    // A short command may end before the next turn of the loop.
+                    self.publish_next_session();
+                }
                 for work in answer.value.items {
                     if let Work::Granted(work) = work {
                         self.begin(Arc::new(*work));
