@@ -219,7 +219,12 @@ impl MissedWorkers {
             let workers: Vec<WorkerId> = suspects.keys().cloned().collect();
             let is_cut_off = suspects.values().any(|sign| *sign == Sign::CutOff);
             let silence = if is_cut_off { SILENCE_OF_MANY } else { SILENCE };
-            let Some((hearing, rev)) = self.ask_about(&workers, silence).await else { return };
+            let mut said = self.ask_about(&workers, silence).await;
+            if said.is_none() {
+                // A node may only have stalled.
+                said = self.ask_about(&workers, silence).await;
+            }
+            let Some((hearing, rev)) = said else { return };
             let mut gone = Vec::new();
             for (worker, heard) in workers.into_iter().zip(hearing.heard) {
                 match (heard, suspects.get(&worker)) {
