@@ -10,7 +10,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
 
-use crate::support::{Caller, Cluster, free_port};
+use crate::support::{Caller, Cluster, PATIENT_GOSSIP, free_port};
 
 /// Longer than any test, so no job is handed on because its lease ended.
 const LEASE_MS: u64 = 3_600_000;
@@ -205,7 +205,7 @@ fn agents_that_fall_together_keep_their_leases() {
 // always goes to the newest session. The lease of an agent with another name doesn't change.
 #[test]
 fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
-    let cluster = Cluster::of_three();
+    let cluster = Cluster::of_three_with(PATIENT_GOSSIP);
     add(&cluster, "steady");
     let steady = Agent::holding(&cluster, "steady");
     until(&cluster, "steady", "running");
@@ -238,7 +238,7 @@ fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
 // a long lease, so it keeps the job during the outage. It gossips at the port that was given.
 #[test]
 fn an_agent_that_gossips_holds_its_job_through_an_outage() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::of_three_with(PATIENT_GOSSIP);
     Caller::to(&cluster.addresses()).add_new(&json!({"work_id": "a", "payload": 1}));
     let port = free_port();
     let go = cluster.directory.path().join("go");
@@ -248,6 +248,7 @@ fn an_agent_that_gossips_holds_its_job_through_an_outage() {
     cluster.eventually("the lease is long", || {
         lease_ms(&job(&cluster, "a")).filter(|lease_ms| *lease_ms > 100_000)
     });
+    is_seen(&cluster, "w", "alive");
     let peers = Caller::to(&cluster.addresses()).insist("GET", "/peers", None).1;
     let peers = peers["peers"].as_array().expect("members");
     let agent = peers.iter().find(|peer| peer["node_id"] == "w").expect("it is a member");

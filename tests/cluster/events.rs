@@ -58,25 +58,36 @@ fn who_listens_to_a_survivor_is_told_of_the_new_leader_and_of_the_dead_voter() {
     assert!(has_crashed, "five leaders were killed, and none was said to have crashed");
 }
 
+/// Returns the leader, its term, and the next voter's events about leaders, hosts and jobs. Returns `None` if that voter misses
+/// another, or if a busy machine has cost the leader its place meanwhile.
+fn listen_to_a_follower(cluster: &Cluster) -> Option<(usize, u64, [Receiver<Value>; 3])> {
+    let leader = cluster.leader();
+    let follower = (leader + 1) % 3;
+    let mut caller = Caller::to(&[cluster.voters[follower].http.clone()]);
+    let (_, peers) = caller.insist("GET", "/peers", None);
+    // As its own configuration says, whether or not the cards have come that say so too.
+    let is_alive = |peer: &&Value| peer["state"] == "alive" && peer["kind"] == "voter";
+    if peers["peers"].as_array()?.iter().filter(is_alive).count() != 3 {
+        return None;
+    }
+    let events = ["leader_elected", "host_*", "job_*"]
+        .map(|types| listen(cluster, follower, &format!("?types={types}")));
+    let (_, election) = caller.insist("GET", "/election/status", None);
+    let term = election["term"].as_u64()?;
+    (election["leader_id"] == cluster.voters[leader].label.as_str())
+        .then_some((leader, term, events))
+}
+
 /// Checks the events of a leader's death and return, and of a job with this id. Returns the cause of the election.
 fn kill_the_leader_and_listen(cluster: &mut Cluster, id: &str) -> Value {
-    let leader = cluster.leader();
+    let (leader, term, [leaders, hosts, jobs]) =
+        cluster.eventually("a follower knows three voters alive", || listen_to_a_follower(cluster));
     let label = cluster.voters[leader].label.clone();
-    let survivor = (leader + 1) % 3;
-    let mut caller = Caller::to(&[cluster.voters[survivor].http.clone()]);
-    let peers = |caller: &mut Caller| caller.insist("GET", "/peers", None).1;
-    // As its own configuration says, whether or not the cards have come that say so too.
-    cluster.eventually("the survivor knows three voters alive", || {
-        let peers = peers(&mut caller);
-        let is_alive = |peer: &&Value| peer["state"] == "alive" && peer["kind"] == "voter";
-        let alive = peers["peers"].as_array()?.iter().filter(is_alive);
-        (alive.count() == 3).then_some(())
-    });
-    let leaders = listen(cluster, survivor, "?types=leader_elected");
-    let hosts = listen(cluster, survivor, "?types=host_*");
-    let jobs = listen(cluster, survivor, "?types=job_*");
+    let mut caller = Caller::to(&[cluster.voters[(leader + 1) % 3].http.clone()]);
     cluster.kill(leader);
-    let elected = await_event(&leaders, "another leader", |event| event["leader_id"] != label);
+    let is_next =
+        |event: &Value| event["leader_id"] != label && event["term"].as_u64() > Some(term);
+    let elected = await_event(&leaders, "another leader", is_next);
     assert_eq!(elected["type"], "leader_elected");
     assert!(elected["term"].is_u64() && elected["gap_ms"].is_u64(), "{elected}");
     let is_it =

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::{
     support::{Caller, Cluster, Reply},
-    voters::{queue, voters},
+    voters::{await_voters, queue},
 };
 
 #[test]
@@ -43,11 +43,11 @@ fn a_survivors_copy_becomes_a_cluster_of_three_again() {
         let words = ["add-voter", added, "--peer-addr", &peer.peer, "--timeout", "30s"];
         assert_eq!(queue(&cluster, 0, &words).0, Some(0), "{added}");
     }
-    assert_eq!(voters(&cluster, 0), json!(["n1", "n2", "n3"]));
+    await_voters(&cluster, 0, &["n1", "n2", "n3"]);
     // Whoever joined has the jobs, too, and can go on without the first.
     cluster.kill(0);
     let claimed = cluster.eventually("a job is claimed", || {
-        let body = json!({"node_id": "w", "max": 100});
+        let body = json!({"node_id": "w", "max": 100, "request_id": "all"});
         match Caller::to(&cluster.addresses()[1..]).call("POST", "/work/claim_batch", Some(&body)) {
             Reply::Answer { status: 200, body } => Some(body),
             _ => None,

@@ -21,7 +21,7 @@ use serde_json::json;
 
 use crate::{
     drain::all_replicas_agree,
-    support::{Caller, Cluster, Reply, SetOnFailure},
+    support::{Caller, Cluster, Reply, STEADY_LEADER, SetOnFailure},
 };
 
 /// Clients of each kind. Those of plain HTTP know one node at a time and leave it when it is announced to
@@ -360,7 +360,8 @@ fn metrics(address: &str) -> String {
 /// api 1.stop.serves, 1.stop.close, 1.stop.polls
 #[test]
 fn the_node_that_stops_answers_what_was_sent_to_it() {
-    let mut cluster = Cluster::of_three();
+    // Claims wait only at the leader, so it must stay until it is stopped.
+    let mut cluster = Cluster::of_three_with(STEADY_LEADER);
     let leader = cluster.leader();
     let at = cluster.voters[leader].http.clone();
     let call = |caller: &mut Caller, path: &str, body: serde_json::Value| match caller.call(

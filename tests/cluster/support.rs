@@ -13,6 +13,12 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
+/// Settings with which a leader stays, although a busy machine holds it up for a second.
+pub(crate) const STEADY_LEADER: &[(&str, &str)] =
+    &[("QUEUE_TIMING", "wide"), ("QUEUE_LIFELINE", "false")];
+/// Settings with which gossip doesn't take an agent for dead that a busy machine holds up.
+pub(crate) const PATIENT_GOSSIP: &[(&str, &str)] = &[("QUEUE_GOSSIP_PROFILE", "wan")];
+
 /// Voters of one cluster, each a process of its own. Dropping it kills them by pid.
 pub(crate) struct Cluster {
     pub(crate) voters: Vec<Voter>,
@@ -38,7 +44,14 @@ pub(crate) struct Voter {
 impl Cluster {
     /// Three voters of the built `queue`, started and ready.
     pub(crate) fn of_three() -> Self {
-        let mut cluster = Self::stopped(Path::new(env!("CARGO_BIN_EXE_queue")), &[], &[]);
+        Self::of_three_with(&[])
+    }
+
+    /// The same, with these variables.
+    pub(crate) fn of_three_with(variables: &[(&str, &str)]) -> Self {
+        let environment: Vec<(&str, String)> =
+            variables.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
+        let mut cluster = Self::stopped(Path::new(env!("CARGO_BIN_EXE_queue")), &environment, &[]);
         cluster.start_all();
         cluster
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{
     drain::all_replicas_agree,
-    support::{Caller, Cluster, Reply, SetOnFailure, free_port},
+    support::{Caller, Cluster, Reply, STEADY_LEADER, SetOnFailure, free_port},
 };
 
 /// Three voters that are ready, and nodes that wait.
@@ -44,12 +44,19 @@ pub(crate) fn change(cluster: &Cluster, at: usize, path: &str, body: &Value) -> 
     })
 }
 
-pub(crate) fn voters(cluster: &Cluster, at: usize) -> Value {
+fn voters(cluster: &Cluster, at: usize) -> Value {
     let at = std::slice::from_ref(&cluster.voters[at].http);
     let (_, status) = Caller::to(at).insist("GET", "/status", None);
     let mut voters: Vec<String> = serde_json::from_value(status["voters"].clone()).expect("labels");
     voters.sort();
     json!(voters)
+}
+
+/// Waits until a node names these voters. It may learn of a change after the leader has answered.
+pub(crate) fn await_voters(cluster: &Cluster, at: usize, labels: &[&str]) {
+    cluster.eventually(&format!("the voters are {labels:?}"), || {
+        (voters(cluster, at) == json!(labels)).then_some(())
+    });
 }
 
 /// Runs the command line against one node; its exit code and stdout.
@@ -132,14 +139,16 @@ fn three_voters_become_five_and_three_again_and_no_client_sees_it() {
             assert_eq!(change(&cluster, stays, "/cluster/add", &body)["status"], "added");
             cluster.wait_ready(index);
         }
-        assert_eq!(voters(&cluster, stays), json!(["n1", "n2", "n3", "n4", "n5"]));
+        await_voters(&cluster, stays, &["n1", "n2", "n3", "n4", "n5"]);
         let again = change(&cluster, stays, "/cluster/add", &cluster.voter_to_add(4));
         assert_eq!(again["duplicate"], true);
         // Whoever leads by now: it is the leader that goes first.
         let label = cluster.voters[leader].label.as_str();
-        change(&cluster, stays, "/election/transfer", &json!({"to": label}));
         let leads = || voter_says(&cluster, stays)["leader_id"] == label;
-        cluster.eventually("the one that goes leads", || leads().then_some(()));
+        cluster.eventually("the one that goes leads", || {
+            change(&cluster, stays, "/election/transfer", &json!({"to": label}));
+            leads().then_some(())
+        });
         for index in [leader, other] {
             let body = json!({"node_id": cluster.voters[index].label});
             let removed = change(&cluster, stays, "/cluster/remove", &body);
@@ -149,7 +158,7 @@ fn three_voters_become_five_and_three_again_and_no_client_sees_it() {
         is_done.store(true, Ordering::Relaxed);
     });
     let stays_label = &cluster.voters[stays].label;
-    assert_eq!(voters(&cluster, stays), json!([stays_label, "n4", "n5"]));
+    await_voters(&cluster, stays, &[stays_label.as_str(), "n4", "n5"]);
     let (_, status) = Caller::to(&[at]).insist("GET", "/work/status", None);
     assert_eq!(status["total_items"], json!(added.load(Ordering::Relaxed)));
     let completed = completed.load(Ordering::Relaxed);
@@ -192,7 +201,7 @@ fn a_dead_voters_place_is_taken_by_a_fresh_directory() {
     let replaced = queue(&cluster, asked, &["replace-voter", &label]);
     assert_eq!(replaced, (Some(0), "replaced\n".to_owned()));
     cluster.wait_ready(dead);
-    assert_eq!(voters(&cluster, dead), json!(["n1", "n2", "n3"]));
+    await_voters(&cluster, dead, &["n1", "n2", "n3"]);
     all_replicas_agree(&cluster);
 }
 
@@ -201,7 +210,7 @@ fn a_dead_voters_place_is_taken_by_a_fresh_directory() {
 /// api 4.remove-voter, 4.transfer, 4.add-voter
 #[test]
 fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
-    let mut cluster = three_and(0);
+    let mut cluster = Cluster::of_three_with(STEADY_LEADER);
     let leader = cluster.leader();
     let (gone, asked) = ((leader + 1) % 3, (leader + 2) % 3);
     let label = cluster.voters[gone].label.clone();
@@ -216,6 +225,8 @@ fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
     };
     let before = (term("term"), term("leader_id"));
     cluster.kill(gone);
+    // It comes back with the default timers, so it would soon stand for election.
+    cluster.environment.clear();
     cluster.start(gone);
     let removed = std::slice::from_ref(&cluster.voters[gone].http);
     cluster.eventually("it says that it has no vote", || {
@@ -226,7 +237,7 @@ fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
             _ => None,
         }
     });
-    // Longer than several election timeouts.
+    // Longer than several of its election timeouts.
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!((term("term"), term("leader_id")), before);
     let other = cluster.voters[asked].label.clone();
@@ -247,7 +258,7 @@ fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
 // Situation: a follower is told to lead. Claim: the leader hands over to it, and everybody says why.
 #[test]
 fn a_voter_that_is_told_to_start_leads() {
-    let cluster = three_and(0);
+    let cluster = Cluster::of_three_with(STEADY_LEADER);
     let wanted = (cluster.leader() + 1) % 3;
     let label = cluster.voters[wanted].label.clone();
     change(&cluster, wanted, "/election/start", &json!({}));
