@@ -160,8 +160,11 @@ async fn a_node_that_learns_of_a_cluster_founds_none() {
     let seed = members[1].options.advertise.clone();
     others[1].start().await;
     others[1].replica().learn_seeds(vec![seed]);
-    // A barred node shows no change. If it weren't barred, it would found a cluster with the other two.
-    sleep(Duration::from_millis(500)).await;
+    // If it weren't barred, it would found a cluster with the other two.
+    eventually("it has met the cluster", || {
+        matches!(others[1].replica().obstacle(), Some(Obstacle::ClusterExists(_)))
+    })
+    .await;
     others[0].start().await;
     others[2].start().await;
     // Nothing must happen. Three nodes that only know each other found a cluster in a fifth of this time.

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use raft::{CallError, Peer};
 use tokio::time::{Instant, timeout};
 
-use crate::cluster::{eventually, free_port, three};
+use crate::cluster::{eventually, free_port, steady_three};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_is_answered_and_names_its_caller() {
-    let nodes = three().await;
+    let nodes = steady_three().await;
     let (caller, peer) = (nodes[0].replica(), nodes[1].peer());
     let patience = Duration::from_secs(10);
     for size in [0, 1, 100_000, 4 << 20] {
@@ -23,7 +23,7 @@ async fn a_call_is_answered_and_names_its_caller() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_calls_share_a_connection_and_none_waits_for_a_slow_one() {
-    let nodes = three().await;
+    let nodes = steady_three().await;
     let peer = nodes[1].peer();
     let slow = {
         let (replica, peer) = (nodes[0].replica().clone(), peer.clone());
@@ -45,9 +45,10 @@ async fn many_calls_share_a_connection_and_none_waits_for_a_slow_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_handlers_future_is_dropped_when_its_deadline_passes() {
-    let nodes = three().await;
+    let nodes = steady_three().await;
     let began = Instant::now();
-    let timeout = Duration::from_millis(200);
+    // Long enough for the request to be sent in spite of a stall.
+    let timeout = Duration::from_millis(1_500);
     let never = Bytes::from_static(b"never");
     let answer = nodes[0].replica().call(&nodes[1].peer(), never, timeout).await;
     assert_eq!(answer, Err(CallError::Lost));
@@ -59,7 +60,7 @@ async fn the_handlers_future_is_dropped_when_its_deadline_passes() {
 // that the network had delayed for seconds was granted a job after its caller had been told that there was none.)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_connection_of_a_peer_ends_what_it_asked_over_the_one_before() {
-    let nodes = three().await;
+    let nodes = steady_three().await;
     let (caller, peer) = (nodes[0].replica().clone(), nodes[1].peer());
     let patience = Duration::from_mins(1);
     let before = {
@@ -80,7 +81,7 @@ async fn a_newer_connection_of_a_peer_ends_what_it_asked_over_the_one_before() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_that_was_certainly_not_delivered_is_unreachable() {
-    let mut nodes = three().await;
+    let mut nodes = steady_three().await;
     let patience = Duration::from_secs(5);
     let x = Bytes::from_static(b"x");
     let nobody =

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use raft::ProposeError;
 
 use crate::{
-    cluster::{Node, PATIENCE, converged, eventually, leader, three_with, write},
+    cluster::{Node, PATIENCE, STEADY, converged, eventually, leader, three_with, write},
     cut_net::CutNet,
     register::{BOMB, POISON, UNREADABLE},
 };
@@ -109,7 +109,11 @@ fn snapshots(node: &Node) -> BTreeSet<PathBuf> {
 // own snapshot, from which it starts again. The next snapshot brings it up to date.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_cannot_read_a_snapshot_stops_and_keeps_its_own() {
-    let mut nodes = three_with(|options| options.kept_entries = 1).await;
+    let mut nodes = three_with(|options| {
+        options.timing = STEADY;
+        options.kept_entries = 1;
+    })
+    .await;
     let old = write(&nodes, "old").await;
     converged(&nodes, old.index).await;
     let first = leader(&nodes).await;

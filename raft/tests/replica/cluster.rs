@@ -23,6 +23,11 @@ use crate::register::{Register, Written};
 /// The time limit for each step, long enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(2);
 
+/// Timers under which a stall of the machine neither ends a leader's lease nor fails a dial. For tests that need
+/// the same leader throughout.
+pub(crate) const STEADY: Timing =
+    Timing { heartbeat_ms: 30, election_min_ms: 2_000, election_max_ms: 2_500 };
+
 /// Returns a free port below the range used for outgoing connections.
 pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
@@ -168,6 +173,11 @@ pub(crate) fn fresh(count: usize, voters: usize, seeds: usize) -> Vec<Node> {
 /// Starts three voters and waits until they have a leader.
 pub(crate) async fn three() -> Vec<Node> {
     three_with(|_| {}).await
+}
+
+/// Starts three voters with the [`STEADY`] timers.
+pub(crate) async fn steady_three() -> Vec<Node> {
+    three_with(|options| options.timing = STEADY).await
 }
 
 /// Starts three voters with changed options.

@@ -107,9 +107,9 @@ async fn a_leader_without_a_quorum_is_named_by_nobody() {
 
 // Situation: there are no writes. Claim: all nodes still know the leader, because idle clients don't make
 // it silent.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_idle_leader_stays_known() {
-    let (nodes, _cables) = three_with_cables().await;
+    let nodes = Wired::start(3, |_| {}).await.nodes;
     let written = write(&nodes, "before").await;
     converged(&nodes, written.index).await;
     let term = nodes[0].status().term;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raft::{
-    ProposeError,
+    Options, ProposeError, Timing,
     directory::{DataDirectory, Identity},
     disk::{HangingDisk, Loss, MemoryDisk},
 };
@@ -111,10 +111,11 @@ async fn a_failed_sync_of_a_promise_stops_the_replica() {
 }
 
 /// Starts three voters, each with a disk that can be made to hang.
-async fn three_on_hanging_disks() -> (Vec<Node>, Vec<HangingDisk>) {
+async fn three_on_hanging_disks(change: impl Fn(&mut Options)) -> (Vec<Node>, Vec<HangingDisk>) {
     let mut nodes = fresh(3, 3, 3);
     let mut disks = Vec::new();
     for node in &mut nodes {
+        change(&mut node.options);
         let disk = HangingDisk::default();
         node.disk = Arc::new(disk.clone());
         node.start().await;
@@ -128,7 +129,8 @@ async fn three_on_hanging_disks() -> (Vec<Node>, Vec<HangingDisk>) {
 // follower keeps naming that leader for longer than it would name a silent one, and catches up later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_whose_disk_is_slow_goes_on_naming_its_leader() {
-    let (nodes, disks) = three_on_hanging_disks().await;
+    // With shorter timers, a stall of the machine would make the leader silent.
+    let (nodes, disks) = three_on_hanging_disks(|options| options.timing = Timing::wide()).await;
     let before = write(&nodes, "before").await;
     converged(&nodes, before.index).await;
     let at = leader(&nodes).await;
@@ -156,7 +158,7 @@ async fn a_follower_whose_disk_is_slow_goes_on_naming_its_leader() {
 // opens new ones several times. Claim: once the disk works again, the newest connection is served.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_whose_disk_hung_through_many_connections_catches_up() {
-    let (nodes, disks) = three_on_hanging_disks().await;
+    let (nodes, disks) = three_on_hanging_disks(|_| {}).await;
     let before = write(&nodes, "before").await;
     converged(&nodes, before.index).await;
     let at = leader(&nodes).await;

@@ -296,7 +296,12 @@ async fn a_voter_without_lifelines_is_left_to_the_timers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_tcp_a_leader_whose_process_is_gone_is_replaced_without_its_timers() {
-    let mut nodes = three_with(with_lifeline(SLOW)).await;
+    // A stall of the machine must not count as silence.
+    let mut nodes = three_with(|options| {
+        options.timing = SLOW;
+        options.lifeline = Some(Lifeline { silence_ms: 60_000, ..Lifeline::lan() });
+    })
+    .await;
     write(&nodes, "before").await;
     let at = leader(&nodes).await;
     // If a leader has never answered a ping, only the timers can replace it, and here they would take

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{ProposeError, ReadError, Role};
 
-use crate::cluster::{Node, converged, leader, three, write};
+use crate::cluster::{Node, converged, leader, steady_three, three, write};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_voter_answers_its_own_writes_and_reads() {
@@ -34,7 +34,7 @@ async fn a_write_reaches_every_voter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_refuses_writes_and_reads_and_names_the_leader() {
-    let nodes = three().await;
+    let nodes = steady_three().await;
     let leader = leader(&nodes).await;
     let follower = &nodes[(leader + 1) % 3];
     let known = Some(nodes[leader].peer());
@@ -46,7 +46,7 @@ async fn a_follower_refuses_writes_and_reads_and_names_the_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_from_many_callers_are_all_applied_in_one_order() {
-    let nodes = three().await;
+    let nodes = steady_three().await;
     let at = leader(&nodes).await;
     let writes = (0..500).map(|number| {
         let replica = nodes[at].replica().clone();
@@ -115,7 +115,7 @@ async fn all_voters_restart_from_their_disks() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_to_a_caught_up_voter() {
-    let nodes = three().await;
+    let nodes = steady_three().await;
     write(&nodes, "x").await;
     let old = leader(&nodes).await;
     assert!(nodes[old].replica().hand_over(Duration::from_secs(5)).await);

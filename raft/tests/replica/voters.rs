@@ -6,7 +6,10 @@ use raft::{Bootstrap, Change, ChangeError, ChangePhase, ChangeState, Changed, La
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    cluster::{Node, PATIENCE, converged, eventually, free_port, leader, three, three_with, write},
+    cluster::{
+        Node, PATIENCE, STEADY, converged, eventually, free_port, leader, steady_three, three,
+        three_with, write,
+    },
     switchboard::Link,
     wired::Wired,
 };
@@ -77,7 +80,7 @@ const MADE_BEFORE: Result<Changed, ChangeError> = Ok(Changed { is_duplicate: tru
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_node_becomes_a_voter_that_has_everything() {
-    let mut nodes = three().await;
+    let mut nodes = steady_three().await;
     write(&nodes, "before").await;
     let newcomer = waiting("n3").await;
     assert_eq!(newcomer.status().role, Role::Fresh);
@@ -192,7 +195,7 @@ async fn a_leader_that_is_removed_hands_over_first() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_voter_is_replaced_by_a_fresh_directory_and_a_live_one_is_not() {
-    let mut nodes = three().await;
+    let mut nodes = steady_three().await;
     let dead = (leader(&nodes).await + 1) % 3;
     let label = nodes[dead].options.label.clone();
     let fresh = waiting(&label).await;
@@ -243,7 +246,7 @@ async fn a_newcomer_that_nobody_finds_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removal_that_would_leave_no_quorum_is_refused() {
-    let mut nodes = three().await;
+    let mut nodes = steady_three().await;
     let at = leader(&nodes).await;
     let (dead, alive) = ((at + 1) % 3, (at + 2) % 3);
     nodes[dead].stop().await;
@@ -275,7 +278,7 @@ async fn a_removed_voter_that_was_not_told_disturbs_nobody_when_it_returns() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_to_the_voter_that_is_named() {
-    let nodes = three().await;
+    let nodes = steady_three().await;
     write(&nodes, "x").await;
     let old = leader(&nodes).await;
     let wanted = (old + 1) % 3;
@@ -422,10 +425,16 @@ async fn a_voter_that_comes_back_while_it_is_being_replaced_stays() {
 // voter with the complete state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newcomer_behind_every_log_becomes_a_voter_by_a_snapshot() {
-    let mut nodes = three_with(|options| options.kept_entries = 10).await;
+    let mut nodes = three_with(|options| {
+        options.timing = STEADY;
+        options.kept_entries = 10;
+    })
+    .await;
     for number in 0..100 {
         write(&nodes, &format!("{number}")).await;
     }
+    // A write needs only two of the voters, so the third may be far behind.
+    converged(&nodes, 100).await;
     for node in &nodes {
         assert!(node.replica().snapshot().await.unwrap() >= 90);
     }

@@ -33,6 +33,10 @@ pub(super) const HOLD: Duration = PATIENCE;
 /// For claims that do not wait for a job.
 pub(super) const NO_WAIT: Duration = Duration::ZERO;
 
+/// Timers under which a stall of the machine causes no election.
+pub(super) const STEADY: Timing =
+    Timing { heartbeat_ms: 30, election_min_ms: 2_000, election_max_ms: 2_500 };
+
 /// A port without a listener, below the range that outgoing connections use.
 fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
@@ -84,6 +88,11 @@ impl Cluster {
     /// Starts this many voters and waits for a leader.
     pub(super) async fn of(voters: usize) -> Self {
         Self::with(voters, |_| ()).await
+    }
+
+    /// Like [`Cluster::of`], for tests in which the leader must stay until it hands over.
+    pub(super) async fn steady(voters: usize) -> Self {
+        Self::with(voters, |options| options.raft.timing = STEADY).await
     }
 
     /// Like [`Cluster::of`], with changed options.
@@ -167,8 +176,15 @@ impl Cluster {
         let leads = |node: &Option<Handle>| {
             node.as_ref().is_some_and(|node| node.status().raft.role == Role::Leader)
         };
-        eventually("there is a leader", async || self.nodes.iter().any(leads)).await;
-        self.nodes.iter().position(leads).expect("it leads")
+        let found = async {
+            loop {
+                if let Some(number) = self.nodes.iter().position(leads) {
+                    return number;
+                }
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(PATIENCE, found).await.expect("not in time: there is a leader")
     }
 
     /// The numbers of the nodes that do not lead.

@@ -86,7 +86,7 @@ async fn clients_see_no_error_when_the_leader_crashes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_stops_hands_over_and_nobody_notices() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::steady(3).await;
     let (leader, survivors, load) = loop {
         let (leader, survivors, load) = load_on_followers(&cluster).await;
         // A busy machine may have had a further election meanwhile, and may have one after this.
@@ -116,7 +116,7 @@ async fn a_leader_that_stops_hands_over_and_nobody_notices() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_hands_over_to_one_that_is_there() {
     for gone in [[0, 1], [2, 3]] {
-        let mut cluster = Cluster::of(5).await;
+        let mut cluster = Cluster::steady(5).await;
         let leader = cluster.leader().await;
         let followers = cluster.followers().await;
         submit(cluster.node(leader), add("a")).await;
@@ -131,7 +131,7 @@ async fn a_leader_hands_over_to_one_that_is_there() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_asked_to_hands_over_under_load() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::steady(3).await;
     let load = Load::on(cluster.running());
     let leader = cluster.leader().await;
     advance(cluster.node(leader), 100).await;
@@ -182,7 +182,7 @@ async fn requests_without_a_leader_wait_for_the_next_one() {
 // Once its clock is right again, it may lead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_with_a_wrong_clock_does_not_lead() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::steady(3).await;
     let leader = cluster.leader().await;
     let off = cluster.node(leader);
     cluster.set_ahead(leader, 60_000);

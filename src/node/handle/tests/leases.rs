@@ -10,7 +10,7 @@ fn short(request: &str) -> Claim {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_cluster_ends_an_expired_lease() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::steady(3).await;
     let follower = cluster.node(cluster.followers().await[0]);
     submit(follower, add("a")).await;
     // A worker counts its lease from before its request.

@@ -20,9 +20,11 @@ use crate::{
 
 /// Waits until this many claims stand in line at the leader.
 async fn wait_for_claims(cluster: &Cluster, count: usize) {
-    let leader = cluster.leader().await;
-    eventually("the claims stand in line", async || waiting_claims(cluster.node(leader)) == count)
-        .await;
+    // The claims move on if there is an election meanwhile.
+    eventually("the claims stand in line", async || {
+        waiting_claims(cluster.node(cluster.leader().await)) == count
+    })
+    .await;
 }
 
 fn poll_for_job(
@@ -50,7 +52,7 @@ async fn a_followers_long_poll_gets_a_job_added_elsewhere() {
 // the leader grants the job to the first claim.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeat_through_another_node_gets_the_first_claims_job() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::steady(3).await;
     let followers = cluster.followers().await;
     let long = PATIENCE * 10;
     let poll = |number: usize| {
@@ -74,7 +76,7 @@ async fn a_repeat_through_another_node_gets_the_first_claims_job() {
 // other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_passes_by_a_dead_nodes_claims() {
-    let mut cluster = Cluster::of(3).await;
+    let mut cluster = Cluster::steady(3).await;
     let leader = cluster.leader().await;
     let gone = cluster.followers().await[0];
     let dead: Vec<_> =
@@ -105,7 +107,7 @@ async fn a_job_passes_by_a_dead_nodes_claims() {
 // the follower learns this when it is back, and sends the claims again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_returning_follower_resends_the_claims_that_were_given_up() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::steady(3).await;
     let leader = cluster.node(cluster.leader().await);
     let follower = cluster.node(cluster.followers().await[0]);
     let peer = follower.status().raft.me.id;
@@ -207,7 +209,7 @@ async fn ask_and_leave(claiming: impl Future) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_grant_that_nobody_takes_is_released() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::steady(3).await;
     for number in 0..3 {
         let node = cluster.node(number);
         let mut names = (0..).map(|attempt| format!("j{number}-{attempt}"));
@@ -233,7 +235,7 @@ async fn a_grant_that_nobody_takes_is_released() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_named_claims_grant_is_kept_for_the_clients_repeat() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::steady(3).await;
     for number in 0..3 {
         let (node, name) = (cluster.node(number), format!("j{number}"));
         submit(node, add(&name)).await;
@@ -365,7 +367,7 @@ async fn a_stopping_node_answers_its_own_long_polls() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_leaves_serves_to_the_end() {
     for leads in [true, false] {
-        let mut cluster = Cluster::of(3).await;
+        let mut cluster = Cluster::steady(3).await;
         let leader = cluster.leader().await;
         let leaving = if leads { leader } else { cluster.followers().await[0] };
         let node = cluster.node(leaving).clone();

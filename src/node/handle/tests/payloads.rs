@@ -140,7 +140,11 @@ async fn damage_unread(cluster: &Cluster, node: usize, number: u64) {
 
 /// A cluster that keeps hardly any payload in memory.
 async fn forgetful(voters: usize) -> Cluster {
-    let cluster = Cluster::with(voters, |options| options.raft.segment_bytes = 4 << 10).await;
+    let cluster = Cluster::with(voters, |options| {
+        options.raft.timing = STEADY;
+        options.raft.segment_bytes = 4 << 10;
+    })
+    .await;
     add_jobs(&cluster).await;
     cluster
 }

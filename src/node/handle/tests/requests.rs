@@ -4,13 +4,16 @@ use tokio::{task::JoinSet, time::timeout};
 
 use super::{super::*, cluster::*};
 use crate::{
-    node::samples::{self, add, claim, complete, heartbeat, id},
+    node::{
+        request::ATTEMPT_PATIENCE,
+        samples::{self, add, claim, complete, heartbeat, id},
+    },
     queue::{Add, Answer, Claim, JobState, NewJob, Once, Payload, Release},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_call_works_through_a_follower() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::steady(3).await;
     let follower = cluster.node(cluster.followers().await[0]);
     let added = submit(follower, add("a")).await;
     assert!(matches!(&added.result, Ok(Answer::Added(jobs)) if jobs[0].once == Once::First));
@@ -62,7 +65,7 @@ async fn a_command_too_long_for_the_log_is_refused() {
 // client gets the jobs that fit, and the others wait for the next claim as if they had not been granted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forwarded_claim_gets_what_one_answer_holds() {
-    let cluster = Cluster::of(3).await;
+    let cluster = Cluster::steady(3).await;
     let follower = cluster.node(cluster.followers().await[0]);
     for job in large(20) {
         submit(follower, Command::Add(Add { jobs: vec![job] })).await;
@@ -327,15 +330,33 @@ async fn fresh_ids_are_unique_and_grow_with_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_carries_out_a_request_without_hold() {
-    let mut cluster = Cluster::of(3).await;
+    let cluster = Cluster::steady(3).await;
     for number in 0..3 {
         let node = cluster.node(number);
-        let name = format!("j{number}");
-        node.submit(vec![add(&name)], Duration::ZERO).await.unwrap();
-        let outcome = node.claim(claim("w", &name), NO_WAIT, Duration::ZERO).await.unwrap();
+        let mut names = (0..10).map(|attempt| format!("j{number}-{attempt}"));
+        let outcome = loop {
+            let name = names.next().expect("not every attempt meets a stall");
+            let asked_at = Instant::now();
+            let carried_out = async {
+                node.submit(vec![add(&name)], Duration::ZERO).await?;
+                let outcome = node.claim(claim("w", &name), NO_WAIT, Duration::ZERO).await?;
+                node.read(Consistency::Linearizable, Duration::ZERO, State::rev).await?;
+                Ok::<_, Unavailable>(outcome)
+            };
+            match carried_out.await {
+                Ok(outcome) => break outcome,
+                // Only a stall that uses up the time of the one attempt excuses a failure.
+                Err(error) => assert!(asked_at.elapsed() > ATTEMPT_PATIENCE * 4 / 5, "{error:?}"),
+            }
+        };
         assert!(grant_of(&outcome).is_some());
-        node.read(Consistency::Linearizable, Duration::ZERO, State::rev).await.unwrap();
     }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_without_hold_is_refused_without_a_leader() {
+    let mut cluster = Cluster::of(3).await;
     let [survivor, other] = cluster.followers().await[..] else { panic!("two followers") };
     let leader = cluster.leader().await;
     // The other follower ends first: the survivor can't be elected alone, so it never proposes.
