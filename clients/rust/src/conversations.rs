@@ -66,7 +66,7 @@ async fn play(name: &str, script: &Value) {
         !servers.iter().any(Server::is_misused),
         "{name}: a request in clear, or without the token"
     );
-    let asked: Vec<_> = servers.iter().flat_map(Server::asked).collect();
+    let asked: Vec<_> = servers.iter().flat_map(Server::calls).collect();
     if let Some(requests) = script["requests"].as_u64() {
         assert_eq!(asked.len() as u64, requests, "{name}: {asked:?}");
     }

@@ -294,10 +294,11 @@ mod tests {
     async fn a_lease_that_no_server_extends_counts_as_lost() {
         let client = client_of(&[&"http://127.0.0.1:1".parse().unwrap()], 1000);
         let leases = Leases::new(&client, WorkerId::parse("w").unwrap());
+        // The lease is long enough for a heartbeat to fail before its end, in spite of a stall.
         let work = json!({"work_id": "a", "queue": "q", "work_type": "t", "payload": 1, "priority": 50, "attempt": 1,
-            "max_attempts": 3, "token": 7, "lease_ms": 500, "lease_expires_in_ms": 500, "added_at_ms": 1, "tags": {}});
+            "max_attempts": 3, "token": 7, "lease_ms": 2000, "lease_expires_in_ms": 2000, "added_at_ms": 1, "tags": {}});
         let lease = leases.hold(&serde_json::from_value(work).unwrap());
-        assert_eq!(timeout(Duration::from_secs(5), lease.lost()).await, Ok(Lost::Expired));
+        assert_eq!(timeout(Duration::from_secs(10), lease.lost()).await, Ok(Lost::Expired));
         assert!(leases.status().borrow().error.is_some());
     }
 }

@@ -102,6 +102,11 @@ impl Server {
     pub(super) fn asked(&self) -> Vec<(String, Value)> {
         self.asked.lock().unwrap().clone()
     }
+
+    /// The requests without the questions whether the server is there, which a client asks after any stall.
+    pub(super) fn calls(&self) -> Vec<(String, Value)> {
+        self.asked().into_iter().filter(|(path, _)| path != "/ready").collect()
+    }
 }
 
 async fn reply(

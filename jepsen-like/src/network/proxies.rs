@@ -287,7 +287,7 @@ mod tests {
     use std::{
         io::{Read as _, Write as _},
         net::TcpStream,
-        time::Duration,
+        time::{Duration, Instant},
     };
 
     use super::*;
@@ -295,6 +295,7 @@ mod tests {
     const A: Ipv4Addr = Proxies::address_of(241);
     const B: Ipv4Addr = Proxies::address_of(242);
     const SOON: Duration = Duration::from_millis(100);
+    const PATIENCE: Duration = Duration::from_secs(20);
 
     fn rule(from: Ipv4Addr, to: Ipv4Addr, effect: Effect) -> Vec<Rule> {
         vec![Rule { from, to, effect }]
@@ -314,7 +315,7 @@ mod tests {
         let mut heard = vec![0; hello.len()];
         far.read_exact(&mut heard).unwrap();
         assert_eq!(heard, hello.as_bytes());
-        near.set_read_timeout(Some(SOON)).unwrap();
+        near.set_read_timeout(Some(PATIENCE)).unwrap();
         far.set_read_timeout(Some(SOON)).unwrap();
         (near, far)
     }
@@ -326,6 +327,11 @@ mod tests {
         let mut byte = [0];
         proxies.set(rule(A, B, Effect::DropTcp));
         near.write_all(b"1").unwrap();
+        let deadline = Instant::now() + PATIENCE;
+        while proxies.packets()[0].1 == 0 {
+            assert!(Instant::now() < deadline, "the rule takes it");
+            std::thread::yield_now();
+        }
         assert!(far.read(&mut byte).is_err(), "it is cut one way");
         assert_eq!(proxies.packets()[0].1, 1);
         far.write_all(b"2").unwrap();

@@ -51,7 +51,7 @@ async fn a_call_goes_to_the_next_address_and_stays_there() {
     assert_eq!((answer.value.work_id.as_str(), answer.value.rev.0), ("a", 7));
     assert!(String::from_utf8_lossy(&answer.body).contains("of a newer server"));
     client.add(AddRequest::default()).await.unwrap();
-    assert_eq!(alive.asked().len(), 2);
+    assert_eq!(alive.calls().len(), 2);
 }
 
 #[tokio::test]
@@ -61,7 +61,7 @@ async fn a_server_that_says_not_now_costs_one_step() {
             (Server::start(vec![refuse(code)]).await, Server::start(vec![settled()]).await);
         let client = client_of(&[&busy.address, &alive.address], 5000);
         client.cancel(JobId::parse("a").unwrap()).await.unwrap();
-        assert_eq!((busy.asked().len(), alive.asked().len()), (1, 1), "{code}");
+        assert_eq!((busy.calls().len(), alive.calls().len()), (1, 1), "{code}");
     }
 }
 
@@ -78,14 +78,15 @@ async fn a_repeated_add_keeps_the_identity_of_the_first() {
 
 #[tokio::test]
 async fn a_repeated_claim_keeps_its_request_id_and_waits_only_what_is_left() {
-    let none = json!({"status": "no_work_available", "work": null, "rev": 1});
-    let server = Server::start(vec![refuse(Code::NoLeader), Reply::Json(none)]).await;
+    let server = Server::start(vec![refuse(Code::NoLeader), granted()]).await;
     let client = client_of(&[&server.address], 5000);
-    let answer = client.claim(a_claim(300)).await.unwrap();
-    assert!(answer.value.work.is_none());
+    let before = Instant::now();
+    let answer = client.claim(a_claim(30_000)).await.unwrap();
+    let least = 30_000 - milliseconds(before.elapsed());
+    assert!(answer.value.work.is_some());
     let asked = server.asked();
-    assert_eq!(asked[0].1["wait_ms"], 300);
-    assert!(asked[1].1["wait_ms"].as_u64().unwrap() < 300, "{asked:?}");
+    let [first, second] = [0, 1].map(|place: usize| asked[place].1["wait_ms"].as_u64().unwrap());
+    assert!(least <= second && second < first && first <= 30_000, "{asked:?}");
     assert_eq!(asked[0].1["request_id"], asked[1].1["request_id"]);
 }
 
@@ -282,7 +283,7 @@ async fn a_server_that_hangs_is_left_for_another_and_not_asked_again() {
         for _ in 0..20 {
             call().await.unwrap();
         }
-        assert_eq!((alive.asked().len(), connections(&listener).await), (21, 0));
+        assert_eq!((alive.calls().len(), connections(&listener).await), (21, 0));
     }
 }
 
@@ -378,12 +379,16 @@ async fn a_denial_does_not_speak_for_a_server_that_is_still_at_it() {
 /// A lost answer makes the outcome of the whole call unknown, although the last server said "certainly not applied".
 #[tokio::test]
 async fn a_lost_answer_is_not_forgotten_for_a_later_refusal() {
-    let server = Server::start(vec![Reply::Drop, refuse(Code::NoLeader)]).await;
-    let client = client_of(&[&server.address], 200);
+    // The requested pause ends the call. Otherwise its deadline could cut the last attempt short, and lose that answer.
+    let not_now = || {
+        Reply::Refuse(Box::new(ApiError::new(Code::NoLeader, "No.").with("retry_after_ms", 60_000)))
+    };
+    let server = Server::start(vec![Reply::Drop, not_now()]).await;
+    let client = client_of(&[&server.address], 5000);
     let error = client.add(AddRequest::default()).await.unwrap_err();
     assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
-    let server = Server::start(vec![refuse(Code::NoLeader)]).await;
-    let error = client_of(&[&server.address], 200).add(AddRequest::default()).await;
+    let server = Server::start(vec![not_now()]).await;
+    let error = client_of(&[&server.address], 5000).add(AddRequest::default()).await;
     assert!(matches!(error, Err(ClientError::Api(error)) if error.code == Code::NoLeader));
 }
 
@@ -396,11 +401,14 @@ async fn what_is_no_answer_is_called_so() {
         assert!(matches!(error, ClientError::BadAnswer { .. }), "{error:?}");
         assert_eq!(server.asked().len(), 1);
     }
-    // A proxy may soon reach its server again, so the call is repeated while there is time.
-    let server = Server::start(vec![Reply::Text(502, "<html>")]).await;
-    let error = client_of(&[&server.address], 300).work_status().await.unwrap_err();
+    // A proxy may soon reach its server again, so a call is repeated, unless it asks about the present.
+    let of_proxy = Reply::Text(502, "<html>");
+    let server = Server::start(vec![of_proxy.clone(), of_proxy, settled()]).await;
+    let client = client_of(&[&server.address], 5000);
+    let error = client.health().await.unwrap_err();
     assert!(matches!(error, ClientError::BadAnswer { .. }), "{error:?}");
-    assert!(server.asked().len() > 1);
+    client.cancel(JobId::parse("a").unwrap()).await.unwrap();
+    assert_eq!(server.asked().len(), 3);
 }
 
 /// New codes may be added to the API at any time. Today's client must understand an error that has such a code.
@@ -433,9 +441,13 @@ async fn get_waits_in_the_query() {
         "attempt": 1, "max_attempts": 3, "attempts": [], "added_at_ms": 1, "rev": 3});
     let server = Server::start(vec![Reply::Json(job)]).await;
     let client = client_of(&[&server.address], 5000);
+    let before = Instant::now();
     let job = client.get(&JobId::parse("a").unwrap(), Duration::from_secs(90)).await.unwrap();
     assert_eq!(job.value.job.work_type, WorkType::parse("t").ok());
-    assert_eq!(server.asked()[0].0, "/work/get/a?wait_ms=60000", "at most one long poll's wait");
+    let least = 60_000 - milliseconds(before.elapsed());
+    let asked = server.asked();
+    let wait_ms: u64 = asked[0].0.strip_prefix("/work/get/a?wait_ms=").unwrap().parse().unwrap();
+    assert!((least..=60_000).contains(&wait_ms), "at most one long poll's wait: {asked:?}");
 }
 
 // Situation: the first answer is lost, and then the server says "not now". Claim: all three requests of a call have

@@ -22,9 +22,9 @@ async fn a_name_is_called_at_each_of_its_addresses() {
     servers.lead_to(0, [1, 2].map(|host| ([127, 0, 0, host], port).into()).to_vec());
     let calling = client.health();
     timeout(Duration::from_secs(30), calling).await.expect("in time").unwrap();
-    assert_eq!(alive.asked().len(), 1);
+    assert_eq!(alive.calls().len(), 1);
     client.health().await.unwrap();
-    assert_eq!(alive.asked().len(), 2, "the next call begins there");
+    assert_eq!(alive.calls().len(), 2, "the next call begins there");
 }
 
 // Situation: an address leads to a database, or to a port that only speaks HTTPS. Claim: the call ends at once, and
