@@ -36,10 +36,10 @@ def until(what, within=20):
     return found
 
 
-def wait_until_stopping(capfd):
-    """Wait until a worker in another process logs that it has handled its first signal."""
-    said = []
-    until(lambda: said.append(capfd.readouterr().err) or "claiming no more jobs" in "".join(said))
+def wait_until_stopping():
+    """Wait until a worker in another process logs that it has handled its first signal. The test needs the fixture `capfd`."""
+    # `readouterr` reads this file and then empties it, so it loses a line that comes in between.
+    until(lambda: b"claiming no more jobs" in os.pread(2, os.fstat(2).st_size, 0))
 
 
 def listens(port):

@@ -172,7 +172,7 @@ def test_ctrl_c_lets_jobs_finish_and_a_second_one_does_not(start, program, tmp_p
     assert client.get(job.id).state == "completed"
     capfd.readouterr()
     worker, job = begin(60)
-    wait_until_stopping(capfd)
+    wait_until_stopping()
     # Two within a fifth of a second count as one.
     time.sleep(0.3)
     os.killpg(worker.pid, signal.SIGINT)
@@ -197,14 +197,15 @@ def outlast_two_signals() -> None:
 """
 
 
-def test_a_signal_that_comes_twice_at_once_lets_jobs_finish(start, tmp_path, capfd):
+@pytest.mark.usefixtures("capfd")
+def test_a_signal_that_comes_twice_at_once_lets_jobs_finish(start, tmp_path):
     (tmp_path / "tasks.py").write_text(TASKS + TWO_SIGNALS)
     worker = start("-m", "quorate", "worker", "tasks:app")
     [job] = jobs("outlast_two_signals")
     wait_for(tmp_path / "begun")
     # A launcher passes on what the terminal has sent to all.
     worker.send_signal(signal.SIGINT)
-    wait_until_stopping(capfd)
+    wait_until_stopping()
     worker.send_signal(signal.SIGINT)
     assert worker.wait(20) == 0
     assert quorate.Client().get(job.id).state == "completed"

@@ -174,7 +174,8 @@ def test_a_bad_job_spoils_no_other(server):
 
 
 # Situation: a program gets SIGTERM while it works on a job. Claim: it finishes that one, takes no other, and ends.
-def test_sigterm_drains(server, client, tmp_path, capfd):
+@pytest.mark.usefixtures("capfd")
+def test_sigterm_drains(server, client, tmp_path):
     program = tmp_path / "worker.py"
     program.write_text(
         "import logging, sys, quorate\n"
@@ -186,12 +187,14 @@ def test_sigterm_drains(server, client, tmp_path, capfd):
         "    return 'done'\n"
         "work.run()\n"
     )
-    jobs = client.add_all([1, 2], queue="drains")
+    jobs = [client.add(1, queue="drains")]
     environment = {**os.environ, "QUEUE_ADDR": server.address}
     with subprocess.Popen([sys.executable, program], env=environment, stdin=subprocess.PIPE) as process:
         until(lambda: client.get(jobs[0].id).progress == "begun")
+        # Only now: after a stall the first job goes back, and this one could begin in its place.
+        jobs.append(client.add(2, queue="drains"))
         process.send_signal(signal.SIGTERM)
-        wait_until_stopping(capfd)
+        wait_until_stopping()
         process.stdin.close()
         assert process.wait(20) == 0
     assert [client.get(job.id).state for job in jobs] == ["completed", "pending"]

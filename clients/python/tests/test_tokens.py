@@ -120,7 +120,8 @@ def test_a_replaced_token_costs_no_job_and_no_worker(server, client, tmp_path):
             later = client.add({}, queue=f"replaced-{name}", type="plain")
             assert [client.wait(it, 20).state for it in (job, later.id)] == ["completed"] * 2
             assert (tmp_path / f"{job}.runs").read_text() == "1\n"
-            assert len(client.get(job).raw["attempts"]) == 1
+            # A job goes back if its worker stalls before it begins.
+            assert [it["end"] for it in client.get(job).raw["attempts"] if it["end"] != "released"] == ["completed"]
             assert process.poll() is None
             assert "WARNING" not in (tmp_path / f"{name}.log").read_text()
         server.revoke("new")

@@ -235,7 +235,8 @@ def test_a_job_may_use_a_pool(server, client):
 
 # Situation: a block that works on a job raises, or ends. Claim: so does the job, and the error goes on.
 def test_a_block_ends_its_job(client):
-    client.add_all(["fails", "works", "is left"], queue="blocks")
+    # With the default backoff of a second, the job that fails could come again before the others.
+    client.add_all(["fails", "works", "is left"], queue="blocks", backoff={"initial": 120})
     jobs = client.jobs("blocks")
     with pytest.raises(KeyError), (first := next(jobs)):
         raise KeyError("customer")
