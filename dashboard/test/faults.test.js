@@ -34,14 +34,15 @@ test("a hidden tab makes no calls", async (t) => {
   const calls = () => page.evaluate(() => globalThis.calls.map(({ url }) => url));
   for (const [place, text] of [
     ["overview", "Per second"],
-    ["events", "Listening"],
+    // Only events of jobs: one about a node that stalls would replace this text.
+    ["events?show=jobs", "Listening"],
   ]) {
     await page.goto(`${cluster.page}#/${place}`);
     await see(page, text);
     await setHidden(true);
     for (let round = 0; round < 5; round += 1) await page.clock.runFor(12_000);
     assert.deepEqual(await calls(), []);
-    if (place === "events") assert.ok(await page.evaluate(() => globalThis.stream.signal.aborted), "the stream is closed");
+    if (text === "Listening") assert.ok(await page.evaluate(() => globalThis.stream.signal.aborted), "the stream is closed");
     await setHidden(false);
     await until("it polls again", async () => (await calls()).some((url) => url.startsWith("./status")));
   }

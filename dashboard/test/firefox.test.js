@@ -45,10 +45,18 @@ after(() => Promise.all([browser?.close(), cluster?.stop()]));
 const go = (place) => page.evaluate((hash) => (location.hash = hash), `#/${place}`);
 const see = (text) => until(`the page shows "${text}"`, () => page.evaluate((text) => document.body.innerText.includes(text), text));
 
-async function press(label) {
-  const find = (label) => [...document.querySelectorAll("button")].find(({ innerText }) => innerText === label);
-  const button = await until(`the page has the button "${label}"`, async () => (await page.evaluateHandle(find, label)).asElement());
-  await button.click();
+/** Finds a button that nothing covers, and clicks it in the same step: an answer that arrives in between may move it. */
+function press(label) {
+  const click = (label) => {
+    const button = [...document.querySelectorAll("button")].find(({ innerText }) => innerText === label);
+    if (!button) return false;
+    button.scrollIntoView({ block: "center" });
+    const { x, y, width, height } = button.getBoundingClientRect();
+    if (!button.contains(document.elementFromPoint(x + width / 2, y + height / 2))) return false;
+    button.click();
+    return true;
+  };
+  return until(`the page has the button "${label}"`, () => page.evaluate(click, label));
 }
 
 test("Firefox shows every page", async () => {
