@@ -139,7 +139,7 @@ def test_a_loop_takes_one_call_a_job(serve, knows_next):
         if job.payload == 3:
             break
     until(lambda: len(server.ends) == (4 if knows_next else 5))
-    assert ["next" in end for end in server.ends] == [True] * 3 + [False] if knows_next else [True] + [False] * 4
+    assert ["next" in end for end in server.ends] == ([True] * 3 + [False] if knows_next else [True] + [False] * 4)
     assert len(server.calls("/work/claim_batch")) == (1 if knows_next else 4)
 
 

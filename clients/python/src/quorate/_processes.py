@@ -21,7 +21,7 @@ from ._logs import log_to_terminal
 from ._signals import Signals
 from .errors import NotPermitted
 from .jobs import milliseconds
-from .worker import Worker
+from .worker import Worker, _Run
 
 log = logging.getLogger("quorate")
 
@@ -231,13 +231,10 @@ def _work(app: App | bytes, outline: list[str] | None, options: Mapping[str, Any
 
     threading.Thread(target=watch, name="quorate-watch", daemon=True).start()
 
-    def give_up() -> None:
-        for run in list(worker._runs):
-            run.give_up()
-
-    with _Orders(worker.stop, give_up):
+    run = _Run(worker)
+    with _Orders(run.stop, run.give_up):
         try:
-            asyncio.run(worker.work())
+            asyncio.run(run.work())
         except NotPermitted as refusal:
             news.send(("refusal", refusal))
             sys.exit(1)
