@@ -60,6 +60,7 @@ export async function send<Name extends CallName>(
   const [method = "", path = ""] = name.split(" ");
   const noAnswer = method === "GET" ? "The server doesn't answer." : "The server didn't answer. This may or may not have been applied.";
   const key = localStorage.getItem("key");
+  const sentAt = Date.now();
   const response = await fetch(urlOf(path, parameters), {
     method,
     signal,
@@ -73,7 +74,7 @@ export async function send<Name extends CallName>(
   }).catch(() => {
     throw new CallError(noAnswer);
   });
-  adjustClock(response.headers.get("date"));
+  adjustClock(response.headers.get("date"), sentAt);
   if (response.ok) return response;
   // A proxy may answer with HTML.
   const refusal = (await response.json().catch(() => ({}))) as Partial<ApiError>;

@@ -14,10 +14,12 @@ export function now(): number {
   return Date.now() + offsetMs;
 }
 
-/** Follows the `Date` header of an answer. The header has whole seconds, so small differences don't count. */
-export function adjustClock(header: string | null) {
-  const differenceMs = Date.parse(header ?? "") - Date.now();
-  if (!Number.isNaN(differenceMs)) offsetMs = Math.abs(differenceMs) > 2_000 ? differenceMs : 0;
+/** Follows the `Date` header of the answer to a request of `sentAt`. Whole seconds and a slow answer make small differences, which don't count. */
+export function adjustClock(header: string | null, sentAt: number) {
+  const dated = Date.parse(header ?? "");
+  if (Number.isNaN(dated)) return;
+  const isRight = dated > sentAt - 2_000 && dated < Date.now() + 2_000;
+  offsetMs = isRight ? 0 : dated - Date.now();
 }
 
 export const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
