@@ -237,6 +237,9 @@ impl Cluster<'_> {
             sim.host(name, move || software.clone().live());
             hosts.push(Host::new(body, resources::disk_bytes(&mut rng)));
         }
+        if schedule::has_near_pair(seed) {
+            sim.set_link_latency(HOSTS[0], HOSTS[1], STEP);
+        }
         Self {
             sim,
             rng,

@@ -60,6 +60,11 @@ pub fn round_trip(seed: u64) -> Duration {
     Duration::from_millis(if is_far { [160, 30, 80][(seed / 11 % 3) as usize] } else { 0 })
 }
 
+/// Whether the first two hosts of a seed are near each other although the rest is far away.
+pub fn has_near_pair(seed: u64) -> bool {
+    seed.is_multiple_of(2) && !round_trip(seed).is_zero()
+}
+
 /// Whether the hosts of a seed gossip, and have agents; of four seeds one has neither.
 pub fn has_gossip(seed: u64) -> bool {
     seed % 4 != 1
