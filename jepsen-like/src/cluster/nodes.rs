@@ -91,6 +91,8 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     pub(crate) agents: Vec<Agent>,
     pub(crate) network: Network,
+    /// The longest round trip between the nodes; zero on one network.
+    pub(crate) round_trip: Duration,
     pub(crate) control: Control,
     pub(crate) sweeper: Arc<Sweeper>,
     pub(crate) binary: Binary,
@@ -130,6 +132,7 @@ impl Cluster {
             nodes,
             agents: vec![],
             network,
+            round_trip: plan.distance.map(Distance::longest).unwrap_or_default(),
             control: Control::new()?,
             sweeper: Arc::clone(sweeper),
             binary: plan.binary.clone(),

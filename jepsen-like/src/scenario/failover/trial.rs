@@ -17,10 +17,13 @@ use crate::{
 };
 use jepsen_like::chance::Chance;
 
-/// The interval of the writer.
+/// The interval of the writer on one network.
 const WRITE_EVERY: Duration = Duration::from_millis(5);
-/// How many writes must be acknowledged before the fault: half a second of them.
-const WRITES_BEFORE: usize = 100;
+/// How often it writes in a round trip between far nodes. Each write that waits needs a connection, and the handshakes of
+/// many would load the machine.
+const WRITES_A_ROUND_TRIP: u32 = 8;
+/// For how long writes must have been acknowledged before the fault.
+const WRITES_BEFORE: Duration = Duration::from_millis(500);
 /// A random addition, so that faults don't follow the rhythm of the cluster's timers.
 const JITTER_MS: u64 = 250;
 /// After this long without an acknowledgement, the trial has failed.
@@ -136,11 +139,12 @@ pub(super) fn run(
     let (recorder, prefix) =
         (&setting.stage.recorder, format!("w{}-{number}-", setting.stage.seed));
     let through = cluster.addressed([writer_at]).swap_remove(0);
-    let writer = Writer::start(recorder, through, WRITE_EVERY, prefix)?;
+    let every = WRITE_EVERY.max(cluster.round_trip / WRITES_A_ROUND_TRIP);
+    let writer = Writer::start(recorder, through, every, prefix)?;
     cluster.eventually("writes are acknowledged before the fault", || {
         let is_ok = |write: &&Write| write.failure.is_none();
         let acknowledged = writer.look(|writes| writes.iter().filter(is_ok).count());
-        (acknowledged >= WRITES_BEFORE).then_some(())
+        (acknowledged as u128 >= WRITES_BEFORE.as_millis() / every.as_millis()).then_some(())
     })?;
     sleep(Duration::from_millis(chance.below(JITTER_MS)));
     let load_rate = load.as_ref().map_or(0.0, Load::rate);
