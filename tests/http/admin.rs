@@ -17,7 +17,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, Setup, Site};
+use crate::support::{PATIENCE, Setup, Site, pause};
 
 /// A process that records its orders.
 #[derive(Debug, Default)]
@@ -115,7 +115,7 @@ async fn a_snapshot_is_written_when_asked_for() {
     let told = async {
         let line = format!("\nqueue_raft_snapshot_index {log_index}\n");
         while !String::from_utf8(site.get("/metrics").await.body).unwrap().contains(&line) {
-            tokio::task::yield_now().await;
+            pause().await;
         }
     };
     timeout(PATIENCE, told).await.expect("the metrics name the snapshot");

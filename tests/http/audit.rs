@@ -32,9 +32,6 @@ async fn start() -> Site {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_server_knows_who_changed_the_cluster() {
     let sites = cluster(Setup::three()).await;
-    for site in &sites {
-        site.until_upgraded().await;
-    }
     let ops = sites[0].call("/tokens", json!({"name": "ops", "scopes": ["manage"]})).await;
     let ops = format!("Bearer {}", ops["secret"].as_str().unwrap());
     // Each server writes its records in the background, so those of two servers have no order by themselves.

@@ -13,7 +13,7 @@ use tokio::{
 
 use crate::{
     clients::gzip,
-    support::{PATIENCE, Reply, Setup, Site, encrypted},
+    support::{PATIENCE, Reply, Setup, Site, encrypted, pause},
 };
 
 async fn closed() -> Site {
@@ -92,7 +92,7 @@ async fn a_revoked_token_ends_streams_and_waiting_calls() {
     let revoke = async {
         let is_waiting = || site.handle.askers_here().iter().any(|asker| asker.is_waiting);
         while !is_waiting() {
-            tokio::task::yield_now().await;
+            pause().await;
         }
         as_operator(&site, "DELETE /tokens/t", json!({})).await
     };

@@ -12,7 +12,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, Setup, Site, cluster};
+use crate::support::{PATIENCE, Setup, Site, cluster, pause};
 
 /// A stream of server-sent events.
 struct Stream {
@@ -332,7 +332,7 @@ async fn a_listener_too_many_is_told_so_until_another_one_leaves() {
     drop(stream);
     let there_is_room = async {
         while site.handle.figures().events.listeners > 0 {
-            tokio::task::yield_now().await;
+            pause().await;
         }
     };
     timeout(PATIENCE, there_is_room).await.expect("a place is given back");
@@ -394,7 +394,7 @@ async fn a_client_that_takes_nothing_is_cut_off_and_holds_nobody_up() {
     let listeners = || site.handle.figures().events.listeners;
     let more_and_more = async {
         while listeners() < 2 {
-            tokio::task::yield_now().await;
+            pause().await;
         }
         while listeners() == 2 {
             let items: Vec<_> = (0..500).map(|number| json!({"payload": number})).collect();

@@ -6,7 +6,7 @@ use quorate::http::Limits;
 use serde_json::{Value, json};
 use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
-use crate::support::{PATIENCE, Reply, Site, read_reply};
+use crate::support::{PATIENCE, Reply, Site, pause, read_reply};
 
 /// Much longer than the test takes, for long polls that the server ends early.
 const WAIT_MS: u64 = 60_000;
@@ -64,7 +64,7 @@ async fn who_waits_is_answered_when_the_server_stops() {
     };
     let stopped = async {
         while site.handle.figures().claims_parked == 0 {
-            tokio::task::yield_now().await;
+            pause().await;
         }
         site.stop_serving().await;
     };

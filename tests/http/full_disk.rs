@@ -21,7 +21,6 @@ async fn small_cluster() -> (Vec<Site>, [Arc<Small>; 3]) {
     }
     let sites = cluster(setups).await;
     for site in &sites {
-        site.until_upgraded().await;
         eventually("it knows all disks", async || {
             (site.handle.free_bytes().len() == 3).then_some(())
         })

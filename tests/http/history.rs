@@ -15,7 +15,7 @@ use quorate::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Setup, Site};
+use crate::support::{PATIENCE, Setup, Site, pause};
 
 /// The time after which a finished job is in the archive, ms: the queue's retention and a little more.
 const RETENTION_MS: u64 = 3_600_000 + 1_000;
@@ -195,7 +195,7 @@ async fn an_earlier_job_of_the_same_id_does_not_stand_for_a_tombstone() {
     bench.clock.ahead_ms.fetch_add(RETENTION_MS, Ordering::Relaxed);
     let buried = async {
         while bench.site.get("/work/get/same").await.json().get("tombstone").is_none() {
-            tokio::task::yield_now().await;
+            pause().await;
         }
     };
     tokio::time::timeout(PATIENCE, buried).await.expect("it is buried");

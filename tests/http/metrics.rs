@@ -9,7 +9,7 @@ use std::{
 use quorate::node::TroubleCode;
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, Site};
+use crate::support::{PATIENCE, Setup, Site, pause};
 
 /// The series of an answer with their values, and the names of the metrics.
 struct Scrape {
@@ -168,7 +168,7 @@ async fn open_connections_are_those_that_have_not_closed() {
     let counts = async |expected: f64| {
         while (Scrape::of(&site).await.value("queue_http_open_connections") - expected).abs() > 0.5
         {
-            tokio::task::yield_now().await;
+            pause().await;
         }
     };
     timeout(PATIENCE, counts(3.0)).await.expect("two and the one that asks");

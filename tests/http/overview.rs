@@ -127,7 +127,6 @@ async fn every_node_knows_the_disks_the_logs_and_the_busy_workers() {
     let mut sites = cluster(setups).await;
     let leader = sites[0].handle.leader().unwrap();
     sites.sort_by_key(|site| site.handle.status().raft.me.label == leader);
-    sites[0].until_upgraded().await;
     sites[0].add(json!({"work_id": "j"})).await;
     sites[0].job("j").await;
     sites[0].call("/work/claim", json!({"node_id": "w", "capacity": {"cores": 8}})).await;

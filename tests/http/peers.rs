@@ -5,7 +5,7 @@ use std::future::Future;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, Site};
+use crate::support::{PATIENCE, Setup, Site, pause};
 
 /// Three voters with gossip. Each knows only the next one at the start.
 async fn three() -> Vec<Site> {
@@ -39,7 +39,7 @@ async fn eventually<F: Future<Output = Option<Value>>>(what: &str, ask: impl Fn(
             if let Some(found) = ask().await {
                 return found;
             }
-            tokio::task::yield_now().await;
+            pause().await;
         }
     };
     timeout(PATIENCE, polled).await.unwrap_or_else(|_| panic!("not in time: {what}"))

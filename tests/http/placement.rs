@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, Site, cluster, ids};
+use crate::support::{PATIENCE, Setup, Site, cluster, ids, pause};
 
 async fn started() -> Site {
     let site = Site::start().await;
@@ -61,20 +61,19 @@ async fn a_worker_that_ends_a_job_has_room_for_one_that_waits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_best_of_those_who_wait_gets_the_job_also_through_a_follower() {
     let sites = cluster(Setup::three()).await;
-    sites[0].until_upgraded().await;
     let asks = |worker: &'static str, rank: u8, place: usize| {
         claim(&sites[place], worker, json!({"rank": rank, "wait_ms": 30_000}))
     };
     let add = async {
         while parked(&sites).await < 3 {
-            tokio::task::yield_now().await;
+            pause().await;
         }
         sites[2].add(json!({"work_id": "first", "payload": 1})).await;
         // Two claims that are woken at once may reach the log in either order.
         sites[2].job_when("first", "state", json!("claimed")).await;
         sites[2].add(json!({"work_id": "second", "payload": 1})).await;
         while parked(&sites).await > 1 {
-            tokio::task::yield_now().await;
+            pause().await;
         }
         sites[2].add(json!({"work_id": "third", "payload": 1})).await;
     };
@@ -196,12 +195,11 @@ async fn why_tells_what_keeps_a_job_from_a_worker() {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_knows_who_waits_and_what_they_have() {
     let sites = cluster(Setup::three()).await;
-    sites[0].until_upgraded().await;
     let asks = json!({"capacity": {"vram_gb": 16}, "queues": ["gpu"], "wait_ms": 30_000});
     let waits = claim(&sites[0], "w", asks);
     let looks = async {
         while parked(&sites).await < 1 {
-            tokio::task::yield_now().await;
+            pause().await;
         }
         let job = json!({"work_id": "a", "payload": 1, "queue": "gpu", "needs": {"vram_gb": 24}});
         sites[1].add(job).await;

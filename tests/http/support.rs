@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicU16, Ordering},
     },
     time::Duration,
@@ -12,7 +12,7 @@ use std::{
 
 use membership::Profile;
 use quorate::{
-    http::{Access, HttpOptions, Limits, Operator, Server, Tls, serve},
+    http::{Access, Hold, HttpOptions, Limits, Operator, Server, Tls, serve},
     node::{
         self, Archive, Clock, Consistency, FileSystem, GossipOptions, Handle, MachineClock,
         MachineMemory, MemoryMeter, NoArchive, Node, NodeOptions, RaftRuntime, Space,
@@ -39,6 +39,15 @@ use tokio_rustls::{
 
 /// Longer than anything here takes on a working machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a request may take unless it says otherwise. The usual 5 s are too few for a large request on a busy machine.
+const HOLD: Duration = Duration::from_secs(25);
+/// With the usual silence of 120 ms, a busy machine has leaders replaced. One that has stopped is still missed at once.
+const LIFELINE: raft::Lifeline = raft::Lifeline { ping_ms: 100, silence_ms: 3_000 };
+
+/// The pause between two checks of a condition. Without it, the checks take the processor from the nodes.
+pub(crate) async fn pause() {
+    sleep(Duration::from_millis(5)).await;
+}
 
 /// The options of a node.
 pub(crate) struct Setup {
@@ -112,7 +121,7 @@ impl Setup {
     pub(crate) async fn start(self) -> Site {
         let directory = tempfile::tempdir().unwrap();
         let mut options = HttpOptions::new(([127, 0, 0, 1], 0).into());
-        options.limits = self.http.clone();
+        options.limits = Limits { hold: Hold::new(HOLD), ..self.http.clone() };
         options.access.clone_from(&self.access);
         options.tls = self.key.map(certificates);
         let key = self.key;
@@ -134,7 +143,7 @@ impl Setup {
             advertise: self.peer.to_string(),
             bootstrap: self.bootstrap,
             timing: self.timing,
-            lifeline: Some(raft::Lifeline::lan()),
+            lifeline: Some(LIFELINE),
             segment_bytes: 1 << 20,
             snapshot_log_bytes: 64 << 20,
             kept_entries: 1000,
@@ -215,9 +224,12 @@ impl Site {
             let version = self.handle.log_version();
             version.in_force == version.known
         };
-        while !has_switched() {
-            sleep(Duration::from_millis(5)).await;
-        }
+        let switched = async {
+            while !has_switched() {
+                pause().await;
+            }
+        };
+        timeout(PATIENCE, switched).await.expect("the cluster switches");
     }
 
     pub(crate) async fn until_ready(&self) {
@@ -225,10 +237,11 @@ impl Site {
             // This read waits for a leader, so no polling is needed.
             _ = self.handle.read(Consistency::Linearizable, PATIENCE, |_| ()).await;
             while self.get("/ready").await.status != 200 {
-                tokio::task::yield_now().await;
+                pause().await;
             }
         };
-        timeout(PATIENCE, ready).await.expect("the node gets ready");
+        let in_time = timeout(PATIENCE, ready).await;
+        assert!(in_time.is_ok(), "the node does not get ready: {:?}", self.handle.status());
     }
 
     /// Sends a POST and reads its answer.
@@ -309,6 +322,7 @@ impl Site {
                 if job[field] == value {
                     return job;
                 }
+                pause().await;
             }
         };
         let in_time = timeout(PATIENCE, polled).await;
@@ -408,7 +422,7 @@ impl Site {
     }
 }
 
-/// Starts three voters, and waits until they form a cluster.
+/// Starts three voters, and waits until they form a cluster with the newest version of the log.
 pub(crate) async fn cluster(setups: Vec<Setup>) -> Vec<Site> {
     let mut sites = Vec::new();
     for setup in setups {
@@ -416,6 +430,7 @@ pub(crate) async fn cluster(setups: Vec<Setup>) -> Vec<Site> {
     }
     for site in &sites {
         site.until_ready().await;
+        site.until_upgraded().await;
     }
     sites
 }
@@ -430,6 +445,16 @@ fn certificates(number: u8) -> Tls {
     Tls::new(&keys, &ServerIdentity::new(&keys, "n1", &["127.0.0.1".to_owned()]).unwrap())
 }
 
+/// The certificate (PEM) of the authority of this key, and the name of its servers. They are kept, because deriving a key is slow.
+fn authority(number: u8) -> (String, String) {
+    static KNOWN: Mutex<BTreeMap<u8, (String, String)>> = Mutex::new(BTreeMap::new());
+    let derive = || {
+        let key = key(number);
+        (key.authority_pem(), key.server_name().to_owned())
+    };
+    KNOWN.lock().unwrap().entry(number).or_insert_with(derive).clone()
+}
+
 /// Begins TLS with a server that has this key.
 #[expect(deprecated, reason = "aws-lc-rs makes the build much larger")]
 pub(crate) async fn encrypted(
@@ -437,9 +462,9 @@ pub(crate) async fn encrypted(
     number: u8,
     protocol: &[u8],
 ) -> TlsStream<TcpStream> {
-    let key = key(number);
+    let (pem, name) = authority(number);
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(key.authority_pem().as_bytes()).unwrap()).unwrap();
+    roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()).unwrap();
     let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -447,7 +472,7 @@ pub(crate) async fn encrypted(
         .with_root_certificates(roots)
         .with_no_client_auth();
     config.alpn_protocols = vec![protocol.to_vec()];
-    let name = key.server_name().to_owned().try_into().unwrap();
+    let name = name.try_into().unwrap();
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.unwrap()
 }
 

@@ -10,8 +10,9 @@ use std::{
 
 use quorate::node::{Clock, Consistency, MachineClock};
 use serde_json::json;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
-use crate::support::{PATIENCE, Reply, Setup, Site, cluster};
+use crate::support::{PATIENCE, Reply, Setup, Site, cluster, encrypted, read_reply};
 
 const SCOPES: [&str; 6] = ["read", "add", "claim", "manage", "work", "admin"];
 
@@ -70,6 +71,19 @@ async fn send(site: &Site, call: &str, credentials: &str) -> Reply {
     site.send(method, path, &[("Authorization", credentials)], b"{}").await
 }
 
+/// The status of a call with these header lines, on a connection that stays open.
+async fn status_on(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    call: &str,
+    headers: &str,
+) -> u16 {
+    let request =
+        format!("{call} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n{headers}\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    stream.flush().await.unwrap();
+    read_reply(stream).await.expect("an answer").status
+}
+
 /// api 1.tokens.scopes, 1.tokens.closed
 #[tokio::test(flavor = "multi_thread")]
 async fn each_scope_allows_exactly_its_calls() {
@@ -90,20 +104,22 @@ async fn each_scope_allows_exactly_its_calls() {
         verbs.map(move |verb| format!("{} {path}", verb.to_uppercase()))
     });
     let mut untried: BTreeSet<String> = calls.collect();
+    // One connection for all, because hundreds of handshakes take long.
+    let mut stream = Box::pin(encrypted(site.connect().await, 1, b"http/1.1")).await;
     for (allowed, calls) in WHO {
         for call in calls.split(", ") {
             assert!(untried.remove(call), "{call} is no call, or in the table twice");
-            let (method, path) = call.split_once(' ').unwrap();
-            let path = path.replace(['{', '}'], "");
+            let sent = call.replace(['{', '}'], "");
             // A call that is allowed checks this header next, and does nothing.
-            let wrong = ("X-Queue-Hold-Ms", "soon");
-            let without = site.send(method, &path, &[wrong], b"").await.status;
+            let wrong = "X-Queue-Hold-Ms: soon";
+            let without = status_on(&mut stream, &sent, wrong).await;
             let is_open = *allowed == "everyone";
             assert_eq!(without, if is_open { 400 } else { 401 }, "{call} without a token");
             for (scope, token) in &tokens {
-                let reply = site.send(method, &path, &[wrong, ("Authorization", token)], b"").await;
+                let headers = format!("{wrong}\r\nAuthorization: {token}");
+                let status = status_on(&mut stream, &sent, &headers).await;
                 let is_allowed = is_open || allowed.split(' ').any(|it| it == *scope);
-                assert_eq!(reply.status, if is_allowed { 400 } else { 403 }, "{call} for {scope}");
+                assert_eq!(status, if is_allowed { 400 } else { 403 }, "{call} for {scope}");
             }
         }
     }
@@ -139,9 +155,6 @@ async fn the_first_token_locks_nobody_out() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_token_is_refused_by_every_server() {
     let sites = cluster(Setup::three()).await;
-    for site in &sites {
-        site.until_upgraded().await;
-    }
     for (number, site) in sites.iter().enumerate() {
         let name = format!("t{number}");
         let token = create(site, &name, &["work"]).await;
@@ -202,7 +215,6 @@ async fn a_token_expires_without_a_leader() {
     let setups = Setup::three().into_iter().map(|setup| Setup { clock: clock.clone(), ..setup });
     let sites = cluster(setups.collect()).await;
     let site = sites.iter().find(|site| !site.handle.contact().is_leader).unwrap();
-    site.until_upgraded().await;
     let created =
         site.call("/tokens", json!({"name": "t", "scopes": ["read"], "expires_in_ms": "1h"})).await;
     let token = format!("Bearer {}", created["secret"].as_str().unwrap());

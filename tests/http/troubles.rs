@@ -15,7 +15,8 @@ use tokio::time::timeout;
 use crate::{
     disks::{CROWDED, Gauge, RESERVE, ROOMY},
     overview::fail,
-    support::{PATIENCE, Setup, Site, cluster, poll},
+    support::{PATIENCE, Setup, Site, cluster, pause, poll},
+    unavailable::eventually,
 };
 
 /// The machine's clocks, with a wall clock that tests can move forward.
@@ -50,7 +51,7 @@ impl Clock for Forward {
 async fn until(what: &str, condition: impl AsyncFn() -> bool) {
     let polled = async {
         while !condition().await {
-            tokio::task::yield_now().await;
+            pause().await;
         }
     };
     timeout(PATIENCE, polled).await.unwrap_or_else(|_| panic!("not in time: {what}"));
@@ -81,14 +82,18 @@ async fn with_disks(free_bytes: u64) -> (Vec<Site>, Vec<Arc<Gauge>>) {
     for (setup, gauge) in setups.iter_mut().zip(&gauges) {
         (setup.space, setup.disk_reserve_bytes) = (gauge.clone(), RESERVE);
     }
-    (cluster(setups).await, gauges)
+    let sites = cluster(setups).await;
+    // A leader hands over only to a voter whose disk it knows.
+    for site in &sites {
+        until("it knows all disks", async || site.handle.free_bytes().len() == 3).await;
+    }
+    (sites, gauges)
 }
 
 async fn leader_of(sites: &[Site]) -> usize {
     let label = |site: &Site| site.handle.status().raft.me.label;
     let leader = || sites.iter().position(|site| site.handle.leader() == Some(label(site)));
-    until("there is a leader", async || leader().is_some()).await;
-    leader().expect("it leads")
+    eventually("there is a leader", async || leader()).await
 }
 
 // Situation: the leader's disk fills up, and the others have space. Claim: another voter takes over, no add fails

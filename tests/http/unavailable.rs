@@ -13,7 +13,7 @@ use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
 use crate::{
     disks::{CROWDED, Gauge, MemoryGauge, RESERVE, ROOMY},
-    support::{PATIENCE, Reply, Setup, Site, cluster, read_reply},
+    support::{PATIENCE, Reply, Setup, Site, cluster, pause, read_reply},
 };
 
 /// Polls until `condition` returns a value.
@@ -23,7 +23,7 @@ pub(crate) async fn eventually<T>(what: &str, condition: impl AsyncFn() -> Optio
             if let Some(found) = condition().await {
                 return found;
             }
-            tokio::task::yield_now().await;
+            pause().await;
         }
     };
     timeout(PATIENCE, polled).await.unwrap_or_else(|_| panic!("not in time: {what}"))
@@ -115,7 +115,7 @@ async fn an_add_whose_disk_hangs_has_an_unknown_outcome_and_may_be_repeated() {
     assert_eq!((&json["retryable"], &json["applied"]), (&json!(true), &json!("unknown")));
     disk.set_hanging(false);
     let again = eventually("the lane is empty again", async || {
-        let reply = add_held(&site, "j", "5000").await;
+        let reply = add_held(&site, "j", "20000").await;
         (reply.status != 429).then_some(reply)
     })
     .await;
@@ -222,7 +222,7 @@ async fn a_voter_short_of_memory_refuses_adds_everywhere_and_nothing_else() {
     gauges[short].set(250);
     for site in &sites {
         eventually("it refuses adds", async || {
-            (site.post("/work/add", "{}").await.status == 503).then_some(())
+            (site.post("/work/add", "{}").await.json()["code"] == "memory_full").then_some(())
         })
         .await;
         let refusal = site.post("/work/add", "{}").await;
@@ -304,7 +304,7 @@ async fn a_disk_that_others_filled_holds_up_nobody_while_a_majority_has_room() {
     }
     gauges[second].set(CROWDED);
     eventually("adds are refused", async || {
-        (sites[leader].post("/work/add", "{}").await.status == 503).then_some(())
+        (sites[leader].post("/work/add", "{}").await.json()["code"] == "disk_full").then_some(())
     })
     .await;
     for site in &sites {

@@ -9,7 +9,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::support::{PATIENCE, Setup, Site, cluster, read_reply};
+use crate::support::{PATIENCE, Setup, Site, cluster, pause, read_reply};
 
 /// Much longer than news takes to arrive.
 const WAIT_MS: u64 = 25_000;
@@ -238,7 +238,6 @@ async fn the_machine_of_a_waiting_worker_is_probed() {
 async fn a_call_that_is_cut_for_its_token_is_no_death() {
     let sites = cluster(Setup::three()).await;
     let site = sites.iter().find(|site| !site.handle.contact().is_leader).unwrap();
-    site.until_upgraded().await;
     let token = site.call("/tokens", json!({"name": "old", "scopes": ["work"]})).await;
     let token = format!("Bearer {}", token["secret"].as_str().unwrap());
     let held = claimed(site, "kept").await;
@@ -254,7 +253,7 @@ async fn a_call_that_is_cut_for_its_token_is_no_death() {
     let revoke = async {
         site.job_when("kept", "state", json!("running")).await;
         while !site.handle.askers_here().iter().any(|asker| asker.is_waiting) {
-            tokio::task::yield_now().await;
+            pause().await;
         }
         assert_eq!(site.send("DELETE", "/tokens/old", &[], b"").await.status, 200);
     };
