@@ -1,5 +1,5 @@
-//! Connections that are opened before they are needed. One takes two or three round trips, which a voter that may soon
-//! lead can spend while it is elected.
+//! Connections that are opened before they are needed. One takes two or three round trips, which the voters can spend
+//! while they elect a leader.
 
 use std::{
     collections::BTreeMap,
@@ -24,14 +24,19 @@ pub(crate) struct Spares(Mutex<Attempts>);
 type Attempts = BTreeMap<(Peer, Channel), (Instant, JoinHandle<Option<Link>>)>;
 
 impl Spares {
-    /// Calls `dial` for a spare connection, unless there is one.
+    /// Calls `dial` for a spare connection, unless there is one that will outlast an election.
     pub(crate) fn open(
         &self,
         peer: &Peer,
         channel: Channel,
         dial: impl FnOnce() -> JoinHandle<Option<Link>>,
     ) {
-        self.attempts().entry((peer.clone(), channel)).or_insert_with(|| (Instant::now(), dial()));
+        let (mut attempts, key) = (self.attempts(), (peer.clone(), channel));
+        if attempts.get(&key).is_none_or(|(began, _)| began.elapsed() > FRESH_FOR / 2)
+            && let Some((_, older)) = attempts.insert(key, (Instant::now(), dial()))
+        {
+            older.abort();
+        }
     }
 
     /// Removes the spare connection and waits until it is open. Returns `None` if there is none, or if it failed.

@@ -136,6 +136,21 @@ async fn a_far_leader_that_fails_is_replaced_in_a_few_round_trips() {
     }
 }
 
+// Claim: a follower's first call to the new leader takes one round trip, because its connection was opened meanwhile.
+#[tokio::test(start_paused = true)]
+async fn a_far_follower_is_connected_to_the_next_leader_when_it_is_elected() {
+    let round_trip = ms(160);
+    let wired = apart(3, round_trip).await;
+    let at = wired.leader().await;
+    wired.set_all(at, Link::Held);
+    let others = [(at + 1) % 3, (at + 2) % 3];
+    let (successor, ..) = wired.successor(&others).await;
+    let follower = wired.nodes[others[usize::from(others[0] == successor)]].replica();
+    let (leader, began) = (wired.nodes[successor].status().me, Instant::now());
+    assert!(follower.call(&leader, "hello".into(), PATIENCE).await.is_ok());
+    assert!(began.elapsed() < round_trip * 3 / 2, "{:?}", began.elapsed());
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_far_leader_hands_over_in_one_term() {
     for round_trip in ROUND_TRIPS {
