@@ -219,12 +219,7 @@ impl MissedWorkers {
             let workers: Vec<WorkerId> = suspects.keys().cloned().collect();
             let is_cut_off = suspects.values().any(|sign| *sign == Sign::CutOff);
             let silence = if is_cut_off { SILENCE_OF_MANY } else { SILENCE };
-            let mut said = self.ask_about(&workers, silence).await;
-            if said.is_none() {
-                // A node may only have stalled.
-                said = self.ask_about(&workers, silence).await;
-            }
-            let Some((hearing, rev)) = said else { return };
+            let Some((hearing, rev)) = self.ask_about(&workers, silence).await else { return };
             let mut gone = Vec::new();
             for (worker, heard) in workers.into_iter().zip(hearing.heard) {
                 match (heard, suspects.get(&worker)) {
@@ -268,7 +263,17 @@ impl MissedWorkers {
         wait_out(began, silence).await;
         drop(told);
         let rev = self.shared.replica.look(|machine| machine.state().rev());
-        let status = self.shared.replica.status().borrow().clone();
+        let mut hearing = self.hearing_of_all(workers).await;
+        if hearing.is_none() {
+            // A node may only have stalled.
+            hearing = self.hearing_of_all(workers).await;
+        }
+        Some((hearing?, rev))
+    }
+
+    /// What all nodes have heard of these workers; `None` if no majority answered.
+    async fn hearing_of_all(&self, workers: &[WorkerId]) -> Option<Hearing> {
+        let (peers, status) = (&self.shared.peers, self.shared.replica.status().borrow().clone());
         let votes = |id| status.voters.iter().any(|voter| voter.id == id);
         let (mut answered, mut all) = (usize::from(votes(status.me.id)), self.hearing_of(workers));
         let request = Request::HearingOf { workers: workers.to_vec() }.encode();
@@ -279,7 +284,7 @@ impl MissedWorkers {
                 all.add(&hearing);
             }
         }
-        (answered > status.voters.len() / 2).then_some((all, rev))
+        (answered > status.voters.len() / 2).then_some(all)
     }
 
     /// Ends the leases that a worker was granted up to this revision. Each counts as a failed attempt.
@@ -325,11 +330,11 @@ impl Hearing {
     }
 }
 
-/// Waits until `silence` has passed since `began`. A node that was stalled meanwhile couldn't hear, so it waits once more.
+/// Waits until `silence` has passed since `began`. A node that was stalled meanwhile couldn't hear, so it listens on.
 async fn wait_out(began: Instant, silence: Duration) {
     sleep_until(began + silence).await;
     if began.elapsed() > silence + STALLED {
-        sleep(silence).await;
+        sleep(SILENCE).await;
     }
 }
 
