@@ -20,7 +20,7 @@ use crate::{
     change::{self, Changer, Changes},
     consensus::{
         Raft, blocking::Blocking, config, log_store::LogStore, machine_store::MachineStore,
-        network::Network, seeded, spawn, stretch,
+        network::Network, seeded, spawn, stretch, voted_logs::VotedLogs,
     },
     directory::{self, DataDirectory},
     distance::Distance,
@@ -351,7 +351,9 @@ fn network(
     let dialer = Arc::new(Dialer { net, identity, deadline, distance, spares: Spares::default() });
     let callers = Arc::new(Callers::new(dialer.clone()));
     let (stall, polls, taken) = (stall(options), Arc::default(), Arc::default());
-    Network { dialer, callers, stall, taken, machine, blocking, polls, voted_logs: Arc::default() }
+    let fresh_for = Duration::from_millis(options.timing.election_max_ms / 4);
+    let voted_logs = Arc::new(VotedLogs::new(fresh_for));
+    Network { dialer, callers, stall, taken, machine, blocking, polls, voted_logs }
 }
 
 /// Returns how long a peer may leave an append unanswered, without accepting more of its bytes, before the

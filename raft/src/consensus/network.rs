@@ -32,7 +32,7 @@ use crate::{
             AppendRequest, AppendResult, LogId, RpcError, Snapshot, SnapshotResponse,
             TransferRequest, TransferResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
         },
-        voted_logs::{VotedLog, VotedLogs},
+        voted_logs::VotedLogs,
     },
     layout::{self, Layout},
     lifeline::polls::Polls,
@@ -165,11 +165,13 @@ impl NetVote<TypeConfig> for Client {
         rpc: VoteRequest,
         option: RPCOption,
     ) -> Result<VoteResponse, RpcError> {
-        let (request, asked_at) = (layout::VoteRequest::from(rpc.clone()), Instant::now());
+        let vote = rpc.vote;
+        self.network.voted_logs.on_request(self.target.id, &rpc);
+        let request = layout::VoteRequest::from(rpc);
         let response: layout::VoteResponse = self.ask(Kind::Vote, &request, &option).await?;
         let response = response.into();
-        self.network.polls.on_response(&rpc.vote, self.target.id, &response);
-        self.network.voted_logs.set(self.target.id, VotedLog::of(&rpc, asked_at, &response));
+        self.network.polls.on_response(&vote, self.target.id, &response);
+        self.network.voted_logs.on_response(self.target.id, &response);
         Ok(response)
     }
 
@@ -231,20 +233,20 @@ impl NetStreamAppend<TypeConfig> for Client {
             // openraft waits for its backoff inside `input`. Polling it before dialling limits the
             // dials of an unreachable peer to the backoff's pace.
             let mut input = PiggybackedCommits::new(input);
-            let voted_logs = &self.network.voted_logs;
-            let voted = (self.channel == Channel::Append).then(|| voted_logs.get(target)).flatten();
+            let Network { voted_logs, dialer, .. } = &self.network;
+            let is_append = self.channel == Channel::Append;
             // An answer that comes from the vote confirms the leader only for the time of the vote.
-            let since = voted.map(|log| log.asked_at);
+            let since =
+                voted_logs.known_since(target, dialer.distance.stretch()).filter(|_| is_append);
             let first = future::poll_fn(|context| {
                 clock::counting_from(since, || input.poll_next_unpin(context))
             });
             let first = first.await;
-            let with_entries = first.as_ref().filter(|request| !request.entries.is_empty());
-            if let Some((log, request)) = voted.zip(with_entries) {
-                if let Some(has) = log.has_of(request) {
-                    return Ok(stream::iter([Ok(Ok(Some(has)))]).boxed());
+            if let Some(request) = first.as_ref().filter(|request| !request.entries.is_empty()) {
+                if let Some(answer) = since.and_then(|_| voted_logs.answer(target, request)) {
+                    return Ok(stream::iter([Ok(answer)]).boxed());
                 }
-                voted_logs.set(target, None);
+                voted_logs.forget(target);
             }
             lane.connect().await.map_err(to_rpc_error)?;
             let replies = lane.stream(stream::iter(first).chain(input));
@@ -269,6 +271,7 @@ impl NetSnapshot<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
+        self.network.voted_logs.forget(self.target.id);
         let Network { dialer, taken, machine, blocking, .. } = &self.network;
         let Self { target, exported, has_failed_export, .. } = self;
         let Snapshot { meta, snapshot: file } = snapshot;

@@ -2,67 +2,94 @@
 //!
 //! A new leader's openraft finds the end of each follower's log by binary search. Each step takes a round trip and
 //! carries old entries. But a vote names the voter's last entry, and is saved after it. If the candidate has that entry,
-//! the two logs are equal up to it (Raft §5.3), and the steps below it are answered here without being sent.
+//! the two logs are equal up to it (Raft §5.3), and the steps of the search are answered here without being sent.
 //!
 //! Only entries of earlier terms are acknowledged so, and Raft commits nothing by counting those (§5.4.2).
 
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard},
+    time::Duration,
 };
 
+use openraft::raft::StreamAppendError;
 use tokio::time::Instant;
 
 use crate::{
     PeerId,
-    consensus::types::{AppendRequest, LogId, Vote, VoteRequest, VoteResponse},
+    consensus::types::{AppendRequest, AppendResult, LogId, Vote, VoteRequest, VoteResponse},
 };
 
-/// The log of a voter when it voted for this replica.
+/// The logs of the voters of this replica's last election, each until something is sent to that voter.
+#[derive(Debug)]
+pub(crate) struct VotedLogs {
+    /// For how long after a request for a vote its answer is used, on one network. Such answers confirm the leader only for
+    /// the time of that request, and a leader whose last confirmation is old falls silent.
+    fresh_for: Duration,
+    asked: Mutex<BTreeMap<PeerId, Asked>>,
+}
+
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct VotedLog {
+struct Asked {
     vote: Vote,
-    /// Its last entry, which this replica has too.
-    last: LogId,
-    /// When the vote was asked for. The voter had followed no later leader until then.
-    pub(crate) asked_at: Instant,
+    at: Instant,
+    /// The last entry of this replica, and that of the voter once it is known that this replica has it too.
+    ours: Option<LogId>,
+    theirs: Option<LogId>,
 }
-
-impl VotedLog {
-    /// Returns `None` if the vote was refused, or if the voter's last entry may not be the candidate's.
-    pub(crate) fn of(asked: &VoteRequest, asked_at: Instant, said: &VoteResponse) -> Option<Self> {
-        let (ours, last) = (asked.last_log_id?, said.last_log_id?);
-        let is_ours = last.leader_id == ours.leader_id && last.index <= ours.index;
-        let is_granted = said.vote_granted && said.is_granted_to(&asked.vote);
-        (is_granted && is_ours).then_some(Self { vote: asked.vote, last, asked_at })
-    }
-
-    /// The last entry of `request` that the voter has; `None` if it has none of them, and must be asked.
-    pub(crate) fn has_of(&self, request: &AppendRequest) -> Option<LogId> {
-        let (first, last) = (request.entries.first()?, request.entries.last()?);
-        let is_known = request.vote.leader_id == self.vote.leader_id && first.log_id <= self.last;
-        is_known.then(|| last.log_id.min(self.last))
-    }
-}
-
-/// The latest [`VotedLog`] of each voter, until entries are sent to it.
-#[derive(Debug, Default)]
-pub(crate) struct VotedLogs(Mutex<BTreeMap<PeerId, VotedLog>>);
 
 impl VotedLogs {
-    pub(crate) fn get(&self, voter: PeerId) -> Option<VotedLog> {
-        self.lock().get(&voter).copied()
+    pub(crate) fn new(fresh_for: Duration) -> Self {
+        Self { fresh_for, asked: Mutex::default() }
     }
 
-    pub(crate) fn set(&self, voter: PeerId, log: Option<VotedLog>) {
-        match log {
-            Some(log) => self.lock().insert(voter, log),
-            None => self.lock().remove(&voter),
-        };
+    pub(crate) fn on_request(&self, voter: PeerId, request: &VoteRequest) {
+        let (vote, ours) = (request.vote, request.last_log_id);
+        self.lock().insert(voter, Asked { vote, at: Instant::now(), ours, theirs: None });
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, VotedLog>> {
-        self.0.lock().expect("no holder of this lock panics")
+    pub(crate) fn on_response(&self, voter: PeerId, response: &VoteResponse) {
+        if let Some(asked) = self.lock().get_mut(&voter)
+            && response.vote_granted
+            && response.is_granted_to(&asked.vote)
+            && let Some((ours, theirs)) = asked.ours.zip(response.last_log_id)
+            && theirs.leader_id == ours.leader_id
+            && theirs.index <= ours.index
+        {
+            asked.theirs = Some(theirs);
+        }
+    }
+
+    /// When the vote was asked for, if it can answer for the voter. The voter had followed no later leader until then.
+    /// `stretch` is the factor for the distance between the voters.
+    pub(crate) fn known_since(&self, voter: PeerId, stretch: u32) -> Option<Instant> {
+        let asked = self.lock().get(&voter).copied().filter(|asked| asked.theirs.is_some())?;
+        (asked.at.elapsed() < self.fresh_for * stretch).then_some(asked.at)
+    }
+
+    /// What the voter would say to this request about the entries that it has; `None` if that isn't known.
+    pub(crate) fn answer(&self, voter: PeerId, request: &AppendRequest) -> Option<AppendResult> {
+        let Asked { vote, ours, theirs, .. } = self.lock().get(&voter).copied()?;
+        let theirs = theirs.filter(|_| request.vote.leader_id == vote.leader_id)?;
+        let last = request.entries.last()?.log_id;
+        if let Some(missing) = request.prev_log_id.filter(|prev| prev.index > theirs.index) {
+            return Some(Err(StreamAppendError::Conflict(missing)));
+        }
+        let has = Some(last.min(theirs));
+        if has == ours || has == request.prev_log_id {
+            // The search is over. openraft hands out the rest again, and the voter's answer then counts for that time.
+            self.forget(voter);
+        }
+        Some(Ok(has))
+    }
+
+    /// Notes that the voter's log may change.
+    pub(crate) fn forget(&self, voter: PeerId) {
+        self.lock().remove(&voter);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, Asked>> {
+        self.asked.lock().expect("no holder of this lock panics")
     }
 }
 
@@ -77,32 +104,62 @@ mod tests {
         LogId::new(Vote::new(term, 1).leader_id.to_committed(), index)
     }
 
-    /// The candidate of term 5 has entries up to 20, of term 3.
-    fn voted(last: LogId, is_granted: bool) -> Option<VotedLog> {
-        let asked = VoteRequest::new(Vote::new(5, 1), Some(id(3, 20)));
-        VotedLog::of(&asked, Instant::now(), &VoteResponse::new(asked.vote, Some(last), is_granted))
+    const FRESH_FOR: Duration = Duration::from_mins(1);
+
+    /// The candidate of term 5 has entries up to 20, of term 3. It has asked voter 2.
+    fn asked() -> VotedLogs {
+        let logs = VotedLogs::new(FRESH_FOR);
+        logs.on_request(2, &VoteRequest::new(Vote::new(5, 1), Some(id(3, 20))));
+        logs
+    }
+
+    fn voted(logs: VotedLogs, last: LogId, is_granted: bool) -> VotedLogs {
+        logs.on_response(2, &VoteResponse::new(Vote::new(5, 1), Some(last), is_granted));
+        logs
+    }
+
+    /// The answer to a request of this term with the entries after `prev` up to `last`.
+    fn answer(logs: &VotedLogs, term: u64, prev: u64, last: u64) -> Option<Result<u64, u64>> {
+        let entries = (prev + 1..=last).map(|index| Entry::new_blank(id(3, index))).collect();
+        let (vote, prev_log_id) = (Vote::new_committed(term, 1), Some(id(3, prev)));
+        let request = AppendRequest { vote, prev_log_id, entries, leader_commit: None };
+        Some(match logs.answer(2, &request)? {
+            Ok(has) => Ok(has.unwrap().index),
+            Err(StreamAppendError::Conflict(missing)) => Err(missing.index),
+            Err(other) => panic!("{other}"),
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_fresh_vote_whose_last_entry_is_surely_the_candidates_answers() {
+        let is_known =
+            |last, is_granted| voted(asked(), last, is_granted).known_since(2, 1).is_some();
+        assert!(is_known(id(3, 20), true) && is_known(id(3, 18), true));
+        assert!(!is_known(id(3, 18), false), "it may still follow another leader");
+        assert!(!is_known(id(2, 18), true), "the candidate's entry 18 may be of term 3");
+        assert!(!is_known(id(3, 21), true));
+
+        let late = asked();
+        late.forget(2);
+        assert_eq!(voted(late, id(3, 18), true).known_since(2, 1), None, "it was sent entries");
+        let logs = voted(asked(), id(3, 18), true);
+        tokio::time::advance(FRESH_FOR).await;
+        assert!(logs.known_since(2, 1).is_none() && logs.known_since(2, 2).is_some());
     }
 
     #[test]
-    fn only_a_voter_whose_last_entry_is_surely_the_candidates_is_known() {
-        assert!(voted(id(3, 20), true).is_some() && voted(id(3, 18), true).is_some());
-        assert!(voted(id(3, 18), false).is_none(), "it may still follow another leader");
-        assert!(voted(id(2, 18), true).is_none(), "the candidate's entry 18 may be of term 3");
-        assert!(voted(id(3, 21), true).is_none());
-    }
+    fn the_search_is_answered_as_the_voter_would_until_it_is_over() {
+        let logs = voted(asked(), id(3, 15), true);
+        assert_eq!(answer(&logs, 6, 8, 10), None, "that is another term");
+        assert_eq!(answer(&logs, 5, 8, 8), None, "a commit is news to the voter");
+        assert_eq!(answer(&logs, 5, 8, 10), Some(Ok(10)));
+        assert_eq!(answer(&logs, 5, 12, 20), Some(Ok(15)));
+        assert_eq!(answer(&logs, 5, 16, 20), Some(Err(16)));
+        assert_eq!(answer(&logs, 5, 15, 20), Some(Ok(15)));
+        assert_eq!(answer(&logs, 5, 15, 20), None);
 
-    #[test]
-    fn only_entries_up_to_the_voters_last_are_acknowledged_and_only_in_the_term_of_its_vote() {
-        let log = voted(id(3, 18), true).unwrap();
-        let has_of = |term, ids: &[LogId]| {
-            let entries = ids.iter().copied().map(Entry::new_blank).collect();
-            let vote = Vote::new_committed(term, 1);
-            log.has_of(&AppendRequest { vote, prev_log_id: None, entries, leader_commit: None })
-        };
-        assert_eq!(has_of(5, &[id(2, 9), id(3, 10)]), Some(id(3, 10)));
-        assert_eq!(has_of(5, &[id(3, 18), id(3, 19), id(3, 20), id(5, 21)]), Some(id(3, 18)));
-        assert_eq!(has_of(5, &[id(3, 19), id(3, 20)]), None);
-        assert_eq!(has_of(5, &[]), None);
-        assert_eq!(has_of(6, &[id(3, 10)]), None);
+        let level = voted(asked(), id(3, 20), true);
+        assert_eq!(answer(&level, 5, 12, 20), Some(Ok(20)));
+        assert_eq!(level.known_since(2, 1), None);
     }
 }

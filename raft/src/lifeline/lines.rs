@@ -218,7 +218,7 @@ impl Lifelines {
         self.askers.lock().expect("no holder of this lock panics").get(&id).cloned()
     }
 
-    /// Opens the connections for a change of leader, if the voters are so far apart that it pays. `faltering` is a peer that may have
+    /// Opens the connections of a leader, if the voters are so far apart that it pays. `faltering` is a peer that may have
     /// failed: then nothing is opened unless this voter follows it, and nothing to that peer.
     pub(crate) fn prepare_to_succeed(&self, faltering: Option<PeerId>) {
         if self.dialer.distance.stretch() == 1 || faltering.is_some_and(|id| !self.follows(id)) {

@@ -166,12 +166,7 @@ async fn run(
         }
         redial.on_dial();
         let mut waiting = vec![first];
-        let dialling = async {
-            match dialer.spares.take(&peer, channel).await {
-                Some(link) => Ok(link),
-                None => dialer.dial_patiently(&peer, channel, || {}).await,
-            }
-        };
+        let dialling = dialer.dial_patiently(&peer, channel, || {});
         let limit = dialer.deadline * dialer.distance.stretch();
         let dialled = refusing(limit, &mut waiting, &mut requests, dialling).await;
         let mut link = match dialled {

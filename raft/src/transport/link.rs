@@ -122,9 +122,9 @@ impl Dialer {
         self.attempt(peer, channel, patience, || {}).await
     }
 
-    /// Starts to open the connections to `peer` that an election and the first requests after it need, on the runtime that will use them.
+    /// Starts to open the connections that a leader needs to `peer`, on the runtime that will use them.
     pub(crate) fn dial_ahead(self: &Arc<Self>, peer: &Peer, runtime: &Handle) {
-        for channel in [Channel::Control, Channel::Append, Channel::Heartbeat, Channel::Calls] {
+        for channel in [Channel::Append, Channel::Heartbeat] {
             self.spares.open(peer, channel, || {
                 let (dialer, peer) = (self.clone(), peer.clone());
                 runtime

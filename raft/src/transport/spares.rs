@@ -1,5 +1,5 @@
-//! Connections that are opened before they are needed. One takes two or three round trips, which the voters can spend
-//! while they elect a leader.
+//! Connections that are opened before they are needed. One takes two or three round trips, which a voter that may soon
+//! lead can spend while it is elected.
 
 use std::{
     collections::BTreeMap,

@@ -103,8 +103,8 @@ async fn a_far_leader_stays_known_and_answers_every_read_and_write() {
 }
 
 // Claim: besides the silence and the way of the last pong, a failover takes the round trips of the question, the vote,
-// the first entry and the write, and less than one more for the new leader's connections. The length of the log
-// doesn't matter.
+// the first entry and the write, and less than one more for the new leader's connections. That holds with a long log,
+// too, and with a voter that lacks its end.
 #[tokio::test(start_paused = true)]
 async fn a_far_leader_that_fails_is_replaced_in_a_few_round_trips() {
     for round_trip in ROUND_TRIPS {
@@ -113,9 +113,11 @@ async fn a_far_leader_that_fails_is_replaced_in_a_few_round_trips() {
             let at = wired.leader().await;
             if fault == Link::Held {
                 let leader = wired.nodes[at].replica();
-                let written = join_all((0..5000).map(|_| leader.propose("before".into()))).await;
-                assert!(written.iter().all(Result::is_ok));
-                sleep(round_trip * 2).await;
+                for (count, link) in [(5000, Link::Up), (100, Link::Held)] {
+                    wired.set(at, (at + 1) % voters, link);
+                    let written = (0..count).map(|_| leader.propose("before".into()));
+                    assert!(join_all(written).await.iter().all(Result::is_ok));
+                }
             }
             let (term, began) = (wired.nodes[at].status().term, Instant::now());
             wired.set_all(at, fault);
@@ -134,21 +136,6 @@ async fn a_far_leader_that_fails_is_replaced_in_a_few_round_trips() {
             write(&wired.nodes, "later").await;
         }
     }
-}
-
-// Claim: a follower's first call to the new leader takes one round trip, because its connection was opened meanwhile.
-#[tokio::test(start_paused = true)]
-async fn a_far_follower_is_connected_to_the_next_leader_when_it_is_elected() {
-    let round_trip = ms(160);
-    let wired = apart(3, round_trip).await;
-    let at = wired.leader().await;
-    wired.set_all(at, Link::Held);
-    let others = [(at + 1) % 3, (at + 2) % 3];
-    let (successor, ..) = wired.successor(&others).await;
-    let follower = wired.nodes[others[usize::from(others[0] == successor)]].replica();
-    let (leader, began) = (wired.nodes[successor].status().me, Instant::now());
-    assert!(follower.call(&leader, "hello".into(), PATIENCE).await.is_ok());
-    assert!(began.elapsed() < round_trip * 3 / 2, "{:?}", began.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
