@@ -142,13 +142,18 @@ fn wait(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
 /// Looks again and again until `condition` holds; whether it did in time.
 pub(crate) fn until(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let end = Instant::now() + patience;
-    while !condition() {
+    loop {
+        let looked_at = Instant::now();
+        if condition() {
+            return true;
+        }
         if Instant::now() >= end {
             return false;
         }
-        std::thread::park_timeout(Duration::from_millis(5));
+        // A look that starts a process leaves as much time to the others.
+        let pause = looked_at.elapsed().clamp(Duration::from_millis(5), Duration::from_millis(50));
+        std::thread::park_timeout(pause);
     }
-    true
 }
 
 /// A process that is gone, or dead and only not yet collected by the test environment's first process.
