@@ -10,7 +10,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
 
-use crate::support::{Caller, Cluster, PATIENT_GOSSIP, free_port};
+use crate::support::{Caller, Cluster, PATIENT_GOSSIP, Timers, free_port};
 
 /// Longer than any test, so no job is handed on because its lease ended.
 const LEASE_MS: u64 = 3_600_000;
@@ -126,7 +126,7 @@ pub(crate) fn is_seen(cluster: &Cluster, name: &str, state: &str) {
 /// api 4.worker.gossip, 2.add.max-attempts.worker-down, 2.get.attempts.worker-down
 #[test]
 fn a_killed_agents_job_goes_to_the_next_worker_without_waiting_for_its_lease() {
-    let cluster = Cluster::of_three();
+    let cluster = Cluster::steady();
     add(&cluster, "a");
     let mut holder = Agent::holding(&cluster, "holder");
     until(&cluster, "a", "running");
@@ -148,7 +148,7 @@ fn a_killed_agents_job_goes_to_the_next_worker_without_waiting_for_its_lease() {
 // once. The first agent stops its command, and claims again under a new session.
 #[test]
 fn an_agent_that_was_taken_for_dead_loses_its_job_ends_its_command_and_goes_on() {
-    let cluster = Cluster::of_three();
+    let cluster = Cluster::steady();
     add(&cluster, "a");
     let holder = Agent::holding(&cluster, "holder");
     until(&cluster, "a", "running");
@@ -176,7 +176,7 @@ fn an_agent_that_was_taken_for_dead_loses_its_job_ends_its_command_and_goes_on()
 #[test]
 fn agents_that_fall_together_keep_their_leases() {
     const TOGETHER: [&str; 5] = ["h1", "h2", "h3", "h4", "h5"];
-    let cluster = Cluster::of_three();
+    let cluster = Cluster::steady();
     let mut agents = Vec::new();
     for name in TOGETHER.into_iter().chain(["later"]) {
         add(&cluster, name);
@@ -205,7 +205,7 @@ fn agents_that_fall_together_keep_their_leases() {
 // always goes to the newest session. The lease of an agent with another name doesn't change.
 #[test]
 fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
-    let cluster = Cluster::of_three_with(PATIENT_GOSSIP);
+    let cluster = Cluster::of_three_with(Timers::Steady, PATIENT_GOSSIP);
     add(&cluster, "steady");
     let steady = Agent::holding(&cluster, "steady");
     until(&cluster, "steady", "running");
@@ -238,7 +238,7 @@ fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
 // a long lease, so it keeps the job during the outage. It gossips at the port that was given.
 #[test]
 fn an_agent_that_gossips_holds_its_job_through_an_outage() {
-    let mut cluster = Cluster::of_three_with(PATIENT_GOSSIP);
+    let mut cluster = Cluster::of_three_with(Timers::Steady, PATIENT_GOSSIP);
     Caller::to(&cluster.addresses()).add_new(&json!({"work_id": "a", "payload": 1}));
     let port = free_port();
     let go = cluster.directory.path().join("go");

@@ -4,12 +4,11 @@
 
 use std::{
     fs,
-    io::{ErrorKind, Read, Write},
+    io::{BufReader, ErrorKind, Read, Write},
     net::{TcpListener, TcpStream},
     path::{Path, PathBuf},
     process::{Command, Output},
     sync::{Arc, LazyLock},
-    time::Duration,
 };
 
 use serde_json::Value;
@@ -20,12 +19,11 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, pem::PemObject as _},
 };
 
-use crate::support::Cluster;
+use crate::support::{CALL_PATIENCE, Cluster, Timers, read_answer};
 
 pub(crate) const QUEUE: &str = env!("CARGO_BIN_EXE_queue");
 /// Each byte of the key with which clusters are founded.
 pub(crate) const FIRST: u8 = 0x5e;
-const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) fn key(byte: u8) -> ClusterKey {
     ClusterKey::derive(&[byte; 32])
@@ -39,7 +37,7 @@ pub(crate) struct Closed {
 
 impl Closed {
     pub(crate) fn start() -> Self {
-        Self::of(Cluster::stopped(Path::new(QUEUE), &[], &[]))
+        Self::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Steady))
     }
 
     /// Gives these voters the key, and starts them.
@@ -113,7 +111,7 @@ pub(crate) fn trusting(pem: &str) -> ClientConfig {
 
 pub(crate) fn in_clear(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(CALL_PATIENCE)).unwrap();
     stream.set_nodelay(true).unwrap();
     stream
 }
@@ -149,7 +147,7 @@ fn hello_of(name: &str) -> Vec<u8> {
     new.start(0);
     let (mut stream, _) = new.eventually("the new server dials", || listener.accept().ok());
     stream.set_nonblocking(false).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(CALL_PATIENCE)).unwrap();
     let mut length = [0; 4];
     stream.read_exact(&mut length).unwrap();
     let mut frame = vec![0; u32::from_le_bytes(length) as usize];
@@ -226,13 +224,25 @@ fn each_call_is_open_to_exactly_the_tokens_that_it_names() {
     let document = closed.get(1, "/openapi.json", operator);
     let paths = document["paths"].as_object().unwrap();
     assert!(paths.len() > 50, "{}", paths.len());
+    // One connection for all, because a thousand handshakes take long.
+    let mut kept = BufReader::new(Closed::connect(address));
     for (path, verbs) in paths {
         for (verb, operation) in verbs.as_object().unwrap() {
             let scopes = operation["x-scopes"].as_array().unwrap();
             let first = format!("{} {}", verb.to_uppercase(), path.replace(['{', '}'], ""));
             // A call that is allowed checks this header next: it gets 400, and does nothing.
             let headers = |token| format!("X-Queue-Hold-Ms: soon\r\n{}", bearer(token));
-            let status = |token| call(Closed::connect(address), &first, &headers(token)).0;
+            let mut status = |token| {
+                let request =
+                    format!("{first} HTTP/1.1\r\nHost: localhost\r\n{}\r\n", headers(token));
+                kept.get_mut().write_all(request.as_bytes()).unwrap();
+                let answer =
+                    read_answer(&mut kept).unwrap_or_else(|error| panic!("{first}: {error}"));
+                if answer.is_last {
+                    kept = BufReader::new(Closed::connect(address));
+                }
+                answer.status
+            };
             let expected =
                 |is_allowed, refusal| if scopes.is_empty() || is_allowed { 400 } else { refusal };
             assert_eq!(status(None), expected(false, 401), "{first} without a token");

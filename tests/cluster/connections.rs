@@ -78,7 +78,7 @@ impl Drop for Worker {
 // lease ends, and the attempt counts.
 #[test]
 fn the_job_of_a_container_that_died_goes_to_the_next_worker_at_once() {
-    let cluster = Cluster::of_three();
+    let cluster = Cluster::steady();
     let mut worker = Worker::holding(&cluster, "a");
     worker.kill();
     let died = Instant::now();
@@ -125,7 +125,7 @@ fn is_gone(child: &mut Child) {
 // stays open and nobody answers there. Claim: the one that lives keeps its job, the other's is handed on.
 #[test]
 fn a_machine_that_dies_without_a_word_is_missed_and_a_worker_without_gossip_is_not() {
-    let cluster = Cluster::of_three();
+    let cluster = Cluster::steady();
     let [_living, dead] = ["living", "dead"].map(|name| Worker::holding(&cluster, name));
     let mut gossipers = ["living", "dead"].map(|name| Gossiper::beside(&cluster, name));
     gossipers[0].kill();
@@ -142,7 +142,7 @@ fn a_machine_that_dies_without_a_word_is_missed_and_a_worker_without_gossip_is_n
 // Situation: a worker's gossip ends in good order, while the worker goes on. Claim: it keeps its job.
 #[test]
 fn gossip_that_ends_with_its_stdin_costs_the_worker_nothing() {
-    let cluster = Cluster::of_three();
+    let cluster = Cluster::steady();
     let _worker = Worker::holding(&cluster, "w");
     let mut gossiper = Gossiper::beside(&cluster, "w");
     drop(gossiper.0.stdin.take());
@@ -248,7 +248,7 @@ impl Drop for Nginx {
 // Situation: a reload of nginx cuts the connections of all workers. Claim: they are back at once, so none loses its job.
 #[test]
 fn fifty_workers_keep_their_jobs_while_nginx_before_the_servers_is_reloaded() {
-    let cluster = Cluster::of_three();
+    let cluster = Cluster::steady();
     let proxy = format!("127.0.0.1:{}", free_port());
     let Some(nginx) = Nginx::before(&cluster, &proxy) else {
         eprintln!("skipped: nginx is not installed (Debian: apt-get install nginx-light)");

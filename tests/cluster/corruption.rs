@@ -4,13 +4,14 @@ use std::{fs, path::Path, time::Duration};
 
 use serde_json::json;
 
-use crate::support::{Caller, Cluster};
+use crate::support::{Caller, Cluster, Timers};
 
 // Situation: one bit in the middle of a stopped voter's log is flipped. Claim: the voter refuses to start,
 // names the file and the place, and the other two go on.
 #[test]
 fn a_flipped_bit_in_the_log_is_refused_at_the_start() {
-    let mut cluster = Cluster::of_three();
+    // The test reads whole segments, so they are small.
+    let mut cluster = Cluster::of_three_with(Timers::Steady, &[("QUEUE_SEGMENT_BYTES", "1048576")]);
     let mut caller = Caller::to(&cluster.addresses());
     for number in 0..200 {
         let body = json!({"work_id": format!("job-{number}"), "payload": "x".repeat(200)});

@@ -8,11 +8,11 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::support::{Caller, Cluster, Reply};
+use crate::support::{Caller, Cluster, Reply, Timers};
 
 /// Nodes that each are told to join the nodes of these numbers; three of them are to be voters.
 fn fresh(joins: &[&[usize]]) -> Cluster {
-    Cluster::fresh(Path::new(env!("CARGO_BIN_EXE_queue")), &[], &[], joins)
+    Cluster::fresh(Path::new(env!("CARGO_BIN_EXE_queue")), &[], &[], joins).on(Timers::Wide)
 }
 
 fn get(cluster: &Cluster, index: usize, path: &str) -> Option<Value> {

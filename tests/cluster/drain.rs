@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::{
     history::{Call, Client, Recorder, claim_body, every_promise_holds},
-    support::{Caller, Cluster, Reply, SetOnFailure, seed},
+    support::{Caller, Cluster, Reply, SetOnFailure, Timers, seed},
 };
 
 const JOBS: usize = 1_600;
@@ -50,6 +50,7 @@ fn every_job_survives_the_death_of_each_voter_twice_over() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_queue"))
         .args(["--addr", &cluster.urls(), "add", "--file"])
         .arg(&file)
+        .env("QUEUE_TIMEOUT", "1m")
         .stdout(Stdio::null())
         .spawn()
         .expect("queue add starts");
@@ -180,7 +181,7 @@ fn a_voter_that_was_away_past_the_purge_comes_back_by_snapshot_while_writes_flow
     let binary = Path::new(env!("CARGO_BIN_EXE_queue"));
     let flags =
         ["--snapshot-log-bytes", "1048576", "--kept-entries", "50", "--segment-bytes", "1048576"];
-    let mut cluster = Cluster::stopped(binary, &[], &flags);
+    let mut cluster = Cluster::stopped(binary, &[], &flags).on(Timers::Steady);
     cluster.start_all();
     let away = (cluster.leader() + 1) % 3;
     cluster.kill(away);

@@ -20,7 +20,7 @@ use quorate::{
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::support::{Caller, Cluster, Reply, SetOnFailure};
+use crate::support::{CALL_PATIENCE, Caller, Cluster, Reply, SetOnFailure, Timers};
 
 const QUEUE: &str = env!("CARGO_BIN_EXE_queue");
 /// How many jobs are done after each step.
@@ -30,7 +30,7 @@ const JOBS: usize = 50;
 // three are ready, and a job that one server takes is done through another.
 #[test]
 fn a_cluster_gets_its_key_one_server_at_a_time() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
     let key = cluster.directory.path().join("servers.key");
     fs::write(&key, "5e".repeat(32)).expect("a key file");
     let variable = ("QUEUE_CLUSTER_KEY_FILE".to_owned(), key.display().to_string());
@@ -65,7 +65,8 @@ fn a_cluster_gets_its_key_one_server_at_a_time() {
 #[test]
 fn a_cluster_is_closed_and_gets_a_new_key_without_a_failed_request() {
     let old = std::env::var_os("OLD_QUEUE").unwrap_or_else(|| QUEUE.into());
-    let mut cluster = Cluster::stopped(Path::new(&old), &[], &["--drain-ms", "5s"]);
+    let mut cluster =
+        Cluster::stopped(Path::new(&old), &[], &["--drain-ms", "5s"]).on(Timers::Wide);
     cluster.start_all();
     let key = cluster.directory.path().join("servers.key");
     let keys = |keys: &[&str]| fs::write(&key, keys.join("\n")).expect("a key file");
@@ -144,7 +145,7 @@ fn during(addresses: &[String], token: Option<&AccessToken>, step: impl FnOnce()
         runtime.expect("a runtime").block_on(async {
             let client = Client::new(Options {
                 addresses: urls.clone(),
-                timeout: Duration::from_secs(10),
+                timeout: CALL_PATIENCE,
                 patience: Options::DEFAULT_PATIENCE,
                 access_token: token.cloned(),
             });
@@ -166,7 +167,7 @@ fn during(addresses: &[String], token: Option<&AccessToken>, step: impl FnOnce()
             while done.load(Ordering::Relaxed) < jobs
                 && !workers.iter().any(ScopedJoinHandle::is_finished)
             {
-                thread::park_timeout(Duration::from_millis(5));
+                thread::park_timeout(Duration::from_millis(20));
             }
         };
         wait_for(JOBS);

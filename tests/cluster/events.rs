@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::support::{Caller, Cluster};
+use crate::support::{Caller, Cluster, Timers};
 
 /// Listens to one voter; returns once that has begun.
 fn listen(cluster: &Cluster, index: usize, query: &str) -> Receiver<Value> {
@@ -48,7 +48,8 @@ fn await_event(events: &Receiver<Value>, claim: &str, wanted: impl Fn(&Value) ->
 /// api 3.events.killed
 #[test]
 fn who_listens_to_a_survivor_is_told_of_the_new_leader_and_of_the_dead_voter() {
-    let mut cluster = Cluster::of_three();
+    // With the default timers, survivors on a busy machine take the leader for silent before they find it dead.
+    let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
     // A killed process keeps its sockets until its write to a busy disk has ended. The survivors then see silence, and say so.
     let has_crashed = (0..5).any(|round| {
         let cause = kill_the_leader_and_listen(&mut cluster, &format!("job-{round}"));

@@ -17,7 +17,7 @@ const JOBS: usize = 150;
 // every job is answered.
 #[test]
 fn a_node_that_is_asked_for_its_figures_without_pause_works_on() {
-    let cluster = Cluster::of_three();
+    let cluster = Cluster::steady();
     let at = [cluster.voters[cluster.leader()].http.clone()];
     let (added, asked, is_over) =
         (AtomicUsize::new(0), AtomicUsize::new(0), AtomicBool::new(false));

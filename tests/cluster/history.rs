@@ -141,7 +141,7 @@ impl Client<'_> {
             assert!(Instant::now() < deadline, "no definite answer in two minutes: {call:?}");
             match self.call(call) {
                 Reply::Answer { status, body } if status < 500 => return (status, body),
-                Reply::Answer { .. } => self.caller.next(),
+                Reply::Answer { .. } => self.caller.back_off(),
                 Reply::NotSent | Reply::Lost => {}
             }
         }

@@ -1,9 +1,8 @@
 //! Who means ill, at both ports of real processes.
 
 use std::{
-    io::{Read as _, Write as _},
+    io::{ErrorKind, Read as _, Write as _},
     net::{Shutdown, TcpStream},
-    path::Path,
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
@@ -16,7 +15,7 @@ use proptest::{
 };
 use serde_json::json;
 
-use crate::support::{Caller, Cluster, SetOnFailure};
+use crate::support::{Caller, Cluster, SetOnFailure, Timers};
 
 const ROUNDS: usize = 40;
 /// After so many of them caches and the allocator have what they want.
@@ -86,8 +85,10 @@ fn is_dropped(address: &str, bytes: &[u8]) {
         match stream.read(&mut buffer) {
             Ok(0) => return,
             Ok(_) => {}
+            // A read with a timeout ends like this when the process was stopped and goes on.
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) => {
-                let is_reset = error.kind() == std::io::ErrorKind::ConnectionReset;
+                let is_reset = error.kind() == ErrorKind::ConnectionReset;
                 assert!(is_reset, "{address} is still there for {:?}…: {error}", &bytes[..8]);
                 return;
             }
@@ -118,9 +119,7 @@ fn round(cluster: &Cluster, chance: &mut TestRunner) {
 // Claim: each of those jobs is added at the first call, all voters live, and none has grown.
 #[test]
 fn who_means_ill_costs_nobody_a_request_and_no_memory_that_stays() {
-    let environment = EXACT_MEMORY.map(|name| (name, "0".to_owned()));
-    let mut cluster = Cluster::stopped(Path::new(env!("CARGO_BIN_EXE_queue")), &environment, &[]);
-    cluster.start_all();
+    let mut cluster = Cluster::of_three_with(Timers::Steady, &EXACT_MEMORY.map(|name| (name, "0")));
     let addresses = cluster.addresses();
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {

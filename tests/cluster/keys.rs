@@ -11,7 +11,7 @@ use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 use crate::{
     agents::Agent,
     closed::{Closed, FIRST, QUEUE, bearer, call, in_clear, key, trusting},
-    support::Cluster,
+    support::{Cluster, Timers},
 };
 
 /// Each byte of the key that replaces the first one.
@@ -60,7 +60,7 @@ fn a_client_gets_the_new_pin_itself_and_status_says_who_has_not() {
 /// api 1.closed.theft
 #[test]
 fn after_a_theft_no_old_secret_works() {
-    let mut closed = Closed::start();
+    let mut closed = Closed::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
     let tokens = ["mailer", "thief"].map(|name| closed.token(name, &["--scope", "admin"]));
     closed.queue(0, Some(&tokens[0]), &["add", "--id", "kept"]);
 
@@ -128,7 +128,8 @@ fn the_list_says_which_tokens_are_used_and_which_are_exposed() {
 #[test]
 fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
     // With the default profile, a worker that a busy machine holds up for half a second is down. A wrong key lasts longer.
-    let mut cluster = Cluster::stopped(Path::new(QUEUE), &[], &["--gossip-profile", "wan"]);
+    let mut cluster =
+        Cluster::stopped(Path::new(QUEUE), &[], &["--gossip-profile", "wan"]).on(Timers::Steady);
     // This is loopback, too, but servers take it for an address that others reach, and seal their gossip.
     cluster.set_peer_host("[::ffff:127.0.0.1]");
     let closed = Closed::of(cluster);
@@ -244,7 +245,7 @@ fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
     );
 
     fs::write(&own, &expired.1).unwrap();
-    let closed = Closed::of(Cluster::stopped(Path::new(QUEUE), &[], &flags));
+    let closed = Closed::of(Cluster::stopped(Path::new(QUEUE), &[], &flags).on(Timers::Steady));
     let dial = |config, name: &'static str| {
         let session = ClientConnection::new(config, name.try_into().unwrap()).unwrap();
         let mut stream = StreamOwned::new(session, in_clear(&closed.cluster.voters[0].http));
@@ -275,7 +276,7 @@ fn a_certificate_from_elsewhere_is_served_for_its_names_and_renewed() {
 /// api 1.closed.mistakes
 #[test]
 fn a_copy_stays_apart_and_another_key_is_named() {
-    let mut closed = Closed::of(Cluster::stopped(Path::new(QUEUE), &[], &[]));
+    let mut closed = Closed::of(Cluster::stopped(Path::new(QUEUE), &[], &[]).on(Timers::Wide));
     let path = |name: &str| closed.cluster.directory.path().join(name).display().to_string();
     let (backup, other_key, all) = (path("backup"), path("other.key"), closed.cluster.urls());
 
@@ -287,7 +288,7 @@ fn a_copy_stays_apart_and_another_key_is_named() {
 
     // A backup is tried out with the settings of n1, at other addresses. The copy also adds a server, which is told to join both.
     closed.queue(0, None, &["backup", &backup]);
-    let mut copy = Cluster::fresh(Path::new(QUEUE), &[], &[], &[&[], &[0]]);
+    let mut copy = Cluster::fresh(Path::new(QUEUE), &[], &[], &[&[], &[0]]).on(Timers::Wide);
     copy.environment.clone_from(&closed.cluster.environment);
     copy.waiting_from = 1;
     "spare".clone_into(&mut copy.voters[1].label);

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::{
     drain::all_replicas_agree,
-    support::{Caller, Cluster, Reply, SetOnFailure, seed},
+    support::{Caller, Cluster, Reply, SetOnFailure, Timers, seed},
 };
 
 const ROUNDS: usize = 6;
@@ -51,7 +51,7 @@ fn nothing_acknowledged_is_lost_when_the_power_fails_for_all_voters_at_once() {
 
 fn kill_all_again_and_again(cluster: impl FnOnce(u64) -> Cluster) {
     let seed = seed();
-    let mut cluster = cluster(seed);
+    let mut cluster = cluster(seed).on(Timers::Wide);
     cluster.start_all();
     let record = Record::default();
     for round in 0..ROUNDS {

@@ -5,13 +5,13 @@ use std::{fs, process::Command};
 use serde_json::json;
 
 use crate::{
-    support::{Caller, Cluster, Reply},
+    support::{Caller, Cluster, Reply, Timers},
     voters::{await_voters, queue},
 };
 
 #[test]
 fn a_survivors_copy_becomes_a_cluster_of_three_again() {
-    let mut cluster = Cluster::of_three();
+    let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
     let mut caller = Caller::to(&cluster.addresses());
     for number in 0..20 {
         caller.insist("POST", "/work/add", Some(&json!({"work_id": format!("j{number}")})));

@@ -21,7 +21,7 @@ use serde_json::json;
 
 use crate::{
     drain::all_replicas_agree,
-    support::{Caller, Cluster, Reply, STEADY_LEADER, SetOnFailure},
+    support::{CALL_PATIENCE, Caller, Cluster, Reply, SetOnFailure},
 };
 
 /// Clients of each kind. Those of plain HTTP know one node at a time and leave it when it is announced to
@@ -82,7 +82,7 @@ impl Load {
             if added < completed + BACKLOG {
                 return true;
             }
-            std::thread::park_timeout(Duration::from_millis(2));
+            std::thread::park_timeout(Duration::from_millis(10));
         }
     }
 
@@ -202,7 +202,7 @@ impl<'load> Typed<'load> {
         let url = |address: &String| format!("http://{address}").parse().expect("a URL");
         let client = Client::new(Options {
             addresses: load.addresses.iter().map(url).collect(),
-            timeout: Duration::from_secs(20),
+            timeout: CALL_PATIENCE,
             patience: Options::DEFAULT_PATIENCE,
             access_token: None,
         });
@@ -297,7 +297,7 @@ fn unseen(mut cluster: Cluster, steps: impl FnOnce(&mut Cluster, &Load)) {
 /// api 1.stop.unseen
 #[test]
 fn a_rolling_restart_is_seen_by_no_client() {
-    unseen(Cluster::of_three(), |cluster, load| {
+    unseen(Cluster::steady(), |cluster, load| {
         for node in [0, 1, 2, 0, 1, 2] {
             load.announce(cluster, node);
             cluster.signal(node, Signal::TERM);
@@ -361,7 +361,7 @@ fn metrics(address: &str) -> String {
 #[test]
 fn the_node_that_stops_answers_what_was_sent_to_it() {
     // Claims wait only at the leader, so it must stay until it is stopped.
-    let mut cluster = Cluster::of_three_with(STEADY_LEADER);
+    let mut cluster = Cluster::steady();
     let leader = cluster.leader();
     let at = cluster.voters[leader].http.clone();
     let call = |caller: &mut Caller, path: &str, body: serde_json::Value| match caller.call(

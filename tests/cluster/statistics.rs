@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use serde_json::{Value, json};
 
 use crate::{
-    support::{Caller, Cluster},
+    support::{Caller, Cluster, Timers},
     voters::{change, queue, three_and},
 };
 
@@ -39,7 +39,7 @@ fn usage(cluster: &Cluster, at: usize, jobs: u64) -> Value {
 /// api 3.usage.kept
 #[test]
 fn every_server_counts_each_job_once() {
-    let mut cluster = three_and(1);
+    let mut cluster = three_and(1, Timers::Steady);
     cluster.eventually("usage is counted", || {
         ask(&cluster, 0, "GET", "/usage")["rows"].is_array().then_some(())
     });

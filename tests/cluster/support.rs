@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::{BufRead, BufReader, Read, Write},
+    io::{BufRead, BufReader, Write},
     net::{TcpListener, TcpStream, UdpSocket},
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
@@ -13,11 +13,33 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// Settings with which a leader stays, although a busy machine holds it up for a second.
-pub(crate) const STEADY_LEADER: &[(&str, &str)] =
-    &[("QUEUE_TIMING", "wide"), ("QUEUE_LIFELINE", "false")];
+/// How long servers hold a request while nobody leads. An election on a starved machine can outlast the default.
+const HOLD_MS: &str = "25000";
+/// How long a call may take: longer than its wait for a job and its hold together.
+pub(crate) const CALL_PATIENCE: Duration = Duration::from_secs(45);
 /// Settings with which gossip doesn't take an agent for dead that a busy machine holds up.
 pub(crate) const PATIENT_GOSSIP: &[(&str, &str)] = &[("QUEUE_GOSSIP_PROFILE", "wan")];
+
+/// How soon voters give up their leader.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Timers {
+    /// After 120 ms of silence, so a busy machine causes many elections. For tests of failover.
+    Default,
+    /// After 400 ms of silence, and at once if it is killed. For other tests that kill leaders.
+    Wide,
+    /// After 1.5 s, also if it is killed. A leader stays, although a busy machine holds it up for a second.
+    Steady,
+}
+
+impl Timers {
+    fn variables(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::Default => &[],
+            Self::Wide => &[("QUEUE_TIMING", "wide")],
+            Self::Steady => &[("QUEUE_TIMING", "wide"), ("QUEUE_LIFELINE", "false")],
+        }
+    }
+}
 
 /// Voters of one cluster, each a process of its own. Dropping it kills them by pid.
 pub(crate) struct Cluster {
@@ -26,6 +48,8 @@ pub(crate) struct Cluster {
     binary: PathBuf,
     /// Variables for the voters that are started next.
     pub(crate) environment: Vec<(String, String)>,
+    /// The timers of the voters that are started next.
+    pub(crate) timers: Timers,
     flags: Vec<String>,
     /// The nodes from this number on found no cluster: they wait to be taken in.
     pub(crate) waiting_from: usize,
@@ -42,16 +66,22 @@ pub(crate) struct Voter {
 }
 
 impl Cluster {
-    /// Three voters of the built `queue`, started and ready.
+    /// Three voters of the built `queue` with the default timers, started and ready.
     pub(crate) fn of_three() -> Self {
-        Self::of_three_with(&[])
+        Self::of_three_with(Timers::Default, &[])
     }
 
-    /// The same, with these variables.
-    pub(crate) fn of_three_with(variables: &[(&str, &str)]) -> Self {
+    /// The same, with a leader that stays.
+    pub(crate) fn steady() -> Self {
+        Self::of_three_with(Timers::Steady, &[])
+    }
+
+    /// The same, with these timers and variables.
+    pub(crate) fn of_three_with(timers: Timers, variables: &[(&str, &str)]) -> Self {
         let environment: Vec<(&str, String)> =
             variables.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        let mut cluster = Self::stopped(Path::new(env!("CARGO_BIN_EXE_queue")), &environment, &[]);
+        let mut cluster =
+            Self::stopped(Path::new(env!("CARGO_BIN_EXE_queue")), &environment, &[]).on(timers);
         cluster.start_all();
         cluster
     }
@@ -89,9 +119,16 @@ impl Cluster {
                 .iter()
                 .map(|(key, value)| ((*key).to_owned(), value.clone()))
                 .collect(),
+            timers: Timers::Default,
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             waiting_from: usize::MAX,
         }
+    }
+
+    /// The same nodes, to be started with these timers.
+    pub(crate) fn on(mut self, timers: Timers) -> Self {
+        self.timers = timers;
+        self
     }
 
     /// Makes the voters use this host for each other, in place of 127.0.0.1.
@@ -141,6 +178,8 @@ impl Cluster {
             .args(["--bootstrap-expect", expected, "--join", &voter.join.join(",")])
             .args(&self.flags)
             .env_remove("QUEUE_ADDR")
+            .env("QUEUE_HOLD_MS", HOLD_MS)
+            .envs(self.timers.variables().iter().copied())
             .envs(self.environment.iter().map(|(key, value)| (key, value)))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -258,6 +297,7 @@ impl Cluster {
     pub(crate) fn eventually<T>(&self, claim: &str, mut ask: impl FnMut() -> Option<T>) -> T {
         let deadline = Instant::now() + Duration::from_mins(1);
         loop {
+            let asked_at = Instant::now();
             if let Some(answer) = ask() {
                 return answer;
             }
@@ -267,7 +307,11 @@ impl Cluster {
                     .collect::<Vec<_>>();
                 panic!("not within a minute: {claim}\n{}", logs.join("\n---\n"));
             }
-            std::thread::park_timeout(Duration::from_millis(20));
+            // A question that starts a process or shakes hands is asked less often, which leaves the servers some time.
+            let pause = asked_at.elapsed() * 3;
+            std::thread::park_timeout(
+                pause.clamp(Duration::from_millis(20), Duration::from_millis(200)),
+            );
         }
     }
 }
@@ -328,11 +372,19 @@ pub(crate) struct Caller {
     addresses: Vec<String>,
     at: usize,
     connection: Option<BufReader<TcpStream>>,
+    /// Further lines for the head of each request.
+    headers: String,
 }
 
 impl Caller {
     pub(crate) fn to(addresses: &[String]) -> Self {
-        Self { addresses: addresses.to_vec(), at: 0, connection: None }
+        Self { addresses: addresses.to_vec(), at: 0, connection: None, headers: String::new() }
+    }
+
+    /// Has its requests held only so long while nobody leads.
+    pub(crate) fn with_hold_ms(mut self, hold_ms: u64) -> Self {
+        self.headers = format!("x-queue-hold-ms: {hold_ms}\r\n");
+        self
     }
 
     /// Starts at another of its addresses.
@@ -349,11 +401,12 @@ impl Caller {
         self.addresses[self.at].clone()
     }
 
-    /// One request and its answer; the wait is bounded by 20 seconds.
+    /// One request and its answer; the wait is bounded by [`CALL_PATIENCE`].
     pub(crate) fn call(&mut self, method: &str, path: &str, body: Option<&Value>) -> Reply {
         let text = body.map(Value::to_string).unwrap_or_default();
         let request = format!(
-            "{method} {path} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{text}",
+            "{method} {path} HTTP/1.1\r\nhost: localhost\r\n{}content-type: application/json\r\ncontent-length: {}\r\n\r\n{text}",
+            self.headers,
             text.len()
         );
         if self.connection.is_none() && !self.connect() {
@@ -398,7 +451,7 @@ impl Caller {
         loop {
             match self.call(method, path, body) {
                 Reply::Answer { status, body } if status < 500 => return (status, body),
-                Reply::Answer { .. } => self.next(),
+                Reply::Answer { .. } => self.back_off(),
                 Reply::NotSent | Reply::Lost => {}
             }
             assert!(Instant::now() < deadline, "{method} {path} got no answer within two minutes");
@@ -408,10 +461,10 @@ impl Caller {
     fn connect(&mut self) -> bool {
         for _ in 0..self.addresses.len() {
             let address = self.addresses[self.at].parse().expect("a socket address");
-            if let Ok(stream) = TcpStream::connect_timeout(&address, Duration::from_millis(500)) {
+            if let Ok(stream) = TcpStream::connect_timeout(&address, Duration::from_secs(5)) {
                 stream.set_nodelay(true).expect("a TCP socket");
-                stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a TCP socket");
-                stream.set_write_timeout(Some(Duration::from_secs(5))).expect("a TCP socket");
+                stream.set_read_timeout(Some(CALL_PATIENCE)).expect("a TCP socket");
+                stream.set_write_timeout(Some(CALL_PATIENCE)).expect("a TCP socket");
                 self.connection = Some(BufReader::new(stream));
                 return true;
             }
@@ -431,21 +484,28 @@ impl Caller {
         self.connection.is_none()
     }
 
+    /// Leaves a server that has refused, and pauses: a refusal may come at once, again and again.
+    pub(crate) fn back_off(&mut self) {
+        self.next();
+        std::thread::park_timeout(Duration::from_millis(10));
+    }
+
     /// Leaves this address for the next.
-    pub(crate) fn next(&mut self) {
+    fn next(&mut self) {
         self.hang_up();
         self.at = (self.at + 1) % self.addresses.len();
     }
 }
 
-struct Answered {
-    status: u16,
+pub(crate) struct Answered {
+    pub(crate) status: u16,
     body: Value,
     /// The server ends the connection with it.
-    is_last: bool,
+    pub(crate) is_last: bool,
 }
 
-fn read_answer(connection: &mut BufReader<TcpStream>) -> std::io::Result<Answered> {
+/// Reads one answer with a body of JSON from a kept connection.
+pub(crate) fn read_answer(connection: &mut impl BufRead) -> std::io::Result<Answered> {
     let gone = || std::io::Error::from(std::io::ErrorKind::UnexpectedEof);
     let mut line = String::new();
     if connection.read_line(&mut line)? == 0 {

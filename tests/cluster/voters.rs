@@ -10,14 +10,15 @@ use serde_json::{Value, json};
 
 use crate::{
     drain::all_replicas_agree,
-    support::{Caller, Cluster, Reply, STEADY_LEADER, SetOnFailure, free_port},
+    support::{Caller, Cluster, Reply, SetOnFailure, Timers, free_port},
 };
 
 /// Three voters that are ready, and nodes that wait.
-pub(crate) fn three_and(waiting: usize) -> Cluster {
+pub(crate) fn three_and(waiting: usize, timers: Timers) -> Cluster {
     let all: Vec<usize> = (0..3).collect();
     let joins = vec![&all[..]; 3 + waiting];
-    let mut cluster = Cluster::fresh(Path::new(env!("CARGO_BIN_EXE_queue")), &[], &[], &joins);
+    let mut cluster =
+        Cluster::fresh(Path::new(env!("CARGO_BIN_EXE_queue")), &[], &[], &joins).on(timers);
     cluster.waiting_from = 3;
     for index in 0..3 {
         cluster.start(index);
@@ -106,7 +107,7 @@ fn work(at: &str, client: usize, is_done: &AtomicBool) -> usize {
 /// api 1.repeat.rest.cluster
 #[test]
 fn three_voters_become_five_and_three_again_and_no_client_sees_it() {
-    let cluster = three_and(2);
+    let cluster = three_and(2, Timers::Steady);
     let leader = cluster.leader();
     let (other, stays) = ((leader + 1) % 3, (leader + 2) % 3);
     let at = cluster.voters[stays].http.clone();
@@ -176,7 +177,7 @@ fn voter_says(cluster: &Cluster, at: usize) -> Value {
 // is refused as a new voter, takes the dead one's place when the command line says so, and has every job.
 #[test]
 fn a_dead_voters_place_is_taken_by_a_fresh_directory() {
-    let mut cluster = three_and(0);
+    let mut cluster = three_and(0, Timers::Wide);
     let mut caller = Caller::to(&cluster.addresses());
     for number in 0..100 {
         caller.insist("POST", "/work/add", Some(&json!({"work_id": format!("j{number}")})));
@@ -210,7 +211,7 @@ fn a_dead_voters_place_is_taken_by_a_fresh_directory() {
 /// api 4.remove-voter, 4.transfer, 4.add-voter
 #[test]
 fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
-    let mut cluster = Cluster::of_three_with(STEADY_LEADER);
+    let mut cluster = Cluster::steady();
     let leader = cluster.leader();
     let (gone, asked) = ((leader + 1) % 3, (leader + 2) % 3);
     let label = cluster.voters[gone].label.clone();
@@ -226,7 +227,7 @@ fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
     let before = (term("term"), term("leader_id"));
     cluster.kill(gone);
     // It comes back with the default timers, so it would soon stand for election.
-    cluster.environment.clear();
+    cluster.timers = Timers::Default;
     cluster.start(gone);
     let removed = std::slice::from_ref(&cluster.voters[gone].http);
     cluster.eventually("it says that it has no vote", || {
@@ -258,7 +259,7 @@ fn a_removed_voter_that_is_started_again_disturbs_nobody_and_says_so() {
 // Situation: a follower is told to lead. Claim: the leader hands over to it, and everybody says why.
 #[test]
 fn a_voter_that_is_told_to_start_leads() {
-    let cluster = Cluster::of_three_with(STEADY_LEADER);
+    let cluster = Cluster::steady();
     let wanted = (cluster.leader() + 1) % 3;
     let label = cluster.voters[wanted].label.clone();
     change(&cluster, wanted, "/election/start", &json!({}));
@@ -278,7 +279,7 @@ fn a_voter_that_is_told_to_start_leads() {
 // Claim: alone it says that nobody leads and does not lead; told again it does, and the cluster works on.
 #[test]
 fn a_voter_that_is_told_to_start_while_nobody_leads_does_so_once_it_has_a_quorum() {
-    let mut cluster = three_and(0);
+    let mut cluster = three_and(0, Timers::Wide);
     let leader = cluster.leader();
     let (asked, back) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(leader);
@@ -287,7 +288,7 @@ fn a_voter_that_is_told_to_start_while_nobody_leads_does_so_once_it_has_a_quorum
         || voter_says(&cluster, asked)["leader_id"].as_str().is_none_or(str::is_empty);
     cluster.eventually("it knows no leader", || leads_nobody().then_some(()));
     let at = [cluster.voters[asked].http.clone()];
-    match Caller::to(&at).call("POST", "/election/start", None) {
+    match Caller::to(&at).with_hold_ms(2_000).call("POST", "/election/start", None) {
         Reply::Answer { status: 503, body } => assert_eq!(body["code"], "no_leader", "{body}"),
         other => panic!("nobody votes for it: {other:?}"),
     }
@@ -303,7 +304,7 @@ fn a_voter_that_is_told_to_start_while_nobody_leads_does_so_once_it_has_a_quorum
 // command that mends it, and that command does; a removal of nobody says so.
 #[test]
 fn a_voter_at_another_address_is_told_of_with_the_command_that_mends_it() {
-    let mut cluster = three_and(0);
+    let mut cluster = three_and(0, Timers::Wide);
     let moved = (cluster.leader() + 1) % 3;
     let asked = (moved + 1) % 3;
     cluster.kill(moved);
