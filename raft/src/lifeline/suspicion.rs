@@ -278,11 +278,11 @@ impl Watcher {
         Pursued::InVain
     }
 
-    /// Waits until Raft's vote differs from `vote`, at most until `deadline`.
+    /// Waits until Raft's vote is later than `vote`, at most until `deadline`. The metrics may still show an earlier one.
     async fn vote_has_changed(&self, vote: Vote, deadline: Instant) {
         let mut metrics = self.lifelines.raft.metrics();
         let changed = async {
-            while metrics.borrow_watched().vote == vote {
+            while metrics.borrow_watched().vote <= vote {
                 if metrics.changed().await.is_err() {
                     return;
                 }

@@ -14,7 +14,7 @@ use crate::{
     transport::{hello::Channel, link::Link},
 };
 
-/// How long a spare connection is used. Later the peer is more likely to have lost it.
+/// How long a spare connection is kept after it was last asked for.
 const FRESH_FOR: Duration = Duration::from_secs(5);
 
 /// The connection attempts that nobody has taken yet, at most one for each peer and purpose.
@@ -24,19 +24,16 @@ pub(crate) struct Spares(Mutex<Attempts>);
 type Attempts = BTreeMap<(Peer, Channel), (Instant, JoinHandle<Option<Link>>)>;
 
 impl Spares {
-    /// Calls `dial` for a spare connection, unless there is one that will outlast an election.
+    /// Calls `dial` for a spare connection, unless there is one. It is kept for [`FRESH_FOR`] from now.
     pub(crate) fn open(
         &self,
         peer: &Peer,
         channel: Channel,
         dial: impl FnOnce() -> JoinHandle<Option<Link>>,
     ) {
-        let (mut attempts, key) = (self.attempts(), (peer.clone(), channel));
-        if attempts.get(&key).is_none_or(|(began, _)| began.elapsed() > FRESH_FOR / 2)
-            && let Some((_, older)) = attempts.insert(key, (Instant::now(), dial()))
-        {
-            older.abort();
-        }
+        let mut attempts = self.attempts();
+        let spare = attempts.entry((peer.clone(), channel));
+        spare.or_insert_with(|| (Instant::now(), dial())).0 = Instant::now();
     }
 
     /// Removes the spare connection and waits until it is open. Returns `None` if there is none, or if it failed.
