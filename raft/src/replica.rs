@@ -462,11 +462,10 @@ impl Inner {
     /// Runs in a task of its own, because a transfer that fails must be undone even if the caller is gone. Otherwise this
     /// replica would lead on and refuse writes.
     async fn hand_over(&self, to: Option<PeerId>, timeout: Duration) -> bool {
-        // The transfer, the vote, the successor's new connection and its first entry take up to six round trips.
-        let deadline = Instant::now() + timeout + 6 * self.dialer.distance.farthest();
+        let (deadline, round_trip) = (Instant::now() + timeout, self.dialer.distance.farthest());
         let (raft, me) = (self.raft.clone(), self.me.id);
         let seed = self.seeds.fetch_add(1, Ordering::Relaxed);
-        let handed = async move { tasks::hand_over(&raft, me, to, deadline).await };
+        let handed = async move { tasks::hand_over(&raft, me, to, deadline, round_trip).await };
         tokio::spawn(seeded(seed, handed)).await.unwrap_or(false)
     }
 

@@ -19,7 +19,7 @@ use crate::{
     bootstrap::{Bootstrapper, Ended},
     consensus::{
         Raft, observe, spawn,
-        types::{TypeConfig, Vote, VoteRequest},
+        types::{LogId, TypeConfig, Vote, VoteRequest},
     },
     distance::Distance,
     transport::{caller::Callers, link::Identity},
@@ -210,20 +210,26 @@ async fn stand_if_alone(raft: &Raft) {
 }
 
 /// Hands over leadership; see [`crate::Replica::hand_over`]. If `to` names a voter, this waits until that voter is able
-/// to take over.
+/// to take over. `round_trip` is that to the farthest voter, for which the time is extended beyond `deadline`.
 pub(crate) async fn hand_over(
     raft: &Raft,
     me: PeerId,
     to: Option<PeerId>,
     deadline: Instant,
+    round_trip: Duration,
 ) -> bool {
     let mut metrics = raft.metrics();
+    // While near voters commit, a far one always lacks the entries of a round trip. It gets them once the writes stop.
+    let mut needed = (Instant::now(), metrics.borrow_watched().local_committed);
     // Read the vote and the successor at the same moment, because both may change quickly under load.
     let found = async {
         loop {
             let (vote, successor, leads) = {
                 let metrics = metrics.borrow_watched();
-                (metrics.vote, successor(&metrics, me, to), metrics.replication.is_some())
+                if needed.0.elapsed() >= 2 * round_trip {
+                    needed = (Instant::now(), metrics.local_committed);
+                }
+                (metrics.vote, successor(&metrics, me, to, needed.1), metrics.replication.is_some())
             };
             match successor {
                 Some(successor) => return Some((vote, successor)),
@@ -232,6 +238,7 @@ pub(crate) async fn hand_over(
             }
         }
     };
+    let deadline = deadline + 2 * round_trip;
     let Ok(Some((vote, successor))) = timeout_at(deadline, found).await else { return false };
     if raft.trigger().transfer_leader(successor).await.is_err() {
         return false;
@@ -247,7 +254,8 @@ pub(crate) async fn hand_over(
             }
         }
     };
-    if timeout_at(deadline, taken_over).await == Ok(true) {
+    // The transfer, the vote, the successor's new connection and its first entry take up to six round trips.
+    if timeout_at(deadline + 6 * round_trip, taken_over).await == Ok(true) {
         return true;
     }
     if let Err(error) = take_back(raft, me, successor, vote).await {
@@ -283,15 +291,20 @@ async fn take_back(
 }
 
 /// Returns the voter with the longest log, or the voter `to` if it is set. Returns `None` if this replica doesn't lead,
-/// or if that voter's log lacks committed entries.
-fn successor(metrics: &RaftMetrics<TypeConfig>, me: PeerId, to: Option<PeerId>) -> Option<PeerId> {
+/// or if that voter's log lacks the committed entry `needed`.
+fn successor(
+    metrics: &RaftMetrics<TypeConfig>,
+    me: PeerId,
+    to: Option<PeerId>,
+    needed: Option<LogId>,
+) -> Option<PeerId> {
     let replication = metrics.replication.as_ref()?;
     let membership = metrics.membership_config.membership();
     let matched = |id: &PeerId| replication.get(id).copied().flatten();
     let is_eligible = |id: &PeerId| *id != me && to.is_none_or(|to| to == *id);
     let best = membership.voter_ids().filter(is_eligible).max_by_key(matched)?;
     // The committed entries suffice to win an election. Later entries that the successor lacks are lost.
-    (matched(&best) >= metrics.local_committed && matched(&best).is_some()).then_some(best)
+    (matched(&best) >= needed && matched(&best).is_some()).then_some(best)
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ pub enum GossipProfile {
     Local,
     /// Up to about 50 members in one building.
     Lan,
-    /// More members, or longer distances.
+    /// More members, or long stalls.
     Wan,
 }
 

@@ -237,7 +237,7 @@ server_settings! {
     /// and workers. Required if other machines can reach `peer_listen` and there is no `cluster_key_file`.
     gossip_key_file: Option<PathBuf> = Open("/etc/quorate/gossip.key"), Text("FILE", parse::secret_file);
     /// Gossip timers: `local` for one machine, `lan` for up to about 50 members in one building, `wan` for more members or
-    /// longer distances. Use the same value for all servers.
+    /// long stalls. Use the same value for all servers.
     gossip_profile: GossipProfile = Is("lan"), Word("PROFILE", words::<GossipProfile>);
     /// How long to hold requests while there is no leader. The header `X-Queue-Hold-Ms` overrides it for one request.
     hold_ms: u64 = Is("5s"), Milliseconds(0, 60_000);

@@ -278,7 +278,8 @@ impl Changer {
     /// Hands leadership to another voter, which can then remove this one.
     async fn hand_over(&self) -> ChangeError {
         let deadline = Instant::now() + HAND_OVER_PATIENCE;
-        if tasks::hand_over(&self.raft, self.me.id, None, deadline).await {
+        let round_trip = self.dialer.distance.farthest();
+        if tasks::hand_over(&self.raft, self.me.id, None, deadline, round_trip).await {
             let metrics = self.raft.metrics();
             let leader = observe::status(&metrics.borrow_watched(), 1, &self.me).leader;
             return ChangeError::NotLeader { leader };
@@ -296,7 +297,9 @@ impl Changer {
             reason: error.to_string(),
         };
         let link = loop {
-            match self.dialer.dial(&wanted, Channel::Bootstrap).await {
+            // The node's distance isn't known yet, and a proxy hides it.
+            let dialling = self.dialer.dial_patiently(&wanted, Channel::Bootstrap, || {});
+            match timeout(MEET_PATIENCE, dialling).await.unwrap_or(Err(DialError::Timeout)) {
                 Ok(link) => break link,
                 Err(DialError::Refused(
                     refusal @ (Refusal::Cluster { .. } | Refusal::ClusterId { .. }),

@@ -1,6 +1,12 @@
 //! Tests of voters that are far apart, with the timers for one building and in virtual time.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    cell::Cell,
+    io,
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use raft::{Connection, Lifeline, Listener, Net, Options, Timing, net::BoxFuture};
@@ -18,11 +24,15 @@ use crate::{
 };
 
 /// A network on which everything takes half of this round trip. A new connection takes two, as it does with TLS.
+/// If it has an address, only connections to that are slow.
 #[derive(Debug)]
-struct Far(Arc<dyn Net>, Duration);
+struct Far(Arc<dyn Net>, Duration, Option<String>);
 
 impl Net for Far {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
+        if self.2.as_ref().is_some_and(|far| far != address) {
+            return self.0.connect(address);
+        }
         Box::pin(async move {
             sleep(self.1).await;
             let (from_peer, to_peer) = tokio::io::split(self.0.connect(address).await?);
@@ -65,12 +75,13 @@ async fn delay(
     tokio::join!(read, pass);
 }
 
+fn lan(options: &mut Options) {
+    options.timing = Timing::lan_beside_lifeline();
+    options.lifeline = Some(Lifeline::lan());
+}
+
 async fn apart(voters: usize, round_trip: Duration) -> Wired {
-    let lan = |options: &mut Options| {
-        options.timing = Timing::lan_beside_lifeline();
-        options.lifeline = Some(Lifeline::lan());
-    };
-    let wired = Wired::start_over(voters, lan, |net| Arc::new(Far(net, round_trip))).await;
+    let wired = Wired::start_over(voters, lan, |net| Arc::new(Far(net, round_trip, None))).await;
     // Every voter has measured its round trips by then.
     sleep(Duration::from_secs(5)).await;
     wired
@@ -148,6 +159,43 @@ async fn a_far_leader_hands_over_in_one_term() {
         assert_eq!(wired.nodes[at].replica().hand_over_to(label, ms(700)).await, Ok(()));
         assert_eq!((wired.leader().await, wired.terms()), (to, vec![term + 1; 3]));
     }
+}
+
+// Situation: two near voters commit all the time, so the far one never has all that is committed.
+#[tokio::test(start_paused = true)]
+async fn a_busy_leader_hands_over_to_the_one_far_voter() {
+    // The first node is the far one.
+    let (far, started) = (OnceLock::new(), Cell::new(0));
+    let change = |options: &mut Options| {
+        lan(options);
+        far.get_or_init(|| options.advertise.clone());
+    };
+    let over = |net| {
+        let only_to = far.get().cloned().filter(|_| started.replace(started.get() + 1) > 0);
+        Arc::new(Far(net, ms(300), only_to)) as Arc<dyn Net>
+    };
+    let wired = Wired::start_over(3, change, over).await;
+    sleep(Duration::from_secs(5)).await;
+    let label = |at: usize| wired.nodes[at].options.label.as_str();
+    wired.nodes[wired.leader().await].replica().hand_over_to(label(1), PATIENCE).await.unwrap();
+    assert_eq!(wired.leader().await, 1);
+    let (leader, term) = (wired.nodes[1].replica(), wired.nodes[1].status().term);
+    let writing = async {
+        loop {
+            drop(leader.propose("x".into()).await);
+            sleep(ms(20)).await;
+        }
+    };
+    let handing = async {
+        sleep(ms(1000)).await;
+        leader.hand_over_to(label(0), ms(700)).await
+    };
+    assert_eq!(
+        tokio::select! { handed = handing => handed, () = writing => unreachable!() },
+        Ok(())
+    );
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!((wired.leader().await, wired.terms()), (0, vec![term + 1; 3]));
 }
 
 // Situation: the first voter knows no distance yet, and needs the second for its majority.
