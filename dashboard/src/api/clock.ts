@@ -14,7 +14,7 @@ export function now(): number {
   return Date.now() + offsetMs;
 }
 
-/** Follows the `Date` header of the answer to a request of `sentAt`. Whole seconds and a slow answer make small differences, which don't count. */
+/** Follows the `Date` header of an answer. It has whole seconds and may be from any time since `sentAt`, which all counts as right. */
 export function adjustClock(header: string | null, sentAt: number) {
   const dated = Date.parse(header ?? "");
   if (Number.isNaN(dated)) return;
