@@ -11,7 +11,7 @@ interface Waiter {
   wait: (id: string, options?: WaitOptions) => Promise<Job>;
 }
 
-/** A job that was added, and what it produces. */
+/** A job that was added, and what it produces. After a merged add (`unique`), it is the job that was there, and `isDuplicate` is true. */
 export class Added<Result = Json | undefined> {
   readonly #client: Waiter;
 

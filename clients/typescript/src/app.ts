@@ -22,7 +22,7 @@ const TYPES_MAX = 100;
 const PAUSE = 1000;
 /** The tag of a job whose input is `undefined`. Its payload is `null`, for which a parameter wouldn't take its default. */
 const NO_INPUT = "quorate.input";
-/** The most tags of a job. A schedule takes one of them. */
+/** The most tags of a job. A schedule takes one of them, and so does `unique`. */
 const TAGS_MAX = 16;
 
 /** How the jobs of a task are added, unless a call says otherwise. With `cron` or `everyMs` the task also runs by itself. */
@@ -106,7 +106,8 @@ export class App {
       const tags = Object.assign({}, ...traced, common.tags, more.tags) as Record<string, string>;
       // A job that passes its tags on must not change the input of the next one.
       Reflect.deleteProperty(tags, NO_INPUT);
-      const isMarked = input === undefined && isInputRead && Object.values<unknown>(tags).filter((tag) => tag !== undefined).length < tagsMax;
+      const room = (more.unique ?? common.unique) ? tagsMax - 1 : tagsMax;
+      const isMarked = input === undefined && isInputRead && Object.values<unknown>(tags).filter((tag) => tag !== undefined).length < room;
       if (isMarked) tags[NO_INPUT] = "undefined";
       // An option that is `undefined` isn't given, so the task's own holds.
       const given = Object.fromEntries(Object.entries(more).filter(([, value]) => value !== undefined));
@@ -114,7 +115,8 @@ export class App {
       return { ...common, ...given, type, ...(hasTags && { tags }), payload: input };
     };
     const times = { cron, timeZone, everyMs, missed, missedMax, overlap };
-    const schedule = isScheduled ? { ...times, job: jobWith(payload, {}, [], TAGS_MAX - 1) } : undefined;
+    // A schedule takes no key: it has `overlap`.
+    const schedule = isScheduled ? { ...times, job: jobWith(payload, { unique: false }, [], TAGS_MAX - 1) } : undefined;
     this.#tasks.set(type, { work, origin, queue: common.queue ?? "default", schedule: schedule as ScheduleOptions | undefined });
     const job: Task<Input, Output>["job"] = (input, more) => jobWith(input, more ?? {}, this.#tags.map((hook) => hook.work()), TAGS_MAX);
     const add: Task<Input, Output>["add"] = async (input, more) => {

@@ -2,7 +2,7 @@
 
 import { platform } from "#platform";
 
-import { ApiError } from "./errors.js";
+import { ApiError, needsNewerLog } from "./errors.js";
 
 /** What a server says of a request that it cannot take for one of its items. */
 const SPOILS = ["invalid_json", "invalid_argument", "payload_too_large"];
@@ -67,7 +67,7 @@ export class Batches<Answer> {
         else resolve(answer);
       });
     } catch (error) {
-      if (batch.length > 1 && error instanceof ApiError && SPOILS.includes(error.code)) {
+      if (batch.length > 1 && error instanceof ApiError && (SPOILS.includes(error.code) || needsNewerLog(error))) {
         // One of them spoils the request for all. Halves find it, and the others get through.
         await this.#carry(batch.splice(0, batch.length / 2));
         await this.#carry(batch);

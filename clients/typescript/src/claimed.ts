@@ -3,16 +3,20 @@
 import { platform } from "#platform";
 
 import type { NextOptions } from "./claims.js";
+import { ApiError, needsNewerLog, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
 import { newId } from "./ids.js";
 import { asSent, jobOf, type Job, type JobOptions, type Json, type RawJob, type State } from "./jobs.js";
 import { changeOf, resultOf } from "./json.js";
-import { amountOf, faultless } from "./names.js";
+import { amountOf, faultless, sharePauseOf } from "./names.js";
 import { Mark, markAt, newMarks, setIfOpen, type Lost, type Order, type Place } from "./orders.js";
 import { withNote } from "./results.js";
 
 /** How long the end of a job waits for the keeper to report its last progress, ms. */
 const HEARD_WITHIN = 30_000;
+
+/** The clients that have warned that their cluster can't pause shares. */
+const warned = new WeakSet<Holder>();
 
 /** What a job needs of the client that holds it. */
 export interface Holder {
@@ -145,7 +149,7 @@ export class Claimed {
     this.#end();
   }
 
-  /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. */
+  /** Ends the attempt. The job is tried again after its backoff or `retryInMs`, unless `retry` is false. It can pause its share. */
   async fail(error: string, how: Omit<Failure, "error"> = {}): Promise<void> {
     await this.#call("/work/fail", this.#failure({ ...how, error }));
   }
@@ -165,9 +169,9 @@ export class Claimed {
     return jobs;
   }
 
-  /** Gives the job back. The attempt does not count. */
-  async release(delayMs = 0): Promise<void> {
-    await this.#call("/work/release", { delay_ms: amountOf("delayMs", delayMs) });
+  /** Gives the job back, to run again after `delayMs`. The attempt does not count. It can pause its share. */
+  async release(delayMs = 0, { pauseShareMs }: PauseOptions = {}): Promise<void> {
+    await this.#call("/work/release", { delay_ms: amountOf("delayMs", delayMs), pause_share_ms: sharePauseOf(pauseShareMs) });
   }
 
   /** Reports how far the job is: any JSON of up to 256 KiB. */
@@ -228,13 +232,22 @@ export class Claimed {
   }
 
   /** The body of a call that fails the job. Everybody who may read jobs sees the error, so it must not have the access token. */
-  #failure({ error, retry = true, retryInMs }: Failure): Record<string, unknown> {
+  #failure({ error, retry = true, retryInMs, pauseShareMs }: Failure): Record<string, unknown> {
     const delay = retry && retryInMs !== undefined ? amountOf("retryInMs", retryInMs) : undefined;
-    return { error: typeof error === "string" ? this.#client.masked(error) : error, retry, retry_in_ms: delay };
+    const told = typeof error === "string" ? this.#client.masked(error) : error;
+    return { error: told, retry, retry_in_ms: delay, pause_share_ms: sharePauseOf(pauseShareMs) };
   }
 
+  /** Fails or releases the job. If the cluster can't pause its share, it does that without the pause. */
   async #call(path: string, body: Record<string, unknown>): Promise<void> {
-    await this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
+    try {
+      await this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
+    } catch (error) {
+      if (body["pause_share_ms"] === undefined || !refusesPause(error)) throw error;
+      if (!warned.has(this.#client)) this.#client.warn(`\`pauseShareMs\` is ignored until all servers are upgraded: ${error.message}`);
+      warned.add(this.#client);
+      return this.#call(path, { ...body, pause_share_ms: undefined });
+    }
     this.#end();
   }
 
@@ -242,4 +255,10 @@ export class Claimed {
     this.isSettled = true;
     this.#client.drop(this);
   }
+}
+
+/** Whether the server is of release 0.3 or older, or its cluster still has the log version of such a release. */
+function refusesPause(error: unknown): error is ApiError {
+  if (!(error instanceof ApiError)) return false;
+  return needsNewerLog(error) || (error.code === "invalid_argument" && error.details["field"] === "pause_share_ms");
 }

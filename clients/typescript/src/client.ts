@@ -108,7 +108,8 @@ export class Client {
     const body = asSent(payload, options);
     const id = (body["work_id"] ??= newId()) as string;
     const answer = await this.#adds.put(JSON.stringify(body));
-    return new Added(this, id, answer["duplicate"] === true);
+    // A merged add has the id of the other job.
+    return new Added(this, (answer["work_id"] as string | undefined) ?? id, answer["duplicate"] === true);
   }
 
   /** Adds a job for each payload, with the same options. */

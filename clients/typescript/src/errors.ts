@@ -1,7 +1,7 @@
 // What a call fails with.
 
 import type { Job } from "./jobs.js";
-import { amountOf } from "./names.js";
+import { amountOf, sharePauseOf } from "./names.js";
 
 /** Every error of this package. */
 export class QuorateError extends Error {
@@ -46,6 +46,11 @@ export class ApiError extends QuorateError {
   }
 }
 
+/** Whether a call was refused because the cluster hasn't switched to the log version that it requires. */
+export function needsNewerLog({ code, details }: ApiError): boolean {
+  return code === "wrong_state" && "log_version" in details;
+}
+
 /** A job whose result is wanted did not complete. */
 export class JobEnded extends QuorateError {
   /** The job as it ended. */
@@ -60,12 +65,20 @@ export class JobEnded extends QuorateError {
 /** Throw this in a worker's function to end the job as failed, without another attempt. */
 export class Refuse extends Error {}
 
+/** How a job that goes back holds up the other jobs of its share. */
+export interface PauseOptions {
+  /** No job of this job's share starts in its queue for that long: up to 24 hours. Nothing is paused with 0, or if the job has no share. */
+  pauseShareMs?: number | undefined;
+}
+
 /** Throw this in a worker's function to have the job tried again after `afterMs`; by its backoff without that. */
 export class Retry extends Error {
   readonly afterMs: number | undefined;
+  readonly pauseShareMs?: number | undefined;
 
-  constructor(reason = "", afterMs?: number) {
+  constructor(reason = "", afterMs?: number, { pauseShareMs }: PauseOptions = {}) {
     super(reason);
     this.afterMs = afterMs === undefined ? undefined : amountOf("afterMs", afterMs);
+    this.pauseShareMs = sharePauseOf(pauseShareMs);
   }
 }

@@ -1,6 +1,6 @@
 // What a job's record says of an error.
 
-import { Refuse, Retry } from "./errors.js";
+import { Refuse, Retry, type PauseOptions } from "./errors.js";
 import { textOf } from "./json.js";
 
 /** How much of an error is reported, characters, and how much of that is one message. */
@@ -15,7 +15,7 @@ const FOREIGN = /node_modules|node:|<anonymous>|native code/;
 const COLOURS = /\u001b\[[0-?]*[ -/]*[@-~]/g;
 
 /** How an attempt ends that threw this. */
-export interface Failure {
+export interface Failure extends PauseOptions {
   error: string;
   retry?: boolean;
   retryInMs?: number | undefined;
@@ -23,7 +23,7 @@ export interface Failure {
 
 export function failureOf(thrown: unknown): Failure {
   if (thrown instanceof Refuse) return { error: plain(thrown.message), retry: false };
-  if (thrown instanceof Retry) return { error: plain(thrown.message), retryInMs: thrown.afterMs };
+  if (thrown instanceof Retry) return { error: plain(thrown.message), retryInMs: thrown.afterMs, pauseShareMs: thrown.pauseShareMs };
   return { error: described(thrown) };
 }
 

@@ -11,6 +11,7 @@ export type { ClaimOptions } from "./claims.js";
 export { Client } from "./client.js";
 export type { BulkOptions, ClientOptions } from "./client.js";
 export { ApiError, JobEnded, OutcomeUnknown, QuorateError, Refuse, Retry, Unreachable } from "./errors.js";
+export type { PauseOptions } from "./errors.js";
 export type { ErrorGroup, JobFilter } from "./filters.js";
 export type { Backoff, Job, JobOptions, Json, State } from "./jobs.js";
 export type { Schedule, ScheduledJob, ScheduleOptions } from "./schedules.js";

@@ -1,6 +1,7 @@
 // Jobs as they are added, and as they stand.
 
 import { faultless, optionsOf, renamed } from "./names.js";
+import { keyOf } from "./unique.js";
 
 /** Any JSON. */
 export type Json = null | boolean | number | string | Json[] | { [key: string]: Json };
@@ -23,6 +24,16 @@ export interface Backoff {
 export interface JobOptions {
   /** Its id: adding it again changes nothing. */
   id?: string;
+  /**
+   * A key of 1 to 256 bytes. If an unfinished job of the same queue and type has this key, the add is merged into that job, as
+   * `onDuplicate` says. `true` makes the key from the payload, except in a browser. `false` turns off a task's key.
+   */
+  unique?: string | boolean;
+  /**
+   * `skip` (the default) merges the add into a waiting or started job. `follow` merges it only into a job that hasn't started.
+   * `replace` is like `follow`, and gives that job this payload and delay. Requires `unique`.
+   */
+  onDuplicate?: "skip" | "follow" | "replace";
   /** The queue that it waits in. */
   queue?: string;
   /** What kind of job it is: a worker can ask for certain types. */
@@ -91,6 +102,8 @@ export interface Job {
 
 const NAMES: Record<keyof JobOptions, string> = {
   id: "work_id",
+  unique: "unique",
+  onDuplicate: "on_duplicate",
   queue: "queue",
   type: "work_type",
   priority: "priority",
@@ -114,9 +127,14 @@ const NAMES: Record<keyof JobOptions, string> = {
 /** A job as `POST /work/add` takes it. Throws for a payload or an option that JSON would change. */
 export function asSent(payload: unknown, options: JobOptions): Record<string, unknown> {
   // Every add comes through here, so the usual job makes one object and copies none.
-  const { dependsOn, backoff } = options;
+  const { dependsOn, backoff, unique } = options;
   const body = renamed(dependsOn === undefined ? options : { ...options, dependsOn: undefined }, NAMES, "a job");
   body["payload"] = faultless("payload", payload ?? null);
+  if (unique === true) body["unique"] = keyOf(body["payload"]);
+  else if (unique === false) {
+    delete body["unique"];
+    delete body["on_duplicate"];
+  }
   if (dependsOn) body["depends_on"] = faultless("dependsOn", Array.from(dependsOn, (job) => (typeof job === "string" ? job : job.id)));
   if (backoff) {
     const { initialMs: initial_ms, maxMs: max_ms, ...rest } = backoff;

@@ -2,6 +2,9 @@
 
 import { flawOf, isDate } from "./json.js";
 
+/** The longest pause of a share that a worker may set, ms: 24 hours. */
+const SHARE_PAUSE_MAX = 86_400_000;
+
 /** Options by their names in the HTTP API, dates in ms. Those that are `undefined` are left out. Throws for one that is wrong. */
 export function renamed(options: object, names: Record<string, string>, what: string): Record<string, unknown> {
   const body: Record<string, unknown> = {};
@@ -33,6 +36,13 @@ export function faultless(name: string, value: unknown): unknown {
 export function amountOf(name: string, value: unknown, least = 0): number {
   if (typeof value === "number" && value >= least) return value;
   throw new TypeError(`${name} must be a number of at least ${least}, not ${typeof value === "string" ? `"${value}"` : String(value)}`);
+}
+
+/** The pause of a share in whole ms, or `undefined` for none. Throws if it is out of range: a server's refusal would look like an older one's. */
+export function sharePauseOf(ms: number | undefined): number | undefined {
+  if (ms === undefined || amountOf("pauseShareMs", ms) === 0) return undefined;
+  if (ms > SHARE_PAUSE_MAX) throw new TypeError(`pauseShareMs must be at most ${SHARE_PAUSE_MAX} (24 hours), not ${ms}`);
+  return Math.ceil(ms);
 }
 
 /** An id or a name as a part of a path. */

@@ -4,7 +4,8 @@ import { asGiven, asSent, type JobOptions } from "./jobs.js";
 import { optionsOf, partOf, renamed } from "./names.js";
 
 /** What each job of a schedule is added with. */
-export type ScheduledJob = { payload?: unknown } & Omit<JobOptions, "id" | "dependsOn" | "dependsMin" | "onDependencyFailure">;
+export type ScheduledJob = { payload?: unknown }
+  & Omit<JobOptions, "id" | "unique" | "onDuplicate" | "dependsOn" | "dependsMin" | "onDependencyFailure">;
 
 /** A schedule as it is set, with either `cron` or `everyMs`. What is left out is the server's default. */
 export interface ScheduleOptions {

@@ -1,6 +1,6 @@
 // Tasks are typed on both sides: each line with an error that is expected must have one.
 
-import { App, type Task } from "quorate";
+import { App, Retry, type Task } from "quorate";
 
 interface Mail { to: string; subject?: string }
 interface Sent { at: number }
@@ -22,6 +22,15 @@ export async function use(): Promise<number> {
   // @ts-expect-error -- The function has to return a `Sent`.
   app.task<Mail, Sent>("wrong", () => "sent");
   await nightly.add();
+  await send.add({ to: "a" }, { unique: true, onDuplicate: "replace" });
+  // @ts-expect-error -- There are three modes.
+  await send.add({ to: "a" }, { unique: "a", onDuplicate: "ignore" });
+  // @ts-expect-error -- A schedule has `overlap` instead.
+  await app.client.setSchedule("nightly", { cron: "@daily", job: { unique: "a" } });
+  app.task("paused", async (_, job) => {
+    await job.release(1000, { pauseShareMs: 1000 });
+    throw new Retry("429", undefined, { pauseShareMs: 1000 });
+  });
   app.around(async ({ id }, next) => { console.log(id, at); await next(); });
   return sent.at + (await told({ to: "a" })).length;
 }

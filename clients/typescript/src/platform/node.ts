@@ -1,6 +1,7 @@
 // Node, where a thread keeps the leases.
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import { createHash } from "node:crypto";
 import { hostname } from "node:os";
 import { inspect } from "node:util";
 import { Worker } from "node:worker_threads";
@@ -97,6 +98,7 @@ export const platform: Platform = {
   },
 
   inspect: (value) => inspect(value, { depth: 4, breakLength: 120, maxArrayLength: 1000 }),
+  sha256: (text) => createHash("sha256").update(text).digest("hex"),
   runFor,
   newContext: () => new AsyncLocalStorage(),
   originOf,

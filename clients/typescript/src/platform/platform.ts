@@ -117,6 +117,8 @@ export interface Platform {
   keepLeases: (settings: KeeperSettings, onLost: (lost: Lost) => void, held: () => Held[]) => Keeping;
   /** Any value as a text, of several lines if need be. */
   inspect: (value: unknown) => string;
+  /** The SHA-256 of a text in UTF-8, as hex digits. Throws in a browser, which can't compute it synchronously. */
+  sha256: (text: string) => string;
   /** Calls a function that works on a job, in a context of its own. */
   runFor: <T>(job: Current, work: () => T) => T;
   /** The job that the running code works on, where the platform can tell. */

@@ -41,6 +41,9 @@ export const platform: Platform = {
     if (inner instanceof Map || inner instanceof Set) return Array.from(inner as Iterable<unknown>);
     return typeof inner === "bigint" || typeof inner === "function" || inner instanceof Error ? String(inner) : inner;
   }),
+  sha256() {
+    throw new TypeError("`unique: true` doesn't work in a browser: pass a text as the key");
+  },
   runFor: (_, work) => work(),
   currentJob: () => undefined,
   newContext: () => ({ run: (_, work) => work(), getStore: () => undefined }),

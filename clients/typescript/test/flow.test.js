@@ -1,0 +1,190 @@
+// Unique jobs, and pauses of a share.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import { after, before, test } from "node:test";
+
+import { App, Claimed, Client, Retry, Worker } from "quorate";
+
+import { listen, startClosedServer, until } from "./server.js";
+
+const HOUR = 3_600_000;
+const OLD_LOG = { error: "It requires version 6 of the log.", code: "wrong_state", details: { log_version: 5 } };
+const OLD_SERVER = { error: "It is not a field of this call.", code: "invalid_argument", details: { field: "pause_share_ms" } };
+
+let [server, client] = [];
+before(async () => {
+  server = await startClosedServer();
+  client = new Client();
+});
+after(async () => {
+  await client.close();
+  await server.stop();
+});
+
+const keyOf = async ({ id }) => (await client.get(id)).tags.unique;
+const isPaused = async ({ id }) => (await client.why(id)).some((reason) => reason.includes("is paused for another"));
+
+/** Runs the manual's program that defines the function `name`, and returns that function. */
+function fromManual(name, app) {
+  const programs = readFileSync(new URL("../README.md", import.meta.url), "utf8").matchAll(/```js\n([^]*?)```/g);
+  const [, program] = Array.from(programs).find(([, text]) => text.includes(`const ${name} =`));
+  return new Function("app", "Retry", `${program}; return ${name};`)(app, Retry);
+}
+
+/** Runs a worker until the end of the test. */
+function run(context, worker) {
+  const working = worker.run();
+  context.after(() => { worker.stop(); return working; });
+}
+
+/** Starts a server that answers with `[status, body]`, or never if `answer` returns nothing. Returns its address. */
+async function play(context, answer) {
+  const played = createServer(async (request, response) => {
+    let text = "";
+    for await (const part of request) text += part;
+    const [status, body] = answer(request.url, JSON.parse(text || "{}")) ?? [];
+    if (status !== undefined) response.writeHead(status).end(JSON.stringify(body));
+  });
+  context.after(() => played.close().closeAllConnections());
+  return `127.0.0.1:${await listen(played)}`;
+}
+
+test("a merged add returns the other job, as each mode says", async () => {
+  for (const [onDuplicate, payload, isMergedLater] of [[undefined, 1, true], ["follow", 1, false], ["replace", 2, false]]) {
+    const options = { queue: onDuplicate ?? "skip", unique: "k", onDuplicate, leaseMs: HOUR };
+    const [first, second] = await client.addAll([1, 2], options);
+    assert.deepEqual([first.isDuplicate, second.isDuplicate, second.id], [false, true, first.id]);
+    const [job] = await client.claim({ queues: [options.queue] });
+    const third = await client.add(3, { ...options, id: `third-${options.queue}` });
+    assert.deepEqual([job.payload, third.isDuplicate, third.id], [payload, isMergedLater, isMergedLater ? first.id : `third-${options.queue}`]);
+    await job.complete("done");
+    assert.equal(await second.result(), "done");
+  }
+  await assert.rejects(client.add(1, { onDuplicate: "replace" }), { code: "invalid_argument", details: { field: "on_duplicate" } });
+});
+
+// The keys are those of `json.dumps(payload, sort_keys=True, separators=(",", ":"), ensure_ascii=False)`.
+test("`unique: true` makes the same keys as Python", async () => {
+  const keys = [
+    [{ b: { c: null, left: undefined }, a: [1, "é"] }, "01c3d8c167a1d353c21737cbd02a86a3"],
+    [{ 9: 1, 10: 2, "": 3, 1: 4, a: 5, B: 6 }, "aa410424c64920e512e590849c1d18bf"],
+    [{ "😀": 1, "\uff21": 2, "😁": 3, ["__proto__"]: 4 }, "28ef6dba9189a84f6e4a5ea7e5747e22"],
+    [[0.5, 0.0001, 0.00001, -1.5e-7, 1e-10, 1e21, 123456789012, '\n\u0001\u007f\u2028"/'], "dde18d659fc716ba891142fe264340ff"],
+    [undefined, "74234e98afe7498fb5daf1f36ac2d78a"],
+  ];
+  const task = new App().task("keys", (input) => input, { queue: "keys", unique: true });
+  for (const [input, key] of keys) assert.equal(await keyOf(await task.add(input)), key);
+});
+
+test("a task's key holds for its calls and follow-up jobs", async () => {
+  const task = new App().task("index", (input) => input, { queue: "index", unique: true, onDuplicate: "follow" });
+  const first = await task.add({ a: 1, b: 2 });
+  assert.equal((await task.add({ b: 2, a: 1 })).id, first.id);
+  assert.equal(await keyOf(await task.add({ a: 1, b: 2 }, { unique: "own" })), "own");
+  assert.equal(await keyOf(await task.add({ a: 1, b: 2 }, { unique: false, dependsOn: [first] })), undefined);
+  // The key takes the last tag, which would otherwise mark the missing input.
+  await task.add(undefined, { tags: Object.fromEntries(Array.from({ length: 15 }, (_, n) => [`t${n}`, "x"])) });
+  await client.add(1, { queue: "before" });
+  const [job] = await client.claim({ queues: ["before"] });
+  await job.complete(null, [task.job({ a: 1, b: 2 }), task.job("new"), task.job("new")]);
+  assert.equal(await client.count({ queue: "index" }), 5);
+});
+
+test("a task with a key can have a schedule, and inline ignores the key", async () => {
+  const app = new App();
+  let runs = 0;
+  const task = app.task("backup", () => (runs += 1), { queue: "backup", cron: "0 3 1 1 *", unique: "one", onDuplicate: "skip" });
+  const running = app.run();
+  await Promise.race([running, until("the schedule is set", () => client.schedule("backup"))]);
+  process.emit("SIGTERM", "SIGTERM");
+  await running;
+  await app.client.close();
+  await app.inline(() => Promise.all([task.add(), task.add()]));
+  assert.equal(runs, 2);
+});
+
+test("the manual's debounce keeps one job, with the last input", async () => {
+  const onUpload = fromManual("onUpload", new App());
+  const [first, other, last] = [await onUpload(7, 1), await onUpload(8, 1), await onUpload(7, 2)];
+  const { state, payload } = await client.get(first.id);
+  assert.deepEqual([last.id, other.isDuplicate, state, payload], [first.id, false, "scheduled", { album: 7, photos: 2 }]);
+});
+
+test("the manual's 429 pauses one host, and uses no attempt", async (context) => {
+  const address = await play(context, () => [429, {}]);
+  const app = new App();
+  const publish = fromManual("publish", app);
+  const [first, second] = [await publish(`http://${address}/`, "1"), await publish(`http://${address}/`, "2")];
+  run(context, app.worker());
+  context.after(() => app.client.close());
+  await until("the share is paused", () => isPaused(second));
+  const { state, attempt } = await client.get(first.id);
+  assert.deepEqual([state, attempt], ["scheduled", 0]);
+});
+
+test("`Retry` pauses its share, and other shares go on", async (context) => {
+  const [first, second] = await client.addAll(["busy", "busy"], { queue: "retry", share: "a" });
+  const other = await client.add("idle", { queue: "retry", share: "b" });
+  run(context, new Worker("retry", ({ payload }) => {
+    if (payload === "busy") throw new Retry("429", HOUR, { pauseShareMs: HOUR - 0.5 });
+  }));
+  await other.result();
+  await until("the share is paused", () => isPaused(second));
+  const [failed, waiting] = [await client.get(first.id), await client.get(second.id)];
+  assert.deepEqual([failed.attempt, failed.error, waiting.attempt], [1, "429", 0]);
+});
+
+test("a pause of 0 is none, and a wrong one throws before any call", async () => {
+  const added = await client.add(1, { queue: "range", share: "a", leaseMs: HOUR });
+  const [job] = await client.claim({ queues: ["range"] });
+  for (const pauseShareMs of [-1, NaN, "1m", 24 * HOUR + 1]) {
+    assert.throws(() => new Retry("429", 1, { pauseShareMs }), /^TypeError: pauseShareMs must be/);
+    await assert.rejects(job.release(0, { pauseShareMs }), /^TypeError: pauseShareMs must be/);
+  }
+  await job.release(0, { pauseShareMs: 0 });
+  assert.equal(await isPaused(added), false);
+});
+
+for (const [status, refusal] of [[400, OLD_SERVER], [409, OLD_LOG]]) {
+  test(`after ${refusal.code}, a worker fails jobs without the pause, and warns once`, async (context) => {
+    const [failed, warnings] = [[], []];
+    let claimed = 0;
+    const addresses = await play(context, (path, body) => {
+      if ("pause_share_ms" in body) return [status, refusal];
+      if (path === "/work/fail") return failed.push([body.error, body.retry, body.retry_in_ms]) && [200, {}];
+      if (path !== "/work/claim_batch") return undefined;
+      // The keeper's claims, and the last one of a worker that stops, don't wait.
+      if (body.wait_ms === undefined) return [200, { items: [] }];
+      return claimed < 2 ? [200, { items: [{ work_id: `job${++claimed}`, token: claimed, lease_expires_in_ms: HOUR }] }] : undefined;
+    });
+    const old = new Client({ addresses, accessToken: "t", onWarning: (told) => warnings.push(told) });
+    const worker = new Worker("old", () => { throw new Retry("429", 5, { pauseShareMs: 5 }); }, { client: old });
+    const working = worker.run();
+    try {
+      await until("both jobs have failed", () => failed.length === 2);
+    } finally {
+      worker.stop();
+      await working;
+      await old.close();
+    }
+    assert.deepEqual(failed, [["429", true, 5], ["429", true, 5]]);
+    assert.deepEqual(warnings, [`\`pauseShareMs\` is ignored until all servers are upgraded: ${refusal.error}`]);
+  });
+}
+
+test("another refusal of a pause isn't repeated", async (context) => {
+  let calls = 0;
+  const addresses = await play(context, () => ++calls && [409, { error: "No.", code: "stale_token" }]);
+  const job = new Claimed(new Client({ addresses, accessToken: "t" }), { work_id: "a", token: 1 });
+  await assert.rejects(job.release(1, { pauseShareMs: 1 }), { code: "stale_token" });
+  assert.equal(calls, 1);
+});
+
+test("an add that an older log refuses fails no other add", async (context) => {
+  const addresses = await play(context, (_, { items }) => (items.some((item) => "unique" in item) ? [409, OLD_LOG] : [200, { items }]));
+  const old = new Client({ addresses, accessToken: "t" });
+  const ends = await Promise.allSettled([old.add(1), old.add(2, { unique: "k" }), old.add(3)]);
+  assert.deepEqual(ends.map(({ reason }) => reason?.code), [undefined, "wrong_state", undefined]);
+});
