@@ -12,11 +12,12 @@ use serde_json::value::RawValue;
 use super::present;
 use crate::{
     queue::{
-        Action, Add, AddWith, Backoff, Beat, Claim, ClaimWith, Command, Complete, CompleteWith,
-        Conditions, Delay, Fail, Filter, Has, Heartbeat, Holding, JobChange, JobId, Missed,
-        NAME_DEFAULT, Need, NewJob, Overlap, PRIORITY_DEFAULT, Patch, Payload, QueueName,
-        RankedClaim, Release, RequestId, Retry, RetryJobs, ScheduleName, SetPlacement, SetQueue,
-        SetSchedule, Times, WallMs, WorkType,
+        Action, Add, AddUnique, AddWith, Backoff, Beat, Claim, ClaimWith, Command, Complete,
+        CompleteUnique, CompleteWith, Conditions, ConfigureQueue, Delay, Fail, Filter, Has,
+        Heartbeat, Holding, JobChange, JobId, Missed, NAME_DEFAULT, Need, NewJob, OnDuplicate,
+        Overlap, PRIORITY_DEFAULT, Patch, PauseShare, Payload, QueueName, RankedClaim, Release,
+        RequestId, Retry, RetryJobs, ScheduleName, SetPlacement, SetQueue, SetSchedule,
+        SetShareLimits, Times, UNIQUE_TAG, WallMs, WorkType,
     },
     wire,
 };
@@ -33,6 +34,8 @@ pub(super) struct Wanted {
     pub(super) conditions: Conditions,
     /// Whether the job's queue becomes private if this job creates it.
     pub(super) is_private: bool,
+    /// When the add is merged into a job with the same tag `unique`; `None`: never.
+    pub(super) mode: Option<OnDuplicate>,
 }
 
 impl Wanted {
@@ -45,7 +48,11 @@ impl Wanted {
             share: request.share.take(),
         };
         let is_private = request.private.unwrap_or_default();
-        Self { job: new_job(id, request), conditions, is_private }
+        let mode = request.unique.take().map(|key| {
+            request.tags.insert(UNIQUE_TAG.to_owned(), key);
+            request.on_duplicate.unwrap_or_default()
+        });
+        Self { job: new_job(id, request), conditions, is_private, mode }
     }
 }
 
@@ -71,17 +78,27 @@ pub fn add_one(id: JobId, request: wire::AddRequest) -> Command {
     add(vec![Wanted::new(id, request)])
 }
 
-/// The command that adds jobs. Without conditions or private queues it is the older `Add`, which every version in a
-/// mixed cluster knows.
+/// The command that adds jobs. It is the oldest one that fits, so that a cluster with older servers refuses only the
+/// jobs that need a newer one.
 pub(super) fn add(wanted: Vec<Wanted>) -> Command {
     let private = wanted.iter().filter(|wanted| wanted.is_private);
     let private: BTreeSet<QueueName> = private.map(|wanted| wanted.job.queue.clone()).collect();
+    let modes = modes(&wanted);
     let (jobs, conditions) = apart(wanted);
-    if conditions.is_empty() && private.is_empty() {
+    if let Some(modes) = modes {
+        let add = AddWith { jobs, conditions, private };
+        Command::AddUnique(Box::new(AddUnique { add, modes }))
+    } else if conditions.is_empty() && private.is_empty() {
         Command::Add(Add { jobs })
     } else {
         Command::AddWith(AddWith { jobs, conditions, private })
     }
+}
+
+/// The mode of each job; `None` if no job has `unique`.
+fn modes(wanted: &[Wanted]) -> Option<Vec<Option<OnDuplicate>>> {
+    let modes = wanted.iter().map(|wanted| wanted.mode);
+    modes.clone().any(|mode| mode.is_some()).then(|| modes.collect())
 }
 
 /// Separates jobs from their conditions. The list of conditions is empty if no job has any.
@@ -188,13 +205,18 @@ pub fn complete(complete: wire::CompleteRequest, fresh_id: impl Fn() -> JobId) -
         let id = job.work_id.take().unwrap_or_else(&fresh_id);
         Wanted::new(id, job)
     });
-    let (then, conditions) = apart(then.collect());
+    let then: Vec<Wanted> = then.collect();
+    let modes = modes(&then);
+    let (then, conditions) = apart(then);
     let complete = Complete {
         holding: Holding { job: complete.work_id, token: complete.token },
         result: complete.result.map(json_bytes),
         then,
     };
-    if conditions.is_empty() {
+    if let Some(modes) = modes {
+        let with = CompleteWith { complete, conditions };
+        Command::CompleteUnique(Box::new(CompleteUnique { with, modes }))
+    } else if conditions.is_empty() {
         Command::Complete(complete)
     } else {
         Command::CompleteWith(Box::new(CompleteWith { complete, conditions }))
@@ -223,6 +245,11 @@ pub fn release(release: wire::ReleaseRequest) -> Release {
     }
 }
 
+/// The command for `pause_share_ms`. It must come before the failure or release, while the token still holds the job.
+pub fn pause_share(holding: &Holding, pause_share_ms: Option<u64>) -> Option<Command> {
+    pause_share_ms.map(|ms| Command::PauseShare(PauseShare { holding: holding.clone(), ms }))
+}
+
 pub(super) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action {
     let placement = SetPlacement {
         is_private: match set.private {
@@ -233,6 +260,11 @@ pub(super) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action
         reserve_after_ms: set.reserve_after_ms,
     };
     let places = placement.is_private.is_some() || placement.reserve_after_ms != Patch::Keep;
+    let shares = SetShareLimits {
+        max_leased: set.share_max_leased,
+        rate: set.share_rate,
+        period_ms: set.share_rate_period_ms,
+    };
     let set = SetQueue {
         queue,
         is_paused: match set.paused {
@@ -247,7 +279,13 @@ pub(super) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action
         max_leased: set.max_leased,
         rate_per_second: set.rate_per_second,
     };
-    if places { Action::PlaceQueue { set, placement } } else { Action::SetQueue(set) }
+    if shares != SetShareLimits::default() {
+        Action::ConfigureQueue(Box::new(ConfigureQueue { set, placement, shares }))
+    } else if places {
+        Action::PlaceQueue { set, placement }
+    } else {
+        Action::SetQueue(set)
+    }
 }
 
 pub(super) fn retry_jobs(jobs: wire::RetriedJobs) -> RetryJobs {

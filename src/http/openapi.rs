@@ -99,7 +99,9 @@ fn operation(section: &str, route: &Route, schemas: &mut SchemaGenerator) -> Val
         "x-error-codes": route.errors,
     });
     if let Some(request) = route.request {
-        let content = json!({ "application/json": { "schema": request(schemas) } });
+        let mut schema = request(schemas);
+        absent_is_not_null(&mut schema);
+        let content = json!({ "application/json": { "schema": schema } });
         operation["requestBody"] =
             json!({ "required": route.is_request_required, "content": content });
     }

@@ -12,10 +12,10 @@ use super::{
 };
 use crate::{
     node::{Consistency, Unavailable, View},
-    queue::{Action, QueueName, Rejection},
+    queue::{Action, QueueName, Rejection, RequestId},
     wire::{
-        Done, Freshness, NamesQuery, OperationRequest, QueueOperated, QueueResponse,
-        QueuesResponse, SetQueueRequest, SetQueueResponse,
+        Done, Freshness, NamesQuery, OperationRequest, PauseQueueRequest, QueueOperated,
+        QueueResponse, QueuesResponse, ResumeQueueRequest, SetQueueRequest, SetQueueResponse,
     },
 };
 
@@ -65,12 +65,24 @@ pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
     Ok(Answer::ok(&body).with_status(status).at(rev))
 }
 
-pub(super) async fn pause(call: Call) -> Result<Answer, Failure> {
-    operate(call, Done::Paused, |queue| Action::PauseQueue { queue, is_paused: true }).await
+pub(super) async fn pause(mut call: Call) -> Result<Answer, Failure> {
+    let name = call.named("queue", QueueName::parse)?;
+    let request = PauseQueueRequest::parse(&call.body_alone()?)?;
+    let action = match request.share.zip(request.for_ms) {
+        Some((share, ms)) => Action::PauseShare { queue: name.clone(), share, ms },
+        None => Action::PauseQueue { queue: name.clone(), is_paused: true },
+    };
+    answer(&call, name, Done::Paused, request.request_id, action).await
 }
 
-pub(super) async fn resume(call: Call) -> Result<Answer, Failure> {
-    operate(call, Done::Resumed, |queue| Action::PauseQueue { queue, is_paused: false }).await
+pub(super) async fn resume(mut call: Call) -> Result<Answer, Failure> {
+    let name = call.named("queue", QueueName::parse)?;
+    let request = ResumeQueueRequest::parse(&call.body_alone()?)?;
+    let action = match request.share {
+        Some(share) => Action::PauseShare { queue: name.clone(), share, ms: 0 },
+        None => Action::PauseQueue { queue: name.clone(), is_paused: false },
+    };
+    answer(&call, name, Done::Resumed, request.request_id, action).await
 }
 
 pub(super) async fn purge(call: Call) -> Result<Answer, Failure> {
@@ -88,7 +100,21 @@ async fn operate(
 ) -> Result<Answer, Failure> {
     let name = call.named("queue", QueueName::parse)?;
     let request = OperationRequest::parse(&call.body_alone()?)?;
-    let (done, rev) = call.operate(request.request_id, action(name.clone())).await?;
-    let (count, duplicate) = (done.count, done.duplicate);
-    Ok(Answer::ok(&QueueOperated { status, queue: name, count, duplicate, rev }).at(rev))
+    answer(&call, name.clone(), status, request.request_id, action(name)).await
+}
+
+/// Carries out an action on a queue, and answers with its result.
+async fn answer(
+    call: &Call,
+    queue: QueueName,
+    status: Done,
+    request_id: Option<RequestId>,
+    action: Action,
+) -> Result<Answer, Failure> {
+    let share = match &action {
+        Action::PauseShare { share, .. } => Some(share.clone()),
+        _ => None,
+    };
+    let (Operated { count, duplicate, .. }, rev) = call.operate(request_id, action).await?;
+    Ok(Answer::ok(&QueueOperated { status, queue, share, count, duplicate, rev }).at(rev))
 }

@@ -145,6 +145,18 @@ impl Route {
         Self { request: Some(schema_of::<T>), ..self }
     }
 
+    /// Accepts a `T` or an empty body where a release accepted an `Old`, which has fewer fields. The document goes on
+    /// naming `Old`, because generated clients use that name.
+    pub(super) fn may_take_wider<Old: JsonSchema, T: JsonSchema>(self) -> Self {
+        let wider: SchemaOf = |schemas| {
+            let mut schema = schema_of::<Old>(schemas);
+            let fields = T::json_schema(schemas).remove("properties");
+            schema.insert("properties".to_owned(), fields.unwrap_or_default());
+            schema
+        };
+        Self { request: Some(wider), ..self }
+    }
+
     /// Accepts the header `Idempotency-Key`, which makes the call safe to retry.
     pub(super) fn takes_idempotency_key(self) -> Self {
         Self { takes_idempotency_key: true, ..self }

@@ -30,14 +30,14 @@ use crate::{
         ForNodeResponse, GetQuery, GetResponse, GetScheduleQuery, GossipKeysResponse, Health,
         HeartbeatRequest, HeartbeatResponse, HistoryQuery, HistoryResponse, LeaseQuery,
         LeaseStatus, ListQuery, ListResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery,
-        PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery, RatesResponse,
-        ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest, RetryRequest,
-        RetryResponse, RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesQuery,
-        SchedulesResponse, SetDeadLettersRequest, SetQueueRequest, SetQueueResponse,
-        SetScheduleRequest, SettleResponse, ShutdownResponse, SnapshotResponse, StartRequest,
-        StatusQuery, TokensResponse, TransferRequest, TransferResponse, UsageQuery, UsageResponse,
-        VoterRequest, VoterResponse, WhyResponse, WorkStatus, WorkerOperated, WorkerResponse,
-        WorkersResponse,
+        PauseQueueRequest, PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery,
+        RatesResponse, ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest,
+        ResumeQueueRequest, RetryRequest, RetryResponse, RevokeTokenResponse, ScheduleOperated,
+        ScheduleResponse, SchedulesQuery, SchedulesResponse, SetDeadLettersRequest,
+        SetQueueRequest, SetQueueResponse, SetScheduleRequest, SettleResponse, ShutdownResponse,
+        SnapshotResponse, StartRequest, StatusQuery, TokensResponse, TransferRequest,
+        TransferResponse, UsageQuery, UsageResponse, VoterRequest, VoterResponse, WhyResponse,
+        WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse,
     },
 };
 
@@ -157,6 +157,9 @@ const QUEUE_AUDIT: &[&str] = &[
     "rate_per_second",
     "private",
     "reserve_after_ms",
+    "share_max_leased",
+    "share_rate",
+    "share_rate_period_ms",
 ];
 const SCHEDULE_AUDIT: &[&str] = &[
     "cron",
@@ -206,7 +209,7 @@ fn jobs() -> Vec<Route> {
     vec![
         Route::new(Method::POST, "/work/add", ADD, jobs::add)
             .fails(ADDS)
-            .says("Adds a job. The status is 201, or 200 if the job already existed.")
+            .says("Adds a job. The status is 201, or 200 if the job already existed or the add was merged.")
             .takes::<AddRequest>()
             .takes_idempotency_key()
             .answers::<AddResponse>()
@@ -412,16 +415,18 @@ fn queues() -> Vec<Route> {
         ),
         operation(
             Route::new(Method::POST, "/queues/{name}/pause", MANAGE, queues::pause)
-                .audits(&[])
+                .audits(&["share", "for_ms"])
                 .fails(&[Code::NotFound, Code::IdConflict]),
-            "Pauses a queue: workers get no more of its jobs, and keep those that they hold.",
-        ),
+            "Pauses a queue or one of its shares: workers get no more of its jobs, and keep those that they hold.",
+        )
+        .may_take_wider::<OperationRequest, PauseQueueRequest>(),
         operation(
             Route::new(Method::POST, "/queues/{name}/resume", MANAGE, queues::resume)
-                .audits(&[])
+                .audits(&["share"])
                 .fails(&[Code::NotFound, Code::IdConflict]),
-            "Resumes a queue: workers get its jobs again.",
-        ),
+            "Resumes a queue or one of its shares: workers get its jobs again.",
+        )
+        .may_take_wider::<OperationRequest, ResumeQueueRequest>(),
         operation(
             Route::new(Method::POST, "/queues/{name}/purge", MANAGE, queues::purge)
                 .audits(&[])

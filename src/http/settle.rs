@@ -86,26 +86,25 @@ pub(super) async fn complete(mut call: Call) -> Result<Answer, Failure> {
     let work_id = complete.work_id.clone();
     let hints = Hints::of(complete.then.iter().map(Some));
     let command = call.complete(complete);
-    end(&call, work_id, command, next, hints).await
+    end(&call, work_id, vec![command], next, hints).await
 }
 
-/// Ends a job, and claims the worker's next job if the request has `next`.
+/// Ends a job with the last of `commands`, and claims the worker's next job if the request has `next`.
 async fn end(
     call: &Call,
     work_id: JobId,
-    command: Command,
+    commands: Vec<Command>,
     next: Option<Box<ClaimRequest>>,
     hints: Hints,
 ) -> Result<Answer, Failure> {
+    let last = |mut outcomes: Vec<Outcome>| outcomes.pop().expect("one outcome a command");
     let Some(next) = next else {
-        let mut body = settled(work_id, call.submit_one(command).await?)?;
+        let mut body = settled(work_id, last(call.submit(commands).await?))?;
         hints.tell(body.then.iter_mut().map(Some));
         return Ok(Answer::ok(&body).at(body.rev));
     };
-    let (outcomes, mut next) =
-        claims::end_and_claim(call, vec![command], *next, ClaimKind::One).await?;
-    let outcome = outcomes.into_iter().next().expect("one outcome a command");
-    let mut answer = settled(work_id, outcome)?;
+    let (outcomes, mut next) = claims::end_and_claim(call, commands, *next, ClaimKind::One).await?;
+    let mut answer = settled(work_id, last(outcomes))?;
     hints.tell(answer.then.iter_mut().map(Some));
     let rev = answer.rev.max(next.rev);
     let body = AndNext { answer, next: next.work.pop() };
@@ -155,11 +154,18 @@ fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleRespo
 
 pub(super) async fn fail(mut call: Call) -> Result<Answer, Failure> {
     let AndClaim { request: fail, next } = AndClaim::<FailRequest>::parse(&call.body_alone()?)?;
-    let work_id = fail.work_id.clone();
-    end(&call, work_id, Command::Fail(command::fail(fail)), next, Hints::default()).await
+    let (work_id, pause_ms) = (fail.work_id.clone(), fail.pause_share_ms);
+    let fail = command::fail(fail);
+    let pause = command::pause_share(&fail.holding, pause_ms);
+    let commands = pause.into_iter().chain([Command::Fail(fail)]).collect();
+    end(&call, work_id, commands, next, Hints::default()).await
 }
 
 pub(super) async fn release(mut call: Call) -> Result<Answer, Failure> {
     let release = ReleaseRequest::parse(&call.body_alone()?)?;
-    call.settle(release.work_id.clone(), Command::Release(command::release(release))).await
+    let (work_id, pause_ms) = (release.work_id.clone(), release.pause_share_ms);
+    let release = command::release(release);
+    let pause = command::pause_share(&release.holding, pause_ms);
+    let commands = pause.into_iter().chain([Command::Release(release)]).collect();
+    end(&call, work_id, commands, None, Hints::default()).await
 }

@@ -55,9 +55,12 @@ impl<'command> Concerned<'command> {
         Some(match command {
             Command::Add(add) => Self { new: add.jobs.iter().collect(), known: vec![] },
             Command::AddWith(add) => Self { new: add.jobs.iter().collect(), known: vec![] },
+            Command::AddUnique(it) => Self { new: it.add.jobs.iter().collect(), known: vec![] },
             Command::Complete(it) => complete(it),
             Command::CompleteWith(it) => complete(&it.complete),
+            Command::CompleteUnique(it) => complete(&it.with.complete),
             Command::Start(holding) => held(holding),
+            Command::PauseShare(pause) => held(&pause.holding),
             Command::Fail(fail) => held(&fail.holding),
             Command::Release(release) => held(&release.holding),
             Command::Cancel(cancel) => Self { new: vec![], known: vec![&cancel.job] },

@@ -30,7 +30,9 @@ pub fn bodies(bytes: &[u8]) {
     sent_again(bytes, DiscardRequest::parse);
     sent_again(bytes, HeartbeatRequest::parse);
     sent_again(bytes, OperationRequest::parse);
+    sent_again(bytes, PauseQueueRequest::parse);
     sent_again(bytes, ReleaseRequest::parse);
+    sent_again(bytes, ResumeQueueRequest::parse);
     sent_again(bytes, RetryRequest::parse);
     sent_again(bytes, SetDeadLettersRequest::parse);
     sent_again(bytes, SetQueueRequest::parse);

@@ -37,7 +37,7 @@ enum Wanted {
 }
 
 /// All fields of a job. A test compares them with the schema.
-const KNOWN: [(&str, Wanted); 22] = [
+const KNOWN: [(&str, Wanted); 24] = [
     ("payload", Wanted::Anything),
     ("config", Wanted::Anything),
     ("work_id", Wanted::Text),
@@ -60,9 +60,12 @@ const KNOWN: [(&str, Wanted); 22] = [
     ("run_max_ms", Wanted::Number),
     ("share", Wanted::Text),
     ("private", Wanted::Anything),
+    ("unique", Wanted::Text),
+    ("on_duplicate", Wanted::Text),
 ];
 /// The fields that only exist next to `payload`. In the short form they are part of the payload.
-const BESIDE_PAYLOAD: [&str; 5] = ["needs", "depends_min", "run_max_ms", "share", "private"];
+const BESIDE_PAYLOAD: [&str; 7] =
+    ["needs", "depends_min", "run_max_ms", "share", "private", "unique", "on_duplicate"];
 
 /// Common short names that the rules below don't recognize.
 const SHORT_FOR: [(&str, &str); 2] = [("prio", "priority"), ("tag", "tags")];

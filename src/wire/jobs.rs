@@ -12,11 +12,12 @@ use super::{
     hint,
     needs::needs,
     schema::DurationMs,
+    unique::unique,
 };
 pub use crate::queue::TAGS_MAX;
 use crate::queue::{
-    self, GroupName, JobId, JobState, OnDependencyFailure, QueueName, RequestId, Rev, ShareName,
-    WorkType,
+    self, GroupName, JobId, JobState, OnDependencyFailure, OnDuplicate, QueueName, RequestId, Rev,
+    ShareName, UNIQUE_BYTES_MAX, WorkType,
 };
 
 /// The longest delay, backoff or expiry, ms: 100 years, so that sums of them stay far below 2^53.
@@ -106,6 +107,16 @@ pub struct AddRequest {
     /// Requires `payload`. Default: `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub private: Option<bool>,
+    /// A key of 1 to 256 bytes. If an unfinished job has the same queue, type and key, `on_duplicate` decides whether
+    /// this add is merged into that job. A merged add creates nothing, and the answer has that job's `work_id`. The key
+    /// is stored as the tag `unique`. Can't be combined with `depends_on`. Requires `payload`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = UNIQUE_BYTES_MAX))]
+    pub unique: Option<String>,
+    /// When an add with `unique` is merged: into any unfinished job (`skip`), or only into a job that hasn't started
+    /// (`follow`). `replace` is like `follow`, and gives that job this payload and this delay. Default: `skip`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_duplicate: Option<OnDuplicate>,
     /// A hint about a probable mistake, from parsing. Clients never send it.
     #[serde(skip)]
     pub hint: Option<String>,
@@ -186,6 +197,7 @@ impl AddRequest {
             job.run_max_ms = fields.duration_ms("run_max_ms", *LEASE_MS.start()..=DELAY_MS_MAX)?;
             job.share = fields.name("share", ShareName::parse)?;
             job.private = fields.value("private", "true or false")?;
+            unique(&mut fields, &mut job)?;
             fields.finish_of::<Self>()?;
             Some(payload.to_owned())
         } else {
@@ -227,6 +239,8 @@ impl AddRequest {
             run_max_ms: None,
             share: None,
             private: None,
+            unique: None,
+            on_duplicate: None,
             hint: None,
         })
     }
@@ -300,7 +314,7 @@ fn dependency_failure<S: serde::Serializer>(
 pub struct AddResponse {
     /// `added`.
     pub status: Done,
-    /// The job's id.
+    /// The job's id. After a merged add with `unique`, it is the other job's id.
     pub work_id: JobId,
     /// The queue that the job waits in.
     pub queue: QueueName,
@@ -310,7 +324,7 @@ pub struct AddResponse {
     pub priority: u8,
     /// The job's state now.
     pub state: JobState,
-    /// Whether the job already existed.
+    /// Whether the job already existed: the add was a repeat, or was merged because of `unique`.
     pub duplicate: bool,
     /// A probable mistake in the request, and how to fix it. The job was added anyway. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -456,9 +470,9 @@ pub struct AddBatchResponse {
 /// An accepted job of a batch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AddedItem {
-    /// The job's id.
+    /// The job's id. After a merged add with `unique`, it is the other job's id.
     pub work_id: JobId,
-    /// Whether the job already existed.
+    /// Whether the job already existed: the add was a repeat, or was merged because of `unique`.
     pub duplicate: bool,
     /// A probable mistake, as in the answer to `add`. At most ten jobs of an answer have a hint.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -39,6 +39,7 @@ mod settle;
 mod statistics;
 mod text;
 mod tokens;
+mod unique;
 mod voters;
 mod why;
 mod workers;

@@ -5,12 +5,15 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::{
     ApiError, Done, Freshness, LEASE_MS, PAGE_MAX, StateCounts,
-    fields::Fields,
+    fields::{Fields, missing},
     query::{self, Kinds},
     read::freshness,
     schema::{DurationMs, Setting},
 };
-use crate::queue::{MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX, RequestId, Rev};
+use crate::queue::{
+    MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX, RequestId, Rev, SHARE_PAUSE_BY_OPERATOR_MS_MAX,
+    SHARE_PERIOD_MS_MAX, SHARE_PERIOD_MS_MIN, ShareName,
+};
 
 /// The highest limit of a queue: the largest integer that all JSON parsers read exactly.
 const COUNT_MAX: u64 = (1 << 53) - 1;
@@ -55,6 +58,18 @@ pub struct SetQueueRequest {
     #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
     #[schemars(with = "Setting<DurationMs>", extend("minimum" = 0, "maximum" = LEASE_MS.end()))]
     pub reserve_after_ms: Patch<u64>,
+    /// The concurrency of each share: how many of its jobs may run at once. Jobs without a share have no such limit.
+    #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
+    #[schemars(with = "Setting<u64>", extend("minimum" = 1, "maximum" = COUNT_MAX))]
+    pub share_max_leased: Patch<u64>,
+    /// How many jobs of each share may start in one period. Jobs without a share have no such limit.
+    #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
+    #[schemars(with = "Setting<u32>", extend("minimum" = 1, "maximum" = RATE_MAX))]
+    pub share_rate: Patch<u32>,
+    /// The period of `share_rate`. A share's period begins with its first start. Default: 1 s.
+    #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
+    #[schemars(with = "Setting<DurationMs>", extend("minimum" = SHARE_PERIOD_MS_MIN, "maximum" = SHARE_PERIOD_MS_MAX))]
+    pub share_rate_period_ms: Patch<u64>,
     /// Makes the call safe to retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<RequestId>,
@@ -76,6 +91,12 @@ impl SetQueueRequest {
             private: fields.patch("private", |fields| fields.value("private", "true or false"))?,
             reserve_after_ms: fields.patch("reserve_after_ms", |fields| {
                 fields.duration_ms("reserve_after_ms", 0..=*LEASE_MS.end())
+            })?,
+            share_max_leased: count(&mut fields, "share_max_leased")?,
+            share_rate: number(&mut fields, "share_rate", RATE_MAX)?,
+            share_rate_period_ms: fields.patch("share_rate_period_ms", |fields| {
+                fields
+                    .duration_ms("share_rate_period_ms", SHARE_PERIOD_MS_MIN..=SHARE_PERIOD_MS_MAX)
             })?,
             request_id: fields.request_id()?,
         };
@@ -105,7 +126,7 @@ fn patch<T: Serialize, S: Serializer>(setting: &Patch<T>, to: S) -> Result<S::Ok
     }
 }
 
-/// The body of simple calls such as `pause`. It may be empty.
+/// The body of simple calls such as `purge`. It may be empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct OperationRequest {
     /// Makes the call safe to retry.
@@ -119,6 +140,67 @@ impl OperationRequest {
         let mut fields = Fields::of_optional_body(body)?;
         let request_id = fields.request_id()?;
         fields.finish_of::<Self>().map(|()| Self { request_id })
+    }
+}
+
+/// `POST /queues/{name}/pause`. An empty body pauses the whole queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct PauseQueueRequest {
+    /// Pauses only this share of the queue. Requires `for_ms`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<ShareName>,
+    /// How long no job of the share starts. If the share is already paused, the later end holds. Requires `share`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = SHARE_PAUSE_BY_OPERATOR_MS_MAX))]
+    pub for_ms: Option<u64>,
+    /// Makes the call safe to retry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<RequestId>,
+}
+
+impl PauseQueueRequest {
+    /// Reads a body, which may be empty. The result has both `share` and `for_ms`, or neither.
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        let mut fields = Fields::of_optional_body(body)?;
+        let request = Self {
+            share: fields.name("share", ShareName::parse)?,
+            for_ms: fields.duration_ms("for_ms", 1..=SHARE_PAUSE_BY_OPERATOR_MS_MAX)?,
+            request_id: fields.request_id()?,
+        };
+        fields.finish_of::<Self>()?;
+        match (&request.share, request.for_ms) {
+            (Some(_), None) => {
+                Err(missing("for_ms", "how long to pause the share, such as \"1h\""))
+            }
+            (None, Some(_)) => {
+                let reason = "requires `share`; a whole queue stays paused until you resume it";
+                Err(ApiError::invalid("for_ms", reason))
+            }
+            _ => Ok(request),
+        }
+    }
+}
+
+/// `POST /queues/{name}/resume`. An empty body resumes the queue, and leaves its paused shares paused.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, JsonSchema)]
+pub struct ResumeQueueRequest {
+    /// Resumes only this share of the queue: ends its pause, and its current period of `share_rate`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub share: Option<ShareName>,
+    /// Makes the call safe to retry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<RequestId>,
+}
+
+impl ResumeQueueRequest {
+    /// Reads a body, which may be empty.
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        let mut fields = Fields::of_optional_body(body)?;
+        let request = Self {
+            share: fields.name("share", ShareName::parse)?,
+            request_id: fields.request_id()?,
+        };
+        fields.finish_of::<Self>().map(|()| request)
     }
 }
 
@@ -193,6 +275,15 @@ pub struct Queue {
     /// How long smaller jobs may overtake a job that waits for free capacity, in ms; absent: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserve_after_ms: Option<u64>,
+    /// How many jobs of each share may run at once; absent: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share_max_leased: Option<u64>,
+    /// How many jobs of each share may start in one period; absent: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share_rate: Option<u32>,
+    /// The period of `share_rate`, in ms; absent: 1 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share_rate_period_ms: Option<u64>,
     /// How many unfinished jobs the queue has.
     pub jobs: u64,
     /// The bytes of their payloads.
@@ -251,6 +342,9 @@ pub struct QueueOperated {
     pub status: Done,
     /// The queue's name.
     pub queue: QueueName,
+    /// The share that was paused or resumed; absent if the call was for the whole queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share: Option<ShareName>,
     /// After `purged`: how many jobs were cancelled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,

@@ -65,7 +65,8 @@ pub struct SetScheduleRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("minimum" = EVERY_MS.start(), "maximum" = EVERY_MS.end()))]
     pub every_ms: Option<u64>,
-    /// The job to add each time, with the fields of `POST /work/add` except `work_id` and `depends_on`. Default: `{}`.
+    /// The job to add each time, with the fields of `POST /work/add` except `work_id`, `depends_on` and `unique`.
+    /// Default: `{}`.
     pub job: AddRequest,
     /// What to do about times that were missed while the cluster was down. Default: `last`.
     pub missed: MissedTimes,
@@ -149,6 +150,11 @@ fn job(fields: &mut Fields<'_>) -> Result<AddRequest, ApiError> {
             "private",
             job.private.is_some(),
             "isn't supported in a schedule; set it with `PUT /queues/{name}`",
+        ),
+        (
+            "unique",
+            job.unique.is_some(),
+            "isn't supported in a schedule; use `\"overlap\": \"skip\"`",
         ),
         ("run_at_ms", job.run_at_ms.is_some(), "isn't supported in a schedule; use `delay_ms`"),
     ];

@@ -15,7 +15,7 @@ use super::{
     schema::{DurationMs, with_claim, with_next_job, with_next_jobs, with_worker},
     text,
 };
-use crate::queue::{JobId, Rev, Token, WorkerId};
+use crate::queue::{JobId, Rev, SHARE_PAUSE_MS_MAX, Token, WorkerId};
 
 /// The longest delay, ms: 100 years, as in `add`.
 const DELAY_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
@@ -153,6 +153,11 @@ pub struct FailRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("maximum" = DELAY_MS_MAX))]
     pub retry_in_ms: Option<u64>,
+    /// Also pauses the job's share: none of its jobs in this queue start for that long. Has no effect on a job without
+    /// a share.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = SHARE_PAUSE_MS_MAX))]
+    pub pause_share_ms: Option<u64>,
 }
 
 impl FailRequest {
@@ -168,6 +173,7 @@ impl FailRequest {
             error: fields.text("error").map(|error| text::cut(error, ERROR_BYTES_MAX)),
             retry: fields.value("retry", "true or false")?,
             retry_in_ms: fields.duration_ms("retry_in_ms", 0..=DELAY_MS_MAX)?,
+            pause_share_ms: fields.duration_ms("pause_share_ms", 1..=SHARE_PAUSE_MS_MAX)?,
         };
         finish::<Self>(fields)?;
         request.checked()
@@ -194,6 +200,11 @@ pub struct ReleaseRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<DurationMs>", extend("maximum" = DELAY_MS_MAX))]
     pub delay_ms: Option<u64>,
+    /// Also pauses the job's share: none of its jobs in this queue start for that long. Has no effect on a job without
+    /// a share.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<DurationMs>", extend("minimum" = 1, "maximum" = SHARE_PAUSE_MS_MAX))]
+    pub pause_share_ms: Option<u64>,
 }
 
 impl ReleaseRequest {
@@ -204,6 +215,7 @@ impl ReleaseRequest {
                 work_id: work_id(&mut fields)?,
                 token: fields.token()?,
                 delay_ms: fields.duration_ms("delay_ms", 0..=DELAY_MS_MAX)?,
+                pause_share_ms: fields.duration_ms("pause_share_ms", 1..=SHARE_PAUSE_MS_MAX)?,
             };
             finish::<Self>(fields).map(|()| request)
         })

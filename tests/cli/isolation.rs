@@ -50,6 +50,30 @@ fn each_side_gets_the_answers_that_it_gets_alone() {
     }
 }
 
+// Situation: A knows the id and the fencing token of a job of B. Both sides use the same key and share.
+#[test]
+fn a_token_pauses_shares_and_merges_jobs_only_in_its_queues() {
+    let site = Site::start();
+    let (mut a, mut b) = (site.connect("a"), site.connect("b"));
+    let job = |queue: &str, id: &str| json!({"queue": queue, "work_id": id, "payload": 1, "share": "s", "unique": "k"});
+    let claim = |queue: &str| json!({"node_id": "w", "queues": [queue], "lease_ms": "10m"});
+    b.post("/work/add", &job("b", "b-1"));
+    assert_eq!(a.post("/work/add", &job("b", "a-1"))["code"], "forbidden");
+    assert_eq!(a.post("/work/add", &job("a", "a-1"))["duplicate"], false);
+    assert_eq!(a.post("/work/add", &job("a", "a-2"))["work_id"], "a-1");
+    assert_eq!(b.post("/work/add", &job("b", "a-2"))["code"], "id_conflict");
+
+    let end = |work: &Value| json!({"work_id": work["work_id"], "token": work["token"], "pause_share_ms": "1h"});
+    let own = end(&a.post("/work/claim", &claim("a"))["work"]);
+    let mut foreign = end(&b.post("/work/claim", &claim("b"))["work"]);
+    assert_eq!(a.post("/work/fail", &foreign)["code"], "not_found");
+    assert_eq!(a.post("/work/release", &own)["status"], "released");
+    assert_eq!(a.post("/work/claim", &claim("a"))["status"], "no_work_available");
+    foreign["pause_share_ms"].take();
+    b.post("/work/release", &foreign);
+    assert_eq!(b.post("/work/claim", &claim("b"))["work"]["work_id"], "b-1");
+}
+
 // Situation: A keeps cancelling, and depending on, the id that B adds next.
 #[test]
 fn a_job_that_is_on_its_way_is_out_of_reach() {

@@ -28,6 +28,23 @@ async fn start() -> Site {
     site
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn limits_and_pauses_of_shares_are_audited() {
+    let site = start().await;
+    for (method, path, body) in [
+        (
+            "PUT",
+            "/queues/q",
+            json!({"share_max_leased": 1, "share_rate": 2, "share_rate_period_ms": "1m"}),
+        ),
+        ("POST", "/queues/q/pause", json!({"share": "a", "for_ms": "1h"})),
+        ("POST", "/queues/q/resume", json!({"share": "a"})),
+    ] {
+        site.send(method, path, &[], body.to_string().as_bytes()).await;
+        assert_eq!(audited(&site, |call| call["path"] == path).await["details"], body);
+    }
+}
+
 /// api 1.audit.calls
 #[tokio::test(flavor = "multi_thread")]
 async fn every_server_knows_who_changed_the_cluster() {

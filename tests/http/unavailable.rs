@@ -218,13 +218,15 @@ async fn a_voter_short_of_memory_refuses_adds_everywhere_and_nothing_else() {
     let sites = cluster(setups).await;
     let short = (leader_of(&sites).await + 1) % sites.len();
     let label = sites[short].handle.status().raft.me.label;
-    sites[0].done("/work/add_batch", r#"{"items":[{},{},{}]}"#).await;
+    let unique = r#"{"payload":1,"unique":"k"}"#;
+    sites[0].done("/work/add_batch", &format!(r#"{{"items":[{{}},{{}},{unique}]}}"#)).await;
     gauges[short].set(250);
     for site in &sites {
         eventually("it refuses adds", async || {
             (site.post("/work/add", "{}").await.json()["code"] == "memory_full").then_some(())
         })
         .await;
+        assert_refused(&site.post("/work/add", unique).await, 503, "memory_full");
         let refusal = site.post("/work/add", "{}").await;
         assert_eq!(assert_refused(&refusal, 503, "memory_full")["node_id"], *label);
         let error = refusal.json()["error"].as_str().unwrap().to_owned();

@@ -29,8 +29,8 @@ enum Access {
 
 #[test]
 fn the_examples_of_the_rules_answer_what_the_page_says() {
-    assert_eq!(run_examples("docs/api.md", Access::Open), 2);
-    assert_eq!(run_examples("docs/api.md", Access::Closed), 2);
+    assert_eq!(run_examples("docs/api.md", Access::Open), 4);
+    assert_eq!(run_examples("docs/api.md", Access::Closed), 4);
 }
 
 #[test]

@@ -12,7 +12,8 @@ use crate::{
     queue::{
         AttemptView, Capacity, Conditions, Edit, Edited, Filter, Found, Has, JobId, JobNumber,
         JobOutline, JobState, JobView, Need, PayloadBytes, Placement, QueueName, QueueSettings,
-        QueueTotals, QueueView, State, TombstoneView, Totals, WallMs, WorkerId, WorkerView,
+        QueueTotals, QueueView, ShareLimits, State, TombstoneView, Totals, WallMs, WorkerId,
+        WorkerView,
     },
     wire::{
         self, Attempt, ErrorGroupId, Job, JobEdit, ListForm, Queue, QueueStatus, RelatedJob,
@@ -175,8 +176,8 @@ pub(in crate::http) fn queue(state: &State, name: &QueueName, ages: &Ages) -> Op
 /// Describes a queue that doesn't exist (any more), with default settings and without jobs.
 pub(in crate::http) fn no_queue(name: QueueName) -> Queue {
     let (settings, totals) = (QueueSettings::default(), QueueTotals::default());
-    let placement = Placement::default();
-    queue_shown(QueueView { name, settings, totals, bytes: 0, placement }, None)
+    let (placement, share_limits) = (Placement::default(), ShareLimits::default());
+    queue_shown(QueueView { name, settings, totals, bytes: 0, placement, share_limits }, None)
 }
 
 /// At most `limit` queues after `after`, and the name to continue after.
@@ -211,6 +212,9 @@ fn queue_shown(view: QueueView, oldest_pending_ms: Option<u64>) -> Queue {
         rate_per_second: settings.rate_per_second,
         private: view.placement.is_private,
         reserve_after_ms: view.placement.reserve_after_ms,
+        share_max_leased: view.share_limits.max_leased,
+        share_rate: view.share_limits.rate,
+        share_rate_period_ms: view.share_limits.period_ms,
         jobs: totals.unfinished,
         bytes: view.bytes,
         leased: in_state(JobState::Claimed) + in_state(JobState::Running),

@@ -69,7 +69,12 @@ pub(in crate::http) fn ended(state: JobState, error: Option<&str>) -> Reason {
 }
 
 fn reason(code: WhyCode, text: String) -> Reason {
-    Reason { code, text }
+    Reason { code, subcode: None, text }
+}
+
+/// A reason that is newer than the codes. Released programs may list all codes, so it gets none of its own.
+fn other(subcode: &str, text: String) -> Reason {
+    Reason { code: WhyCode::Other, subcode: Some(subcode.to_owned()), text }
 }
 
 fn explain(obstacle: &Obstacle, waits: &Waits, error: Option<&str>, now: Now) -> Reason {
@@ -110,6 +115,26 @@ fn explain(obstacle: &Obstacle, waits: &Waits, error: Option<&str>, now: Now) ->
                 "queue {queue} has started as many jobs in this second as its limit `rate_per_second` allows: {per_second}; more can start in {left}"
             );
             reason(WhyCode::Rate, text)
+        }
+        Obstacle::ShareLeases { share, limit } => {
+            let text = format!(
+                "share {share} already runs as many jobs as the limit `share_max_leased` allows: {limit}"
+            );
+            other("share_max_leased", text)
+        }
+        Obstacle::ShareRate { share, until } => {
+            let left = for_people(until.0.saturating_sub(now.clock.0));
+            let text = format!(
+                "share {share} has started as many jobs as the limit `share_rate` allows; more can start in {left}"
+            );
+            other("share_rate", text)
+        }
+        Obstacle::SharePaused { share, until } => {
+            let left = for_people(until.0.saturating_sub(now.clock.0));
+            let text = format!(
+                "share {share} is paused for another {left}; resume it with `queue resume {queue} --share {share}`"
+            );
+            other("share_paused", text)
         }
         Obstacle::Turn { next } => {
             reason(WhyCode::Turn, format!("job {next} of queue {queue} runs first"))

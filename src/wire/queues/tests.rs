@@ -34,6 +34,10 @@ fn each_setting_out_of_its_range_is_named() {
         ("max_leased", "\"3\""),
         ("rate_per_second", "1000001"),
         ("rate_per_second", "0.5"),
+        ("share_max_leased", "0"),
+        ("share_rate", "1000001"),
+        ("share_rate_period_ms", "99"),
+        ("share_rate_period_ms", "\"25h\""),
         ("jobs", "1"),
         ("queue", "\"q\""),
     ] {

@@ -44,8 +44,7 @@ impl World {
 
     /// Whether the call adds a job under an id that the other side has taken.
     pub(super) fn is_taken(&self, call: &Call) -> bool {
-        let new = if call.path == "/work/add" { &call.body } else { &call.body["then"][0] };
-        new["work_id"].as_str().is_some_and(|id| self.is_foreign(id, call.side))
+        call.new_id().is_some_and(|id| self.is_foreign(id, call.side))
     }
 
     fn is_foreign(&self, id: &str, side: Side) -> bool {
@@ -72,7 +71,10 @@ impl World {
             self.grants[side].extend(jobs.map(|job| (id_of(job).unwrap(), job["token"].clone())));
         }
         let added = if answer["status"] == "added" { &answer } else { &answer["then"][0] };
-        self.owners.extend(id_of(added).map(|id| (id, call.side)));
+        // A merged add takes its own id, too. A repeated completion adds nothing.
+        let is_repeat = answer["status"] == "completed" && answer["duplicate"] == true;
+        let own = call.new_id().filter(|_| added.is_object() && !is_repeat).map(str::to_owned);
+        self.owners.extend(id_of(added).into_iter().chain(own).map(|id| (id, call.side)));
         comparable(answer)
     }
 }
@@ -112,6 +114,12 @@ struct Draw<'draw> {
 }
 
 impl Call {
+    /// The id of the job that the call adds.
+    fn new_id(&self) -> Option<&str> {
+        let new = if self.path == "/work/add" { &self.body } else { &self.body["then"][0] };
+        new["work_id"].as_str()
+    }
+
     /// Draws the next call of a side in the world that has both.
     pub(super) fn draw(rng: &mut StdRng, side: Side, world: &World, step: usize) -> Self {
         let mut draw = Draw { rng, side, world, step };
@@ -173,6 +181,13 @@ impl Draw<'_> {
                 job[field] = value;
             }
         }
+        if self.rng.random_bool(0.3) {
+            job["unique"] = json!(self.name("u", 2));
+            job["on_duplicate"] = json!(["skip", "follow", "replace"].choose(self.rng));
+            // In the short form, these fields and those of placement would be the payload.
+            job["payload"] = json!(self.step);
+            job["share"] = json!(self.name("h", 4));
+        }
         job
     }
 
@@ -205,6 +220,9 @@ impl Draw<'_> {
             "complete" => body["result"] = json!(self.step),
             "fail" => body["retry_in_ms"] = json!(0),
             _ => {}
+        }
+        if matches!(verb, "fail" | "release") && self.rng.random_bool(0.5) {
+            body["pause_share_ms"] = json!("1h");
         }
         let grant = grant.filter(|_| !is_foreign);
         Call { side: self.side, path: format!("/work/{verb}"), body, grant }
