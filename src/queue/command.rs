@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AuditRecord, Capacity, Conditions, CreateToken, GroupName, JobId, JobNumber, JobState, Missed,
-    NAME_DEFAULT, Overlap, PRIORITY_DEFAULT, Payload, QueueName, RequestId, ScheduleName,
-    SecretHash, SetPlacement, Stamp, Times, Token, TokenName, Version, WallMs, Within, WorkType,
-    WorkerId,
+    NAME_DEFAULT, OnDuplicate, Overlap, PRIORITY_DEFAULT, Payload, QueueName, RequestId,
+    ScheduleName, SecretHash, SetPlacement, SetShareLimits, ShareName, Stamp, Times, Token,
+    TokenName, Version, WallMs, Within, WorkType, WorkerId,
 };
 
 /// One entry of the log: the commands that waited when the leader proposed it, and the leader's clocks. An entry
@@ -66,6 +66,24 @@ pub enum Command {
     MakeRoom(MakeRoom),
     /// A command of a token for some queues.
     Within(Box<Within>),
+    /// Adds jobs, some of them unique.
+    AddUnique(Box<AddUnique>),
+    /// The worker has finished the job, and some of the follow-up jobs are unique.
+    CompleteUnique(Box<CompleteUnique>),
+    /// The worker pauses the share of its job, before it fails or releases the job.
+    PauseShare(PauseShare),
+}
+
+impl Command {
+    /// The finished job of a `complete` in any of its forms.
+    pub fn completion(&self) -> Option<&Complete> {
+        match self.inner() {
+            Self::Complete(complete) => Some(complete),
+            Self::CompleteWith(with) => Some(&with.complete),
+            Self::CompleteUnique(unique) => Some(&unique.with.complete),
+            _ => None,
+        }
+    }
 }
 
 /// How much a shortage of memory removes from the state.
@@ -94,6 +112,15 @@ pub struct AddWith {
     pub conditions: Vec<Conditions>,
     /// The queues that become private if this command creates them.
     pub private: BTreeSet<QueueName>,
+}
+
+/// Jobs to add, unless they wait already.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct AddUnique {
+    /// The jobs. The key of a unique job is its tag [`super::UNIQUE_TAG`].
+    pub add: AddWith,
+    /// What each add does if a job has its key; `None`: it isn't unique. If the list is shorter, the remaining jobs aren't.
+    pub modes: Vec<Option<OnDuplicate>>,
 }
 
 /// A claim and the worker's capacity, for jobs with `needs`.
@@ -139,6 +166,15 @@ pub struct CompleteWith {
     pub complete: Complete,
     /// The conditions of each follow-up job. If the list is shorter, the remaining jobs have none.
     pub conditions: Vec<Conditions>,
+}
+
+/// A finished job with unique follow-up jobs. They are never merged into the finished job.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CompleteUnique {
+    /// The job and its follow-up jobs.
+    pub with: CompleteWith,
+    /// As in [`AddUnique`], for the follow-up jobs.
+    pub modes: Vec<Option<OnDuplicate>>,
 }
 
 /// A job to add.
@@ -341,6 +377,15 @@ pub struct Release {
     pub delay_ms: u64,
 }
 
+/// A pause that a worker gives the share of its job. A job without a share pauses nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PauseShare {
+    /// The job and its token.
+    pub holding: Holding,
+    /// How long no job of the share starts, ms: 1 to [`super::SHARE_PAUSE_MS_MAX`].
+    pub ms: u64,
+}
+
 /// A job to cancel.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Cancel {
@@ -460,6 +505,29 @@ pub enum Action {
         /// Whether the token was sent unencrypted, although it is meant for TLS.
         is_exposed: bool,
     },
+    /// Like [`Action::PlaceQueue`], and also sets the limits of each share.
+    ConfigureQueue(Box<ConfigureQueue>),
+    /// Pauses or resumes a share of an existing queue.
+    PauseShare {
+        /// The queue.
+        queue: QueueName,
+        /// The share.
+        share: ShareName,
+        /// How long no job of the share starts, ms, up to [`super::SHARE_PAUSE_BY_OPERATOR_MS_MAX`]. 0 ends the share's pause
+        /// and its period.
+        ms: u64,
+    },
+}
+
+/// Changes to all settings of a queue.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ConfigureQueue {
+    /// The limits of the whole queue.
+    pub set: SetQueue,
+    /// Which workers get the jobs.
+    pub placement: SetPlacement,
+    /// The limits of each share.
+    pub shares: SetShareLimits,
 }
 
 /// A change of one job.

@@ -168,9 +168,6 @@ impl State {
 
     /// Removes the dead letter with this id, if there is one, because a new job gets the id.
     pub(super) fn remove_dead_letter(&mut self, id: &JobId) {
-        if self.indexes.timers.dead_letters.is_empty() {
-            return;
-        }
         if let Some(Kept::Job(job)) = self.find(id) {
             let number = job.number;
             self.remove_finished(number);

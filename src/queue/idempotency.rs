@@ -16,6 +16,8 @@ pub(super) enum Verb {
     Complete(usize),
     Fail,
     Release,
+    /// Never a repeat: the call that it belongs to ends the lease.
+    PauseShare,
 }
 
 /// How to handle a call of a worker that holds or held the job.

@@ -128,7 +128,7 @@ impl State {
         match action {
             Action::RetryJob(job) => self.retry_job(job, changes),
             Action::RetryJobs(retry) => self.retry_jobs(retry, changes),
-            Action::SetQueue(set) => self.set_queue(set, None, changes),
+            Action::SetQueue(set) => self.set_queue(set, None, None, changes),
             Action::PauseQueue { queue, is_paused } => self.pause_queue(queue, *is_paused, changes),
             Action::PurgeQueue(queue) => self.purge_queue(queue, changes),
             Action::DeleteQueue(queue) => self.delete_queue(queue),
@@ -136,7 +136,15 @@ impl State {
             Action::DiscardJob(job) => self.discard_job(job),
             Action::DiscardJobs(discard) => self.discard_jobs(discard),
             Action::BoundDeadLetters(bound) => self.bound_dead_letters(bound),
-            Action::PlaceQueue { set, placement } => self.set_queue(set, Some(placement), changes),
+            Action::PlaceQueue { set, placement } => {
+                self.set_queue(set, Some(placement), None, changes)
+            }
+            Action::ConfigureQueue(it) => {
+                self.set_queue(&it.set, Some(&it.placement), Some(&it.shares), changes)
+            }
+            Action::PauseShare { queue, share, ms } => {
+                self.pause_share(&(queue.clone(), share.clone()), *ms, changes)
+            }
             Action::ChangeJob(it) => self.change_job(&it.job, &it.change, it.by.as_ref(), changes),
             Action::OnJobs(on) => self.on_jobs(on, changes),
             Action::SetSchedule(set) => self.set_schedule(set),
@@ -218,7 +226,11 @@ impl Answer {
             | Self::AccessChanged(once)
             | Self::Audited(once)
             | Self::OnSchedule { once, .. } => *once = Once::Duplicate,
-            Self::Added(_) | Self::Claimed(_) | Self::Heartbeat { .. } | Self::RoomMade(_) => {}
+            Self::Added(_)
+            | Self::Claimed(_)
+            | Self::Heartbeat { .. }
+            | Self::RoomMade(_)
+            | Self::SharePaused => {}
         }
         repeated
     }

@@ -165,6 +165,8 @@ pub enum Answer {
     AccessChanged(Once),
     /// The answer to [`super::Action::Audit`] and [`super::Action::NoteTokenUse`].
     Audited(Once),
+    /// The answer to [`super::Command::PauseShare`].
+    SharePaused,
 }
 
 /// Whether this call or an earlier one had the effect.
@@ -176,7 +178,7 @@ pub enum Once {
     Duplicate,
 }
 
-/// An added job.
+/// An added job, or the job that an add was merged into.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Added {
     /// The job's id.

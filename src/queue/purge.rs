@@ -90,7 +90,12 @@ impl State {
 
     /// The end of a job that a purge covers, if the job isn't cleared yet. If several purges cover it, the oldest counts.
     pub(super) fn purged_as(&self, job: &Job) -> Option<Ending> {
-        self.purge_of(job).map(|place| self.queues[&job.attributes.queue].purges[place].ending)
+        self.purge_over(job).map(|purge| purge.ending)
+    }
+
+    /// The oldest purge that covers a job.
+    pub(super) fn purge_over(&self, job: &Job) -> Option<&Purge> {
+        self.purge_of(job).map(|place| &self.queues[&job.attributes.queue].purges[place])
     }
 
     /// The index of the oldest purge that covers the job, among the purges of the job's queue.

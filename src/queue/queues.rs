@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Answer, Change, ClockMs, LEASE_MS_MAX, LEASE_MS_MIN, LIMIT_MAX, MAX_ATTEMPTS_MAX, Once, Patch,
-    Placement, QueueName, RATE_MAX, Rejection, SetPlacement, SetQueue, State, purge::Purge,
-    weight::Weighed,
+    Placement, QueueName, RATE_MAX, Rejection, SetPlacement, SetQueue, SetShareLimits, ShareLimits,
+    State, purge::Purge, weight::Weighed,
 };
 
 /// The stored data of a queue. Other crates see it as [`super::QueueView`].
@@ -24,6 +24,9 @@ pub struct QueueRecord {
     /// Which workers get the queue's jobs. A snapshot stores it in a separate record.
     #[serde(skip)]
     pub(super) placement: Placement,
+    /// The limits of each share. A snapshot stores them in a separate record.
+    #[serde(skip)]
+    pub(super) share_limits: ShareLimits,
 }
 
 /// The settings of a queue. `None` means no limit, or the default of all queues.
@@ -73,6 +76,7 @@ impl QueueRecord {
             purges: Vec::new(),
             window: None,
             placement: Placement::default(),
+            share_limits: ShareLimits::default(),
         }
     }
 
@@ -128,16 +132,24 @@ impl Room<'_> {
     pub(super) fn take_all(&mut self, jobs: u64, bytes: u64) -> Result<(), Rejection> {
         let Some(settings) = self.settings else { return Ok(()) };
         let unfinished = self.unfinished.saturating_add(jobs);
-        let bytes = self.bytes.saturating_add(bytes);
         let queue = self.queue;
         if let Some(limit) = settings.max_jobs.filter(|limit| unfinished > *limit) {
             return Err(full(format!("queue {queue} may have {limit} unfinished jobs")));
         }
-        if let Some(limit) = settings.max_bytes.filter(|limit| bytes > *limit) {
+        self.take_bytes(bytes)?;
+        self.unfinished = unfinished;
+        Ok(())
+    }
+
+    /// Takes the room for payloads, however many jobs the queue has.
+    pub(super) fn take_bytes(&mut self, bytes: u64) -> Result<(), Rejection> {
+        let (bytes, queue) = (self.bytes.saturating_add(bytes), self.queue);
+        let limit = self.settings.and_then(|settings| settings.max_bytes);
+        if let Some(limit) = limit.filter(|limit| bytes > *limit) {
             let what = "payload bytes of unfinished jobs";
             return Err(full(format!("queue {queue} may have {limit} {what}")));
         }
-        (self.unfinished, self.bytes) = (unfinished, bytes);
+        self.bytes = bytes;
         Ok(())
     }
 }
@@ -147,10 +159,12 @@ impl State {
         &mut self,
         set: &SetQueue,
         placement: Option<&SetPlacement>,
+        shares: Option<&SetShareLimits>,
         changes: &mut Vec<Change>,
     ) -> Result<Answer, Rejection> {
         check_ranges(set)?;
         placement.map_or(Ok(()), SetPlacement::check)?;
+        shares.map_or(Ok(()), SetShareLimits::check)?;
         let queue = &set.queue;
         let is_new = self.make_queue(queue);
         let before = self.existing(queue)?.clone();
@@ -159,9 +173,13 @@ impl State {
             if let Some(placement) = placement {
                 placement.apply(&mut record.placement);
             }
+            if let Some(shares) = shares {
+                shares.apply(&mut record.share_limits);
+            }
         });
         let after = self.existing(queue)?;
-        let is_other = (&before.settings, before.placement) != (&after.settings, after.placement);
+        let is_other = (&before.settings, before.placement, before.share_limits)
+            != (&after.settings, after.placement, after.share_limits);
         let is_shown = before.placement.is_private && !after.placement.is_private;
         if is_new || is_other {
             self.rev.0 += 1;
@@ -198,6 +216,7 @@ impl State {
             record.settings = QueueSettings::default();
             record.window = None;
             record.placement = Placement::default();
+            record.share_limits = ShareLimits::default();
         });
         self.rev.0 += 1;
         self.drop_if_gone(queue);
@@ -246,7 +265,7 @@ impl State {
     ) -> bool {
         let record = self.queues.get_mut(queue).expect("callers edit only existing records");
         self.indexes.bounds.leave(record);
-        let before = record.placement;
+        let (before, share_max_leased) = (record.placement, record.share_limits.max_leased);
         edit(record);
         self.indexes.bounds.enter(record);
         if record.placement != before {
@@ -256,7 +275,9 @@ impl State {
             }
         }
         self.indexes.timers.dead_letters.note_queue(queue, record.exists);
-        self.open_or_close(queue)
+        let has_opened_shares = record.share_limits.max_leased != share_max_leased
+            && self.follow_share_max_leased(queue);
+        self.open_or_close(queue) || has_opened_shares && self.indexes.ready.is_open(queue)
     }
 
     /// The room that a queue has for new jobs.

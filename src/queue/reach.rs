@@ -7,9 +7,9 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{
-    Add, AddWith, Answer, Cancel, Change, Command, Complete, CompleteWith, Fail, Heartbeat,
-    Holding, NewJob, QueueName, QueuePattern, Rejection, Release, State, WorkerId, chain,
-    state::Kept,
+    Add, AddUnique, AddWith, Answer, Cancel, Change, Command, Complete, CompleteUnique,
+    CompleteWith, Fail, Heartbeat, Holding, NewJob, PauseShare, QueueName, QueuePattern, Rejection,
+    Release, State, WorkerId, chain, state::Kept,
 };
 
 /// The queues that a token is limited to.
@@ -94,7 +94,7 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
     #[derive(Deserialize)]
     enum Refused {}
 
-    /// The first variants of [`Command`], in their order.
+    /// The variants of [`Command`], in their order.
     #[derive(Deserialize)]
     enum Read {
         Add(Add),
@@ -112,6 +112,12 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         AddWith(AddWith),
         ClaimWith(Refused),
         CompleteWith(Box<CompleteWith>),
+        Fire(Refused),
+        MakeRoom(Refused),
+        Within(Refused),
+        AddUnique(Box<AddUnique>),
+        CompleteUnique(Box<CompleteUnique>),
+        PauseShare(PauseShare),
     }
 
     Ok(match Read::deserialize(source)? {
@@ -124,5 +130,8 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         Read::Cancel(it) => Command::Cancel(it),
         Read::AddWith(it) => Command::AddWith(it),
         Read::CompleteWith(it) => Command::CompleteWith(it),
+        Read::AddUnique(it) => Command::AddUnique(it),
+        Read::CompleteUnique(it) => Command::CompleteUnique(it),
+        Read::PauseShare(it) => Command::PauseShare(it),
     })
 }

@@ -6,8 +6,9 @@ use std::borrow::Cow;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
 use super::{
-    AttemptEnd, GroupName, JobId, JobState, OnDependencyFailure, QueueName, QueuePattern,
-    RequestId, Rev, ScheduleName, Scope, ShareName, Token, TokenName, WorkType, WorkerId,
+    AttemptEnd, GroupName, JobId, JobState, OnDependencyFailure, OnDuplicate, QueueName,
+    QueuePattern, RequestId, Rev, ScheduleName, Scope, ShareName, Token, TokenName, WorkType,
+    WorkerId,
 };
 
 macro_rules! schemas {
@@ -69,6 +70,8 @@ schemas! {
     }
     /// Whether a job fails or runs when a dependency does not complete.
     OnDependencyFailure { "type": "string", "enum": ["fail", "run"] }
+    /// What an add does if an unfinished job has its `unique` key.
+    OnDuplicate { "type": "string", "enum": ["skip", "follow", "replace"] }
 }
 
 #[cfg(test)]
@@ -91,6 +94,7 @@ mod tests {
     #[test]
     fn schemas_list_every_variant() {
         assert_eq!(names_of_the_schema::<JobState>(), names_known_to_serde::<JobState>());
+        assert_eq!(names_of_the_schema::<OnDuplicate>(), names_known_to_serde::<OnDuplicate>());
         assert_eq!(names_of_the_schema::<Scope>(), names_known_to_serde::<Scope>());
         assert_eq!(names_of_the_schema::<AttemptEnd>(), names_known_to_serde::<AttemptEnd>());
     }

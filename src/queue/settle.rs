@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{
     Answer, AttemptEnd, Beat, BeatStatus, Beaten, Cancel, Change, Complete, Conditions, Delay,
-    Fail, Heartbeat, Holding, JobNumber, JobState, Once, Rejection, Release, Retry, State, backoff,
+    Fail, Heartbeat, Holding, JobNumber, JobState, OnDuplicate, Once, Rejection, Release, Retry,
+    State, backoff,
     idempotency::{Call, Verb},
     job::{EndState, Ended, Job, Phase},
     state::Kept,
@@ -81,6 +82,7 @@ impl State {
         &mut self,
         complete: Complete,
         conditions: Vec<Conditions>,
+        modes: &[Option<OnDuplicate>],
         changes: &mut Vec<Change>,
     ) -> Result<Answer, Rejection> {
         let verb = Verb::Complete(complete.then.len());
@@ -88,7 +90,7 @@ impl State {
             Call::Due(number) => number,
             Call::Repeated(answer) => return Ok(answer),
         };
-        let checked = self.check(complete.then, conditions)?;
+        let checked = self.check(complete.then, conditions, modes)?;
         let ended = Ended::plainly(AttemptEnd::Completed, self.wall);
         let phase = self.ending(EndState::Completed);
         self.transition(number, changes, |job| {
@@ -99,7 +101,7 @@ impl State {
             }
         });
         // The queue's limits don't apply to `then` (docs/queues.md), because a worker must always be able to complete its job.
-        let then = self.enqueue(checked, &BTreeSet::new(), changes);
+        let then = self.enqueue(checked, modes, &BTreeSet::new(), changes);
         if !then.is_empty() {
             let token = complete.holding.token;
             self.resize(number, |job| _ = job.report_mut().then.insert(token, then.clone()));

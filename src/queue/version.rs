@@ -23,7 +23,7 @@ impl Version {
     /// There are access tokens, and an audit.
     pub(super) const FIFTH: Self = Self(5);
     /// Commands may be limited to some queues. Tombstones know their queue. A schedule's job gets another id if a job of
-    /// another queue has taken its own.
+    /// another queue has taken its own. There are unique jobs, and limits and pauses for shares.
     pub const SIXTH: Self = Self(6);
 
     /// Checks that this build can follow this version.
@@ -106,7 +106,7 @@ impl Command {
             | Self::CompleteWith(_)
             | Self::Fire(_) => 4,
             Self::MakeRoom(_) => 5,
-            Self::Within(_) => 6,
+            Self::Within(_) | Self::AddUnique(_) | Self::CompleteUnique(_) | Self::PauseShare(_) => 6,
         }
     }
 }
@@ -136,6 +136,7 @@ impl Action {
             | Self::CloseCluster { .. }
             | Self::Audit(_)
             | Self::NoteTokenUse { .. } => 5,
+            Self::ConfigureQueue(_) | Self::PauseShare { .. } => 6,
         }
     }
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    ClockMs, Job, JobId, JobNumber, JobState, Needs, QueueName, State, WallMs, WorkType, WorkerId,
+    ClockMs, Job, JobId, JobNumber, JobState, Needs, QueueName, ShareName, State, WallMs, WorkType,
+    WorkerId,
     job::{Phase, Rank},
 };
 
@@ -87,6 +88,27 @@ pub enum Obstacle {
         /// The worker's name.
         worker: WorkerId,
     },
+    /// The job's share has reached its limit of leased jobs.
+    ShareLeases {
+        /// The share.
+        share: ShareName,
+        /// The limit.
+        limit: u64,
+    },
+    /// The job's share has reached its rate limit for this period.
+    ShareRate {
+        /// The share.
+        share: ShareName,
+        /// When the period ends, on the cluster clock.
+        until: ClockMs,
+    },
+    /// The job's share is paused.
+    SharePaused {
+        /// The share.
+        share: ShareName,
+        /// When the pause ends, on the cluster clock.
+        until: ClockMs,
+    },
 }
 
 impl State {
@@ -135,6 +157,7 @@ impl State {
         }
         obstacles.extend(self.group_of(job));
         obstacles.extend(self.limits_of(&job.attributes.queue));
+        obstacles.extend(self.limits_of_share(job));
         if obstacles.is_empty() {
             obstacles.extend(self.turn_of(job));
         }

@@ -97,12 +97,15 @@ fn holdings(command: &Command) -> impl Iterator<Item = &Holding> {
     let (one, beats) = match command.inner() {
         Command::Heartbeat(heartbeat) => (None, &heartbeat.items[..]),
         Command::Start(holding) => (Some(holding), &[][..]),
-        Command::Complete(complete) => (Some(&complete.holding), &[][..]),
-        Command::CompleteWith(with) => (Some(&with.complete.holding), &[][..]),
+        Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {
+            (command.completion().map(|complete| &complete.holding), &[][..])
+        }
+        Command::PauseShare(pause) => (Some(&pause.holding), &[][..]),
         Command::Fail(fail) => (Some(&fail.holding), &[][..]),
         Command::Release(release) => (Some(&release.holding), &[][..]),
         Command::Add(_)
         | Command::AddWith(_)
+        | Command::AddUnique(_)
         | Command::Claim(_)
         | Command::ClaimWith(_)
         | Command::Cancel(_)

@@ -86,12 +86,14 @@ impl Lane {
     pub(crate) fn of(command: &Command) -> Self {
         match command {
             Command::Within(within) => Self::of(&within.command),
-            Command::Add(_) | Command::AddWith(_) | Command::Fire(_) => Self::Add,
+            Command::Add(_) | Command::AddWith(_) | Command::AddUnique(_) | Command::Fire(_) => Self::Add,
             Command::Claim(_) | Command::ClaimWith(_) | Command::Cancel(_) | Command::Operate(_) => Self::Claim,
             Command::Start(_)
             | Command::Heartbeat(_)
             | Command::Complete(_)
             | Command::CompleteWith(_)
+            | Command::CompleteUnique(_)
+            | Command::PauseShare(_)
             | Command::Fail(_)
             | Command::Release(_)
             // The command is rare, and the jobs of a dead worker can't run elsewhere before it is

@@ -14,9 +14,12 @@ const JOB_BYTES: usize = 200;
 /// The step of a shortage from which a command is refused.
 pub(super) fn refused_from(command: &Command) -> Step {
     match command {
-        Command::Add(_) | Command::AddWith(_) | Command::Fire(_) => Step::Short,
+        Command::Add(_) | Command::AddWith(_) | Command::AddUnique(_) | Command::Fire(_) => {
+            Step::Short
+        }
         Command::Complete(complete) => completion_refused_from(complete),
         Command::CompleteWith(with) => completion_refused_from(&with.complete),
+        Command::CompleteUnique(unique) => completion_refused_from(&unique.with.complete),
         Command::Claim(_) | Command::ClaimWith(_) => Step::Spent,
         Command::Operate(operation) => action_refused_from(&operation.action),
         Command::Within(within) => refused_from(&within.command),
@@ -24,6 +27,7 @@ pub(super) fn refused_from(command: &Command) -> Step {
         | Command::Heartbeat(_)
         | Command::Fail(_)
         | Command::Release(_)
+        | Command::PauseShare(_)
         | Command::Cancel(_)
         | Command::WorkerDown(_)
         | Command::Switch(_)
@@ -47,13 +51,16 @@ fn action_refused_from(action: &Action) -> Step {
             BulkAction::Retry => Step::Tight,
             BulkAction::Cancel | BulkAction::Discard => Step::Full,
         },
-        // An operator may need these to get a backlog going, but there is no limit to the queues and workers that they create.
+        // An operator may need these to get a backlog going, but there is no limit to the queues, pauses and workers that they create.
         Action::RetryJob(_)
         | Action::RetryJobs(_)
         | Action::SetQueue(_)
         | Action::PlaceQueue { .. }
+        | Action::ConfigureQueue(_)
+        | Action::PauseShare { ms: 1.., .. }
         | Action::DrainWorker { .. } => Step::Tight,
         Action::PauseQueue { .. }
+        | Action::PauseShare { ms: 0, .. }
         | Action::PurgeQueue(_)
         | Action::DeleteQueue(_)
         | Action::DiscardJob(_)

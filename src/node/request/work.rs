@@ -153,11 +153,13 @@ fn steps(command: &Command) -> usize {
     match command {
         Command::Add(add) => steps_to_add(&add.jobs),
         Command::AddWith(add) => steps_to_add(&add.jobs),
+        Command::AddUnique(unique) => steps_to_add(&unique.add.jobs) + unique.modes.len(),
         Command::Claim(claim) => steps_to_claim(claim),
         Command::ClaimWith(with) => steps_to_claim(&with.claim),
         Command::Heartbeat(heartbeat) => heartbeat.items.len(),
         Command::Complete(complete) => 1 + steps_to_add(&complete.then),
         Command::CompleteWith(with) => 1 + steps_to_add(&with.complete.then),
+        Command::CompleteUnique(it) => 1 + steps_to_add(&it.with.complete.then) + it.modes.len(),
         Command::Operate(operation) => match &operation.action {
             Action::RetryJobs(RetryJobs { limit, .. })
             | Action::DiscardJobs(DiscardJobs { limit, .. }) => {
@@ -169,6 +171,7 @@ fn steps(command: &Command) -> usize {
         Command::Start(_)
         | Command::Fail(_)
         | Command::Release(_)
+        | Command::PauseShare(_)
         | Command::Cancel(_)
         | Command::WorkerDown(_)
         | Command::Switch(_)

@@ -52,9 +52,7 @@ impl Failures {
         let ends = entry.commands.iter().enumerate().filter_map(|(place, command)| {
             match command.inner() {
                 Command::Fail(fail) => Some((place, fail.holding.job.clone())),
-                Command::Complete(complete) if has_runs => {
-                    Some((place, complete.holding.job.clone()))
-                }
+                other if has_runs => Some((place, other.completion()?.holding.job.clone())),
                 _ => None,
             }
         });

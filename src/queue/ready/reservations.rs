@@ -50,6 +50,11 @@ impl Reservations {
         self.by_queue.get(queue).map(|reservation| reservation.job)
     }
 
+    /// The job of this queue that waits for room.
+    pub(crate) fn job_in(&self, queue: &QueueName) -> Option<JobNumber> {
+        self.by_queue.get(queue).map(|reservation| reservation.job)
+    }
+
     /// The worker that is reserved for this job.
     pub(crate) fn worker_for(&self, queue: &QueueName, job: JobNumber) -> Option<&WorkerId> {
         let reservation = self.by_queue.get(queue).filter(|reservation| reservation.job == job)?;
@@ -107,7 +112,7 @@ impl Reservations {
     }
 
     /// Releases the worker that is reserved for this queue. The next worker that asks may be reserved instead.
-    pub(super) fn release_worker(&mut self, queue: &QueueName) {
+    pub(crate) fn release_worker(&mut self, queue: &QueueName) {
         let Some(reservation) = self.by_queue.get_mut(queue) else { return };
         reservation.free_since = None;
         if let Some(worker) = reservation.worker.take() {

@@ -163,6 +163,18 @@ fn schedule(number: usize, job: NewJob) -> Action {
     }))
 }
 
+const SHARE_LIMITS: SetShareLimits = SetShareLimits {
+    max_leased: Patch::Set(1),
+    rate: Patch::Set(1),
+    period_ms: Patch::Set(60_000),
+};
+
+fn limit_shares(queue: QueueName) -> Action {
+    let placement = SetPlacement { is_private: None, reserve_after_ms: Patch::Keep };
+    let set = SetQueue::unchanged(queue);
+    Action::ConfigureQueue(Box::new(ConfigureQueue { set, placement, shares: SHARE_LIMITS }))
+}
+
 fn token(number: usize, queues: usize) -> Action {
     let mut secret = [0; 32];
     secret[..size_of::<usize>()].copy_from_slice(&number.to_le_bytes());
@@ -205,6 +217,19 @@ const WAITING: &[Shape] = &[
     ("long tags", |fed| _ = fed.add(|n, job, _| job.tags = pairs(n, 16, 256))),
     ("tags of schedules", |fed| {
         fed.add(|n, job, _| job.tags = [("schedule".into(), named(n, 256))].into());
+    }),
+    ("own keys", |fed| {
+        _ = fed.add(|n, job, _| job.tags = [(UNIQUE_TAG.into(), named(n, 12))].into())
+    }),
+    ("merged adds", |fed| {
+        fed.run((0..MANY).map(|n| {
+            let job = NewJob {
+                tags: [(UNIQUE_TAG.into(), "k".into())].into(),
+                ..NewJob::plain(named(n, 26))
+            };
+            let add = AddWith { jobs: vec![job], conditions: Vec::new(), private: BTreeSet::new() };
+            Command::AddUnique(Box::new(AddUnique { add, modes: vec![Some(OnDuplicate::Skip)] }))
+        }));
     }),
     ("own groups", |fed| _ = fed.add(|n, job, _| job.group = Some(named(n, 12)))),
     ("groups of two", |fed| _ = fed.add(|n, job, _| job.group = Some(named(n / 2, 12)))),
@@ -271,6 +296,11 @@ const WORKED_ON: &[Shape] = &[
         fed.add(|_, _, with| with.needs = needs(0));
         fed.claim(1, |n, with| (with.claim.worker, with.claim.session) = (named(n, 128), Some(1)));
     }),
+    ("shares at their limits", |fed| {
+        fed.add(|n, _, with| with.share = Some(named(n, 12)));
+        fed.act(1, |_| limit_shares(NAME_DEFAULT.parse().unwrap()));
+        fed.claim(100, |_, _| ());
+    }),
     ("a label", |fed| {
         let labelled = |n, with: &mut ClaimWith| {
             (with.claim.worker, with.claim.labels) = (named(n, 12), pairs(n, 1, 8));
@@ -331,7 +361,20 @@ const WITHOUT_JOBS: &[Shape] = &[
             let (max_jobs, max_leased) = (Patch::Set(1), Patch::Set(1));
             let set = SetQueue::unchanged(named(n, 128));
             let set = SetQueue { is_paused: Some(true), max_jobs, max_leased, ..set };
-            Action::PlaceQueue { set, placement }
+            Action::ConfigureQueue(Box::new(ConfigureQueue {
+                set,
+                placement,
+                shares: SHARE_LIMITS,
+            }))
+        });
+        fed.pass(FORGOTTEN_MS);
+    }),
+    ("paused shares", |fed| {
+        fed.act(1, |_| limit_shares(named(0, 12)));
+        fed.act(MANY, |n| Action::PauseShare {
+            queue: named(0, 12),
+            share: named(n, 12),
+            ms: 1 << 30,
         });
         fed.pass(FORGOTTEN_MS);
     }),
@@ -397,7 +440,7 @@ fn check(shapes: &[Shape]) {
         let memory = built.max(restarted);
         let written: u64 = records.iter().map(|record| 4 + record.len() as u64).sum();
         // The bound assumes that each queue has all settings.
-        let settings = 100 * state.queues().len() as u64;
+        let settings = 150 * state.queues().len() as u64;
         let fits = memory * 10 <= weight * 13
             && weight * 10 <= memory * 15
             && written <= bound
