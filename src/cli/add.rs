@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use serde_json::value::RawValue;
 
 use super::{
@@ -18,7 +18,7 @@ use super::{
 use crate::{
     client::{Answer, fresh_job_id},
     config,
-    queue::{GroupName, JobId, QueueName, ShareName, WorkType},
+    queue::{GroupName, JobId, OnDuplicate, QueueName, ShareName, UNIQUE_BYTES_MAX, WorkType},
     wire::{AddRequest, AddResponse, Need, PAYLOAD_BYTES_MAX},
 };
 
@@ -59,9 +59,21 @@ pub(super) struct JobArgs {
     /// Time limit of each attempt, even if its worker keeps extending the lease.
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     run_max: Option<Duration>,
-    /// Owner of the job, such as `alice` or `tenant:7`: owners take turns, however many jobs each has.
+    /// Owner of the job, such as `alice` or `tenant:7`: owners take turns, however many jobs each has, and
+    /// the queue can limit each of them.
     #[arg(long, value_name = "NAME", value_parser = ShareName::parse)]
     share: Option<ShareName>,
+}
+
+/// What to do if an unfinished job has the same key.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Duplicate {
+    /// Add nothing.
+    Skip,
+    /// Add the job only if the other one has started.
+    Follow,
+    /// Debounce: like `follow`, but a job that hasn't started gets this payload and this delay.
+    Replace,
 }
 
 /// Add a job, or a file of jobs; prints the id.
@@ -79,6 +91,12 @@ pub(super) struct AddArgs {
     /// Id of the job; adding the same job again under this id changes nothing [default: a new id].
     #[arg(long, value_name = "ID", value_parser = JobId::parse)]
     id: Option<JobId>,
+    /// Avoid duplicates: if an unfinished job of this queue and type has this key, merge into that job and print its id.
+    #[arg(long, value_name = "KEY", value_parser = unique_key, conflicts_with = "after")]
+    unique: Option<String>,
+    /// With `--unique`: what to do if an unfinished job has the key [default: skip].
+    #[arg(long, value_enum, value_name = "MODE", requires = "unique", conflicts_with = "after")]
+    on_duplicate: Option<Duplicate>,
     /// Start only after this job has completed; may be repeated.
     #[arg(long, value_name = "ID", value_parser = JobId::parse)]
     after: Vec<JobId>,
@@ -98,7 +116,7 @@ pub(super) struct AddArgs {
     #[arg(long, value_name = "FILE", conflicts_with_all =
           ["queue", "named_queue", "payload", "work_type", "id", "priority", "delay", "lease", "max_attempts",
            "expires_in", "after", "group", "tag", "need", "after_min", "run_max", "share", "private",
-           "wait"])]
+           "unique", "on_duplicate", "wait"])]
     file: Option<PathBuf>,
     /// With `--file`: give jobs without a `work_id` the id `IMPORT-LINE`. To continue an interrupted import
     /// without duplicates, repeat its import id [default: a new id].
@@ -114,6 +132,13 @@ pub(super) struct AddArgs {
 pub(super) fn tag(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("must be KEY=VALUE")?;
     Ok((key.to_owned(), value.to_owned()))
+}
+
+fn unique_key(text: &str) -> Result<String, String> {
+    if (1..=UNIQUE_BYTES_MAX).contains(&text.len()) {
+        return Ok(text.to_owned());
+    }
+    Err(format!("must have 1 to {UNIQUE_BYTES_MAX} bytes"))
 }
 
 impl AddArgs {
@@ -135,7 +160,7 @@ impl AddArgs {
         }
         match wait {
             Some(_) => get::show(session, &answer.value.work_id, wait).await,
-            None => session.end(&report(&answer), Exit::OK),
+            None => session.end(&report(&answer, &work_id), Exit::OK),
         }
     }
 
@@ -151,6 +176,12 @@ impl AddArgs {
     fn request(self) -> Result<AddRequest, Failure> {
         let mut request = self.job.request(self.queue.or(self.named_queue))?;
         request.work_id = self.id;
+        request.unique = self.unique;
+        request.on_duplicate = self.on_duplicate.map(|mode| match mode {
+            Duplicate::Skip => OnDuplicate::Skip,
+            Duplicate::Follow => OnDuplicate::Follow,
+            Duplicate::Replace => OnDuplicate::Replace,
+        });
         request.depends_on = self.after;
         request.depends_min = self.after_min;
         request.private = self.private.then_some(true);
@@ -204,7 +235,8 @@ fn with_retry_hint(failure: Failure, work_id: &JobId) -> Failure {
         .with("work_id", work_id.as_str())
 }
 
-fn report(answer: &Answer<AddResponse>) -> Report {
+/// Reports the answer to the add of the job `sent`.
+fn report(answer: &Answer<AddResponse>, sent: &JobId) -> Report {
     let job = &answer.value;
     let mut pairs: Vec<(&'static str, Cell)> = vec![
         ("work_id", (&job.work_id).into()),
@@ -213,7 +245,9 @@ fn report(answer: &Answer<AddResponse>) -> Report {
         ("work_type", (&job.work_type).into()),
         ("priority", job.priority.into()),
     ];
-    if job.duplicate {
+    if job.work_id != *sent {
+        pairs.push(("duplicate", "yes: merged into this job, which has the same key".into()));
+    } else if job.duplicate {
         pairs.push(("duplicate", "yes: the job already existed".into()));
     }
     pairs.push(("rev", job.rev.0.into()));
@@ -276,6 +310,14 @@ mod tests {
             &["--delay", "5"],
             &["--tag", "k"],
             &["--file", "x", "--payload", "1"],
+            &["--unique", ""],
+            &["--unique", &"é".repeat(129)],
+            &["--unique", "k", "--after", "a"],
+            &["--unique", "k", "--on-duplicate", "keep"],
+            &["--on-duplicate", "skip"],
+            &["--on-duplicate", "skip", "--after", "a"],
+            &["--file", "x", "--unique", "k"],
+            &["--file", "x", "--on-duplicate", "skip"],
             &["--import-id", "x"],
             &["--in-flight", "0", "--file", "x"],
         ] {
@@ -299,7 +341,7 @@ mod tests {
         let body = r#"{"status":"added","work_id":"a","queue":"q","work_type":"t","priority":50,
             "state":"pending","duplicate":true,"rev":3}"#;
         let answer = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
-        let report = report(&answer);
+        let report = report(&answer, &JobId::parse("a").unwrap());
         assert_eq!(report.plain, ["a"]);
         assert!(format!("{:?}", report.table).contains("already existed"));
     }

@@ -64,7 +64,7 @@ pub(super) enum Command {
     Run(run::RunArgs),
     /// Add a job, or a file of jobs.
     Add(add::AddArgs),
-    /// Run a command for each job, until stopped.
+    /// Run a command or call a URL for each job, until stopped.
     Worker(Box<worker::WorkerArgs>),
     /// Claim jobs; prints `id token`.
     Claim(claim::ClaimArgs),
@@ -155,9 +155,9 @@ pub(super) enum Command {
     SetQueue(set_queue::SetQueueArgs),
     /// Delete a queue that has no unfinished jobs.
     DeleteQueue(delete_queue::DeleteQueueArgs),
-    /// Pause a queue: workers get no more of its jobs.
+    /// Pause a queue, or one share of it: workers get no more of its jobs.
     Pause(pause::PauseArgs),
-    /// Resume a paused queue.
+    /// Resume a paused queue or share.
     Resume(resume::ResumeArgs),
     /// Cancel all unfinished jobs of a queue.
     Purge(purge::PurgeArgs),

@@ -21,6 +21,9 @@ pub(super) struct FailArgs {
     /// Retry the job after this time [default: the job's backoff].
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     retry_in: Option<Duration>,
+    /// Also pause the job's share: none of its jobs in this queue start for that long, at most 1d.
+    #[arg(long, value_name = "DURATION", value_parser = settle::share_pause)]
+    pause_share: Option<Duration>,
 }
 
 impl FailArgs {
@@ -31,6 +34,7 @@ impl FailArgs {
             error: self.error,
             retry: self.no_retry.then_some(false),
             retry_in_ms: self.retry_in.map(input::milliseconds),
+            pause_share_ms: self.pause_share.map(input::milliseconds),
         };
         let answer = session.client.fail(&request).await?;
         session.end(&settle::report(&answer), Exit::OK)

@@ -5,7 +5,7 @@
 //!   └────────── a thread that reads ahead ──┘
 //! ```
 //! Ids are printed in the order of the lines, after the server acknowledged the jobs. A batch in which a job
-//! depends on another (`depends_on`) is sent only after all earlier batches are acknowledged.
+//! depends on another (`depends_on`) or replaces another is sent only after all earlier batches are acknowledged.
 
 mod batches;
 mod cells;
@@ -78,6 +78,8 @@ pub(super) struct Import {
     started: Instant,
     acknowledged: u64,
     duplicates: u64,
+    /// How many of the duplicates were merged into another job because of `unique`.
+    merged: u64,
     /// How many lines seem to have a mistake.
     hints: usize,
     /// How many bytes of the file have been read.
@@ -87,12 +89,14 @@ pub(super) struct Import {
 /// A batch that was sent and isn't answered yet.
 struct Sent {
     lines: Vec<u64>,
+    ids: Vec<Option<JobId>>,
     answer: JoinHandle<Result<Answer<AddBatchResponse>, ClientError>>,
 }
 
 /// A batch with its answer.
 struct Answered {
     lines: Vec<u64>,
+    ids: Vec<Option<JobId>>,
     answer: Result<Result<Answer<AddBatchResponse>, ClientError>, JoinError>,
 }
 
@@ -100,8 +104,8 @@ struct Answered {
 /// future loses nothing.
 async fn oldest_answer(under_way: &mut VecDeque<Sent>) -> Option<Answered> {
     let answer = (&mut under_way.front_mut()?.answer).await;
-    let Sent { lines, .. } = under_way.pop_front()?;
-    Some(Answered { lines, answer })
+    let Sent { lines, ids, .. } = under_way.pop_front()?;
+    Some(Answered { lines, ids, answer })
 }
 
 impl Import {
@@ -113,6 +117,7 @@ impl Import {
             started: Instant::now(),
             acknowledged: 0,
             duplicates: 0,
+            merged: 0,
             hints: 0,
             read: Arc::default(),
         }
@@ -205,9 +210,9 @@ impl Import {
         }
     }
 
-    /// Whether the batch can be sent now. A job that depends on another has to come after it.
+    /// Whether the batch can be sent now.
     fn has_place_for(&self, batch: &Batch, under_way: usize) -> bool {
-        under_way == 0 || (under_way < self.in_flight_max && !batch.has_dependencies())
+        under_way == 0 || (under_way < self.in_flight_max && !batch.must_keep_order())
     }
 
     fn acknowledge(
@@ -227,6 +232,8 @@ impl Import {
         let added: Vec<AddedItem> = answer.value.items.iter().filter_map(added).collect();
         self.acknowledged += added.len() as u64;
         self.duplicates += added.iter().filter(|item| item.duplicate).count() as u64;
+        let answered_ids = added.iter().map(|item| Some(&item.work_id)).zip(&answered.ids);
+        self.merged += answered_ids.filter(|(id, sent)| *id != sent.as_ref()).count() as u64;
         progress.set_position(self.read.load(Ordering::Relaxed));
         progress.set_message(self.acknowledged.to_string());
         let lines: Vec<String> = match session.look.format {
@@ -243,12 +250,15 @@ impl Import {
             "status": "added",
             "count": self.acknowledged,
             "duplicates": self.duplicates,
+            "merged": self.merged,
             "import_id": self.id,
             "took_ms": took_ms,
         });
-        let existed = match self.duplicates {
-            0 => String::new(),
-            duplicates => format!(" ({duplicates} of them already existed)"),
+        let existed = match (self.duplicates.saturating_sub(self.merged), self.merged) {
+            (0, 0) => String::new(),
+            (repeats, 0) => format!(" ({repeats} of them already existed)"),
+            (0, merged) => format!(" ({merged} of them merged into other jobs)"),
+            (repeats, merged) => format!(" ({repeats} of them already existed, {merged} merged into other jobs)"),
         };
         let line = format!("added {}{existed} in {}", jobs(self.acknowledged), for_people(took_ms));
         Report {
@@ -294,9 +304,10 @@ fn of_line(error: ClientError, lines: &[u64]) -> Failure {
 
 fn send(session: &Session, batch: Batch) -> Sent {
     let client = session.client.clone();
+    let ids = batch.jobs.iter().map(|job| job.work_id.clone()).collect();
     let request = AddBatchRequest { items: batch.jobs, atomic: true, request_id: None };
     let answer = tokio::spawn(async move { client.add_batch(request).await });
-    Sent { lines: batch.lines, answer }
+    Sent { lines: batch.lines, ids, answer }
 }
 
 type Source = Box<dyn io::Read + Send>;

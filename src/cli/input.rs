@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, IsTerminal as _},
+    ops::RangeInclusive,
     path::Path,
     time::Duration,
 };
@@ -9,6 +10,7 @@ use std::{
 use serde_json::value::RawValue;
 
 use super::{Failure, decoded::read_short, report::complain};
+use crate::config;
 
 /// Reads `given` and checks that it is JSON of at most `bytes_max` bytes. Keeps the text unchanged.
 pub(super) fn json(flag: &str, given: &str, bytes_max: usize) -> Result<Box<RawValue>, Failure> {
@@ -45,10 +47,27 @@ pub(super) fn milliseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Reads a duration within `range_ms`.
+pub(super) fn duration_within(text: &str, range_ms: RangeInclusive<u64>) -> Result<Duration, String> {
+    let duration = config::duration(text)?;
+    if range_ms.contains(&milliseconds(duration)) {
+        return Ok(duration);
+    }
+    Err(format!("must be {} to {}", as_typed(*range_ms.start()), as_typed(*range_ms.end())))
+}
+
+/// Formats a duration exactly, as a flag takes it: `100ms`, `90s`, `1d`.
+pub(super) fn as_typed(duration_ms: u64) -> String {
+    let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
+    let fitting = units.into_iter().find(|(_, unit_ms)| duration_ms.is_multiple_of(*unit_ms));
+    let (unit, unit_ms) = fitting.unwrap_or(("ms", 1));
+    format!("{}{unit}", duration_ms / unit_ms)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{config, wire::parse_duration_ms};
+    use crate::wire::parse_duration_ms;
 
     #[test]
     fn json_is_kept_as_it_came() {

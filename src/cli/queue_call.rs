@@ -15,10 +15,11 @@ pub(super) struct QueueArg {
 
 /// Reports the answer of a call about a queue.
 pub(super) fn report(answer: &Answer<QueueOperated>) -> Report {
-    let QueueOperated { status, queue, count, duplicate, rev } = &answer.value;
+    let QueueOperated { status, queue, share, count, duplicate, rev } = &answer.value;
     let done = serde_name(status);
     let mut pairs: Vec<(&'static str, Cell)> =
         vec![("queue", queue.into()), ("status", done.as_str().into())];
+    pairs.extend(share.as_ref().map(|share| ("share", share.as_str().into())));
     pairs.extend(count.map(|count| ("cancelled", count.into())));
     if *duplicate {
         pairs.push(("duplicate", "yes: it was already done".into()));

@@ -4,14 +4,14 @@ use clap::Args;
 use serde_json::json;
 
 use super::{
-    Exit, Failure,
+    Exit, Failure, input,
     pages::{Pages, items_of},
     report::{Cell, Reader, Report, Table, for_people, shortened, state_name},
     session::Session,
 };
 use crate::{
     client::Answer,
-    queue::{JobState, QueueName},
+    queue::{JobState, QueueName, SHARE_PERIOD_MS_DEFAULT},
     wire::{Queue, QueueResponse, QueuesResponse},
 };
 
@@ -91,17 +91,20 @@ fn row(queue: &Queue) -> [Cell; 7] {
     ]
 }
 
-/// Lists the limits that are set: `paused, 15 of 100 jobs, 3 of 3 leased, 50/s`.
+/// Lists the limits that are set: `paused, 15 of 100 jobs, 3 of 3 leased, 50/s, 100/1m per share`.
 fn limits(queue: &Queue) -> String {
     let of = |count: u64, limit: Option<u64>, what: &str| {
         limit.map(|limit| format!("{count} of {limit} {what}"))
     };
+    let period = input::as_typed(queue.share_rate_period_ms.unwrap_or(SHARE_PERIOD_MS_DEFAULT));
     let limits = [
         queue.paused.then(|| "paused".to_owned()),
         of(queue.jobs, queue.max_jobs, "jobs"),
         of(queue.bytes, queue.max_bytes, "bytes"),
         of(queue.leased, queue.max_leased, "leased"),
         queue.rate_per_second.map(|rate| format!("{rate}/s")),
+        queue.share_max_leased.map(|limit| format!("{limit} leased per share")),
+        queue.share_rate.map(|rate| format!("{rate}/{period} per share")),
     ];
     limits.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
@@ -142,8 +145,13 @@ pub(super) fn pairs(queue: &Queue) -> Vec<(String, String)> {
     if queue.private {
         pairs.push(("private".to_owned(), "true".to_owned()));
     }
-    if let Some(after_ms) = queue.reserve_after_ms {
-        pairs.push(("reserve_after_ms".to_owned(), after_ms.to_string()));
+    for (name, value) in [
+        ("reserve_after_ms", queue.reserve_after_ms),
+        ("share_max_leased", queue.share_max_leased),
+        ("share_rate", queue.share_rate.map(u64::from)),
+        ("share_rate_period_ms", queue.share_rate_period_ms),
+    ] {
+        pairs.extend(value.map(|value| (name.to_owned(), value.to_string())));
     }
     let by_status = queue.by_status.iter();
     pairs.extend(by_status.map(|(state, count)| (state_name(*state), count.to_string())));

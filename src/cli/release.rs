@@ -12,9 +12,12 @@ use crate::{config, wire::ReleaseRequest};
 pub(super) struct ReleaseArgs {
     #[command(flatten)]
     holding: settle::HoldingArgs,
-    /// Wait this long before a worker may claim the job again.
+    /// Snooze the job: wait this long before a worker may claim the job again.
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     delay: Option<Duration>,
+    /// Also pause the job's share: none of its jobs in this queue start for that long, at most 1d.
+    #[arg(long, value_name = "DURATION", value_parser = settle::share_pause)]
+    pause_share: Option<Duration>,
 }
 
 impl ReleaseArgs {
@@ -23,6 +26,7 @@ impl ReleaseArgs {
             work_id: self.holding.work_id,
             token: self.holding.token,
             delay_ms: self.delay.map(input::milliseconds),
+            pause_share_ms: self.pause_share.map(input::milliseconds),
         };
         let answer = session.client.release(&request).await?;
         session.end(&settle::report(&answer), Exit::OK)

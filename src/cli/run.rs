@@ -356,6 +356,7 @@ impl Job<'_> {
             error: Some(error),
             retry: Some(false),
             retry_in_ms: None,
+            pause_share_ms: None,
         };
         self.tell(async || self.client.fail(&request).await).await
     }

@@ -129,6 +129,9 @@ struct SetArgs {
     paused: bool,
     #[command(flatten)]
     job: JobArgs,
+    /// Options of `queue add` that are only here to be refused with advice.
+    #[arg(long, alias = "on-duplicate", hide = true)]
+    unique: Vec<String>,
 }
 
 impl ScheduleArgs {
@@ -165,6 +168,12 @@ impl SetArgs {
     }
 
     fn request(self) -> Result<SetScheduleRequest, Failure> {
+        if !self.unique.is_empty() {
+            return Err(Failure::usage(
+                "a schedule takes neither --unique nor --on-duplicate: to add no job while the previous one is unfinished, \
+                 use --overlap skip",
+            ));
+        }
         let job: AddRequest = self.job.request(self.queue)?;
         Ok(SetScheduleRequest {
             cron: self.cron,

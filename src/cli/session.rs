@@ -12,7 +12,7 @@ use tokio::{task::JoinSet, time::timeout};
 use super::{
     Exit, Failure,
     decoded::read_short,
-    report::{Look, Report},
+    report::{Look, Report, complain},
     server::{cluster_keys_in, keyring},
 };
 use crate::{
@@ -60,7 +60,7 @@ impl Session {
         let user = environment.variable("USER").or_else(|| environment.variable("LOGNAME"));
         let user = user.map(str::to_owned);
         let own_token = access.access_token.clone().filter(|_| access.key_file.is_none());
-        let client = of(&config.addresses)?;
+        let client = of(&config.addresses)?.on_warning(|text| complain(&format!("warning: {text}\n")));
         let addresses = config.addresses.clone();
         Ok(Self { client, each, addresses, look, user, own_token, credentials: access })
     }

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     client::Answer,
     config,
-    queue::{MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX},
+    queue::{MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX, SHARE_PERIOD_MS_MAX, SHARE_PERIOD_MS_MIN},
     wire::{SetQueueRequest, SetQueueResponse},
 };
 
@@ -22,6 +22,7 @@ const COUNT_MAX: u64 = (1 << 53) - 1;
 const EXAMPLES: &str = "\
 Examples:
   queue set-queue mail --max-jobs 100000 --rate 50
+  queue set-queue mail --share-rate 100/1m         100 jobs a minute for each customer
   queue set-queue mail --max-jobs none             remove the limit
   queue set-queue mail                             create the queue if it doesn't exist
 
@@ -46,6 +47,13 @@ pub(super) struct SetQueueArgs {
     /// Rate limit: how many jobs of the queue may start per second.
     #[arg(long, value_name = "N|none", value_parser = rate)]
     rate: Option<Setting<u32>>,
+    /// Concurrency for each share, such as a customer: how many of its jobs may run at once.
+    #[arg(long, value_name = "N|none", value_parser = count)]
+    share_max_leased: Option<Setting<u64>>,
+    /// Rate limit for each share: how many of its jobs may start per second (`5`), or in a period of 100ms to 1d
+    /// (`100/1m`).
+    #[arg(long, value_name = "N[/DURATION]|none", value_parser = share_rate)]
+    share_rate: Option<Setting<ShareRate>>,
     /// How long workers hold a job without a heartbeat, if the job sets no lease; `none` is 30s.
     #[arg(long, value_name = "DURATION|none", value_parser = lease)]
     default_lease: Option<Setting<u64>>,
@@ -64,8 +72,17 @@ pub(super) struct SetQueueArgs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Setting<T>(Option<T>);
 
+/// The value of `--share-rate`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ShareRate {
+    starts: u32,
+    /// `None` is the default, a second.
+    period_ms: Option<u64>,
+}
+
 impl SetQueueArgs {
     pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let share_rate = self.share_rate.map(|Setting(rate)| rate);
         let change = SetQueueRequest {
             max_jobs: patch(self.max_jobs),
             max_bytes: patch(self.max_bytes),
@@ -75,6 +92,9 @@ impl SetQueueArgs {
             max_attempts: patch(self.max_attempts),
             private: self.private.map_or(Patch::Keep, Patch::Set),
             reserve_after_ms: patch(self.reserve_after),
+            share_max_leased: patch(self.share_max_leased),
+            share_rate: patch(share_rate.map(|rate| Setting(rate.map(|rate| rate.starts)))),
+            share_rate_period_ms: patch(share_rate.map(|rate| Setting(rate.and_then(|rate| rate.period_ms)))),
             ..SetQueueRequest::default()
         };
         let answer = session.client.set_queue(&self.queue, change).await?;
@@ -104,6 +124,25 @@ fn count(text: &str) -> Result<Setting<u64>, String> {
 
 fn rate(text: &str) -> Result<Setting<u32>, String> {
     setting(text, |text| within(text, 1..=RATE_MAX))
+}
+
+fn share_rate(text: &str) -> Result<Setting<ShareRate>, String> {
+    setting(text, |text| {
+        let (starts, period) = text.split_once('/').unzip();
+        let starts = within(starts.unwrap_or(text), 1..=RATE_MAX)?;
+        Ok(ShareRate { starts, period_ms: period.map(period_ms).transpose()? })
+    })
+}
+
+/// Reads the period of a rate. A unit alone, as in `100/h`, means one of it.
+fn period_ms(text: &str) -> Result<u64, String> {
+    let period = match text {
+        "" => return Err("needs a period after the `/`, as in `100/1m`".to_owned()),
+        "s" | "m" | "h" | "d" => format!("1{text}"),
+        _ => text.to_owned(),
+    };
+    let period = input::duration_within(&period, SHARE_PERIOD_MS_MIN..=SHARE_PERIOD_MS_MAX);
+    period.map(input::milliseconds).map_err(|fault| format!("the period {fault}"))
 }
 
 fn attempts(text: &str) -> Result<Setting<u32>, String> {
@@ -153,12 +192,25 @@ mod tests {
     }
 
     #[test]
+    fn a_share_rate_is_for_a_second_or_a_period() {
+        for (text, period_ms) in [("5", None), ("5/90s", Some(90_000)), ("5/h", Some(3_600_000))] {
+            assert_eq!(share_rate(text), Ok(Setting(Some(ShareRate { starts: 5, period_ms }))));
+        }
+        assert_eq!(share_rate("none"), Ok(Setting(None)));
+    }
+
+    #[test]
     fn a_setting_out_of_its_range_is_usage_with_the_range() {
         for (words, hint) in [
             (["--max-jobs", "0"], "must be 1 to 9007199254740991, or `none`"),
             (["--rate", "1.5"], "must be 1 to 1000000, or `none`"),
             (["--max-attempts", "1001"], "must be 1 to 1000, or `none`"),
             (["--default-lease", "60"], "has no unit"),
+            (["--share-rate", "0/1m"], "must be 1 to 1000000, or `none`"),
+            (["--share-rate", "5/60"], "the period `60` has no unit"),
+            (["--share-rate", "5/"], "needs a period"),
+            (["--share-rate", "5/99ms"], "the period must be 100ms to 1d"),
+            (["--share-rate", "5/25h"], "the period must be 100ms to 1d"),
         ] {
             let error = Cli::try_parse_from([&["queue", "set-queue", "q"], &words[..]].concat());
             let error = error.unwrap_err().to_string();

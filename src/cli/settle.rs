@@ -1,11 +1,16 @@
 //! Shared by the commands for a claimed job: the arguments and the output.
 
+use std::time::Duration;
+
 use clap::Args;
 
-use super::report::{Cell, Report, Table, serde_name};
+use super::{
+    input,
+    report::{Cell, Report, Table, serde_name},
+};
 use crate::{
     client::Answer,
-    queue::{JobId, Token},
+    queue::{JobId, SHARE_PAUSE_MS_MAX, Token},
     wire::SettleResponse,
 };
 
@@ -22,6 +27,11 @@ pub(super) struct HoldingArgs {
 
 fn token(text: &str) -> Result<Token, std::num::ParseIntError> {
     text.parse().map(Token)
+}
+
+/// Reads the value of `--pause-share`.
+pub(super) fn share_pause(text: &str) -> Result<Duration, String> {
+    input::duration_within(text, 1..=SHARE_PAUSE_MS_MAX)
 }
 
 /// Reports the answer of a call that ends a claim.

@@ -43,8 +43,10 @@ fn report(answer: &Answer<WhyResponse>) -> Report {
     pairs.extend(why.reasons.iter().map(|reason| ("why", reason.text.as_str().into())));
     let name = why.work_id.as_ref().map_or("-", JobId::as_str);
     let state = why.state.map_or_else(|| "-".into(), state_name);
-    let line =
-        |reason: &Reason| format!("{name} {state} {} {}", serde_name(&reason.code), reason.text);
+    let line = |reason: &Reason| {
+        let code = reason.subcode.clone().unwrap_or_else(|| serde_name(&reason.code));
+        format!("{name} {state} {code} {}", reason.text)
+    };
     Report {
         json: answer.body.clone(),
         items: None,

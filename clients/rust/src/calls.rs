@@ -14,8 +14,10 @@ use ulid::Ulid;
 use super::{
     ClientError, Download, Options,
     next::SeparateClaims,
+    share_pause::Warning,
     transport::{Call, Persistence, Rendered, Transport},
     trust::Trust,
+    unique::{ensure_payload, with_payloads},
 };
 use crate::{
     queue::{JobId, JobState, RequestId, Token, WorkerId},
@@ -45,6 +47,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(20);
 pub struct Client {
     pub(super) transport: Transport,
     pub(super) separate_claims: SeparateClaims,
+    pub(super) warning: Warning,
     /// Has a receiver for each job that is being given back, because it reached no claimant.
     pub(super) giving_back: watch::Sender<()>,
 }
@@ -78,6 +81,7 @@ impl Client {
         Self {
             transport,
             separate_claims: SeparateClaims::default(),
+            warning: Warning::default(),
             giving_back: watch::Sender::default(),
         }
     }
@@ -87,9 +91,11 @@ impl Client {
         self.transport.options().access_token
     }
 
-    /// Adds a job. A job without `work_id` gets a new id.
+    /// Adds a job. A job without `work_id` gets a new id. Use the `work_id` of the answer: if a job with `unique` is
+    /// merged, that is the other job's id.
     pub async fn add(&self, mut job: AddRequest) -> Result<Answer<AddResponse>, ClientError> {
         job.work_id.get_or_insert_with(fresh_job_id);
+        ensure_payload(&mut job);
         self.post("/work/add", &job).await
     }
 
@@ -106,6 +112,7 @@ impl Client {
                 job.work_id.get_or_insert_with(fresh_job_id);
             }
         }
+        batch.items.iter_mut().for_each(ensure_payload);
         self.post("/work/add_batch", &batch).await
     }
 
@@ -205,12 +212,14 @@ impl Client {
         &self,
         request: &CompleteRequest,
     ) -> Result<Answer<SettleResponse>, ClientError> {
-        self.post("/work/complete", request).await
+        self.post("/work/complete", &with_payloads(request)).await
     }
 
-    /// Reports that an attempt has failed.
+    /// Reports that an attempt has failed. If the cluster can't pause shares yet, it does so without `pause_share_ms`, and
+    /// [warns](Client::on_warning).
     pub async fn fail(&self, request: &FailRequest) -> Result<Answer<SettleResponse>, ClientError> {
-        self.post("/work/fail", request).await
+        let send = |request: FailRequest| async move { self.post("/work/fail", &request).await };
+        self.pausing_if_possible(request, send).await
     }
 
     /// Opens a copy of the whole queue, from `GET /admin/backup`. The caller must check the copy.
@@ -219,12 +228,13 @@ impl Client {
         self.transport.open(&path).await
     }
 
-    /// Gives a job back. Its attempt doesn't count.
+    /// Gives a job back. Its attempt doesn't count. Treats `pause_share_ms` like [`Client::fail`].
     pub async fn release(
         &self,
         request: &ReleaseRequest,
     ) -> Result<Answer<SettleResponse>, ClientError> {
-        self.post("/work/release", request).await
+        let send = |request: ReleaseRequest| async move { self.post("/work/release", &request).await };
+        self.pausing_if_possible(request, send).await
     }
 
     /// Cancels a job.

@@ -10,6 +10,7 @@ use super::{
     batches::{CompleteAndClaim, Line},
     calls::fresh_job_id,
     shared_claims::SharedClaims,
+    unique::ensure_payload,
 };
 use crate::wire::{AddRequest, AddedItem, ClaimRequest, CompleteRequest, SettleResponse, Work};
 
@@ -44,6 +45,7 @@ impl Coalescing {
     /// As [`Client::add`].
     pub async fn add(&self, mut job: AddRequest) -> Result<AddedItem, ClientError> {
         job.work_id.get_or_insert_with(fresh_job_id);
+        ensure_payload(&mut job);
         self.adds.ask(&self.client, job).await
     }
 
@@ -51,7 +53,8 @@ impl Coalescing {
     ///
     /// # Errors
     /// As [`Client::complete`].
-    pub async fn complete(&self, request: CompleteRequest) -> Result<SettleResponse, ClientError> {
+    pub async fn complete(&self, mut request: CompleteRequest) -> Result<SettleResponse, ClientError> {
+        request.then.iter_mut().for_each(ensure_payload);
         self.completions.ask(&self.client, request).await
     }
 
@@ -62,9 +65,10 @@ impl Coalescing {
     /// As [`Client::complete`].
     pub async fn complete_and_claim(
         &self,
-        complete: CompleteRequest,
+        mut complete: CompleteRequest,
         claim: ClaimRequest,
     ) -> Result<(SettleResponse, Option<Work>), ClientError> {
+        complete.then.iter_mut().for_each(ensure_payload);
         let both = CompleteAndClaim { complete, claim };
         let (ended, grant) = self.completions_and_claims.ask(&self.client, both).await?;
         Ok((ended, grant.take()))

@@ -31,11 +31,13 @@ mod request_body;
 #[cfg(test)]
 mod scripted;
 mod servers;
+mod share_pause;
 mod shared_claims;
 mod statistics;
 mod tls_fault;
 mod transport;
 mod trust;
+mod unique;
 mod voters;
 mod worker;
 

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::{
     Client, ClientError,
     calls::fresh_request_id,
+    unique::with_payloads,
     wire::{AndClaim, AndNext, ClaimRequest, CompleteRequest, FailRequest, SettleResponse, Work},
 };
 
@@ -38,7 +39,7 @@ impl Client {
         request: &CompleteRequest,
         claim: ClaimRequest,
     ) -> Result<(SettleResponse, Option<Work>), ClientError> {
-        self.end_and_claim("/work/complete", request, claim).await
+        self.end_and_claim("/work/complete", &with_payloads(request), claim).await
     }
 
     /// Reports that an attempt has failed, and claims the worker's next job like [`Client::complete_and_claim`].
@@ -48,9 +49,14 @@ impl Client {
     pub async fn fail_and_claim(
         &self,
         request: &FailRequest,
-        claim: ClaimRequest,
+        mut claim: ClaimRequest,
     ) -> Result<(SettleResponse, Option<Work>), ClientError> {
-        self.end_and_claim("/work/fail", request, claim).await
+        claim.request_id.get_or_insert_with(fresh_request_id);
+        let send = |request: FailRequest| {
+            let claim = claim.clone();
+            async move { self.end_and_claim("/work/fail", &request, claim).await }
+        };
+        self.pausing_if_possible(request, send).await
     }
 
     /// Sends a request that ends jobs, with a claim. If an older server refuses that, sends the request alone.

@@ -8,17 +8,18 @@ use serde::de::DeserializeOwned;
 
 use super::{
     Answer, Client, ClientError, ListRequest,
-    calls::{fresh_request_id, json},
+    calls::{fresh_request_id, json, milliseconds},
     transport::{Call, Persistence, Rendered},
+    unique::ensure_payload,
 };
 use crate::{
-    queue::{JobId, QueueName, ScheduleName, TokenName, WorkerId},
+    queue::{JobId, QueueName, ScheduleName, ShareName, TokenName, WorkerId},
     wire::{
         AccessResponse, AccessToken, AuditResponse, BulkAmong, BulkRequest, BulkResponse,
         ChangeRequest, ChangeResponse, CloseRequest, CountResponse, CreateTokenRequest,
         CreateTokenResponse, DeadLettersResponse, DiscardRequest, DiscardResponse, ErrorsResponse,
-        GossipKeysResponse, ListForm, ListOrder, ListResponse, OperationRequest, QueueOperated,
-        QueueResponse, QueuesResponse, ReloadResponse, RetryRequest, RetryResponse,
+        GossipKeysResponse, ListForm, ListOrder, ListResponse, OperationRequest, PauseQueueRequest, QueueOperated,
+        QueueResponse, QueuesResponse, ReloadResponse, ResumeQueueRequest, RetryRequest, RetryResponse,
         RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesResponse,
         SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
         TokensResponse, WhyResponse, WorkerOperated, WorkerResponse, WorkersResponse,
@@ -167,6 +168,31 @@ impl Client {
         self.operate(Method::POST, &format!("/queues/{queue}/resume")).await
     }
 
+    /// Pauses one share of a queue for 1 ms to 100 years: none of its jobs start. Of two pauses, the later end holds.
+    pub async fn pause_share(
+        &self,
+        queue: &QueueName,
+        share: &ShareName,
+        pause: Duration,
+    ) -> Result<Answer<QueueOperated>, ClientError> {
+        let request = PauseQueueRequest {
+            share: Some(share.clone()),
+            for_ms: Some(milliseconds(pause)),
+            request_id: Some(fresh_request_id()),
+        };
+        self.post(&format!("/queues/{queue}/pause"), &request).await
+    }
+
+    /// Ends a share's pause, and its current period of `share_rate`.
+    pub async fn resume_share(
+        &self,
+        queue: &QueueName,
+        share: &ShareName,
+    ) -> Result<Answer<QueueOperated>, ClientError> {
+        let request = ResumeQueueRequest { share: Some(share.clone()), request_id: Some(fresh_request_id()) };
+        self.post(&format!("/queues/{queue}/resume"), &request).await
+    }
+
     /// Cancels every unfinished job of a queue.
     pub async fn purge_queue(
         &self,
@@ -208,6 +234,7 @@ impl Client {
         mut set: SetScheduleRequest,
     ) -> Result<Answer<ScheduleResponse>, ClientError> {
         set.request_id.get_or_insert_with(fresh_request_id);
+        ensure_payload(&mut set.job);
         self.write(Method::PUT, &format!("/schedules/{schedule}"), json(&set)).await
     }
 

@@ -5,7 +5,7 @@ use super::{
     found::{Found, Jobs},
 };
 use crate::{
-    queue::JobId,
+    queue::{JobId, OnDuplicate},
     wire::{AddRequest, BATCH_DEPENDENCIES_MAX, BATCH_ITEMS_MAX},
 };
 
@@ -26,9 +26,11 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Whether a job depends on another, which may be in an earlier batch.
-    pub(super) fn has_dependencies(&self) -> bool {
-        self.dependencies > 0
+    /// Whether it has to arrive after all earlier batches: a job depends on another, or its payload has to replace
+    /// those of earlier lines.
+    pub(super) fn must_keep_order(&self) -> bool {
+        let replaces = |job: &AddRequest| job.on_duplicate == Some(OnDuplicate::Replace);
+        self.dependencies > 0 || self.jobs.iter().any(replaces)
     }
 
     fn has_room_for(&self, found: &Found) -> bool {
@@ -173,10 +175,11 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_knows_whether_one_of_its_jobs_waits_for_another() {
-        let has_dependencies = |text| batches(text)[0].0.has_dependencies();
-        assert!(!has_dependencies("{}\n{}\n"));
-        assert!(has_dependencies("{}\n{\"depends_on\": [\"imp-1\"]}\n"));
+    fn a_batch_that_waits_for_or_replaces_jobs_keeps_its_order() {
+        let must_keep_order = |text| batches(text)[0].0.must_keep_order();
+        assert!(!must_keep_order(r#"{} {"payload": 1, "unique": "k"}"#));
+        assert!(must_keep_order("{}\n{\"depends_on\": [\"imp-1\"]}\n"));
+        assert!(must_keep_order(r#"{"payload": 1, "unique": "k", "on_duplicate": "replace"}"#));
     }
 
     #[test]

@@ -26,6 +26,10 @@ const FIELDS: &[&str] = &[
     "payload",
     "config",
 ];
+/// The fields that a column sets only beside a column with the whole payload. Other tables have data of these names.
+const BESIDE_PAYLOAD: &[&str] = &["unique", "on_duplicate", "share"];
+/// The names of the column with the whole payload.
+const WHOLE_PAYLOAD: [&str; 2] = ["payload", "config"];
 /// The fields whose values are numbers.
 const NUMBERS: &[&str] = &[
     "priority",
@@ -163,10 +167,15 @@ fn visible(cell: &str) -> String {
     visible
 }
 
+/// Returns a column's name in the spelling of the API: `Work ID` is `work_id`.
+fn as_field(header: &str) -> String {
+    header.to_ascii_lowercase().replace([' ', '-'], "_")
+}
+
 impl Column {
     pub(super) fn new(header: &str, cells: &Cells) -> Self {
         let header = header.trim_matches(['\u{feff}', ' ']);
-        let spelled = header.to_ascii_lowercase().replace([' ', '-'], "_");
+        let spelled = as_field(header);
         let (name, place) = if header.is_empty() {
             ("", Place::Nowhere)
         } else if FIELDS.contains(&&*spelled) {
@@ -197,6 +206,23 @@ impl Column {
         }
     }
 
+    fn is_whole_payload(&self) -> bool {
+        self.place == Place::Job && WHOLE_PAYLOAD.contains(&self.name.as_str())
+    }
+
+    /// Makes the columns of [`BESIDE_PAYLOAD`] fields of the job, if another column has the whole payload.
+    pub(super) fn find_fields_beside_payload(columns: &mut [Self]) {
+        if !columns.iter().any(Self::is_whole_payload) {
+            return;
+        }
+        for column in columns.iter_mut().filter(|column| matches!(column.place, Place::Payload(_))) {
+            let name = as_field(&column.name);
+            if BESIDE_PAYLOAD.contains(&name.as_str()) {
+                *column = Self { name, place: Place::Job, note: None };
+            }
+        }
+    }
+
     /// Returns the reason if these columns conflict.
     pub(super) fn conflict(columns: &[Self]) -> Option<String> {
         let named = || columns.iter().filter(|column| column.place != Place::Nowhere);
@@ -208,9 +234,7 @@ impl Column {
                 return Some(format!("two columns are named `{}`: rename one", column.name));
             }
         }
-        let has =
-            |name: &str| named().any(|column| column.place == Place::Job && column.name == name);
-        let whole = ["payload", "config"].into_iter().find(|name| has(name))?;
+        let whole = &named().find(|column| column.is_whole_payload())?.name;
         let part = named().find(|column| matches!(column.place, Place::Payload(_)))?;
         Some(format!(
             "`{}` can't be used with `{whole}`, which sets the whole payload: remove one of the columns",
@@ -226,7 +250,8 @@ impl Column {
 /// The reason why a cell is invalid.
 pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result<String, String> {
     let (mut job, mut tags) = (Object::default(), BTreeMap::new());
-    for (column, cell) in columns.iter().zip(cells).filter(|(_, cell)| !cell.is_empty()) {
+    let filled = || columns.iter().zip(cells).filter(|(_, cell)| !cell.is_empty());
+    for (column, cell) in filled() {
         match (&column.place, &*column.name) {
             (Place::Nowhere, _) => {}
             (Place::Tag, name) => _ = tags.insert(name.to_owned(), cell.clone()),
@@ -236,6 +261,8 @@ pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result
                     .map_err(|_| format!("`tags` must be KEY=VALUE or JSON, but is `{cell}`"))?;
                 tags.extend(given);
             }
+            // A key is text, even if it looks like JSON.
+            (Place::Job, "unique") => job.add("unique", &quoted(cell)),
             (Place::Job, name) => job.add(name, &field(name, cell)?),
             (Place::Payload(kind), name) => {
                 let json = match kind {
@@ -250,6 +277,11 @@ pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result
     }
     if !tags.is_empty() {
         job.add("tags", &serde_json::json!(tags).to_string());
+    }
+    // Without `payload`, these fields would become the payload.
+    let needs_payload = |column: &Column| column.place == Place::Job && BESIDE_PAYLOAD.contains(&column.name());
+    if filled().any(|(column, _)| needs_payload(column)) && !filled().any(|(column, _)| column.is_whole_payload()) {
+        job.add("payload", "{}");
     }
     Ok(job.end())
 }
@@ -390,9 +422,9 @@ mod tests {
         let schema = schemars::schema_for!(wire::AddRequest);
         let fields = schema.get("properties").and_then(Value::as_object).unwrap();
         // Tables of people and machines have columns of these names; a file of JSON can say what is meant.
-        let of_payload = ["needs", "depends_min", "run_max_ms", "share", "private"];
+        let of_payload = ["needs", "depends_min", "run_max_ms", "private"];
         for field in fields.keys() {
-            let is_job_s = FIELDS.contains(&field.as_str());
+            let is_job_s = FIELDS.contains(&field.as_str()) || BESIDE_PAYLOAD.contains(&field.as_str());
             assert_ne!(is_job_s, of_payload.contains(&field.as_str()), "{field}");
         }
     }
@@ -434,10 +466,11 @@ mod tests {
     #[test]
     fn columns_become_the_fields_that_they_name() {
         let read = |table: &[(&str, &str)]| {
-            let columns: Vec<_> = table
+            let mut columns: Vec<_> = table
                 .iter()
                 .map(|(name, cell)| Column::new(name, &cells_of(&[cell], b',')))
                 .collect();
+            Column::find_fields_beside_payload(&mut columns);
             let cells: Vec<_> = table.iter().map(|(_, cell)| (*cell).to_owned()).collect();
             job(&columns, &cells, b',')
         };
@@ -455,6 +488,12 @@ mod tests {
                 r#"{"payload":{"a": 1},"depends_on":["x","y"]}"#,
             ),
             (&[("payload", "007")], r#"{"payload":"007"}"#),
+            (&[("to", "a"), ("unique", "7")], r#"{"to":"a","unique":7}"#),
+            (
+                &[("Unique", "7"), ("On Duplicate", "follow"), ("share", "1"), ("payload", "2")],
+                r#"{"unique":"7","on_duplicate":"follow","share":"1","payload":2}"#,
+            ),
+            (&[("payload", ""), ("unique", "[a]/1")], r#"{"unique":"[a]/1","payload":{}}"#),
             (
                 &[("tags", "a=1; b=2"), ("tags.c", "3"), ("late", "FALSE")],
                 r#"{"late":false,"tags":{"a":"1","b":"2","c":"3"}}"#,

@@ -48,7 +48,8 @@ impl Layout {
             given.for_each(|(cell, line)| cells.look_at(cell, line, delimiter));
             Column::new(name, &cells)
         });
-        let columns: Vec<Column> = columns.collect();
+        let mut columns: Vec<Column> = columns.collect();
+        Column::find_fields_beside_payload(&mut columns);
         let fault = Column::conflict(&columns);
         if let Some(reason) = fault {
             return Err(LineFault::Bad { line: header.line, reason });

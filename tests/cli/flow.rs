@@ -1,0 +1,178 @@
+//! Unique jobs, and the limits and pauses of shares.
+
+use serde_json::{Value, json};
+
+use crate::harness::{PATIENCE, Server, User, finish, until};
+
+fn with_server(mut user: User) -> (User, Server) {
+    let server = Server::start(&user, &user.path("data"));
+    user.set("QUEUE_ADDR", &server.address);
+    (user, server)
+}
+
+fn words(command: &str) -> Vec<&str> {
+    command.split(' ').collect()
+}
+
+/// The output of a command that must succeed.
+#[track_caller]
+fn run(user: &User, command: &str) -> String {
+    user.queue(&words(command)).with_code(0)
+}
+
+#[track_caller]
+fn answer(user: &User, command: &str) -> Value {
+    serde_json::from_str(&run(user, &format!("{command} -o json"))).unwrap()
+}
+
+/// Claims a job; returns `ID --token TOKEN`.
+#[track_caller]
+fn claim(user: &User, queue: &str) -> String {
+    run(user, &format!("claim {queue} --worker w --lease 1h")).replace(' ', " --token ")
+}
+
+/// The output of `queue why` for a job.
+#[track_caller]
+fn why(user: &User, id: &str) -> String {
+    run(user, &format!("why {id}"))
+}
+
+#[test]
+fn unique_jobs_are_merged() {
+    let (user, server) = with_server(User::new());
+    each_mode_merges_as_the_manual_says(&user);
+    waiting_follows_the_other_job(&user, &server);
+    files_have_unique_jobs(&user);
+    for flag in ["--unique k", "--on-duplicate skip"] {
+        let refusal = user.queue(&words(&format!("schedule set s --every 1h {flag}"))).complaint(2);
+        assert!(refusal.contains("use --overlap skip"), "{refusal}");
+    }
+}
+
+fn each_mode_merges_as_the_manual_says(user: &User) {
+    let add = |more: &str| run(user, &format!("add modes --unique album/7 {more}"));
+    assert_eq!(add("--id a"), "a");
+    assert_eq!(add("--id b --payload 2"), "a");
+    let table = add("--id c --on-duplicate follow -o table");
+    assert!(table.contains("merged into this job"), "{table}");
+    user.queue(&["get", "b"]).complaint(3);
+    let job = answer(user, "get a");
+    assert_eq!((&job["payload"], &job["tags"]), (&json!({}), &json!({"unique": "album/7"})));
+
+    claim(user, "modes");
+    assert_eq!(add("--id d --on-duplicate skip"), "a");
+    assert_eq!(add("--id e --on-duplicate follow"), "e");
+    assert_eq!(add("--id f --on-duplicate replace --payload 6 --delay 1h"), "e");
+    let job = answer(user, "get e");
+    assert_eq!((&job["payload"], &job["state"]), (&json!(6), &json!("scheduled")));
+    assert_eq!(run(user, "list --tag unique=album/7"), "a\ne");
+}
+
+fn waiting_follows_the_other_job(user: &User, server: &Server) {
+    run(user, "add waits --unique k --id first");
+    let held = claim(user, "waits");
+    let adds = || server.metric("queue_http_requests_total", r#"{method="POST",route="/work/add""#);
+    let before = adds();
+    let waiting = user.command(&words("add waits --unique k --id second --wait")).spawn().unwrap();
+    assert!(until(PATIENCE, || adds() > before));
+    run(user, &format!("complete {held}"));
+    assert_eq!(finish(waiting).with_code(0), "first completed");
+}
+
+fn files_have_unique_jobs(user: &User) {
+    let line = |n: u32| json!({"queue": "lines", "payload": n, "unique": "k", "on_duplicate": "replace"});
+    user.write("jobs.ndjson", &format!("{}\n{}\n{}\n", line(1), line(2), line(3)));
+    let import = "add --file jobs.ndjson --import-id j";
+    assert_eq!(run(user, import), "j-1\nj-1\nj-1");
+    let again = run(user, &format!("{import} -o table"));
+    assert!(again.contains("3 jobs (1 of them already existed, 2 merged into other jobs)"), "{again}");
+    assert_eq!(answer(user, "get j-1")["payload"], 3);
+
+    user.write("fields.csv", "queue,unique,payload\nrows,7,\nrows,7,2\nrows,,3\n");
+    let summary = answer(user, "add --file fields.csv --import-id f");
+    assert_eq!([&summary["count"], &summary["duplicates"], &summary["merged"]], [3, 1, 1]);
+    assert_eq!(run(user, "list --queue rows"), "f-2\nf-4");
+
+    user.write("data.csv", "queue,unique\ndata,k\ndata,k\n");
+    assert_eq!(run(user, "add --file data.csv --import-id d"), "d-2\nd-3");
+    assert_eq!(answer(user, "get d-3")["payload"], json!({"unique": "k"}));
+}
+
+#[test]
+fn shares_are_limited_and_paused() {
+    let (user, _server) = with_server(User::new());
+    limits_are_set_shown_and_removed(&user);
+    workers_and_operators_pause_a_share(&user);
+    for (command, advice) in [
+        ("pause pauses --share alice", "--for"),
+        ("pause pauses --for 1h", "--share"),
+        ("pause pauses --share alice --for 0s", "must be 1ms to 36500d"),
+        ("release p1 --token 1 --pause-share 25h", "must be 1ms to 1d"),
+    ] {
+        let refusal = user.queue(&words(command)).complaint(2);
+        assert!(refusal.contains(advice), "{command}: {refusal}");
+    }
+    user.queue(&words("pause nowhere --share alice --for 1h")).complaint(3);
+}
+
+fn limits_are_set_shown_and_removed(user: &User) {
+    run(user, "set-queue limits --share-max-leased 1 --share-rate 2/1h");
+    let shown = run(user, "queues limits");
+    assert!(shown.contains("share_max_leased 1\nshare_rate 2\nshare_rate_period_ms 3600000"), "{shown}");
+    let table = run(user, "queues -o table");
+    assert!(table.contains("1 leased per share, 2/1h per share"), "{table}");
+    for id in ["l1", "l2", "l3"] {
+        run(user, &format!("add limits --share alice --id {id}"));
+    }
+    let first = claim(user, "limits");
+    assert!(why(user, "l2").contains("l2 pending share_max_leased share alice"));
+    run(user, &format!("complete {first}"));
+    run(user, &format!("complete {}", claim(user, "limits")));
+    assert!(why(user, "l3").contains("l3 pending share_rate share alice"));
+    run(user, "resume limits --share alice");
+    claim(user, "limits");
+
+    let set = answer(user, "set-queue limits --share-rate 5");
+    assert_eq!((&set["share_rate"], &set["share_rate_period_ms"]), (&json!(5), &Value::Null));
+    run(user, "set-queue limits --share-rate 2/1h");
+    run(user, "set-queue limits --share-max-leased none --share-rate none");
+    assert!(!run(user, "queues limits").contains("share"));
+}
+
+fn workers_and_operators_pause_a_share(user: &User) {
+    run(user, "add pauses --share alice --id p1");
+    for command in ["release HELD --pause-share 1h", "fail HELD --retry-in 0s --pause-share 1h"] {
+        run(user, &command.replace("HELD", &claim(user, "pauses")));
+        assert!(why(user, "p1").contains("share_paused share alice is paused"), "{command}");
+        assert_eq!(run(user, "resume pauses --share alice"), "resumed");
+    }
+    let table = run(user, "pause pauses --share alice --for 1h -o table");
+    assert!(table.contains("alice"), "{table}");
+    run(user, "add pauses --share bob --id p2");
+    assert!(claim(user, "pauses").starts_with("p2 "));
+    run(user, "resume pauses");
+    user.queue(&words("claim pauses --worker w")).with_code(8);
+}
+
+#[test]
+fn an_older_log_refuses_all_but_the_end_of_an_attempt() {
+    let mut user = User::new();
+    user.set("QUEUE_HOLD_UPGRADE", "true");
+    let (user, _server) = with_server(user);
+    run(&user, "add q --id a");
+    for command in [
+        "add q --unique k",
+        "set-queue q --share-rate 5",
+        "pause q --share alice --for 1h",
+        "resume q --share alice",
+    ] {
+        let refusal = user.queue(&words(command)).complaint(4);
+        assert!(refusal.contains("requires version 6"), "{command}: {refusal}");
+    }
+    for (verb, status) in [("release", "released"), ("fail", "retrying")] {
+        let said = user.queue(&words(&format!("{verb} {} --pause-share 1h", claim(&user, "q"))));
+        assert!(said.stderr.starts_with("warning: the share wasn't paused"), "{said:?}");
+        assert_eq!(said.with_code(0), status);
+    }
+    assert_eq!(run(&user, "count"), "1");
+}
