@@ -6,15 +6,20 @@ import re
 import socket
 import subprocess
 import sys
+import threading
 import time
+from contextlib import ExitStack
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.error import URLError
 from urllib.parse import urlencode
 from urllib.request import urlopen
 
 import pytest
+from servers import until
 
 import quorate
+from pytest_quorate import free_ports
 
 REPOSITORY = Path(__file__).parents[3]
 
@@ -50,7 +55,7 @@ def program(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(str(tmp_path))
     yield write
-    for name in ("album", "errors", "hooks", "nightly", "shop", "traces"):
+    for name in ("album", "errors", "federation", "hooks", "nightly", "shop", "traces", "uploads"):
         sys.modules.pop(name, None)
 
 
@@ -110,6 +115,77 @@ def test_results_as_arguments(program, quorate_worker):
 
     quorate_worker(album.app.worker())
     assert album.add_album("a.png") == "holidays: 64-a.png, 128-a.png"
+
+
+def test_many_uploads_make_one_notification(program, quorate_worker):
+    program("python-tasks.md", "Avoid duplicate jobs, and debounce")
+    import uploads
+
+    client = uploads.app.client
+    quorate_worker(uploads.app.worker())
+
+    def waiting():
+        return {job["work_id"]: job["run_at_ms"] for job in client.call("GET", "/work/list?state=scheduled")["items"]}
+
+    uploads.on_upload(7, ["ann", "bob"])
+    first = waiting()
+    for _ in range(20):
+        uploads.on_upload(7, ["ann", "bob"])
+    last = waiting()
+    assert first.keys() == last.keys()
+    assert all(last[id] > first[id] for id in first)
+    # The five minutes are over.
+    client.change_all({"delay": 0})
+    assert {client.wait(id, 20).result for id in last} == {"ann: album 7 has new photos", "bob: album 7 has new photos"}
+    uploads.on_upload(7, ["ann"])
+    assert len(waiting()) == 1
+
+
+class Inbox(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.server.posts.append(self.rfile.read(int(self.headers["Content-Length"])))
+        self.send_response(self.server.status)
+        self.end_headers()
+
+
+@pytest.fixture
+def host(monkeypatch):
+    """Start a remote host that answers all posts with a status."""
+    monkeypatch.setenv("no_proxy", "*")
+
+    def start(status):
+        server = stack.enter_context(ThreadingHTTPServer(("127.0.0.1", free_ports()[0]), Inbox))
+        server.status, server.posts, server.name = status, [], f"127.0.0.1:{server.server_port}"
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        stack.callback(server.shutdown)
+        return server
+
+    with ExitStack() as stack:
+        yield start
+
+
+def test_a_host_in_trouble_holds_up_only_its_own_deliveries(program, own_server, host, quorate_worker):
+    program("python-tasks.md", "Rate limit for each customer or host, and snooze")
+    import federation
+
+    [limits] = re.findall(r"^queue (set-queue .*)$", (REPOSITORY / "docs/python-tasks.md").read_text(), re.MULTILINE)
+    own_server.operate(*limits.split())
+    client, hosts = federation.app.client, [host(status) for status in (202, 410, 429, 503)]
+    well, gone, busy, down = hosts
+    for number in range(5):
+        federation.publish(f"post {number}", [f"http://{it.name}/inbox" for it in hosts])
+    quorate_worker(federation.app.worker())
+    until(lambda: (client.count(state="completed"), client.count(state="failed")) == (5, 5))
+    assert [len(it.posts) for it in (well, gone, busy, down)] == [5, 5, 1, 1]
+    jobs = client.call("GET", "/work/list?state=pending,scheduled")["items"]
+    for it, attempts in ((busy, 0), (down, 1)):
+        own = [job for job in jobs if job["share"] == it.name]
+        assert (len(own), sum(job["attempt"] for job in own)) == (5, attempts)
+        assert any(f"share {it.name} is paused" in why for job in own for why in client.why(job["work_id"]))
+    down.status = 202
+    own_server.operate("resume", "deliveries", "--share", down.name)
+    until(lambda: client.count(state="completed") == 10)
+    assert len(busy.posts) == 1
 
 
 def test_hooks(program, quorate_worker, capsys):

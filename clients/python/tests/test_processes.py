@@ -6,6 +6,7 @@ import subprocess
 import sys
 import textwrap
 import time
+from collections import Counter
 from contextlib import suppress
 
 import pytest
@@ -242,6 +243,76 @@ def test_the_command_runs_a_worker(start):
     assert job.result(20) != worker.pid
     worker.terminate()
     assert worker.wait(20) == 0
+
+
+LEAKS = """
+import threading
+
+@app.task
+def quick() -> int:
+    return os.getpid()
+
+@app.task(queue="other")
+def elsewhere() -> int:
+    return os.getpid()
+
+@app.task
+def leak() -> int:
+    threading.Thread(target=time.sleep, args=[100], daemon=False).start()
+    return os.getpid()
+"""
+
+
+# Situation: jobs are so short that a worker would claim them ahead, or so long that it claims with the end of another.
+# Claim: each process does exactly its number of jobs, and has claimed no others.
+@pytest.mark.parametrize(("type", "each", "concurrency"), [("quick", 1, 4), ("quick", 5, 2), ("process", 2, 1)])
+def test_a_process_does_only_its_number_of_jobs(start, tmp_path, capfd, type, each, concurrency):
+    # After a stall, jobs would go back for being late.
+    patient = "import sys\nsys.modules['quorate.worker']._BEGINS_WITHIN = 60\n"
+    (tmp_path / "tasks.py").write_text(TASKS + LEAKS + patient)
+    added = jobs(type, 3 * each)
+    flags = ["--processes", "1", "--jobs-per-process", str(each), "--concurrency", str(concurrency)]
+    worker = start("-m", "quorate", "worker", "tasks:app", *flags)
+    ended = [job.wait(60) for job in added]
+    assert list(Counter(job.result for job in ended).values()) == [each] * 3
+    assert [len(job.raw["attempts"]) for job in ended] == [1] * len(ended)
+    worker.terminate()
+    assert worker.wait(20) == 0
+    assert "WARNING" not in capfd.readouterr().err
+
+
+def test_fresh_processes_take_turns_at_queues(start, tmp_path):
+    (tmp_path / "program.py").write_text(f"{TASKS}{LEAKS}{MAIN}app.run(processes=1, jobs_per_process=1)")
+    many, [other] = jobs("quick", 100), jobs("elsewhere", queue="other")
+    worker = start("program.py")
+    assert other.result(60) != many[0].result(60)
+    assert quorate.Client().count(state="pending") > 0
+    worker.terminate()
+    assert worker.wait(20) == 0
+
+
+def test_a_fresh_process_follows_a_leaked_thread_and_a_crash(start, tmp_path, capfd):
+    shorter = "import quorate._processes\nquorate._processes._ENDS_WITHIN = 0.5\n"
+    (tmp_path / "tasks.py").write_text(TASKS + LEAKS + shorter)
+    [leak], [crash] = jobs("leak"), jobs("end", payload={"how": "exit"})
+    worker = start("-m", "quorate", "worker", "tasks:app", "--processes", "1", "--jobs-per-process", "1")
+    assert leak.result(60) != crash.result(60)
+    worker.terminate()
+    assert worker.wait(20) == 0
+    [warning] = [line for line in capfd.readouterr().err.splitlines() if "another starts" in line]
+    assert "(exit code 3)" in warning
+
+
+@pytest.mark.parametrize(("processes", "each", "told"), [(None, 1, "requires"), (1, 0, "at least 1")])
+def test_a_wrong_number_of_jobs_is_refused(server, processes, each, told):
+    flags = ["--jobs-per-process", str(each), *(["--processes", str(processes)] if processes else [])]
+    command = [sys.executable, "-m", "quorate", "worker", "tasks:app", *flags]
+    ended = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+    assert (ended.returncode, told in ended.stderr.splitlines()[-1]) == (2, True)
+    app = quorate.App(server.address)
+    app.task(type="nothing")(lambda: None)
+    with pytest.raises(ValueError, match=f"jobs_per_process.*{told}"):
+        app.run(processes=processes, jobs_per_process=each)
 
 
 def test_the_command_starts_again_when_a_file_changes(start, tmp_path):

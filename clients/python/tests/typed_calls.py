@@ -33,5 +33,7 @@ async def check() -> None:
     send.add(1)  # type: ignore[arg-type]
     send.add()  # type: ignore[call-arg]
     send.add("a", topic="b")  # type: ignore[call-arg]
+    send.options(unique=True, on_duplicate="replace").add("a")
+    send.options(unique="a", on_duplicate="merge")  # type: ignore[arg-type]
     send.options(dely=1)  # type: ignore[call-arg]
     count.add(send.add("a").output)  # type: ignore[arg-type]

@@ -23,6 +23,9 @@ def main() -> None:
     worker.add_argument("app", metavar="MODULE:APP", help="where the `quorate.App` is, such as shop.tasks:app")
     worker.add_argument("--processes", type=int, metavar="N", help="work in that many processes, and replace those that end")
     worker.add_argument(
+        "--jobs-per-process", type=int, metavar="N", help="replace each process after that many jobs (requires --processes)"
+    )
+    worker.add_argument(
         "--concurrency", type=int, default=1, metavar="N", help="how many jobs each process does at a time (default: 1)"
     )
     worker.add_argument(
@@ -33,13 +36,17 @@ def main() -> None:
     )
     worker.add_argument("--reload", action="store_true", help="start again whenever a Python file below this folder changes")
     given = parser.parse_args()
+    if given.jobs_per_process is not None and given.processes is None:
+        worker.error("--jobs-per-process requires --processes: add --processes 1 or more")
+    if given.jobs_per_process is not None and given.jobs_per_process < 1:
+        worker.error("--jobs-per-process must be at least 1")
     if given.reload:
         reload([it for it in sys.argv[1:] if it != "--reload"])
         return
     queues = [name.strip() for name in (given.queues or "").split(",") if name.strip()]
     options = {"processes": given.processes, "concurrency": given.concurrency, "queues": queues, "drain": given.drain}
     try:
-        find(given.app).run(**options)
+        find(given.app).run(jobs_per_process=given.jobs_per_process, **options)
     except KeyboardInterrupt:
         sys.exit(130)
     except NotPermitted as refusal:

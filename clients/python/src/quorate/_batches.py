@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Protocol, TypeVar
 
-from .errors import InvalidArgument, TooLarge
+from .errors import InvalidArgument, TooLarge, needs_newer_log
 
 #: The most items of one request. With more, each waits longer for the others than they save.
 _ITEMS_MAX = 128
@@ -34,14 +34,12 @@ async def outcomes(send: Send, items: Sequence[bytes]) -> Sequence[Outcome]:
     """Send items in one request, and return what became of each."""
     try:
         return await send(items)
-    except (InvalidArgument, TooLarge) as error:
-        if len(items) == 1:
-            return [error]
+    except Exception as error:
+        if len(items) == 1 or not (isinstance(error, InvalidArgument | TooLarge) or needs_newer_log(error)):
+            return [error] * len(items)  # Each caller gets it.
         # One of them spoils the request for all. Halves find it, and the others get through.
         half = len(items) // 2
         return [*await outcomes(send, items[:half]), *await outcomes(send, items[half:])]
-    except Exception as error:  # Each caller gets it.
-        return [error] * len(items)
 
 
 def _take(waiting: deque[tuple[bytes, T]]) -> list[tuple[bytes, T]]:

@@ -21,7 +21,7 @@ _COLOURS = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 def failure(error: BaseException, masked: Callable[[str], str]) -> dict[str, Any]:
     """Return the arguments of `fail` for what a job's function raised."""
     if isinstance(error, Retry):
-        return {"error": as_text(str(error)), "retry_in": error.after}
+        return {"error": as_text(str(error)), "retry_in": error.after, "pause_share": error.pause_share}
     if isinstance(error, Refuse):
         return {"error": as_text(str(error)), "retry": False}
     return {"error": described(error, masked)}

@@ -18,7 +18,7 @@ from ._leases import Leases
 from ._results import with_note
 from ._servers import Settings
 from .errors import JobEnded, QuorateError
-from .jobs import Dependency, Job, Seconds, as_sent, milliseconds
+from .jobs import Dependency, Job, Seconds, as_pause, as_sent, milliseconds
 
 #: The most bytes of a progress.
 _PROGRESS_MAX = 256 << 10
@@ -43,6 +43,8 @@ class Caller(Protocol):
 
     def _complete(self, end: bytes) -> Awaitable[object]: ...
 
+    async def _end(self, path: str, end: Mapping[str, Any]) -> dict[str, Any]: ...
+
 
 def check_progress(progress: Any) -> None:
     """Raise `ValueError` or `TypeError` for what no server takes as progress."""
@@ -55,7 +57,7 @@ class AsyncAdded:
 
     def __init__(self, client: Caller, id: str, *, is_duplicate: bool = False) -> None:
         self._client = client
-        #: The job's id.
+        #: The job's id. After a merged add (`unique`), it is the id of the job that was there.
         self.id = id
         #: Whether it was there before.
         self.is_duplicate = is_duplicate
@@ -83,6 +85,8 @@ class AsyncClaimed:
     _loop: AbstractEventLoop | None = None
     _leases: Leases
     _progress: Any = None
+    #: Whether its end has asked for a pause of its share.
+    _has_paused = False
     #: While the function of a task runs: what looks at a result that it gives to `complete`.
     _check: Callable[[AsyncClaimed, Any], Awaitable[None]] | None = None
 
@@ -135,13 +139,21 @@ class AsyncClaimed:
         await self._client._complete(encoded(body))
         self._settle()
 
-    async def fail(self, error: str, *, retry: bool = True, retry_in: Seconds | None = None) -> None:
-        """End the attempt. The job is tried again after its backoff or `retry_in`, unless `retry` is false."""
-        await self._end("/work/fail", self._as_failure(error, retry=retry, retry_in=retry_in))
+    async def fail(
+        self, error: str, *, retry: bool = True, retry_in: Seconds | None = None, pause_share: Seconds | None = None
+    ) -> None:
+        """End the attempt. The job is tried again after its backoff or `retry_in`, unless `retry` is false.
 
-    async def release(self, delay: Seconds = 0) -> None:
-        """Give the job back. The attempt does not count."""
-        await self._end("/work/release", {"delay_ms": milliseconds("delay", delay)})
+        `pause_share` is as for `release`.
+        """
+        await self._end("/work/fail", self._as_failure(error, retry=retry, retry_in=retry_in, pause_share=pause_share))
+
+    async def release(self, delay: Seconds = 0, *, pause_share: Seconds | None = None) -> None:
+        """Give the job back, to run again after `delay`. The attempt does not count.
+
+        With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours.
+        """
+        await self._end("/work/release", {"delay_ms": milliseconds("delay", delay)} | as_pause(pause_share))
 
     def progress(self, progress: Any) -> None:
         """Report how far the job is: any JSON of up to 256 KiB."""
@@ -165,7 +177,8 @@ class AsyncClaimed:
                 return
 
     async def _end(self, path: str, body: dict[str, Any]) -> None:
-        await self._client.call("POST", path, {"work_id": self.id, "token": self.token} | body)
+        await self._client._end(path, {"work_id": self.id, "token": self.token} | body)
+        self._has_paused = "pause_share_ms" in body
         self._settle()
 
     def _as_end(self, result: Any, error: BaseException | None) -> tuple[str, dict[str, Any]]:
@@ -189,12 +202,14 @@ class AsyncClaimed:
         if (marks := self._leases.board.marks)[self._slot] == -self.token:
             marks[self._slot] = 0
 
-    def _as_failure(self, error: str, *, retry: bool = True, retry_in: Seconds | None = None) -> dict[str, Any]:
+    def _as_failure(
+        self, error: str, *, retry: bool = True, retry_in: Seconds | None = None, pause_share: Seconds | None = None
+    ) -> dict[str, Any]:
         """Return the end of an attempt as `POST /work/fail` takes it."""
         body: dict[str, Any] = {"error": self._masked(error) if isinstance(error, str) else error, "retry": retry}
         if retry and retry_in is not None:
             body["retry_in_ms"] = milliseconds("retry_in", retry_in)
-        return body
+        return body | as_pause(pause_share)
 
     def _masked(self, text: str) -> str:
         """Return a text without access tokens: everyone who may read jobs sees their errors."""

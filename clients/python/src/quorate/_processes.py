@@ -27,7 +27,7 @@ log = logging.getLogger("quorate")
 
 #: How often the processes are looked at, s.
 _LOOKS_EVERY = 0.5
-#: How long a process has to give back its jobs, s.
+#: How long a process has to give back its jobs, or to end after its last one, s.
 _ENDS_WITHIN = 5.0
 #: A process that lived that long didn't fail at once, s.
 _STANDS_AFTER = 10.0
@@ -50,10 +50,14 @@ class Processes:
     Each is a new interpreter that imports the app, so that it has its own connections. If that fails, they are forked.
     """
 
-    def __init__(self, app: App, count: int, options: Mapping[str, Any]) -> None:
+    def __init__(self, app: App, count: int, options: Mapping[str, Any], jobs_max: int | None = None) -> None:
         if count < 1:
             raise ValueError("processes must be at least 1")
-        self._app, self._count, self._options = app, count, options
+        if jobs_max is not None and (not isinstance(jobs_max, int) or jobs_max < 1):
+            raise ValueError(f"jobs_per_process is {jobs_max!r}: it must be an integer of at least 1")
+        self._app, self._count, self._options, self._jobs_max = app, count, options, jobs_max
+        #: How many processes were started.
+        self._started = 0
         self._children: list[_Child] = []
         self._pause = self._next_at = 0.0
         self._ends_at: float | None = None
@@ -98,13 +102,11 @@ class Processes:
         """Start what is missing, and wait a moment for something to happen."""
         now = time.monotonic()
         if self._ends_at is None and len(self._children) < self._count and now >= self._next_at:
-            self._children.append(_Child(self._pickled or self._app, self._outline, self._options))
-            if self._ends_at is not None:
-                self._children[-1].stop()  # The signal came while it started.
+            self._start()
             return
         connection.wait([child.process.sentinel for child in self._children], _LOOKS_EVERY)
         for child in list(self._children):
-            if now > (self._ends_at or now):
+            if now > min(self._ends_at or now, child.ends_by or now):
                 child.kill(0)
             code = child.process.exitcode
             child.listen()
@@ -113,6 +115,13 @@ class Processes:
             if code is not None:
                 self._children.remove(child)
                 self._replace(child, code)
+
+    def _start(self) -> None:
+        child = _Child(self._pickled or self._app, self._outline, self._options, self._jobs_max, self._started)
+        self._children.append(child)
+        self._started += 1
+        if self._ends_at is not None:
+            child.stop()  # The signal came while it started.
 
     def _fork(self, why: str) -> None:
         """Fork processes from now on, because they can't import the app."""
@@ -126,6 +135,10 @@ class Processes:
         if self._refusal is not None and self._ends_at is None:
             self._stop()
         if self._ends_at is not None:
+            return
+        if child.ends_by is not None:
+            self._pause = 0.0
+            self._start()
             return
         if child.is_spawned and not child.has_app and self._outline is not None and code >= 0:
             if self._pickled is not None:
@@ -153,14 +166,19 @@ def _lacks_a_guard() -> bool:
 class _Child:
     """A process that works."""
 
-    def __init__(self, app: App | bytes, outline: list[str] | None, options: Mapping[str, Any]) -> None:
+    def __init__(
+        self, app: App | bytes, outline: list[str] | None, options: Mapping[str, Any], jobs_max: int | None, number: int
+    ) -> None:
         self.is_spawned = isinstance(app, bytes)
         #: What it has said: whether it has found the app, why it hasn't, and the refusal that it has ended with.
         self.has_app, self.trouble = False, ""
         self.refusal: NotPermitted | None = None
+        #: Once it has done all the jobs that it may: when it is killed, because a leaked thread can keep it from ending.
+        self.ends_by: float | None = None
         context: Any = multiprocessing.get_context("spawn" if self.is_spawned else "fork")
         self._news, news = context.Pipe(duplex=False)
-        self.process = context.Process(target=_work, args=(app, outline, options, news, multiprocessing.get_start_method()))
+        arguments = app, outline, options, jobs_max, number, news, multiprocessing.get_start_method()
+        self.process = context.Process(target=_work, args=arguments)
         with news:
             self.process.start()
         self.began_at = time.monotonic()
@@ -203,8 +221,16 @@ class _Orders(Signals):
             raise SystemExit(1)
 
 
-def _work(app: App | bytes, outline: list[str] | None, options: Mapping[str, Any], news: Any, start_method: str) -> None:
-    """Work in a process of its own."""
+def _work(
+    app: App | bytes,
+    outline: list[str] | None,
+    options: Mapping[str, Any],
+    jobs_max: int | None,
+    number: int,
+    news: Any,
+    start_method: str,
+) -> None:
+    """Work in a process of its own, which `number` others came before."""
     if hasattr(os, "setpgrp"):
         os.setpgrp()
     # The pools of tasks start their processes as they would in the parent.
@@ -222,6 +248,8 @@ def _work(app: App | bytes, outline: list[str] | None, options: Mapping[str, Any
     news.send(("has_app", True))
     log_to_terminal()
     worker._owns_process = worker._is_replaced = True
+    # If all processes began with the same queue, those that do a single job would never get to the others.
+    worker._turn(number)
 
     def watch() -> None:
         parent, parent_id = multiprocessing.parent_process(), os.getppid()
@@ -231,10 +259,13 @@ def _work(app: App | bytes, outline: list[str] | None, options: Mapping[str, Any
 
     threading.Thread(target=watch, name="quorate-watch", daemon=True).start()
 
-    run = _Run(worker)
+    run = _Run(worker, jobs_max)
     with _Orders(run.stop, run.give_up):
         try:
             asyncio.run(run.work())
         except NotPermitted as refusal:
             news.send(("refusal", refusal))
             sys.exit(1)
+    if not run.jobs_left:
+        with suppress(OSError):  # The parent may have died.
+            news.send(("ends_by", time.monotonic() + _ENDS_WITHIN))

@@ -48,7 +48,9 @@ def _set(client: Client, name: str, options: ScheduleOptions) -> None:
     except NotPermitted as refusal:
         log.debug("the schedule of %s can't be read: %s", name, refusal)
     try:
-        after = client.set_schedule(name, {}, **options)
+        # `unique` is only for the task's calls: a schedule has `overlap`.
+        without_key: ScheduleOptions = {**options, "unique": False}
+        after = client.set_schedule(name, {}, **without_key)
     except NotPermitted as refusal:
         if refusal.status != 403:
             raise

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
+import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -22,9 +24,11 @@ from ._progress import Bar
 from ._servers import Servers, Settings
 from ._token import AccessToken
 from .bulk import ErrorGroup, JobChanges, JobFilter, as_change, as_query, as_where
-from .errors import ApiError, InvalidArgument, NotFound, QueueFull, QuorateError, StaleToken, api_error
+from .errors import ApiError, InvalidArgument, NotFound, QueueFull, QuorateError, StaleToken, api_error, needs_newer_log
 from .jobs import ENDED, Ability, Job, JobOptions, Seconds, as_sent, milliseconds
 from .schedules import Schedule, ScheduleOptions, as_schedule, path
+
+log = logging.getLogger("quorate")
 
 #: How long one request waits for a job, or for the end of one, s: the servers' longest.
 _WAIT_MAX = 60.0
@@ -94,6 +98,8 @@ class AsyncClient:
         self._servers, self._given_name = settings, node_id
         self._leases = Owner(lambda: Leases(settings.in_force(), node_id), by_loop=False)
         self._next_refused_until = 0.0
+        #: Taken for good by the first call that warns that the cluster can't pause shares.
+        self._pause_warning = threading.Lock()
         self._wait_with(Looping())
 
     def _wait_with(self, io: IO) -> None:
@@ -145,34 +151,30 @@ class AsyncClient:
         """Add a job. `payload` is any JSON of up to 1 MiB."""
         body = {"work_id": new_id()} | as_sent(payload, options)
         answer = await self._sessions.get().adds.put(encoded(body))
-        return AsyncAdded(self, body["work_id"], is_duplicate=bool(answer.get("duplicate")))
+        return AsyncAdded(self, answer["work_id"], is_duplicate=bool(answer.get("duplicate")))
 
     async def add_all(
         self, payloads: Iterable[Any], *, progress: bool = False, **options: Unpack[JobOptions]
     ) -> list[AsyncAdded]:
         """Add a job for each payload, with the same options, and show a bar if asked to. One that fails stops the rest."""
         added: list[AsyncAdded] = []
-        ids: list[str] = []
         items: list[bytes] = []
 
         async def send() -> None:
-            for work_id, outcome in zip(ids, await outcomes(self._sessions.get().send_adds, items), strict=True):
+            for _, outcome in zip(items, await outcomes(self._sessions.get().send_adds, items), strict=True):
                 if isinstance(outcome, Exception):
                     raise outcome
-                added.append(AsyncAdded(self, work_id, is_duplicate=bool(outcome.get("duplicate"))))
-            bar.advance(len(ids))
-            ids.clear()
+                added.append(AsyncAdded(self, outcome["work_id"], is_duplicate=bool(outcome.get("duplicate"))))
+            bar.advance(len(items))
             items.clear()
 
         with Bar("added", payloads if progress else None) as bar:
             size = 0
             for payload in payloads:
-                body = {"work_id": new_id()} | as_sent(payload, options)
-                item = encoded(body)
+                item = encoded({"work_id": new_id()} | as_sent(payload, options))
                 if items and (len(items) >= _ADDS_MAX or size + len(item) > BYTES_MAX):
                     await send()
                     size = 0
-                ids.append(body["work_id"])
                 items.append(item)
                 size += len(item)
             if items:
@@ -345,7 +347,7 @@ class AsyncClient:
         """End a job, and claim the next one in the same request. Returns no job if none waits or the server can't do this."""
         if self._knows_next:
             try:
-                answer = await self.call("POST", path, {**end, "next": claim})
+                answer = await self._end(path, {**end, "next": claim})
                 return [answer["next"]] if answer.get("next") else []
             except InvalidArgument as refusal:
                 if not str(refusal.details.get("field")).startswith("next"):
@@ -354,8 +356,20 @@ class AsyncClient:
             except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
                 await self._io.finish(self._give_back(claim | {"max": 1}))
                 raise
-        await self.call("POST", path, end)
+        await self._end(path, end)
         return []
+
+    async def _end(self, path: str, end: Mapping[str, Any]) -> dict[str, Any]:
+        """End a job. If the cluster can't pause its share, end it without the pause."""
+        try:
+            return await self.call("POST", path, end)
+        except ApiError as refusal:
+            is_unknown = isinstance(refusal, InvalidArgument) and refusal.details.get("field") == "pause_share_ms"
+            if "pause_share_ms" not in end or not (is_unknown or needs_newer_log(refusal)):
+                raise
+            if self._pause_warning.acquire(blocking=False):
+                log.warning("`pause_share` is ignored until all servers are upgraded: %s", refusal)
+        return await self.call("POST", path, {name: value for name, value in end.items() if name != "pause_share_ms"})
 
     def _complete(self, end: bytes) -> Awaitable[object]:
         return self._sessions.get().completes.put(end)

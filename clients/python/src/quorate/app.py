@@ -410,6 +410,7 @@ class App:
         self,
         *,
         processes: int | None = None,
+        jobs_per_process: int | None = None,
         queues: Sequence[str] = (),
         concurrency: int = 1,
         drain: Seconds | None = None,
@@ -419,13 +420,16 @@ class App:
 
         `concurrency` is how many jobs a process does at a time; `queues` are claimed from strictly in their order. With
         `processes` that many others do the work: each imports the app, one that ends is replaced, and a task beyond its
-        `run_max` ends with its process. The rest is as for `Worker`.
+        `run_max` ends with its process. `jobs_per_process` requires `processes`: after that many jobs, a fresh process
+        takes over. The rest is as for `Worker`.
         Raises `NotPermitted` when the servers refuse the access token.
         """
         import multiprocessing  # It takes a while, and only workers need it.
 
         if getattr(multiprocessing.current_process(), "_inheriting", False):
             return  # A child reads the program again to know its functions: it has work of its own.
+        if jobs_per_process is not None and processes is None:
+            raise ValueError("jobs_per_process requires processes: set processes=1 or more")
         log_to_terminal()
         options: dict[str, Any] = {"queues": queues, "concurrency": concurrency, "drain": drain, **ability}
         worker = self.worker(**options)
@@ -437,7 +441,7 @@ class App:
         else:
             from ._processes import Processes
 
-            Processes(self, processes, options).run()
+            Processes(self, processes, options, jobs_per_process).run()
 
     def _outline(self) -> list[str]:
         """Name its tasks, their variables and its hooks, which another process must find, too."""
@@ -480,9 +484,7 @@ class _AppWorker(Worker):
         self._limits = {name: milliseconds("run_max", it) / 1000 for name, it in limits.items() if it}
 
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:
-        if self._takes_turns:
-            # The servers look at the first queue first, and at the others when it is empty.
-            self._queues = (*self._queues[1:], self._queues[0])
+        self._turn(1)
         return self._app._function_for(job)
 
 

@@ -22,7 +22,7 @@ class Added:
 
     def __init__(self, added: AsyncAdded) -> None:
         self._added = added
-        #: The job's id.
+        #: The job's id. After a merged add (`unique`), it is the id of the job that was there.
         self.id = added.id
         #: Whether it was there before.
         self.is_duplicate = added.is_duplicate
@@ -77,13 +77,21 @@ class Claimed:
         """
         run(self._claimed.complete(result, then=then))
 
-    def fail(self, error: str, *, retry: bool = True, retry_in: Seconds | None = None) -> None:
-        """End the attempt. The job is tried again after its backoff or `retry_in`, unless `retry` is false."""
-        run(self._claimed.fail(error, retry=retry, retry_in=retry_in))
+    def fail(
+        self, error: str, *, retry: bool = True, retry_in: Seconds | None = None, pause_share: Seconds | None = None
+    ) -> None:
+        """End the attempt. The job is tried again after its backoff or `retry_in`, unless `retry` is false.
 
-    def release(self, delay: Seconds = 0) -> None:
-        """Give the job back. The attempt does not count."""
-        run(self._claimed.release(delay))
+        `pause_share` is as for `release`.
+        """
+        run(self._claimed.fail(error, retry=retry, retry_in=retry_in, pause_share=pause_share))
+
+    def release(self, delay: Seconds = 0, *, pause_share: Seconds | None = None) -> None:
+        """Give the job back, to run again after `delay`. The attempt does not count.
+
+        With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours.
+        """
+        run(self._claimed.release(delay, pause_share=pause_share))
 
     def progress(self, progress: Any) -> None:
         """Report how far the job is: any JSON of up to 256 KiB."""

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from .jobs import Job
+from .jobs import Job, Seconds, as_pause, milliseconds
 
 
 class QuorateError(Exception):
@@ -98,6 +97,11 @@ def api_error(status: int, body: dict[str, Any]) -> ApiError:
     return _BY_CODE.get(str(body.get("code")), ApiError)(status, body)
 
 
+def needs_newer_log(error: Exception) -> bool:
+    """Return whether a call was refused because the cluster hasn't switched to the log version that it requires."""
+    return isinstance(error, WrongState) and "log_version" in error.details
+
+
 class JobEnded(QuorateError):
     """A job whose result is wanted did not complete. `job` is the job as it ended."""
 
@@ -116,9 +120,21 @@ class Refuse(Exception):
 
 
 class Retry(Exception):
-    """Raise this in a worker's function to have the job tried again `after` so many seconds."""
+    """Raise this in a worker's function to have the job tried again `after` that many seconds. The attempt counts.
 
-    def __init__(self, reason: str = "", *, after: float | None = None) -> None:
+    With `pause_share`, no job of this job's share and queue starts for that many seconds, up to 24 hours.
+    """
+
+    #: For subclasses that don't call `__init__`.
+    pause_share: Seconds | None = None
+
+    def __init__(self, reason: str = "", *, after: Seconds | None = None, pause_share: Seconds | None = None) -> None:
         super().__init__(reason)
+        # A wrong time raises within the job's function, so the job's error shows the line.
+        if after is not None:
+            milliseconds("after", after)
+        as_pause(pause_share)
+        #: Seconds for which the job's share is paused; `None` or 0: no pause.
+        self.pause_share = pause_share
         #: Seconds until the next attempt; `None`: by the job's backoff.
         self.after = after

@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict
 
+from ._unique import key_of
+
 #: A time span: seconds, or a `timedelta`.
 Seconds = float | timedelta
 
@@ -15,6 +17,9 @@ State = Literal["scheduled", "blocked", "pending", "claimed", "running", "comple
 
 #: The states in which a job has ended.
 ENDED: frozenset[str] = frozenset({"completed", "failed", "cancelled", "expired"})
+
+#: The longest pause that a worker can give a share, ms.
+_SHARE_PAUSE_MAX = 24 * 3600 * 1000
 
 
 class Backoff(TypedDict, total=False):
@@ -31,6 +36,12 @@ class JobOptions(TypedDict, total=False):
 
     #: Its id: adding it again changes nothing.
     id: str
+    #: A key of 1 to 256 bytes, or `True` for a hash of the payload. If an unfinished job has the same queue, type and key,
+    #: nothing is added, and the handle is that job's.
+    unique: str | bool
+    #: Requires `unique`. `skip` (default) merges into any such job. `follow` merges only into a job that hasn't started.
+    #: `replace` is like `follow`, and gives that job this payload and delay.
+    on_duplicate: Literal["skip", "follow", "replace"]
     #: The queue that it waits in.
     queue: str
     #: What kind of job it is: a worker can ask for certain types.
@@ -63,7 +74,7 @@ class JobOptions(TypedDict, total=False):
     depends_min: int
     #: No attempt lasts longer.
     run_max: Seconds
-    #: Whose it is: shares take turns, however many jobs each has.
+    #: Whose it is: shares take turns, however many jobs each has. A queue can limit each share.
     share: str
     #: If this makes the queue: whether only workers that name it get its jobs.
     private: bool
@@ -90,6 +101,14 @@ def milliseconds(name: str, span: Seconds) -> int:
     if not isinstance(seconds, int | float) or not math.isfinite(seconds):
         raise ValueError(f"{name} is {span!r}: it takes seconds, or a timedelta")
     return round(seconds * 1000)
+
+
+def as_pause(pause_share: Seconds | None) -> dict[str, int]:
+    """Return the field of `fail` and `release` that pauses a share; none for 0. Raises `ValueError` if it is out of range."""
+    pause = 0 if pause_share is None else milliseconds("pause_share", pause_share)
+    if not 0 <= pause <= _SHARE_PAUSE_MAX:
+        raise ValueError(f"pause_share is {pause_share!r}: it must be from 0 to {_SHARE_PAUSE_MAX // 1000} seconds (24 hours)")
+    return {"pause_share_ms": pause} if pause else {}
 
 
 def since_epoch(name: str, at: datetime) -> int:
@@ -128,6 +147,11 @@ def as_sent(payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
             }
         else:
             body[_NAMES.get(name, name)] = value
+    if body.get("unique") is True:
+        body["unique"] = key_of(payload)
+    elif body.get("unique") is False:
+        del body["unique"]
+        body.pop("on_duplicate", None)
     return body
 
 

@@ -12,7 +12,7 @@ from .jobs import JobOptions, Seconds, as_sent, check_name, milliseconds
 
 
 class ScheduleOptions(JobOptions, total=False):
-    """When jobs come, and what can be said of each, but for `id` and `depends_on`."""
+    """When jobs come, and what can be said of each, but for `id`, `depends_on` and `unique`."""
 
     #: The times, as `cron` has them: `minute hour day month weekday`, or `@daily`.
     cron: str

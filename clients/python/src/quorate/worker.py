@@ -27,7 +27,7 @@ from ._threads import Threads
 from ._token import Secret
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
-from .errors import ApiError, InvalidArgument, QuorateError, StaleToken, TooLarge
+from .errors import ApiError, InvalidArgument, QuorateError, Retry, StaleToken, TooLarge
 from .jobs import Ability, JobOptions, Seconds, milliseconds
 
 log = logging.getLogger("quorate")
@@ -72,6 +72,8 @@ class Worker:
     _owns_process = _is_replaced = False
     #: The time limit of each type of job, s, for jobs that have none.
     _limits: Mapping[str, float] = {}
+    #: Whether its queues take turns at being the first.
+    _takes_turns = False
 
     def __init__(
         self,
@@ -112,6 +114,12 @@ class Worker:
         """Return the function that does a job."""
         return self._function
 
+    def _turn(self, turns: int) -> None:
+        """Put a later queue first, if the queues take turns. The servers look at the others only when the first is empty."""
+        if self._takes_turns:
+            first = turns % len(self._queues)
+            self._queues = (*self._queues[first:], *self._queues[:first])
+
     def add(self, payload: Any = None, **options: Unpack[JobOptions]) -> Added:
         """Add a job for it, to the first of its queues."""
         if self._queues:
@@ -141,10 +149,12 @@ class Worker:
 
 
 class _Run:
-    """One run of a worker, on one event loop."""
+    """One run of a worker, on one event loop. With `jobs_max` it ends by itself after that many jobs."""
 
-    def __init__(self, worker: Worker) -> None:
+    def __init__(self, worker: Worker, jobs_max: int | None = None) -> None:
         self._worker, self._client = worker, worker._client
+        #: How many more jobs it may begin.
+        self.jobs_left = jobs_max or sys.maxsize
         self._process = os.getpid()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._wake = asyncio.Event()
@@ -252,7 +262,7 @@ class _Run:
         self._leases.on_overdue.add(self._hear_overdue)
         claiming: asyncio.Task[None] | None = None
         try:
-            while not self._is_stopping:
+            while not self._is_stopping and (self.jobs_left or self._under_way):
                 self._begin()
                 if not self._is_claiming and (most := self._room()) > 0:
                     self._is_claiming = True
@@ -307,7 +317,7 @@ class _Run:
         # What is done in a moment is claimed ahead. Longer jobs could run elsewhere meanwhile.
         concurrency = self._worker._concurrency
         ahead = 0 if self._wary_for else min(int(concurrency * _AHEAD / max(self._lasts, 1e-6)), _AHEAD_MAX)
-        return concurrency + ahead - len(self._under_way) - len(self._ready)
+        return min(concurrency + ahead - len(self._under_way), self.jobs_left) - len(self._ready)
 
     async def _release_ready(self) -> None:
         """Give back the jobs that have not begun."""
@@ -321,6 +331,7 @@ class _Run:
             if (job := self._ready.popleft()).lost is None:
                 task = asyncio.create_task(self._do(job), context=self._context.copy())
                 self._under_way[task] = job
+                self.jobs_left -= 1
                 task.add_done_callback(self._end)
         if self._pulse is not None:
             # The claim may have been made while no job was under way, and have no deadline yet.
@@ -406,6 +417,7 @@ class _Run:
         if (outcome := await self._call(job)) is None:
             # It waited for a job that took long, and has gone back.
             self._lasts, self._was_late = max(self._lasts, _BEGINS_WITHIN), True
+            self.jobs_left += 1
             return
         result, error = outcome
         lasted = time.monotonic() - begun
@@ -417,6 +429,12 @@ class _Run:
             log.warning("%s failed after %.3f s: %s", job.id, lasted, described(error, job._masked))
         elif log.isEnabledFor(logging.INFO):
             log.info("%s ended after %.3f s", job.id, lasted)
+        if job._has_paused or (isinstance(error, Retry) and error.pause_share):
+            # The place stays taken until the servers know the pause. Jobs that were claimed ahead may be of the same share.
+            if not job.is_settled:
+                await self._report(job, result, error)
+            await self._release_ready()
+            return
         if job.is_settled or job.lost is not None:
             return
         # The next job begins while this one's end is on its way. One task does all of it: a second costs as much as the rest.

@@ -1,0 +1,95 @@
+"""Jobs that pause their shares."""
+
+from contextlib import suppress
+from datetime import timedelta
+
+import pytest
+from servers import until
+from test_next import made, serve  # noqa: F401
+from test_queue import running
+
+import quorate
+
+
+def release(job):
+    job.release(pause_share=600)
+
+
+def fail(job):
+    job.fail("429", retry_in=0, pause_share=timedelta(minutes=10))
+
+
+def retry(job):
+    with suppress(quorate.Retry), job:
+        raise quorate.Retry("429", after=0, pause_share=600)
+
+
+@pytest.mark.parametrize(("end", "attempts"), [(release, 0), (fail, 1), (retry, 1)])
+def test_a_pause_holds_up_only_its_share(client, end, attempts):
+    queue = f"pause-{end.__name__}"
+    first, second, other = (client.add(queue=queue, share=share) for share in "aab")
+    [job] = client.claim(queue)
+    end(job)
+    assert [it.id for it in client.claim(queue, most=3)] == [other.id]
+    assert client.get(first.id).attempt == attempts
+    assert any("share a is paused" in why for why in client.why(second.id))
+    client.cancel_all(queue=queue)
+
+
+# Situation: a worker has claimed short jobs ahead, and the first of them pauses their share. Claim: the others don't begin.
+@pytest.mark.parametrize("how", ["raises", "releases"])
+def test_jobs_that_were_claimed_ahead_wait_too(server, client, how):
+    queue, begun = f"pause-{how}", []
+
+    async def work(job):
+        if job.payload == "busy":
+            begun.append(job.id)
+            if how == "raises":
+                raise quorate.Retry("429", pause_share=600)
+            await job.release(pause_share=600)
+
+    client.add_all(["short"] * 20 + ["busy"] * 50, queue=queue, share="a")
+    with running(quorate.Worker(work, queue, client=quorate.AsyncClient(server.address))):
+        until(lambda: begun)
+        assert client.add(queue=queue, share="b").wait(20).state == "completed"
+    assert len(begun) == 1
+    client.cancel_all(queue=queue)
+
+
+@pytest.mark.parametrize("times", [{"pause_share": -1}, {"pause_share": 86401}, {"pause_share": "60"}, {"after": "60"}])
+def test_a_wrong_time_fails_the_attempt(server, client, times):
+    def work(_):
+        raise quorate.Retry("429", **times)
+
+    with running(quorate.Worker(work, "pause-wrong", client=quorate.AsyncClient(server.address))):
+        error = client.add(queue="pause-wrong", max_attempts=1).wait(20).error
+    assert error.startswith(f"ValueError: {next(iter(times))} is ")
+
+
+def test_a_pause_of_zero_is_none(client):
+    added = client.add(queue="pause-zero", share="a")
+    client.claim("pause-zero")[0].release(pause_share=0)
+    assert [job.id for job in client.claim("pause-zero")] == [added.id]
+    client.cancel(added.id)
+
+
+@pytest.mark.parametrize(
+    "refusal",
+    [
+        (400, {"error": "no such field", "code": "invalid_argument", "details": {"field": "pause_share_ms"}}),
+        (409, {"error": "requires version 6", "code": "wrong_state", "details": {"log_version": 5}}),
+    ],
+    ids=["older server", "older log"],
+)
+def test_an_older_cluster_gets_the_end_without_the_pause(serve, caplog, refusal):  # noqa: F811
+    server = serve(range(3))
+    server.refuse = lambda end: refusal if "pause_share_ms" in end else None
+
+    def work(_):
+        raise quorate.Retry("429", after=1, pause_share=60)
+
+    with running(made(work, server)):
+        until(lambda: len(server.ends) == 6)
+    assert [end.pop("pause_share_ms") for end in server.ends[::2]] == [60_000] * 3
+    assert server.ends[::2] == server.ends[1::2]
+    assert caplog.text.count("`pause_share` is ignored") == 1
