@@ -8,7 +8,8 @@ use crate::{
     mutants::MutantsArgs,
     nemesis::MemberFault,
     scenario::{
-        GapGoal, GarbageArgs, LossArgs, RefusePairArgs, RunArgs, SoakArgs, Target, UpgradeArgs,
+        GapGoal, GarbageArgs, KeysAndSharesArgs, LossArgs, RefusePairArgs, RunArgs, SoakArgs,
+        Target, UpgradeArgs,
     },
 };
 
@@ -63,6 +64,8 @@ pub(crate) enum Verb {
     RefusePair(RefusePairArgs),
     /// Flood every node with forged datagrams: no member's state may change, and memory must stay bounded
     Garbage(GarbageArgs),
+    /// Kill leaders while callers add the same unique keys, and workers press against the limits of shares
+    KeysAndShares(KeysAndSharesArgs),
     /// Clean up when the harness has ended; it starts this itself
     #[command(hide = true)]
     Sweep,

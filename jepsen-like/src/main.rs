@@ -75,6 +75,7 @@ fn run(verb: &Verb) -> Result<u8, Failure> {
         Verb::Loss(arguments) => scenario::loss(arguments),
         Verb::RefusePair(arguments) => scenario::refuse_pair(arguments),
         Verb::Garbage(arguments) => scenario::garbage(arguments),
+        Verb::KeysAndShares(arguments) => scenario::keys_and_shares(arguments),
         Verb::Sweep => {
             sweeper::sweep(io::stdin().lock());
             Ok(exit::VALID)

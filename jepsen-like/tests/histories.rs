@@ -17,7 +17,7 @@ use jepsen_like::{
 };
 use serde_json::json;
 
-const PROMISES: [(Promise, &str); 23] = [
+const PROMISES: [(Promise, &str); 25] = [
     (Promise::S1, "s1"),
     (Promise::S2, "s2"),
     (Promise::S3, "s3"),
@@ -38,6 +38,8 @@ const PROMISES: [(Promise, &str); 23] = [
     (Promise::S21, "s21"),
     (Promise::S22, "s22"),
     (Promise::S25, "s25"),
+    (Promise::S27, "s27"),
+    (Promise::S28, "s28"),
     (Promise::U1, "u1"),
     (Promise::U2, "u2"),
     (Promise::U3, "u3"),

@@ -84,3 +84,22 @@ fn a_pair_of_followers_is_refused_and_both_went_on_trying() {
     assert!(report["seconds"].as_f64().is_some_and(|seconds| seconds >= 3.0), "{report:#}");
     assert_nothing_is_left(folder.path());
 }
+
+#[test]
+fn keys_and_shares_are_judged_after_a_kill() {
+    let folder = tempfile::tempdir().unwrap();
+    let arguments = "keys-and-shares --kills 1 --callers 4 --keys 3 --adds 40 --key-workers 0 --shares 8 \
+                     --share-workers 2 --share-rate 2";
+    let output = run(folder.path(), &arguments.split_whitespace().collect::<Vec<_>>());
+    let report = report(&output);
+    assert_eq!(verdict(&report, "leaders killed"), "met", "{report:#}");
+    let promises = report["promises"].as_array().unwrap();
+    let promise = |id: &str| promises.iter().find(|promise| promise["id"] == id).unwrap();
+    for jobs in ["jobs with skip", "jobs with follow", "jobs with replace"] {
+        assert!(matches!(promise("S27")["counts"][jobs].as_u64(), Some(1..=3)), "{report:#}");
+    }
+    assert!(promise("S28")["counts"]["grants"].as_u64() >= Some(5), "{report:#}");
+    // Unknown: by chance no worker paused a share.
+    assert!(matches!(output.status.code(), Some(0 | 2)), "{report:#}");
+    assert_nothing_is_left(folder.path());
+}

@@ -57,6 +57,10 @@ pub enum Promise {
     S24,
     /// No accepted request stops a server or keeps it from starting.
     S25,
+    /// An add with `unique` creates a job only if its mode finds none, and its repeat changes nothing.
+    S27,
+    /// No grant exceeds the limits of its share, or falls into its pause.
+    S28,
     /// A leader that crashed is replaced.
     L1,
     /// A leader that hangs, or is cut off, is replaced.
@@ -112,6 +116,8 @@ impl Promise {
             Self::S23 => "no node accepts a revoked access token",
             Self::S24 => "no node loses a call from the audit",
             Self::S25 => "no accepted request stops a server, and a full cluster recovers",
+            Self::S27 => "an add with a unique key creates a job only if its mode finds none",
+            Self::S28 => "no grant exceeds the limits of its share or falls into its pause",
             Self::L1 => "a leader that crashed is replaced: the time without a write",
             Self::L2 => "a leader that hangs or is cut off is replaced: the time without a write",
             Self::L3 => "the loss of another node stops nothing: the time without a write",

@@ -7,24 +7,28 @@
 //!   a worker that is never empty ─▶ the history (S22)
 //!   access tokens that are revoked ─▶ the history (S23)
 //!   the audit of the harness's own calls ─▶ the history (S24)
+//!   pressure on unique keys and on the limits of shares ─▶ the history (S27, S28)
 //!   processes and logs ─▶ the history (S18)          metrics, memory: single figures of a node
 //! ```
 
+mod asker;
 pub(crate) mod audited;
 mod elections;
 mod members;
 pub(crate) mod metrics;
 mod presence;
+mod pressure;
 mod processes;
 pub(crate) mod revoked;
 mod room;
 mod sampler;
 mod times;
 
+pub(crate) use pressure::{Orders, Pressure};
 pub(crate) use processes::Processes;
 pub(crate) use room::Tenant;
 pub(crate) use sampler::{Sampler, Seen, record_last_samples};
 pub(crate) use times::Timetable;
 
 /// Queues that no client of a run uses. The history doesn't have their jobs.
-pub(crate) const QUEUES: [&str; 2] = [room::QUEUE, times::QUEUE];
+pub(crate) const QUEUES: [&str; 4] = [room::QUEUE, times::QUEUE, pressure::KEYS, pressure::SHARES];

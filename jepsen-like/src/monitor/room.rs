@@ -19,6 +19,7 @@ use hyper::Method;
 use jepsen_like::watch::{Record, Waits};
 use serde_json::{Value, json};
 
+use super::asker::{Asker, LIMIT};
 use crate::{
     background::Background,
     cluster::{Cluster, Control},
@@ -37,7 +38,6 @@ const ROUND_MAX: Duration = Duration::from_millis(250);
 const BETWEEN_ROUNDS: Duration = Duration::from_millis(40);
 /// For how long a great job is waited for once all is well.
 const CATCHING_UP: Duration = Duration::from_secs(10);
-const LIMIT: Duration = Duration::from_secs(3);
 
 /// The worker at work.
 pub(crate) struct Tenant(Background<Option<(Vec<u64>, Vec<u64>)>>);
@@ -53,7 +53,7 @@ impl Tenant {
             (answer.status < 300).then_some(())
         })?;
         let work = move |is_over: Arc<AtomicBool>| {
-            let mut rounds = Rounds::new(Control::new().ok()?, nodes);
+            let mut rounds = Rounds::new(Asker::new(Control::new().ok()?, nodes, 0));
             while !is_over.load(Ordering::Relaxed) {
                 rounds.round(true);
             }
@@ -85,10 +85,7 @@ struct Timed {
 
 /// The repeated steps of the worker.
 struct Rounds {
-    control: Control,
-    nodes: Vec<SocketAddr>,
-    /// The node that answered last.
-    at: usize,
+    asker: Asker,
     made: u64,
     /// The small job that it holds, and its token.
     held: Option<(String, u64)>,
@@ -99,11 +96,9 @@ struct Rounds {
 }
 
 impl Rounds {
-    fn new(control: Control, nodes: Vec<SocketAddr>) -> Self {
+    fn new(asker: Asker) -> Self {
         Self {
-            control,
-            nodes,
-            at: 0,
+            asker,
             made: 0,
             held: None,
             great: None,
@@ -158,7 +153,7 @@ impl Rounds {
         };
         let beat = json!({"work_id": long.id, "token": long.token, "node_id": "holder",
             "lease_ms": LEASE_MS});
-        match self.ask("/work/heartbeat", &beat) {
+        match self.asker.ask("/work/heartbeat", &beat) {
             Some((_, answer)) if answer["items"][0]["status"] == "lost" => {
                 self.held_ms.push(ms(long.time));
             }
@@ -183,7 +178,7 @@ impl Rounds {
             job["max_attempts"] = 100.into();
             (job["work_type"], job["needs"]) = ("small".into(), json!({"cores": cores}));
         }
-        let (is_taken, _) = self.ask("/work/add", &job)?;
+        let (is_taken, _) = self.asker.ask("/work/add", &job)?;
         is_taken.then_some(id)
     }
 
@@ -191,24 +186,13 @@ impl Rounds {
         self.made += 1;
         let claim = json!({"node_id": worker, "queues": [QUEUE], "work_types": [kind], "wait_ms": 0,
             "capacity": capacity, "lease_ms": LEASE_MS, "request_id": format!("{QUEUE}-{}", self.made)});
-        let (_, answer) = self.ask("/work/claim", &claim)?;
+        let (_, answer) = self.asker.ask("/work/claim", &claim)?;
         let work = &answer["work"];
         Some((work["work_id"].as_str()?.to_owned(), work["token"].as_u64()?))
     }
 
     fn complete(&mut self, id: &str, token: u64) {
-        self.ask("/work/complete", &json!({"work_id": id, "token": token}));
-    }
-
-    /// Asks the nodes in turn until one answers. Returns whether it accepted, and the answer.
-    fn ask(&mut self, path: &str, body: &Value) -> Option<(bool, Value)> {
-        for _ in 0..2 * self.nodes.len() {
-            match self.control.post_within(self.nodes[self.at], path, body, LIMIT) {
-                Ok(answer) if answer.status < 500 => return Some((answer.is_ok(), answer.json())),
-                _ => self.at = (self.at + 1) % self.nodes.len(),
-            }
-        }
-        None
+        self.asker.ask("/work/complete", &json!({"work_id": id, "token": token}));
     }
 
     /// For how long smaller jobs went before each great one, and for how long each long one was held, ms.

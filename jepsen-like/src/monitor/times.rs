@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     net::SocketAddr,
     sync::atomic::Ordering,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use hyper::Method;
@@ -12,6 +12,7 @@ use jepsen_like::watch::{Record, Times};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::asker::now_ms;
 use crate::{
     background::Background,
     cluster::{Cluster, Control},
@@ -128,9 +129,4 @@ fn jobs(control: &Control, node: SocketAddr) -> Option<Vec<u64>> {
 /// The time that the schedule waits for.
 fn next_ms(answer: &Value) -> Option<u64> {
     answer["schedule"]["times_ms"][0].as_u64()
-}
-
-fn now_ms() -> u64 {
-    let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis());
-    u64::try_from(now).unwrap_or(u64::MAX)
 }

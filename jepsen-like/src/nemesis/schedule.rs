@@ -102,6 +102,17 @@ impl<'a> Nemesis<'a> {
         Ok(rest)
     }
 
+    /// Kills the leader, and starts it again after this time.
+    pub(crate) fn kill_leader(
+        &mut self,
+        cluster: &mut Cluster,
+        lasts: Duration,
+    ) -> Result<(), Failure> {
+        let drawn = Drawn { hits_leader: true, number: 0, epoch: self.recorder.begun() };
+        self.again = Some(Planned { class: Class::Kill, drawn, lasts, rest: Duration::ZERO });
+        self.next(cluster, None).map(drop)
+    }
+
     /// Keeps what is over, in the history and for the report.
     pub(crate) fn keep(&mut self, fault: Fault, evidence: Evidence) {
         let happened = Happened::from(&fault).with(evidence);

@@ -13,7 +13,7 @@ use crate::{
 
 pub(super) const MIB: u64 = 1 << 20;
 /// With these settings, snapshots come every few seconds, and a follower that was down needs one.
-const SMALL_SETTINGS: [(&str, &str); 3] = [
+pub(super) const SMALL_SETTINGS: [(&str, &str); 3] = [
     ("QUEUE_SEGMENT_BYTES", "1048576"),
     ("QUEUE_SNAPSHOT_LOG_BYTES", "1048576"),
     ("QUEUE_KEPT_ENTRIES", "500"),

@@ -6,6 +6,7 @@
 //!   upgrade    the nodes change their build
 //!   failover   one fault, repeated: how long writes stop, or a job has no worker
 //!   steady     one condition for minutes: soak, loss, refuse-pair, garbage
+//!   keys_and_shares   unique keys and the limits of shares, while leaders are killed
 //!
 //!   play: a cluster, a recorder ─▶ client, nemesis, monitor ─▶ history ─▶ report: results.json, report.html
 //! ```
@@ -19,6 +20,7 @@ mod conditions;
 mod failover;
 mod filling;
 mod hardships;
+mod keys_and_shares;
 mod play;
 mod run;
 mod steady;
@@ -26,6 +28,7 @@ mod upgrade;
 
 pub(crate) use arguments::RunArgs;
 pub(crate) use failover::{GapGoal, Row, Target, failover, matrix, notes, tables};
+pub(crate) use keys_and_shares::{KeysAndSharesArgs, keys_and_shares};
 pub(crate) use run::run;
 pub(crate) use steady::{
     GarbageArgs, LossArgs, RefusePairArgs, SoakArgs, garbage, loss, refuse_pair, soak,

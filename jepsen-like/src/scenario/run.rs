@@ -22,7 +22,10 @@ use crate::{
     client::{Crowd, Questions, Scene},
     cluster::{Cluster, Process, Victim},
     exit::Failure,
-    monitor::{Processes, Sampler, Tenant, Timetable, audited, record_last_samples, revoked},
+    monitor::{
+        Orders, Pressure, Processes, Sampler, Tenant, Timetable, audited, record_last_samples,
+        revoked,
+    },
     nemesis::{self, Choice, Class, Nemesis, Site, damage_payloads},
     network::{self, Way},
     recorder::Recorder,
@@ -137,6 +140,7 @@ impl Run<'_> {
         let timetable = Timetable::start(cluster)?;
         // Releases without schedules can't reserve a worker.
         let tenant = timetable.as_ref().map(|_| Tenant::start(cluster)).transpose()?;
+        let mut pressure = self.press(cluster, scene.work_token.clone())?;
         let has_tokens = revoked::begin(cluster)?;
         let audit = has_tokens.then(|| audited::begin(cluster, revoked::NAMES[0])).transpose()?;
         let first_term = cluster.greatest_term();
@@ -156,6 +160,9 @@ impl Run<'_> {
         if let Some(tenant) = tenant {
             tenant.finish(recorder);
         }
+        if let Some(pressure) = &mut pressure {
+            pressure.stop();
+        }
         drain(cluster, recorder, asked, None)?;
         self.results.terms_begun = cluster.greatest_term().saturating_sub(first_term);
         tell(
@@ -164,6 +171,9 @@ impl Run<'_> {
         begin_a_term(cluster)?;
         if let Some(timetable) = timetable {
             timetable.finish(cluster, recorder)?;
+        }
+        if let Some(pressure) = pressure {
+            pressure.finish(cluster, recorder)?;
         }
         if has_tokens {
             revoked::finish(cluster, recorder)?;
@@ -175,6 +185,20 @@ impl Run<'_> {
         questions.write_through_each()?;
         questions.read_each()?;
         self.processes.look(cluster, recorder)
+    }
+
+    /// Starts the traffic for S27 and S28, or says why it is left out.
+    fn press(&self, cluster: &Cluster, token: Option<String>) -> Result<Option<Pressure>, Failure> {
+        if self.choice.classes.contains(&Class::Clock) {
+            tell("left out: S27 and S28: they compare the nodes' clocks, which `clock` changes");
+            return Ok(None);
+        }
+        let pressure = Pressure::start(cluster, Orders::LIGHT, token, self.seed)?;
+        match &pressure {
+            Some(pressure) => pressure.allow(usize::MAX),
+            None => tell("left out: S27 and S28: this `queue` refuses limits for shares"),
+        }
+        Ok(pressure)
     }
 
     /// Injects faults until the time is over or a promise is broken. Each fault is healed before the next.
@@ -239,7 +263,7 @@ fn has_stopped(cluster: &Cluster) -> bool {
 }
 
 /// Creates the access token of producers and workers, and waits until every node accepts it.
-fn work_token(cluster: &Cluster) -> Result<String, Failure> {
+pub(super) fn work_token(cluster: &Cluster) -> Result<String, Failure> {
     let secret = format!("q0_{:-<32}", "work");
     let create =
         json!({"name": "work", "scopes": ["work"], "secret": secret, "request_id": "work"});

@@ -11,6 +11,8 @@
 //!   revoked access tokens ──────▶ answers ──▶ S23 no node accepts them
 //!   the audit before and after ▶ calls ───▶ S24 no node loses one
 //!   a client that fills the cluster ─▶ expected, ends ──▶ S25 the servers stay up
+//!   callers that add the same keys ─▶ keys ──▶ S27 an add merges when it must
+//!   workers that press against limits ─▶ shares ──▶ S28 no grant exceeds them
 //!   what was there before an upgrade ─▶ stock, heirs ──▶ U1 it stands, U2 it can be used
 //! ```
 //! All of it stands in the history as lines of its own, so that `check` judges it again. A history
@@ -28,6 +30,8 @@ mod s22_waits_end;
 mod s23_revoked_ends;
 mod s24_audit_stays;
 mod s25_stays_up;
+mod s27_one_for_each_key;
+mod s28_within_share_limits;
 mod u1_stock_stands;
 mod u2_heirs_serve;
 mod u3_none_fails;
@@ -38,4 +42,6 @@ pub use record::{
     Audited, Complaint, Drained, Ended, Expectation, Expected, Fault, Heir, Record, Revoked,
     Sample, Stock, StockKind, Times, Waits, is_change,
 };
+pub use s27_one_for_each_key::{Key, KeyAdd, KeyJob, Mode};
+pub use s28_within_share_limits::{Share, ShareGrant};
 pub(crate) use watched::Watched;

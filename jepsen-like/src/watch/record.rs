@@ -9,6 +9,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::{Key, Share};
+
 /// A record of the history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
@@ -37,6 +39,10 @@ pub enum Record {
     Audited(Audited),
     /// Whether the cluster did what S25 promises.
     Expected(Expected),
+    /// The adds and jobs of one `unique` key.
+    Key(Key),
+    /// The grants of one share with limits.
+    Share(Share),
 }
 
 impl Record {
@@ -55,6 +61,8 @@ impl Record {
             "revoked",
             "audited",
             "expected",
+            "key",
+            "share",
         ];
         watched.contains(&name)
     }

@@ -4,7 +4,8 @@ use super::{
     GapRow, Record, l4_slow_not_failed::SlowNotFailed, liveness::Liveness,
     s16_replicas_agree::ReplicasAgree, s17_one_leader::OneLeader, s18_no_panic::NoPanic,
     s21_each_time_once::EachTimeOnce, s22_waits_end::WaitsEnd, s23_revoked_ends::RevokedEnds,
-    s24_audit_stays::AuditStays, s25_stays_up::StaysUp, u1_stock_stands::StockStands,
+    s24_audit_stays::AuditStays, s25_stays_up::StaysUp, s27_one_for_each_key::OneForEachKey,
+    s28_within_share_limits::WithinShareLimits, u1_stock_stands::StockStands,
     u2_heirs_serve::HeirsServe, u3_none_fails::NoneFails,
 };
 use crate::{
@@ -29,6 +30,8 @@ pub(crate) struct Watched {
     revoked: RevokedEnds,
     audit: AuditStays,
     up: StaysUp,
+    keys: OneForEachKey,
+    shares: WithinShareLimits,
 }
 
 impl Watched {
@@ -54,6 +57,8 @@ impl Watched {
             Record::Revoked(revoked) => self.revoked.on_revoked(&revoked),
             Record::Audited(audited) => self.audit.on_audited(&audited),
             Record::Expected(expected) => self.up.on_expected(expected),
+            Record::Key(key) => self.keys.on_key(&key),
+            Record::Share(share) => self.shares.on_share(&share),
         }
     }
 
@@ -98,6 +103,8 @@ impl Watched {
             .chain(self.revoked.finish())
             .chain(self.audit.finish())
             .chain(self.up.finish())
+            .chain(self.keys.finish())
+            .chain(self.shares.finish())
             .chain(liveness)
             .chain(upgrade.into_iter().flatten())
             .collect()

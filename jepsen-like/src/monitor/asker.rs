@@ -1,0 +1,45 @@
+//! A caller besides the clients, which asks the next node when one doesn't answer.
+
+use std::{
+    net::SocketAddr,
+    time::{Duration, SystemTime},
+};
+
+use serde_json::Value;
+
+use crate::cluster::Control;
+
+/// How long one node may take.
+pub(super) const LIMIT: Duration = Duration::from_secs(3);
+
+/// See the module.
+pub(super) struct Asker {
+    control: Control,
+    nodes: Vec<SocketAddr>,
+    /// The node that answered last.
+    at: usize,
+}
+
+impl Asker {
+    /// Begins with the node at `first`, which may be any number.
+    pub(super) fn new(control: Control, nodes: Vec<SocketAddr>, first: usize) -> Self {
+        Self { control, at: first % nodes.len(), nodes }
+    }
+
+    /// Asks the nodes in turn until one answers. Returns whether it accepted, and the answer.
+    pub(super) fn ask(&mut self, path: &str, body: &Value) -> Option<(bool, Value)> {
+        for _ in 0..2 * self.nodes.len() {
+            match self.control.post_within(self.nodes[self.at], path, body, LIMIT) {
+                Ok(answer) if answer.status < 500 => return Some((answer.is_ok(), answer.json())),
+                _ => self.at = (self.at + 1) % self.nodes.len(),
+            }
+        }
+        None
+    }
+}
+
+/// The wall clock, ms since the Unix epoch.
+pub(super) fn now_ms() -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis());
+    u64::try_from(now).unwrap_or(u64::MAX)
+}

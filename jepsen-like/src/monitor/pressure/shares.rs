@@ -1,0 +1,64 @@
+//! Bursts of jobs for one share after the other, and the records for S28.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use jepsen_like::watch::{Share, ShareGrant};
+use serde_json::{Value, json};
+
+use super::{Orders, SHARES, worker::Grants};
+
+/// The queue's `share_rate_period_ms`.
+pub(super) const PERIOD_MS: u64 = 1_000;
+/// About how long a share takes for a burst, with its pauses.
+pub(super) const BURST_TAKES: Duration = Duration::from_secs(4);
+
+/// The `add_batch` with this number. It has more jobs than two periods allow, and their payload is their share.
+pub(super) fn burst(number: usize, orders: &Orders) -> Value {
+    let share = format!("s{}", number % orders.shares);
+    let job = |place| {
+        json!({"work_id": format!("{SHARES}-{number}-{place}"), "queue": SHARES, "work_type": SHARES,
+            "share": share, "payload": share, "max_attempts": 1000})
+    };
+    json!({"items": (0..=2 * orders.rate).map(job).collect::<Vec<_>>()})
+}
+
+/// The record of each share, from the listed jobs of the queue and what the workers noted.
+pub(super) fn records(t: u64, orders: &Orders, mut noted: Grants, jobs: &[Value]) -> Vec<Share> {
+    let mut shares = BTreeMap::<String, Share>::new();
+    let empty = |share: &String| Share {
+        t,
+        share: share.clone(),
+        max_leased: orders.max_leased,
+        rate: orders.rate,
+        period_ms: PERIOD_MS,
+        grants: vec![],
+        unlisted: 0,
+        unstarted: 0,
+    };
+    let number = |value: &Value| value.as_u64().unwrap_or(0);
+    for job in jobs {
+        let name = job["payload"].as_str().unwrap_or_default().to_owned();
+        let share = shares.entry(name).or_insert_with_key(empty);
+        share.unstarted += u64::from(job["attempts"][0].is_null());
+        for attempt in job["attempts"].as_array().into_iter().flatten() {
+            let token = number(&attempt["token"]);
+            let granted = noted.remove(&token);
+            share.grants.push(ShareGrant {
+                token,
+                added_ms: number(&job["added_at_ms"]),
+                asked_ms: granted.as_ref().map_or(0, |granted| granted.asked_ms),
+                claimed_ms: number(&attempt["claimed_at_ms"]),
+                ended_ms: attempt["ended_at_ms"].as_u64(),
+                pause_until_ms: granted.and_then(|granted| granted.pause_until_ms),
+            });
+        }
+    }
+    for granted in noted.into_values() {
+        shares.entry(granted.share).or_insert_with_key(empty).unlisted += 1;
+    }
+    let mut shares: Vec<Share> = shares.into_values().collect();
+    for share in &mut shares {
+        share.grants.sort_by_key(|grant| grant.token);
+    }
+    shares
+}

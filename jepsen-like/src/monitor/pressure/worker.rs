@@ -1,0 +1,92 @@
+//! A worker that claims many jobs at once, and notes when it asked for each and when it paused a share.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use jepsen_like::chance::Chance;
+use serde_json::{Value, json};
+
+use super::SHARES;
+use crate::monitor::asker::{Asker, now_ms};
+
+/// A grant whose answer is lost comes back after this time.
+const LEASE_MS: u64 = 10_000;
+/// How long it holds the jobs of a claim, and how long it pauses a share.
+const HOLD_MS: [u64; 3] = [20, 50, 100];
+const PAUSE_MS: [u64; 3] = [300, 700, 1_500];
+/// One of this many jobs with a share pauses it.
+const PAUSE_ONE_IN: u64 = 16;
+
+/// The grants of jobs with a share, by token.
+pub(super) type Grants = BTreeMap<u64, Granted>;
+
+/// The worker's side of a grant. Times are ms since the Unix epoch.
+pub(super) struct Granted {
+    pub(super) share: String,
+    /// When the claim was first sent.
+    pub(super) asked_ms: u64,
+    /// The earliest end of the pause that the worker set.
+    pub(super) pause_until_ms: Option<u64>,
+}
+
+/// See the module.
+pub(super) struct Worker {
+    pub(super) asker: Asker,
+    pub(super) grants: Grants,
+    name: String,
+    chance: Chance,
+    claims: u64,
+}
+
+impl Worker {
+    pub(super) fn new(asker: Asker, number: usize, chance: Chance) -> Self {
+        Self { asker, grants: Grants::new(), name: format!("presser-{number}"), chance, claims: 0 }
+    }
+
+    /// Claims up to `max` jobs, holds them for a moment, and ends them. Returns how many it got.
+    pub(super) fn round(&mut self, queue: &str, max: usize) -> usize {
+        self.claims += 1;
+        let claim = json!({"node_id": self.name, "queues": [queue], "max": max, "lease_ms": LEASE_MS,
+            "request_id": format!("{}-{}", self.name, self.claims)});
+        let asked_ms = now_ms();
+        let (_, answer) = self.asker.ask("/work/claim_batch", &claim).unwrap_or_default();
+        std::thread::sleep(Duration::from_millis(*self.chance.one_of(&HOLD_MS)));
+        let jobs = answer["items"].as_array().map_or(&[][..], Vec::as_slice);
+        let (mut completed, mut pausing) = (vec![], vec![]);
+        for job in jobs {
+            let Some(token) = job["token"].as_u64() else { continue };
+            let holding = json!({"work_id": job["work_id"], "token": token});
+            if queue == SHARES {
+                let share = job["payload"].as_str().unwrap_or_default().to_owned();
+                self.grants.insert(token, Granted { share, asked_ms, pause_until_ms: None });
+            }
+            if queue == SHARES && self.chance.below(PAUSE_ONE_IN) == 0 {
+                pausing.push((token, holding));
+            } else {
+                completed.push(holding);
+            }
+        }
+        if !completed.is_empty() {
+            self.asker.ask("/work/complete_batch", &json!({"items": completed}));
+        }
+        for (token, holding) in pausing {
+            self.pause(token, holding);
+        }
+        jobs.len()
+    }
+
+    /// Fails or releases a job, and pauses its share.
+    fn pause(&mut self, token: u64, mut holding: Value) {
+        let ms = *self.chance.one_of(&PAUSE_MS);
+        holding["pause_share_ms"] = ms.into();
+        let path = if self.chance.below(2) == 0 {
+            holding["retry_in_ms"] = 0.into();
+            "/work/fail"
+        } else {
+            "/work/release"
+        };
+        let until_ms = now_ms() + ms;
+        if let Some((true, _)) = self.asker.ask(path, &holding) {
+            self.grants.entry(token).and_modify(|grant| grant.pause_until_ms = Some(until_ms));
+        }
+    }
+}

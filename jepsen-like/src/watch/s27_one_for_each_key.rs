@@ -1,0 +1,212 @@
+//! S27: an add with `unique` creates a job only if its mode finds none, and its repeat changes nothing. After an
+//! acknowledged `follow` or `replace`, a job of that key starts.
+//!
+//! ```text
+//!             added           started          ended
+//!   a job ──────┼────────────────┼───────────────┼──────▶
+//!   skip        │◀───────── is merged ──────────▶│
+//!   the others  │◀── is merged ─▶│
+//! ```
+//! Times are ms since the Unix epoch. The nodes and the callers read one machine's wall clock, and a leader stamps its
+//! entries in their order. So a smaller time proves an earlier step, and equal times prove nothing. An add without an
+//! answer may explain a job or a payload, but never proves a violation.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::checker::{Finding, Ledger, Promise};
+
+/// All adds with one `unique` key, and its jobs after workers have claimed all that they could.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Key {
+    /// When the jobs were listed, ns on the clock of the events.
+    pub t: u64,
+    /// The key.
+    pub key: String,
+    /// The `on_duplicate` of all its adds.
+    pub mode: Mode,
+    /// The adds, in any order.
+    pub adds: Vec<KeyAdd>,
+    /// The jobs, oldest first.
+    pub jobs: Vec<KeyJob>,
+}
+
+/// The values of `on_duplicate`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// Merges into any unfinished job.
+    Skip,
+    /// Merges into a job that hasn't started.
+    Follow,
+    /// Like `follow`, and gives that job its payload.
+    Replace,
+}
+
+/// One add, with its repeats.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyAdd {
+    /// Its `work_id`, which is also its payload.
+    pub id: String,
+    /// When it was first sent.
+    pub sent_ms: u64,
+    /// When it was first answered; `None` if its outcome is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub answered_ms: Option<u64>,
+    /// The `work_id` of each answer, or the code of a conflict.
+    #[serde(default)]
+    pub answers: Vec<String>,
+}
+
+/// One job, as the cluster lists it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyJob {
+    /// Its `work_id`.
+    pub id: String,
+    /// Its payload: the id of an add.
+    pub payload: String,
+    /// When it was added.
+    pub added_ms: u64,
+    /// When it was first claimed; `None`: never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_ms: Option<u64>,
+    /// When it ended; `None`: never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_ms: Option<u64>,
+}
+
+impl Mode {
+    /// Every mode.
+    pub const ALL: [Self; 3] = [Self::Skip, Self::Follow, Self::Replace];
+
+    /// The names under which its adds and its jobs are counted.
+    const fn counts(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Skip => ("adds with skip", "jobs with skip"),
+            Self::Follow => ("adds with follow", "jobs with follow"),
+            Self::Replace => ("adds with replace", "jobs with replace"),
+        }
+    }
+
+    /// Until when adds merge into this job.
+    fn finds_until(self, job: &KeyJob) -> u64 {
+        let until_ms = if self == Self::Skip { job.ended_ms } else { job.started_ms };
+        until_ms.unwrap_or(u64::MAX)
+    }
+}
+
+/// The adds and jobs of a key by their ids.
+struct Lookup<'a> {
+    adds: BTreeMap<&'a str, &'a KeyAdd>,
+    jobs: BTreeMap<&'a str, &'a KeyJob>,
+    /// For each job: the add that was sent last, of those whose answer names it.
+    last_adds: BTreeMap<&'a str, &'a KeyAdd>,
+}
+
+impl<'a> Lookup<'a> {
+    fn of(key: &'a Key) -> Self {
+        let mut adds: Vec<&KeyAdd> = key.adds.iter().collect();
+        adds.sort_by_key(|add| add.sent_ms);
+        let answered =
+            adds.into_iter().filter_map(|add| Some((add.answers.first()?.as_str(), add)));
+        let mut last_adds = BTreeMap::new();
+        last_adds.extend(answered);
+        Self {
+            adds: key.adds.iter().map(|add| (add.id.as_str(), add)).collect(),
+            jobs: key.jobs.iter().map(|job| (job.id.as_str(), job)).collect(),
+            last_adds,
+        }
+    }
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct OneForEachKey {
+    ledger: Ledger,
+    is_shown: bool,
+}
+
+impl OneForEachKey {
+    pub(super) fn on_key(&mut self, key: &Key) {
+        self.is_shown = true;
+        self.ledger.counts.add("keys");
+        let lookup = Lookup::of(key);
+        key.adds.iter().for_each(|add| self.on_add(key, &lookup, add));
+        key.jobs.iter().for_each(|job| self.on_job(key, &lookup, job));
+        for (older, newer) in key.jobs.iter().zip(key.jobs.iter().skip(1)) {
+            if newer.added_ms < key.mode.finds_until(older) {
+                let (older, newer) = (&older.id, &newer.id);
+                self.violate(key, &format!("{newer} was added, and had to merge into {older}"));
+            } else if older.ended_ms.is_none_or(|ended_ms| newer.added_ms < ended_ms) {
+                self.ledger.counts.add("jobs added during a run");
+            }
+        }
+    }
+
+    fn on_add(
+        &mut self,
+        key: &Key,
+        lookup: &Lookup<'_>,
+        KeyAdd { id, sent_ms, answers, .. }: &KeyAdd,
+    ) {
+        let Some((answer, repeats)) = answers.split_first() else {
+            return self.ledger.counts.add("adds without an answer");
+        };
+        self.ledger.counts.add(key.mode.counts().0);
+        for repeat in repeats {
+            self.ledger.counts.add("repeats");
+            if repeat != answer {
+                self.violate(key, &format!("{id} got {answer}, and its repeat got {repeat}"));
+            }
+        }
+        let Some(job) = lookup.jobs.get(answer.as_str()) else {
+            return self.violate(key, &format!("{id} got {answer}, which isn't a job of this key"));
+        };
+        if job.started_ms.is_none() {
+            self.violate(key, &format!("{id} was acknowledged, and {answer} never started"));
+        }
+        if answer == id {
+            return;
+        }
+        self.ledger.counts.add("merged");
+        if key.mode.finds_until(job) < *sent_ms {
+            self.violate(key, &format!("{id} merged into {answer} too late, and is lost"));
+        } else if job.started_ms.is_some_and(|started_ms| started_ms < *sent_ms) {
+            self.ledger.counts.add("merged into a running job");
+        }
+    }
+
+    fn on_job(&mut self, key: &Key, lookup: &Lookup<'_>, KeyJob { id, payload, .. }: &KeyJob) {
+        self.ledger.counts.add(key.mode.counts().1);
+        // The add of this id, unless its answer names another job.
+        let find = |wanted: &str| {
+            let add = *lookup.adds.get(wanted)?;
+            add.answers.first().is_none_or(|answer| answer == id).then_some(add)
+        };
+        if find(id).is_none() {
+            self.violate(key, &format!("{id} is a job, and no add created it"));
+        }
+        let Some(source) = find(payload).filter(|_| key.mode == Mode::Replace || payload == id)
+        else {
+            return self.violate(key, &format!("{id} has the payload of {payload}"));
+        };
+        if key.mode == Mode::Replace
+            && let Some(KeyAdd { id: last, sent_ms, .. }) = lookup.last_adds.get(id.as_str())
+            && source.answered_ms.is_some_and(|answered_ms| answered_ms < *sent_ms)
+        {
+            self.violate(key, &format!("{id} has the payload of {payload}, and {last} is newer"));
+        }
+    }
+
+    fn violate(&mut self, key: &Key, sentence: &str) {
+        self.ledger.violate(&[], format!("key {}: {sentence}", key.key));
+    }
+
+    /// Returns `None` for a history without keys.
+    pub(super) fn finish(self) -> Option<Finding> {
+        let is_untested = self.ledger.counts.get("merged") == 0;
+        let untested = is_untested.then(|| "no add was merged".to_owned());
+        self.is_shown.then(|| self.ledger.close(Promise::S27, untested))
+    }
+}

@@ -1,0 +1,178 @@
+//! S28: no grant exceeds the limits of its share or falls into its pause, and a closed share opens again.
+//!
+//! The grants are those that the cluster lists as the attempts of its jobs. Times are ms since the Unix epoch, on the
+//! wall clock of the one machine that the nodes and the workers run on.
+//!
+//! Periods and pauses go by the cluster clock, which no answer shows. It may stand still, but never runs faster than the
+//! wall clock. So the grants must split into periods of at most `rate` grants whose first grants are a period apart:
+//!
+//! ```text
+//!   rate 3   │x x  x        │x   x       │x x x
+//!            │◀─ ≥ period ─▶│◀ ≥ period ▶│
+//! ```
+
+use serde::{Deserialize, Serialize};
+
+use crate::checker::{Finding, Ledger, Promise};
+
+/// How much too short a period or a pause may seem, ms, because three clocks count whole ms.
+const ROUNDING_MS: u64 = 5;
+
+const AT_MAX_LEASED: &str = "times held back by share max leased";
+const AT_RATE: &str = "times held back by share rate";
+const PAUSED: &str = "times held back by a pause";
+
+/// The limits of one share, and all its grants after workers have claimed all that they could.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Share {
+    /// When the jobs were listed, ns on the clock of the events.
+    pub t: u64,
+    /// Its name.
+    pub share: String,
+    /// The queue's `share_max_leased`.
+    pub max_leased: usize,
+    /// The queue's `share_rate`.
+    pub rate: usize,
+    /// The queue's `share_rate_period_ms`.
+    pub period_ms: u64,
+    /// The grants, in the order of their tokens.
+    pub grants: Vec<ShareGrant>,
+    /// How many grants workers got that the cluster doesn't list.
+    #[serde(default)]
+    pub unlisted: u64,
+    /// How many jobs were never granted.
+    #[serde(default)]
+    pub unstarted: u64,
+}
+
+/// One attempt of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShareGrant {
+    /// Its token.
+    pub token: u64,
+    /// When its job was added.
+    pub added_ms: u64,
+    /// When its claim was first sent; 0 if no worker got the answer.
+    #[serde(default)]
+    pub asked_ms: u64,
+    /// When it was granted.
+    pub claimed_ms: u64,
+    /// When it ended; `None`: never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_ms: Option<u64>,
+    /// If an acknowledged call ended it with `pause_share_ms`: that time after the call was first sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause_until_ms: Option<u64>,
+}
+
+impl Share {
+    /// Whether the job of the grant after this one was already waiting at this time.
+    fn has_waiting(&self, place: usize, at_ms: u64) -> bool {
+        self.grants.get(place + 1).is_some_and(|next| next.added_ms <= at_ms)
+    }
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct WithinShareLimits {
+    ledger: Ledger,
+    is_shown: bool,
+}
+
+impl WithinShareLimits {
+    pub(super) fn on_share(&mut self, share: &Share) {
+        self.is_shown = true;
+        self.ledger.counts.add("shares");
+        share.grants.iter().for_each(|_| self.ledger.counts.add("grants"));
+        let Share { unlisted, unstarted, .. } = share;
+        if *unlisted > 0 {
+            self.violate(share, &format!("the cluster doesn't list {unlisted} grants"));
+        }
+        if *unstarted > 0 {
+            self.violate(share, &format!("{unstarted} jobs never started"));
+        }
+        self.judge_leases(share);
+        self.judge_periods(share);
+        self.count_full_periods(share);
+        self.judge_pauses(share);
+    }
+
+    fn judge_leases(&mut self, share: &Share) {
+        let mut leased: Vec<&ShareGrant> = vec![];
+        for (place, grant) in share.grants.iter().enumerate() {
+            // A lease that ended in the same ms may have ended first.
+            leased.retain(|older| older.ended_ms.is_none_or(|ended| ended > grant.claimed_ms));
+            leased.push(grant);
+            if leased.len() > share.max_leased {
+                let tokens: Vec<u64> = leased.iter().map(|grant| grant.token).collect();
+                self.violate(share, &format!("the tokens {tokens:?} held leases at once"));
+            } else if leased.len() == share.max_leased && share.has_waiting(place, grant.claimed_ms)
+            {
+                self.ledger.counts.add(AT_MAX_LEASED);
+            }
+        }
+    }
+
+    fn judge_periods(&mut self, share: &Share) {
+        // For each grant that may have begun a period: the earliest time of that.
+        let mut begins: Vec<Option<u64>> = vec![];
+        let earliest =
+            |begins: &[Option<u64>]| begins.iter().rev().take(share.rate).flatten().min().copied();
+        for grant in &share.grants {
+            let free_ms = earliest(&begins).map_or(0, |begin| begin + share.period_ms);
+            let begin = grant.asked_ms.max(free_ms.saturating_sub(ROUNDING_MS));
+            begins.push((free_ms <= grant.claimed_ms + ROUNDING_MS).then_some(begin));
+            if earliest(&begins).is_none() {
+                let (token, early) = (grant.token, free_ms.saturating_sub(grant.claimed_ms));
+                let sentence = format!("token {token} came {early} ms before a full period ended");
+                return self.violate(share, &sentence);
+            }
+        }
+    }
+
+    /// Counts by the wall clock, which is close enough for a figure.
+    fn count_full_periods(&mut self, share: &Share) {
+        let (mut end_ms, mut count) = (0, 0);
+        for (place, grant) in share.grants.iter().enumerate() {
+            if grant.claimed_ms + ROUNDING_MS >= end_ms {
+                (end_ms, count) = (grant.claimed_ms + share.period_ms, 0);
+            }
+            count += 1;
+            if count == share.rate && share.has_waiting(place, grant.claimed_ms) {
+                self.ledger.counts.add(AT_RATE);
+            }
+        }
+    }
+
+    fn judge_pauses(&mut self, share: &Share) {
+        for (place, pausing) in share.grants.iter().enumerate() {
+            let Some((from_ms, until_ms)) = pausing.ended_ms.zip(pausing.pause_until_ms) else {
+                continue;
+            };
+            let Some(next) = share.grants[place..].iter().find(|next| next.claimed_ms > from_ms)
+            else {
+                continue;
+            };
+            if next.claimed_ms + ROUNDING_MS < until_ms {
+                let (token, early, by) = (next.token, until_ms - next.claimed_ms, pausing.token);
+                let sentence =
+                    format!("token {token} came {early} ms before the pause of {by} ended");
+                self.violate(share, &sentence);
+            } else if next.added_ms <= from_ms {
+                self.ledger.counts.add(PAUSED);
+            }
+        }
+    }
+
+    fn violate(&mut self, share: &Share, sentence: &str) {
+        self.ledger.violate(&[], format!("share {}: {sentence}", share.share));
+    }
+
+    /// Returns `None` for a history without shares.
+    pub(super) fn finish(self) -> Option<Finding> {
+        let mut limits = [AT_MAX_LEASED, AT_RATE, PAUSED].into_iter();
+        let untested = limits.find(|limit| self.ledger.counts.get(limit) == 0);
+        let untested = untested.map(|limit| format!("0 {limit}"));
+        self.is_shown.then(|| self.ledger.close(Promise::S28, untested))
+    }
+}
