@@ -55,7 +55,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "worker",
         may_use: &["client", "queue", "wire", "worker"],
-        never: &["openraft", "raft", "membership", "hyper", "bincode", "clap"],
+        never: &["openraft", "raft", "membership", "bincode", "clap"],
     },
     Room {
         name: "cli",

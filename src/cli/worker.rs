@@ -1,4 +1,4 @@
-//! `queue worker`: runs a command for each job.
+//! `queue worker`: runs a command for each job, or posts each job to a URL.
 
 use std::{
     collections::BTreeMap,
@@ -22,6 +22,7 @@ use super::{
     child,
     gossiping::{GossipArgs, Gossiping},
     input, needs,
+    post::PostArgs,
     report::{complain, for_people},
     session::{self, Session},
     signals::Signals,
@@ -31,7 +32,7 @@ use crate::{
     config::{self, ClientConfig, ProcessEnvironment},
     queue::{QueueName, WorkType, WorkerId},
     wire::{Has, Worker},
-    worker::{Agent, AgentError, AgentOptions, Happening, Observer, Order, Orphans, find},
+    worker::{Agent, AgentError, AgentOptions, Handler, Happening, Observer, Order, Orphans, Secrets, find},
 };
 
 /// How many messages may wait to be written to stderr. Further messages are lost.
@@ -49,6 +50,7 @@ const EXAMPLES: &str = "\
 Examples:
   queue worker -- ./convert.sh
   queue worker urgent default --slots 4 --worker gpu-7 -- python3 train.py
+  queue worker mail --slots 16 --post https://example.org/jobs --post-secret-file webhook.key
 
 The command gets the payload on stdin, and QUEUE_ADDR, QUEUE_WORK_ID, QUEUE_TOKEN, QUEUE_ATTEMPT,
 QUEUE_NAME (the queue), QUEUE_WORK_TYPE and QUEUE_WORKER in its environment. The job's result is
@@ -57,11 +59,16 @@ than 0 fails the attempt, with the end of stderr as the error. If the job is can
 lease lost, the command and its child processes are stopped. If this machine can't run a job,
 another worker gets it, and the attempt isn't counted.
 
+With --post, the URL gets each job as JSON. A status of 2xx completes the job, with a JSON body as
+its result. 429 or 503 with Retry-After give it back for that long and pause its share. 410 and
+422 fail it for good, and any other reply fails the attempt. While the URL can't be reached, jobs
+are given back, and their attempts aren't counted.
+
 After SIGTERM or Ctrl-C, the worker takes no new jobs and finishes the running ones; a second
 signal gives them back. Exit codes: 0 after a signal, 4 if a newer worker took over the name, 6
 if its access token is refused, 127 if the command doesn't exist, 126 if it can't be executed.";
 
-/// Run a command for each job, until stopped.
+/// Run a command or call a URL for each job, until stopped.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct WorkerArgs {
@@ -101,9 +108,11 @@ pub(super) struct WorkerArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=100))]
     rank: Option<u8>,
     #[command(flatten)]
+    post: PostArgs,
+    #[command(flatten)]
     gossip: GossipArgs,
     /// The command and its arguments.
-    #[arg(last = true, required = true, value_name = "CMD")]
+    #[arg(last = true, required_unless_present = "post", value_name = "CMD")]
     command: Vec<OsString>,
 }
 
@@ -138,10 +147,10 @@ impl WorkerArgs {
         let orphans = Orphans::new()
             .map_err(|error| Failure::new(Exit::FAILED, "signals", error.to_string()))?;
         tokio::spawn(orphans.collect());
-        let client = session.client.clone();
         let (gossip, is_named) = (self.gossip.clone(), self.worker.is_some());
         let mut options = self.options(config, session, environment)?;
-        let (teller, is_told) = Teller::start();
+        let (teller, is_told) = Teller::start(&options.handler);
+        let client = session.client.clone().on_warning(teller.warner());
         if is_named && let Some(earlier) = predecessor(&client, &options.worker).await {
             // This worker is the newer one, even if the clocks of two machines disagree.
             options.session = options.session.max(earlier.session.unwrap_or(0).saturating_add(1));
@@ -204,9 +213,8 @@ impl WorkerArgs {
         session: &Session,
         environment: &ProcessEnvironment,
     ) -> Result<AgentOptions, Failure> {
-        let mut command = self.command.into_iter();
-        let program =
-            command.next().ok_or_else(|| Failure::usage("name a command to run after `--`"))?;
+        let secrets = session.secrets(environment);
+        let handler = self.handler(&secrets)?;
         let name = || generated_name(environment.host_name.as_deref(), std::process::id());
         // Larger with every start of a worker, unless the machine's clock was set back.
         let number = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
@@ -222,10 +230,18 @@ impl WorkerArgs {
             rank: self.rank,
             drain: self.drain,
             servers: session::for_commands(config, &session.credentials),
-            secrets: session.secrets(environment),
-            program,
-            arguments: command.collect(),
+            secrets,
+            handler,
         })
+    }
+
+    fn handler(&self, secrets: &Secrets) -> Result<Handler, Failure> {
+        if let Some(endpoint) = self.post.endpoint(secrets)? {
+            return Ok(Handler::Post(Box::new(endpoint)));
+        }
+        let missing = || Failure::usage("name a command to run after `--`, or a URL with --post");
+        let (program, arguments) = self.command.split_first().ok_or_else(missing)?;
+        Ok(Handler::Command { program: program.clone(), arguments: arguments.to_vec() })
     }
 }
 
@@ -262,12 +278,16 @@ fn take_over(earlier: &Worker) -> String {
 /// Reports a worker's events on stderr, because stdout belongs to the commands. A separate thread writes, so
 /// that a slow reader never delays a heartbeat.
 #[derive(Debug, Clone)]
-pub(super) struct Teller(mpsc::Sender<String>);
+pub(super) struct Teller {
+    untold: mpsc::Sender<String>,
+    /// Whether the worker posts its jobs, and runs no commands.
+    is_posting: bool,
+}
 
 impl Teller {
     /// Starts the thread. The receiver is notified when all messages are written, after the last clone is
     /// dropped.
-    fn start() -> (Self, oneshot::Receiver<()>) {
+    fn start(handler: &Handler) -> (Self, oneshot::Receiver<()>) {
         let (teller, mut untold) = mpsc::channel::<String>(UNTOLD_MAX);
         let (told, is_told) = oneshot::channel();
         thread::spawn(move || {
@@ -283,12 +303,18 @@ impl Teller {
             }
             drop(told);
         });
-        (Self(teller), is_told)
+        (Self { untold: teller, is_posting: matches!(handler, Handler::Post(_)) }, is_told)
+    }
+
+    /// A function that queues a client's warnings. It doesn't keep the thread from ending.
+    fn warner(&self) -> impl Fn(&str) + Send + Sync + use<> {
+        let untold = self.untold.downgrade();
+        move |warning| drop(untold.upgrade().map(|it| it.try_send(format!("warning: {warning}\n"))))
     }
 
     /// Queues a message, unless too many are waiting.
     pub(super) fn tell(&self, message: String) {
-        drop(self.0.try_send(message));
+        drop(self.untold.try_send(message));
     }
 }
 
@@ -315,9 +341,9 @@ impl Observer for Teller {
             }
             Happening::Hindered { why, pause } => {
                 let pause = for_people(input::milliseconds(*pause));
+                let what = if self.is_posting { "" } else { "this machine cannot run the command: " };
                 format!(
-                    "this machine cannot run the command: {why}. The job is given back without using up an attempt; taking \
-                     no new jobs for {pause}\n"
+                    "{what}{why}. The job is given back without using up an attempt; taking no new jobs for {pause}\n"
                 )
             }
             Happening::NotSettled { work, how, error } => {
@@ -329,7 +355,8 @@ impl Observer for Teller {
                     Lost::Taken => "lost its lease",
                     Lost::Expired => "could not extend its lease",
                 };
-                format!("job {} {why}; its command was stopped\n", work.work_id)
+                let what = if self.is_posting { "request was dropped" } else { "command was stopped" };
+                format!("job {} {why}; its {what}\n", work.work_id)
             }
             Happening::Unanswered { error } => format!("{error}; trying again\n"),
             Happening::Missed { session } => {

@@ -19,6 +19,7 @@ use super::{
     attempt::{Attempt, SHUTDOWN_GRACE, Verdict},
     hindrance::{Hindrance, Record},
     output::Outlets,
+    post::Endpoint,
     secrets::Secrets,
     setbacks::Setbacks,
 };
@@ -73,10 +74,22 @@ pub struct AgentOptions {
     pub servers: Vec<(&'static str, String)>,
     /// The secrets to mask in the output of commands.
     pub secrets: Secrets,
-    /// The program to run for each job.
-    pub program: OsString,
-    /// The arguments of the program.
-    pub arguments: Vec<OsString>,
+    /// The command or the endpoint that does the jobs.
+    pub handler: Handler,
+}
+
+/// The way in which an agent has its jobs done.
+#[derive(Debug, Clone)]
+pub enum Handler {
+    /// Runs a command for each job.
+    Command {
+        /// The program.
+        program: OsString,
+        /// The arguments of the program.
+        arguments: Vec<OsString>,
+    },
+    /// Posts each job to a web application.
+    Post(Box<Endpoint>),
 }
 
 impl AgentOptions {
@@ -396,8 +409,10 @@ impl Agent {
             Verdict::Nothing => self.setbacks.forget_trial(),
             Verdict::Hindered(why) => {
                 let Some(pause) = self.setbacks.count(began, now) else { return Ok(()) };
-                // While the agent's other commands run, this command may still start later.
-                if self.setbacks.are_lasting() && self.attempts.is_empty() {
+                // While the agent's other commands run, this command may still start later. An endpoint may always
+                // come back.
+                let is_command = matches!(self.options.handler, Handler::Command { .. });
+                if is_command && self.setbacks.are_lasting() && self.attempts.is_empty() {
                     return Err(AgentError::Hindered(why));
                 }
                 self.claim_at = now + pause;
@@ -523,7 +538,7 @@ impl Agent {
             for work in jobs.await {
                 if let Work::Granted(work) = work {
                     let (work_id, token) = (work.work_id, work.token);
-                    let request = ReleaseRequest { work_id, token, delay_ms: None };
+                    let request = ReleaseRequest { work_id, token, delay_ms: None, pause_share_ms: None };
                     if let Err(error) = client.release(&request).await {
                         observer.observe(&Happening::Unanswered { error });
                     }
@@ -550,5 +565,56 @@ async fn until(at: Option<Instant>) {
     match at {
         Some(at) => sleep_until(at).await,
         None => pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{client::Options, worker::Url};
+
+    struct Nobody;
+
+    impl Observer for Nobody {
+        fn observe(&self, _: &Happening) {}
+    }
+
+    /// The number of setbacks in a row after which an agent ends; `None` if it outlasts 100. The agent never runs, so
+    /// it calls no address.
+    fn ends_after(handler: Handler) -> Option<u32> {
+        let client = Client::new(Options {
+            addresses: vec!["http://127.0.0.1:1".parse().unwrap()],
+            timeout: Duration::ZERO,
+            patience: Duration::ZERO,
+            access_token: None,
+        });
+        let options = AgentOptions {
+            worker: WorkerId::parse("w").unwrap(),
+            session: 1,
+            queues: vec![],
+            work_types: vec![],
+            lease_ms: None,
+            slots: 1,
+            labels: BTreeMap::new(),
+            capacity: Capacity::default(),
+            rank: None,
+            drain: Duration::ZERO,
+            servers: vec![],
+            secrets: Secrets::default(),
+            handler,
+        };
+        let mut agent = Agent::new(client, options, Arc::new(Nobody), watch::channel(false).1);
+        (1..=100).find(|_| {
+            let verdict = Verdict::Hindered(Hindrance::of_endpoint(String::new()));
+            agent.on_ended(Ended { began: Instant::now(), verdict }).is_err()
+        })
+    }
+
+    #[tokio::test]
+    async fn an_agent_gives_up_a_command_but_never_an_endpoint() {
+        assert_eq!(ends_after(Handler::Command { program: "x".into(), arguments: vec![] }), Some(7));
+        let url = Url::parse("http://127.0.0.1:1").unwrap();
+        let endpoint = Endpoint::new(url, None, Duration::from_secs(1)).unwrap();
+        assert_eq!(ends_after(Handler::Post(Box::new(endpoint))), None);
     }
 }

@@ -1,6 +1,8 @@
-//! One attempt at a job: runs its command and reports the result.
+//! One attempt at a job: runs its command or posts it, and reports the result.
 
 use std::{
+    ffi::{OsStr, OsString},
+    future::pending,
     process::ExitStatus,
     sync::{Arc, Mutex},
     time::Duration,
@@ -15,11 +17,12 @@ use tokio::{
 };
 
 use super::{
-    agent::{AgentOptions, Happening, Observer},
+    agent::{AgentOptions, Handler, Happening, Observer},
     child::{Child, Input},
     hindrance::{Hindrance, Record},
     live,
     output::{self, Beside, Look, Outlet, Outlets, Printed},
+    post::Endpoint,
     program::StartError,
     result::Found,
     secrets::{Mask, Secrets},
@@ -27,7 +30,7 @@ use super::{
     terminal::Screen,
 };
 use crate::{
-    client::{Client, ClientError, Lease},
+    client::{Client, ClientError, Lease, Lost},
     wire::{ClaimRequest, GrantedWork, Work},
 };
 
@@ -46,6 +49,8 @@ const OUTPUT_PATIENCE: Duration = Duration::from_secs(1);
 const SETTLE_PATIENCE: Duration = Duration::from_hours(1);
 /// How long a job that this machine could not run is held back after it was returned. Other machines may then run it.
 const GIVEN_BACK_FOR: Duration = Duration::from_secs(5);
+/// When a job that was posted is reported as running. Most requests end sooner, and save the servers a write.
+const RUNNING_AFTER: Duration = Duration::from_millis(500);
 
 /// The data that an attempt needs.
 pub(super) struct Attempt {
@@ -76,11 +81,38 @@ pub(super) enum Verdict {
 }
 
 impl Attempt {
-    /// Runs the command until it ends or must end, and reports the result. Returns when nothing runs any more, and the
+    /// Has the job done until it ends or must end, and reports the result. Returns when nothing runs any more, and the
     /// result was accepted or can't be reported.
     pub(super) async fn run(self) -> Verdict {
         self.observe(&Happening::Started { work: Arc::clone(&self.work) });
-        let mut child = match self.start() {
+        match &self.options.handler {
+            Handler::Command { program, arguments } => self.run_command(program, arguments).await,
+            Handler::Post(endpoint) => self.post(endpoint).await,
+        }
+    }
+
+    async fn post(&self, endpoint: &Endpoint) -> Verdict {
+        let say_so = async {
+            sleep(RUNNING_AFTER).await;
+            drop(self.client.start(self.work.work_id.clone(), self.work.token).await);
+            pending::<()>().await;
+        };
+        let ended = tokio::select! {
+            biased;
+            why = self.lease.lost() => Err(Some(why)),
+            () = last_moment(self.stop_by.clone()) => Err(None),
+            posted = endpoint.post(&self.work, &self.options.secrets) => Ok(posted),
+            () = say_so => unreachable!("it never returns"),
+        };
+        match ended {
+            Ok(Ok(settlement)) => self.settle_and_claim(settlement).await,
+            Ok(Err(hindrance)) => self.give_back(hindrance).await,
+            Err(why) => self.on_stopped(why).await,
+        }
+    }
+
+    async fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> Verdict {
+        let mut child = match self.start(program, arguments) {
             Ok(child) => child,
             Err(error) => return self.give_back(Hindrance::of_start(&error)).await,
         };
@@ -103,30 +135,32 @@ impl Attempt {
             () = say_so => unreachable!("it never returns"),
         };
         match ended {
-            Ok(Ok(status)) => self.on_end(status, streams).await,
+            Ok(Ok(status)) => self.on_end(status, streams, arguments).await,
             Ok(Err(error)) => {
                 let error = format!("can't wait for the command: {error}");
                 self.settle(Settlement::Fail(error), None, SETTLE_PATIENCE).await;
                 Verdict::Nothing
             }
-            Err(None) => {
-                child.end(SHUTDOWN_GRACE).await;
-                let release = Settlement::Release { delay: Duration::ZERO };
-                self.settle(release, None, SHUTDOWN_GRACE).await;
-                Verdict::Nothing
-            }
-            Err(Some(why)) => {
-                child.end(LOST_GRACE).await;
-                self.observe(&Happening::Ended { work: Arc::clone(&self.work), why });
-                Verdict::Nothing
+            Err(why) => {
+                child.end(if why.is_some() { LOST_GRACE } else { SHUTDOWN_GRACE }).await;
+                self.on_stopped(why).await
             }
         }
     }
 
-    fn start(&self) -> Result<Child, StartError> {
-        let AgentOptions { program, arguments, servers, .. } = &*self.options;
+    /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the agent ends.
+    async fn on_stopped(&self, why: Option<Lost>) -> Verdict {
+        if let Some(why) = why {
+            self.observe(&Happening::Ended { work: Arc::clone(&self.work), why });
+        } else {
+            self.settle(Settlement::Release { delay: Duration::ZERO }, None, SHUTDOWN_GRACE).await;
+        }
+        Verdict::Nothing
+    }
+
+    fn start(&self, program: &OsStr, arguments: &[OsString]) -> Result<Child, StartError> {
         let work = &self.work;
-        let mut variables = servers.clone();
+        let mut variables = self.options.servers.clone();
         variables.extend([
             ("QUEUE_WORK_ID", work.work_id.to_string()),
             ("QUEUE_TOKEN", work.token.0.to_string()),
@@ -138,19 +172,23 @@ impl Attempt {
         Child::start(program, arguments, &variables, Input::Pipes)
     }
 
-    async fn on_end(&self, status: ExitStatus, streams: Streams) -> Verdict {
+    async fn on_end(&self, status: ExitStatus, streams: Streams, arguments: &[OsString]) -> Verdict {
         let both = Arc::clone(&streams.both);
         let (found, output, complaint) = streams.end().await;
         let log = both.lock().expect("nothing panics while it looks").end();
         let payload = self.work.payload.get();
-        let hindrance = Hindrance::of_end(status, &complaint, &self.options.arguments, payload);
+        let hindrance = Hindrance::of_end(status, &complaint, arguments, payload);
         if let Some(hindrance) = hindrance
             && self.record.may_be_machines(&self.work.work_id)
         {
             return self.give_back(hindrance).await;
         }
         self.record.note_work();
-        let settlement = Settlement::of(status, found, [&output, &complaint, &log]);
+        self.settle_and_claim(Settlement::of(status, found, [&output, &complaint, &log])).await
+    }
+
+    /// Reports the outcome of work that was done, and claims the agent's next job if the agent allows that.
+    async fn settle_and_claim(&self, settlement: Settlement) -> Verdict {
         let session = *self.next_session.borrow();
         let claim = session.map(|session| self.options.claim(session));
         Verdict::Worked { next: self.settle(settlement, claim, SETTLE_PATIENCE).await }

@@ -17,7 +17,7 @@ const NOT_FOUND: i32 = 127;
 /// The number of returned jobs to remember.
 const REMEMBERED_MAX: usize = 1000;
 
-/// The reason why this machine kept a command from working.
+/// The reason why this machine kept a command from working, or couldn't reach the endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct Hindrance {
@@ -33,6 +33,10 @@ impl Hindrance {
 
     pub(super) fn of_start(error: &StartError) -> Self {
         Self { reason: error.to_string(), is_not_found: error.is_not_found() }
+    }
+
+    pub(super) fn of_endpoint(reason: String) -> Self {
+        Self { reason, is_not_found: false }
     }
 
     /// Decides from a command's exit and output whether the machine was at fault.

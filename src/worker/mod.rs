@@ -1,4 +1,4 @@
-//! The agent: claims jobs, runs a command for each, and reports their results.
+//! The agent: claims jobs, runs a command for each or posts it to a URL, and reports their results.
 //!
 //! ```text
 //!            ┌────────────── agent ───────────────┐
@@ -13,6 +13,8 @@
 //! a result under a lost token. If a command ended by itself, its result is reported even after the lease, because the
 //! token decides whether it counts.
 //!
+//! With an [`Endpoint`], a request takes the place of the command, and is dropped where a command would be stopped.
+//!
 //! This module talks to servers only through [`crate::client`]. It doesn't know whether the agent also gossips. The
 //! code that starts the agent handles that, and says whether the agent's death would be noticed at once. If this
 //! machine and not the job is at fault, the job loses no attempt ([`Hindrance`]).
@@ -26,18 +28,23 @@ mod hindrance;
 mod live;
 mod orphans;
 mod output;
+mod post;
 mod program;
+mod reply;
 mod result;
 mod secrets;
 mod setbacks;
 mod settlement;
+mod signature;
 mod terminal;
 
 pub use access::may_pass;
-pub use agent::{Agent, AgentError, AgentOptions, Happening, Observer, Order};
+pub use agent::{Agent, AgentError, AgentOptions, Handler, Happening, Observer, Order};
 pub use child::{Child, Input};
 pub use hindrance::Hindrance;
 pub use orphans::Orphans;
+pub use post::{Endpoint, Url};
 pub use program::{StartError, find};
 pub use secrets::Secrets;
+pub use signature::{SECRET_PREFIX, Signer};
 pub use terminal::as_shown;

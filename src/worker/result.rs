@@ -184,7 +184,7 @@ impl Search {
 }
 
 impl Found {
-    fn nothing(fault: String) -> Self {
+    pub(super) fn nothing(fault: String) -> Self {
         Self { result: None, fault: Some(fault) }
     }
 }

@@ -27,6 +27,11 @@ impl Secrets {
         Self { known: Arc::new(Mutex::new(texts)), token }
     }
 
+    /// Adds these texts to the secrets.
+    pub fn add(&self, texts: Vec<String>) {
+        self.current().extend(texts);
+    }
+
     /// A mask for one stream.
     pub(super) fn mask(&self) -> Mask {
         // The command may read the token that is in the file now, and print it after it was replaced.

@@ -34,9 +34,16 @@ pub(super) enum Settlement {
         remark: Remark,
     },
     Fail(String),
+    /// Fails the job, even if it has attempts left.
+    FailForGood(String),
     Release {
         /// The time before the job may be granted again.
         delay: Duration,
+    },
+    /// Releases the job, and pauses its share for the same time.
+    Postpone {
+        delay: Duration,
+        why: String,
     },
 }
 
@@ -74,17 +81,22 @@ impl Settlement {
         Self::Fail(complaint::error(&format!("the command ended with {status}"), complaint))
     }
 
+    /// Completes a job with the result that was found, or with the reason why there is none.
+    pub(super) fn of_result(Found { result, fault: note }: Found) -> Self {
+        Self::Complete { result, remark: Remark { note, ..Remark::default() } }
+    }
+
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Complete { .. } => "completed",
-            Self::Fail(_) => "failed",
-            Self::Release { .. } => "released",
+            Self::Fail(_) | Self::FailForGood(_) => "failed",
+            Self::Release { .. } | Self::Postpone { .. } => "released",
         }
     }
 
     pub(super) fn detail(&self) -> Option<String> {
         match self {
-            Self::Fail(error) => Some(error.clone()),
+            Self::Fail(why) | Self::FailForGood(why) | Self::Postpone { why, .. } => Some(why.clone()),
             Self::Complete { remark, .. } => remark.note.clone(),
             Self::Release { .. } => None,
         }
@@ -102,12 +114,8 @@ impl Settlement {
                 let note = Some(format!("the server refuses its result: {}", error.error));
                 Some(Self::Complete { result: None, remark: Remark { note, ..remark.clone() } })
             }
-            Self::Fail(said)
-                if !said.is_ascii() || said.contains(|sign: char| sign.is_control()) =>
-            {
-                let plain = |sign: char| if matches!(sign, ' '..='~' | '\n') { sign } else { '?' };
-                Some(Self::Fail(said.chars().map(plain).collect()))
-            }
+            Self::Fail(said) => plainer(said).map(Self::Fail),
+            Self::FailForGood(said) => plainer(said).map(Self::FailForGood),
             _ => None,
         }
     }
@@ -163,21 +171,34 @@ impl Settlement {
                     None => client.complete(&request).await.map(|_| None),
                 }
             }
-            Self::Fail(error) => {
-                let error = Some(error.clone());
-                let request = FailRequest { work_id, token, error, retry: None, retry_in_ms: None };
+            Self::Fail(error) | Self::FailForGood(error) => {
+                let request = FailRequest {
+                    work_id,
+                    token,
+                    error: Some(error.clone()),
+                    retry: matches!(self, Self::FailForGood(_)).then_some(false),
+                    retry_in_ms: None,
+                    pause_share_ms: None,
+                };
                 match next {
                     Some(claim) => Ok(client.fail_and_claim(&request, claim).await?.1),
                     None => client.fail(&request).await.map(|_| None),
                 }
             }
-            Self::Release { delay } => {
+            Self::Release { delay } | Self::Postpone { delay, .. } => {
                 let delay_ms = u64::try_from(delay.as_millis()).ok().filter(|delay| *delay > 0);
-                let request = ReleaseRequest { work_id, token, delay_ms };
+                let pause_share_ms = delay_ms.filter(|_| matches!(self, Self::Postpone { .. }));
+                let request = ReleaseRequest { work_id, token, delay_ms, pause_share_ms };
                 client.release(&request).await.map(|_| None)
             }
         }
     }
+}
+
+/// An error with only printable ASCII and line breaks; `None` if it has nothing else.
+fn plainer(said: &str) -> Option<String> {
+    let plain = |sign: char| if matches!(sign, ' '..='~' | '\n') { sign } else { '?' };
+    Some(said.chars().map(plain).collect()).filter(|plain: &String| plain != said)
 }
 
 /// Whether the token doesn't allow the call. A token for `claim` alone can't read a job, so its agent stores no remarks.

@@ -328,3 +328,42 @@ async fn a_replaced_token_costs_no_job_and_no_event() {
     let error = timeout(PATIENCE, running).await.unwrap().unwrap().unwrap_err();
     assert!(error.is_unauthorized() && error.to_string().contains("revoked"), "{error}");
 }
+
+// Situation: a function gives one job back and fails another, each with a pause. Claim: only the failure uses an attempt, and
+// both shares wait while a third goes on.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_function_can_release_its_job_and_pause_its_share() {
+    const HOUR: Duration = Duration::from_hours(1);
+    let (closed, client) = Closed::start().await;
+    let add = async |id: &str, share: &str| {
+        let (work_id, share) = (Some(id.parse().unwrap()), Some(share.parse().unwrap()));
+        client.add(AddRequest { work_id, share, ..AddRequest::default() }).await.unwrap();
+    };
+    for (id, share) in [("releases", "a"), ("fails", "b"), ("a2", "a"), ("b2", "b")] {
+        add(id, share).await;
+    }
+    let function = async |job: Claimed| match job.work_id.as_str() {
+        "releases" => Err(Failure::release(HOUR).pause_share(HOUR)),
+        "fails" => Err(Failure::retry_in("429", HOUR).pause_share(Duration::MAX)),
+        _ => Ok(()),
+    };
+    let state = async |id: &str| {
+        let job = client.get(&id.parse().unwrap(), Duration::ZERO).await.unwrap().value.job;
+        (job.state, job.attempt.unwrap_or(0), job.error)
+    };
+    let until_third_share_went_on = async {
+        while state("fails").await.0 != JobState::Scheduled {}
+        add("c", "c").await;
+        assert_eq!(end(&client, "c").await.0, "completed");
+    };
+    let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
+    timeout(PATIENCE, worker.run_until(function, until_third_share_went_on)).await.unwrap().unwrap();
+    assert_eq!(state("releases").await, (JobState::Scheduled, 0, None));
+    assert_eq!(state("fails").await, (JobState::Scheduled, 1, Some("429".to_owned())));
+    for id in ["a2", "b2"] {
+        assert_eq!(state(id).await, (JobState::Pending, 0, None), "{id}");
+        let why = closed.send("GET", &format!("/work/why/{id}"), "").await;
+        assert!(why.contains("share_paused"), "{why}");
+    }
+    closed.end().await;
+}

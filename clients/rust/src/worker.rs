@@ -19,6 +19,7 @@ use crate::{
     Client, ClientError, Coalescing,
     calls::milliseconds,
     leases::{Lease, Leases, Lost},
+    queue::SHARE_PAUSE_MS_MAX,
     wire::{
         AddRequest, ClaimRequest, Code, CompleteRequest, FailRequest, GrantedWork, ReleaseRequest,
         Work,
@@ -153,12 +154,15 @@ pub struct Failure {
     error: String,
     retry: Option<bool>,
     retry_in: Option<Duration>,
+    /// Whether the job goes back, and its attempt doesn't count.
+    is_release: bool,
+    pause_share_ms: Option<u64>,
 }
 
 impl Failure {
     /// Fails the attempt. The job is retried after its backoff.
     pub fn new(error: impl Into<String>) -> Self {
-        Self { error: error.into(), retry: None, retry_in: None }
+        Self { error: error.into(), retry: None, retry_in: None, is_release: false, pause_share_ms: None }
     }
 
     /// Fails the attempt. The job is retried after this time.
@@ -169,6 +173,19 @@ impl Failure {
     /// Fails the job, even if it has attempts left.
     pub fn for_good(error: impl Into<String>) -> Self {
         Self { retry: Some(false), ..Self::new(error) }
+    }
+
+    /// Gives the job back, to run again after this time (snooze). The attempt doesn't count, and the job gets no error.
+    pub fn release(delay: Duration) -> Self {
+        Self { is_release: true, ..Self::retry_in("", delay) }
+    }
+
+    /// Also pauses the job's share: none of its jobs in this queue start for that long, at most 24 hours. Has no effect
+    /// on a job without a share, or in a cluster that is too old for it.
+    #[must_use]
+    pub fn pause_share(self, pause: Duration) -> Self {
+        let ms = milliseconds(pause).min(SHARE_PAUSE_MS_MAX);
+        Self { pause_share_ms: (ms > 0).then_some(ms), ..self }
     }
 }
 
@@ -267,6 +284,11 @@ impl Claimed {
         CompleteRequest { work_id: self.work_id.clone(), token: self.token, result, then: vec![] }
     }
 
+    fn release(&self) -> ReleaseRequest {
+        let (work_id, token) = (self.work_id.clone(), self.token);
+        ReleaseRequest { work_id, token, delay_ms: None, pause_share_ms: None }
+    }
+
     /// Reports the job's outcome. With a claim, returns the next job, if there is one.
     async fn end(
         &self,
@@ -282,6 +304,14 @@ impl Claimed {
                     None => client.complete(request).await.map(|_| None)?,
                 }
             }
+            Ended::Failed(failure) if failure.is_release => {
+                let request = ReleaseRequest {
+                    delay_ms: failure.retry_in.map(milliseconds),
+                    pause_share_ms: failure.pause_share_ms,
+                    ..self.release()
+                };
+                client.client().release(&request).await.map(|_| None)?
+            }
             Ended::Failed(failure) => {
                 let request = FailRequest {
                     work_id: self.work_id.clone(),
@@ -289,17 +319,14 @@ impl Claimed {
                     error: Some(failure.error.clone()),
                     retry: failure.retry,
                     retry_in_ms: failure.retry_in.map(milliseconds),
+                    pause_share_ms: failure.pause_share_ms,
                 };
                 match claim {
                     Some(claim) => client.client().fail_and_claim(&request, claim).await?.1,
                     None => client.client().fail(&request).await.map(|_| None)?,
                 }
             }
-            Ended::NotBegun => {
-                let (work_id, token) = (self.work_id.clone(), self.token);
-                let request = ReleaseRequest { work_id, token, delay_ms: None };
-                client.client().release(&request).await.map(|_| None)?
-            }
+            Ended::NotBegun => client.client().release(&self.release()).await.map(|_| None)?,
         };
         self.settled();
         Ok(next)

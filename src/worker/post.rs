@@ -1,0 +1,279 @@
+//! Posts a job to a URL. Knows whether any of the job was sent, because only then does its attempt count.
+
+use std::{
+    convert::Infallible,
+    error::Error,
+    fmt, iter,
+    net::IpAddr,
+    pin::Pin,
+    sync::{Arc, Mutex},
+    task::{Context, Poll},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::{
+    Request, Uri,
+    body::{Body, Frame},
+    header::{CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT},
+};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{
+    client::legacy::{Client, connect::HttpConnector},
+    rt::{TokioExecutor, TokioTimer},
+};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
+
+use super::{
+    hindrance::Hindrance, reply::Reply, secrets::Secrets, settlement::Settlement, signature::Signer,
+};
+use crate::{client::address, wire::GrantedWork};
+
+/// The most time for DNS, TCP and TLS together.
+const CONNECT_MAX: Duration = Duration::from_secs(10);
+/// How long an unused connection is kept. A request that crosses the endpoint's close costs an attempt, because the
+/// endpoint may have read it. So this is shorter than web servers wait: Gunicorn 2 s, Node and Uvicorn 5 s.
+const IDLE_MAX: Duration = Duration::from_secs(1);
+
+/// The URL of an endpoint. Shows only its scheme, host and port, because a path or a query may be secret.
+#[derive(Clone)]
+pub struct Url {
+    uri: Uri,
+    origin: String,
+}
+
+impl Url {
+    /// Reads an `http` or `https` URL.
+    ///
+    /// # Errors
+    /// A sentence fragment that doesn't show the text.
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
+        let uri = text.parse::<Uri>().ok();
+        let parts = uri.as_ref().and_then(|uri| Some((uri, uri.scheme_str()?, uri.authority()?)));
+        let Some((uri, scheme @ ("http" | "https"), authority)) = parts else {
+            return Err("must be a URL such as https://example.org/jobs, without spaces");
+        };
+        if authority.as_str().contains('@') {
+            return Err(
+                "can't have a user or a password: let the endpoint check the signature of --post-secret-file",
+            );
+        }
+        let origin = address::base_url(&format!("{scheme}://{authority}"));
+        let origin = origin.map_err(|_| "must have a host, and a port from 1 to 65535 or none")?;
+        Ok(Self { uri: uri.clone(), origin })
+    }
+
+    /// Whether the host is this machine: `localhost` or a loopback address.
+    pub fn is_loopback(&self) -> bool {
+        let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        host.eq_ignore_ascii_case("localhost")
+            || host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
+    }
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.origin)
+    }
+}
+
+impl fmt::Debug for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.origin)
+    }
+}
+
+/// A web application that does jobs. Clones share their connections. It knows neither the access token nor the
+/// cluster's CA.
+#[derive(Debug, Clone)]
+pub struct Endpoint {
+    url: Url,
+    signer: Option<Signer>,
+    /// How long the endpoint may take from the start of a request to the end of its reply.
+    timeout: Duration,
+    http: Client<HttpsConnector<HttpConnector>, Parcel>,
+}
+
+impl Endpoint {
+    /// Creates an endpoint without connecting to it. Over HTTPS, it trusts the CAs of the operating system.
+    ///
+    /// # Errors
+    /// A sentence fragment, if the URL requires CAs and this machine has none.
+    pub fn new(url: Url, signer: Option<Signer>, timeout: Duration) -> Result<Self, &'static str> {
+        let mut roots = RootCertStore::empty();
+        if url.uri.scheme_str() == Some("https") {
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            if roots.is_empty() {
+                return Err(
+                    "uses HTTPS, but this machine trusts no CA: install ca-certificates, or set SSL_CERT_FILE to a file with \
+                     the CA's certificate",
+                );
+            }
+        }
+        let mut tcp = HttpConnector::new();
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_MAX));
+        tcp.enforce_http(false);
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls(roots)).https_or_http();
+        let http = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE_MAX)
+            .build(connector.enable_http1().wrap_connector(tcp));
+        Ok(Self { url, signer, timeout, http })
+    }
+
+    /// Posts a job, and returns how to settle it. Dropping the future closes its connection.
+    ///
+    /// # Errors
+    /// A hindrance, if the endpoint can't be reached. The job wasn't sent then, and never will be.
+    pub(super) async fn post(
+        &self,
+        work: &GrantedWork,
+        secrets: &Secrets,
+    ) -> Result<Settlement, Hindrance> {
+        let request = self.request(work);
+        let (parcel, mut reply) = (request.body().clone(), None);
+        let fault = tokio::select! {
+            biased;
+            exchanged = self.exchange(request, &mut reply) => exchanged.err(),
+            fault = self.too_late(&parcel) => Some(fault),
+        };
+        match (reply, fault) {
+            (None, Some(fault)) if parcel.take().is_some() => {
+                Err(Hindrance::of_endpoint(format!("cannot reach {}: {fault}", self.url)))
+            }
+            // A success counts only when it is whole, or else the job would lose its result.
+            (Some(reply), fault) if fault.is_none() || !reply.is_success() => {
+                Ok(reply.settlement(SystemTime::now(), || secrets.mask()))
+            }
+            (_, fault) => Ok(Settlement::Fail(fault.unwrap_or_default())),
+        }
+    }
+
+    fn request(&self, work: &GrantedWork) -> Request<Parcel> {
+        let body = serde_json::to_vec(work).expect("a job is JSON");
+        // A dot separates the parts that are signed.
+        let id = work.work_id.as_str().replace('.', "~");
+        let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let mut request = Request::post(self.url.uri.clone())
+            .header(CONTENT_TYPE, "application/json")
+            .header(CONTENT_LENGTH, body.len())
+            .header(USER_AGENT, concat!("quorate/", env!("CARGO_PKG_VERSION")))
+            .header("webhook-id", &id)
+            .header("webhook-timestamp", timestamp);
+        if let Some(signer) = &self.signer {
+            request = request.header("webhook-signature", signer.sign(&id, timestamp, &body));
+        }
+        request.body(Parcel::new(body.into())).expect("the URL was checked, and ids are ASCII")
+    }
+
+    /// Sends a request, and reads its reply into `reply`. If a kept connection was closed before the request began, the
+    /// client takes another.
+    async fn exchange(
+        &self,
+        request: Request<Parcel>,
+        reply: &mut Option<Reply>,
+    ) -> Result<(), String> {
+        let response = self.http.request(request).await.map_err(|error| fault(&error))?;
+        let (head, mut body) = response.into_parts();
+        let reply = reply.insert(Reply::new(head.status, head.headers));
+        while reply.has_room()
+            && let Some(frame) = body.frame().await
+        {
+            if let Some(piece) = frame.map_err(|error| fault(&error))?.data_ref() {
+                reply.take(piece);
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the connection or the reply is overdue, and says which.
+    async fn too_late(&self, parcel: &Parcel) -> String {
+        let patience = self.timeout.min(CONNECT_MAX);
+        if timeout(patience, parcel.taken.notified()).await.is_err() {
+            return format!("timeout: no connection within {patience:?}");
+        }
+        sleep(self.timeout).await;
+        format!("timeout: no complete reply within {:?}", self.timeout)
+    }
+}
+
+#[expect(deprecated, reason = "aws-lc-rs makes the build much larger")]
+fn tls(roots: RootCertStore) -> ClientConfig {
+    ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("`ring` supports both versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth()
+}
+
+/// The first cause of an error, with the way out where it isn't obvious.
+fn fault(error: &(dyn Error + 'static)) -> String {
+    let causes = iter::successors(Some(error), |&cause| cause.source());
+    let cause = causes.last().unwrap_or(error).to_string();
+    if cause.contains("UnknownIssuer") {
+        "its certificate isn't from a trusted CA; set SSL_CERT_FILE to a file with the CA's certificate".to_owned()
+    } else if cause.contains("InvalidContentType") {
+        "it doesn't speak HTTPS".to_owned()
+    } else {
+        cause
+    }
+}
+
+/// The body of a request. Only one of its clones gets the bytes: either the connection, which sends them, or the worker,
+/// which then knows that they are never sent.
+#[derive(Debug, Clone)]
+struct Parcel {
+    bytes: Arc<Mutex<Option<Bytes>>>,
+    taken: Arc<Notify>,
+}
+
+impl Parcel {
+    fn new(bytes: Bytes) -> Self {
+        Self { bytes: Arc::new(Mutex::new(Some(bytes))), taken: Arc::default() }
+    }
+
+    fn take(&self) -> Option<Bytes> {
+        self.taken.notify_one();
+        self.bytes.lock().expect("nothing panics while it is locked").take()
+    }
+}
+
+impl Body for Parcel {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        Poll::Ready(self.take().map(|bytes| Ok(Frame::data(bytes))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_localhost_and_loopback_addresses_are_this_machine() {
+        for (host, is_loopback) in [
+            ("localhost", true),
+            ("LOCALHOST:3000", true),
+            ("127.0.0.2", true),
+            ("[::1]:3000", true),
+            ("[::ffff:127.0.0.1]", true),
+            ("0.0.0.0", false),
+            ("localhost.invalid", false),
+            ("127.0.0.1.invalid", false),
+        ] {
+            let url = Url::parse(&format!("http://{host}/jobs?key=1")).unwrap();
+            assert_eq!((url.is_loopback(), url.to_string()), (is_loopback, format!("http://{host}")));
+        }
+    }
+}

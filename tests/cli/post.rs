@@ -1,0 +1,417 @@
+//! `queue worker --post`, against a receiver on this machine.
+
+mod receiver;
+
+use std::{
+    fs,
+    net::TcpListener,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use data_encoding::BASE64;
+use quorate::wire::RESULT_BYTES_MAX;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use ring::hmac;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tokio_rustls::rustls::{ServerConfig, crypto, pki_types::PrivateKeyDer};
+
+use self::receiver::{Receiver, Reply, Request, bytes};
+use crate::{
+    clients::user_and_server,
+    closed::Closed,
+    harness::{PATIENCE, User, signal, two_ports, until},
+    worker::Agent,
+};
+
+const KEYS: [&[u8]; 2] = [b"the first key, with padding: \xff\xfe", b"a second key of 24 bytes"];
+
+fn secret(key: &[u8]) -> String {
+    format!("whsec_{}", BASE64.encode(key))
+}
+
+/// A running `queue worker --post`, with its messages in the user's file `worker.log`.
+fn worker(user: &User, url: &str, words: &[&str]) -> Agent {
+    let words = [&["worker", "--no-gossip", "--post", url], words].concat();
+    let log = fs::File::create(user.path("worker.log")).unwrap();
+    Agent { child: Some(user.command(&words).stderr(log).spawn().unwrap()) }
+}
+
+/// Waits until the user's worker has said this, and returns all that it has said.
+#[track_caller]
+fn says(user: &User, what: &str) -> String {
+    let said = || fs::read_to_string(user.path("worker.log")).unwrap();
+    assert!(until(PATIENCE, || said().contains(what)), "not said: {what}: {}", said());
+    said()
+}
+
+fn add(user: &User, id: &str, more: &[&str]) {
+    user.queue(&[&["add", "--id", id], more].concat()).with_code(0);
+}
+
+fn get(user: &User, id: &str) -> Value {
+    serde_json::from_str(&user.queue(&["get", id, "-o", "json"]).with_code(0)).unwrap()
+}
+
+/// Waits until the worker has said how it has settled a job, and returns the job.
+#[track_caller]
+fn settled(user: &User, id: &str, how: &str) -> Value {
+    says(user, &format!("job {id} {how}"));
+    get(user, id)
+}
+
+/// A job's state, and the number of its attempts that count.
+fn standing(job: &Value) -> (&str, u64) {
+    (job["state"].as_str().unwrap(), job["attempt"].as_u64().unwrap_or(0))
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// A user, an open server that must be kept, a receiver, and a worker with these flags.
+fn site(script: fn(&Request) -> Reply, words: &[&str]) -> (User, impl Sized, Receiver, Agent) {
+    let ((user, server), port) = (user_and_server(), two_ports());
+    let receiver = Receiver::start(port, None, script);
+    let worker = worker(&user, &format!("http://127.0.0.1:{port}/jobs"), words);
+    (user, server, receiver, worker)
+}
+
+/// The settings of a receiver with a certificate for 127.0.0.1, and the certificate of its CA.
+#[expect(deprecated, reason = "aws-lc-rs makes the build much larger")]
+fn tls() -> (Arc<ServerConfig>, String) {
+    let (authority, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(DnType::CommonName, "the receiver's CA");
+    let ca = params.self_signed(&authority).unwrap().pem();
+    let own = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    let own = own.signed_by(&key, &Issuer::new(params, authority)).unwrap();
+    let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    let config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![own.der().clone()], key);
+    (Arc::new(config.unwrap()), ca)
+}
+
+#[test]
+fn a_success_completes_the_job_with_a_json_body_as_its_result() {
+    let (user, _server, _receiver, worker) = site(
+        |request| match request.id() {
+            "json" => Reply::of(201, "", " {\"sent\": 1}\n"),
+            "empty" => Reply::Say(b"HTTP/1.1 204 X\r\n\r\n".to_vec()),
+            "binary" => Reply::of(200, "", b"\"\xff\0\""),
+            "broken" => Reply::of(200, "content-type: application/json\r\n", "{\"a\": NaN}"),
+            "deep" => Reply::of(200, "", "[".repeat(200) + &"]".repeat(200)),
+            "longest" => Reply::of(200, "", format!("\"{}\"", "x".repeat(RESULT_BYTES_MAX - 2))),
+            // The rest of this body never comes.
+            _ => {
+                let head = "HTTP/1.1 200 X\r\ncontent-length: 9999999999\r\n\r\n";
+                Reply::Say(format!("{head}{}", "1".repeat(RESULT_BYTES_MAX + 1)).into())
+            }
+        },
+        &["--post-timeout", "1h"],
+    );
+    for (id, result, note) in [
+        ("json", json!({"sent": 1}), ""),
+        ("empty", Value::Null, ""),
+        ("binary", Value::Null, ""),
+        ("broken", Value::Null, "the reply isn't JSON"),
+        ("deep", Value::Null, "the server refuses its result"),
+        ("longest", json!("x".repeat(RESULT_BYTES_MAX - 2)), ""),
+        ("endless", Value::Null, "more than 262144 bytes"),
+    ] {
+        add(&user, id, &[]);
+        let job = settled(&user, id, "completed");
+        assert!(standing(&job) == ("completed", 1) && job["result"] == result, "{id}");
+        let noted = text(&job["progress"]["note"]);
+        assert!(noted.contains(note) && noted.is_empty() == note.is_empty(), "{id}: {noted}");
+    }
+    worker.terminate().with_code(0);
+}
+
+#[test]
+fn other_replies_fail_the_attempt_or_the_job() {
+    let (user, _server, receiver, _worker) = site(
+        |request| match request.id() {
+            "long" => Reply::of(500, "", "x".repeat(5000)),
+            "binary" => Reply::of(500, "", b"a\0\xff\x1b[31mb"),
+            "closed" => Reply::SayAndClose(vec![]),
+            "half" => Reply::SayAndClose(b"HTTP/1.1 200 X\r\ncontent-length: 9\r\n\r\n12".to_vec()),
+            "no-http" => Reply::Say(b"220 mail is ready\r\n\r\n".to_vec()),
+            "302" => Reply::of(302, "location: /elsewhere\r\n", ""),
+            "500" => Reply::of(500, "retry-after: 60\r\n", "why"),
+            "503" => Reply::of(503, "retry-after: soon\r\n", "why"),
+            status => Reply::of(status.parse().unwrap(), "", "why"),
+        },
+        &[],
+    );
+    let long = format!("HTTP 500\n{}", "x".repeat(4096));
+    let cases = [
+        ("410", 1, "HTTP 410\nwhy"),
+        ("422", 1, "HTTP 422\nwhy"),
+        ("302", 2, "HTTP 302"),
+        ("404", 2, "HTTP 404\nwhy"),
+        ("429", 2, "HTTP 429\nwhy"),
+        ("500", 2, "HTTP 500\nwhy"),
+        ("503", 2, "HTTP 503\nwhy"),
+        ("long", 2, &long),
+        ("binary", 2, "HTTP 500\na\u{fffd}b"),
+        ("closed", 2, "connection closed before message completed"),
+        ("half", 2, "end of file before message length reached"),
+        ("no-http", 2, "invalid HTTP version parsed"),
+    ];
+    for (id, ..) in cases {
+        add(&user, id, &["--max-attempts", "2"]);
+    }
+    for (id, attempts, error) in cases {
+        let job = user.queue(&["get", id, "--wait=25s", "-o", "json"]).with_code(7);
+        let job: Value = serde_json::from_str(&job).unwrap();
+        assert_eq!((standing(&job), text(&job["error"])), (("failed", attempts), error), "{id}");
+        assert_eq!(receiver.requests_for(id).len() as u64, attempts, "{id}");
+    }
+    assert!(receiver.requests().iter().all(|request| request.head.starts_with("POST /jobs ")));
+}
+
+#[test]
+fn a_timeout_fails_the_attempt_and_drops_the_request() {
+    let (user, _server, receiver, _worker) = site(
+        |request| match request.id() {
+            "silent" => Reply::silence(),
+            _ => Reply::Say(b"HTTP/1.1 200 X\r\ncontent-length: 9\r\n\r\n12".to_vec()),
+        },
+        &["--post-timeout", "2s", "--slots", "2"],
+    );
+    for id in ["silent", "stalled"] {
+        add(&user, id, &["--max-attempts", "1"]);
+    }
+    for id in ["silent", "stalled"] {
+        let job = settled(&user, id, "failed");
+        assert_eq!(standing(&job), ("failed", 1));
+        assert_eq!(job["error"], "timeout: no complete reply within 2s");
+        receiver.until_closed(&receiver.requests_for(id)[0]);
+    }
+}
+
+#[test]
+fn retry_after_gives_the_job_back_and_pauses_its_share() {
+    let (user, _server, receiver, _worker) = site(
+        |request| match request.id() {
+            "seconds" => Reply::of(429, "retry-after: 600\r\n", "slow down"),
+            "date" => {
+                let date = httpdate::fmt_http_date(SystemTime::now() + Duration::from_mins(10));
+                Reply::of(503, &format!("retry-after: {date}\r\n"), "")
+            }
+            _ => Reply::of(200, "", ""),
+        },
+        &[],
+    );
+    for (id, more) in [("seconds", &["--share", "ann"][..]), ("date", &[])] {
+        add(&user, id, more);
+        let job = settled(&user, id, "released: HTTP");
+        assert_eq!(standing(&job), ("scheduled", 0));
+        assert!((540_000..=600_000).contains(&job["ready_in_ms"].as_u64().unwrap()), "{job}");
+    }
+    add(&user, "of-ann", &["--share", "ann"]);
+    add(&user, "of-bob", &["--share", "bob"]);
+    settled(&user, "of-bob", "completed");
+    let why = user.queue(&["why", "of-ann"]).with_code(0);
+    assert!(why.contains("is paused for another"), "{why}");
+    assert_eq!(receiver.requests().len(), 3);
+}
+
+// Situation: the receiver dies during one request, and later comes back. Claim: only that request uses an attempt.
+#[test]
+fn only_requests_under_way_use_an_attempt_while_the_receiver_is_down() {
+    let ((user, _server), port) = (user_and_server(), two_ports());
+    let receiver = Receiver::start(port, None, |request| match request.id() {
+        "under-way" => Reply::silence(),
+        _ => Reply::of(200, "", ""),
+    });
+    let url = format!("http://127.0.0.1:{port}");
+    let _worker = worker(&user, &url, &["--slots", "4"]);
+    add(&user, "under-way", &["--max-attempts", "1"]);
+    receiver.requests_for("under-way");
+    // It leaves an idle connection.
+    add(&user, "before", &[]);
+    settled(&user, "before", "completed");
+    drop(receiver);
+    add(&user, "during", &["--max-attempts", "1"]);
+    assert_eq!(standing(&settled(&user, "under-way", "failed")), ("failed", 1));
+    says(&user, &format!("cannot reach {url}: Connection refused"));
+    let receiver = Receiver::start(port, None, |_| Reply::of(200, "", ""));
+    add(&user, "after", &[]);
+    settled(&user, "after", "completed");
+    let job = settled(&user, "during", "completed");
+    assert_eq!((standing(&job), text(&job["attempts"][0]["end"])), (("completed", 1), "released"));
+    assert_eq!(receiver.requests_for("during").len(), 1);
+}
+
+// Situation: the receiver closes connections that it has promised to keep. Claim: the next job takes a new connection.
+#[test]
+fn connections_are_kept_and_a_closed_one_costs_no_attempt() {
+    let (user, _server, receiver, _worker) = site(
+        |request| match request.work["payload"].as_str() {
+            Some("close") => Reply::SayAndClose(bytes(200, "", b"")),
+            _ => Reply::of(200, "", ""),
+        },
+        &[],
+    );
+    for id in ["a", "b", "c", "d"] {
+        add(&user, id, &["--payload", "\"close\"", "--max-attempts", "1"]);
+        receiver.until_closed(&receiver.requests_for(id)[0]);
+        assert_eq!(standing(&settled(&user, id, "completed")), ("completed", 1));
+    }
+    let jobs = user.write("jobs.ndjson", &"{\"payload\": 1}\n".repeat(20));
+    user.queue(&["add", "--file", &jobs]).with_code(0);
+    assert!(until(PATIENCE, || receiver.requests().len() == 24));
+    let last = receiver.requests().pop().unwrap();
+    assert!(last.connection < 14, "{} connections", last.connection);
+    // The worker closes an idle connection before a web server would.
+    receiver.until_closed(&last);
+}
+
+#[test]
+fn a_cancelled_job_and_a_second_signal_drop_the_request() {
+    let (user, _server, receiver, worker) = site(|_| Reply::silence(), &["--post-timeout", "1h"]);
+    add(&user, "a", &[]);
+    let request = &receiver.requests_for("a")[0];
+    assert!(until(PATIENCE, || get(&user, "a")["state"] == "running"));
+    user.queue(&["cancel", "a"]).with_code(0);
+    receiver.until_closed(request);
+    says(&user, "job a was cancelled; its request was dropped");
+    add(&user, "b", &[]);
+    receiver.requests_for("b");
+    signal(worker.child.as_ref().unwrap(), Signal::TERM);
+    says(&user, "taking no new jobs");
+    worker.terminate().with_code(0);
+    assert_eq!(standing(&get(&user, "b")), ("pending", 0));
+}
+
+// Situation: a closed cluster, a token that may only claim from one queue, HTTPS, two secrets, and the longest payload.
+// Claim: the receiver gets the job unchanged and signed, but never the token, and no message shows a secret.
+#[test]
+fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
+    let ((mut user, closed), port, (config, ca)) = (Closed::start(), two_ports(), tls());
+    let create = ["token", "create", "poster", "--scope", "claim", "--queue", "mail"];
+    let token = closed.operator.queue(&create).with_code(0);
+    let receiver = Receiver::start(port, Some(config), |request| match request.id() {
+        "tells" => Reply::of(422, "", format!("SECRET = {}", secret(KEYS[1]))),
+        "busy" => Reply::of(429, "retry-after: 600\r\n", ""),
+        _ => Reply::of(200, "", "true"),
+    });
+    let [first, second] = KEYS.map(secret);
+    let file = user.write("secrets", &format!("\u{feff}# New.\r\n{first}\r\n\r\n {second}"));
+    user.set("QUEUE_ACCESS_TOKEN", &token);
+    user.set("SSL_CERT_FILE", &user.write("ca.pem", &ca));
+    let url = format!("https://127.0.0.1:{port}/hidden?key=hidden");
+    let _worker = worker(&user, &url, &["mail", "--post-secret-file", &file]);
+
+    let payload = r#"{"bytes":  "\u0000\u00ff\r\né😀", "n": 1.10, "long": "*"}"#;
+    let payload = payload.replace('*', &"x".repeat((1 << 20) - payload.len() + 1));
+    let of_file = format!("@{}", user.write("payload.json", &payload));
+    add(&closed.operator, "a.b:c", &["mail", "--type", "send", "--payload", &of_file]);
+    let job = closed.job_when("a.b:c", &["completed"]);
+    let Request { head, headers, body, work, .. } = &receiver.requests_for("a.b:c")[0];
+    assert!(head.starts_with("POST /hidden?key=hidden HTTP/1.1\r\n"), "{head}");
+    assert!(body.contains(&payload) && job["result"] == true);
+    assert_eq!((text(&work["work_type"]), &work["attempt"]), ("send", &json!(1)));
+    assert_eq!(work["token"], job["attempts"][0]["token"]);
+    assert_eq!((&*headers["webhook-id"], &*headers["content-type"]), ("a~b:c", "application/json"));
+    let timestamp: u64 = headers["webhook-timestamp"].parse().unwrap();
+    assert!(UNIX_EPOCH.elapsed().unwrap().as_secs().abs_diff(timestamp) < 120);
+    let signed = format!("a~b:c.{timestamp}.{body}");
+    let signatures = KEYS.map(|key| {
+        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), signed.as_bytes());
+        format!("v1,{}", BASE64.encode(signature.as_ref()))
+    });
+    assert_eq!(headers["webhook-signature"], signatures.join(" "));
+
+    add(&closed.operator, "busy", &["mail", "--share", "ann"]);
+    add(&closed.operator, "tells", &["mail"]);
+    assert_eq!(closed.job_when("tells", &["failed"])["error"], "HTTP 422\nSECRET = whsec_***");
+    closed.job_when("busy", &["scheduled"]);
+    add(&closed.operator, "waits", &["mail", "--share", "ann"]);
+    assert!(closed.operator.queue(&["why", "waits"]).with_code(0).contains("is paused"));
+    let requests = receiver.requests();
+    drop(receiver);
+    add(&closed.operator, "unsent", &["mail"]);
+    let said = says(&user, "cannot reach https://127.0.0.1:");
+    for hidden in [token.rsplit('_').next().unwrap(), &first[6..], &second[6..]] {
+        assert!(!requests.iter().any(|it| it.head.contains(hidden) || it.body.contains(hidden)));
+        assert!(!said.contains(hidden), "{said}");
+    }
+    assert!(!said.contains("hidden") && !headers.contains_key("authorization"), "{said}");
+}
+
+// Situation: `ca_file` has the receiver's CA, but the system doesn't. Another receiver never answers the handshake.
+#[test]
+fn a_failed_handshake_costs_no_attempt() {
+    let ((mut user, _server), port, (config, ca)) = (user_and_server(), two_ports(), tls());
+    let receiver = Receiver::start(port, Some(config), |_| Reply::of(200, "", ""));
+    let _silent = TcpListener::bind(("127.0.0.1", port + 1)).unwrap();
+    let other = CertificateParams::default().self_signed(&KeyPair::generate().unwrap()).unwrap();
+    user.set("SSL_CERT_FILE", &user.write("other.pem", &other.pem()));
+    user.set("QUEUE_CA_FILE", &user.write("ca.pem", &ca));
+    for (id, port, timeout, fault) in [
+        ("a", port, "30s", "its certificate isn't from a trusted CA; set SSL_CERT_FILE"),
+        ("b", port + 1, "200ms", "timeout: no connection within 200ms"),
+    ] {
+        add(&user, id, &[id, "--max-attempts", "1"]);
+        let url = format!("https://127.0.0.1:{port}");
+        let worker = worker(&user, &url, &[id, "--post-timeout", timeout]);
+        says(&user, &format!("cannot reach {url}: {fault}"));
+        worker.terminate().with_code(0);
+        assert_eq!(standing(&get(&user, id)).1, 0);
+    }
+    assert!(receiver.requests().is_empty());
+}
+
+#[test]
+fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
+    // If a check failed, the worker would wait here for a job that never comes.
+    let (mut user, port) = (User::new(), two_ports());
+    let _server = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    user.set("QUEUE_ADDR", &format!("127.0.0.1:{port}"));
+    user.set("SSL_CERT_FILE", &user.write("empty.pem", ""));
+    let refuses = |words: &[&str], fault: &str| {
+        let said = user.queue(&[&["worker", "--no-gossip"], words].concat()).complaint(2);
+        assert!(said.contains(fault) && !said.contains("hidden"), "{words:?}: {said}");
+    };
+    for (url, fault) in [
+        ("", "must be a URL"),
+        ("HERE/hidden", "must be a URL"),
+        ("ftp://HERE/hidden", "must be a URL"),
+        ("http://HERE/hidden path", "must be a URL"),
+        ("http://ann:hidden@HERE/", "can't have a user or a password"),
+        ("http://127.0.0.1:99999/hidden", "must have a host, and a port"),
+        ("http://0.0.0.0:PORT/hidden", "requires --post-secret-file"),
+        ("https://HERE/hidden", "uses HTTPS, but this machine trusts no CA"),
+    ] {
+        let url = url.replace("HERE", "127.0.0.1:PORT").replace("PORT", &port.to_string());
+        refuses(&["--post", &url], &format!("--post {fault}"));
+    }
+    let url = format!("http://127.0.0.1:{port}");
+    refuses(&[], "<CMD>");
+    refuses(&["--post", &url, "--", "true"], "cannot be used with");
+    refuses(&["--post-secret-file", "file", "--", "true"], "cannot be used with");
+    refuses(&["--post-timeout", "1s", "--", "true"], "cannot be used with");
+    refuses(&["--post", &url, "--post-timeout", "0s"], "--post-timeout must be longer than 0");
+    refuses(&["--post", &url, "--post-timeout", "5"], "has no unit");
+    let with_file = |file: &str, fault| refuses(&["--post", &url, "--post-secret-file", file], fault);
+    with_file("missing", "--post-secret-file: cannot read missing: No such file");
+    with_file("whsec_hidden/hidden", "looks like a secret");
+    for (content, fault) in [
+        ("# hidden\n".to_owned(), "has no secret; make a secret with"),
+        (format!("{}\nhidden", secret(KEYS[0])), "line 2 doesn't begin with `whsec_`"),
+        ("whsec_hidden!".to_owned(), "line 1 isn't Base64"),
+        ("whsec_hiddenAA".to_owned(), "line 1 has a key of less than 24 bytes"),
+        ("w\0h\0".to_owned(), "is UTF-16"),
+        ("hidden".repeat(1000), "is larger than 4 KiB"),
+    ] {
+        with_file(&user.write("secrets", &content), fault);
+    }
+}
