@@ -6,8 +6,10 @@ mod conditions;
 mod many;
 mod operations;
 mod schedules;
+mod share_limits;
 mod teams;
 mod tokens;
+mod unique;
 
 use std::collections::BTreeMap;
 
@@ -22,6 +24,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// What kind of run a seed makes.
 #[derive(Debug, Clone, Copy)]
+#[expect(clippy::struct_excessive_bools, reason = "each is chosen independently of the others")]
 pub(crate) struct Profile {
     /// Of the rules, to which the first entry switches, or else the entry `teams_from`.
     pub(crate) version: u32,
@@ -40,6 +43,8 @@ pub(crate) struct Profile {
     pub(crate) has_tokens: bool,
     /// How many entries follow version 5 before the switch to a later one.
     pub(crate) teams_from: u32,
+    /// Whether there are unique jobs and limits of shares, once the log has version 6.
+    pub(crate) has_keys: bool,
 }
 
 impl Profile {
@@ -76,6 +81,7 @@ impl Profile {
             has_twin,
             has_tokens: false,
             teams_from,
+            has_keys: seed % 13 < 5,
         }
     }
 }
@@ -104,6 +110,8 @@ pub(crate) struct Generator {
     times: BTreeMap<u32, [u64; 2]>,
     /// The operations on access tokens and the audit.
     on_tokens: Vec<Operation>,
+    /// The jobs that were made with the tag `unique`.
+    keyed: Vec<unique::Keyed>,
 }
 
 impl Generator {
@@ -124,6 +132,7 @@ impl Generator {
             many: Vec::new(),
             times: BTreeMap::new(),
             on_tokens: Vec::new(),
+            keyed: Vec::new(),
         }
     }
 
@@ -156,6 +165,10 @@ impl Generator {
         }
         if self.profile.has_tokens {
             self.add_tokens(&mut commands);
+        }
+        if self.has_teams() && self.profile.has_keys {
+            self.add_unique(&mut commands);
+            self.add_share_limits(&mut commands);
         }
         if self.has_teams() {
             self.add_teams(&mut commands);

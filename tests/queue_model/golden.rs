@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use bincode::Options;
 use bytes::Bytes;
 use queue::{
-    Action, Add, AddWith, AuditRecord, Beat, Cancel, Capacity, ChangeJob, Claim, ClaimWith,
+    AddUnique, ConfigureQueue, OnDuplicate, PauseShare, SetShareLimits, UNIQUE_TAG, Action, Add, AddWith, AuditRecord, Beat, Cancel, Capacity, ChangeJob, Claim, ClaimWith,
     ClockMs, Command, Complete, Conditions, CreateToken, Delay, Entry, Fail, GroupName, Has,
     Heartbeat, Holding, JobChange, JobId, Limits, Missed, Need, NewJob, Operation, Overlap, Patch,
     Permission, QueueName, QueuePattern, Reach, Record, RequestId, Retry, Rev, ScheduleName, Scope,
@@ -345,6 +345,50 @@ fn bytes_of_local_jobs_are_those_of_version_6() {
     let decoded = encoded.iter().map(|bytes| options().deserialize::<Record>(bytes));
     assert_eq!(State::restore(decoded).unwrap(), state);
     assert_eq!((all.len(), xxh3_64(&all)), (728, 8_634_697_263_986_679_969), "{FORMAT}");
+}
+
+/// A job that a merged add has delayed, a queue with limits for its shares, and a share with a period and a pause.
+#[test]
+fn bytes_of_merged_adds_and_share_limits_are_those_of_version_6() {
+    let configure = ConfigureQueue {
+        set: SetQueue::unchanged(job("one").queue),
+        placement: SetPlacement { is_private: None, reserve_after_ms: Patch::Keep },
+        shares: SetShareLimits {
+            max_leased: Patch::Set(3),
+            rate: Patch::Set(100),
+            period_ms: Patch::Set(60_000),
+        },
+    };
+    let keyed = |name| NewJob { tags: [(UNIQUE_TAG.into(), "key".into())].into(), ..job(name) };
+    let add = AddWith {
+        jobs: vec![job("held"), keyed("first"), NewJob { delay: Delay::For(9), ..keyed("merged") }],
+        conditions: vec![Conditions { share: ShareName::parse("s").ok(), ..Conditions::default() }],
+        private: BTreeSet::new(),
+    };
+    let modes = vec![None, Some(OnDuplicate::Skip), Some(OnDuplicate::Replace)];
+    let holding = Holding { job: id("held"), token: Token(6) };
+    let commands = vec![
+        Command::Switch(Version(6)),
+        operate(1, Action::ConfigureQueue(Box::new(configure))),
+        Command::AddUnique(Box::new(AddUnique { add, modes })),
+        claim(1),
+        Command::PauseShare(PauseShare { holding, ms: 500 }),
+    ];
+    let mut state = State::default();
+    let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1_000_000) };
+    for outcome in state.apply(Entry { stamp, commands }).outcomes {
+        outcome.result.expect("every command of the history is in order");
+    }
+    let records: Vec<Record> = state.freeze().records().collect();
+    assert!(records.iter().any(|record| matches!(record, Record::Merged { .. })));
+    assert!(records.iter().any(|record| matches!(record, Record::ShareLimits { .. })));
+    assert!(records.iter().any(|record| matches!(record, Record::ShareTimes { .. })));
+    let encoded: Vec<Vec<u8>> =
+        records.iter().map(|record| options().serialize(record).unwrap()).collect();
+    let all = encoded.concat();
+    let decoded = encoded.iter().map(|bytes| options().deserialize::<Record>(bytes));
+    assert_eq!(State::restore(decoded).unwrap(), state);
+    assert_eq!((all.len(), xxh3_64(&all)), (0, 0), "{FORMAT}");
 }
 
 /// What the rules make of a long history that follows one version of them.

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use queue::{
-    Deadlines, Filter, Found, Holding, JobState, JobView, Order, QueueName, RetryJobs, State,
+    Deadlines, Filter, Found, Holding, JobState, JobView, Obstacle, Order, QueueName, RetryJobs, State,
     Token, Totals, WallMs, WorkType, WorkerId,
 };
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use crate::{Stored, model::Model, same};
 
@@ -51,6 +51,9 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
     }
     for grave in &model.graves {
         same("a tombstone", &state.job(&grave.new.id), &model.found(&grave.new.id))?;
+    }
+    if let Some(merged) = model.merged.last() {
+        same("the id of a merged add", &state.job(&merged.new.id), &model.found(&merged.new.id))?;
     }
     if let Some(grave) = model.graves.last() {
         let outlined = state.outline(&grave.new.id).map(|outline| outline.queue);
@@ -133,6 +136,22 @@ pub(crate) fn compare_at_random(
         &(&newest, self::listed(state, &newest, limit)?),
         &(&newest, reversed),
     )
+}
+
+/// Why a job waits: one of all jobs, and one that is pending.
+pub(crate) fn compare_why(state: &State, model: &mut Model, seed: u64) -> Result<(), String> {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let all = 0..model.jobs.len();
+    let pending = all.clone().filter(|at| model.jobs[*at].state_seen() == JobState::Pending);
+    for at in [pending.choose(&mut rng), all.choose(&mut rng)].into_iter().flatten() {
+        let id = model.jobs[at].new.id.clone();
+        let mut obstacles = state.why(&id).map_or_else(Vec::new, |waits| waits.obstacles);
+        obstacles.retain(|it| {
+            !matches!(it, Obstacle::Delayed { .. } | Obstacle::Dependencies { .. } | Obstacle::Group { .. })
+        });
+        same("why a job waits", &(&id, obstacles), &(&id, model.why(at)))?;
+    }
+    Ok(())
 }
 
 /// Page by page.

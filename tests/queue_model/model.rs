@@ -19,10 +19,13 @@ mod retry;
 mod room;
 mod schedules;
 mod sessions;
+mod share_limits;
 mod shares;
 mod time;
 mod tokens;
+mod unique;
 mod views;
+mod why;
 mod within;
 mod workers;
 
@@ -56,6 +59,11 @@ pub(crate) struct Model {
     pub(crate) queues: Vec<Queue>,
     pub(crate) workers: Vec<Worker>,
     pub(crate) memories: Vec<Memory>,
+    /// The adds that created no job, for as long as they are remembered.
+    pub(crate) merged: Vec<unique::Merged>,
+    /// The periods of shares, and the ends of their pauses. Both outlive the share's jobs and its queue.
+    periods: BTreeMap<share_limits::Share, share_limits::Period>,
+    pauses: BTreeMap<share_limits::Share, u64>,
     pub(crate) schedules: Vec<queue::Schedule>,
     pub(crate) tokens: Vec<queue::TokenRecord>,
     /// The numbers of the gossip's keys: those in use, then those of each later step.
@@ -231,6 +239,9 @@ impl Model {
             queues: Vec::new(),
             workers: Vec::new(),
             memories: Vec::new(),
+            merged: Vec::new(),
+            periods: BTreeMap::new(),
+            pauses: BTreeMap::new(),
             schedules: Vec::new(),
             tokens: Vec::new(),
             gossip_keys: vec![vec![0]],
@@ -283,14 +294,17 @@ impl Model {
 
     fn command(&mut self, command: &Command) -> Result<Answer, Rejection> {
         match command {
-            Command::Add(Add { jobs }) => self.add(jobs, &[], &BTreeSet::new()),
-            Command::AddWith(add) => self.add(&add.jobs, &add.conditions, &add.private),
+            Command::Add(Add { jobs }) => self.add(jobs, &[], &[], &BTreeSet::new()),
+            Command::AddWith(add) => self.add(&add.jobs, &add.conditions, &[], &add.private),
+            Command::AddUnique(it) => self.add(&it.add.jobs, &it.add.conditions, &it.modes, &it.add.private),
             Command::Claim(claim) => self.claim(claim, &Capacity::new()),
             Command::ClaimWith(with) => self.claim(&with.claim, &with.capacity),
             Command::Start(holding) => self.start(holding),
             Command::Heartbeat(heartbeat) => Ok(self.heartbeat(heartbeat)),
-            Command::Complete(complete) => self.complete(complete, &[]),
-            Command::CompleteWith(with) => self.complete(&with.complete, &with.conditions),
+            Command::Complete(complete) => self.complete(complete, &[], &[]),
+            Command::CompleteWith(with) => self.complete(&with.complete, &with.conditions, &[]),
+            Command::CompleteUnique(it) => self.complete(&it.with.complete, &it.with.conditions, &it.modes),
+            Command::PauseShare(pause) => self.pause_share_of_job(pause),
             Command::Fail(fail) => self.fail(fail),
             Command::Release(release) => self.release(release),
             Command::Cancel(cancel) => self.cancel(&cancel.job),
@@ -324,7 +338,7 @@ impl Model {
         self.jobs.iter().position(|job| job.new.id == *id)
     }
 
-    /// Whether it could be claimed, if its queue were open.
+    /// Whether it could be claimed, if its queue and its share were open.
     fn is_ready(&self, at: usize) -> bool {
         let job = &self.jobs[at];
         if job.phase != JobState::Pending || job.purge.is_some() {
@@ -343,6 +357,7 @@ impl Model {
         let were_ready = self.ready_in_group_of(at);
         let was_leased = self.jobs[at].is_leased();
         let had_capacity = leased(self.jobs[at].phase) && !self.jobs[at].held_to.needs.is_empty();
+        let (before, was_purged) = (self.jobs[at].phase, self.jobs[at].purge.is_some());
         edit(&mut self.jobs[at]);
         let job = &self.jobs[at];
         if job.phase.is_terminal() {
@@ -356,6 +371,12 @@ impl Model {
         self.say_ready(at);
         for other in freed {
             self.say_ready(other);
+        }
+        if before == JobState::Blocked {
+            self.note_if_held_back(at, "dependency met in a closed share");
+        }
+        if leased(before) && !leased(self.jobs[at].phase) {
+            self.free_place_of(at, was_purged);
         }
         let has_freed_a_place = was_leased && !self.jobs[at].is_leased();
         let is_limited = self.settings(&queue).max_leased.is_some();

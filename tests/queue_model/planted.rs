@@ -44,6 +44,12 @@ pub(crate) enum Rule {
     TombstoneQueues,
     DependencyQueues,
     DependenciesApart,
+    MergeIsRemembered,
+    PurgeFreesKey,
+    FollowAfterStart,
+    ShareLeases,
+    PeriodOutlivesJobs,
+    PauseNeedsToken,
 }
 
 const RULES: [Rule; 37] = [
@@ -86,19 +92,30 @@ const RULES: [Rule; 37] = [
     Rule::DependenciesApart,
 ];
 
+/// The rules that only runs with unique jobs and limits of shares can notice.
+const RULES_WITH_KEYS: [Rule; 6] = [
+    Rule::MergeIsRemembered,
+    Rule::PurgeFreesKey,
+    Rule::FollowAfterStart,
+    Rule::ShareLeases,
+    Rule::PeriodOutlivesJobs,
+    Rule::PauseNeedsToken,
+];
+
 /// Within so many seeds each has to be noticed.
 const SEEDS: u64 = 100;
 
 #[test]
 fn a_rule_that_is_ignored_is_noticed() {
-    for rule in RULES {
+    for rule in RULES.into_iter().chain(RULES_WITH_KEYS) {
         let noticed = (5_000..5_000 + SEEDS).find(|seed| is_noticed(*seed, rule));
         assert!(noticed.is_some(), "nothing shows that {rule:?} is ignored");
     }
 }
 
 fn is_noticed(seed: u64, rule: Rule) -> bool {
-    let profile = Profile { version: queue::VERSION, has_tokens: true, ..Profile::of(seed) };
+    let has_keys = RULES_WITH_KEYS.contains(&rule);
+    let profile = Profile { version: queue::VERSION, has_tokens: true, has_keys, ..Profile::of(seed) };
     let run = || {
         let mut generator = Generator::new(seed, profile);
         let mut pair = Pair::new(profile);

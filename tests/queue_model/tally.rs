@@ -248,6 +248,108 @@ const SINCE_6: &[&str] = &[
     "drain of several namesakes",
 ];
 
+/// The cases of unique jobs, which came with the sixth version, too.
+const UNIQUE_JOBS: &[&str] = &[
+    "skip merged into a waiting job",
+    "skip merged into a started job",
+    "follow merged",
+    "follow added after a start",
+    "replace merged",
+    "replace added after a start",
+    "replace with a long payload",
+    "merged into the newest of several jobs",
+    "merged into an older job that hasn't started",
+    "merged into a job whose attempts don't count",
+    "merged into a job that got its tag later",
+    "merged with a token for some queues",
+    "job with only the tag is added",
+    "tag of a job with dependencies is no key",
+    "mode without a valid key",
+    "unique job with dependencies",
+    "unique job that its list depends on",
+    // A job that ends frees its key.
+    "key of a completed job is free",
+    "key of a dead letter is free",
+    "key of a cancelled job is free",
+    "key of an expired job is free",
+    "key of a purged job is free",
+    // Two jobs may have one key.
+    "added beside a job that waits for its next attempt",
+    "put back beside a job with its key",
+    "moved beside a job with its key",
+    "merged into a job that has moved",
+    // The id of a merged add.
+    "merged add repeated",
+    "old payload repeated after a newer one",
+    "other content under a merged add's id",
+    "merged add forgotten",
+    "dependency on a merged add",
+    "merged under the id of a dead letter",
+    "id of a run taken by a merged add",
+    // Lists of jobs, and full queues.
+    "key twice in a batch",
+    "key twice in then",
+    "then with the completing job's key",
+    "merged in a full queue",
+    "no room for a payload's growth",
+];
+
+/// The cases of the limits and pauses of shares, likewise.
+const SHARE_LIMITS: &[&str] = &[
+    "granted past a share at its limit",
+    "granted past a share at its rate",
+    "granted past a paused share",
+    "why: share_max_leased",
+    "why: share_rate",
+    "why: share_paused",
+    "operation: invalid share_max_leased",
+    "operation: invalid share_rate",
+    "operation: invalid share_rate_period_ms",
+    "operation: invalid for_ms",
+    // A lease ends.
+    "share's place freed by complete",
+    "share's place freed by fail",
+    "share's place freed by release",
+    "share's place freed by cancel",
+    "share's place freed by a lost lease",
+    "share's place freed by a worker that is down",
+    "share's place freed by clearing a purged job",
+    "place of an open share announced",
+    "place announced for several kinds of jobs",
+    "the rate gets nothing back",
+    // A job waits with its share.
+    "put back into a closed share",
+    "dependency met in a closed share",
+    "priority changed in a closed share",
+    "moved into a closed share",
+    "share's limit holds over types",
+    "share's limit holds over priorities",
+    // The limits change.
+    "limit lowered below a share's leases",
+    "raised limit opens a share",
+    "start in a period of another rate",
+    "start in a period whose rate was removed",
+    // Periods and pauses stay.
+    "job for an empty share whose rate is spent",
+    "period or pause outlives a purge",
+    "period or pause outlives its queue",
+    "failover during a period or pause",
+    "end of a period or pause announced",
+    // Pauses.
+    "share paused by a worker",
+    "share paused by an operator",
+    "second pause ends earlier",
+    "second pause ends later",
+    "pause with a token that doesn't hold the job",
+    "pause for a job without a share",
+    "foreign job met by a pause",
+    "resume ends a pause",
+    "resume ends a period",
+    // Reserved workers.
+    "reserved worker released by a closed share",
+    "worker stays reserved beside a closed share",
+];
+
 /// What only happens while a number bounds the tombstones.
 const BEFORE_5: &[&str] = &["full"];
 
@@ -256,7 +358,7 @@ const BEFORE_5: &[&str] = &["full"];
 /// than 20 times. The runs of version 6 are fewer, and leave the earlier cases to those of version 5.
 pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
     if version == 6 {
-        for name in SINCE_6 {
+        for name in [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS].concat() {
             assert_has_seen(tally, name, 20);
         }
         return;
@@ -321,6 +423,7 @@ fn names_of(answer: &Answer) -> Vec<String> {
         Answer::OnSchedule { once, .. } => named("on a schedule", once),
         Answer::AccessChanged(once) => named("access changed", once),
         Answer::Audited(once) => named("audited", once),
+        Answer::SharePaused => vec!["pause of a share accepted".into()],
         Answer::RoomMade(0) => vec!["no room to make".into()],
         Answer::RoomMade(_) => vec!["room made".into()],
     }

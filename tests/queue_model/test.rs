@@ -77,7 +77,7 @@ fn run_seeds(first: u64, version: u32) {
     let usual = match version {
         // These rules have more that happens seldom.
         4 | 5 => 3 * SEEDS,
-        6 => 2 * SEEDS / 3,
+        6 => 4 * SEEDS / 5,
         _ => SEEDS,
     };
     let seeds = asked.unwrap_or(usual);
@@ -214,6 +214,9 @@ impl Pair {
         same("the changes", &applied, &expected)?;
         looks::compare_everything(&self.state, &self.model)?;
         looks::compare_at_random(&self.state, &self.model, &self.stored, step.look)?;
+        if self.model.version >= 6 {
+            looks::compare_why(&self.state, &mut self.model, step.look)?;
+        }
         if step.counts || step.restores {
             self.check_snapshot_bytes()?;
         }

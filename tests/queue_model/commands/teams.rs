@@ -44,7 +44,7 @@ impl Generator {
                 let jobs = vec![NewJob { tags, ..self.short_job("tagged") }];
                 commands.push(self.of_a_team(Command::Add(Add { jobs })));
             }
-            let is_repeated = matches!(command, Command::CompleteWith(_)) && self.one_in(2);
+            let is_repeated = matches!(command, Command::CompleteWith(_) | Command::CompleteUnique(_)) && self.one_in(2);
             let again = is_repeated.then(|| reach(self.team()).limit(command.clone()));
             commands.push(if self.one_in(2) { self.of_a_team(command) } else { command });
             commands.extend(again);
@@ -75,7 +75,10 @@ impl Generator {
         let jobs: &mut [NewJob] = match &mut command {
             Command::Add(Add { jobs }) | Command::AddWith(AddWith { jobs, .. }) => jobs,
             Command::CompleteWith(with) => &mut with.complete.then,
+            Command::AddUnique(unique) => &mut unique.add.jobs,
+            Command::CompleteUnique(unique) => &mut unique.with.complete.then,
             Command::Complete(_)
+            | Command::PauseShare(_)
             | Command::Start(_)
             | Command::Heartbeat(_)
             | Command::Fail(_)
@@ -165,7 +168,7 @@ impl Generator {
         NewJob { queue: self.queue(), expires_in_ms: Some(100), ..NewJob::plain(id) }
     }
 
-    fn move_job(&mut self, commands: &mut Vec<Command>, job: JobId, queue: QueueName) {
+    pub(super) fn move_job(&mut self, commands: &mut Vec<Command>, job: JobId, queue: QueueName) {
         let change = JobChange { queue: Some(queue), ..JobChange::default() };
         self.operate(commands, Action::ChangeJob(Box::new(ChangeJob { job, change, by: None })));
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Added, Answer, Conditions, Delay, JobId, JobState, NewJob, OnDependencyFailure, Once,
+    Added, Answer, Conditions, Delay, JobId, JobState, NewJob, OnDependencyFailure, OnDuplicate, Once,
     QueueName, Rejection,
 };
 
@@ -12,6 +12,7 @@ use super::{
     conditions::{Fate, fate, unfit},
     invalid,
     time::doom,
+    unique::{Modes, has_key_twice, mode_at},
 };
 
 impl Model {
@@ -19,14 +20,17 @@ impl Model {
         &mut self,
         jobs: &[NewJob],
         conditions: &[Conditions],
+        modes: &Modes,
         private: &BTreeSet<QueueName>,
     ) -> Result<Answer, Rejection> {
-        let is_new = self.may_add(jobs, conditions)?;
+        let is_new = self.may_add(jobs, conditions, modes)?;
         if is_new && !self.graves_left() {
             return Err(self.no_graves_left());
         }
-        self.may_wait(jobs)?;
-        Ok(Answer::Added(self.add_all(jobs, conditions, private)))
+        self.may_wait(jobs, modes)?;
+        let added = self.add_all(jobs, conditions, modes, private);
+        self.encounter_if(has_key_twice(jobs, &added), "key twice in a batch");
+        Ok(Answer::Added(added))
     }
 
     pub(super) fn no_graves_left(&self) -> Rejection {
@@ -38,13 +42,19 @@ impl Model {
     }
 
     /// What was added under this id, and keeps others from having it.
-    fn taken(&self, id: &JobId) -> Option<&NewJob> {
+    pub(super) fn taken(&self, id: &JobId) -> Option<&NewJob> {
+        if let Some(merged) = self.merged_add(id) {
+            return Some(&merged.new);
+        }
         let is_outdated = self.place_of(id).is_some_and(|at| self.is_outdated(&self.jobs[at]));
         self.known(id).filter(|_| !is_outdated).map(|known| known.0)
     }
 
     /// What it was held to.
     fn conditions_known(&self, id: &JobId) -> Conditions {
+        if let Some(merged) = self.merged_add(id) {
+            return merged.held_to.clone();
+        }
         let of_job = self.jobs.iter().find(|job| job.new.id == *id).map(|job| &job.held_to);
         let grave = self.graves.iter().find(|grave| grave.new.id == *id);
         of_job.or(grave.map(|grave| &grave.held_to)).cloned().unwrap_or_default()
@@ -54,34 +64,60 @@ impl Model {
         &mut self,
         jobs: &[NewJob],
         conditions: &[Conditions],
+        modes: &Modes,
         private: &BTreeSet<QueueName>,
     ) -> Vec<Added> {
-        for new in jobs {
-            let at = self.place_of(&new.id);
-            if let Some(at) = at.filter(|at| self.is_outdated(&self.jobs[*at])) {
-                self.encounter("dead letter replaced");
-                self.jobs.remove(at);
-                self.drop_deleted_queues_without_jobs();
-            }
+        // A unique job takes a dead letter's id only if it isn't merged, which shows when its turn comes.
+        for (new, _) in self.new_among(jobs, modes).into_iter().filter(|new| new.1.is_none()) {
+            self.remove_outdated(&new.id);
         }
         let mut added = Vec::new();
         for (index, job) in jobs.iter().enumerate() {
             let held_to = conditions.get(index).cloned().unwrap_or_default();
+            let mode = mode_at(modes, index);
+            if let Some(answer) = self.merge(job, &held_to, mode) {
+                added.push(answer);
+                continue;
+            }
+            if mode.is_some() {
+                self.remove_outdated(&job.id);
+            }
             added.push(self.add_one(job, &held_to, private));
         }
         added
     }
 
-    /// Whether all that is new of a list fits into its queues.
-    fn may_wait(&self, jobs: &[NewJob]) -> Result<(), Rejection> {
+    fn remove_outdated(&mut self, id: &JobId) {
+        if let Some(at) = self.place_of(id).filter(|at| self.is_outdated(&self.jobs[*at])) {
+            self.encounter("dead letter replaced");
+            self.jobs.remove(at);
+            self.drop_deleted_queues_without_jobs();
+        }
+    }
+
+    /// The jobs of a list that repeat no earlier add, with their modes.
+    fn new_among<'list>(&self, jobs: &'list [NewJob], modes: &Modes) -> Vec<(&'list NewJob, Option<OnDuplicate>)> {
         let is_first = |at: usize| jobs[..at].iter().all(|earlier| earlier.id != jobs[at].id);
         let is_new = |at: &usize| self.taken(&jobs[*at].id).is_none() && is_first(*at);
-        let new: Vec<&NewJob> = (0..jobs.len()).filter(is_new).map(|at| &jobs[at]).collect();
-        let queues: BTreeSet<&QueueName> = new.iter().map(|job| &job.queue).collect();
+        (0..jobs.len()).filter(is_new).map(|at| (&jobs[at], mode_at(modes, at))).collect()
+    }
+
+    /// Whether all that is new of a list fits into its queues.
+    fn may_wait(&mut self, jobs: &[NewJob], modes: &Modes) -> Result<(), Rejection> {
+        let new = self.new_among(jobs, modes);
+        let needed = self.room_needed(&new);
+        let queues: BTreeSet<&QueueName> = new.iter().map(|(job, _)| &job.queue).collect();
         for queue in queues {
-            let of_queue = || new.iter().filter(|job| job.queue == *queue);
-            let bytes = of_queue().map(|job| job.payload.bytes.len() as u64).sum();
-            self.room(queue, of_queue().count() as u64, bytes)?;
+            let of_queue = || new.iter().zip(&needed).filter(|(new, _)| new.0.queue == *queue);
+            let count: u64 = of_queue().map(|(_, needed)| needed.0).sum();
+            let bytes: u64 = of_queue().map(|(_, needed)| needed.1).sum();
+            if count > 0 {
+                self.room(queue, count, bytes)?;
+            } else if bytes > 0 {
+                let room = self.room_for_bytes(queue, bytes);
+                self.encounter_if(room.is_err(), "no room for a payload's growth");
+                room?;
+            }
         }
         Ok(())
     }
@@ -90,6 +126,7 @@ impl Model {
         &mut self,
         jobs: &[NewJob],
         conditions: &[Conditions],
+        modes: &Modes,
     ) -> Result<bool, Rejection> {
         let held_to = |index: usize| conditions.get(index).cloned().unwrap_or_default();
         let mut is_new = false;
@@ -109,12 +146,15 @@ impl Model {
                 && let Some(id) =
                     job.depends_on.iter().find(|id| !in_list(id) && self.known(id).is_none())
             {
+                self.encounter_if(self.merged_add(id).is_some(), "dependency on a merged add");
                 let reason = format!("names {id}, which is not known");
                 return Err(invalid(index, "depends_on", &reason));
             }
             match known {
                 Some(same) if same == (job, held_to(index)) => {}
                 Some(_) => {
+                    let is_merged = self.merged_add(&job.id).is_some();
+                    self.encounter_if(is_merged, "other content under a merged add's id");
                     let job = job.id.clone();
                     return Err(Rejection::JobIdConflict {
                         job,
@@ -124,6 +164,7 @@ impl Model {
                 None => is_new = true,
             }
         }
+        self.may_be_unique(jobs, modes)?;
         match self.circle(jobs) {
             Some(index) => Err(Rejection::DependencyCycle {
                 index: u32::try_from(index).unwrap(),
@@ -195,6 +236,9 @@ impl Model {
         }
         if self.ensure(&new.queue) && private.contains(&new.queue) {
             self.make_private(&new.queue);
+        }
+        if let Some(share) = &held_to.share {
+            self.meet_empty_share(&(new.queue.clone(), share.clone()));
         }
         let at = self.push(new);
         self.jobs[at].held_to = held_to.clone();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use queue::{Answer, Delay, Edit, Edited, JobChange, JobId, JobState, Once, Rejection, WallMs};
+use queue::{Answer, Delay, Edit, Edited, JobChange, JobId, JobState, NewJob, Once, Rejection, WallMs};
 
 use super::{Model, Wake, invalid, leased};
 
@@ -25,14 +25,7 @@ impl Model {
         if change.priority.is_some_and(|priority| priority > 100) {
             return Err(invalid(0, "priority", "must be 0 to 100"));
         }
-        let mut new = job.new.clone();
-        new.queue = change.queue.clone().unwrap_or(new.queue);
-        new.priority = change.priority.unwrap_or(new.priority);
-        new.payload = change.payload.clone().unwrap_or(new.payload);
-        for (name, value) in &change.tags {
-            new.tags.remove(name);
-            new.tags.extend(value.clone().map(|value| (name.clone(), value)));
-        }
+        let new = changed(&job.new, change);
         let new_size = new.payload.bytes.len() as u64;
         let moves = new.queue != job.new.queue;
         if !state.is_terminal() && moves {
@@ -40,17 +33,26 @@ impl Model {
         } else if !state.is_terminal() && new_size > size {
             self.room(&new.queue, 0, new_size - size)?;
         }
+        self.make_change(at, change, by);
+        Ok(Answer::JobChanged(Once::First))
+    }
+
+    /// Makes a change that is allowed.
+    pub(super) fn make_change(&mut self, at: usize, change: &JobChange, by: Option<&Arc<str>>) {
+        let job = &self.jobs[at];
+        let new = changed(&job.new, change);
+        let (moves, has_other_priority) = (new.queue != job.new.queue, new.priority != job.new.priority);
         let mut what = Vec::new();
         what.extend(moves.then(|| Edited::Queue(job.new.queue.clone())));
         what.extend(
-            (new.priority != job.new.priority).then_some(Edited::Priority(job.new.priority)),
+            has_other_priority.then_some(Edited::Priority(job.new.priority)),
         );
         what.extend(change.delay.map(|_| Edited::Delay));
         what.extend((new.tags != job.new.tags).then_some(Edited::Tags));
         what.extend((new.payload != job.new.payload).then_some(Edited::Payload));
         self.clear(at);
         if what.is_empty() {
-            return Ok(Answer::JobChanged(Once::First));
+            return;
         }
         self.encounter(if moves { "job moved" } else { "job changed in its place" });
         if moves {
@@ -74,6 +76,10 @@ impl Model {
         }
         if moves {
             self.note_group_of_moved(at, &were_ready);
+            self.note_key_met_by(at, "moved beside a job with its key");
+            self.note_if_held_back(at, "moved into a closed share");
+        } else if has_other_priority {
+            self.note_if_held_back(at, "priority changed in a closed share");
         }
         for freed in self.follow_group_of(at, &were_ready) {
             self.say_ready(freed);
@@ -84,7 +90,6 @@ impl Model {
             None => self.say_ready(at),
             Some(delay) => self.delay_anew(at, delay),
         }
-        Ok(Answer::JobChanged(Once::First))
     }
 
     fn delay_anew(&mut self, at: usize, delay: Delay) {
@@ -106,4 +111,16 @@ impl Model {
             });
         }
     }
+}
+
+fn changed(job: &NewJob, change: &JobChange) -> NewJob {
+    let mut new = job.clone();
+    new.queue = change.queue.clone().unwrap_or(new.queue);
+    new.priority = change.priority.unwrap_or(new.priority);
+    new.payload = change.payload.clone().unwrap_or(new.payload);
+    for (name, value) in &change.tags {
+        new.tags.remove(name);
+        new.tags.extend(value.clone().map(|value| (name.clone(), value)));
+    }
+    new
 }

@@ -25,6 +25,7 @@ impl Model {
                 && (claim.work_types.is_empty() || claim.work_types.contains(&new.work_type))
                 && self.is_ready(*at)
                 && self.is_open(&new.queue)
+                && self.has_open_share(*at)
         };
         let ready = (0..self.jobs.len()).filter(fits);
         let ready: Vec<usize> = ready.collect();
@@ -134,7 +135,9 @@ impl Model {
             self.note_those_before(at, claim);
             self.note_group_of_granted(at);
             self.note_namesakes_of(claim, capacity, at);
+            self.note_shares_passed_by(at);
             self.lease(at, claim);
+            self.count_start(at);
             self.note_served(at);
             granted.push(Claimed::Granted(self.grant(&self.jobs[at])));
             let queue = self.jobs[at].new.queue.clone();

@@ -15,6 +15,12 @@ impl Model {
         }
     }
 
+    pub(super) fn encounter_all(&mut self, cases: &[(bool, &'static str)]) {
+        for (is_met, what) in cases {
+            self.encounter_if(*is_met, what);
+        }
+    }
+
     /// A grant has closed its queue, and a claim that wants more leaves ready jobs there.
     pub(super) fn note_closing_of(&mut self, queue: &QueueName) {
         let is_left = |at: usize| self.jobs[at].new.queue == *queue && self.is_ready(at);
@@ -43,6 +49,11 @@ impl Model {
             Command::CompleteWith(with) => {
                 return self.note_purged_jobs_met_by(&Command::Complete(with.complete.clone()));
             }
+            Command::AddUnique(unique) => {
+                return self.note_purged_jobs_met_by(&Command::AddWith(unique.add.clone()));
+            }
+            Command::CompleteUnique(it) => (is_purged(&it.with.complete.holding.job), "purged met by complete"),
+            Command::PauseShare(it) => (is_purged(&it.holding.job), "purged met by a pause"),
             Command::Within(within) => return self.note_purged_jobs_met_by(&within.command),
             Command::Claim(claim) => {
                 let asked = |job: &&Job| job.attempts.iter().any(|attempt| attempt.claim == *claim);
@@ -89,6 +100,8 @@ impl Model {
             | Action::DiscardJobs(_)
             | Action::BoundDeadLetters(_)
             | Action::PlaceQueue { .. }
+            | Action::ConfigureQueue(_)
+            | Action::PauseShare { .. }
             | Action::ChangeJob(_)
             | Action::OnJobs(_)
             | Action::SetSchedule(_)

@@ -7,7 +7,7 @@ use queue::{
     Holding, JobId, JobState, Once, Rejection, Release, Retry, Token, WallMs, WorkerId,
 };
 
-use super::{Attempt, End, Model, Rule};
+use super::{Attempt, End, Model, Rule, unique::{Modes, has_key_twice}};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verb {
@@ -15,6 +15,7 @@ enum Verb {
     Complete,
     Fail,
     Release,
+    PauseShare,
 }
 
 impl Model {
@@ -44,6 +45,11 @@ impl Model {
             state,
             ended_as: spent.map(|attempt| attempt.end.unwrap().how),
         }))
+    }
+
+    /// The same for a call that has no repeat.
+    pub(super) fn held_now(&self, holding: &Holding) -> Result<usize, Rejection> {
+        self.held(holding, Verb::PauseShare).map_err(Result::unwrap_err)
     }
 
     /// The remembered attempt under a token that is not the valid one.
@@ -125,6 +131,7 @@ impl Model {
         &mut self,
         complete: &Complete,
         conditions: &[Conditions],
+        modes: &Modes,
     ) -> Result<Answer, Rejection> {
         let at = match self.held(&complete.holding, Verb::Complete) {
             Ok(at) => at,
@@ -135,15 +142,17 @@ impl Model {
                 return otherwise;
             }
         };
-        self.may_add(&complete.then, conditions)?;
+        self.may_add(&complete.then, conditions, modes)?;
         self.end_attempt(at, AttemptEnd::Completed, None);
         self.finish(at, JobState::Completed);
         self.jobs[at].result.clone_from(&complete.result);
-        let then = self.add_all(&complete.then, conditions, &BTreeSet::new());
+        let then = self.add_all(&complete.then, conditions, modes, &BTreeSet::new());
         // A dead letter that made way for one of them may have stood before it.
         let at = self.place_of(&complete.holding.job).unwrap();
         let end = self.jobs[at].attempts.last_mut().unwrap().end.as_mut().unwrap();
         end.then.clone_from(&then);
+        self.encounter_if(has_key_twice(&complete.then, &then), "key twice in then");
+        self.note_keys_of_then(at, &complete.then, modes);
         Ok(Answer::Completed { once: Once::First, then })
     }
 

@@ -1,6 +1,6 @@
 //! What is known again by its request id.
 
-use queue::{Action, Answer, Once, Operation, Rejection, SetSchedule};
+use queue::{Action, Answer, Once, Operation, Rejection, SetSchedule, SetShareLimits};
 
 use super::{Memory, Model};
 
@@ -31,7 +31,7 @@ impl Model {
         let answer = match action {
             Action::RetryJob(job) => self.retry_job(job),
             Action::RetryJobs(retry) => self.retry_jobs(retry),
-            Action::SetQueue(set) => self.set_queue(set, None),
+            Action::SetQueue(set) => self.set_queue(set, None, SetShareLimits::default()),
             Action::PauseQueue { queue, is_paused } => self.pause(queue, *is_paused),
             Action::PurgeQueue(queue) => self.purge(queue),
             Action::DeleteQueue(queue) => self.delete(queue),
@@ -39,7 +39,9 @@ impl Model {
             Action::DiscardJob(job) => self.discard(job),
             Action::DiscardJobs(discard) => self.discard_some(discard),
             Action::BoundDeadLetters(bound) => self.bound_letters(bound),
-            Action::PlaceQueue { set, placement } => self.set_queue(set, Some(placement)),
+            Action::PlaceQueue { set, placement } => self.set_queue(set, Some(placement), SetShareLimits::default()),
+            Action::ConfigureQueue(it) => self.set_queue(&it.set, Some(&it.placement), it.shares),
+            Action::PauseShare { queue, share, ms } => self.pause_share((queue.clone(), share.clone()), *ms),
             Action::ChangeJob(it) => self.change_job(&it.job, &it.change, it.by.as_ref()),
             Action::OnJobs(on) => Ok(self.on_jobs(on)),
             Action::SetSchedule(set) => self.set_schedule(set),

@@ -24,6 +24,7 @@ impl Model {
         self.review_reservations();
         if count > 0 {
             self.rev += 1;
+            self.note_share_times_in(queue, "period or pause outlives a purge");
             self.changes.push(Change::Purged { queue: queue.clone() });
         }
         Ok(Answer::Purged { once: Once::First, count })

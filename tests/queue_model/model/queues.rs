@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use queue::{
     Answer, Change, Once, Patch, Placement, QueueName, QueueSettings, Rejection, SetPlacement,
-    SetQueue, WorkType,
+    SetQueue, SetShareLimits, ShareLimits, WorkType,
 };
 
 use super::{Job, Model, invalid};
@@ -17,12 +17,13 @@ pub(crate) struct Queue {
     /// (when it ends, how many grants it has seen)
     pub(crate) window: Option<(u64, u32)>,
     pub(crate) placement: Placement,
+    pub(crate) share_limits: ShareLimits,
 }
 
 const COUNT_MAX: u64 = (1 << 53) - 1;
 
 impl Queue {
-    fn is_window_full(&self) -> bool {
+    pub(super) fn is_window_full(&self) -> bool {
         match (self.settings.rate_per_second, self.window) {
             (Some(rate), Some((_, granted))) => granted >= rate,
             _ => false,
@@ -61,6 +62,7 @@ impl Model {
             settings: QueueSettings::default(),
             window: None,
             placement: Placement::default(),
+            share_limits: ShareLimits::default(),
         });
         true
     }
@@ -75,18 +77,18 @@ impl Model {
 
     /// Whether so much more may wait in it.
     pub(super) fn room(&self, name: &QueueName, jobs: u64, bytes: u64) -> Result<(), Rejection> {
-        let settings = self.settings(name);
-        let full = |limit: u64, of: &str| {
-            Err(Rejection::Full {
-                reason: format!("queue {name} may have {limit} {of}").into(),
-                retry_after_ms: 1000,
-            })
-        };
-        let (jobs, bytes) =
-            (self.unfinished_in(name).count() as u64 + jobs, self.bytes_in(name) + bytes);
-        match (settings.max_jobs, settings.max_bytes) {
-            (Some(limit), _) if jobs > limit => full(limit, "unfinished jobs"),
-            (_, Some(limit)) if bytes > limit => full(limit, "payload bytes of unfinished jobs"),
+        let jobs = self.unfinished_in(name).count() as u64 + jobs;
+        match self.settings(name).max_jobs {
+            Some(limit) if jobs > limit => Err(full(name, limit, "unfinished jobs")),
+            _ => self.room_for_bytes(name, bytes),
+        }
+    }
+
+    pub(super) fn room_for_bytes(&self, name: &QueueName, bytes: u64) -> Result<(), Rejection> {
+        match self.settings(name).max_bytes {
+            Some(limit) if self.bytes_in(name) + bytes > limit => {
+                Err(full(name, limit, "payload bytes of unfinished jobs"))
+            }
             _ => Ok(()),
         }
     }
@@ -150,9 +152,11 @@ impl Model {
     }
 
     fn alter(&mut self, name: &QueueName, edit: impl FnOnce(&mut Queue)) {
-        let was_open = self.is_open(name);
+        let (was_open, held_back) = (self.is_open(name), self.held_back_in(name));
         edit(self.record_mut(name));
-        if !was_open && self.is_open(name) && !self.lanes(name).is_empty() {
+        let opens_share = held_back.into_iter().any(|at| self.has_open_share(at));
+        self.encounter_if(opens_share, "raised limit opens a share");
+        if (!was_open || opens_share) && self.is_open(name) && !self.lanes(name).is_empty() {
             self.changes.push(Change::Opened { queue: name.clone() });
         }
         self.review_reservations();
@@ -162,6 +166,7 @@ impl Model {
         &mut self,
         set: &SetQueue,
         set_placement: Option<&SetPlacement>,
+        shares: SetShareLimits,
     ) -> Result<Answer, Rejection> {
         in_range("max_jobs", set.max_jobs, 1, COUNT_MAX)?;
         in_range("max_bytes", set.max_bytes, 1, COUNT_MAX)?;
@@ -172,6 +177,9 @@ impl Model {
         let keep = SetPlacement { is_private: None, reserve_after_ms: Patch::Keep };
         let set_placement = set_placement.copied().unwrap_or(keep);
         in_range("reserve_after_ms", set_placement.reserve_after_ms, 0, 43_200_000)?;
+        in_range("share_max_leased", shares.max_leased, 1, COUNT_MAX)?;
+        in_range("share_rate", shares.rate, 1, 1_000_000)?;
+        in_range("share_rate_period_ms", shares.period_ms, 100, 86_400_000)?;
         let is_new = self.ensure(&set.queue);
         let before = self.settings(&set.queue);
         let after = QueueSettings {
@@ -188,7 +196,13 @@ impl Model {
             is_private: set_placement.is_private.unwrap_or(was_placed.is_private),
             reserve_after_ms: patched(set_placement.reserve_after_ms, was_placed.reserve_after_ms),
         };
-        if is_new || after != before || placement != was_placed {
+        let had_limits = self.share_limits(&set.queue);
+        let share_limits = ShareLimits {
+            max_leased: patched(shares.max_leased, had_limits.max_leased),
+            rate: patched(shares.rate, had_limits.rate),
+            period_ms: patched(shares.period_ms, had_limits.period_ms),
+        };
+        if is_new || after != before || placement != was_placed || share_limits != had_limits {
             self.rev += 1;
         }
         let changes_before = self.changes.len();
@@ -198,7 +212,9 @@ impl Model {
             }
             queue.settings = after;
             queue.placement = placement;
+            queue.share_limits = share_limits;
         });
+        self.note_share_limits_of(&set.queue, had_limits);
         let is_shown = was_placed.is_private && !placement.is_private && self.is_open(&set.queue);
         let is_said = self.changes.len() > changes_before;
         if is_shown && !is_said && !self.lanes(&set.queue).is_empty() {
@@ -235,6 +251,8 @@ impl Model {
         queue.settings = QueueSettings::default();
         queue.window = None;
         queue.placement = Placement::default();
+        queue.share_limits = ShareLimits::default();
+        self.note_share_times_in(name, "period or pause outlives its queue");
         self.drop_deleted_queues_without_jobs();
         Ok(Answer::QueueDeleted(Once::First))
     }
@@ -246,6 +264,11 @@ impl Model {
     }
 }
 
+fn full(name: &QueueName, limit: u64, of: &str) -> Rejection {
+    let reason = format!("queue {name} may have {limit} {of}").into();
+    Rejection::Full { reason, retry_after_ms: 1000 }
+}
+
 fn patched<T>(patch: Patch<T>, before: Option<T>) -> Option<T> {
     match patch {
         Patch::Keep => before,
@@ -254,7 +277,7 @@ fn patched<T>(patch: Patch<T>, before: Option<T>) -> Option<T> {
     }
 }
 
-fn in_range<T: Into<u64>>(
+pub(super) fn in_range<T: Into<u64>>(
     field: &str,
     patch: Patch<T>,
     least: u64,

@@ -20,6 +20,10 @@ impl Model {
         self.jobs.iter().position(|job| job.number == its.job)
     }
 
+    pub(super) fn worker_kept_free_for(&self, at: usize) -> Option<&WorkerId> {
+        self.reservations.iter().find(|it| it.job == self.jobs[at].number)?.worker.as_ref()
+    }
+
     /// Whether the worker gets nothing instead of this job, so that it will have room for a greater one.
     pub(super) fn is_kept_free_now(
         &mut self,
@@ -65,7 +69,13 @@ impl Model {
             let record = self.record(&it.queue);
             let is_wanted = record.is_some_and(|queue| queue.placement.reserve_after_ms.is_some());
             let stands = is_wanted && at.is_some_and(|at| self.is_ready(at));
-            if !stands || !self.is_open(&it.queue) {
+            let is_closed = stands && at.is_some_and(|at| !self.has_open_share(at));
+            if stands && it.worker.is_some() {
+                let has_others = !is_closed && !self.held_back_in(&it.queue).is_empty();
+                self.encounter_if(is_closed, "reserved worker released by a closed share");
+                self.encounter_if(has_others, "worker stays reserved beside a closed share");
+            }
+            if !stands || is_closed || !self.is_open(&it.queue) {
                 self.let_go.extend(it.worker.take());
                 it.free_since = None;
             }

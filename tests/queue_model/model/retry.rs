@@ -115,5 +115,7 @@ impl Model {
             job.progress = None;
             job.doomed = None;
         });
+        self.note_key_met_by(at, "put back beside a job with its key");
+        self.note_if_held_back(at, "put back into a closed share");
     }
 }

@@ -107,8 +107,12 @@ impl Model {
         Ok(id)
     }
 
-    /// Fails with a conflict only if a different job of another queue has the id.
+    /// Fails with a conflict only if a different job of another queue has the id, or a merged add.
     fn add_run(&mut self, place: usize, id: &JobId) -> Result<(), Rejection> {
+        if self.merged_add(id).is_some() {
+            self.encounter("id of a run taken by a merged add");
+            return Err(Rejection::JobIdConflict { job: id.clone(), index: 0 });
+        }
         let is_elsewhere = self.version >= 6
             && !self.ignores(Rule::OtherId)
             && self.queue_of(id).is_some_and(|queue| *queue != self.schedules[place].job.queue);
@@ -116,7 +120,7 @@ impl Model {
         let (mut job, held_to) = (schedule.job.clone(), schedule.conditions.clone());
         job.id = id.clone();
         job.tags.insert("schedule".into(), schedule.name.to_string());
-        match self.add(&[job], &[held_to], &BTreeSet::new()) {
+        match self.add(&[job], &[held_to], &[], &BTreeSet::new()) {
             Ok(Answer::Added(added)) => {
                 self.schedules[place].added += u64::from(added[0].once == Once::First);
             }

@@ -26,6 +26,7 @@ impl Model {
         self.one_deadline()
             || self.one_run_at()
             || self.one_window_over()
+            || self.one_share_time_over()
             || self.one_reservation_over()
             || self.one_thing_begun()
             || self.one_result_gone(self.clock)
@@ -33,6 +34,7 @@ impl Model {
             || self.one_burial()
             || self.one_letter_gone()
             || self.one_memory_gone()
+            || self.one_merged_add_gone()
             || self.one_worker_gone()
             || self.one_token_gone()
             || self.one_gossip_step()
@@ -57,6 +59,7 @@ impl Model {
         let owed = u64::try_from(owed.max(0)).unwrap();
         if owed > 2_000 {
             self.encounter("lost time made up");
+            self.encounter_if(self.next_share_time().is_some(), "failover during a period or pause");
         }
         self.made_up += owed.saturating_sub(2_000);
         self.owed = owed.min(2_000);
@@ -269,9 +272,11 @@ impl Model {
         let free_from = if self.graves_left() { 0 } else { self.graves[0].until };
         let burial = self.next_burial().map(|due| due.0.max(free_from));
         let of_jobs = self.next_deadline().map(|due| due.0.saturating_sub(self.made_up));
-        let of_windows = self.next_window_over().map(|due| due.0);
+        let of_shares = self.next_share_time().map(|due| due.0);
+        let of_windows = self.next_window_over().map(|due| due.0).into_iter().chain(of_shares).min();
         let of_reservations = self.next_reservation_over().map(|due| due.0);
-        let of_memories = self.memories.iter().map(|memory| memory.until).min();
+        let of_merged = self.merged.iter().map(|merged| merged.until);
+        let of_memories = self.memories.iter().map(|memory| memory.until).chain(of_merged).min();
         let of_workers = self.next_worker_gone().map(|due| due.0);
         let of_results = self.next_result_gone().map(|due| due.0);
         let has_passed = |at: Option<u64>| at.is_some_and(|at| at <= self.clock);

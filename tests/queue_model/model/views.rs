@@ -150,6 +150,7 @@ impl Model {
             totals: self.totals_of(name),
             bytes: self.bytes_in(name),
             placement: queue.placement,
+            share_limits: queue.share_limits,
         })
     }
 

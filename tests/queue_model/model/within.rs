@@ -73,6 +73,13 @@ impl Model {
             Command::Add(queue::Add { jobs }) | Command::AddWith(queue::AddWith { jobs, .. }) => {
                 ("foreign dependency", jobs.iter().flat_map(|job| &job.depends_on).collect())
             }
+            Command::AddUnique(unique) => {
+                ("foreign dependency", unique.add.jobs.iter().flat_map(|job| &job.depends_on).collect())
+            }
+            Command::CompleteUnique(it) => {
+                ("foreign job met by complete", vec![&it.with.complete.holding.job])
+            }
+            Command::PauseShare(it) => ("foreign job met by a pause", vec![&it.holding.job]),
             Command::Start(holding) => ("foreign job met by start", vec![&holding.job]),
             Command::Heartbeat(heartbeat) => {
                 let ids = heartbeat.items.iter().map(|beat| &beat.holding.job);

@@ -1,0 +1,62 @@
+//! Why a job waits, as far as its queue, its share and its turn are the reason.
+
+use queue::{ClockMs, Obstacle, WallMs};
+
+use super::Model;
+
+impl Model {
+    /// The obstacles of a job, without its delay, its dependencies and its group.
+    pub(crate) fn why(&mut self, at: usize) -> Vec<Obstacle> {
+        let job = &self.jobs[at];
+        if !job.is_unfinished() {
+            return vec![Obstacle::Ended];
+        }
+        if job.is_leased() {
+            let attempt = job.attempts.last().unwrap();
+            let (worker, since) = (attempt.claim.worker.clone(), WallMs(attempt.claimed_at));
+            return vec![Obstacle::Leased { worker, since }];
+        }
+        let mut obstacles = self.obstacles_of_queue(at);
+        obstacles.extend(self.obstacles_of_share(at));
+        if obstacles.is_empty() && self.is_ready(at) {
+            obstacles.extend(self.turn_before(at));
+        }
+        for obstacle in &obstacles {
+            match obstacle {
+                Obstacle::ShareLeases { .. } => self.encounter("why: share_max_leased"),
+                Obstacle::ShareRate { .. } => self.encounter("why: share_rate"),
+                Obstacle::SharePaused { .. } => self.encounter("why: share_paused"),
+                _ => {}
+            }
+        }
+        obstacles
+    }
+
+    fn obstacles_of_queue(&self, at: usize) -> Vec<Obstacle> {
+        let queue = self.record(&self.jobs[at].new.queue).unwrap();
+        let settings = &queue.settings;
+        let leased = self.unfinished_in(&queue.name).filter(|job| job.is_leased()).count() as u64;
+        let is_full = settings.max_leased.is_some_and(|limit| leased >= limit);
+        let spent = settings.rate_per_second.zip(queue.window).filter(|_| queue.is_window_full());
+        let obstacles = [
+            settings.is_paused.then_some(Obstacle::Paused),
+            is_full.then_some(Obstacle::Leases { leased }),
+            spent.map(|(per_second, window)| Obstacle::Rate { per_second, until: ClockMs(window.0) }),
+        ];
+        obstacles.into_iter().flatten().collect()
+    }
+
+    /// The reason why a job waits that claims could get. The jobs of closed shares are never before it.
+    fn turn_before(&self, at: usize) -> Option<Obstacle> {
+        if let Some(worker) = self.worker_kept_free_for(at) {
+            return Some(Obstacle::Reserved { worker: worker.clone() });
+        }
+        let can_start = |other: &usize| {
+            self.jobs[*other].new.queue == self.jobs[at].new.queue
+                && self.is_ready(*other)
+                && self.has_open_share(*other)
+        };
+        let next = self.next_of(&(0..self.jobs.len()).filter(can_start).collect::<Vec<_>>())?;
+        (next != at).then(|| Obstacle::Turn { next: self.jobs[next].new.id.clone() })
+    }
+}
