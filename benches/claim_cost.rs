@@ -4,7 +4,8 @@
 //! which counts the instructions of one apply of an entry with one claim, and nothing else: a count is
 //! the same on a busy machine and on an idle one. Each row is an obstacle, each column a way to claim;
 //! a cell is the mean of a few claims, and its ratio to the same claim with nothing in the way. It
-//! fails when a ratio is above [`RATIO_MAX`].
+//! fails when a ratio is above [`RATIO_MAX`]. Closed shares are compared with as many open shares instead,
+//! whose jobs are less urgent, so that the claim gets the same job of its own share in both cases.
 //!
 //! Everything that is not a claim is kept out of the count. Entries let time do no steps here, since
 //! the jobs that an entry may clear of a purge are no part of a claim: `purge_stall` has those.
@@ -25,7 +26,7 @@ use load::{Load, granted};
 use queue::{
     Action, Add, AddWith, Applied, Claim, Command, Complete, Conditions, Delay, Entry, GroupName,
     JobId, Limits, Need, Needs, NewJob, Operation, Patch, QueueName, RequestId, SetQueue,
-    ShareName, State, WorkType,
+    ShareName, State, VERSION, Version, WorkType,
 };
 
 const JOBS_DEFAULT: u64 = 1_000_000;
@@ -43,6 +44,8 @@ const TARGETS: u64 = 100;
 const ROUNDS: u64 = 9;
 /// Entries after a purge until what it left is freed, by its 4,000 places an entry.
 const SWEEPS: u64 = 4_000;
+/// The most shares that are closed.
+const SHARES_MAX: u64 = 100_000;
 /// The argument that says: this is the process that is counted.
 const COUNTED: &str = "--counted";
 
@@ -56,7 +59,10 @@ fn main() -> ExitCode {
     }
     let only = arguments.iter().position(|text| text == "--only");
     let only = only.and_then(|place| arguments.get(place + 1)).map(String::as_str);
-    compare(jobs.unwrap_or(JOBS_DEFAULT), only)
+    compare(jobs.unwrap_or(JOBS_DEFAULT), only).unwrap_or_else(|problem| {
+        println!("{problem}");
+        ExitCode::FAILURE
+    })
 }
 
 /// What is in the way of a claim.
@@ -75,9 +81,13 @@ enum Obstacle {
     Purged,
     Needs,
     Shares,
+    /// The jobs belong to at most this many shares, which are paused.
+    ClosedShares(u64),
+    /// The same jobs, open to claims and less urgent than the targets.
+    OpenShares(u64),
 }
 
-const OBSTACLES: [(Obstacle, &str); 13] = [
+const OBSTACLES: [(Obstacle, &str); 15] = [
     (Obstacle::Nothing, "nothing"),
     (Obstacle::OneOtherType, "one other type"),
     (Obstacle::ManyOtherTypes, "1,000 other types"),
@@ -91,6 +101,14 @@ const OBSTACLES: [(Obstacle, &str); 13] = [
     (Obstacle::Purged, "purged and not cleared"),
     (Obstacle::Needs, "64 needs that do not fit"),
     (Obstacle::Shares, "10,000 shares that do not fit"),
+    (Obstacle::ClosedShares(1), "a closed share"),
+    (Obstacle::ClosedShares(SHARES_MAX), "up to 100,000 closed shares"),
+];
+
+/// The states with which closed shares are compared.
+const BASES: [(Obstacle, &str); 2] = [
+    (Obstacle::OpenShares(1), "an open share"),
+    (Obstacle::OpenShares(SHARES_MAX), "up to 100,000 open shares"),
 ];
 
 /// The ways to claim: by kind, by listed queues, by both, and whatever there is.
@@ -98,14 +116,27 @@ const WAYS: [&str; 4] = ["by type", "by queue", "by both", "of all"];
 
 impl Obstacle {
     fn named(name: &str) -> Option<Self> {
-        OBSTACLES.into_iter().find(|obstacle| obstacle.1 == name).map(|obstacle| obstacle.0)
+        let mut all = OBSTACLES.into_iter().chain(BASES);
+        all.find(|obstacle| obstacle.1 == name).map(|obstacle| obstacle.0)
+    }
+
+    /// The name of the state with which it is compared. `None`: the state with nothing in the way.
+    fn base(self) -> Option<&'static str> {
+        let Self::ClosedShares(shares) = self else { return None };
+        BASES.into_iter().find(|base| base.0 == Self::OpenShares(shares)).map(|base| base.1)
+    }
+
+    /// Whether the targets have a share, too.
+    fn is_among_shares(self) -> bool {
+        matches!(self, Self::ClosedShares(_) | Self::OpenShares(_))
     }
 
     /// A job that is in the way: older and more urgent than the targets.
     fn job(self, number: u64, job: NewJob) -> NewJob {
         let job = NewJob { queue: queue("work"), work_type: kind("target"), priority: 90, ..job };
         match self {
-            Self::Nothing | Self::Purged | Self::Needs | Self::Shares => job,
+            Self::Nothing | Self::Purged | Self::Needs | Self::Shares | Self::ClosedShares(_) => job,
+            Self::OpenShares(_) => NewJob { priority: 5, ..job },
             Self::OneOtherType => NewJob { work_type: kind("other"), ..job },
             Self::ManyOtherTypes => {
                 NewJob { work_type: kind(&format!("other{}", number % 1000)), ..job }
@@ -134,8 +165,11 @@ impl Obstacle {
         let conditions = match self {
             Self::Needs => Conditions { needs: cores(1 + number % 64), ..Conditions::default() },
             Self::Shares => {
-                let share = ShareName::parse(&format!("s{}", number % 10_000)).ok();
+                let share = Some(share(number % 10_000));
                 Conditions { needs: cores(1), share, ..Conditions::default() }
+            }
+            Self::ClosedShares(shares) | Self::OpenShares(shares) => {
+                Conditions { share: Some(share(number % shares)), ..Conditions::default() }
             }
             _ => return None,
         };
@@ -179,14 +213,14 @@ fn counted(obstacle: Obstacle, jobs: u64) {
     let mut load = Load::default();
     let mut state = State::with_limits(Limits { steps_max: 0, ..Limits::default() });
     put_in_the_way(&mut state, &mut load, obstacle, jobs);
-    add(&mut state, &mut load, TARGETS, |_, job| target(job));
+    add_targets(&mut state, &mut load, obstacle, TARGETS);
     // The worker is known from here on, whatever is in the way.
-    claim_then_complete(&mut state, &mut load, 0, State::apply);
+    claim_then_complete(&mut state, &mut load, obstacle, 0, State::apply);
     // Not before: to build the state would take ten times as long under Callgrind's eyes.
     control("--instr=on");
     for way in 0..WAYS.len() {
         for _ in 0..ROUNDS {
-            claim_then_complete(&mut state, &mut load, way, counted_apply);
+            claim_then_complete(&mut state, &mut load, obstacle, way, counted_apply);
         }
         control("--dump");
     }
@@ -196,6 +230,7 @@ fn counted(obstacle: Obstacle, jobs: u64) {
 fn claim_then_complete(
     state: &mut State,
     load: &mut Load,
+    obstacle: Obstacle,
     way: usize,
     apply: impl Fn(&mut State, Entry) -> Applied,
 ) {
@@ -206,10 +241,13 @@ fn claim_then_complete(
     let holding = granted.expect("a claim").remove(0);
     let complete = Complete { holding, result: None, then: Vec::new() };
     state.apply(load.entry(vec![Command::Complete(complete)]));
-    add(state, load, 1, |_, job| target(job));
+    add_targets(state, load, obstacle, 1);
 }
 
 fn put_in_the_way(state: &mut State, load: &mut Load, obstacle: Obstacle, jobs: u64) {
+    if obstacle.is_among_shares() {
+        state.apply(load.entry(vec![Command::Switch(Version(VERSION))]));
+    }
     add(state, load, 1, |_, job| NewJob { id: dependency(), delay: Delay::For(3_600_000), ..job });
     if obstacle == Obstacle::Nothing {
         return;
@@ -218,10 +256,13 @@ fn put_in_the_way(state: &mut State, load: &mut Load, obstacle: Obstacle, jobs: 
         (obstacle.job(number, job), obstacle.conditions(number))
     });
     if let Some(action) = obstacle.action() {
-        let request_id = RequestId::parse("operation").expect("an id");
-        let operate = Command::Operate(Operation { request_id, action });
-        let applied = state.apply(load.entry(vec![operate]));
-        assert!(applied.outcomes[0].result.is_ok(), "{:?}", applied.outcomes);
+        operate(state, load, action);
+    }
+    if let Obstacle::ClosedShares(shares) = obstacle {
+        for share in (0..shares.min(jobs)).map(share) {
+            operate(state, load, Action::PauseShare { queue: queue("work"), share, ms: 3_600_000 });
+        }
+        assert!(!state.would_grant(&load.claim()), "all shares are closed");
     }
     if obstacle.needs_a_grant() {
         let claim = Claim { queues: vec![queue("held")], ..load.claim() };
@@ -235,6 +276,12 @@ fn put_in_the_way(state: &mut State, load: &mut Load, obstacle: Obstacle, jobs: 
             state.apply(load.entry(Vec::new()));
         }
     }
+}
+
+fn operate(state: &mut State, load: &mut Load, action: Action) {
+    let request_id = RequestId::parse(&format!("operation-{}", load.clock)).expect("an id");
+    let applied = state.apply(load.entry(vec![Command::Operate(Operation { request_id, action })]));
+    assert!(applied.outcomes[0].result.is_ok(), "{:?}", applied.outcomes);
 }
 
 fn add(state: &mut State, load: &mut Load, jobs: u64, edit: impl Fn(u64, NewJob) -> NewJob) {
@@ -264,8 +311,12 @@ fn add_with(
     }
 }
 
-fn target(job: NewJob) -> NewJob {
-    NewJob { queue: queue("work"), work_type: kind("target"), priority: 10, ..job }
+fn add_targets(state: &mut State, load: &mut Load, obstacle: Obstacle, jobs: u64) {
+    add_with(state, load, jobs, |_, job| {
+        let job = NewJob { queue: queue("work"), work_type: kind("target"), priority: 10, ..job };
+        let of_share = || Conditions { share: Some(share(SHARES_MAX)), ..Conditions::default() };
+        (job, obstacle.is_among_shares().then(of_share))
+    });
 }
 
 /// A claim in one of [`WAYS`]. Whoever lists queues lists first the one that is held back.
@@ -287,6 +338,10 @@ fn kind(name: &str) -> WorkType {
     WorkType::parse(name).expect("a name")
 }
 
+fn share(number: u64) -> ShareName {
+    ShareName::parse(&format!("s{number}")).expect("a name")
+}
+
 fn dependency() -> JobId {
     JobId::parse("dependency").expect("an id")
 }
@@ -305,16 +360,16 @@ fn control(order: &str) {
 
 // ---- the process that runs it and compares
 
-fn compare(jobs: u64, only: Option<&str>) -> ExitCode {
+fn compare(jobs: u64, only: Option<&str>) -> Result<ExitCode, String> {
     let sizes: Vec<u64> = [1000, 10_000, 100_000, 1_000_000]
         .into_iter()
         .filter(|size| *size < jobs)
         .chain([jobs])
         .collect();
     let header = WAYS.map(|way| format!("{way:>16}")).concat();
-    println!("instructions of one claim, and their ratio to those with nothing in the way");
+    println!("instructions of one claim, and their ratio to those with nothing in the way, or to the line above");
     println!("{:>9}  {:<28}{header}", "jobs", "in the way");
-    let mut bases = None;
+    let mut with_nothing = None;
     let mut greatest: f64 = 0.0;
     let is_asked_for = |(obstacle, name): &(Obstacle, &str)| {
         *obstacle == Obstacle::Nothing || only.is_none_or(|only| only == *name)
@@ -322,14 +377,13 @@ fn compare(jobs: u64, only: Option<&str>) -> ExitCode {
     for (obstacle, name) in OBSTACLES.into_iter().filter(is_asked_for) {
         let sizes = if obstacle == Obstacle::Nothing { &[0][..] } else { &sizes[..] };
         for size in sizes {
-            let counts = match count(name, *size) {
-                Ok(counts) => counts,
-                Err(problem) => {
-                    println!("{problem}");
-                    return ExitCode::FAILURE;
-                }
-            };
-            let bases = bases.get_or_insert(counts);
+            let counts = count(name, *size)?;
+            let mut bases = *with_nothing.get_or_insert(counts);
+            if let Some(base) = obstacle.base() {
+                bases = count(base, *size)?;
+                let cells = bases.map(|count| format!("{count:>10}      ")).concat();
+                println!("{size:>9}  {base:<28}{}", cells.trim_end());
+            }
             let cells = (0..WAYS.len()).map(|way| {
                 let ratio = ratio(counts[way], bases[way]);
                 greatest = greatest.max(ratio);
@@ -340,10 +394,8 @@ fn compare(jobs: u64, only: Option<&str>) -> ExitCode {
     }
     let holds = greatest <= RATIO_MAX;
     let verdict = if holds { "holds" } else { "DOES NOT HOLD" };
-    println!(
-        "no claim above {RATIO_MAX} times its cost with nothing in the way ({greatest:.2}): {verdict}"
-    );
-    if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    println!("no ratio above {RATIO_MAX} ({greatest:.2}): {verdict}");
+    Ok(if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]

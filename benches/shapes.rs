@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, convert::Infallible, env, fs, process, time::Du
 
 use mimalloc::MiMalloc;
 use queue::{
-    Add, AddWith, Claim, Command, Complete, Conditions, Holding, JobId, NewJob, State, Version,
+    Add, AddUnique, AddWith, Claim, Command, Complete, Conditions, Holding, JobId, NewJob, OnDuplicate, State, UNIQUE_TAG, Version,
 };
 use rustix::time::{ClockId, clock_gettime};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -22,7 +22,7 @@ use load::{Load, granted};
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-const SHAPES: [&str; 7] = ["plain", "1 tag", "4 tags", "group", "share", "dependency", "finished"];
+const SHAPES: [&str; 8] = ["plain", "1 tag", "4 tags", "unique", "group", "share", "dependency", "finished"];
 const JOBS: u64 = 200_000;
 const BATCH: u32 = 100;
 const QUEUE: &str = "bench-01JFZ0000000000000000000AB";
@@ -97,6 +97,12 @@ fn add_of(shape: &str, number: u64) -> Command {
     match shape {
         "1 tag" => job.tags = [("key".into(), own)].into(),
         "4 tags" => job.tags = (0..4).map(|tag| (format!("key{tag}"), own.clone())).collect(),
+        "unique" => {
+            job.tags = [(UNIQUE_TAG.into(), own)].into();
+            let add = AddWith { jobs: vec![job], conditions: Vec::new(), private: BTreeSet::new() };
+            let modes = vec![Some(OnDuplicate::Skip)];
+            return Command::AddUnique(Box::new(AddUnique { add, modes }));
+        }
         "group" => job.group = own.parse().ok(),
         "dependency" if number > 1 => job.depends_on = vec![id_of(number - 1)],
         "share" => {
