@@ -90,6 +90,7 @@ block() {
                      inside { text = text substr($0, indent) "\n" }' "$1"
 }
 cluster() { block docs/cluster.md "$1"; }
+security() { block docs/security.md "$1"; }
 recover() { block docs/recover.md "$1"; }
 upgrade() { block docs/upgrade.md "$1"; }
 troubleshooting() { block docs/troubleshooting.md "$1"; }
@@ -145,14 +146,14 @@ on n1 "$setup"; works
 ready n1
 
 section "certificates, tokens and the audit"
-follow n1 "$(cluster 'queue ca')"; copy /home/ann/cluster.pem n1 n4
-follow n4 "$settings; $(cluster 'curl --cacert')"; says completed
+follow n1 "$(security 'queue ca')"; copy /home/ann/cluster.pem n1 n4
+follow n4 "$settings; $(security 'curl --cacert')"; says completed
 follow n1 "$(metrics 'token create prometheus'); cmp cluster.pem quorate-ca.pem"
-follow n1 "$(cluster 'token create mailer --scope')"
-follow n1 "$(cluster 'token create mailer-2')"
-follow n1 "$(cluster 'mv mailer.new mailer.token  ')"
-follow n1 "$(cluster 'token revoke mailer')"
-try n1 "$(cluster 'queue audit' | sed 's/queue events/timeout 3 &/')"; says mailer-2; [ "$code" = 124 ] || fail "the events should go on"
+follow n1 "$(security 'token create mailer --scope')"
+follow n1 "$(security 'token create mailer-2')"
+follow n1 "$(security 'mv mailer.new mailer.token  ')"
+follow n1 "$(security 'token revoke mailer')"
+try n1 "$(security 'queue audit' | sed 's/queue events/timeout 3 &/')"; says mailer-2; [ "$code" = 124 ] || fail "the events should go on"
 copy /home/ann/mailer.token n1 n4
 mailer="export QUEUE_ADDR=10.0.0.1:8770,10.0.0.2:8770,10.0.0.3:8770 QUEUE_ACCESS_TOKEN_FILE=mailer.token"
 follow n4 "$mailer; queue add --queue mail --id letter"
@@ -172,11 +173,11 @@ eventually n1 "journalctl -u quorate -o cat | tail -n 3" hold_upgrade
 has_letter
 
 section "the key is changed"
-follow n1 "$(cluster 'keygen --cluster /etc/quorate/new.key')"; copy /etc/quorate/new.key n1 n2 n3
-follow "n1 n2 n3" "$(cluster 'cat old.key new.key')"
-follow "n1 n2 n3" "$(cluster 'cat new.key old.key')"
-follow n4 "$mailer; $(cluster 'token repin')"
-follow "n1 n2 n3" "$(cluster 'rm old.key new.key')"
+follow n1 "$(security 'keygen --cluster /etc/quorate/new.key')"; copy /etc/quorate/new.key n1 n2 n3
+follow "n1 n2 n3" "$(security 'cat old.key new.key')"
+follow "n1 n2 n3" "$(security 'cat new.key old.key')"
+follow n4 "$mailer; $(security 'token repin')"
+follow "n1 n2 n3" "$(security 'rm old.key new.key')"
 has_letter
 
 section "a server lost its data"
@@ -214,10 +215,10 @@ mkdir -p "$dir/n4/etc/quorate"; copy /etc/quorate/cluster.key n1 n4
 set_on n4 "$(cluster 'peer_advertise =')"
 follow n4 "sudo chown root:quorate /etc/quorate/cluster.key; sudo systemctl enable --now quorate"
 follow n1 "$(cluster 'add-voter n4')"
-follow n1 "$(cluster 'keygen --cluster /etc/quorate/new.key')"; copy /etc/quorate/new.key n1 n2 n4
-follow "n1 n2 n4" "$(cluster 'cluster.key && rm new.key')"
+follow n1 "$(security 'keygen --cluster /etc/quorate/new.key')"; copy /etc/quorate/new.key n1 n2 n4
+follow "n1 n2 n4" "$(security 'cluster.key && rm new.key')"
 follow "n1 n2 n4" "sudo systemctl start quorate"
-follow n1 "$(cluster 'remove-voter n3')"
+follow n1 "$(security 'remove-voter n3')"
 follow n2 "$(cluster 'remove-voter n1')"; says "voters n2,n4"
 follow n1 "$(cluster 'disable --now')"
 follow n4 "sudo queue get letter; [ -z \"\$(sudo queue token list)\" ]"; says pending
@@ -229,11 +230,11 @@ mkdir -p "$dir/n1/etc/systemd/system/quorate.service.d"
 echo "$(packaging 'ReadWritePaths')" >"$dir/n1/etc/systemd/system/quorate.service.d/override.conf"
 on n1 "install -d -o quorate /srv/quorate && sed -i 's|^data_dir.*|data_dir = \"/srv/quorate/node\"|' /etc/quorate/config.toml &&
   systemctl daemon-reload && systemctl restart quorate && queue add --id open && ls /srv/quorate"; works; says node
-follow n1 "$(cluster 'keygen --cluster /etc/quorate/servers.key')"
-set_on n1 "$(cluster '= "/etc/quorate/servers.key"')"
-follow n1 "$(cluster 'chown root:quorate')"
-try n1 "$(cluster 'queue close')"
-[ "$code" = 0 ] || { says --force; follow n1 "$(cluster 'queue close') --force"; }
+follow n1 "$(security 'keygen --cluster /etc/quorate/cluster.key')"
+set_on n1 "$(security '= "/etc/quorate/cluster.key"')"
+follow n1 "$(security 'chown root:quorate')"
+try n1 "$(security 'queue close')"
+[ "$code" = 0 ] || { says --force; follow n1 "$(security 'queue close') --force"; }
 try n1 "queue get open"; fails
 follow n1 "sudo queue get open"; says pending
 

@@ -18,7 +18,7 @@ const NOTES: &str = "\
 Run it on a server, because only servers have the cluster key. The certificate isn't secret.
 
 Example:
-  queue ca --cluster-key-file /etc/quorate/servers.key >ca.pem";
+  queue ca --cluster-key-file /etc/quorate/cluster.key >ca.pem";
 
 /// Print the certificate of the cluster's CA (PEM), with which other programs verify the servers.
 ///

@@ -208,7 +208,7 @@ server_settings! {
     /// File with the cluster key; `queue keygen --cluster` creates it. With it, the server encrypts its connections to other
     /// servers and clients, and a new cluster is closed: it requires encryption and access tokens. Give the same file to all
     /// servers, and to nobody else.
-    cluster_key_file: Option<PathBuf> = Open("/etc/quorate/servers.key"), Text("FILE", parse::secret_file);
+    cluster_key_file: Option<PathBuf> = Open("/etc/quorate/cluster.key"), Text("FILE", parse::secret_file);
     /// File with a certificate that browsers trust, followed by those of its CAs (PEM). The server uses it for the names that it
     /// has, and reads it again when it changes. Requires `tls_key_file` and `cluster_key_file`.
     tls_cert_file: Option<PathBuf> = Open("/etc/quorate/fullchain.pem"), Text("FILE", parse::secret_file);

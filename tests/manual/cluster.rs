@@ -1,4 +1,4 @@
-//! `docs/cluster.md`. Its sections about keys and about proxies have files of their own.
+//! `docs/cluster.md`, `docs/security.md` and `docs/production.md`. The sections about keys and about proxies have files of their own.
 
 use std::thread;
 
@@ -6,25 +6,27 @@ use crate::{page::Page, proxies, secrets, site::Site};
 
 #[test]
 fn the_page_about_clusters_works_as_written() {
-    let page = Page::named("cluster");
+    let (page, security) = (Page::named("cluster"), Page::named("security"));
     thread::scope(|scope| {
-        scope.spawn(|| with_the_package(&page));
+        scope.spawn(|| with_the_package(&page, &security));
         without_the_package(&page);
-        secrets::close(&page);
-        secrets::keys(&page);
+        secrets::close(&security);
+        secrets::keys(&security);
     });
     page.finish();
+    security.finish();
+    Page::named("production").finish();
 }
 
-fn with_the_package(page: &Page) {
+fn with_the_package(page: &Page, security: &Page) {
     let site = Site::with_cluster(page);
     let token = site.machine(2).run(&page.block("token create app"));
     do_a_job(page, &site, &token);
-    call_with_curl(page, &site, &token);
+    call_with_curl(security, &site, &token);
     show_the_dashboard(page, &site, &token);
-    secrets::replace_a_token(page, &site);
-    read_the_audit(page, &site, &token);
-    proxies::all(page, &site);
+    secrets::replace_a_token(security, &site);
+    read_the_audit(security, &site, &token);
+    proxies::all(page, security, &site);
     add_and_remove_servers(page, &site);
 }
 

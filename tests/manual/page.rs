@@ -10,8 +10,10 @@ use std::{
 };
 
 /// The pages for operators, each with its name in [`INSTALL`].
-pub(crate) const PAGES: [(&str, &str); 6] = [
+pub(crate) const PAGES: [(&str, &str); 8] = [
     ("cluster", "docs/cluster.md"),
+    ("security", "docs/security.md"),
+    ("production", "docs/production.md"),
     ("recover", "docs/recover.md"),
     ("upgrade", "docs/upgrade.md"),
     ("troubleshooting", "docs/troubleshooting.md"),

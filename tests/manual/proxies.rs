@@ -1,4 +1,4 @@
-//! The sections of `docs/cluster.md` about proxies, and about certificates that aren't the cluster's.
+//! The sections of `docs/cluster.md` about proxies, and of `docs/security.md` about certificates that aren't the cluster's.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::{
 
 const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
 
-pub(crate) fn all(page: &Page, site: &Site) {
+pub(crate) fn all(page: &Page, security: &Page, site: &Site) {
     let client = site.client_with_token("far", "work");
     for server in site.servers() {
         // Here the servers listen on loopback, so they must know the address that clients dial, too.
@@ -30,7 +30,7 @@ pub(crate) fn all(page: &Page, site: &Site) {
         page.skip("ssl_certificate", "nginx-light");
         page.skip("QUEUE_CA_FILE", "nginx-light");
     }
-    serve_browsers(page, site, &client);
+    serve_browsers(security, site, &client);
     assert!(!site.machine(1).has_exposed_token());
 }
 

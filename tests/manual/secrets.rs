@@ -1,4 +1,4 @@
-//! The sections of `docs/cluster.md` that make or replace keys and tokens.
+//! The sections of `docs/security.md` that make or replace keys and tokens.
 
 use crate::{page::Page, site::Site};
 
@@ -49,10 +49,10 @@ pub(crate) fn close(page: &Page) {
     worker.sh("queue add --id before");
     assert_eq!(reader.sh("queue list"), "before");
 
-    n1.run(&page.block("keygen --cluster /etc/quorate/servers.key"));
+    n1.run(&page.block("keygen --cluster /etc/quorate/cluster.key"));
     for server in &servers {
-        n1.copy("/etc/quorate/servers.key", server);
-        server.add_settings(&page.block("= \"/etc/quorate/servers.key\""));
+        n1.copy("/etc/quorate/cluster.key", server);
+        server.add_settings(&page.block("= \"/etc/quorate/cluster.key\""));
         server.run(&page.block("chown root:quorate"));
     }
     let app = site.client_with_token("app", "work");
@@ -66,7 +66,7 @@ pub(crate) fn close(page: &Page) {
 }
 
 pub(crate) fn keys(page: &Page) {
-    let site = Site::with_cluster(page);
+    let site = Site::with_cluster(&Page::named("cluster"));
     change_the_key(page, &site);
     after_a_theft(page, &site);
 }
