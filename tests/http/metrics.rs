@@ -84,17 +84,18 @@ async fn the_metrics_are_those_of_the_manual() {
     let scrape = timeout(PATIENCE, looked_at_machine).await.expect("a look at disk and clock");
     let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/metrics.md");
     let manual = fs::read_to_string(manual).unwrap();
-    let (manual, troubles) = manual.split_once("## Troubles").expect("they have a section");
     let names = |text: &str| -> BTreeSet<String> {
         let rows = text.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`'));
         rows.map(|(name, _)| name.to_owned()).collect()
     };
-    assert_eq!(scrape.metrics, names(manual));
-    let rows =
-        TroubleCode::ALL.iter().map(|code| format!("| `{}` | {} |", code.as_str(), code.when()));
-    let table = rows.collect::<Vec<_>>().join("\n");
-    assert!(troubles.contains(&table), "docs/metrics.md, Troubles:\n{table}");
+    assert_eq!(scrape.metrics, names(&manual));
+    let page = include_str!("../../docs/troubleshooting.md");
+    let (_, problems) = page.split_once("\n## Problems\n").expect("they have a section");
+    let (problems, _) = problems.split_once("\n## ").expect("another section follows");
+    assert_eq!(names(problems).len(), TroubleCode::ALL.len());
     for code in TroubleCode::ALL {
+        let row = format!("| `{}` | {} |", code.as_str(), code.when());
+        assert!(problems.contains(&row), "docs/troubleshooting.md, Problems:\n{row}");
         scrape.value(&format!(r#"queue_troubles{{code="{}"}}"#, code.as_str()));
     }
 }

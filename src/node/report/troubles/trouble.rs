@@ -67,25 +67,25 @@ macro_rules! codes {
 }
 
 codes! {
-    LogFailed "log_failed" "This node can't write its log, so it stops.";
-    NoCluster "no_cluster" "This node isn't in a cluster.";
+    LogFailed "log_failed" "This server can't write its log, so it stops.";
+    NoCluster "no_cluster" "This server isn't in a cluster.";
     AloneByMistake "alone_by_mistake" "This server is a cluster of its own, but its settings name others.";
-    NoVote "no_vote" "This node isn't a voter and hears no leader.";
+    NoVote "no_vote" "This server isn't a voter and hears no leader.";
     NoLeader "no_leader" "There is no leader.";
     DiskShort "disk_short" "A voter's disk is nearly full.";
     MemoryShort "memory_short" "A voter is short of memory, so new jobs are refused.";
-    PayloadDamaged "payload_damaged" "A job's payload is damaged on this node, and no voter that answers has a good copy.";
+    PayloadDamaged "payload_damaged" "A job's payload is damaged on this server, and no voter that answers has a good copy.";
     VoterLagging "voter_lagging" "A voter is down, unreachable or behind.";
     DiskSlow "disk_slow" "A voter's disk syncs the log slowly.";
     ClockOff "clock_off" "The wall clocks of the voters differ, or that of a worker is far off.";
     LeadersLost "leaders_lost" "The leader was lost more than twice in ten minutes.";
-    GossipUnreadable "gossip_unreadable" "Gossip arrives that this node can't open.";
+    GossipUnreadable "gossip_unreadable" "Gossip arrives that this server can't open.";
     GossipBlocked "gossip_blocked" "Voters answer over TCP, but not over UDP.";
     TokenExpiring "token_expiring" "An access token that is in use expires soon.";
     SettingsUnusable "settings_unusable" "The settings, or a file of keys or tokens, have changed so that the next start would fail.";
     CertificateUnusable "certificate_unusable" "The files of `tls_cert_file` and `tls_key_file` can't be used, or not yet.";
     CertificateExpiring "certificate_expiring" "The certificate in `tls_cert_file` expires soon, or has expired.";
-    KeyChanging "key_changing" "This node has several cluster keys.";
+    KeyChanging "key_changing" "This server has several cluster keys.";
     JobsFailing "jobs_failing" "The jobs of a queue keep failing.";
     QueueUnattended "queue_unattended" "No worker takes the jobs of a queue.";
     ScheduleLate "schedule_late" "A schedule can't add its job.";
