@@ -10,7 +10,7 @@ use crate::page::root;
 #[test]
 fn every_link_between_the_pages_leads_somewhere() {
     let mut pages: Vec<PathBuf> = vec!["README.md".into(), "ARCHITECTURE.md".into()];
-    pages.push("SECURITY.md".into());
+    pages.extend(["CONTRIBUTING.md".into(), "SECURITY.md".into()]);
     for folder in ["docs", "docs/adr"] {
         let files = fs::read_dir(root().join(folder)).unwrap().map(|entry| entry.unwrap().path());
         let files =
