@@ -190,7 +190,7 @@ impl State {
             let (payload, delay) = (Some(new.payload), Some(new.delay));
             self.edit_job(
                 into,
-                &JobChange { payload, delay, ..JobChange::default() },
+                &JobChange { delay, payload, ..JobChange::default() },
                 None,
                 changes,
             );

@@ -123,8 +123,9 @@ impl KeysAndSharesArgs {
         let killed = nemesis.happened.iter().filter(|fault| fault.in_force).count();
         let is_killed = killed == kills && terms_begun >= u64::from(self.kills);
         let starts = cluster.starts_from_snapshots;
-        let seen = format!("{killed}; {terms_begun} terms begun, {starts} starts from a snapshot");
-        let checks = vec![Check::evidence("leaders killed", seen, kills.to_string(), is_killed)];
+        let counted =
+            format!("{killed}; {terms_begun} terms begun, {starts} starts from a snapshot");
+        let checks = vec![Check::evidence("leaders killed", counted, kills.to_string(), is_killed)];
         let mut promises = Results::observed(recorder)?.promises;
         promises.retain(|promise| PROMISES.contains(&promise.id.as_str()));
         let (name, faults) = (format!("keys and shares, {seconds:.0} s"), nemesis.happened);

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    Action, AddWith, Command, Conditions, ConfigureQueue, Has, Need, NewJob, SetPlacement,
+    Action, AddWith, Command, Conditions, ConfigureQueue, Has, Need, Needs, NewJob, SetPlacement,
     SetQueue,
     conditions::tests::{claim_as, of},
     state::tests::{Bench, held, job_in},
@@ -16,8 +16,8 @@ fn configured(shares: SetShareLimits, reserve_after_ms: Patch<u64>) -> Bench {
     bench
 }
 
-fn add(bench: &mut Bench, job: NewJob, share: &str, conditions: Conditions) {
-    let conditions = vec![Conditions { share: share.parse().ok(), ..conditions }];
+fn add(bench: &mut Bench, job: NewJob, share: &str, needs: Needs) {
+    let conditions = vec![Conditions { share: share.parse().ok(), needs, ..Conditions::default() }];
     let add = AddWith { jobs: vec![job], conditions, private: BTreeSet::new() };
     bench.run(Command::AddWith(add)).unwrap();
 }
@@ -50,7 +50,7 @@ fn a_freed_place_wakes_a_claim_for_each_type_or_all_claims_for_very_many_types()
         let mut bench = configured(limits, Patch::Keep);
         for number in 0..=types {
             let name = format!("n{number}");
-            add(&mut bench, job_in(&name, "q", &name, 50), "a", Conditions::default());
+            add(&mut bench, job_in(&name, "q", &name, 50), "a", Needs::new());
         }
         let holding = held(&bench.claim());
         assert_eq!(bench.claim_ids(|_| ()), [""; 0]);

@@ -219,7 +219,7 @@ const WAITING: &[Shape] = &[
         fed.add(|n, job, _| job.tags = [("schedule".into(), named(n, 256))].into());
     }),
     ("own keys", |fed| {
-        _ = fed.add(|n, job, _| job.tags = [(UNIQUE_TAG.into(), named(n, 12))].into())
+        _ = fed.add(|n, job, _| job.tags = [(UNIQUE_TAG.into(), named(n, 12))].into());
     }),
     ("merged adds", |fed| {
         fed.run((0..MANY).map(|n| {
