@@ -97,6 +97,7 @@ fn tls() -> (Arc<ServerConfig>, String) {
     (Arc::new(config.unwrap()), ca)
 }
 
+/// api 4.worker.post.success
 #[test]
 fn a_success_completes_the_job_with_a_json_body_as_its_result() {
     let (user, _server, _receiver, worker) = site(
@@ -133,6 +134,7 @@ fn a_success_completes_the_job_with_a_json_body_as_its_result() {
     worker.terminate().with_code(0);
 }
 
+/// api 4.worker.post.fail
 #[test]
 fn other_replies_fail_the_attempt_or_the_job() {
     let (user, _server, receiver, _worker) = site(
@@ -176,6 +178,7 @@ fn other_replies_fail_the_attempt_or_the_job() {
     assert!(receiver.requests().iter().all(|request| request.head.starts_with("POST /jobs ")));
 }
 
+/// api 4.worker.post.timeout
 #[test]
 fn a_timeout_fails_the_attempt_and_drops_the_request() {
     let (user, _server, receiver, _worker) = site(
@@ -196,6 +199,7 @@ fn a_timeout_fails_the_attempt_and_drops_the_request() {
     }
 }
 
+/// api 4.worker.post.retry-after
 #[test]
 fn retry_after_gives_the_job_back_and_pauses_its_share() {
     let (user, _server, receiver, _worker) = site(
@@ -224,6 +228,7 @@ fn retry_after_gives_the_job_back_and_pauses_its_share() {
 }
 
 // Situation: the receiver dies during one request, and later comes back. Claim: only that request uses an attempt.
+/// api 4.worker.post.unreachable
 #[test]
 fn only_requests_under_way_use_an_attempt_while_the_receiver_is_down() {
     let ((user, _server), port) = (user_and_server(), two_ports());
@@ -293,6 +298,7 @@ fn a_cancelled_job_and_a_second_signal_drop_the_request() {
 
 // Situation: a closed cluster, a token that may only claim from one queue, HTTPS, two secrets, and the longest payload.
 // Claim: the receiver gets the job unchanged and signed, but never the token, and no message shows a secret.
+/// api 4.worker.post.signed
 #[test]
 fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
     let ((mut user, closed), port, (config, ca)) = (Closed::start(), two_ports(), tls());

@@ -33,6 +33,8 @@ const FEW: usize = 5;
 const MANY: usize = 200;
 /// The pause of a caller that may not add, or got no answer.
 const IDLE: Duration = Duration::from_millis(20);
+/// How long a new cluster may take to switch to its latest log version. Until then it refuses limits with 409.
+const SWITCH: Duration = Duration::from_secs(10);
 /// At the end, jobs that no claim gets for this long are stuck.
 const STUCK: Duration = Duration::from_secs(30);
 
@@ -217,10 +219,12 @@ fn take(next: &AtomicUsize, allowed: usize) -> Option<usize> {
 
 /// Returns whether the cluster accepts these settings.
 fn set_queue(cluster: &Cluster, queue: &str, settings: &Value) -> Result<bool, Failure> {
+    let begun = Instant::now();
+    let is_refusal = |status| status == 400 || status == 409 && begun.elapsed() > SWITCH;
     cluster.eventually("a queue is set", || {
         let (path, body) = (format!("/queues/{queue}"), settings.to_string().into());
         let answer = cluster.control.call(cluster.nodes[0].http, Method::PUT, &path, body, LIMIT);
-        let answer = answer.ok().filter(|answer| answer.is_ok() || answer.status == 400)?;
+        let answer = answer.ok().filter(|answer| answer.is_ok() || is_refusal(answer.status))?;
         Some(answer.is_ok())
     })
 }
