@@ -6,14 +6,14 @@ use bytes::Bytes;
 
 use super::Asker;
 use crate::queue::{
-    Action, Add, AddWith, AuditRecord, Beat, BoundDeadLetters, BulkAction, Cancel, ChangeJob,
-    Claim, ClaimWith, ClockMs, Command, Complete, CompleteWith, Conditions, CreateToken, Delay,
-    DiscardJobs, Entry, Fail, Fire, GroupName, Has, Heartbeat, Holding, JobChange, JobId,
-    JobNumber, JobState, MakeRoom, Missed, Need, NewJob, OnDependencyFailure, OnJobs, Operation,
-    Overlap, Patch, Payload, Permission, QueueName, QueuePattern, Release, RequestId, Retry,
-    RetryJobs, Rev, ScheduleName, Scope, SecretHash, SetPlacement, SetQueue, SetSchedule,
-    ShareName, Stamp, TakeOver, Times, Token, TokenName, Version, WallMs, WorkType, WorkerDown,
-    WorkerId,
+    Action, Add, AddUnique, AddWith, AuditRecord, Beat, BoundDeadLetters, BulkAction, Cancel,
+    ChangeJob, Claim, ClaimWith, ClockMs, Command, Complete, CompleteUnique, CompleteWith,
+    Conditions, ConfigureQueue, CreateToken, Delay, DiscardJobs, Entry, Fail, Fire, GroupName, Has,
+    Heartbeat, Holding, JobChange, JobId, JobNumber, JobState, MakeRoom, Missed, Need, NewJob,
+    OnDependencyFailure, OnDuplicate, OnJobs, Operation, Overlap, Patch, PauseShare, Payload,
+    Permission, QueueName, QueuePattern, Release, RequestId, Retry, RetryJobs, Rev, ScheduleName,
+    Scope, SecretHash, SetPlacement, SetQueue, SetSchedule, SetShareLimits, ShareName, Stamp,
+    TakeOver, Times, Token, TokenName, UNIQUE_TAG, Version, WallMs, WorkType, WorkerDown, WorkerId,
 };
 
 pub(super) const SOON: Duration = Duration::from_secs(10);
@@ -116,6 +116,9 @@ fn name(command: &Command) -> &'static str {
         Command::Fire(_) => "fire",
         Command::MakeRoom(_) => "make_room",
         Command::Within(_) => "within",
+        Command::AddUnique(_) => "add_unique",
+        Command::CompleteUnique(_) => "complete_unique",
+        Command::PauseShare(_) => "pause_share",
         Command::Operate(operation) => match operation.action {
             Action::RetryJob(_) => "retry_job",
             Action::RetryJobs(_) => "retry_jobs",
@@ -139,6 +142,8 @@ fn name(command: &Command) -> &'static str {
             Action::CloseCluster { .. } => "close_cluster",
             Action::Audit(_) => "audit",
             Action::NoteTokenUse { .. } => "note_token_use",
+            Action::ConfigureQueue(_) => "configure_queue",
+            Action::PauseShare { .. } => "pause_named_share",
         },
     }
 }
@@ -261,6 +266,52 @@ fn actions_since_5() -> [Action; 5] {
     ]
 }
 
+/// The commands that version 6 of the log added.
+fn commands_since_6() -> [Command; 4] {
+    let keyed =
+        |name| NewJob { tags: [(UNIQUE_TAG.to_owned(), "k".to_owned())].into(), ..new_job(name) };
+    let conditions = vec![Conditions { share: Some(share()), ..Conditions::default() }];
+    let add = AddWith {
+        jobs: ["skip", "follow", "replace", "tagged"].map(keyed).into(),
+        conditions: conditions.clone(),
+        private: [queue("q")].into(),
+    };
+    let modes = [OnDuplicate::Skip, OnDuplicate::Follow, OnDuplicate::Replace].map(Some);
+    let modes = modes.into_iter().chain([None]).collect();
+    let complete = Complete { holding: holding("j", 4), result: None, then: vec![keyed("next")] };
+    let with = CompleteWith { complete, conditions };
+    [
+        reach().limit(Command::Cancel(Cancel { job: id("j") })),
+        Command::AddUnique(Box::new(AddUnique { add, modes })),
+        Command::CompleteUnique(Box::new(CompleteUnique {
+            with,
+            modes: vec![Some(OnDuplicate::Follow)],
+        })),
+        Command::PauseShare(PauseShare { holding: holding("j", 4), ms: 60_000 }),
+    ]
+}
+
+/// The actions that version 6 of the log added.
+fn actions_since_6() -> [Action; 2] {
+    let configure = ConfigureQueue {
+        set: SetQueue::unchanged(queue("q")),
+        placement: SetPlacement { is_private: Some(true), reserve_after_ms: Patch::Clear },
+        shares: SetShareLimits {
+            max_leased: Patch::Set(3),
+            rate: Patch::Set(100),
+            period_ms: Patch::Set(60_000),
+        },
+    };
+    [
+        Action::ConfigureQueue(Box::new(configure)),
+        Action::PauseShare { queue: queue("q"), share: share(), ms: 3_600_000 },
+    ]
+}
+
+fn share() -> ShareName {
+    ShareName::parse("alice").unwrap()
+}
+
 fn fire() -> Command {
     Command::Fire(Box::new(Fire {
         schedule: schedule("nightly"),
@@ -350,6 +401,6 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         .map(operate)
         .chain([fire(), Command::MakeRoom(MakeRoom { most: 600, with_results: true })]);
     let commands = commands.chain(since_4).chain(actions_since_5().map(operate));
-    let commands = commands.chain([reach().limit(Command::Cancel(Cancel { job: id("j") }))]);
+    let commands = commands.chain(commands_since_6()).chain(actions_since_6().map(operate));
     commands.map(|command| (name(&command), command)).collect()
 }

@@ -98,6 +98,7 @@ fn only_commands_about_single_jobs_can_be_limited_to_some_queues() {
             decoded.push(name);
         }
     }
-    let expected = "add start heartbeat complete fail release cancel add_with complete_with";
+    let expected = "add start heartbeat complete fail release cancel add_with complete_with \
+                    add_unique complete_unique pause_share";
     assert_eq!(decoded.join(" "), expected);
 }

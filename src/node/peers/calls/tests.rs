@@ -177,7 +177,8 @@ fn outcome(result: Result<Answer, Rejection>) -> Outcome {
             | Answer::OnSchedule { .. }
             | Answer::RoomMade(_)
             | Answer::AccessChanged(_)
-            | Answer::Audited(_),
+            | Answer::Audited(_)
+            | Answer::SharePaused,
         )
         | Err(
             Rejection::JobNotFound { .. }
@@ -379,6 +380,7 @@ fn responses_keep_the_bytes_of_their_format() {
                 known_for_ms: Some(7),
             },
         ),
+        ("share_paused", Response::Submitted(vec![Ok(vec![outcome(Ok(Answer::SharePaused))])])),
     ];
 
     let responses = responses.into_iter().chain(causes).chain(ended).chain(since_2);
