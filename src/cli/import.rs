@@ -258,7 +258,9 @@ impl Import {
             (0, 0) => String::new(),
             (repeats, 0) => format!(" ({repeats} of them already existed)"),
             (0, merged) => format!(" ({merged} of them merged into other jobs)"),
-            (repeats, merged) => format!(" ({repeats} of them already existed, {merged} merged into other jobs)"),
+            (repeats, merged) => {
+                format!(" ({repeats} of them already existed, {merged} merged into other jobs)")
+            }
         };
         let line = format!("added {}{existed} in {}", jobs(self.acknowledged), for_people(took_ms));
         Report {

@@ -48,7 +48,10 @@ pub(super) fn milliseconds(duration: Duration) -> u64 {
 }
 
 /// Reads a duration within `range_ms`.
-pub(super) fn duration_within(text: &str, range_ms: RangeInclusive<u64>) -> Result<Duration, String> {
+pub(super) fn duration_within(
+    text: &str,
+    range_ms: RangeInclusive<u64>,
+) -> Result<Duration, String> {
     let duration = config::duration(text)?;
     if range_ms.contains(&milliseconds(duration)) {
         return Ok(duration);

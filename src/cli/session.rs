@@ -60,7 +60,8 @@ impl Session {
         let user = environment.variable("USER").or_else(|| environment.variable("LOGNAME"));
         let user = user.map(str::to_owned);
         let own_token = access.access_token.clone().filter(|_| access.key_file.is_none());
-        let client = of(&config.addresses)?.on_warning(|text| complain(&format!("warning: {text}\n")));
+        let client =
+            of(&config.addresses)?.on_warning(|text| complain(&format!("warning: {text}\n")));
         let addresses = config.addresses.clone();
         Ok(Self { client, each, addresses, look, user, own_token, credentials: access })
     }

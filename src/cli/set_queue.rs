@@ -12,7 +12,9 @@ use super::{
 use crate::{
     client::Answer,
     config,
-    queue::{MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX, SHARE_PERIOD_MS_MAX, SHARE_PERIOD_MS_MIN},
+    queue::{
+        MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX, SHARE_PERIOD_MS_MAX, SHARE_PERIOD_MS_MIN,
+    },
     wire::{SetQueueRequest, SetQueueResponse},
 };
 
@@ -94,7 +96,9 @@ impl SetQueueArgs {
             reserve_after_ms: patch(self.reserve_after),
             share_max_leased: patch(self.share_max_leased),
             share_rate: patch(share_rate.map(|rate| Setting(rate.map(|rate| rate.starts)))),
-            share_rate_period_ms: patch(share_rate.map(|rate| Setting(rate.and_then(|rate| rate.period_ms)))),
+            share_rate_period_ms: patch(
+                share_rate.map(|rate| Setting(rate.and_then(|rate| rate.period_ms))),
+            ),
             ..SetQueueRequest::default()
         };
         let answer = session.client.set_queue(&self.queue, change).await?;

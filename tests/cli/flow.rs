@@ -81,12 +81,16 @@ fn waiting_follows_the_other_job(user: &User, server: &Server) {
 }
 
 fn files_have_unique_jobs(user: &User) {
-    let line = |n: u32| json!({"queue": "lines", "payload": n, "unique": "k", "on_duplicate": "replace"});
+    let line =
+        |n: u32| json!({"queue": "lines", "payload": n, "unique": "k", "on_duplicate": "replace"});
     user.write("jobs.ndjson", &format!("{}\n{}\n{}\n", line(1), line(2), line(3)));
     let import = "add --file jobs.ndjson --import-id j";
     assert_eq!(run(user, import), "j-1\nj-1\nj-1");
     let again = run(user, &format!("{import} -o table"));
-    assert!(again.contains("3 jobs (1 of them already existed, 2 merged into other jobs)"), "{again}");
+    assert!(
+        again.contains("3 jobs (1 of them already existed, 2 merged into other jobs)"),
+        "{again}"
+    );
     assert_eq!(answer(user, "get j-1")["payload"], 3);
 
     user.write("fields.csv", "queue,unique,payload\nrows,7,\nrows,7,2\nrows,,3\n");
@@ -120,7 +124,10 @@ fn shares_are_limited_and_paused() {
 fn limits_are_set_shown_and_removed(user: &User) {
     run(user, "set-queue limits --share-max-leased 1 --share-rate 2/1h");
     let shown = run(user, "queues limits");
-    assert!(shown.contains("share_max_leased 1\nshare_rate 2\nshare_rate_period_ms 3600000"), "{shown}");
+    assert!(
+        shown.contains("share_max_leased 1\nshare_rate 2\nshare_rate_period_ms 3600000"),
+        "{shown}"
+    );
     let table = run(user, "queues -o table");
     assert!(table.contains("1 leased per share, 2/1h per share"), "{table}");
     for id in ["l1", "l2", "l3"] {

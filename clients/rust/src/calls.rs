@@ -233,7 +233,8 @@ impl Client {
         &self,
         request: &ReleaseRequest,
     ) -> Result<Answer<SettleResponse>, ClientError> {
-        let send = |request: ReleaseRequest| async move { self.post("/work/release", &request).await };
+        let send =
+            |request: ReleaseRequest| async move { self.post("/work/release", &request).await };
         self.pausing_if_possible(request, send).await
     }
 

@@ -53,7 +53,10 @@ impl Coalescing {
     ///
     /// # Errors
     /// As [`Client::complete`].
-    pub async fn complete(&self, mut request: CompleteRequest) -> Result<SettleResponse, ClientError> {
+    pub async fn complete(
+        &self,
+        mut request: CompleteRequest,
+    ) -> Result<SettleResponse, ClientError> {
         request.then.iter_mut().for_each(ensure_payload);
         self.completions.ask(&self.client, request).await
     }

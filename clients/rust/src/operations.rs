@@ -18,11 +18,12 @@ use crate::{
         AccessResponse, AccessToken, AuditResponse, BulkAmong, BulkRequest, BulkResponse,
         ChangeRequest, ChangeResponse, CloseRequest, CountResponse, CreateTokenRequest,
         CreateTokenResponse, DeadLettersResponse, DiscardRequest, DiscardResponse, ErrorsResponse,
-        GossipKeysResponse, ListForm, ListOrder, ListResponse, OperationRequest, PauseQueueRequest, QueueOperated,
-        QueueResponse, QueuesResponse, ReloadResponse, ResumeQueueRequest, RetryRequest, RetryResponse,
-        RevokeTokenResponse, ScheduleOperated, ScheduleResponse, SchedulesResponse,
-        SetDeadLettersRequest, SetQueueRequest, SetQueueResponse, SetScheduleRequest,
-        TokensResponse, WhyResponse, WorkerOperated, WorkerResponse, WorkersResponse,
+        GossipKeysResponse, ListForm, ListOrder, ListResponse, OperationRequest, PauseQueueRequest,
+        QueueOperated, QueueResponse, QueuesResponse, ReloadResponse, ResumeQueueRequest,
+        RetryRequest, RetryResponse, RevokeTokenResponse, ScheduleOperated, ScheduleResponse,
+        SchedulesResponse, SetDeadLettersRequest, SetQueueRequest, SetQueueResponse,
+        SetScheduleRequest, TokensResponse, WhyResponse, WorkerOperated, WorkerResponse,
+        WorkersResponse,
     },
 };
 
@@ -189,7 +190,8 @@ impl Client {
         queue: &QueueName,
         share: &ShareName,
     ) -> Result<Answer<QueueOperated>, ClientError> {
-        let request = ResumeQueueRequest { share: Some(share.clone()), request_id: Some(fresh_request_id()) };
+        let request =
+            ResumeQueueRequest { share: Some(share.clone()), request_id: Some(fresh_request_id()) };
         self.post(&format!("/queues/{queue}/resume"), &request).await
     }
 

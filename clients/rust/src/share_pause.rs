@@ -115,7 +115,14 @@ mod tests {
 
     fn failure(pause_share_ms: Option<u64>) -> FailRequest {
         let (work_id, error) = (JobId::parse("a").unwrap(), Some("429".to_owned()));
-        FailRequest { work_id, token: Token(7), error, retry: None, retry_in_ms: None, pause_share_ms }
+        FailRequest {
+            work_id,
+            token: Token(7),
+            error,
+            retry: None,
+            retry_in_ms: None,
+            pause_share_ms,
+        }
     }
 
     fn unknown_field() -> Reply {
@@ -133,7 +140,8 @@ mod tests {
             let heard = Arc::clone(&warnings);
             let client = client_of(&[&server.address], 30_000)
                 .on_warning(move |text| heard.lock().unwrap().push(text.to_owned()));
-            let (failure, claim) = (failure(Some(9)), ClaimRequest::new(WorkerId::parse("w").unwrap()));
+            let (failure, claim) =
+                (failure(Some(9)), ClaimRequest::new(WorkerId::parse("w").unwrap()));
             let release = br#"{"work_id": "a", "token": 7, "delay_ms": 5, "pause_share_ms": 9}"#;
             client.fail(&failure).await.unwrap();
             client.clone().release(&ReleaseRequest::parse(release).unwrap()).await.unwrap();

@@ -79,7 +79,12 @@ impl Drop for Grant {
             return;
         };
         let (client, under_way) = (self.client.clone(), self.client.giving_back.subscribe());
-        let release = ReleaseRequest { work_id: work.work_id, token: work.token, delay_ms: None, pause_share_ms: None };
+        let release = ReleaseRequest {
+            work_id: work.work_id,
+            token: work.token,
+            delay_ms: None,
+            pause_share_ms: None,
+        };
         // If the release fails, the lease runs out.
         runtime.spawn(async move {
             drop(client.release(&release).await);

@@ -50,7 +50,8 @@ mod tests {
         let claim = || ClaimRequest::new(WorkerId::parse("w").unwrap());
         let batch = AddBatchRequest { items: vec![job()], atomic: true, request_id: None };
         let hourly = SetScheduleRequest::parse(br#"{"every_ms": "1h"}"#).unwrap();
-        let (name, hourly) = (ScheduleName::parse("s").unwrap(), SetScheduleRequest { job: job(), ..hourly });
+        let (name, hourly) =
+            (ScheduleName::parse("s").unwrap(), SetScheduleRequest { job: job(), ..hourly });
         client.add(job()).await.unwrap_err();
         client.add_batch(batch).await.unwrap_err();
         shared.add(job()).await.unwrap_err();

@@ -215,7 +215,8 @@ impl Column {
         if !columns.iter().any(Self::is_whole_payload) {
             return;
         }
-        for column in columns.iter_mut().filter(|column| matches!(column.place, Place::Payload(_))) {
+        for column in columns.iter_mut().filter(|column| matches!(column.place, Place::Payload(_)))
+        {
             let name = as_field(&column.name);
             if BESIDE_PAYLOAD.contains(&name.as_str()) {
                 *column = Self { name, place: Place::Job, note: None };
@@ -279,8 +280,11 @@ pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result
         job.add("tags", &serde_json::json!(tags).to_string());
     }
     // Without `payload`, these fields would become the payload.
-    let needs_payload = |column: &Column| column.place == Place::Job && BESIDE_PAYLOAD.contains(&column.name());
-    if filled().any(|(column, _)| needs_payload(column)) && !filled().any(|(column, _)| column.is_whole_payload()) {
+    let needs_payload =
+        |column: &Column| column.place == Place::Job && BESIDE_PAYLOAD.contains(&column.name());
+    if filled().any(|(column, _)| needs_payload(column))
+        && !filled().any(|(column, _)| column.is_whole_payload())
+    {
         job.add("payload", "{}");
     }
     Ok(job.end())
@@ -424,7 +428,8 @@ mod tests {
         // Tables of people and machines have columns of these names; a file of JSON can say what is meant.
         let of_payload = ["needs", "depends_min", "run_max_ms", "private"];
         for field in fields.keys() {
-            let is_job_s = FIELDS.contains(&field.as_str()) || BESIDE_PAYLOAD.contains(&field.as_str());
+            let is_job_s =
+                FIELDS.contains(&field.as_str()) || BESIDE_PAYLOAD.contains(&field.as_str());
             assert_ne!(is_job_s, of_payload.contains(&field.as_str()), "{field}");
         }
     }
