@@ -15,6 +15,7 @@ const IN_FLIGHT_MAX = 3;
 
 interface Waiting<Answer> {
   item: string;
+  key: string | undefined;
   resolve: (answer: Answer) => void;
   reject: (error: unknown) => void;
 }
@@ -23,6 +24,8 @@ interface Waiting<Answer> {
 export class Batches<Answer> {
   readonly #send: (items: string[]) => Promise<(Answer | Error)[]>;
   #waiting: Waiting<Answer>[] = [];
+  /** The keys of the items that are under way. */
+  readonly #keys = new Set<string>();
   #inFlight = 0;
   #isWoken = false;
 
@@ -30,10 +33,10 @@ export class Batches<Answer> {
     this.#send = send;
   }
 
-  /** Sends an item with the next request, and gives the answer to it. */
-  put(item: string): Promise<Answer> {
+  /** Sends an item with the next request, and gives the answer to it. Items with the same `key` arrive in their order. */
+  put(item: string, key?: string): Promise<Answer> {
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ item, resolve, reject });
+      this.#waiting.push({ item, key, resolve, reject });
       if (!this.#isWoken && this.#inFlight < IN_FLIGHT_MAX) {
         this.#isWoken = true;
         // Whoever else is about to ask does so first.
@@ -48,16 +51,21 @@ export class Batches<Answer> {
   #begin(): void {
     while (this.#waiting.length > 0 && this.#inFlight < IN_FLIGHT_MAX) {
       let [count, length] = [0, 0];
-      for (const { item } of this.#waiting) {
+      const keys: string[] = [];
+      for (const { item, key } of this.#waiting) {
         length += item.length;
         if (count === ITEMS_MAX || (count > 0 && length > LENGTH_MAX)) break;
+        if (key !== undefined && this.#keys.has(key)) break;
+        if (key !== undefined) keys.push(key);
         count += 1;
       }
-      void this.#carry(this.#waiting.splice(0, count));
+      if (count === 0) return;
+      for (const key of keys) this.#keys.add(key);
+      void this.#carry(this.#waiting.splice(0, count), keys);
     }
   }
 
-  async #carry(batch: Waiting<Answer>[]): Promise<void> {
+  async #carry(batch: Waiting<Answer>[], keys: string[] = []): Promise<void> {
     this.#inFlight += 1;
     try {
       const answers = await this.#send(batch.map(({ item }) => item));
@@ -76,6 +84,7 @@ export class Batches<Answer> {
       for (const { reject } of batch) reject(error);
     } finally {
       this.#inFlight -= 1;
+      for (const key of keys) this.#keys.delete(key);
       this.#begin();
     }
   }

@@ -71,6 +71,8 @@ export class Claimed {
   isSettled = false;
   /** Hears that the job is lost. For `Worker`. */
   onLose: (() => void) | undefined;
+  /** Hears of a call that pauses the job's share. For `Worker`. */
+  onPause: ((call: Promise<unknown>) => void) | undefined;
   readonly #client: Holder;
   readonly #mark: Place | undefined;
   #why: Why | undefined;
@@ -240,10 +242,13 @@ export class Claimed {
 
   /** Fails or releases the job. If the cluster can't pause its share, it does that without the pause. */
   async #call(path: string, body: Record<string, unknown>): Promise<void> {
+    const isPausing = body["pause_share_ms"] !== undefined;
+    const call = this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
+    if (isPausing) this.onPause?.(call);
     try {
-      await this.#client.call("POST", path, { work_id: this.id, token: this.token, ...body });
+      await call;
     } catch (error) {
-      if (body["pause_share_ms"] === undefined || !refusesPause(error)) throw error;
+      if (!isPausing || !refusesPause(error)) throw error;
       if (!warned.has(this.#client)) this.#client.warn(`\`pauseShareMs\` is ignored until all servers are upgraded: ${error.message}`);
       warned.add(this.#client);
       return this.#call(path, { ...body, pause_share_ms: undefined });

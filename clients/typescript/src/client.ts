@@ -107,7 +107,9 @@ export class Client {
     this.#checkInline();
     const body = asSent(payload, options);
     const id = (body["work_id"] ??= newId()) as string;
-    const answer = await this.#adds.put(JSON.stringify(body));
+    // With `replace`, an older payload must not overtake a newer one.
+    const key = body["on_duplicate"] === "replace" ? (body["unique"] as string | undefined) : undefined;
+    const answer = await this.#adds.put(JSON.stringify(body), key);
     // A merged add has the id of the other job.
     return new Added(this, (answer["work_id"] as string | undefined) ?? id, answer["duplicate"] === true);
   }

@@ -10,6 +10,7 @@ import { described, failureOf } from "./failures.js";
 import { isGenerator } from "./json.js";
 import { amountOf } from "./names.js";
 import { Mark } from "./orders.js";
+import { Pauses } from "./pauses.js";
 
 /** How long one claim waits for jobs, ms. */
 const CLAIM_WAITS = 20_000;
@@ -133,6 +134,7 @@ export class Worker {
     let isGivingBack = false;
     const mark = this.#options.killWhenBlocked === true ? Mark.TakenStrictly : Mark.Taken;
     signal.addEventListener("abort", () => { wake(); });
+    const pauses = new Pauses(() => { wake(); });
     const room = (): number => {
       // Short jobs are claimed ahead. Longer ones could run elsewhere meanwhile.
       const ahead = Math.min(Math.floor((this.#concurrency * AHEAD) / Math.max(this.#lastsMs, 0.001)), AHEAD_MAX);
@@ -158,14 +160,18 @@ export class Worker {
       claiming = claimed.then(take, (error: unknown) => { refused = error; }).finally(() => { wake(); });
     };
     const end = async (job: Claimed, how: End): Promise<void> => {
+      // The job keeps its place until its share is paused.
+      if ("error" in how && how.pauseShareMs !== undefined) return this.#say(job, how);
       // The job still counts as under way. So without room, the worker would now claim one job, for the place of this one.
-      const wouldClaimOne = claiming === undefined && room() === 0 && !signal.aborted;
+      const wouldClaimOne = claiming === undefined && !pauses.isUnderWay && room() === 0 && !signal.aborted;
       if (wouldClaimOne && job.isHeld && performance.now() >= this.#separateUntil) keep(this.#endAndClaim(job, how));
       else await this.#report(job, how);
     };
-    const mayBegin = (): boolean => !isGivingBack && !signal.aborted && this.#underWay.size < this.#concurrency;
+    const mayBegin = (): boolean => !isGivingBack && !pauses.isUnderWay && !signal.aborted && this.#underWay.size < this.#concurrency;
     while (!signal.aborted && refused === undefined) {
       const woken = new Promise<void>((resolve) => { wake = resolve; });
+      const paused = pauses.takeFrom(ready, claiming);
+      if (paused.length > 0) void this.#track(giveBack(paused));
       while (mayBegin()) {
         const job = ready.shift();
         if (job === undefined) break;
@@ -174,6 +180,7 @@ export class Worker {
           this.#lastsMs = Math.max(this.#lastsMs, AHEAD * 10);
           continue;
         }
+        job.onPause = (call) => { pauses.add(job, call); };
         const doing = this.#do(job, end).finally(() => {
           this.#underWay.delete(job);
           wake();
@@ -181,7 +188,7 @@ export class Worker {
         this.#underWay.set(job, doing);
       }
       const most = room();
-      if (claiming === undefined && most > 0) keep(this.#claim(most));
+      if (claiming === undefined && !pauses.isUnderWay && most > 0) keep(this.#claim(most));
       await woken;
     }
     await claiming;
@@ -282,9 +289,15 @@ export class Worker {
 
   /** Reports the end of a job while the next one runs, unless too many reports are under way. */
   async #report(job: Claimed, how: End): Promise<void> {
-    const report = this.#say(job, how).finally(() => this.#reports.delete(report));
-    this.#reports.add(report);
+    const report = this.#track(this.#say(job, how));
     if (this.#reports.size > REPORTS_MAX) await report;
+  }
+
+  /** Keeps the worker from ending before these calls have. */
+  #track(calls: Promise<void>): Promise<void> {
+    const report = calls.finally(() => this.#reports.delete(report));
+    this.#reports.add(report);
+    return report;
   }
 
   /** Reports until it is heard, or the job is lost. */

@@ -136,6 +136,42 @@ test("`Retry` pauses its share, and other shares go on", async (context) => {
   assert.deepEqual([failed.attempt, failed.error, waiting.attempt], [1, "429", 0]);
 });
 
+const PAUSES = {
+  retry: () => { throw new Retry("429", HOUR, { pauseShareMs: HOUR }); },
+  release: (job) => job.release(HOUR, { pauseShareMs: HOUR }),
+  fail: (job) => job.fail("429", { retryInMs: HOUR, pauseShareMs: HOUR }),
+};
+for (const [name, pause] of Object.entries(PAUSES)) {
+  test(`after a pause by ${name}, jobs of the share that were claimed ahead go back`, async (context) => {
+    const queue = `ahead-${name}`;
+    const [, ...others] = await client.addAll([1, 2, 3, 4], { queue, share: "a" });
+    const free = await client.add(5, { queue, share: "b" });
+    // The worker's first claim brings all five jobs, however slow the machine is.
+    const greedy = new Client();
+    const claim = greedy.claim.bind(greedy);
+    greedy.claim = (options) => claim({ ...options, most: 5 });
+    const begun = [];
+    run(context, new Worker(queue, (job) => (begun.push(job.payload) && job.payload < 5 ? pause(job) : "done"), { client: greedy }));
+    context.after(() => greedy.close());
+    await free.result();
+    await until("all have gone back", async () => begun.length > 2 || (await Promise.all(others.map(isPaused))).every(Boolean));
+    assert.deepEqual(begun.toSorted(), [1, 5]);
+  });
+}
+
+test("adds that replace one key are sent in their order", async (context) => {
+  const arrived = [];
+  let isBusy = true;
+  const addresses = await play(context, (_, { items }) => {
+    // The first request has to be repeated, so that later ones could overtake it.
+    if (isBusy) return (isBusy = false) || [503, { error: "No leader.", code: "no_leader", retryable: true, details: { retry_after_ms: 100 } }];
+    return arrived.push(...items.map(({ payload }) => payload)) && [200, { items }];
+  });
+  const payloads = Array.from({ length: 400 }, (_, n) => n);
+  await new Client({ addresses, accessToken: "t" }).addAll(payloads, { unique: "k", onDuplicate: "replace" });
+  assert.deepEqual(arrived, payloads);
+});
+
 test("a pause of 0 is none, and a wrong one throws before any call", async () => {
   const added = await client.add(1, { queue: "range", share: "a", leaseMs: HOUR });
   const [job] = await client.claim({ queues: ["range"] });

@@ -1,0 +1,42 @@
+// The shares that a worker has just paused. It may hold more of their jobs, because it claims ahead.
+//
+// A claim doesn't say which share a job has, so all waiting jobs of that queue go back.
+
+import type { Claimed } from "./claimed.js";
+
+/** Finds the jobs that a worker got before its pause of their share took effect. */
+export class Pauses {
+  readonly #onAnswer: () => void;
+  readonly #queues = new Set<string>();
+  #calls = 0;
+
+  constructor(onAnswer: () => void) {
+    this.#onAnswer = onAnswer;
+  }
+
+  /** Whether a pause has no answer yet. The worker neither claims nor begins a job then. */
+  get isUnderWay(): boolean {
+    return this.#calls > 0;
+  }
+
+  /** Notes a call that pauses the share of this job. */
+  add({ job }: Claimed, call: Promise<unknown>): void {
+    this.#queues.add(job.queue);
+    this.#calls += 1;
+    const end = (): void => {
+      this.#calls -= 1;
+      this.#onAnswer();
+    };
+    call.then(end, end);
+  }
+
+  /** Removes the jobs that may be paused from `ready`, and returns them. The pauses are remembered while a claim may bring more. */
+  takeFrom(ready: Claimed[], claim: Promise<void> | undefined): Claimed[] {
+    // A job that went back before the pause could start on another worker.
+    if (this.#queues.size === 0 || this.isUnderWay) return [];
+    const paused: Claimed[] = [];
+    for (const job of ready.splice(0)) (this.#queues.has(job.job.queue) ? paused : ready).push(job);
+    if (claim === undefined) this.#queues.clear();
+    return paused;
+  }
+}
