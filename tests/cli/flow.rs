@@ -112,7 +112,7 @@ fn shares_are_limited_and_paused() {
     for (command, advice) in [
         ("pause pauses --share alice", "--for"),
         ("pause pauses --for 1h", "--share"),
-        ("pause pauses --share alice --for 0s", "must be 1ms to 36500d"),
+        ("pause pauses --share alice --for 0s", "must be 1ms to 36525d"),
         ("release p1 --token 1 --pause-share 25h", "must be 1ms to 1d"),
     ] {
         let refusal = user.queue(&words(command)).complaint(2);
