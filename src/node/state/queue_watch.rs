@@ -220,6 +220,7 @@ mod tests {
             ..QueueTotals::default()
         };
         QueueView {
+            share_limits: queue::ShareLimits::default(),
             name: queue("q"),
             settings: QueueSettings::default(),
             totals,
