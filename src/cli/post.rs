@@ -21,7 +21,12 @@ pub(super) struct PostArgs {
     url: Option<String>,
     /// Sign requests as Standard Webhooks with each secret in this file, one a line. Required unless the URL is on this
     /// machine.
-    #[arg(long = "post-secret-file", value_name = "FILE", requires = "post", conflicts_with = "command")]
+    #[arg(
+        long = "post-secret-file",
+        value_name = "FILE",
+        requires = "post",
+        conflicts_with = "command"
+    )]
     secret_file: Option<String>,
     /// How long the URL may take to reply; after that, the attempt has failed.
     #[arg(id = "post_timeout", long = "post-timeout", value_name = "DURATION", default_value = "30s",
@@ -39,7 +44,9 @@ impl PostArgs {
             return Err(Failure::usage("--post-timeout must be longer than 0, such as `30s`"));
         }
         let signer = self.secret_file.as_deref().map(signer).transpose();
-        let signer = signer.map_err(|fault| Failure::usage(format!("--post-secret-file: {fault}")))?;
+        let signer =
+            signer.map_err(|fault| Failure::usage(format!("--post-secret-file: {fault}")))?;
+        secrets.add(url.secrets());
         match &signer {
             Some(signer) => secrets.add(signer.secrets()),
             None if url.is_loopback() => {}

@@ -32,7 +32,10 @@ use crate::{
     config::{self, ClientConfig, ProcessEnvironment},
     queue::{QueueName, WorkType, WorkerId},
     wire::{Has, Worker},
-    worker::{Agent, AgentError, AgentOptions, Handler, Happening, Observer, Order, Orphans, Secrets, find},
+    worker::{
+        Agent, AgentError, AgentOptions, Handler, Happening, Observer, Order, Orphans, Secrets,
+        find,
+    },
 };
 
 /// How many messages may wait to be written to stderr. Further messages are lost.

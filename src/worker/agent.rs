@@ -266,6 +266,10 @@ impl Agent {
     ) -> Self {
         let now = Instant::now();
         let leases = Leases::new(&client, options.worker.clone());
+        let warm_up = match &options.handler {
+            Handler::Command { .. } => Duration::ZERO,
+            Handler::Post(endpoint) => endpoint.connect_patience(),
+        };
         Self {
             client,
             session: watch::Sender::new(options.session),
@@ -273,7 +277,7 @@ impl Agent {
             observer,
             outlets: Outlets::of_process(),
             record: Arc::default(),
-            setbacks: Setbacks::default(),
+            setbacks: Setbacks::new(warm_up),
             is_watched,
             heartbeats: leases.status(),
             leases,
@@ -538,7 +542,8 @@ impl Agent {
             for work in jobs.await {
                 if let Work::Granted(work) = work {
                     let (work_id, token) = (work.work_id, work.token);
-                    let request = ReleaseRequest { work_id, token, delay_ms: None, pause_share_ms: None };
+                    let request =
+                        ReleaseRequest { work_id, token, delay_ms: None, pause_share_ms: None };
                     if let Err(error) = client.release(&request).await {
                         observer.observe(&Happening::Unanswered { error });
                     }
@@ -579,9 +584,8 @@ mod tests {
         fn observe(&self, _: &Happening) {}
     }
 
-    /// The number of setbacks in a row after which an agent ends; `None` if it outlasts 100. The agent never runs, so
-    /// it calls no address.
-    fn ends_after(handler: Handler) -> Option<u32> {
+    /// An agent that never runs, so it calls no address.
+    fn agent(handler: Handler) -> Agent {
         let client = Client::new(Options {
             addresses: vec!["http://127.0.0.1:1".parse().unwrap()],
             timeout: Duration::ZERO,
@@ -603,7 +607,16 @@ mod tests {
             secrets: Secrets::default(),
             handler,
         };
-        let mut agent = Agent::new(client, options, Arc::new(Nobody), watch::channel(false).1);
+        Agent::new(client, options, Arc::new(Nobody), watch::channel(false).1)
+    }
+
+    fn posting() -> Agent {
+        let url = Url::parse("http://127.0.0.1:1").unwrap();
+        agent(Handler::Post(Box::new(Endpoint::new(url, None, Duration::from_secs(30)).unwrap())))
+    }
+
+    /// The number of setbacks in a row after which an agent ends; `None` if it outlasts 100.
+    fn ends_after(agent: &mut Agent) -> Option<u32> {
         (1..=100).find(|_| {
             let verdict = Verdict::Hindered(Hindrance::of_endpoint(String::new()));
             agent.on_ended(Ended { began: Instant::now(), verdict }).is_err()
@@ -612,9 +625,19 @@ mod tests {
 
     #[tokio::test]
     async fn an_agent_gives_up_a_command_but_never_an_endpoint() {
-        assert_eq!(ends_after(Handler::Command { program: "x".into(), arguments: vec![] }), Some(7));
-        let url = Url::parse("http://127.0.0.1:1").unwrap();
-        let endpoint = Endpoint::new(url, None, Duration::from_secs(1)).unwrap();
-        assert_eq!(ends_after(Handler::Post(Box::new(endpoint))), None);
+        let command = Handler::Command { program: "x".into(), arguments: vec![] };
+        assert_eq!(ends_after(&mut agent(command)), Some(7));
+        assert_eq!(ends_after(&mut posting()), None);
+    }
+
+    // Situation: the endpoint's host drops packets. Claim: a request that still waits for its connection opens no slots.
+    #[tokio::test]
+    async fn a_request_proves_nothing_while_it_may_still_connect() {
+        let mut agent = posting();
+        agent.setbacks.end();
+        ends_after(&mut agent);
+        let now = Instant::now();
+        agent.setbacks.begin(now);
+        assert_eq!(agent.setbacks.proven_at(), Some(now + Duration::from_secs(10 + 2)));
     }
 }

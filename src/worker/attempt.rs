@@ -172,7 +172,12 @@ impl Attempt {
         Child::start(program, arguments, &variables, Input::Pipes)
     }
 
-    async fn on_end(&self, status: ExitStatus, streams: Streams, arguments: &[OsString]) -> Verdict {
+    async fn on_end(
+        &self,
+        status: ExitStatus,
+        streams: Streams,
+        arguments: &[OsString],
+    ) -> Verdict {
         let both = Arc::clone(&streams.both);
         let (found, output, complaint) = streams.end().await;
         let log = both.lock().expect("nothing panics while it looks").end();

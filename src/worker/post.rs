@@ -68,6 +68,15 @@ impl Url {
         Ok(Self { uri: uri.clone(), origin })
     }
 
+    /// The parts that an endpoint's error may repeat, and that are long enough to be secret: the path and the query from 8
+    /// bytes on, and their words from 16.
+    pub fn secrets(&self) -> Vec<String> {
+        let parts = [self.uri.path(), self.uri.query().unwrap_or_default()];
+        let words = parts.iter().flat_map(|part| part.split(['/', '&', '=']));
+        let long = parts.into_iter().filter(|part| part.len() >= 8);
+        long.chain(words.filter(|word| word.len() >= 16)).map(str::to_owned).collect()
+    }
+
     /// Whether the host is this machine: `localhost` or a loopback address.
     pub fn is_loopback(&self) -> bool {
         let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
@@ -125,6 +134,11 @@ impl Endpoint {
             .pool_idle_timeout(IDLE_MAX)
             .build(connector.enable_http1().wrap_connector(tcp));
         Ok(Self { url, signer, timeout, http })
+    }
+
+    /// How long a request waits for its connection.
+    pub(super) fn connect_patience(&self) -> Duration {
+        self.timeout.min(CONNECT_MAX)
     }
 
     /// Posts a job, and returns how to settle it. Dropping the future closes its connection.
@@ -194,7 +208,7 @@ impl Endpoint {
 
     /// Waits until the connection or the reply is overdue, and says which.
     async fn too_late(&self, parcel: &Parcel) -> String {
-        let patience = self.timeout.min(CONNECT_MAX);
+        let patience = self.connect_patience();
         if timeout(patience, parcel.taken.notified()).await.is_err() {
             return format!("timeout: no connection within {patience:?}");
         }
@@ -273,7 +287,10 @@ mod tests {
             ("127.0.0.1.invalid", false),
         ] {
             let url = Url::parse(&format!("http://{host}/jobs?key=1")).unwrap();
-            assert_eq!((url.is_loopback(), url.to_string()), (is_loopback, format!("http://{host}")));
+            assert_eq!(
+                (url.is_loopback(), url.to_string()),
+                (is_loopback, format!("http://{host}"))
+            );
         }
     }
 }

@@ -22,9 +22,15 @@ pub(super) struct Setbacks {
     counted_at: Option<Instant>,
     /// The start of the job that tests whether commands work again.
     trial: Option<Instant>,
+    /// How long a job may take to begin its work, such as the time to connect. Until then, it proves nothing.
+    warm_up: Duration,
 }
 
 impl Setbacks {
+    pub(super) fn new(warm_up: Duration) -> Self {
+        Self { warm_up, ..Self::default() }
+    }
+
     /// The number of jobs that may be claimed when `free` places are free.
     pub(super) fn places(&self, free: usize) -> usize {
         match (self.in_row, self.trial) {
@@ -43,12 +49,12 @@ impl Setbacks {
 
     /// The time at which the job on trial counts as working.
     pub(super) fn proven_at(&self) -> Option<Instant> {
-        self.trial.map(|began| began + PROVEN_AFTER)
+        self.trial.map(|began| began + self.warm_up + PROVEN_AFTER)
     }
 
     /// Notes that a command has worked, which ends the setbacks.
     pub(super) fn end(&mut self) {
-        *self = Self::default();
+        *self = Self::new(self.warm_up);
     }
 
     /// Notes that the job on trial has ended without showing whether commands work.

@@ -96,7 +96,9 @@ impl Settlement {
 
     pub(super) fn detail(&self) -> Option<String> {
         match self {
-            Self::Fail(why) | Self::FailForGood(why) | Self::Postpone { why, .. } => Some(why.clone()),
+            Self::Fail(why) | Self::FailForGood(why) | Self::Postpone { why, .. } => {
+                Some(why.clone())
+            }
             Self::Complete { remark, .. } => remark.note.clone(),
             Self::Release { .. } => None,
         }

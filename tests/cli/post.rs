@@ -305,7 +305,7 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
     let create = ["token", "create", "poster", "--scope", "claim", "--queue", "mail"];
     let token = closed.operator.queue(&create).with_code(0);
     let receiver = Receiver::start(port, Some(config), |request| match request.id() {
-        "tells" => Reply::of(422, "", format!("SECRET = {}", secret(KEYS[1]))),
+        "tells" => Reply::of(422, "", format!("{} {}", &request.head[..29], secret(KEYS[1]))),
         "busy" => Reply::of(429, "retry-after: 600\r\n", ""),
         _ => Reply::of(200, "", "true"),
     });
@@ -313,7 +313,7 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
     let file = user.write("secrets", &format!("\u{feff}# New.\r\n{first}\r\n\r\n {second}"));
     user.set("QUEUE_ACCESS_TOKEN", &token);
     user.set("SSL_CERT_FILE", &user.write("ca.pem", &ca));
-    let url = format!("https://127.0.0.1:{port}/hidden?key=hidden");
+    let url = format!("https://127.0.0.1:{port}/hidden/hooks?key=hidden");
     let _worker = worker(&user, &url, &["mail", "--post-secret-file", &file]);
 
     let payload = r#"{"bytes":  "\u0000\u00ff\r\né😀", "n": 1.10, "long": "*"}"#;
@@ -322,7 +322,7 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
     add(&closed.operator, "a.b:c", &["mail", "--type", "send", "--payload", &of_file]);
     let job = closed.job_when("a.b:c", &["completed"]);
     let Request { head, headers, body, work, .. } = &receiver.requests_for("a.b:c")[0];
-    assert!(head.starts_with("POST /hidden?key=hidden HTTP/1.1\r\n"), "{head}");
+    assert!(head.starts_with("POST /hidden/hooks?key=hidden HTTP/1.1\r\n"), "{head}");
     assert!(body.contains(&payload) && job["result"] == true);
     assert_eq!((text(&work["work_type"]), &work["attempt"]), ("send", &json!(1)));
     assert_eq!(work["token"], job["attempts"][0]["token"]);
@@ -338,7 +338,7 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
 
     add(&closed.operator, "busy", &["mail", "--share", "ann"]);
     add(&closed.operator, "tells", &["mail"]);
-    assert_eq!(closed.job_when("tells", &["failed"])["error"], "HTTP 422\nSECRET = whsec_***");
+    assert_eq!(closed.job_when("tells", &["failed"])["error"], "HTTP 422\nPOST ***?*** whsec_***");
     closed.job_when("busy", &["scheduled"]);
     add(&closed.operator, "waits", &["mail", "--share", "ann"]);
     assert!(closed.operator.queue(&["why", "waits"]).with_code(0).contains("is paused"));
@@ -407,7 +407,8 @@ fn bad_flags_urls_and_secret_files_are_named_but_not_shown() {
     refuses(&["--post-timeout", "1s", "--", "true"], "cannot be used with");
     refuses(&["--post", &url, "--post-timeout", "0s"], "--post-timeout must be longer than 0");
     refuses(&["--post", &url, "--post-timeout", "5"], "has no unit");
-    let with_file = |file: &str, fault| refuses(&["--post", &url, "--post-secret-file", file], fault);
+    let with_file =
+        |file: &str, fault| refuses(&["--post", &url, "--post-secret-file", file], fault);
     with_file("missing", "--post-secret-file: cannot read missing: No such file");
     with_file("whsec_hidden/hidden", "looks like a secret");
     for (content, fault) in [

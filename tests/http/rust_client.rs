@@ -335,9 +335,10 @@ async fn a_replaced_token_costs_no_job_and_no_event() {
 async fn a_function_can_release_its_job_and_pause_its_share() {
     const HOUR: Duration = Duration::from_hours(1);
     let (closed, client) = Closed::start().await;
+    closed.site.until_upgraded().await;
     let add = async |id: &str, share: &str| {
         let (work_id, share) = (Some(id.parse().unwrap()), Some(share.parse().unwrap()));
-        client.add(AddRequest { work_id, share, ..AddRequest::default() }).await.unwrap();
+        client.add(AddRequest { work_id, share, ..AddRequest::new(&1).unwrap() }).await.unwrap();
     };
     for (id, share) in [("releases", "a"), ("fails", "b"), ("a2", "a"), ("b2", "b")] {
         add(id, share).await;
@@ -357,7 +358,10 @@ async fn a_function_can_release_its_job_and_pause_its_share() {
         assert_eq!(end(&client, "c").await.0, "completed");
     };
     let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap()));
-    timeout(PATIENCE, worker.run_until(function, until_third_share_went_on)).await.unwrap().unwrap();
+    timeout(PATIENCE, worker.run_until(function, until_third_share_went_on))
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(state("releases").await, (JobState::Scheduled, 0, None));
     assert_eq!(state("fails").await, (JobState::Scheduled, 1, Some("429".to_owned())));
     for id in ["a2", "b2"] {

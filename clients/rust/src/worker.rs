@@ -162,7 +162,13 @@ pub struct Failure {
 impl Failure {
     /// Fails the attempt. The job is retried after its backoff.
     pub fn new(error: impl Into<String>) -> Self {
-        Self { error: error.into(), retry: None, retry_in: None, is_release: false, pause_share_ms: None }
+        Self {
+            error: error.into(),
+            retry: None,
+            retry_in: None,
+            is_release: false,
+            pause_share_ms: None,
+        }
     }
 
     /// Fails the attempt. The job is retried after this time.
