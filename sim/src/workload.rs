@@ -37,6 +37,7 @@ mod agents;
 mod commands;
 mod heavy;
 mod operate;
+mod tenants;
 
 pub use agents::{DEATHS, HANDED_ON};
 pub use commands::COMMANDS;
@@ -475,6 +476,7 @@ fn answered(rev: u64, answer: Answer) -> Ending {
         | Answer::Audited(first)
         | Answer::WorkerDown(first) => once(first),
         Answer::RoomMade(steps) => ok(json!({"steps": steps})),
+        Answer::SharePaused => ok(json!({})),
     }
 }
 

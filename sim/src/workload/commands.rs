@@ -16,7 +16,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 35] = [
+pub const COMMANDS: [&str; 40] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -52,6 +52,11 @@ pub const COMMANDS: [&str; 35] = [
     "`close`",
     "audit records",
     "a command for some queues",
+    "`add` with `unique`",
+    "`complete` with `unique`",
+    "a worker's pause of a share",
+    "`set-queue` with limits of shares",
+    "`pause` of a share",
 ];
 
 /// The answer to one attempt.
@@ -99,8 +104,14 @@ fn may_be_limited(command: &Command) -> bool {
     let have_no_group = |jobs: &[NewJob]| jobs.iter().all(|job| job.group.is_none());
     match command {
         Command::Add(add) => have_no_group(&add.jobs),
+        Command::AddUnique(unique) => have_no_group(&unique.add.jobs),
+        Command::CompleteUnique(unique) => have_no_group(&unique.with.complete.then),
         Command::Complete(complete) => have_no_group(&complete.then),
-        Command::Heartbeat(_) | Command::Fail(_) | Command::Release(_) | Command::Cancel(_) => true,
+        Command::Heartbeat(_)
+        | Command::Fail(_)
+        | Command::Release(_)
+        | Command::PauseShare(_)
+        | Command::Cancel(_) => true,
         _ => false,
     }
 }
@@ -111,7 +122,11 @@ fn must_pass(command: &Command) -> bool {
         Command::Complete(Complete { result, then, .. }) => {
             then.is_empty() && result.as_ref().is_none_or(|it| it.len() <= SHORT_RESULT_BYTES)
         }
-        Command::Heartbeat(_) | Command::Fail(_) | Command::Release(_) | Command::Cancel(_) => true,
+        Command::Heartbeat(_)
+        | Command::Fail(_)
+        | Command::Release(_)
+        | Command::PauseShare(_)
+        | Command::Cancel(_) => true,
         Command::Operate(operation) => match &operation.action {
             Action::PurgeQueue(_)
             | Action::DiscardJob(_)
@@ -134,6 +149,9 @@ fn kind(command: &Command) -> &'static str {
         Command::Complete(complete) if complete.then.is_empty() => "`complete`",
         Command::Complete(_) => "`complete` with `then`",
         Command::CompleteWith(_) => "`complete` with conditions",
+        Command::AddUnique(_) => "`add` with `unique`",
+        Command::CompleteUnique(_) => "`complete` with `unique`",
+        Command::PauseShare(_) => "a worker's pause of a share",
         Command::Fail(_) => "`fail`",
         Command::Release(_) => "`release`",
         Command::Cancel(_) => "`cancel`",
@@ -155,6 +173,8 @@ fn kind_of_action(action: &Action) -> &'static str {
         Action::SetQueue(_) => "`set-queue`",
         Action::PlaceQueue { .. } => "`set-queue` with placement",
         Action::PauseQueue { .. } => "`pause`",
+        Action::ConfigureQueue(_) => "`set-queue` with limits of shares",
+        Action::PauseShare { .. } => "`pause` of a share",
         Action::PurgeQueue(_) => "`purge`",
         Action::DeleteQueue(_) => "`delete-queue`",
         Action::DrainWorker { .. } => "`drain`",

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use quorate::queue::{
     Action, Add, Answer, Claim, Claimed, Command, Complete, Fail, Holding, JobId, JobState, Once,
-    Patch, QueueName, RequestId, Retry, RetryJobs, SetPlacement, SetQueue, WorkerId,
+    Patch, QueueName, RequestId, Retry, RetryJobs, SetPlacement, SetQueue, Version, WorkerId,
 };
 use rand::RngExt;
 use tokio::time;
@@ -30,6 +30,9 @@ impl Client {
                 6 | 7 => {
                     let worker = workers[self.rng.random_range(0..workers.len())].clone();
                     self.drain(worker).await;
+                }
+                8 | 9 if self.handle.log_version().in_force >= Version::SIXTH.0 => {
+                    self.serve_tenants().await
                 }
                 _ => self.work_again().await,
             }
@@ -68,7 +71,7 @@ impl Client {
         name(queues[self.rng.random_range(0..queues.len())], QueueName::parse)
     }
 
-    fn patch(&mut self, least: u64, most: u64) -> Patch<u64> {
+    pub(super) fn patch(&mut self, least: u64, most: u64) -> Patch<u64> {
         match self.rng.random_range(0..4) {
             0 => Patch::Set(self.rng.random_range(least..most)),
             1 => Patch::Keep,
@@ -102,31 +105,13 @@ impl Client {
             jobs.push(new_job(AGAIN, job));
         }
         _ = self.answer(Command::Add(Add { jobs })).await;
-        self.made += 1;
-        let claim = Claim {
-            worker: self.worker(),
-            session: None,
-            queues: vec![queue.clone()],
-            work_types: Vec::new(),
-            max: 5,
-            lease_ms: Some(500),
-            request_id: name(&format!("again{}", self.made), RequestId::parse),
-            labels: BTreeMap::new(),
-        };
-        let claimed = self.handle.claim_named(claim, Duration::ZERO, HOLD);
-        if let Ok(Ok(outcome)) = time::timeout(PATIENCE, claimed).await
-            && let Ok(Answer::Claimed(jobs)) = outcome.result
-        {
-            for job in jobs {
-                let Claimed::Granted(grant) = job else { continue };
-                let holding = Holding { job: grant.job, token: grant.token };
-                let settle = if self.rng.random_range(0..2) == 0 {
-                    Command::Complete(Complete { holding, result: None, then: Vec::new() })
-                } else {
-                    Command::Fail(Fail { holding, error: None, retry: Retry::Never })
-                };
-                _ = self.answer(settle).await;
-            }
+        for holding in self.claim_again().await {
+            let settle = if self.rng.random_range(0..2) == 0 {
+                Command::Complete(Complete { holding, result: None, then: Vec::new() })
+            } else {
+                Command::Fail(Fail { holding, error: None, retry: Retry::Never })
+            };
+            _ = self.answer(settle).await;
         }
         let state =
             if self.rng.random_range(0..2) == 0 { JobState::Completed } else { JobState::Failed };
@@ -134,9 +119,32 @@ impl Client {
         self.act("bulk retries", Action::RetryJobs(RetryJobs { queue, state, limit })).await;
     }
 
+    /// Claims a few of the jobs that nobody else takes.
+    pub(super) async fn claim_again(&mut self) -> Vec<Holding> {
+        self.made += 1;
+        let claim = Claim {
+            worker: self.worker(),
+            session: None,
+            queues: vec![name(AGAIN, QueueName::parse)],
+            work_types: Vec::new(),
+            max: 5,
+            lease_ms: Some(500),
+            request_id: name(&format!("again{}", self.made), RequestId::parse),
+            labels: BTreeMap::new(),
+        };
+        let claimed = self.handle.claim_named(claim, Duration::ZERO, HOLD);
+        let Ok(Ok(outcome)) = time::timeout(PATIENCE, claimed).await else { return Vec::new() };
+        let Ok(Answer::Claimed(jobs)) = outcome.result else { return Vec::new() };
+        let held = jobs.into_iter().filter_map(|job| match job {
+            Claimed::Granted(grant) => Some(Holding { job: grant.job, token: grant.token }),
+            Claimed::Lost { .. } => None,
+        });
+        held.collect()
+    }
+
     /// Carries an operation out. Once it is answered, its repeat must answer the same and do nothing,
     /// whoever leads by then.
-    async fn act(&mut self, what: &'static str, action: Action) {
+    pub(super) async fn act(&mut self, what: &'static str, action: Action) {
         let command = self.operation(action);
         let Ok(answer) = self.answer(command.clone()).await else { return };
         self.recorder.count(what);

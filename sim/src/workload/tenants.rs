@@ -1,0 +1,73 @@
+//! Unique jobs and the limits of shares, in the queue that nobody else takes from. The invariants judge them on every replica,
+//! also after a snapshot; that a merged add is safe to repeat is checked here.
+
+use std::collections::BTreeSet;
+
+use quorate::queue::{
+    Action, AddUnique, AddWith, Answer, Command, Complete, CompleteUnique, CompleteWith,
+    Conditions, ConfigureQueue, JobId, NewJob, OnDuplicate, Patch, PauseShare, QueueName,
+    SetPlacement, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG,
+};
+use rand::RngExt;
+
+use super::{AGAIN, Client, name, new_job};
+
+const MODES: [OnDuplicate; 3] = [OnDuplicate::Skip, OnDuplicate::Follow, OnDuplicate::Replace];
+
+impl Client {
+    /// Limits the shares, adds jobs with few keys, works on some, and pauses shares. The cluster must follow log version 6.
+    pub(super) async fn serve_tenants(&mut self) {
+        let queue = name(AGAIN, QueueName::parse);
+        let configure = ConfigureQueue {
+            set: SetQueue::unchanged(queue.clone()),
+            placement: SetPlacement { is_private: None, reserve_after_ms: Patch::Keep },
+            shares: SetShareLimits {
+                max_leased: self.patch(1, 3),
+                rate: Patch::Set(self.rng.random_range(1..4)),
+                period_ms: self.patch(100, 2_000),
+            },
+        };
+        self.act("limits", Action::ConfigureQueue(Box::new(configure))).await;
+        let (jobs, conditions, modes) = self.unique_jobs(3);
+        let add = AddWith { jobs, conditions, private: BTreeSet::new() };
+        let add = Command::AddUnique(Box::new(AddUnique { add, modes }));
+        let first = self.answer(add.clone()).await;
+        for holding in self.claim_again().await {
+            let ms = self.rng.random_range(1..1_000);
+            _ = self.answer(Command::PauseShare(PauseShare { holding: holding.clone(), ms })).await;
+            let (then, conditions, modes) = self.unique_jobs(1);
+            let with =
+                CompleteWith { complete: Complete { holding, result: None, then }, conditions };
+            _ = self
+                .answer(Command::CompleteUnique(Box::new(CompleteUnique { with, modes })))
+                .await;
+        }
+        if let Ok(Answer::Added(first)) = first
+            && let Ok(Answer::Added(repeated)) = self.answer(add).await
+        {
+            let are_same = first.iter().map(|job| &job.id).eq(repeated.iter().map(|job| &job.id));
+            assert!(are_same, "a unique add is not safe to repeat: {first:?}, then {repeated:?}");
+        }
+        let (share, ms) = (self.tenant(), self.rng.random_range(0..2) * 500);
+        self.act("pauses", Action::PauseShare { queue, share, ms }).await;
+    }
+
+    fn unique_jobs(
+        &mut self,
+        count: usize,
+    ) -> (Vec<NewJob>, Vec<Conditions>, Vec<Option<OnDuplicate>>) {
+        let one = |_| {
+            self.made += 1;
+            let id = name(&format!("{}.unique.{}", self.name, self.made), JobId::parse);
+            let mut job = new_job(AGAIN, id);
+            job.tags.insert(UNIQUE_TAG.to_owned(), self.rng.random_range(0..4).to_string());
+            let conditions = Conditions { share: Some(self.tenant()), ..Conditions::default() };
+            (job, conditions, Some(MODES[self.rng.random_range(0..MODES.len())]))
+        };
+        (0..count).map(one).collect()
+    }
+
+    fn tenant(&mut self) -> ShareName {
+        name(["ann", "bob"][self.rng.random_range(0..2)], ShareName::parse)
+    }
+}
