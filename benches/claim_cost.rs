@@ -135,7 +135,9 @@ impl Obstacle {
     fn job(self, number: u64, job: NewJob) -> NewJob {
         let job = NewJob { queue: queue("work"), work_type: kind("target"), priority: 90, ..job };
         match self {
-            Self::Nothing | Self::Purged | Self::Needs | Self::Shares | Self::ClosedShares(_) => job,
+            Self::Nothing | Self::Purged | Self::Needs | Self::Shares | Self::ClosedShares(_) => {
+                job
+            }
             Self::OpenShares(_) => NewJob { priority: 5, ..job },
             Self::OneOtherType => NewJob { work_type: kind("other"), ..job },
             Self::ManyOtherTypes => {
@@ -367,7 +369,9 @@ fn compare(jobs: u64, only: Option<&str>) -> Result<ExitCode, String> {
         .chain([jobs])
         .collect();
     let header = WAYS.map(|way| format!("{way:>16}")).concat();
-    println!("instructions of one claim, and their ratio to those with nothing in the way, or to the line above");
+    println!(
+        "instructions of one claim, and their ratio to those with nothing in the way, or to the line above"
+    );
     println!("{:>9}  {:<28}{header}", "jobs", "in the way");
     let mut with_nothing = None;
     let mut greatest: f64 = 0.0;

@@ -9,7 +9,8 @@ use std::{collections::BTreeSet, convert::Infallible, env, fs, process, time::Du
 
 use mimalloc::MiMalloc;
 use queue::{
-    Add, AddUnique, AddWith, Claim, Command, Complete, Conditions, Holding, JobId, NewJob, OnDuplicate, State, UNIQUE_TAG, Version,
+    Add, AddUnique, AddWith, Claim, Command, Complete, Conditions, Holding, JobId, NewJob,
+    OnDuplicate, State, UNIQUE_TAG, Version,
 };
 use rustix::time::{ClockId, clock_gettime};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -22,7 +23,8 @@ use load::{Load, granted};
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-const SHAPES: [&str; 8] = ["plain", "1 tag", "4 tags", "unique", "group", "share", "dependency", "finished"];
+const SHAPES: [&str; 8] =
+    ["plain", "1 tag", "4 tags", "unique", "group", "share", "dependency", "finished"];
 const JOBS: u64 = 200_000;
 const BATCH: u32 = 100;
 const QUEUE: &str = "bench-01JFZ0000000000000000000AB";

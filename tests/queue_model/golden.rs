@@ -5,12 +5,13 @@ use std::{collections::BTreeSet, sync::Arc};
 use bincode::Options;
 use bytes::Bytes;
 use queue::{
-    AddUnique, ConfigureQueue, OnDuplicate, PauseShare, SetShareLimits, UNIQUE_TAG, Action, Add, AddWith, AuditRecord, Beat, Cancel, Capacity, ChangeJob, Claim, ClaimWith,
-    ClockMs, Command, Complete, Conditions, CreateToken, Delay, Entry, Fail, GroupName, Has,
-    Heartbeat, Holding, JobChange, JobId, Limits, Missed, Need, NewJob, Operation, Overlap, Patch,
-    Permission, QueueName, QueuePattern, Reach, Record, RequestId, Retry, Rev, ScheduleName, Scope,
-    SecretHash, SetPlacement, SetQueue, SetSchedule, ShareName, Stamp, State, Times, Token,
-    TokenName, Version, WallMs, WorkType, WorkerDown, WorkerId,
+    Action, Add, AddUnique, AddWith, AuditRecord, Beat, Cancel, Capacity, ChangeJob, Claim,
+    ClaimWith, ClockMs, Command, Complete, Conditions, ConfigureQueue, CreateToken, Delay, Entry,
+    Fail, GroupName, Has, Heartbeat, Holding, JobChange, JobId, Limits, Missed, Need, NewJob,
+    OnDuplicate, Operation, Overlap, Patch, PauseShare, Permission, QueueName, QueuePattern, Reach,
+    Record, RequestId, Retry, Rev, ScheduleName, Scope, SecretHash, SetPlacement, SetQueue,
+    SetSchedule, SetShareLimits, ShareName, Stamp, State, Times, Token, TokenName, UNIQUE_TAG,
+    Version, WallMs, WorkType, WorkerDown, WorkerId,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -388,7 +389,7 @@ fn bytes_of_merged_adds_and_share_limits_are_those_of_version_6() {
     let all = encoded.concat();
     let decoded = encoded.iter().map(|bytes| options().deserialize::<Record>(bytes));
     assert_eq!(State::restore(decoded).unwrap(), state);
-    assert_eq!((all.len(), xxh3_64(&all)), (0, 0), "{FORMAT}");
+    assert_eq!((all.len(), xxh3_64(&all)), (1035, 3_112_235_400_795_922_914), "{FORMAT}");
 }
 
 /// What the rules make of a long history that follows one version of them.
@@ -441,7 +442,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(6, true),
-        (112_189, 7_406_963_356_162_164_971),
+        (121_781, 14_610_863_959_111_171_795),
         "version 6: {CHANGED}"
     );
     assert_eq!(

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use queue::{
-    Deadlines, Filter, Found, Holding, JobState, JobView, Obstacle, Order, QueueName, RetryJobs, State,
-    Token, Totals, WallMs, WorkType, WorkerId,
+    Deadlines, Filter, Found, Holding, JobState, JobView, Obstacle, Order, QueueName, RetryJobs,
+    State, Token, Totals, WallMs, WorkType, WorkerId,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
@@ -147,7 +147,10 @@ pub(crate) fn compare_why(state: &State, model: &mut Model, seed: u64) -> Result
         let id = model.jobs[at].new.id.clone();
         let mut obstacles = state.why(&id).map_or_else(Vec::new, |waits| waits.obstacles);
         obstacles.retain(|it| {
-            !matches!(it, Obstacle::Delayed { .. } | Obstacle::Dependencies { .. } | Obstacle::Group { .. })
+            !matches!(
+                it,
+                Obstacle::Delayed { .. } | Obstacle::Dependencies { .. } | Obstacle::Group { .. }
+            )
         });
         same("why a job waits", &(&id, obstacles), &(&id, model.why(at)))?;
     }

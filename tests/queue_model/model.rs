@@ -296,14 +296,18 @@ impl Model {
         match command {
             Command::Add(Add { jobs }) => self.add(jobs, &[], &[], &BTreeSet::new()),
             Command::AddWith(add) => self.add(&add.jobs, &add.conditions, &[], &add.private),
-            Command::AddUnique(it) => self.add(&it.add.jobs, &it.add.conditions, &it.modes, &it.add.private),
+            Command::AddUnique(it) => {
+                self.add(&it.add.jobs, &it.add.conditions, &it.modes, &it.add.private)
+            }
             Command::Claim(claim) => self.claim(claim, &Capacity::new()),
             Command::ClaimWith(with) => self.claim(&with.claim, &with.capacity),
             Command::Start(holding) => self.start(holding),
             Command::Heartbeat(heartbeat) => Ok(self.heartbeat(heartbeat)),
             Command::Complete(complete) => self.complete(complete, &[], &[]),
             Command::CompleteWith(with) => self.complete(&with.complete, &with.conditions, &[]),
-            Command::CompleteUnique(it) => self.complete(&it.with.complete, &it.with.conditions, &it.modes),
+            Command::CompleteUnique(it) => {
+                self.complete(&it.with.complete, &it.with.conditions, &it.modes)
+            }
             Command::PauseShare(pause) => self.pause_share_of_job(pause),
             Command::Fail(fail) => self.fail(fail),
             Command::Release(release) => self.release(release),

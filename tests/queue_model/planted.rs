@@ -115,7 +115,8 @@ fn a_rule_that_is_ignored_is_noticed() {
 
 fn is_noticed(seed: u64, rule: Rule) -> bool {
     let has_keys = RULES_WITH_KEYS.contains(&rule);
-    let profile = Profile { version: queue::VERSION, has_tokens: true, has_keys, ..Profile::of(seed) };
+    let profile =
+        Profile { version: queue::VERSION, has_tokens: true, has_keys, ..Profile::of(seed) };
     let run = || {
         let mut generator = Generator::new(seed, profile);
         let mut pair = Pair::new(profile);

@@ -284,7 +284,6 @@ const UNIQUE_JOBS: &[&str] = &[
     "other content under a merged add's id",
     "merged add forgotten",
     "dependency on a merged add",
-    "merged under the id of a dead letter",
     "id of a run taken by a merged add",
     // Lists of jobs, and full queues.
     "key twice in a batch",

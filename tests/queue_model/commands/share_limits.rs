@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Action, AddWith, Cancel, ChangeJob, Claim, ClaimWith, Command, Conditions, ConfigureQueue, Fail,
-    Has, JobChange, JobId, Need, NewJob, OnDependencyFailure, Patch, PauseShare, QueueName, Release, RequestId,
-    SetPlacement, SetQueue, SetShareLimits, ShareName, WorkType, WorkerId,
+    Action, AddWith, Cancel, ChangeJob, Claim, ClaimWith, Command, Conditions, ConfigureQueue,
+    Fail, Has, JobChange, JobId, Need, NewJob, OnDependencyFailure, Patch, PauseShare, QueueName,
+    Release, RequestId, SetPlacement, SetQueue, SetShareLimits, ShareName, WorkType, WorkerId,
 };
 
 use super::Generator;
@@ -41,7 +41,8 @@ impl Generator {
         let (queue, share) = (self.queue(), self.share());
         match self.below(60) {
             0..=8 => {
-                let ms = [0, 0, 0, 0, 0, 50, 400, 1_500, 36_525 * DAY_MS + 1][self.below(9) as usize];
+                let ms =
+                    [0, 0, 0, 0, 0, 50, 400, 1_500, 36_525 * DAY_MS + 1][self.below(9) as usize];
                 self.operate(commands, Action::PauseShare { queue, share, ms });
             }
             9..=20 => {
@@ -101,7 +102,12 @@ impl Generator {
     }
 
     /// While their share is paused, a dependency is met, and jobs are put back, get another priority and move in.
-    fn add_to_paused_share(&mut self, commands: &mut Vec<Command>, queue: &QueueName, share: &ShareName) {
+    fn add_to_paused_share(
+        &mut self,
+        commands: &mut Vec<Command>,
+        queue: &QueueName,
+        share: &ShareName,
+    ) {
         let [first, mut second, mut third] = [0, 1, 2].map(|nth| self.job_of(queue, share, nth));
         let (job, moved) = (first.0.id.clone(), third.0.id.clone());
         second.0.depends_on = vec![job.clone()];
@@ -117,7 +123,12 @@ impl Generator {
     }
 
     /// A worker gets a small job of share `t` and is reserved for a large job of share `s`. Then one of the shares is paused.
-    fn reserve_and_pause(&mut self, commands: &mut Vec<Command>, queue: QueueName, paused: ShareName) {
+    fn reserve_and_pause(
+        &mut self,
+        commands: &mut Vec<Command>,
+        queue: QueueName,
+        paused: ShareName,
+    ) {
         let work_type = WorkType::parse("z").unwrap();
         let jobs = [(0, "t", 1), (1, "s", 3), (2, "t", 1)].map(|(nth, share, cores)| {
             let (job, conditions) = self.job_of(&queue, &ShareName::parse(share).unwrap(), nth);
@@ -128,7 +139,11 @@ impl Generator {
         let configure = ConfigureQueue {
             set: SetQueue::unchanged(queue.clone()),
             placement: SetPlacement { reserve_after_ms: Patch::Set(0), ..KEEP },
-            shares: SetShareLimits { max_leased: Patch::Clear, rate: Patch::Clear, period_ms: Patch::Keep },
+            shares: SetShareLimits {
+                max_leased: Patch::Clear,
+                rate: Patch::Clear,
+                period_ms: Patch::Keep,
+            },
         };
         self.operate(commands, Action::ConfigureQueue(Box::new(configure)));
         commands.push(add(jobs.into()));

@@ -44,7 +44,9 @@ impl Generator {
                 let jobs = vec![NewJob { tags, ..self.short_job("tagged") }];
                 commands.push(self.of_a_team(Command::Add(Add { jobs })));
             }
-            let is_repeated = matches!(command, Command::CompleteWith(_) | Command::CompleteUnique(_)) && self.one_in(2);
+            let is_repeated =
+                matches!(command, Command::CompleteWith(_) | Command::CompleteUnique(_))
+                    && self.one_in(2);
             let again = is_repeated.then(|| reach(self.team()).limit(command.clone()));
             commands.push(if self.one_in(2) { self.of_a_team(command) } else { command });
             commands.extend(again);

@@ -95,7 +95,8 @@ impl Generator {
                 let key = if case == 4 { first.0.tags.remove("unique") } else { None };
                 let tags = [("unique".to_owned(), key)].into();
                 first.2 = None;
-                let change = ChangeJob { job, change: JobChange { tags, ..JobChange::default() }, by: None };
+                let change =
+                    ChangeJob { job, change: JobChange { tags, ..JobChange::default() }, by: None };
                 self.operate(&mut between, Action::ChangeJob(Box::new(change)));
             }
             6 => {
@@ -122,8 +123,8 @@ impl Generator {
         let mut list: Vec<Keyed> = Vec::new();
         for _ in 0..[1, 1, 2, 3][self.below(4) as usize] {
             let mut keyed = match list.last() {
-                Some(last) if self.one_in(10) => last.clone(),
-                Some(last) if self.one_in(2) => self.with_key_of(&last.0),
+                Some(earlier) if self.one_in(10) => earlier.clone(),
+                Some(earlier) if self.one_in(2) => self.with_key_of(&earlier.0),
                 _ => self.keyed(),
             };
             match self.below(40) {
@@ -179,7 +180,8 @@ impl Generator {
             depends_on: Vec::new(),
             ..self.new_job(0)
         };
-        let conditions = Conditions { share: self.one_in(2).then(|| self.share()), ..Conditions::default() };
+        let conditions =
+            Conditions { share: self.one_in(2).then(|| self.share()), ..Conditions::default() };
         let keyed = (job, conditions, Some(MODES[self.below(3) as usize]));
         self.keyed.push(keyed.clone());
         keyed

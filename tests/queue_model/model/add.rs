@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Added, Answer, Conditions, Delay, JobId, JobState, NewJob, OnDependencyFailure, OnDuplicate, Once,
-    QueueName, Rejection,
+    Added, Answer, Conditions, Delay, JobId, JobState, NewJob, OnDependencyFailure, OnDuplicate,
+    Once, QueueName, Rejection,
 };
 
 use super::{
@@ -96,7 +96,11 @@ impl Model {
     }
 
     /// The jobs of a list that repeat no earlier add, with their modes.
-    fn new_among<'list>(&self, jobs: &'list [NewJob], modes: &Modes) -> Vec<(&'list NewJob, Option<OnDuplicate>)> {
+    fn new_among<'list>(
+        &self,
+        jobs: &'list [NewJob],
+        modes: &Modes,
+    ) -> Vec<(&'list NewJob, Option<OnDuplicate>)> {
         let is_first = |at: usize| jobs[..at].iter().all(|earlier| earlier.id != jobs[at].id);
         let is_new = |at: &usize| self.taken(&jobs[*at].id).is_none() && is_first(*at);
         (0..jobs.len()).filter(is_new).map(|at| (&jobs[at], mode_at(modes, at))).collect()

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use queue::{Answer, Delay, Edit, Edited, JobChange, JobId, JobState, NewJob, Once, Rejection, WallMs};
+use queue::{
+    Answer, Delay, Edit, Edited, JobChange, JobId, JobState, NewJob, Once, Rejection, WallMs,
+};
 
 use super::{Model, Wake, invalid, leased};
 
@@ -41,12 +43,11 @@ impl Model {
     pub(super) fn make_change(&mut self, at: usize, change: &JobChange, by: Option<&Arc<str>>) {
         let job = &self.jobs[at];
         let new = changed(&job.new, change);
-        let (moves, has_other_priority) = (new.queue != job.new.queue, new.priority != job.new.priority);
+        let (moves, has_other_priority) =
+            (new.queue != job.new.queue, new.priority != job.new.priority);
         let mut what = Vec::new();
         what.extend(moves.then(|| Edited::Queue(job.new.queue.clone())));
-        what.extend(
-            has_other_priority.then_some(Edited::Priority(job.new.priority)),
-        );
+        what.extend(has_other_priority.then_some(Edited::Priority(job.new.priority)));
         what.extend(change.delay.map(|_| Edited::Delay));
         what.extend((new.tags != job.new.tags).then_some(Edited::Tags));
         what.extend((new.payload != job.new.payload).then_some(Edited::Payload));

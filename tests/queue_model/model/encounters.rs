@@ -52,7 +52,9 @@ impl Model {
             Command::AddUnique(unique) => {
                 return self.note_purged_jobs_met_by(&Command::AddWith(unique.add.clone()));
             }
-            Command::CompleteUnique(it) => (is_purged(&it.with.complete.holding.job), "purged met by complete"),
+            Command::CompleteUnique(it) => {
+                (is_purged(&it.with.complete.holding.job), "purged met by complete")
+            }
             Command::PauseShare(it) => (is_purged(&it.holding.job), "purged met by a pause"),
             Command::Within(within) => return self.note_purged_jobs_met_by(&within.command),
             Command::Claim(claim) => {

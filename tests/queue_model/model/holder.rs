@@ -7,7 +7,10 @@ use queue::{
     Holding, JobId, JobState, Once, Rejection, Release, Retry, Token, WallMs, WorkerId,
 };
 
-use super::{Attempt, End, Model, Rule, unique::{Modes, has_key_twice}};
+use super::{
+    Attempt, End, Model, Rule,
+    unique::{Modes, has_key_twice},
+};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verb {

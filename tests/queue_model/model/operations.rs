@@ -39,9 +39,13 @@ impl Model {
             Action::DiscardJob(job) => self.discard(job),
             Action::DiscardJobs(discard) => self.discard_some(discard),
             Action::BoundDeadLetters(bound) => self.bound_letters(bound),
-            Action::PlaceQueue { set, placement } => self.set_queue(set, Some(placement), SetShareLimits::default()),
+            Action::PlaceQueue { set, placement } => {
+                self.set_queue(set, Some(placement), SetShareLimits::default())
+            }
             Action::ConfigureQueue(it) => self.set_queue(&it.set, Some(&it.placement), it.shares),
-            Action::PauseShare { queue, share, ms } => self.pause_share((queue.clone(), share.clone()), *ms),
+            Action::PauseShare { queue, share, ms } => {
+                self.pause_share((queue.clone(), share.clone()), *ms)
+            }
             Action::ChangeJob(it) => self.change_job(&it.job, &it.change, it.by.as_ref()),
             Action::OnJobs(on) => Ok(self.on_jobs(on)),
             Action::SetSchedule(set) => self.set_schedule(set),

@@ -78,7 +78,9 @@ impl Model {
     }
 
     fn ready_of(&self, share: &Share) -> Vec<usize> {
-        (0..self.jobs.len()).filter(|at| self.jobs[*at].is_of(share) && self.is_ready(*at)).collect()
+        (0..self.jobs.len())
+            .filter(|at| self.jobs[*at].is_of(share) && self.is_ready(*at))
+            .collect()
     }
 
     /// The ready jobs of a queue whose shares are closed.

@@ -59,7 +59,10 @@ impl Model {
         let owed = u64::try_from(owed.max(0)).unwrap();
         if owed > 2_000 {
             self.encounter("lost time made up");
-            self.encounter_if(self.next_share_time().is_some(), "failover during a period or pause");
+            self.encounter_if(
+                self.next_share_time().is_some(),
+                "failover during a period or pause",
+            );
         }
         self.made_up += owed.saturating_sub(2_000);
         self.owed = owed.min(2_000);
@@ -273,7 +276,8 @@ impl Model {
         let burial = self.next_burial().map(|due| due.0.max(free_from));
         let of_jobs = self.next_deadline().map(|due| due.0.saturating_sub(self.made_up));
         let of_shares = self.next_share_time().map(|due| due.0);
-        let of_windows = self.next_window_over().map(|due| due.0).into_iter().chain(of_shares).min();
+        let of_windows =
+            self.next_window_over().map(|due| due.0).into_iter().chain(of_shares).min();
         let of_reservations = self.next_reservation_over().map(|due| due.0);
         let of_merged = self.merged.iter().map(|merged| merged.until);
         let of_memories = self.memories.iter().map(|memory| memory.until).chain(of_merged).min();

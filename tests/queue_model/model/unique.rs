@@ -40,7 +40,11 @@ impl Model {
     }
 
     /// Refuses the first job that can't be unique.
-    pub(super) fn may_be_unique(&mut self, jobs: &[NewJob], modes: &Modes) -> Result<(), Rejection> {
+    pub(super) fn may_be_unique(
+        &mut self,
+        jobs: &[NewJob],
+        modes: &Modes,
+    ) -> Result<(), Rejection> {
         for (index, job) in jobs.iter().enumerate() {
             let has_mode = mode_at(modes, index).is_some();
             let has_key = job.tags.get("unique").is_some_and(|key| (1..=256).contains(&key.len()));
@@ -65,7 +69,8 @@ impl Model {
     fn holders_of_key(&self, new: &NewJob) -> Vec<usize> {
         let holds = |at: &usize| {
             let job = &self.jobs[*at];
-            let state = if self.ignores(Rule::PurgeFreesKey) { job.phase } else { job.state_seen() };
+            let state =
+                if self.ignores(Rule::PurgeFreesKey) { job.phase } else { job.state_seen() };
             !state.is_terminal() && has_key_of(&job.new, new)
         };
         (0..self.jobs.len()).filter(holds).collect()
@@ -183,10 +188,12 @@ impl Model {
             (holders.last() != Some(&at), "merged into an older job that hasn't started"),
             (job.new.queue != job.asked.queue, "merged into a job that has moved"),
             (!job.asked.tags.contains_key("unique"), "merged into a job that got its tag later"),
-            (job.used == 0 && !job.attempts.is_empty(), "merged into a job whose attempts don't count"),
+            (
+                job.used == 0 && !job.attempts.is_empty(),
+                "merged into a job whose attempts don't count",
+            ),
             (self.room(&new.queue, 1, 0).is_err(), "merged in a full queue"),
             (self.reach.is_some(), "merged with a token for some queues"),
-            (self.place_of(&new.id).is_some(), "merged under the id of a dead letter"),
         ]);
     }
 

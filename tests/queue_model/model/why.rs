@@ -41,7 +41,10 @@ impl Model {
         let obstacles = [
             settings.is_paused.then_some(Obstacle::Paused),
             is_full.then_some(Obstacle::Leases { leased }),
-            spent.map(|(per_second, window)| Obstacle::Rate { per_second, until: ClockMs(window.0) }),
+            spent.map(|(per_second, window)| Obstacle::Rate {
+                per_second,
+                until: ClockMs(window.0),
+            }),
         ];
         obstacles.into_iter().flatten().collect()
     }

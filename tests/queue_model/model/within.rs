@@ -73,9 +73,10 @@ impl Model {
             Command::Add(queue::Add { jobs }) | Command::AddWith(queue::AddWith { jobs, .. }) => {
                 ("foreign dependency", jobs.iter().flat_map(|job| &job.depends_on).collect())
             }
-            Command::AddUnique(unique) => {
-                ("foreign dependency", unique.add.jobs.iter().flat_map(|job| &job.depends_on).collect())
-            }
+            Command::AddUnique(unique) => (
+                "foreign dependency",
+                unique.add.jobs.iter().flat_map(|job| &job.depends_on).collect(),
+            ),
             Command::CompleteUnique(it) => {
                 ("foreign job met by complete", vec![&it.with.complete.holding.job])
             }
