@@ -132,10 +132,10 @@ test("a queue is paused, resumed by Undo, limited and purged", async (t) => {
   await press(page, "Undo");
   await until("it is resumed", async () => !(await queue()).paused);
   await press(page, "Edit limits…");
-  await page.getByLabel("Concurrency").pressSequentially("5k");
+  await page.getByLabel("Concurrency", { exact: true }).pressSequentially("5k");
   await press(page, "Save");
   await see(page.getByRole("alert"), "Concurrency must be a whole number");
-  await fill(page, { Concurrency: "5", Unfinished: "" });
+  await fill(page, { Concurrency$: "5", Unfinished: "" });
   await press(page, "Save");
   await see(page, "Limits of mail saved");
   const { max_leased, max_jobs, rate_per_second } = await queue();
@@ -144,6 +144,42 @@ test("a queue is paused, resumed by Undo, limited and purged", async (t) => {
   await press(page, "Cancel 3 jobs");
   await see(page, "3 jobs of mail cancelled");
   assert.deepEqual(await counts("mail"), { cancelled: 3 });
+});
+
+test("the limits of shares are edited, and a job says why its share waits", async (t) => {
+  await addJobs(cluster, "hosts", 2, { share: "example.org", lease_ms: "1h" });
+  const limits = async () => {
+    const { share_max_leased, share_rate, share_rate_period_ms } = await cluster.get("/queues/hosts");
+    return [share_max_leased, share_rate, share_rate_period_ms];
+  };
+  const page = await open(t, "queues/hosts");
+  await press(page, "Edit limits…");
+  await fill(page, { "Concurrency per share": "1", "Rate per share": "100/month" });
+  await press(page, "Save");
+  await see(page.getByRole("alert"), "Rate per share must be a number of jobs and a period");
+  await fill(page, { "Rate per share": "100/1h 30m" });
+  await runShownCommand(page);
+  assert.deepEqual(await limits(), [1, 100, 5_400_000]);
+  await fill(page, { "Rate per share": "7/2h" });
+  await press(page, "Save");
+  await see(page, "7 per 2h");
+  assert.deepEqual(await limits(), [1, 7, 7_200_000]);
+
+  await cluster.post("/work/claim", { node_id: "worker-1", queues: ["hosts"] });
+  await page.goto(`${cluster.page}#/jobs/hosts-2`);
+  await see(page, "Share example.org already runs as many jobs as the limit share_max_leased allows: 1.");
+  await cluster.post("/queues/hosts/pause", { share: "example.org", for_ms: "1h" });
+  await see(page.locator(".callout"), "queue resume hosts --share example.org");
+  await page.goto(`${cluster.page}#/queues`);
+  await see(page, "Each share: at most 1 at a time, 7 per 2h");
+  await page.getByRole("link", { name: "hosts", exact: true }).click();
+
+  await press(page, "Edit limits…");
+  assert.equal(await page.getByLabel("Rate per share").inputValue(), "7/2h");
+  await fill(page, { "Rate per share": "" });
+  await press(page, "Save");
+  await page.getByText("7 per 2h").waitFor({ state: "detached" });
+  assert.deepEqual(await limits(), [1, undefined, undefined]);
 });
 
 test("a job is run now, cancelled and retried", async (t) => {

@@ -1,9 +1,9 @@
 // Actions on a queue.
 import { call } from "../api/client";
-import type { Queue } from "../api/types.gen";
+import type { Queue, SetQueueRequest } from "../api/types.gen";
 import { command, flags } from "../text/command";
-import { plural } from "../text/format";
-import { parseWholeNumber } from "../text/parse";
+import { exactDuration, number, plural } from "../text/format";
+import { parseDuration, parseWholeNumber } from "../text/parse";
 import type { Action, Field, Form } from "./action";
 import { VERBS } from "./bulk";
 
@@ -13,9 +13,40 @@ export const LIMITS = {
   max_jobs: { label: "Unfinished jobs", flag: "max-jobs", unset: "no limit" },
   max_bytes: { label: "Payload bytes", flag: "max-bytes", unset: "no limit" },
   max_attempts: { label: "Attempts per job", flag: "max-attempts", unset: "3" },
+  share_max_leased: { label: "Concurrency per share", flag: "share-max-leased", unset: "no limit" },
+  share_rate: { label: "Rate per share", flag: "share-rate", unset: "no limit" },
 };
 type Limit = keyof typeof LIMITS;
 export const LIMIT_NAMES = Object.keys(LIMITS) as Limit[];
+
+/** The period of `share_rate` if the queue sets none, ms. */
+const SHARE_PERIOD_MS = 1_000;
+const sharePeriodOf = (queue: Queue) => exactDuration(queue.share_rate_period_ms ?? SHARE_PERIOD_MS);
+
+/** `1,000`, `100 per 1m` or `no limit`. */
+export function describeLimit(queue: Queue, limit: Limit): string {
+  const value = queue[limit];
+  if (typeof value !== "number") return LIMITS[limit].unset;
+  return limit === "share_rate" ? `${number(value)} per ${sharePeriodOf(queue)}` : number(value);
+}
+
+/** A limit as its flag takes it, or an empty text. `share_rate` has its period: `100/1m`. */
+function formatLimit(queue: Queue, limit: Limit): string {
+  const text = String(queue[limit] ?? "");
+  return text && limit === "share_rate" ? `${text}/${sharePeriodOf(queue)}` : text;
+}
+
+/** Reads a field of the form. An empty one removes the limit. */
+function parseLimit(limit: Limit, text: string): SetQueueRequest {
+  const { label } = LIMITS[limit];
+  if (limit !== "share_rate") return { [limit]: text ? parseWholeNumber(label, text) : null };
+  if (!text) return { share_rate: null, share_rate_period_ms: null };
+  if (/^\d+$/.test(text)) return { share_rate: parseWholeNumber(label, text), share_rate_period_ms: null };
+  const [, count = "", period = ""] = /^(\d+)\/(\d.*)$/.exec(text) ?? [];
+  const periodMs = parseDuration(period);
+  if (periodMs === undefined) throw new Error(`${label} must be a number of jobs and a period, such as 5/1s or 100/1m.`);
+  return { share_rate: parseWholeNumber(label, count), share_rate_period_ms: periodMs };
+}
 
 export function toggleQueue(name: string, { paused }: { paused: boolean }): Action {
   const requires = paused ? "POST /queues/{name}/resume" : "POST /queues/{name}/pause";
@@ -47,9 +78,8 @@ export function editLimits(queue: Queue): Form<Limit> {
   const name = queue.queue;
   const fieldOf = (limit: Limit): Field => ({
     label: LIMITS[limit].label,
-    kind: "number",
-    value: queue[limit],
-    placeholder: LIMITS[limit].unset,
+    value: formatLimit(queue, limit),
+    ...(limit === "share_rate" ? { placeholder: "no limit, or 100/1m" } : { kind: "number", placeholder: LIMITS[limit].unset }),
   });
   return {
     label: "Edit limits…",
@@ -58,10 +88,8 @@ export function editLimits(queue: Queue): Form<Limit> {
     button: "Save",
     fields: Object.fromEntries(LIMIT_NAMES.map((limit) => [limit, fieldOf(limit)])) as Record<Limit, Field>,
     toAction(values) {
-      const changed = LIMIT_NAMES.filter((limit) => values[limit] !== String(queue[limit] ?? ""));
-      const limits = Object.fromEntries(
-        changed.map((limit) => [limit, values[limit] ? parseWholeNumber(LIMITS[limit].label, values[limit]) : null]),
-      );
+      const changed = LIMIT_NAMES.filter((limit) => values[limit] !== formatLimit(queue, limit));
+      const limits = changed.reduce<SetQueueRequest>((all, limit) => ({ ...all, ...parseLimit(limit, values[limit]) }), {});
       return {
         command: command("set-queue", name, ...changed.flatMap((limit) => flags({ [LIMITS[limit].flag]: values[limit] || "none" }))),
         run: () => call("PUT /queues/{name}", { name }, limits).then(() => `Limits of ${name} saved`),

@@ -11,6 +11,7 @@ export type AddRequest = {
   max_attempts?: number;
   needs?: Record<string, Need>;
   on_dependency_failure?: OnDependencyFailure;
+  on_duplicate?: OnDuplicate;
   payload?: unknown;
   priority?: number;
   private?: boolean;
@@ -19,6 +20,7 @@ export type AddRequest = {
   run_max_ms?: DurationMs;
   share?: ShareName;
   tags?: Record<string, string>;
+  unique?: string;
   work_id?: JobId;
   work_type?: WorkType;
 };
@@ -449,6 +451,8 @@ export type NodeStatus = {
 
 export type OnDependencyFailure = "fail" | "run";
 
+export type OnDuplicate = "skip" | "follow" | "replace";
+
 export type OperationRequest = {
   request_id?: RequestId;
 };
@@ -513,6 +517,9 @@ export type Queue = {
   queue: QueueName;
   rate_per_second: number | null;
   reserve_after_ms?: number;
+  share_max_leased?: number;
+  share_rate?: number;
+  share_rate_period_ms?: number;
 };
 
 export type QueueName = string;
@@ -522,6 +529,7 @@ export type QueueOperated = {
   duplicate?: boolean;
   queue: QueueName;
   rev: Rev;
+  share?: ShareName;
   status: Done;
 };
 
@@ -552,6 +560,9 @@ export type QueueResponse = {
   rate_per_second: number | null;
   reserve_after_ms?: number;
   rev: Rev;
+  share_max_leased?: number;
+  share_rate?: number;
+  share_rate_period_ms?: number;
 };
 
 export type QueueStatus = {
@@ -598,6 +609,7 @@ export type Reads = ("read_index");
 
 export type Reason = {
   code: WhyCode;
+  subcode?: string;
   text: string;
 };
 
@@ -689,6 +701,9 @@ export type SetQueueRequest = {
   rate_per_second?: (number | null);
   request_id?: RequestId;
   reserve_after_ms?: (DurationMs | null);
+  share_max_leased?: (number | null);
+  share_rate?: (number | null);
+  share_rate_period_ms?: (DurationMs | null);
 };
 
 export type SetQueueResponse = {
@@ -719,6 +734,9 @@ export type SetQueueResponse = {
   rate_per_second: number | null;
   reserve_after_ms?: number;
   rev: Rev;
+  share_max_leased?: number;
+  share_rate?: number;
+  share_rate_period_ms?: number;
   status: Done;
 };
 

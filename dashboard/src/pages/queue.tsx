@@ -1,6 +1,6 @@
 // One queue: why it waits, what fails, who works on it, and its limits.
 import { addJob } from "../actions/job";
-import { editLimits, LIMIT_NAMES, LIMITS, purgeQueue, toggleQueue } from "../actions/queue";
+import { describeLimit, editLimits, LIMIT_NAMES, LIMITS, purgeQueue, toggleQueue } from "../actions/queue";
 import { STALE, useLive } from "../api/live";
 import type { Job } from "../api/types.gen";
 import { ErrorGroups } from "../parts/error-groups";
@@ -9,7 +9,7 @@ import { Throughput, useHistory } from "../parts/throughput";
 import { Totals } from "../parts/totals";
 import { href } from "../router";
 import { command } from "../text/command";
-import { number, plural } from "../text/format";
+import { plural } from "../text/format";
 import { ActionButton } from "../ui/action-button";
 import { Empty, ErrorBox, Fact, Header, Panel } from "../ui/layout";
 import { Command, Reasons } from "../ui/text";
@@ -64,7 +64,7 @@ export function QueuePage({ name }: { name: string }) {
         <dl class="facts columns">
           {LIMIT_NAMES.map((limit) => (
             <Fact key={limit} name={LIMITS[limit].label}>
-              {queue[limit] === null ? LIMITS[limit].unset : number(queue[limit])}
+              {describeLimit(queue, limit)}
             </Fact>
           ))}
         </dl>

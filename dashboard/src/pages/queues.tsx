@@ -1,5 +1,6 @@
 // All queues.
 import { addJob } from "../actions/job";
+import { describeLimit } from "../actions/queue";
 import { STALE, useLive } from "../api/live";
 import type { Queue } from "../api/types.gen";
 import { byAttention, NoQueues, QueueTable } from "../parts/queue-table";
@@ -12,14 +13,20 @@ import { Empty, ErrorBox, Header } from "../ui/layout";
 /** `GET /rates` takes at most this many queues. */
 const ROWS_MAX = 100;
 
-function limitsOf({ max_leased, rate_per_second, max_jobs, max_bytes }: Queue): string {
+function limitsOf(queue: Queue): string {
+  const { max_leased, rate_per_second, max_jobs, max_bytes, share_max_leased, share_rate } = queue;
   const limits = [
     max_leased !== null && `${number(max_leased)} at a time`,
     rate_per_second !== null && `${number(rate_per_second)} per second`,
     max_jobs !== null && plural(max_jobs, "job"),
     max_bytes !== null && bytes(max_bytes),
   ].filter(Boolean);
-  return limits.length ? `At most ${limits.join(", ")}` : "";
+  const ofShares = [share_max_leased && `${number(share_max_leased)} at a time`, share_rate && describeLimit(queue, "share_rate")].filter(
+    Boolean,
+  );
+  return [limits.length && `At most ${limits.join(", ")}`, ofShares.length && `Each share: at most ${ofShares.join(", ")}`]
+    .filter(Boolean)
+    .join(". ");
 }
 
 export function QueuesPage() {

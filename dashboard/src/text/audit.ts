@@ -28,7 +28,9 @@ export function describeCall(call: AuditedCall): string {
   if (call.status === null) return `called ${request}, and left before the answer`;
   if (call.path === "/work/bulk") return `${BULK_VERBS[String(call.details?.do)] ?? "changed"} jobs`;
   const phrase = PHRASES.find(([pattern]) => pattern.test(request));
-  return phrase ? request.replace(...phrase) : `called ${request}`;
+  if (!phrase) return `called ${request}`;
+  const text = request.replace(...phrase);
+  return call.details?.share ? text.replace(/^(paused|resumed) queue/, "$1 a share of queue") : text;
 }
 
 export const detailsOf = ({ details = {} }: AuditedCall) =>
