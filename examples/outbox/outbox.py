@@ -11,8 +11,9 @@ import sys
 import time
 
 import psycopg
-import quorate
 from psycopg.types.json import Json
+
+import quorate
 
 app = quorate.App()
 
@@ -46,12 +47,12 @@ def relay(database: psycopg.Connection, queue: quorate.Client) -> int:
     """Move up to 100 jobs to the queue. Returns how many rows it handled; 0 if the relay should wait."""
     with database.transaction():
         rows = database.execute(NEXT_ROWS).fetchall()
-        for number, id, job in rows:
+        for number, uuid, job in rows:
             try:
                 # If the relay dies before its commit, the next one sends the same id, which adds nothing.
-                queue.add(**job | {"id": str(id)})
+                queue.add(**job | {"id": str(uuid)})
             except (quorate.QuorateError, TypeError, ValueError) as error:
-                logging.warning("job %s isn't added: %s", id, error)
+                logging.warning("job %s isn't added: %s", uuid, error)
                 if isinstance(error, quorate.QuorateError) and getattr(error, "status", None) not in REFUSALS:
                     return 0  # The queue is down or full. This commits the rows before, and leaves the others for later.
                 database.execute("UPDATE outbox SET refusal = %s WHERE number = %s", [repr(error), number])

@@ -81,7 +81,7 @@ def start(database):  # noqa: ARG001
 
 
 def ids(database):
-    return [str(id) for [id] in database.execute("SELECT id FROM outbox ORDER BY number")]
+    return [str(uuid) for [uuid] in database.execute("SELECT id FROM outbox ORDER BY number")]
 
 
 def complete_all(client):
@@ -95,11 +95,11 @@ def complete_all(client):
 def test_the_commands_of_the_page_greet_a_user(start, database, client):
     database.execute("DROP TABLE users, outbox")
     assert start("create").wait(60) == start("sign-up", "ann").wait(60) == 0
-    [id] = ids(database)
+    [added] = ids(database)
     start("relay")
     worker = start("work")
     until(lambda: not ids(database), 60)
-    assert client.wait(id, 60).result == "welcome, ann"
+    assert client.wait(added, 60).result == "welcome, ann"
     worker.terminate()
     assert worker.wait(20) == 0
 
@@ -134,7 +134,11 @@ def test_a_relay_killed_before_its_commit_adds_nothing_twice(outbox, database, c
 
 def test_a_refused_row_blocks_no_other(outbox, database, client):
     job = outbox.welcome.job("eve")
-    wrong = {"priority": job | {"priority": 101}, "TooLarge": outbox.welcome.job("e" * (2 << 20)), "colour": job | {"colour": 1}}
+    wrong = {
+        "priority": job | {"priority": 101},
+        "TooLarge": outbox.welcome.job("e" * (2 << 20)),
+        "colour": job | {"colour": 1},
+    }
     for it in wrong.values():
         database.execute("INSERT INTO outbox (job) VALUES (%s)", [Json(it)])
     outbox.sign_up(database, "ann")

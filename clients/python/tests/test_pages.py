@@ -133,10 +133,10 @@ def test_many_uploads_make_one_notification(program, quorate_worker):
         uploads.on_upload(7, ["ann", "bob"])
     last = waiting()
     assert first.keys() == last.keys()
-    assert all(last[id] > first[id] for id in first)
+    assert all(last[it] > first[it] for it in first)
     # The five minutes are over.
     client.change_all({"delay": 0})
-    assert {client.wait(id, 20).result for id in last} == {"ann: album 7 has new photos", "bob: album 7 has new photos"}
+    assert {client.wait(it, 20).result for it in last} == {"ann: album 7 has new photos", "bob: album 7 has new photos"}
     uploads.on_upload(7, ["ann"])
     assert len(waiting()) == 1
 

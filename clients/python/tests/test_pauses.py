@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 from servers import until
-from test_next import made, serve  # noqa: F401
+from test_next import made, serve, sleep  # noqa: F401
 from test_queue import running
 
 import quorate
@@ -85,7 +85,8 @@ def test_an_older_cluster_gets_the_end_without_the_pause(serve, caplog, refusal)
     server = serve(range(3))
     server.refuse = lambda end: refusal if "pause_share_ms" in end else None
 
-    def work(_):
+    def work(job):
+        sleep(job)  # So none is claimed ahead.
         raise quorate.Retry("429", after=1, pause_share=60)
 
     with running(made(work, server)):
