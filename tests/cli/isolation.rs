@@ -26,6 +26,10 @@ const CALLS: usize = 250;
 #[test]
 fn each_side_gets_the_answers_that_it_gets_alone() {
     let server = Site::start();
+    // The cluster's very first share ties with the jobs that have none, and later ones come after them. No world may get that turn.
+    server
+        .connect("all")
+        .post("/work/add", &json!({"queue": "other", "payload": 1, "share": "first"}));
     let mut codes = std::collections::BTreeSet::new();
     for seed in 0..SEEDS {
         let (mut rng, b_has_all) = (StdRng::seed_from_u64(seed), seed % 2 == 0);

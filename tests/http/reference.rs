@@ -364,7 +364,9 @@ fn number(number: u64) -> String {
 }
 
 fn duration(ms: u64) -> String {
-    let units = [(365 * 86_400_000, "years"), (3_600_000, "h"), (60_000, "min"), (1000, "s")];
+    // Limits count years with or without leap days.
+    let year = if ms.is_multiple_of(8766 * 3_600_000) { 8766 } else { 8760 } * 3_600_000;
+    let units = [(year, "years"), (3_600_000, "h"), (60_000, "min"), (1000, "s")];
     let unit = units.iter().find(|(unit, _)| ms != 0 && ms.is_multiple_of(*unit));
     unit.map_or(format!("{ms} ms"), |(unit, name)| format!("{} {name}", ms / unit))
 }

@@ -184,7 +184,7 @@ async fn bad_input_names_its_field() {
     }
     site.add(job("q", "a", &json!({"tags": tags(15)}))).await;
     let items = json!([job("q", "b", &json!({})), {"depends_on": ["b"]}]);
-    site.refuses("/work/add_batch", json!({"items": items}), "unique").await;
+    site.refuses("/work/add_batch", json!({"items": items}), "items[0].unique").await;
 
     let refused = site.put("/schedules/s", r#"{"every_ms": "1h", "job": {"unique": "k"}}"#).await;
     assert_eq!(refused.failed(400, "invalid_argument")["field"], "job.unique");
