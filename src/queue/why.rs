@@ -127,9 +127,12 @@ impl State {
         })
     }
 
-    /// The next job of a queue that a worker can claim. If no job is ready, the oldest unfinished job.
+    /// The next job of a queue that a worker can claim. Otherwise a ready job of a closed share, or else the oldest unfinished
+    /// job.
     pub fn next_of(&self, queue: &QueueName) -> Option<JobId> {
-        let next = self.indexes.ready.head_of(queue).map(Rank::number);
+        let ready = &self.indexes.ready;
+        let next =
+            ready.head_of(queue).or_else(|| ready.head_of_any_share(queue)).map(Rank::number);
         let oldest = || {
             let counts = self.indexes.counts.queues.get(queue)?;
             counts.unfinished.first()

@@ -58,3 +58,16 @@ fn a_freed_place_wakes_a_claim_for_each_type_or_all_claims_for_very_many_types()
         assert_eq!(applied.changes.len(), changes, "{:?}", applied.changes);
     }
 }
+
+#[test]
+fn a_queue_whose_shares_are_all_closed_is_explained_by_a_job_that_waits() {
+    let limits = SetShareLimits { max_leased: Patch::Set(1), ..SetShareLimits::default() };
+    let mut bench = configured(limits, Patch::Keep);
+    for id in ["runs", "waits"] {
+        add(&mut bench, job_in(id, "q", "t", 50), "a", Needs::new());
+    }
+    assert_eq!(bench.claim_ids(|_| ()), ["runs"]);
+    let next = bench.state.next_of(&"q".parse().unwrap()).unwrap();
+    let reason = Obstacle::ShareLeases { share: "a".parse().unwrap(), limit: 1 };
+    assert_eq!(bench.state.why(&next).unwrap().obstacles, [reason]);
+}
