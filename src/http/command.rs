@@ -263,7 +263,11 @@ pub(super) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action
     let shares = SetShareLimits {
         max_leased: set.share_max_leased,
         rate: set.share_rate,
-        period_ms: set.share_rate_period_ms,
+        period_ms: match (set.share_rate, set.share_rate_period_ms) {
+            // Otherwise the next rate would get the period of this one.
+            (Patch::Clear, Patch::Keep) => Patch::Clear,
+            (_, period_ms) => period_ms,
+        },
     };
     let set = SetQueue {
         queue,

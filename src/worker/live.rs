@@ -49,13 +49,13 @@ pub(super) async fn tell(
 }
 
 /// Whether output can be stored as the job's progress: the command reports no progress, and no other worker has the job.
-async fn is_free(client: &Client, work: &GrantedWork) -> Result<bool, ClientError> {
+pub(super) async fn is_free(client: &Client, work: &GrantedWork) -> Result<bool, ClientError> {
     let job = client.get(&work.work_id, Duration::ZERO).await?.value.job;
     Ok(job.token == Some(work.token) && !is_said_by_command(&job))
 }
 
 /// Whether the job's progress comes from its command, and not from a worker that stored output there.
-pub(super) fn is_said_by_command(job: &Job) -> bool {
+fn is_said_by_command(job: &Job) -> bool {
     let Some(said) = &job.progress else { return false };
     let is_ours = |said: &Value| {
         said.as_object()

@@ -90,13 +90,15 @@ impl Reply {
         format!("HTTP {}\n{}", self.status.as_u16(), body.end()).trim_end().to_owned()
     }
 
-    /// The time in `Retry-After`, which has seconds or a date (RFC 9110 §10.2.3).
+    /// The time in `Retry-After`, which has seconds or a date (RFC 9110 §10.2.3). Real servers also send fractions of a
+    /// second, and dates whose zone is a number.
     fn retry_after(&self, now: SystemTime) -> Option<Duration> {
         let text = self.headers.get(RETRY_AFTER)?.to_str().ok()?;
-        let delay = if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-            text.parse().map_or(RETRY_AFTER_MAX, Duration::from_secs)
+        let delay = if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
+            Duration::try_from_secs_f64(text.parse().ok()?).unwrap_or(RETRY_AFTER_MAX)
         } else {
-            httpdate::parse_http_date(text).ok()?.duration_since(now).unwrap_or_default()
+            let date = text.replace("+0000", "GMT").replace("-0000", "GMT");
+            httpdate::parse_http_date(&date).ok()?.duration_since(now).unwrap_or_default()
         };
         Some(delay.clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX))
     }
@@ -119,7 +121,12 @@ mod tests {
             ("Sunday, 06-Nov-94 08:50:07 GMT", Some(30)),
             ("Sun, 06 Nov 1994 08:00:00 GMT", Some(1)),
             ("Mon, 07 Nov 1994 08:49:37 GMT", Some(3600)),
+            ("30.0", Some(30)),
+            ("0.25", Some(1)),
+            ("Sun, 06 Nov 1994 08:50:07 -0000", Some(30)),
+            ("Sun, 06 Nov 1994 08:50:07 +0000", Some(30)),
             ("", None),
+            ("1.2.3", None),
             ("-1", None),
             ("soon", None),
         ] {

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::{
     access::may_pass,
     complaint,
-    live::{LOG_BYTES_MAX, is_said_by_command},
+    live::{LOG_BYTES_MAX, is_free},
     output::end_of,
     result::Found,
 };
@@ -162,7 +162,6 @@ impl Settlement {
             Self::Complete { result, remark } => {
                 if let Err(error) = remark.leave(client, work).await
                     && may_pass(&error)
-                    && !lacks_scope(&error)
                 {
                     return Err(error);
                 }
@@ -203,17 +202,21 @@ fn plainer(said: &str) -> Option<String> {
     Some(said.chars().map(plain).collect()).filter(|plain: &String| plain != said)
 }
 
-/// Whether the token doesn't allow the call. A token for `claim` alone can't read a job, so its agent stores no remarks.
+/// Whether the token doesn't allow the call. A token for `claim` alone can't read a job.
 fn lacks_scope(error: &ClientError) -> bool {
     matches!(error, ClientError::Api(error) if error.details.contains_key("scope"))
 }
 
 impl Remark {
-    /// Stores the remark as the job's last progress, unless the command has reported its own progress.
+    /// Stores the remark as the job's last progress, unless the command has reported its own progress. If the token
+    /// doesn't allow to find that out, only a remark with a note is stored: it tells of a lost result.
     async fn leave(&self, client: &Client, work: &GrantedWork) -> Result<(), ClientError> {
         let Some(progress) = self.as_progress() else { return Ok(()) };
-        let job = client.get(&work.work_id, Duration::ZERO).await?.value.job;
-        if is_said_by_command(&job) || job.token != Some(work.token) {
+        let is_stored = match is_free(client, work).await {
+            Err(error) if lacks_scope(&error) => self.note.is_some(),
+            is_free => is_free?,
+        };
+        if !is_stored {
             return Ok(());
         }
         let (work_id, token) = (work.work_id.clone(), work.token);

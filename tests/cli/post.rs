@@ -307,6 +307,7 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
     let receiver = Receiver::start(port, Some(config), |request| match request.id() {
         "tells" => Reply::of(422, "", format!("{} {}", &request.head[..29], secret(KEYS[1]))),
         "busy" => Reply::of(429, "retry-after: 600\r\n", ""),
+        "long" => Reply::of(200, "", format!("\"{}\"", "x".repeat(256 << 10))),
         _ => Reply::of(200, "", "true"),
     });
     let [first, second] = KEYS.map(secret);
@@ -336,6 +337,9 @@ fn a_closed_clusters_worker_signs_its_requests_and_keeps_its_secrets() {
     });
     assert_eq!(headers["webhook-signature"], signatures.join(" "));
 
+    add(&closed.operator, "long", &["mail"]);
+    let job = closed.job_when("long", &["completed"]);
+    assert!(job["progress"]["note"].is_string() && job["result"].is_null(), "{job}");
     add(&closed.operator, "busy", &["mail", "--share", "ann"]);
     add(&closed.operator, "tells", &["mail"]);
     assert_eq!(closed.job_when("tells", &["failed"])["error"], "HTTP 422\nPOST ***?*** whsec_***");

@@ -58,18 +58,22 @@ async fn each_share_runs_at_most_its_limit_at_once() {
     let third = read_reply(&mut waiting).await.unwrap().json()["work"].take();
     assert_eq!(third["work_id"], "a3");
 
-    // The limit holds over all priorities and types, and for jobs that are moved in or retried.
+    // The limit holds over all priorities and types, and for jobs that are moved in, freed by a dependency or retried.
     let job =
         json!({"work_id": "a4", "payload": 1, "share": "a", "work_type": "other", "priority": 99});
     site.add(job).await;
     site.call("/work/change", json!({"work_id": "a4", "queue": "q", "priority": 100})).await;
+    let job =
+        json!({"queue": "q", "work_id": "a5", "payload": 1, "share": "a", "depends_on": ["b1"]});
+    site.add(job).await;
+    site.settle("complete", &held[2], json!({})).await;
     starts(&site, &[]).await;
     site.put("/queues/q", r#"{"share_max_leased": 1}"#).await;
     site.settle("fail", &held[1], json!({"retry_in_ms": 0})).await;
     starts(&site, &[]).await;
     assert_eq!(site.state_of("a3").await, "claimed");
     site.put("/queues/q", r#"{"share_max_leased": null}"#).await;
-    starts(&site, &["a2", "a4"]).await;
+    starts(&site, &["a2", "a4", "a5"]).await;
 }
 
 /// api 2.shares.rate
@@ -82,6 +86,7 @@ async fn each_share_starts_at_most_its_rate_in_a_period() {
     let said =
         "share a has started as many jobs as the limit `share_rate` allows; more can start in ";
     assert!(subcode == "share_rate" && text.starts_with(said), "{subcode} {text}");
+    assert!(text.ends_with(", or after `queue resume q --share a`"), "{text}");
 
     // A release gives nothing back, a new rate waits for the next period, and a period outlives its jobs.
     site.settle("release", &held[0], json!({})).await;
@@ -179,7 +184,7 @@ async fn settings_are_shown_while_they_are_set() {
     let all = json!({"share_max_leased": 3, "share_rate": 5, "share_rate_period_ms": 60_000, "private": true});
     assert_eq!(site.put("/queues/q", r#"{"max_leased": 1}"#).await.json()["max_jobs"], 9);
     assert_eq!(shown().await, all);
-    site.put("/queues/q", r#"{"share_rate": null, "share_rate_period_ms": null}"#).await;
+    site.put("/queues/q", r#"{"share_rate": null}"#).await;
     assert_eq!(shown().await, json!({"share_max_leased": 3, "private": true}));
     site.send("DELETE", "/queues/q", &[], b"").await;
     site.put("/queues/q", "").await;

@@ -186,6 +186,10 @@ def test_a_host_in_trouble_holds_up_only_its_own_deliveries(program, own_server,
     own_server.operate("resume", "deliveries", "--share", down.name)
     until(lambda: client.count(state="completed") == 10)
     assert len(busy.posts) == 1
+    own_server.operate("pause", "deliveries")
+    federation.publish("post", ["https://[::1]:8443/inbox", "https://Bücher.example/inbox"])
+    jobs = client.call("GET", "/work/list?state=pending")["items"]
+    assert {job["share"] for job in jobs} >= {"_::1_:8443", "b_cher.example"}
 
 
 def test_hooks(program, quorate_worker, capsys):

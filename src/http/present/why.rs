@@ -125,7 +125,7 @@ fn explain(obstacle: &Obstacle, waits: &Waits, error: Option<&str>, now: Now) ->
         Obstacle::ShareRate { share, until } => {
             let left = for_people(until.0.saturating_sub(now.clock.0));
             let text = format!(
-                "share {share} has started as many jobs as the limit `share_rate` allows; more can start in {left}"
+                "share {share} has started as many jobs as the limit `share_rate` allows; more can start in {left}, or after `queue resume {queue} --share {share}`"
             );
             other("share_rate", text)
         }
