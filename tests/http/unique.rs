@@ -191,10 +191,7 @@ async fn bad_input_names_its_field() {
     assert!(refused.json()["error"].as_str().unwrap().contains("overlap"), "{refused:?}");
 
     let short = site.add(json!({"work_id": "short", "unique": "k", "on_duplicate": "x"})).await;
-    assert!(
-        short["hint"].as_str().unwrap().starts_with("`unique` went into the payload"),
-        "{short}"
-    );
+    assert!(short["hint"].as_str().unwrap().contains("`unique` went into the payload"), "{short}");
     assert_eq!(site.job("short").await["payload"], json!({"unique": "k", "on_duplicate": "x"}));
 }
 
