@@ -76,50 +76,33 @@ impl Room {
     }
 }
 
-/// The parts of `src/node` from the ground up, and the parts that each may use: the table in `src/node/DESIGN.md`.
-const PARTS: &[(&str, &[&str])] = &[
-    ("basics", &[]),
-    ("state", &["basics"]),
-    ("peers", &["basics", "state"]),
-    ("shared", &["basics", "state", "peers"]),
-    ("members", &["basics", "state", "peers"]),
-    ("routing", &["basics", "state", "peers", "shared"]),
-    ("health", &["basics", "state", "peers", "shared", "members"]),
-    ("request", &["basics", "state", "peers", "shared", "routing", "health"]),
-    ("events", &["basics", "state", "shared", "members", "routing"]),
-    ("claim", &["basics", "state", "peers", "shared", "routing", "request"]),
-    ("holders", &["basics", "state", "peers", "shared", "members", "request", "claim"]),
-    ("schedules", &["basics", "state", "health", "request"]),
-    (
-        "leader",
-        &[
-            "basics",
-            "state",
-            "peers",
-            "shared",
-            "members",
-            "routing",
-            "health",
-            "request",
-            "holders",
-            "schedules",
-        ],
-    ),
-    (
-        "parts",
-        &[
-            "basics", "state", "shared", "members", "routing", "health", "request", "events",
-            "claim", "holders", "leader",
-        ],
-    ),
-    (
-        "report",
-        &["state", "peers", "members", "routing", "health", "request", "events", "claim", "parts"],
-    ),
-];
+/// The rooms that have floors: a table of parts in their `DESIGN.md`.
+const ROOMS_WITH_FLOORS: &[&str] = &["node", "http", "cli"];
 
-/// The files and folders of `src/node` that may use every part.
-const DOORS: &[&str] = &["answers", "fuzzing", "handle", "mod", "open", "options"];
+/// What a room's `DESIGN.md` says about its files and folders.
+struct Floors {
+    /// The parts from the ground up, and the parts that each may use.
+    parts: Vec<(String, Vec<String>)>,
+    /// The files and folders that may use every part.
+    doors: Vec<String>,
+}
+
+impl Floors {
+    fn of(room: &str) -> Self {
+        let design = root().join("src").join(room).join("DESIGN.md");
+        let design = fs::read_to_string(design).expect("the room's DESIGN.md");
+        let table = design.lines().skip_while(|line| !line.starts_with("| `"));
+        let parts = table.take_while(|line| line.starts_with("| `")).map(|row| {
+            let cells: Vec<&str> =
+                row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
+            let may_use = cells[3].split(", ").filter(|part| *part != "nothing");
+            (cells[1].to_owned(), may_use.map(str::to_owned).collect())
+        });
+        let doors = design.split("These files may use every part:").nth(1).unwrap_or_default();
+        let doors = doors.split('.').next().unwrap_or_default().split('`').skip(1).step_by(2);
+        Self { parts: parts.collect(), doors: doors.map(str::to_owned).collect() }
+    }
+}
 
 /// Crates in which a word of another crate must not appear, and the words.
 const FOREIGN_WORDS: &[(&str, &[&str])] = &[
@@ -167,56 +150,65 @@ fn every_room_imports_only_what_the_picture_allows() {
 }
 
 #[test]
-fn every_part_of_the_node_uses_only_parts_below_it() {
-    let node = root().join("src/node");
+fn every_part_of_a_room_uses_only_parts_below_it() {
     let mut faults = Vec::new();
-    for (place, (part, may_use)) in PARTS.iter().enumerate() {
-        let is_below = |used: &&str| PARTS[..place].iter().any(|(name, _)| name == used);
-        assert!(may_use.iter().all(is_below), "{part} may only use parts that come before it");
-        let mut files = rust_files(&node.join(part));
-        files.extend(Some(node.join(format!("{part}.rs"))).filter(|file| file.is_file()));
-        let mut imported = BTreeSet::new();
-        for file in files {
-            let is_beside = file.parent() == Some(node.as_path());
-            for (number, path) in paths(&file) {
-                let of_node = path.strip_prefix("crate::node::");
-                let of_node = of_node.or(path.strip_prefix("super::").filter(|_| is_beside));
-                let Some(used) = of_node.and_then(|path| path.split("::").next()) else { continue };
-                imported.insert(used.to_owned());
-                if used != *part && !may_use.contains(&used) {
-                    faults
-                        .push(format!("{}:{number}: `{part}` may not use {path}", file.display()));
+    for room in ROOMS_WITH_FLOORS {
+        let (folder, parts) = (root().join("src").join(room), Floors::of(room).parts);
+        for (place, (part, may_use)) in parts.iter().enumerate() {
+            let is_below = |used: &String| parts[..place].iter().any(|(name, _)| name == used);
+            assert!(may_use.iter().all(is_below), "{part} may only use parts that come before it");
+            let mut files = rust_files(&folder.join(part));
+            files.extend(Some(folder.join(format!("{part}.rs"))).filter(|file| file.is_file()));
+            let mut imported = BTreeSet::new();
+            for file in files {
+                for (number, path) in paths(&file) {
+                    let Some(used) = part_named(room, &file, &path) else { continue };
+                    if used != *part && !may_use.contains(&used) {
+                        faults.push(format!(
+                            "{}:{number}: `{part}` may not use {path}",
+                            file.display()
+                        ));
+                    }
+                    imported.insert(used);
                 }
             }
+            let unused = may_use.iter().filter(|may| !imported.contains(*may));
+            faults.extend(unused.map(|unused| format!("{room}: `{part}` does not use `{unused}`")));
         }
-        let unused = may_use.iter().filter(|may| !imported.contains(**may));
-        faults.extend(unused.map(|unused| format!("`{part}` does not use `{unused}`")));
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
 #[test]
-fn every_part_of_the_node_is_in_the_picture() {
-    let design = fs::read_to_string(root().join("src/node/DESIGN.md")).expect("the picture");
-    let entries = fs::read_dir(root().join("src/node")).expect("src/node").filter_map(Result::ok);
-    let mut parts: Vec<String> = entries
-        .map(|entry| entry.path())
-        .filter(|path| path.is_dir() || path.extension().is_some_and(|it| it == "rs"))
-        .map(|path| path.file_stem().unwrap_or_default().to_string_lossy().into_owned())
-        .filter(|name| name != "samples")
-        .collect();
-    parts.sort();
-    parts.dedup();
-    let known = PARTS.iter().map(|(name, _)| *name).chain(DOORS.iter().copied());
-    let mut known: Vec<_> = known.collect();
-    known.sort_unstable();
-    assert_eq!(parts, known, "tests/tidy.rs knows every part of src/node");
-    for (part, may_use) in PARTS {
-        let row = design.lines().find(|line| line.starts_with(&format!("| `{part}` |")));
-        let used = row.and_then(|row| row.split('|').nth(3)).unwrap_or_default().trim();
-        let named = if may_use.is_empty() { "nothing".to_owned() } else { may_use.join(", ") };
-        assert_eq!(used, named, "src/node/DESIGN.md: what `{part}` may use");
+fn every_part_of_a_room_is_in_its_table() {
+    for room in ROOMS_WITH_FLOORS {
+        let entries = fs::read_dir(root().join("src").join(room)).expect("the room");
+        let found: BTreeSet<String> = entries
+            .filter_map(|entry| Some(entry.ok()?.path()))
+            .filter(|path| path.is_dir() || path.extension().is_some_and(|it| it == "rs"))
+            .map(|path| path.file_stem().unwrap_or_default().to_string_lossy().into_owned())
+            .filter(|name| name != "samples" && name != "mod")
+            .collect();
+        let Floors { parts, doors } = Floors::of(room);
+        let known: BTreeSet<String> =
+            parts.into_iter().map(|(name, _)| name).chain(doors).collect();
+        assert_eq!(found, known, "src/{room}/DESIGN.md names every part of the room");
     }
+}
+
+#[test]
+fn a_path_names_the_same_part_in_each_spelling() {
+    let named = |file: &str, path| part_named("http", &root().join("src/http").join(file), path);
+    for (file, path) in [
+        ("call/body.rs", "crate::http::api::jobs"),
+        ("call/body.rs", "super::super::api::jobs"),
+        ("call/mod.rs", "super::api"),
+        ("call.rs", "super::api"),
+    ] {
+        assert_eq!(named(file, path).as_deref(), Some("api"), "{path} in {file}");
+    }
+    assert_eq!(named("call/body.rs", "super::api").as_deref(), Some("call"));
+    assert_eq!(named("call/body.rs", "crate::node::api"), None);
 }
 
 #[test]
@@ -343,6 +335,21 @@ fn the_pinned_crates_are_pinned() {
     assert!(manifest.contains(r#"sled = { version = "=0.34.7""#));
 }
 
+/// The part of a room that a path in one of the room's files names. `None` if the path leads out of the room.
+fn part_named(room: &str, file: &Path, path: &str) -> Option<String> {
+    let module = file.strip_prefix(root().join("src")).ok()?.with_extension("");
+    let mut whole: Vec<&str> = module.iter().filter_map(|name| name.to_str()).collect();
+    whole.pop_if(|name| *name == "mod");
+    for name in path.split("::") {
+        match name {
+            "crate" => whole.clear(),
+            "super" => drop(whole.pop()),
+            _ => whole.push(name),
+        }
+    }
+    whole.get(1).filter(|_| whole[0] == room).map(|part| (*part).to_owned())
+}
+
 /// The files that may name the modules of a folder.
 fn module_files(folder: &Path) -> Vec<PathBuf> {
     let beside = folder.with_extension("rs");
@@ -388,8 +395,8 @@ fn code_lines(file: &Path) -> Vec<(usize, String)> {
         .collect()
 }
 
-/// Each path that the `use` lines of a file name, groups taken apart, and each other path that begins with `crate::`, with
-/// its line.
+/// Each path that the `use` lines of a file name, groups taken apart, and each other path that begins with `crate::` or
+/// `super::`, with its line.
 fn paths(file: &Path) -> Vec<(usize, String)> {
     let (mut found, mut path, mut is_open) = (Vec::new(), String::new(), false);
     let mut groups: Vec<usize> = Vec::new();
@@ -398,7 +405,9 @@ fn paths(file: &Path) -> Vec<(usize, String)> {
         let of_pub = line.split_once(" use ").filter(|(before, _)| before.starts_with("pub"));
         let begun = line.strip_prefix("use ").or(of_pub.map(|(_, rest)| rest));
         let Some(rest) = (if is_open { Some(line) } else { begun }) else {
-            let inline = line.match_indices("crate::").map(|(at, _)| &line[at..]);
+            let starts = line.match_indices("crate::").chain(line.match_indices("super::"));
+            let inline =
+                starts.filter(|(at, _)| !line[..*at].ends_with("::")).map(|(at, _)| &line[at..]);
             let is_path = |letter: char| letter.is_alphanumeric() || "_:".contains(letter);
             found.extend(inline.map(|rest| {
                 (number, rest.chars().take_while(|letter| is_path(*letter)).collect())
