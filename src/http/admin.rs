@@ -18,8 +18,8 @@ use tokio::time::timeout;
 
 use super::{
     answer::{self, Answer, Failure, Response},
-    operator::LocalCall,
-    read,
+    call::consistency,
+    local::LocalCall,
 };
 use crate::{
     node::{Backup, Unavailable},
@@ -87,7 +87,7 @@ pub(super) async fn backup(call: LocalCall) -> Result<Response, Failure> {
         );
         return Err(ApiError::new(Code::WrongState, error).with("work_id", job).into());
     }
-    let backup = call.site.handle.backup(read::consistency(freshness), call.hold).await?;
+    let backup = call.site.handle.backup(consistency(freshness), call.hold).await?;
     let Rev(rev) = backup.rev();
     let disposition = format!("attachment; filename=\"queue-{rev}.backup\"");
     let disposition = HeaderValue::from_str(&disposition).expect("it is ASCII");

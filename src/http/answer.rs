@@ -15,10 +15,10 @@ use hyper::{
 use serde::Serialize;
 
 use super::{
-    body::{AnswerBody, Body},
     connection::Activity,
     delivery::Grants,
     encoding::TAKEN,
+    sending::{AnswerBody, Body},
 };
 use crate::{
     queue::Rev,

@@ -9,9 +9,8 @@ use tokio::task::yield_now;
 
 use super::{
     answer::{Answer, Failure},
-    call::Call,
+    call::{Call, consistency},
     command,
-    read::consistency,
     steps::{self, Cost, Plan, Steps},
 };
 use crate::{

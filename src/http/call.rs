@@ -9,24 +9,22 @@ use hyper::{
 };
 
 use super::{
-    access::Caller,
     answer::{Answer, Failure},
-    audit::Details,
+    audited::Details,
     body::{self, RequestBody},
-    cluster,
+    caller::Caller,
     command::{self, Wanted},
     connection::Activity,
     encoding::Encoding,
-    failure::{Place, accepted},
-    gate::Site,
-    operator::Peer,
+    failure::{Place, accepted, refusal},
+    peer::Peer,
     present::{self, Operated},
-    settle::settled,
+    site::Site,
 };
 use crate::{
     node::Consistency,
     queue::{Action, Command, InvalidName, JobId, Operation, Outcome, RequestId, Rev, State},
-    wire::{AddRequest, ApiError, Code, CompleteRequest, percent_decoded},
+    wire::{AddRequest, ApiError, Code, CompleteRequest, Freshness, percent_decoded},
 };
 
 const X_QUEUE_HOLD_MS: HeaderName = HeaderName::from_static("x-queue-hold-ms");
@@ -240,7 +238,7 @@ impl Call {
         self.must_follow_all(&commands).await?;
         let commands = self.within(commands).await?;
         let handle = &self.site.handle;
-        handle.submit(commands, self.hold).await.map_err(|fault| cluster::refusal(handle, fault))
+        handle.submit(commands, self.hold).await.map_err(|fault| refusal(handle, fault))
     }
 
     /// The revision after these outcomes. Without any outcome it is that of a new read, so that `rev` respects real
@@ -262,8 +260,16 @@ impl Call {
     /// Proposes a command for one job, and answers with its result.
     pub(super) async fn settle(&self, job: JobId, command: Command) -> Result<Answer, Failure> {
         let outcome = self.submit_one(command).await?;
-        let body = settled(job, outcome)?;
+        let body = present::settled(job, outcome)?;
         Ok(Answer::ok(&body).at(body.rev))
+    }
+}
+
+/// The consistency of a read with this freshness.
+pub(super) fn consistency(freshness: Freshness) -> Consistency {
+    match freshness {
+        Freshness::Linearizable => Consistency::Linearizable,
+        Freshness::Stale => Consistency::Stale,
     }
 }
 

@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::{
     answer::{Answer, Failure},
     call::Call,
-    cluster, command,
+    command,
     connection::Activity,
     delivery::Grants,
-    failure::{Place, accepted},
+    failure::{Place, accepted, refusal},
     present,
     steps::DEPENDENCIES_A_STEP,
 };
@@ -138,7 +138,7 @@ pub(super) async fn end_and_claim(
     call.must_follow_all(&ends).await?;
     let ends = call.within(ends).await?;
     let ended = handle.end_and_claim(ends, claim, call.hold, is_named).await;
-    let (outcomes, claimed, rev) = ended.map_err(|fault| cluster::refusal(handle, fault))?;
+    let (outcomes, claimed, rev) = ended.map_err(|fault| refusal(handle, fault))?;
     let grants = (!is_named).then(|| Grants::new(handle.clone(), holdings(&claimed)));
     let known = if wants_dependencies && !claimed.is_empty() {
         dependencies(call, &claimed).await

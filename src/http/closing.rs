@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use super::{
     answer::{Answer, Failure},
-    operator::LocalCall,
+    local::LocalCall,
 };
 use crate::{
     node::{Lockout, OpenCaller},

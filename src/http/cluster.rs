@@ -3,55 +3,21 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use super::{
-    Exposure,
-    access::Reach,
     answer::{Answer, Failure},
     call::{Arrival, Call, Taken},
-    operator::check_local,
+    caller::Reach,
+    limits::Exposure,
+    local::check_local,
     read,
 };
 use crate::{
-    node::{
-        self, Consistency, GossipFigures, Handle, MemberState, Reason, Shortage, TroubleCode,
-        Unavailable,
-    },
+    node::{self, Consistency, GossipFigures, MemberState, Reason, TroubleCode, Unavailable},
     queue::{JobState, QueueName, Scope},
     wire::{
         self, ApiError, Check, Code, ElectionStatus, Freshness, Health, NodeStatus, QueueStatus,
         Ready, StatusQuery,
     },
 };
-
-/// The failure that a client gets when no leader is available. If a disk or the memory of a voter is nearly full, the
-/// failure names the node and what it lacks.
-pub(super) fn refusal(handle: &Handle, fault: Unavailable) -> Failure {
-    let shortage = match fault {
-        Unavailable::NotApplied(Reason::DiskFull) => handle.shortage(),
-        Unavailable::NotApplied(Reason::MemoryFull) => return no_memory(handle, fault),
-        _ => None,
-    };
-    let mut failure = Failure::from(fault);
-    if let Some(shortage) = shortage {
-        let Shortage { node, free_bytes, wanted_bytes, .. } = &shortage;
-        let error = format!("Not applied: {shortage}. {}", shortage.remedy());
-        let named = *failure.error;
-        let named = ApiError { error, ..named };
-        let named = named.with("node_id", node.as_str()).with("free_bytes", *free_bytes);
-        failure.error = Box::new(named.with("wanted_bytes", *wanted_bytes));
-    }
-    failure
-}
-
-fn no_memory(handle: &Handle, fault: Unavailable) -> Failure {
-    let mut failure = Failure::from(fault);
-    if let Some(shortage) = handle.memory_shortage() {
-        failure.error.error = format!("Not applied: {shortage}. {}", shortage.remedy());
-        let named = failure.error.with("node_id", shortage.node);
-        let named = named.with("used_bytes", shortage.used_bytes);
-        failure.error = Box::new(named.with("max_bytes", shortage.max_bytes));
-    }
-    failure
-}
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

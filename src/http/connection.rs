@@ -17,9 +17,9 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    Limits,
     credentials::{Credentials, InUse, Use},
     delivery::Grants,
+    limits::Limits,
 };
 use crate::{
     node::ConnectionEnd,

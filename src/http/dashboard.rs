@@ -13,10 +13,9 @@ use hyper::{
 };
 
 use super::{
-    access::PROXY_NEEDS_TLS,
     answer::{self, Failure, Response},
     call::{Arrival, Call, Taken},
-    gate::{is_loopback_host, is_passed_on},
+    peer::{PROXY_NEEDS_TLS, is_loopback_host, is_passed_on},
 };
 
 pub(super) const HTML: &str = "text/html; charset=utf-8";

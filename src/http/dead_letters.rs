@@ -2,8 +2,7 @@
 
 use super::{
     answer::{Answer, Failure},
-    call::Call,
-    read,
+    call::{Call, consistency},
 };
 use crate::{
     node::Consistency,
@@ -49,7 +48,7 @@ async fn has_more(call: &Call, queue: QueueName) -> bool {
 
 pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     let ReadQuery { freshness, .. } = ReadQuery::parse(call.query.as_deref())?;
-    let consistency = read::consistency(freshness);
+    let consistency = consistency(freshness);
     let view = call.site.handle.read(consistency, call.hold, State::dead_letters).await?;
     Ok(Answer::ok(&response(view.value, view.rev)).at(view.rev))
 }

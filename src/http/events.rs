@@ -20,13 +20,13 @@ use hyper::{
 use tokio::{sync::mpsc, time::timeout};
 
 use super::{
-    access::Reach,
     answer::{self, Failure, Response},
     audit,
     call::{Arrival, Call, Taken},
-    operator::check_local,
+    caller::Reach,
+    local::check_local,
     peers::kind,
-    routes::ADMIN,
+    scopes::ADMIN,
 };
 use crate::{
     node::{

@@ -1,7 +1,7 @@
 //! The checks that every request passes, and the headers that every answer gets.
 
 use std::{
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -11,70 +11,34 @@ use std::{
 use hyper::{
     HeaderMap, Method, Request, Uri, Version,
     body::{Body as _, Incoming},
-    header::{AUTHORIZATION, CONNECTION, HOST, HeaderName, HeaderValue, ORIGIN},
+    header::{AUTHORIZATION, CONNECTION, HeaderName, HeaderValue, ORIGIN},
 };
 use tokio::time::Instant;
 
 use super::{
-    Access, Exposure, Limits, Operator, Tls,
-    access::{self, Caller},
+    access,
     answer::{self, Failure, Response, X_QUEUE_REV},
-    audit::{Audited, Recorder, Trace},
-    body::{Budget, RequestBody, Tracked},
+    audited::Audited,
+    body::RequestBody,
     call::Arrival,
+    caller::Caller,
     connection::Activity,
-    meters::Meters,
-    operator::Peer,
+    peer::{Peer, host, is_passed_on, without_port},
     route::Route,
     routes::{Found, Router},
-    shares::Shares,
-    token_use::TokenUse,
-    tokens,
+    sending::Tracked,
+    site::Site,
+    trace::Trace,
 };
 use crate::{
-    node::{Handle, Overview},
-    queue::{Rev, WallMs},
-    wire::{ApiError, Code},
+    node::Handle,
+    queue::Rev,
+    wire::{ApiError, Code, percent_decoded},
 };
 
 const X_QUEUE_NODE: HeaderName = HeaderName::from_static("x-queue-node");
 const X_QUEUE_LEADER: HeaderName = HeaderName::from_static("x-queue-leader");
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-
-/// The node's handle and the server's settings, which all handlers share.
-#[derive(Debug)]
-pub(super) struct Site {
-    pub(super) handle: Handle,
-    pub(super) limits: Limits,
-    pub(super) budget: Budget,
-    pub(super) bound: SocketAddr,
-    pub(super) exposure: Exposure,
-    pub(super) access: Option<Access>,
-    /// The node's further names; see [`super::HttpOptions::host_names`].
-    pub(super) host_names: Vec<String>,
-    pub(super) meters: Meters,
-    pub(super) operator: Option<Arc<dyn Operator>>,
-    pub(super) tls: Option<Tls>,
-    pub(super) shares: Shares,
-    pub(super) audit: Recorder,
-    pub(super) token_use: TokenUse,
-}
-
-impl Site {
-    /// The node's overview, with the problems of its certificates and settings.
-    pub(super) fn overview(&self) -> Overview {
-        let of_tls = self.tls.iter().flat_map(|tls| tls.troubles(&self.handle));
-        let of_files = self.operator.iter().flat_map(|operator| operator.troubles());
-        self.handle.overview().with(of_tls.chain(of_files), WallMs(self.handle.agreed_wall_ms()))
-    }
-
-    /// Whether a request from there needs TLS and an access token: the cluster is closed, or other machines can reach this
-    /// server although its operator didn't accept unprotected calls.
-    pub(super) fn is_closed_to(&self, peer: Peer) -> bool {
-        let is_exposed = self.exposure == Exposure::LoopbackOnly && !self.bound.ip().is_loopback();
-        self.handle.is_closed() || (is_exposed && !peer.is_local())
-    }
-}
 
 /// Checks each request, routes it to its handler, and adds the common headers to the answer.
 #[derive(Debug)]
@@ -135,7 +99,7 @@ impl Gate {
         let own_caller = found.as_ref().ok().map(|(_, caller)| caller.clone());
         if let Ok((found, caller)) = &found
             && let Some(credentials) = caller.credentials
-            && !tokens::revokes_itself(found, caller)
+            && !revokes_itself(found, caller)
         {
             in_flight.uses(credentials);
         }
@@ -218,6 +182,14 @@ impl Gate {
     }
 }
 
+/// Whether a call revokes its own token. It must get its answer, although the token's other calls are cut.
+fn revokes_itself(found: &Found<'_>, caller: &Caller) -> bool {
+    let is_own = |named: &String| {
+        caller.name().is_some_and(|own| percent_decoded(named).is_some_and(|it| it == own.as_str()))
+    };
+    found.route.path == "/tokens/{name}" && found.parameter.as_ref().is_some_and(is_own)
+}
+
 /// The bytes that an answer's body takes; 0 for a stream, which only holds one piece at a time.
 fn whole_bytes(response: &Response) -> usize {
     let bytes = response.body().size_hint().exact().unwrap_or(0);
@@ -238,20 +210,6 @@ fn admitted<B>(request: &Request<B>, site: &Site) -> Result<(), ApiError> {
 fn head_bytes(uri: &Uri, headers: &HeaderMap) -> usize {
     let headers = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 4);
     headers.sum::<usize>() + uri.path().len() + uri.query().map_or(0, str::len)
-}
-
-/// The host and port that the client addressed; `None` from HTTP/1.0 clients.
-pub(super) fn host<'request>(
-    uri: &'request Uri,
-    headers: &'request HeaderMap,
-) -> Result<Option<&'request str>, ApiError> {
-    let invalid = || ApiError::invalid("Host", "must be sent once, as host or host:port");
-    let mut hosts = headers.get_all(HOST).iter();
-    let header = hosts.next().map(|host| host.to_str().map_err(|_| invalid())).transpose()?;
-    if hosts.next().is_some() {
-        return Err(invalid());
-    }
-    Ok(uri.authority().map(hyper::http::uri::Authority::as_str).or(header))
 }
 
 /// Refuses unknown host names on a node that listens on loopback. The owner of another site can point its name to
@@ -279,38 +237,10 @@ fn caller(peer: Peer, headers: &HeaderMap) -> Peer {
     if is_passed_on(headers) { Peer { from: Ipv4Addr::UNSPECIFIED.into(), ..peer } } else { peer }
 }
 
-/// Whether a proxy has marked the request.
-pub(super) fn is_passed_on(headers: &HeaderMap) -> bool {
-    let marks = ["forwarded", "x-forwarded-for", "x-real-ip", "via"];
-    headers.keys().any(|name| marks.contains(&name.as_str()))
-}
-
 /// Whether the operator listed this host as a name of the node. Ignores a final dot.
 fn is_among(names: &[String], host: &str) -> bool {
     let host = host.trim_matches(['[', ']']).trim_end_matches('.');
     names.iter().any(|name| name.trim_matches(['[', ']']).eq_ignore_ascii_case(host))
-}
-
-/// Whether nobody else can point this host to this machine, because it is an address or `localhost`.
-pub(super) fn is_address_or_localhost(host: &str) -> bool {
-    let name = without_port(host);
-    let is_address = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    is_address || name.eq_ignore_ascii_case("localhost")
-}
-
-/// Whether browsers take this host for their own machine.
-pub(super) fn is_loopback_host(host: &str) -> bool {
-    let name = without_port(host).to_ascii_lowercase();
-    let address = name.trim_matches(['[', ']']).parse::<IpAddr>();
-    address.is_ok_and(|address| address.is_loopback())
-        || name.rsplit('.').next() == Some("localhost")
-}
-
-fn without_port(host: &str) -> &str {
-    match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    }
 }
 
 /// Refuses requests from web pages of other origins. Browsers name the page's origin in every cross-origin request,
@@ -388,16 +318,6 @@ mod tests {
         }
         for origin in ["https://evil.example", "https://queue.example.org.evil.example", "null"] {
             assert!(check(origin).unwrap_err().error.contains("--host-names"), "{origin}");
-        }
-    }
-
-    #[test]
-    fn a_name_that_others_can_point_here_is_told_from_an_address() {
-        for host in ["localhost:8770", "LocalHost", "127.0.0.1", "[::1]:8770", "10.1.2.3:8770"] {
-            assert!(is_address_or_localhost(host), "{host}");
-        }
-        for host in ["evil.example:8770", "n1", "", "127.0.0.1.evil.example", "localhost.example"] {
-            assert!(!is_address_or_localhost(host), "{host}");
         }
     }
 

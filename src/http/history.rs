@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 
 use super::{
     answer::{Answer, Failure},
-    call::Call,
+    call::{Call, consistency},
     present::look,
-    read::consistency,
 };
 use crate::{
     node::{ArchiveQuery, ArchiveUnavailable},

@@ -11,10 +11,9 @@ use tokio::task::yield_now;
 
 use super::{
     answer::{Answer, Failure},
-    call::Call,
+    call::{Call, consistency},
     command,
     present::look,
-    read::consistency,
 };
 use crate::{
     node::{Consistency, View},

@@ -11,9 +11,9 @@ use prometheus_client::{
 
 use super::{
     answer::{self, Failure, Response},
-    ca::Tls,
     call::Call,
     process, read,
+    tls::Tls,
 };
 use crate::{
     node::{

@@ -6,20 +6,25 @@ pub(super) mod why;
 
 use std::{borrow::Cow, sync::Arc};
 
-pub(super) use lost::error_of;
-
 use bytes::Bytes;
 use serde_json::value::{RawValue, to_raw_value};
 
+use super::{
+    answer::Failure,
+    failure::{Place, accepted},
+};
 use crate::{
     queue::{
-        self, Added, Answer, BeatStatus, Claimed, Grant, JobId, JobNumber, Once, Payload, Rev,
+        self, Added, Answer, BeatStatus, Claimed, Grant, JobId, JobNumber, Once, Outcome, Payload,
+        Rev,
     },
     wire::{
         self, AddResponse, AddedItem, Done, GrantedWork, HeartbeatResponse, LostWork,
         SettleResponse, Work, readable,
     },
 };
+
+pub(super) use lost::error_of;
 
 fn is_duplicate(once: Once) -> bool {
     once == Once::Duplicate
@@ -108,8 +113,15 @@ pub(super) fn json(bytes: &Bytes) -> Box<RawValue> {
     }
 }
 
+/// The answer to a command for one job.
+pub(super) fn settled(job: JobId, outcome: Outcome) -> Result<SettleResponse, Failure> {
+    let rev = outcome.rev;
+    let read = |answer| settle_response(job, answer, rev);
+    accepted(outcome, Place::Batch("then"), read).map(|(body, _)| body)
+}
+
 /// The answer to `start`, `complete`, `fail`, `release` and `cancel`.
-pub(super) fn settled(work_id: JobId, answer: Answer, rev: Rev) -> Option<SettleResponse> {
+fn settle_response(work_id: JobId, answer: Answer, rev: Rev) -> Option<SettleResponse> {
     let (status, once, run_at, then) = match answer {
         Answer::Started(once) => (Done::Started, once, None, Vec::new()),
         Answer::Completed { once, then } => (Done::Completed, once, None, then),
@@ -198,7 +210,7 @@ mod tests {
     fn a_duplicate_completion_says_so_beside_the_jobs_of_then() {
         let job = JobId::parse("j").unwrap();
         let answer = Answer::Completed { once: Once::Duplicate, then: Vec::new() };
-        let json = serde_json::to_string(&settled(job, answer, Rev(9)).unwrap()).unwrap();
+        let json = serde_json::to_string(&settle_response(job, answer, Rev(9)).unwrap()).unwrap();
         assert_eq!(json, r#"{"status":"completed","work_id":"j","duplicate":true,"rev":9}"#);
     }
 }

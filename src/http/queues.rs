@@ -4,11 +4,10 @@ use hyper::StatusCode;
 
 use super::{
     answer::{Answer, Failure},
-    call::Call,
+    call::{Call, consistency},
     command,
     failure::refused,
     present::{Operated, look},
-    read::consistency,
 };
 use crate::{
     node::{Consistency, Unavailable, View},

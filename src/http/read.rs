@@ -7,10 +7,9 @@ use tokio::{task::yield_now, time::Instant};
 
 use super::{
     answer::{Answer, Failure},
-    call::Call,
+    call::{Call, consistency},
     history::found_in_archive,
     present::look,
-    within::no_job,
 };
 use crate::{
     node::{Consistency, View},
@@ -174,11 +173,4 @@ pub(super) async fn for_node(call: Call) -> Result<Answer, Failure> {
     let work_items: Vec<Job> = held.into_iter().map(look::job).collect();
     let body = ForNodeResponse { node_id: worker, work_items, count, rev };
     Ok(Answer::ok(&body).at(rev).seen(freshness))
-}
-
-pub(super) fn consistency(freshness: Freshness) -> Consistency {
-    match freshness {
-        Freshness::Linearizable => Consistency::Linearizable,
-        Freshness::Stale => Consistency::Stale,
-    }
 }

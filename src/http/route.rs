@@ -7,7 +7,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use super::{
     answer::{Failure, Response},
-    audit::Audited,
+    audited::Audited,
     call::{Arrival, Taken},
 };
 use crate::{queue::Scope, wire::Code};
@@ -15,7 +15,7 @@ use crate::{queue::Scope, wire::Code};
 /// Returns a reference to a type's schema, and adds the schema to the generator's collection.
 pub(super) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
-/// One row of the table in [`super::routes`].
+/// One row of the table in `api/routes.rs`.
 #[derive(Debug)]
 pub(super) struct Route {
     pub(super) method: Method,

@@ -11,11 +11,14 @@ use hyper::{
 use super::{
     admin,
     answer::{Failure, Response},
-    audit::{self, Audited},
+    audit,
+    audited::Audited,
     bulk, ca, claims, closing, cluster, dashboard, dead_letters, events, history, jobs, lease,
     list, metrics, openapi, peers, queues, read, retry,
     route::Route,
-    schedules, settle, statistics, tokens, voters, why, workers,
+    schedules,
+    scopes::{ADD, ADMIN, CHANGE, CLAIM, EVERYONE, MANAGE, READ},
+    settle, statistics, tokens, voters, why, workers,
 };
 use crate::{
     queue::{JobId, QueueName, ScheduleName, Scope, TokenName, WorkerId},
@@ -176,18 +179,6 @@ const SCHEDULE_AUDIT: &[&str] = &[
 const HISTORY_QUERY: &[&str] = &["status", "limit", "consistency"];
 const EVENTS_QUERY: &[&str] = &["types", "queue", "after"];
 const NAMES_QUERY: &[&str] = &["limit", "after", "consistency"];
-
-// The scopes of which a route requires one. The first is the usual one. `admin` includes all scopes, and `work` includes `read`.
-/// Health checks and the dashboard's page need no token.
-const EVERYONE: &[Scope] = &[];
-const READ: &[Scope] = &[Scope::Read];
-const ADD: &[Scope] = &[Scope::Work, Scope::Add];
-/// Claims, and reports of workers about their jobs.
-const CLAIM: &[Scope] = &[Scope::Work, Scope::Claim];
-/// Changes of single jobs. `queue run` also deletes the queue that it made, which must be empty.
-const CHANGE: &[Scope] = &[Scope::Work, Scope::Manage];
-const MANAGE: &[Scope] = &[Scope::Admin, Scope::Manage];
-pub(super) const ADMIN: &[Scope] = &[Scope::Admin];
 
 /// All routes, by their section in the documentation.
 pub(super) fn table() -> Vec<(&'static str, Vec<Route>)> {

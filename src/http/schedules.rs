@@ -6,11 +6,10 @@ use tokio::task::yield_now;
 
 use super::{
     answer::{Answer, Failure},
-    call::Call,
+    call::{Call, consistency},
     command,
     failure::refused,
     present::{Operated, look},
-    read::consistency,
 };
 use crate::{
     node::{Calendar, Consistency, InvalidTimes, Unavailable, View},

@@ -72,13 +72,6 @@ async fn beat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatResponse, Fa
     accepted(outcome, Place::Batch("items"), read).map(|(body, _)| body)
 }
 
-/// The answer to a command for one job.
-pub(super) fn settled(job: JobId, outcome: Outcome) -> Result<SettleResponse, Failure> {
-    let rev = outcome.rev;
-    let read = |answer| present::settled(job, answer, rev);
-    accepted(outcome, Place::Batch("then"), read).map(|(body, _)| body)
-}
-
 pub(super) async fn complete(mut call: Call) -> Result<Answer, Failure> {
     let AndClaim { request: complete, next } =
         AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
@@ -99,12 +92,12 @@ async fn end(
 ) -> Result<Answer, Failure> {
     let last = |mut outcomes: Vec<Outcome>| outcomes.pop().expect("one outcome a command");
     let Some(next) = next else {
-        let mut body = settled(work_id, last(call.submit(commands).await?))?;
+        let mut body = present::settled(work_id, last(call.submit(commands).await?))?;
         hints.tell(body.then.iter_mut().map(Some));
         return Ok(Answer::ok(&body).at(body.rev));
     };
     let (outcomes, mut next) = claims::end_and_claim(call, commands, *next, ClaimKind::One).await?;
-    let mut answer = settled(work_id, last(outcomes))?;
+    let mut answer = present::settled(work_id, last(outcomes))?;
     hints.tell(answer.then.iter_mut().map(Some));
     let rev = answer.rev.max(next.rev);
     let body = AndNext { answer, next: next.work.pop() };
@@ -146,7 +139,7 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Answer, Failure> {
 }
 
 fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleResponse> {
-    match settled(work_id, outcome) {
+    match present::settled(work_id, outcome) {
         Ok(body) => Item::Done(body),
         Err(failure) => Item::Refused(failure.error.at("items", index)),
     }

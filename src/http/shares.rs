@@ -13,7 +13,7 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use super::access::Caller;
+use super::caller::Caller;
 use crate::{
     queue::TokenName,
     wire::{AddRequest, ApiError, Code},

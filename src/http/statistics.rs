@@ -7,8 +7,7 @@ use jiff::Timestamp;
 
 use super::{
     answer::{self, Answer, Failure, Response},
-    call::Call,
-    read::consistency,
+    call::{Call, consistency},
 };
 use crate::{
     node::{self, Consistency, Coverage, Durations, Series, UsageKey, View, Window},

@@ -16,8 +16,10 @@ use tokio::{
 };
 
 use super::{connection::Activity, socket::Socket};
-use crate::node::ConnectionEnd;
-use crate::wire::{ApiError, Code};
+use crate::{
+    node::ConnectionEnd,
+    wire::{ApiError, Code},
+};
 
 /// How long a closing connection still reads the client's data. Closing with unread data resets the
 /// connection, and the client would lose the answer that explains the refusal (RFC 9112 §9.6).

@@ -3,17 +3,16 @@
 use hyper::StatusCode;
 
 use super::{
-    access::{Caller, has_expired, hash},
+    access_file::hash,
     answer::{Answer, Failure},
-    operator::LocalCall,
-    read::consistency,
-    routes::Found,
+    call::consistency,
+    local::LocalCall,
 };
 use crate::{
     queue::{Action, CreateToken, Permission, State, TokenName, TokenRecord},
     wire::{
         AccessToken, CreateTokenRequest, CreateTokenResponse, Done, Freshness, OperationRequest,
-        RevokeTokenResponse, TokenInfo, TokensResponse, percent_decoded,
+        RevokeTokenResponse, TokenInfo, TokensResponse,
     },
 };
 
@@ -21,7 +20,7 @@ pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Answer, Failure> 
     let freshness = Freshness::parse(call.query.as_deref())?;
     let looked = |state: &State| state.access().clone();
     let view = call.site.handle.read(consistency(freshness), call.hold, looked).await?;
-    let valid = view.value.tokens().filter(|token| !has_expired(&call.site, token));
+    let valid = view.value.tokens().filter(|token| !call.site.has_expired(token));
     let (tokens, rev) = (valid.map(shown).collect::<Vec<_>>(), view.rev);
     Ok(Answer::ok(&TokensResponse { count: tokens.len(), tokens, rev }).at(rev).seen(freshness))
 }
@@ -59,14 +58,6 @@ pub(super) async fn revoke(LocalCall(mut call): LocalCall) -> Result<Answer, Fai
     let (done, rev) = call.operate(request.request_id, Action::RevokeToken(name.clone())).await?;
     let (status, duplicate) = (Done::Deleted, done.duplicate);
     Ok(Answer::ok(&RevokeTokenResponse { status, name, duplicate, rev }).at(rev))
-}
-
-/// Whether a call revokes its own token. It must get its answer, although the token's other calls are cut.
-pub(super) fn revokes_itself(found: &Found<'_>, caller: &Caller) -> bool {
-    let is_own = |named: &String| {
-        caller.name().is_some_and(|own| percent_decoded(named).is_some_and(|it| it == own.as_str()))
-    };
-    found.route.path == "/tokens/{name}" && found.parameter.as_ref().is_some_and(is_own)
 }
 
 fn shown(token: &TokenRecord) -> TokenInfo {

@@ -6,7 +6,7 @@ use hyper::StatusCode;
 
 use super::{
     answer::{Answer, Failure},
-    operator::LocalCall,
+    local::LocalCall,
 };
 use crate::{
     node::{

@@ -2,10 +2,9 @@
 
 use super::{
     answer::{Answer, Failure},
-    call::Call,
+    call::{Call, consistency},
     failure::refused,
     present::{error_of, why},
-    read::consistency,
 };
 use crate::{
     node::{Consistency, View},

@@ -2,9 +2,8 @@
 
 use super::{
     answer::{Answer, Failure},
-    call::Call,
+    call::{Call, consistency},
     present::look,
-    read::consistency,
 };
 use crate::{
     node::{Asker, View},

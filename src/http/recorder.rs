@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use crate::{
-    http::gate::Site,
+    node::Handle,
     queue::{Action, AuditRecord, Command, Operation, RequestId},
 };
 
@@ -35,7 +35,7 @@ const LAST_WITHIN: Duration = Duration::from_secs(2);
 
 /// The records that the cluster doesn't have yet.
 #[derive(Debug, Default)]
-pub(in crate::http) struct Recorder {
+pub(super) struct Recorder {
     waiting: Mutex<Waiting>,
     /// Notified when nothing waits any more.
     idle: Notify,
@@ -70,14 +70,14 @@ impl Refusals {
 
 impl Recorder {
     /// Records a call. Never waits.
-    pub(super) fn record(&self, site: &Arc<Site>, mut record: AuditRecord) {
+    pub(super) fn record(self: &Arc<Self>, handle: &Handle, mut record: AuditRecord) {
         let mut waiting = self.lock();
         if record.is_refusal() && !waiting.refusals.admit(&record) {
             waiting.left_out += 1;
             return;
         }
         record.left_out = mem::take(&mut waiting.left_out);
-        record.node = site.handle.status().raft.me.label.into();
+        record.node = handle.status().raft.me.label.into();
         log(&record);
         let Ok(runtime) = Runtime::try_current() else { return };
         if waiting.records.len() >= WAITING_MAX {
@@ -86,12 +86,12 @@ impl Recorder {
         }
         waiting.records.push(record);
         if !mem::replace(&mut waiting.is_writing, true) {
-            runtime.spawn(write(Arc::clone(site)));
+            runtime.spawn(write(Arc::clone(self), handle.clone()));
         }
     }
 
     /// Waits a moment until the cluster has all records.
-    pub(in crate::http) async fn finish(&self) {
+    pub(super) async fn finish(&self) {
         let idle = self.idle.notified();
         if self.lock().is_writing && timeout(LAST_WITHIN, idle).await.is_err() {
             tracing::warn!("the last calls are not in the audit, only in this log");
@@ -123,20 +123,19 @@ fn log(record: &AuditRecord) {
 }
 
 /// Writes records until none is left. Records that come meanwhile share the next command.
-async fn write(site: Arc<Site>) {
-    while let Some(records) = site.audit.next() {
+async fn write(recorder: Arc<Recorder>, handle: Handle) {
+    while let Some(records) = recorder.next() {
         let count = records.len() as u64;
-        if timeout(WRITTEN_WITHIN, write_together(&site, records)).await.is_err() {
-            site.audit.lock().left_out += count;
+        if timeout(WRITTEN_WITHIN, write_together(&handle, records)).await.is_err() {
+            recorder.lock().left_out += count;
         }
     }
-    site.audit.idle.notify_waiters();
+    recorder.idle.notify_waiters();
 }
 
 /// Tries until the cluster has these records. A repeated request adds none twice. A new cluster follows an earlier version of the
 /// log for a moment, which has no audit.
-async fn write_together(site: &Site, records: Vec<AuditRecord>) {
-    let handle = &site.handle;
+async fn write_together(handle: &Handle, records: Vec<AuditRecord>) {
     let request_id = RequestId::parse(&handle.fresh_id()).expect("a fresh id is a name");
     let command = Command::Operate(Operation { request_id, action: Action::Audit(records) });
     loop {
