@@ -1,0 +1,211 @@
+//! Turns rejections by the queue and errors of the node into entries of the error table.
+
+use serde_json::{Value, json};
+
+use super::response::Failure;
+use crate::{
+    node::{Handle, Reason, SHORTAGE_RETRY_AFTER_MS, Shortage, Unavailable},
+    queue::{Answer, Outcome, Rejection, Rev},
+    wire::{ApiError, Code},
+};
+
+/// The list in a request that the index of a rejection refers to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// No list: the request is one job.
+    Alone,
+    /// The list in this field.
+    Batch(&'static str),
+}
+
+/// The answer as `read` returns it, and its revision; or the failure for a rejection. If `read` doesn't know the answer,
+/// the outcome is unknown.
+pub(crate) fn accepted<T>(
+    outcome: Outcome,
+    place: Place,
+    read: impl FnOnce(Answer) -> Option<T>,
+) -> Result<(T, Rev), Failure> {
+    let rev = outcome.rev;
+    match outcome.result {
+        Ok(answer) => Ok((read(answer).ok_or(Unavailable::OutcomeUnknown)?, rev)),
+        Err(rejection) => Err(Failure { rev: Some(rev), ..rejected(rejection, place).into() }),
+    }
+}
+
+/// The failure for a rejection that was found by reading the state, without proposing a command.
+pub(crate) fn refused(rejection: Rejection, rev: Rev) -> Failure {
+    Failure { rev: Some(rev), ..rejected(rejection, Place::Alone).into() }
+}
+
+/// The entry of the error table for a rejection. The state is unchanged after any rejection.
+fn rejected(rejection: Rejection, place: Place) -> ApiError {
+    match rejection {
+        Rejection::JobNotFound { job } => {
+            ApiError::new(Code::NotFound, format!("There is no job {job}."))
+                .with("work_id", job.as_str())
+        }
+        Rejection::StaleToken { job, current_token, holder, state, ended_as } => {
+            let why = match (&holder, ended_as) {
+                (Some(holder), _) => format!("{holder} holds it with another token"),
+                (None, Some(_)) => {
+                    format!("its attempt has ended, and the job is {}", state.as_str())
+                }
+                (None, None) => format!("no worker holds it, and it is {}", state.as_str()),
+            };
+            let error = format!("This token doesn't hold job {job}: {why}.");
+            ApiError::new(Code::StaleToken, error)
+                .with("work_id", job.as_str())
+                .with("current_token", json!(current_token))
+                .with("holder", holder.map_or(Value::Null, |holder| holder.as_str().into()))
+                .with("state", json!(state))
+                .with("ended_as", json!(ended_as))
+        }
+        Rejection::WrongState { job, state } => {
+            let error = format!(
+                "Job {job} is {}, and this call doesn't apply to jobs in that state.",
+                state.as_str()
+            );
+            ApiError::new(Code::WrongState, error)
+                .with("work_id", job.as_str())
+                .with("state", json!(state))
+        }
+        Rejection::JobIdConflict { job, index } => {
+            let error =
+                format!("Job {job} already exists with different content; use another `work_id`.");
+            let error = ApiError::new(Code::IdConflict, error).with("field", "work_id");
+            placed(error.with("work_id", job.as_str()), place, index)
+        }
+        Rejection::RequestIdConflict => {
+            let error =
+                "This `request_id` was already used with different arguments; use a new one.";
+            ApiError::new(Code::IdConflict, error).with("field", "request_id")
+        }
+        Rejection::Full { reason, retry_after_ms } => {
+            let error = format!("The queue is full: {reason}. Try again later.");
+            ApiError::new(Code::QueueFull, error).with("retry_after_ms", retry_after_ms)
+        }
+        Rejection::Invalid { index, field, reason } => {
+            placed(ApiError::invalid(&field, reason), place, index)
+        }
+        Rejection::QueueNotFound { queue } => {
+            ApiError::new(Code::NotFound, format!("There is no queue {queue}."))
+                .with("queue", queue.as_str())
+        }
+        Rejection::ScheduleNotFound { schedule } => {
+            ApiError::new(Code::NotFound, format!("There is no schedule {schedule}."))
+                .with("schedule", schedule.as_str())
+        }
+        Rejection::TokenNotFound { token } => {
+            ApiError::new(Code::NotFound, format!("There is no access token {token}."))
+                .with("name", token.as_str())
+        }
+        Rejection::TokenExists { token } => {
+            let error = format!(
+                "There is already an access token {token}. Revoke it first, or use another name."
+            );
+            ApiError::new(Code::IdConflict, error)
+                .with("field", "name")
+                .with("name", token.as_str())
+        }
+        Rejection::QueueNotEmpty { queue, unfinished } => {
+            let error = format!(
+                "Queue {queue} has {unfinished} unfinished jobs. Wait until they end, or purge the queue first."
+            );
+            ApiError::new(Code::WrongState, error)
+                .with("queue", queue.as_str())
+                .with("unfinished", unfinished)
+        }
+        Rejection::StaleSession { current, is_down } => {
+            let what = if is_down { "was declared down" } else { "is newer" };
+            let error = format!(
+                "This session has ended, because session {current} {what}. Use a higher number."
+            );
+            ApiError::new(Code::StaleSession, error)
+                .with("field", "session")
+                .with("current_session", current)
+                .with("down", is_down)
+        }
+        Rejection::DependencyCycle { index, job } => {
+            let error = format!("`depends_on` of job {job} creates a cycle.");
+            let error = ApiError::new(Code::DependencyCycle, error).with("field", "depends_on");
+            placed(error.with("work_id", job.as_str()), place, index)
+        }
+    }
+}
+
+fn placed(error: ApiError, place: Place, index: u32) -> ApiError {
+    match place {
+        Place::Alone => error,
+        Place::Batch(field) => error.at(field, index as usize),
+    }
+}
+
+/// The failure that a client gets when no leader is available. If a disk or the memory of a voter is nearly full, the
+/// failure names the node and what it lacks.
+pub(crate) fn refusal(handle: &Handle, fault: Unavailable) -> Failure {
+    let shortage = match fault {
+        Unavailable::NotApplied(Reason::DiskFull) => handle.shortage(),
+        Unavailable::NotApplied(Reason::MemoryFull) => return no_memory(handle, fault),
+        _ => None,
+    };
+    let mut failure = Failure::from(fault);
+    if let Some(shortage) = shortage {
+        let Shortage { node, free_bytes, wanted_bytes, .. } = &shortage;
+        let error = format!("Not applied: {shortage}. {}", shortage.remedy());
+        let named = *failure.error;
+        let named = ApiError { error, ..named };
+        let named = named.with("node_id", node.as_str()).with("free_bytes", *free_bytes);
+        failure.error = Box::new(named.with("wanted_bytes", *wanted_bytes));
+    }
+    failure
+}
+
+fn no_memory(handle: &Handle, fault: Unavailable) -> Failure {
+    let mut failure = Failure::from(fault);
+    if let Some(shortage) = handle.memory_shortage() {
+        failure.error.error = format!("Not applied: {shortage}. {}", shortage.remedy());
+        let named = failure.error.with("node_id", shortage.node);
+        let named = named.with("used_bytes", shortage.used_bytes);
+        failure.error = Box::new(named.with("max_bytes", shortage.max_bytes));
+    }
+    failure
+}
+
+impl From<Unavailable> for Failure {
+    fn from(unavailable: Unavailable) -> Self {
+        let reason = match unavailable {
+            Unavailable::NotApplied(reason) => reason,
+            Unavailable::OutcomeUnknown => {
+                let error = "This may or may not have been applied. Retry with the same `work_id`, `request_id` or \
+                             token.";
+                return ApiError::new(Code::OutcomeUnknown, error).into();
+            }
+        };
+        let (code, retry_after_ms) = match reason {
+            Reason::NoLeader => (Code::NoLeader, 500),
+            Reason::NotReady => (Code::NotReady, 1000),
+            Reason::ShuttingDown => (Code::ShuttingDown, 1000),
+            Reason::DiskFull => (Code::DiskFull, SHORTAGE_RETRY_AFTER_MS),
+            Reason::MemoryFull => (Code::MemoryFull, SHORTAGE_RETRY_AFTER_MS),
+            Reason::TooLarge { bytes, bytes_max } => {
+                let error = format!(
+                    "This call takes {bytes} bytes in the log, and the most is {bytes_max}. Send fewer jobs at a time."
+                );
+                let error = ApiError::new(Code::PayloadTooLarge, error);
+                return error.with("bytes_max", bytes_max).into();
+            }
+            Reason::Overloaded { retry_after_ms } => (Code::RateLimited, retry_after_ms),
+            // Both claims and calls that wait for a job's end can fail like this.
+            Reason::TooManyWaiters { retry_after_ms } => {
+                let error = "Not applied: too many calls are already waiting. Try again later, or without `wait_ms`.";
+                let error = ApiError::new(Code::TooManyWaiters, error);
+                return error.with("retry_after_ms", retry_after_ms).into();
+            }
+        };
+        let error = format!("Not applied: {reason}. Try again.");
+        ApiError::new(code, error).with("retry_after_ms", retry_after_ms).into()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,9 @@
+//! The answers and failures of calls, their HTTP responses, and the encodings that a request may have.
+
+mod encoding;
+mod failure;
+mod response;
+
+pub(crate) use encoding::Encoding;
+pub(crate) use failure::{Place, accepted, refusal, refused};
+pub(crate) use response::{Answer, Failure, Response, X_QUEUE_REV, stream, text, without_body};

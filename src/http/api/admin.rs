@@ -1,0 +1,114 @@
+//! Calls with which an operator manages one node: `POST /admin/shutdown`, `GET` and `POST
+//! /admin/config`, `POST /admin/snapshot`, `GET /admin/backup`.
+
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use hyper::{
+    StatusCode,
+    body::Frame,
+    header::{CONTENT_DISPOSITION, HeaderValue},
+};
+use tokio::time::timeout;
+
+use crate::{
+    http::{
+        answer::{self, Answer, Failure, Response},
+        call::{LocalCall, consistency},
+    },
+    node::{Backup, Unavailable},
+    queue::{JobId, Rev},
+    wire::{
+        ApiError, Code, ConfigChange, ConfigResponse, Freshness, ShutdownResponse, SnapshotResponse,
+    },
+};
+
+/// The media type of a backup.
+pub(super) const OCTETS: &str = "application/octet-stream";
+/// How long the call waits for a snapshot. After that its outcome is unknown, and the node still
+/// writes the snapshot.
+const SNAPSHOT_PATIENCE: Duration = Duration::from_mins(1);
+
+/// Stops the process. The server sends this answer before it stops.
+pub(super) async fn shutdown(call: LocalCall) -> Result<Answer, Failure> {
+    call.0.no_query()?;
+    let operator = call.operator()?;
+    tracing::info!("stopping: received POST /admin/shutdown");
+    operator.shut_down();
+    let node_id = call.0.site.handle.status().raft.me.label;
+    let body = ShutdownResponse { status: "shutting_down".to_owned(), node_id };
+    Ok(Answer::ok(&body).with_status(StatusCode::ACCEPTED).seen(Freshness::Stale))
+}
+
+pub(super) async fn config(call: LocalCall) -> Result<Answer, Failure> {
+    call.0.no_query()?;
+    let settings = call.operator()?.settings();
+    Ok(Answer::ok(&ConfigResponse { settings }).seen(Freshness::Stale))
+}
+
+pub(super) async fn change_config(mut call: LocalCall) -> Result<Answer, Failure> {
+    let values = ConfigChange::parse(&call.0.body_alone()?)?;
+    let operator = call.operator()?;
+    operator.change(&values)?;
+    let settings = operator.settings();
+    Ok(Answer::ok(&ConfigResponse { settings }).seen(Freshness::Stale))
+}
+
+pub(super) async fn reload(call: LocalCall) -> Result<Answer, Failure> {
+    call.0.no_query()?;
+    Ok(Answer::ok(&call.operator()?.reload()?).seen(Freshness::Stale))
+}
+
+pub(super) async fn snapshot(call: LocalCall) -> Result<Answer, Failure> {
+    call.0.no_query()?;
+    let handle = &call.0.site.handle;
+    let written = timeout(SNAPSHOT_PATIENCE, handle.snapshot()).await;
+    let log_index = written.map_err(|_| Unavailable::OutcomeUnknown)??;
+    let node_id = handle.status().raft.me.label;
+    let body = SnapshotResponse { status: "written".to_owned(), node_id, log_index };
+    Ok(Answer::ok(&body).seen(Freshness::Stale))
+}
+
+pub(super) async fn backup(call: LocalCall) -> Result<Response, Failure> {
+    let call = call.0;
+    let freshness = Freshness::parse(call.query.as_deref())?;
+    if let (count @ 1.., jobs) = call.site.handle.unmended_payloads(1).await
+        && let Some(job) = jobs.first().map(JobId::as_str)
+    {
+        let error = format!(
+            "No backup: the payload of job {job} is damaged, and no server that answers has a good copy. Give it its payload \
+             again (`queue change {job} --payload @FILE`), or discard it once it has failed. Jobs like this: {count}."
+        );
+        return Err(ApiError::new(Code::WrongState, error).with("work_id", job).into());
+    }
+    let backup = call.site.handle.backup(consistency(freshness), call.hold).await?;
+    let Rev(rev) = backup.rev();
+    let disposition = format!("attachment; filename=\"queue-{rev}.backup\"");
+    let disposition = HeaderValue::from_str(&disposition).expect("it is ASCII");
+    let mut response = answer::stream(OCTETS, BackupBody(backup), Some(Rev(rev)));
+    response.headers_mut().insert(CONTENT_DISPOSITION, disposition);
+    Ok(response)
+}
+
+/// A backup as an answer's body of unknown length. An error ends the body early and closes the
+/// connection.
+#[derive(Debug)]
+struct BackupBody(Backup);
+
+impl hyper::body::Body for BackupBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let piece = self.0.poll_piece(context);
+        piece.map(|piece| piece.map(|piece| piece.map(Frame::data)))
+    }
+}

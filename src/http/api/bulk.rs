@@ -1,0 +1,289 @@
+//! `POST /work/change`, `/work/bulk`, `GET /work/count`, `/work/errors`.
+//!
+//! Filters search this node's replica in several short reads, between which the state may change. The action is then
+//! proposed with the numbers of the found jobs, and the queue's rules check each job again.
+
+use std::{cmp::Reverse, sync::Arc};
+
+use tokio::task::yield_now;
+
+use crate::{
+    http::{
+        answer::{Answer, Failure},
+        call::{
+            Call, consistency,
+            steps::{self, Cost, Plan, Steps},
+        },
+        convert::command,
+    },
+    node::{Consistency, View},
+    queue::{
+        self, Action, BulkAction, ChangeJob, ErrorGroups, Filter, JOBS_AT_ONCE, JobChange, JobId,
+        JobNumber, JobState, OnJobs, Rev, State,
+    },
+    wire::{
+        BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, ChangeRequest, ChangeResponse,
+        CountQuery, CountResponse, Cursor, ErrorGroup, ErrorGroupId, ErrorsResponse, ListQuery,
+        StateCounts,
+    },
+};
+
+/// The most reads for one search: enough for a million jobs.
+const LOOKS_MAX: usize = 100;
+/// The most jobs whose ids a dry run returns.
+const NAMED_MAX: usize = 10;
+/// The most different errors that an answer distinguishes. Errors that come after that many are left out.
+const GROUPS_MAX: usize = 10_000;
+/// The most queues that an answer names in a group of errors.
+const QUEUES_MAX: usize = 20;
+
+pub(super) async fn change(mut call: Call) -> Result<Answer, Failure> {
+    let request = ChangeRequest::parse(&call.body_alone()?)?;
+    let job = request.work_id.clone();
+    let change = ChangeJob {
+        job: request.work_id,
+        change: command::job_change(request.changes),
+        by: request.by.map(Arc::from),
+    };
+    let action = Action::ChangeJob(Box::new(change));
+    let (done, rev) = call.operate(request.request_id, action).await?;
+    let (status, duplicate) = (BulkDone::Changed, done.duplicate);
+    let body = ChangeResponse { status, work_id: job, duplicate, rev };
+    Ok(Answer::ok(&body).at(rev))
+}
+
+pub(super) async fn bulk(mut call: Call) -> Result<Answer, Failure> {
+    let mut among = BulkAmong::parse(&call.body_alone()?)?;
+    call.must_follow(4).await?;
+    let request_id = among.request.request_id.take();
+    // A retry sends the same request, even if its filter now finds other jobs.
+    let asked = serde_json::to_string(&among).expect("plain data serializes");
+    let BulkAmong { request, work_ids } = among;
+    let (action, status) = action_of(&request);
+    let mut filter =
+        Filter { ids: work_ids.unwrap_or_default(), ..command::filter_of(request.filter) };
+    if filter.states.is_empty() {
+        filter.states = request.deed.states(request.change.as_ref());
+    }
+    let after = request.after.map(|Cursor(number)| number);
+    let limit = request.limit.min(JOBS_AT_ONCE) as usize;
+    let mut found = find(&call, &mut filter, after, limit).await?;
+    let has_key = request_id.is_some() || call.idempotency_key.is_some();
+    if request.dry_run || found.jobs.is_empty() && !has_key {
+        let ids = if request.dry_run { found.named } else { Vec::new() };
+        let body = BulkResponse {
+            status,
+            count: found.jobs.len() as u64,
+            work_ids: ids,
+            next: found.next.map(|number| Cursor(number).to_string()),
+            stopped: None,
+            dry_run: request.dry_run,
+            duplicate: false,
+            rev: found.rev,
+        };
+        return Ok(Answer::ok(&body).at(found.rev));
+    }
+    let mut steps = Steps::new(&call, request_id, &asked)?;
+    let on = OnJobs {
+        asked: asked.into(),
+        jobs: Vec::new(),
+        states: filter.states.clone(),
+        action,
+        by: request.by.map(Arc::from),
+        next: None,
+    };
+    let mut plan = plan_of(&on, &found);
+    let (done, rev) = loop {
+        if let Some(done) = steps.carry_out(plan).await? {
+            break done;
+        }
+        let left = limit.saturating_sub(usize::try_from(steps.count()).unwrap_or(usize::MAX));
+        let (after, is_over) = match steps.done().next_back() {
+            Some(last) => (last.next, last.next.is_none() || last.stopped.is_some() || left == 0),
+            None => (after, false),
+        };
+        if is_over {
+            plan = Plan { steps: Vec::new(), ..plan_of(&on, &found) };
+        } else {
+            found = find(&call, &mut filter, after, left).await.map_err(|it| steps.failed(it))?;
+            plan = plan_of(&on, &found);
+        }
+    };
+    let body = BulkResponse {
+        status,
+        count: done.count.unwrap_or_default(),
+        work_ids: Vec::new(),
+        next: done.next.map(|number| Cursor(number).to_string()),
+        stopped: done.stopped.map(|reason| reason.to_string()),
+        dry_run: false,
+        duplicate: done.duplicate,
+        rev,
+    };
+    Ok(Answer::ok(&body).at(rev))
+}
+
+/// Divides an action among the jobs that were found.
+fn plan_of(on: &OnJobs, found: &Found) -> Plan {
+    let cost = |dependencies| match &on.action {
+        BulkAction::Retry | BulkAction::Cancel => Cost { bytes: 0, dependencies },
+        BulkAction::Discard => Cost::default(),
+        BulkAction::Change(change) => Cost { bytes: bytes_of(change), dependencies: 0 },
+    };
+    let cut = steps::cut(found.jobs.iter().map(|(job, dependencies)| (*job, cost(*dependencies))));
+    let step = |place: usize, asked: &Arc<str>| {
+        let jobs = cut[place].clone();
+        let next = if place + 1 == cut.len() { found.next } else { jobs.last().copied() };
+        Action::OnJobs(Box::new(OnJobs { asked: Arc::clone(asked), jobs, next, ..on.clone() }))
+    };
+    // The request id of a step already depends on the request, whose text has the payload a second time.
+    let steps = (0..cut.len()).map(|place| vec![step(place, &Arc::default())]).collect();
+    Plan { whole: step(0, &on.asked), steps }
+}
+
+/// The bytes that a change writes into each job.
+fn bytes_of(change: &JobChange) -> usize {
+    let tags =
+        change.tags.iter().map(|(name, value)| name.len() + value.as_deref().map_or(0, str::len));
+    change.payload.as_ref().map_or(0, |payload| payload.bytes.len()) + tags.sum::<usize>()
+}
+
+fn action_of(request: &BulkRequest) -> (BulkAction, BulkDone) {
+    let change = || request.change.clone().map(command::job_change).unwrap_or_default();
+    match request.deed {
+        BulkDeed::Retry => (BulkAction::Retry, BulkDone::Retried),
+        BulkDeed::Cancel => (BulkAction::Cancel, BulkDone::Cancelled),
+        BulkDeed::Discard => (BulkAction::Discard, BulkDone::Discarded),
+        BulkDeed::Change => (BulkAction::Change(change()), BulkDone::Changed),
+    }
+}
+
+/// The result of a search.
+struct Found {
+    /// The jobs, each with the number of its dependencies.
+    jobs: Vec<(JobNumber, usize)>,
+    /// The ids of the first found jobs.
+    named: Vec<JobId>,
+    next: Option<JobNumber>,
+    rev: Rev,
+}
+
+async fn find(
+    call: &Call,
+    filter: &mut Filter,
+    mut after: Option<JobNumber>,
+    limit: usize,
+) -> Result<Found, Failure> {
+    let (mut jobs, mut named) = (Vec::new(), Vec::new());
+    let mut consistency = Consistency::Linearizable;
+    let mut first = None;
+    for _ in 0..LOOKS_MAX {
+        let left = limit - jobs.len();
+        let unnamed = NAMED_MAX - named.len();
+        let looked = |state: &State, filter: &Filter| {
+            let (found, next) = state.numbers(filter, after, left);
+            let ids = found.iter().take(unnamed).filter_map(|number| state.id_of(*number));
+            let ids: Vec<JobId> = ids.cloned().collect();
+            let count = |job| state.id_of(job).map_or(0, |id| state.dependency_count(id));
+            let found: Vec<_> = found.into_iter().map(|job| (job, count(job))).collect();
+            (found, ids, next)
+        };
+        let handle = &call.site.handle;
+        let looked = handle.search(consistency, call.hold, filter, after, looked).await?;
+        let View { value: (found, ids, next), rev } = looked;
+        // This replica's state never goes back in time, so later reads are at least as fresh as the first.
+        consistency = Consistency::Stale;
+        first.get_or_insert(rev);
+        jobs.extend(found);
+        named.extend(ids);
+        after = next;
+        if after.is_none() || jobs.len() >= limit {
+            break;
+        }
+        yield_now().await;
+    }
+    let rev = first.expect("there is at least one look");
+    Ok(Found { jobs, named, next: after, rev })
+}
+
+/// Goes through all jobs that match, in several reads. Returns the revision of the first read.
+async fn look_at_all(
+    call: &Call,
+    query: ListQuery,
+    mut look: impl FnMut(&State, &Filter, Option<JobNumber>) -> Option<JobNumber> + Send,
+) -> Result<Rev, Failure> {
+    let (mut consistency, mut filter) = (consistency(query.freshness), command::filter(query));
+    let (mut after, mut first) = (None, None);
+    loop {
+        let looked = |state: &State, filter: &Filter| look(state, filter, after);
+        let handle = &call.site.handle;
+        let looked = handle.search(consistency, call.hold, &mut filter, after, looked).await?;
+        let View { value: next, rev } = looked;
+        consistency = Consistency::Stale;
+        let first = *first.get_or_insert(rev);
+        if next.is_none() {
+            return Ok(first);
+        }
+        after = next;
+        yield_now().await;
+    }
+}
+
+pub(super) async fn count(call: Call) -> Result<Answer, Failure> {
+    let CountQuery { list: query, by, .. } = CountQuery::parse(call.query.as_deref())?;
+    let (freshness, mut states) = (query.freshness, StateCounts::new());
+    let rev =
+        look_at_all(&call, query, |state, filter, after| state.count(filter, after, &mut states));
+    let rev = rev.await?;
+    let body = CountResponse { count: states.values().sum(), states: by.map(|_| states), rev };
+    Ok(Answer::ok(&body).at(rev).seen(freshness))
+}
+
+pub(super) async fn errors(call: Call) -> Result<Answer, Failure> {
+    let query = ListQuery::parse(call.query.as_deref())?;
+    let (freshness, limit) = (query.freshness, query.limit as usize);
+    let query = ListQuery {
+        states: if query.states.is_empty() { vec![JobState::Failed] } else { query.states },
+        ..query
+    };
+    let (mut groups, mut count) = (ErrorGroups::new(), 0);
+    let rev = look_at_all(&call, query, |state, filter, after| {
+        let page = state.errors(filter, after);
+        for (id, group) in page.groups {
+            count += group.count;
+            let has_room = groups.len() < GROUPS_MAX;
+            match groups.get_mut(&id) {
+                Some(known) => known.join(group),
+                None if has_room => _ = groups.insert(id, group),
+                None => {}
+            }
+        }
+        page.next
+    });
+    let rev = rev.await?;
+    let mut errors: Vec<ErrorGroup> = groups.into_values().map(error_group).collect();
+    errors.sort_by_key(|group| (Reverse(group.count), group.id));
+    errors.truncate(limit);
+    Ok(Answer::ok(&ErrorsResponse { errors, count, rev }).at(rev).seen(freshness))
+}
+
+/// The error that the queue's rules record for each attempt whose lease ended.
+const LEASE_ENDED: &str = "the lease ran out: nothing was heard from the worker";
+
+fn error_group(group: queue::ErrorGroup) -> ErrorGroup {
+    let in_full = |error: String| match &*error {
+        LEASE_ENDED => error + ", or its time limit was reached",
+        _ => error,
+    };
+    let mut queues: Vec<_> = group.queues.into_iter().collect();
+    queues.sort_by_key(|(_, count)| Reverse(*count));
+    ErrorGroup {
+        id: ErrorGroupId(group.id),
+        error: in_full(group.pattern),
+        count: group.count,
+        queues: queues.into_iter().take(QUEUES_MAX).collect(),
+        first_at_ms: group.first_at.0,
+        last_at_ms: group.last_at.0,
+        work_id: group.job,
+        example: in_full(group.error.to_string()),
+    }
+}

@@ -1,0 +1,217 @@
+//! `POST /work/claim`, `/work/claim_batch`.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use crate::{
+    http::{
+        answer::{Answer, Failure, Place, accepted, refusal},
+        call::{Call, steps::DEPENDENCIES_A_STEP},
+        connection::{Activity, Grants},
+        convert::{command, present},
+    },
+    node::{Consistency, Unavailable},
+    queue::{Claimed, Command, DependencyView, Holding, JobId, Outcome, Rev, State},
+    wire::{ClaimBatchResponse, ClaimKind, ClaimRequest, ClaimResponse, Dependency, Done, Work},
+};
+
+/// The most bytes of dependencies' results in one answer.
+const RESULTS_BYTES_MAX: usize = 1 << 20;
+
+pub(super) async fn claim(call: Call) -> Result<Answer, Failure> {
+    let got = claimed(call, ClaimKind::One).await?;
+    let work = got.work.into_iter().next();
+    let body = ClaimResponse { status: status(work.is_some()), work, rev: got.rev };
+    Ok(got.delivery.carried_by(Answer::ok(&body).at(got.rev)))
+}
+
+pub(super) async fn claim_batch(call: Call) -> Result<Answer, Failure> {
+    let got = claimed(call, ClaimKind::Batch).await?;
+    let (count, items) = (got.work.len(), got.work);
+    let body = ClaimBatchResponse { status: status(count > 0), count, items, rev: got.rev };
+    Ok(got.delivery.carried_by(Answer::ok(&body).at(got.rev)))
+}
+
+fn status(is_something: bool) -> Done {
+    if is_something { Done::Claimed } else { Done::NoWorkAvailable }
+}
+
+struct Got {
+    work: Vec<Work>,
+    rev: Rev,
+    delivery: Delivery,
+}
+
+/// The granted jobs to release if the answer can't be written, and the answer's connection.
+#[derive(Default)]
+struct Delivery(Option<(Arc<Activity>, Grants)>);
+
+impl Delivery {
+    fn carried_by(self, answer: Answer) -> Answer {
+        match self.0 {
+            Some((activity, grants)) => answer.delivering(activity, grants),
+            None => answer,
+        }
+    }
+}
+
+async fn claimed(mut call: Call, kind: ClaimKind) -> Result<Got, Failure> {
+    let mut request = ClaimRequest::parse(kind, &call.take_body(), call.query.as_deref())?;
+    request.node_id = call.worker(request.node_id);
+    let wait = Duration::from_millis(request.wait_ms.unwrap_or(0));
+    if !wait.is_zero() {
+        call.activity.pass_end();
+    }
+    let named = request.request_id.clone().or_else(|| call.idempotency_key.clone());
+    let is_ours = named.is_none();
+    let request_id = named.unwrap_or_else(|| call.fresh_request_id());
+    let wants_dependencies = request.dependencies;
+    let claim = command::claim(request, kind, request_id);
+    if !claim.with.capacity.is_empty() || claim.rank > 0 {
+        // Only nodes with version 4 of the log can read a claim with a capacity or a rank.
+        call.must_follow(4).await?;
+    }
+    // Granted jobs are always sent, however much memory the answer takes. So there must be room before the claim.
+    call.activity.has_room()?;
+    call.claims_within(&claim.with.claim.queues)?;
+    let handle = call.site.handle.clone();
+    let outcome = if is_ours {
+        handle.claim(claim, wait, call.hold).await?
+    } else {
+        handle.claim_named(claim, wait, call.hold).await?
+    };
+    let (claimed, rev) = accepted(outcome, Place::Alone, present::claimed)?;
+    // From here on no granted job gets lost: clients that named the request repeat it, and for all others the jobs are
+    // released.
+    let grants = is_ours.then(|| Grants::new(handle.clone(), holdings(&claimed)));
+    let mut known = None;
+    if wants_dependencies {
+        known = Some(dependencies(&call, &claimed).await?);
+    }
+    let delivery = grants.map(|grants| (call.activity, grants));
+    let mut work: Vec<Work> = claimed.into_iter().map(present::work).collect();
+    if let Some(known) = known {
+        tell_dependencies(&mut work, known);
+    }
+    Ok(Got { work, rev, delivery: Delivery(delivery) })
+}
+
+/// The next jobs of a worker that has ended others. They are released if the answer can't be written.
+#[derive(Default)]
+pub(super) struct Next {
+    pub(super) work: Vec<Work>,
+    /// The revision after the claim.
+    pub(super) rev: Rev,
+    delivery: Delivery,
+}
+
+impl Next {
+    /// Sends the jobs with this answer.
+    pub(super) fn carried_by(self, answer: Answer) -> Answer {
+        self.delivery.carried_by(answer)
+    }
+}
+
+/// Ends jobs, and claims the worker's next jobs. A claim that can't be made now gets no jobs: the end of a job is never
+/// refused because of it.
+pub(super) async fn end_and_claim(
+    call: &Call,
+    ends: Vec<Command>,
+    mut next: ClaimRequest,
+    kind: ClaimKind,
+) -> Result<(Vec<Outcome>, Next), Failure> {
+    let handle = &call.site.handle;
+    next.node_id = call.worker(next.node_id);
+    let is_named = next.request_id.is_some();
+    let request_id = next.request_id.clone().unwrap_or_else(|| call.fresh_request_id());
+    let wants_dependencies = next.dependencies;
+    let claim = command::claim(next, kind, request_id);
+    call.claims_within(&claim.with.claim.queues)?;
+    let can_claim = claim.command().since() <= handle.log_version().in_force;
+    let can_claim = can_claim && !call.site.shares.is_used_up(&call.caller);
+    if ends.is_empty() || !can_claim || call.activity.has_room().is_err() {
+        return Ok((call.submit(ends).await?, Next::default()));
+    }
+    call.must_follow_all(&ends).await?;
+    let ends = call.within(ends).await?;
+    let ended = handle.end_and_claim(ends, claim, call.hold, is_named).await;
+    let (outcomes, claimed, rev) = ended.map_err(|fault| refusal(handle, fault))?;
+    let grants = (!is_named).then(|| Grants::new(handle.clone(), holdings(&claimed)));
+    let known = if wants_dependencies && !claimed.is_empty() {
+        dependencies(call, &claimed).await
+    } else {
+        Ok(BTreeMap::new())
+    };
+    let delivery = Delivery(grants.map(|grants| (Arc::clone(&call.activity), grants)));
+    let Ok(known) = known else {
+        // The jobs are ended, so the call must not fail. The worker claims again.
+        return Ok((outcomes, Next::default()));
+    };
+    let mut work: Vec<Work> = claimed.into_iter().map(present::work).collect();
+    if wants_dependencies {
+        tell_dependencies(&mut work, known);
+    }
+    Ok((outcomes, Next { work, rev, delivery }))
+}
+
+/// The states and results of the jobs that the claimed jobs depend on, as far as the caller may see them.
+async fn dependencies(
+    call: &Call,
+    claimed: &[Claimed],
+) -> Result<BTreeMap<JobId, Vec<DependencyView>>, Unavailable> {
+    let jobs: Vec<JobId> = claimed
+        .iter()
+        .filter_map(|claimed| match claimed {
+            Claimed::Granted(grant) => Some(grant.job.clone()),
+            Claimed::Lost { .. } => None,
+        })
+        .collect();
+    let (mut known, mut jobs) = (BTreeMap::new(), jobs.into_iter());
+    let mut consistency = Consistency::Linearizable;
+    // Writes wait during a read, and a thousand jobs may have a million dependencies.
+    while jobs.len() > 0 {
+        let looked = |state: &State| {
+            let mut count = 0;
+            while count < DEPENDENCIES_A_STEP
+                && let Some(job) = jobs.next()
+            {
+                let mut dependencies = state.dependencies(&job).unwrap_or_default();
+                count += dependencies.len();
+                dependencies.retain(|dependency| call.sees(dependency.queue.as_ref()));
+                known.insert(job, dependencies);
+            }
+        };
+        // The jobs are already granted, so the error "certainly not applied" would be wrong.
+        let read = call.site.handle.read(consistency, call.hold, looked).await;
+        read.map_err(|_| Unavailable::OutcomeUnknown)?;
+        consistency = Consistency::Stale;
+        tokio::task::yield_now().await;
+    }
+    Ok(known)
+}
+
+fn tell_dependencies(work: &mut [Work], mut known: BTreeMap<JobId, Vec<DependencyView>>) {
+    let mut bytes = 0;
+    for work in work {
+        let Work::Granted(job) = work else { continue };
+        let told = job.dependencies.get_or_insert_default();
+        for dependency in known.remove(&job.work_id).unwrap_or_default() {
+            bytes += dependency.result.as_ref().map_or(0, bytes::Bytes::len);
+            let omitted = dependency.result.is_some() && bytes > RESULTS_BYTES_MAX;
+            let result = dependency.result.filter(|_| !omitted);
+            told.push(Dependency {
+                work_id: dependency.id,
+                state: dependency.state,
+                result: result.as_ref().map(present::json),
+                omitted,
+            });
+        }
+    }
+}
+
+fn holdings(claimed: &[Claimed]) -> Vec<Holding> {
+    let granted = claimed.iter().filter_map(|claimed| match claimed {
+        Claimed::Granted(grant) => Some(Holding { job: grant.job.clone(), token: grant.token }),
+        Claimed::Lost { .. } => None,
+    });
+    granted.collect()
+}

@@ -1,0 +1,69 @@
+//! `POST /work/discard` and `/dead-letters`.
+
+use crate::{
+    http::{
+        answer::{Answer, Failure},
+        call::{Call, consistency},
+    },
+    node::Consistency,
+    queue::{
+        Action, BoundDeadLetters, DeadLetterBounds, DeadLettersView, DiscardJobs, JobState,
+        QueueName, Rev, State,
+    },
+    wire::{
+        DeadLettersResponse, DiscardRequest, DiscardResponse, Discarded, ReadQuery,
+        SetDeadLettersRequest,
+    },
+};
+
+pub(super) async fn discard(mut call: Call) -> Result<Answer, Failure> {
+    let DiscardRequest { which, request_id } = DiscardRequest::parse(&call.body_alone()?)?;
+    let (queue, action) = match which {
+        Discarded::Job { work_id } => (None, Action::DiscardJob(work_id)),
+        Discarded::Jobs(jobs) => {
+            let discard = DiscardJobs { queue: jobs.queue.clone(), limit: jobs.limit };
+            (Some(jobs.queue), Action::DiscardJobs(discard))
+        }
+    };
+    let (done, rev) = call.operate(request_id, action).await?;
+    let more = match queue {
+        Some(queue) => has_more(&call, queue).await,
+        None => false,
+    };
+    let status = "discarded".to_owned();
+    let (count, duplicate) = (done.count.unwrap_or_default(), done.duplicate);
+    Ok(Answer::ok(&DiscardResponse { status, count, more, duplicate, rev }).at(rev))
+}
+
+/// Whether dead letters are left. `false` if that is unknown: the deletion is already done, so the
+/// call must not fail.
+async fn has_more(call: &Call, queue: QueueName) -> bool {
+    let failed = |state: &State| {
+        let by_status = state.queue(&queue).map(|queue| queue.totals.by_status);
+        by_status.is_some_and(|by_status| by_status.contains_key(&JobState::Failed))
+    };
+    let view = call.site.handle.read(Consistency::Linearizable, call.hold, failed).await;
+    view.is_ok_and(|view| view.value)
+}
+
+pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
+    let ReadQuery { freshness, .. } = ReadQuery::parse(call.query.as_deref())?;
+    let consistency = consistency(freshness);
+    let view = call.site.handle.read(consistency, call.hold, State::dead_letters).await?;
+    Ok(Answer::ok(&response(view.value, view.rev)).at(view.rev))
+}
+
+pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
+    let request = SetDeadLettersRequest::parse(&call.body_alone()?)?;
+    let bound = BoundDeadLetters { jobs_max: request.max_jobs, bytes_max: request.max_bytes };
+    call.operate(request.request_id, Action::BoundDeadLetters(bound)).await?;
+    let seen = State::dead_letters;
+    let view = call.site.handle.read(Consistency::Linearizable, call.hold, seen).await?;
+    Ok(Answer::ok(&response(view.value, view.rev)).at(view.rev))
+}
+
+fn response(view: DeadLettersView, rev: Rev) -> DeadLettersResponse {
+    let DeadLettersView { bounds, jobs, bytes, dropped } = view;
+    let DeadLetterBounds { jobs_max: max_jobs, bytes_max: max_bytes } = bounds;
+    DeadLettersResponse { max_jobs, max_bytes, jobs, bytes, dropped, rev }
+}

@@ -1,0 +1,264 @@
+//! `GET /events`: streams the events of jobs, hosts and leaders as server-sent events (WHATWG HTML §9.2).
+//!
+//! Each stream has its own task, which listens and passes pieces to the answer's body through a channel with room for
+//! one piece. A client that reads nothing only blocks its own task. It falls behind in the node's ring of events, and
+//! is told so. Each piece has a deadline, as every answer does; a stream without new events has none.
+
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use hyper::{
+    HeaderMap,
+    body::Frame,
+    header::{ACCEPT, CACHE_CONTROL, HeaderName, HeaderValue},
+};
+use tokio::{sync::mpsc, time::timeout};
+
+use super::{audit, peers::kind};
+use crate::{
+    http::{
+        answer::{self, Failure, Response},
+        call::{Arrival, Call, Taken, check_local, scopes::ADMIN},
+        shared::Reach,
+    },
+    node::{
+        self, EventId, Happening, Host, LeaderChange, Listener, MemberState, Reason, Unavailable,
+    },
+    queue::{QueueName, Transition, TransitionKind},
+    wire::{ApiError, Code, Event, EventType, EventsQuery},
+};
+
+/// The media type of a stream of events.
+pub(super) const EVENT_STREAM: &str = "text/event-stream";
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+/// Asks proxies (nginx) not to buffer events.
+const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+/// How long a client waits before it reconnects after its stream has ended, ms.
+const RETRY_MS: u64 = 1_000;
+
+/// A request for events, and whether it comes from this machine.
+pub(super) struct Listening {
+    headers: HeaderMap,
+    is_local: Result<(), ApiError>,
+    call: Call,
+}
+
+impl Taken for Listening {
+    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+        let (headers, is_local) = (arrival.request.headers().clone(), check_local(&arrival));
+        Ok(Self { headers, is_local, call: Call::of(arrival).await? })
+    }
+}
+
+pub(super) async fn events(listening: Listening) -> Result<Response, Failure> {
+    let Listening { headers, is_local, call } = listening;
+    let query = EventsQuery::parse(call.query.as_deref())?;
+    if query.types.contains(&EventType::Audit) {
+        call.caller.must_have(ADMIN)?;
+        if call.caller.reach == Reach::Machine {
+            is_local?;
+        }
+    }
+    let after = after(&headers, &query)?;
+    let (pieces, body) = mpsc::channel(1);
+    match call.site.handle.listen(after).map_err(refused) {
+        Ok(listener) => {
+            tokio::spawn(feed(listener, query, pieces, call.site.limits.event_heartbeat));
+        }
+        // A browser's `EventSource` never reconnects after a status other than 200. So it gets a stream that ends at
+        // once, and then reconnects.
+        Err(failure) if failure.error.retryable && is_event_source(&headers) => {
+            let pause = failure.error.retry_after_ms().unwrap_or(RETRY_MS);
+            let piece = format!(": {}\nretry: {pause}\n\n", failure.error.error);
+            pieces.try_send(piece.into()).expect("it has room for one");
+        }
+        Err(failure) => return Err(failure),
+    }
+    let mut response = answer::stream(EVENT_STREAM, Stream(body), None);
+    let headers = response.headers_mut();
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(X_ACCEL_BUFFERING, HeaderValue::from_static("no"));
+    Ok(response)
+}
+
+/// Whether the request accepts only a stream of events (WHATWG HTML §9.2.3).
+fn is_event_source(headers: &HeaderMap) -> bool {
+    headers.get(ACCEPT).is_some_and(|accepted| accepted == EVENT_STREAM)
+}
+
+/// The failure for a client that can't listen, because too many others do.
+fn refused(unavailable: Unavailable) -> Failure {
+    let Unavailable::NotApplied(Reason::TooManyWaiters { retry_after_ms }) = unavailable else {
+        return unavailable.into();
+    };
+    let error = "This node has too many event listeners. Listen at another node, which has the same jobs' events, or \
+                 try again later.";
+    ApiError::new(Code::TooManyWaiters, error).with("retry_after_ms", retry_after_ms).into()
+}
+
+/// The id of the event to continue after. The header wins: a browser sends it when it reconnects, and it is then newer
+/// than the id in the original address.
+fn after(headers: &HeaderMap, query: &EventsQuery) -> Result<Option<EventId>, ApiError> {
+    let parse = |field: &str, text: &str| {
+        let invalid = || ApiError::invalid(field, "must be the `id` of an event");
+        EventId::parse(text).map(Some).ok_or_else(invalid)
+    };
+    let header = headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty());
+    match (header, query.after.as_deref()) {
+        (Some(id), _) => parse("Last-Event-ID", id.to_str().unwrap_or_default()),
+        (None, Some(id)) => parse("after", id),
+        (None, None) => Ok(None),
+    }
+}
+
+/// Sends the requested events until the client disconnects or the node stops.
+async fn feed(
+    mut listener: Listener,
+    query: EventsQuery,
+    pieces: mpsc::Sender<Bytes>,
+    heartbeat: Duration,
+) {
+    let wanted = |what: &Happening| query.wants(type_of(what), queue_of(what));
+    // Sends an id at the start, so that a client that is cut off before the first event misses no events.
+    let mut piece = format!("retry: {RETRY_MS}\nid: {}\n\n", listener.position());
+    loop {
+        let taken = tokio::select! {
+            taken = pieces.send(piece.into()) => taken,
+            () = listener.ended() => return,
+        };
+        if taken.is_err() {
+            return;
+        }
+        let next = tokio::select! {
+            next = timeout(heartbeat, listener.next(&wanted)) => next,
+            () = pieces.closed() => return,
+        };
+        piece = match next {
+            Ok(Some(events)) => events.into_iter().map(|event| rendered(&shown(event))).collect(),
+            Ok(None) => return,
+            // The id also moves past events that the client didn't request, so that a reconnect doesn't search them
+            // again.
+            Err(_) => format!(": nothing new\nid: {}\n\n", listener.position()),
+        };
+    }
+}
+
+fn rendered(event: &Event) -> String {
+    let json = serde_json::to_string(event).expect("an event has string keys and serializes");
+    format!("id: {}\nevent: {}\ndata: {json}\n\n", event.id, event.event_type.as_str())
+}
+
+fn type_of(what: &Happening) -> EventType {
+    match what {
+        Happening::LeaderElected(_) => EventType::LeaderElected,
+        Happening::Gap(_) => EventType::Gap,
+        Happening::Audit(..) => EventType::Audit,
+        Happening::Host(host) => match host.state {
+            MemberState::Alive => EventType::HostOnline,
+            MemberState::Suspect => EventType::HostSuspect,
+            MemberState::Down => EventType::HostOffline,
+        },
+        Happening::Job(transition) => match transition.kind {
+            TransitionKind::Added => EventType::JobAdded,
+            TransitionKind::Scheduled => EventType::JobScheduled,
+            TransitionKind::Pending => EventType::JobPending,
+            TransitionKind::Claimed => EventType::JobClaimed,
+            TransitionKind::Started => EventType::JobStarted,
+            TransitionKind::Completed => EventType::JobCompleted,
+            TransitionKind::Retrying => EventType::JobRetrying,
+            TransitionKind::Released => EventType::JobReleased,
+            TransitionKind::LeaseExpired => EventType::JobLeaseExpired,
+            TransitionKind::WorkerDown => EventType::JobWorkerDown,
+            TransitionKind::Failed => EventType::JobFailed,
+            TransitionKind::Cancelled => EventType::JobCancelled,
+            TransitionKind::Expired => EventType::JobExpired,
+            TransitionKind::Retried => EventType::JobRetried,
+        },
+    }
+}
+
+fn queue_of(what: &Happening) -> Option<&QueueName> {
+    match what {
+        Happening::Job(transition) => Some(&transition.queue),
+        Happening::LeaderElected(_)
+        | Happening::Host(_)
+        | Happening::Gap(_)
+        | Happening::Audit(..) => None,
+    }
+}
+
+fn shown(event: node::Event) -> Event {
+    let shown = Event::new(event.id.to_string(), type_of(&event.what), event.at_ms);
+    match event.what {
+        Happening::LeaderElected(LeaderChange { term, leader, gap_ms, cause, at_ms: _ }) => Event {
+            leader_id: Some(leader),
+            term: Some(term),
+            gap_ms: Some(gap_ms),
+            cause: Some(cause.as_str().to_owned()),
+            ..shown
+        },
+        Happening::Host(host) => of_host(host, shown),
+        Happening::Job(transition) => of_job(transition, shown),
+        Happening::Audit(number, call) => {
+            let call = Some(Box::new(audit::present(number, &call)));
+            Event { call, ..shown }
+        }
+        Happening::Gap(gap) => Event {
+            reason: Some(gap.reason.as_str().to_owned()),
+            after: gap.after.map(|id| id.to_string()),
+            missed: gap.missed,
+            rev: Some(gap.rev),
+            ..shown
+        },
+    }
+}
+
+fn of_host(host: Host, shown: Event) -> Event {
+    Event {
+        node_id: Some(host.name),
+        kind: host.kind.map(kind),
+        incarnation: Some(host.incarnation),
+        ..shown
+    }
+}
+
+fn of_job(transition: Transition, shown: Event) -> Event {
+    let Transition { job, queue, work_type, state, rev, attempt, .. } = transition;
+    let shown = Event {
+        work_id: Some(job),
+        queue: Some(queue),
+        work_type: Some(work_type),
+        state: Some(state),
+        rev: Some(rev),
+        ..shown
+    };
+    let Some(attempt) = attempt else { return shown };
+    Event {
+        attempt: Some(attempt.number),
+        token: Some(attempt.token),
+        node_id: Some(attempt.worker.as_str().to_owned()),
+        end: attempt.end,
+        ..shown
+    }
+}
+
+/// An answer's body of unknown length, which ends when the channel closes.
+#[derive(Debug)]
+struct Stream(mpsc::Receiver<Bytes>);
+
+impl hyper::body::Body for Stream {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        self.0.poll_recv(context).map(|piece| piece.map(|piece| Ok(Frame::data(piece))))
+    }
+}

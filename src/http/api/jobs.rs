@@ -1,0 +1,102 @@
+//! `POST /work/add`, `/work/add_batch`, `/work/cancel`.
+
+use hyper::StatusCode;
+
+use crate::{
+    http::{
+        answer::{Answer, Failure, Place, accepted},
+        call::Call,
+        convert::{
+            Hints,
+            command::{self, Wanted},
+            present,
+        },
+    },
+    queue::{Cancel, Command, JobId, Outcome, Rev},
+    wire::{
+        AddBatchRequest, AddBatchResponse, AddRequest, AddResponse, AddedItem, ApiError,
+        CancelRequest, Done, Item,
+    },
+};
+
+pub(super) async fn add(mut call: Call) -> Result<Answer, Failure> {
+    let mut request = AddRequest::parse(&call.body_alone()?)?;
+    let hint = request.hint.take();
+    let job = call.new_job(request, 0, call.idempotency_key.as_ref())?;
+    let outcome = call.submit_one(command::add(vec![job])).await?;
+    let (added, rev) = accepted(outcome, Place::Alone, present::added_one)?;
+    let body = AddResponse { hint, ..present::add_response(added, rev) };
+    let status = if body.duplicate { StatusCode::OK } else { StatusCode::CREATED };
+    Ok(Answer::ok(&body).with_status(status).at(rev))
+}
+
+pub(super) async fn add_batch(mut call: Call) -> Result<Answer, Failure> {
+    let batch = AddBatchRequest::parse(&call.body_alone()?)?;
+    let key = batch.request_id.or_else(|| call.idempotency_key.clone());
+    let hints = Hints::of(batch.items.iter().map(|job| job.as_ref().ok()));
+    let items = batch.items.into_iter().enumerate();
+    let jobs = items.map(|(index, job)| {
+        job.and_then(|job| call.new_job(job, index, key.as_ref())).map_err(|fault| {
+            if fault.details.contains_key("index") { fault } else { fault.at("items", index) }
+        })
+    });
+    let (mut items, rev) = if batch.atomic && jobs.len() > 0 {
+        let jobs = jobs.collect::<Result<_, _>>()?;
+        add_all_or_none(&call, jobs).await?
+    } else {
+        add_each(&call, jobs.collect()).await?
+    };
+    hints.tell(items.iter_mut().map(|item| match item {
+        Item::Done(added) => Some(added),
+        Item::Refused(_) => None,
+    }));
+    Ok(batch_answer(items, rev))
+}
+
+/// The result for each job of a batch, and the revision after them.
+type Each = (Vec<Item<AddedItem>>, Rev);
+
+async fn add_all_or_none(call: &Call, jobs: Vec<Wanted>) -> Result<Each, Failure> {
+    let outcome = call.submit_one(command::add(jobs)).await?;
+    let (added, rev) = accepted(outcome, Place::Batch("items"), present::added)?;
+    let items = added.into_iter().map(|job| Item::Done(present::added_item(job)));
+    Ok((items.collect(), rev))
+}
+
+/// Adds each job with its own command, so that jobs fail independently. Jobs that were already
+/// refused keep their place in the result.
+async fn add_each(call: &Call, jobs: Vec<Result<Wanted, ApiError>>) -> Result<Each, Failure> {
+    let commands = jobs.iter().filter_map(|job| job.as_ref().ok());
+    let commands = commands.map(|job| command::add(vec![job.clone()])).collect();
+    let outcomes = call.submit(commands).await?;
+    let rev = call.rev_after(&outcomes).await?;
+    let mut outcomes = outcomes.into_iter();
+    let items = jobs.into_iter().enumerate().map(|(index, job)| match job {
+        Err(fault) => Item::Refused(fault),
+        Ok(_) => added_alone(outcomes.next().expect("one outcome a command"), index),
+    });
+    Ok((items.collect(), rev))
+}
+
+fn added_alone(outcome: Outcome, index: usize) -> Item<AddedItem> {
+    match accepted(outcome, Place::Alone, present::added_one) {
+        Ok((added, _)) => Item::Done(present::added_item(added)),
+        Err(failure) => Item::Refused(failure.error.at("items", index)),
+    }
+}
+
+fn batch_answer(items: Vec<Item<AddedItem>>, rev: Rev) -> Answer {
+    let accepted = items.iter().filter_map(|item| match item {
+        Item::Done(added) => Some(added.work_id.clone()),
+        Item::Refused(_) => None,
+    });
+    let work_ids: Vec<JobId> = accepted.collect();
+    let body =
+        AddBatchResponse { status: Done::Added, count: work_ids.len(), work_ids, items, rev };
+    Answer::ok(&body).at(rev)
+}
+
+pub(super) async fn cancel(mut call: Call) -> Result<Answer, Failure> {
+    let job = CancelRequest::parse(&call.body_alone()?)?.work_id;
+    call.settle(job.clone(), Command::Cancel(Cancel { job })).await
+}

@@ -1,0 +1,33 @@
+//! The handlers of the API, one file a resource. The table in `routes` lists them all.
+
+mod admin;
+mod audit;
+mod bulk;
+mod ca;
+mod claims;
+mod closing;
+mod cluster;
+mod dashboard;
+mod dead_letters;
+mod events;
+mod history;
+mod jobs;
+mod lease;
+mod list;
+mod metrics;
+mod openapi;
+mod peers;
+mod process;
+mod queues;
+mod read;
+mod retry;
+mod routes;
+mod schedules;
+mod settle;
+mod statistics;
+mod tokens;
+mod voters;
+mod why;
+mod workers;
+
+pub(crate) use routes::{Found, Router};

@@ -1,0 +1,120 @@
+//! `GET /queues`, `GET|PUT|DELETE /queues/{name}`, `POST /queues/{name}/pause`, `…/resume`, `…/purge`.
+
+use hyper::StatusCode;
+
+use crate::{
+    http::{
+        answer::{Answer, Failure, refused},
+        call::{Call, consistency},
+        convert::{
+            command,
+            present::{Operated, look},
+        },
+    },
+    node::{Consistency, Unavailable, View},
+    queue::{Action, QueueName, Rejection, RequestId},
+    wire::{
+        Done, Freshness, NamesQuery, OperationRequest, PauseQueueRequest, QueueOperated,
+        QueueResponse, QueuesResponse, ResumeQueueRequest, SetQueueRequest, SetQueueResponse,
+    },
+};
+
+pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
+    let query = NamesQuery::parse(call.query.as_deref(), QueueName::parse)?;
+    let (after, limit) = (query.after.as_ref(), query.limit as usize);
+    let ages = call.site.handle.ages();
+    let looked = |state: &queue::State| look::queues(state, after, limit, &ages);
+    let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
+    let (rev, (queues, next)) = (view.rev, view.value);
+    let body = QueuesResponse { count: queues.len(), queues, next, rev };
+    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
+}
+
+pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
+    let name = call.named("queue", QueueName::parse)?;
+    let freshness = Freshness::parse(call.query.as_deref())?;
+    let ages = call.site.handle.ages();
+    let looked = |state: &queue::State| look::queue(state, &name, &ages);
+    let view = call.site.handle.read(consistency(freshness), call.hold, looked).await?;
+    let View { value: Some(queue), rev } = view else {
+        return Err(refused(Rejection::QueueNotFound { queue: name }, view.rev));
+    };
+    Ok(Answer::ok(&QueueResponse { queue, rev }).at(rev).seen(freshness))
+}
+
+pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
+    let name = call.named("queue", QueueName::parse)?;
+    let mut request = SetQueueRequest::parse(&call.body_alone()?)?;
+    let request_id = request.request_id.take();
+    let action = command::set_queue(name.clone(), &request);
+    let (Operated { is_new, duplicate, .. }, _) = call.operate(request_id, action).await?;
+    let ages = call.site.handle.ages();
+    let looked = |state: &queue::State| look::queue(state, &name, &ages);
+    let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await;
+    // The change is already applied, so if the read fails, the error "certainly not applied" would be
+    // wrong.
+    let View { value: queue, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
+    let body = SetQueueResponse {
+        status: if is_new { Done::Created } else { Done::Updated },
+        queue: queue.unwrap_or_else(|| look::no_queue(name)),
+        duplicate,
+        rev,
+    };
+    let has_created = is_new && !duplicate;
+    let status = if has_created { StatusCode::CREATED } else { StatusCode::OK };
+    Ok(Answer::ok(&body).with_status(status).at(rev))
+}
+
+pub(super) async fn pause(mut call: Call) -> Result<Answer, Failure> {
+    let name = call.named("queue", QueueName::parse)?;
+    let request = PauseQueueRequest::parse(&call.body_alone()?)?;
+    let action = match request.share.zip(request.for_ms) {
+        Some((share, ms)) => Action::PauseShare { queue: name.clone(), share, ms },
+        None => Action::PauseQueue { queue: name.clone(), is_paused: true },
+    };
+    answer(&call, name, Done::Paused, request.request_id, action).await
+}
+
+pub(super) async fn resume(mut call: Call) -> Result<Answer, Failure> {
+    let name = call.named("queue", QueueName::parse)?;
+    let request = ResumeQueueRequest::parse(&call.body_alone()?)?;
+    let action = match request.share {
+        Some(share) => Action::PauseShare { queue: name.clone(), share, ms: 0 },
+        None => Action::PauseQueue { queue: name.clone(), is_paused: false },
+    };
+    answer(&call, name, Done::Resumed, request.request_id, action).await
+}
+
+pub(super) async fn purge(call: Call) -> Result<Answer, Failure> {
+    operate(call, Done::Purged, Action::PurgeQueue).await
+}
+
+pub(super) async fn delete(call: Call) -> Result<Answer, Failure> {
+    operate(call, Done::Deleted, Action::DeleteQueue).await
+}
+
+async fn operate(
+    mut call: Call,
+    status: Done,
+    action: fn(QueueName) -> Action,
+) -> Result<Answer, Failure> {
+    let name = call.named("queue", QueueName::parse)?;
+    let request = OperationRequest::parse(&call.body_alone()?)?;
+    answer(&call, name.clone(), status, request.request_id, action(name)).await
+}
+
+/// Carries out an action on a queue, and answers with its result.
+async fn answer(
+    call: &Call,
+    queue: QueueName,
+    status: Done,
+    request_id: Option<RequestId>,
+    action: Action,
+) -> Result<Answer, Failure> {
+    let share = match &action {
+        Action::PauseShare { share, .. } => Some(share.clone()),
+        _ => None,
+    };
+    let (Operated { count, duplicate, .. }, rev) = call.operate(request_id, action).await?;
+    Ok(Answer::ok(&QueueOperated { status, queue, share, count, duplicate, rev }).at(rev))
+}

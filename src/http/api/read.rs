@@ -1,0 +1,176 @@
+//! Reads of the queue's state: `GET /work/get/{work_id}`, `/work/status`,
+//! `/work/for-node/{node_id}`.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::{task::yield_now, time::Instant};
+
+use super::history::found_in_archive;
+use crate::{
+    http::{
+        answer::{Answer, Failure},
+        call::{Call, consistency},
+        convert::present::look,
+    },
+    node::{Consistency, View},
+    queue::{JobId, JobOutline, Rev, State, Totals, WallMs, WorkerId},
+    wire::{ForNodeResponse, Freshness, GetQuery, GetResponse, Job, RelatedJob, WorkStatus},
+};
+
+/// How many queues and types monitoring reads at a time.
+pub(super) const QUEUES_A_READ: usize = 1000;
+/// The most dependents in an answer.
+const DEPENDENTS_MAX: usize = 100;
+/// The most dependents that are checked for that, because the caller may not see all of them.
+const DEPENDENTS_CHECKED_MAX: usize = 10_000;
+
+pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
+    let job = call.named("work_id", JobId::parse)?;
+    let GetQuery { read: query, related, .. } = GetQuery::parse(call.query.as_deref())?;
+    let wait = Duration::from_millis(query.wait_ms.unwrap_or(0));
+    let View { value: seen, rev } =
+        when_ended(&call, &job, consistency(query.freshness), wait).await?;
+    let queue = seen.as_ref().and_then(look::queue_of).cloned();
+    let found = match seen.map(look::job) {
+        Some(whole) if !whole.tombstone => Some(whole),
+        left => found_in_archive(&call, &job, left).await,
+    };
+    let is_seen = |found: &Job| call.sees(found.queue.as_ref().or(queue.as_ref()));
+    let Some(mut found) = found.filter(is_seen) else {
+        return Err(Failure { rev: Some(rev), ..no_job(&job).into() });
+    };
+    for change in &mut found.changes {
+        change.queue.take_if(|former| !call.sees(Some(former)));
+    }
+    if call.limits().is_some() && !found.depends_on.is_empty() {
+        hide_foreign_dependencies(&call, &mut found).await?;
+    }
+    let relatives = if related { Some(relatives(&call, &found).await?) } else { None };
+    let (dependencies, dependents) = relatives.unzip();
+    let body = GetResponse { job: found, dependencies, dependents, rev };
+    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
+}
+
+/// Removes the ids of jobs that the caller may not see from a job that depends on them. A job may outlast its dependencies, so
+/// those whose queue neither the state nor the archive knows are removed too.
+async fn hide_foreign_dependencies(call: &Call, job: &mut Job) -> Result<(), Failure> {
+    let looked = |state: &State| {
+        let queue_of = |id: &JobId| (id.clone(), state.outline(id).and_then(|other| other.queue));
+        job.depends_on.iter().map(queue_of).collect::<Vec<_>>()
+    };
+    let queues = call.site.handle.read(Consistency::Stale, call.hold, looked).await?.value;
+    let mut foreign = BTreeSet::new();
+    for (id, mut queue) in queues {
+        if queue.is_none() {
+            queue = call.site.handle.archived(&id).await.ok().flatten().map(|other| other.queue);
+        }
+        if !call.sees(queue.as_ref()) {
+            foreign.insert(id);
+        }
+    }
+    job.depends_on.retain(|id| !foreign.contains(id));
+    let cause = job.error.as_ref().and_then(|error| error.strip_prefix("its dependency "));
+    let cause = cause.and_then(|rest| JobId::parse(rest.split_once(' ')?.0).ok());
+    if cause.is_some_and(|id| foreign.contains(&id)) {
+        job.error = Some("a dependency that your token can't see didn't complete".to_owned());
+    }
+    Ok(())
+}
+
+/// The dependencies of a job and the jobs that wait for it, as far as the caller may see them.
+async fn relatives(call: &Call, job: &Job) -> Result<(Vec<RelatedJob>, Vec<RelatedJob>), Failure> {
+    let is_seen = |other: &JobOutline| call.sees(other.queue.as_ref());
+    let looked = |state: &State| {
+        let dependencies = state.dependencies(&job.work_id).into_iter().flatten();
+        let dependencies = dependencies.filter_map(|it| state.outline(&it.id)).filter(is_seen);
+        let dependents = state.dependents(&job.work_id).take(DEPENDENTS_CHECKED_MAX);
+        let dependents = dependents.filter(|other| !other.state.is_terminal() && is_seen(other));
+        let dependents = dependents.take(DEPENDENTS_MAX);
+        (dependencies.map(look::related).collect(), dependents.map(look::related).collect())
+    };
+    // This replica's state never goes back in time, so this read is at least as fresh as that of the job.
+    Ok(call.site.handle.read(Consistency::Stale, call.hold, looked).await?.value)
+}
+
+/// Reads a job that the caller may see. If the job hasn't ended, waits up to `wait` for its end and reads it again.
+async fn when_ended(
+    call: &Call,
+    job: &JobId,
+    consistency: Consistency,
+    wait: Duration,
+) -> Result<View<Option<look::Seen>>, Failure> {
+    let (handle, deadline) = (&call.site.handle, Instant::now() + wait);
+    loop {
+        // Reads before it waits, because only then the local replica is known to have the job.
+        let mut view = handle.read(consistency, call.hold, |state| look::found(state, job)).await?;
+        // The queue of an old tombstone may be known to the archive.
+        view.value
+            .take_if(|seen| look::queue_of(seen).is_some_and(|queue| !call.sees(Some(queue))));
+        let is_over = view.value.as_ref().is_none_or(look::has_ended);
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        if is_over || remaining.is_zero() || !handle.lets_wait() {
+            handle.fill_payloads(view.value.iter_mut().filter_map(look::payload_of)).await?;
+            return Ok(view);
+        }
+        // Frees the job's memory during the wait: a job may have 1 MiB, and tens of thousands of
+        // calls may wait.
+        drop(view);
+        call.activity.pass_end();
+        handle.ended(job, remaining).await?;
+    }
+}
+
+pub(super) async fn status(call: Call) -> Result<Answer, Failure> {
+    let freshness = Freshness::parse(call.query.as_deref())?;
+    // These counts must add up (S14), so they come from one read.
+    let (body, rev) = totals(&call, consistency(freshness), usize::MAX).await?;
+    Ok(Answer::ok(&body).at(rev).seen(freshness))
+}
+
+/// The counts of jobs, with the leader's name.
+pub(super) async fn totals(
+    call: &Call,
+    consistency: Consistency,
+    at_a_time: usize,
+) -> Result<(WorkStatus, Rev), Failure> {
+    let View { value: (totals, wall), rev } = count_all(call, consistency, at_a_time).await?;
+    let raft = call.site.handle.status().raft;
+    let body = WorkStatus {
+        is_leader: raft.leader.as_ref().is_some_and(|leader| leader.id == raft.me.id),
+        leader_id: raft.leader.map(|leader| leader.label),
+        rev,
+        ..look::totals(totals, wall, &call.site.handle.ages())
+    };
+    Ok((body, rev))
+}
+
+/// Reads the counts of jobs, and the state's wall clock. Writes wait during a read, so each takes at most `at_a_time` queues and
+/// types. The revision is that of the last read.
+pub(super) async fn count_all(
+    call: &Call,
+    consistency: Consistency,
+    at_a_time: usize,
+) -> Result<View<(Totals, WallMs)>, Failure> {
+    let mut totals = Totals::default();
+    loop {
+        let looked = |state: &State| (state.totals_after(&totals, at_a_time), state.wall());
+        let View { value: (page, wall), rev } =
+            call.site.handle.read(consistency, call.hold, looked).await?;
+        if totals.add(page) < at_a_time {
+            return Ok(View { value: (totals, wall), rev });
+        }
+        yield_now().await;
+    }
+}
+
+pub(super) async fn for_node(call: Call) -> Result<Answer, Failure> {
+    let worker = call.named("node_id", WorkerId::parse)?;
+    let freshness = Freshness::parse(call.query.as_deref())?;
+    let looked = |state: &State| look::held_by(state, &worker);
+    let view = call.site.handle.read(consistency(freshness), call.hold, looked).await?;
+    let (rev, (count, mut held)) = (view.rev, view.value);
+    call.site.handle.fill_payloads(held.iter_mut().filter_map(look::payload_of)).await?;
+    let work_items: Vec<Job> = held.into_iter().map(look::job).collect();
+    let body = ForNodeResponse { node_id: worker, work_items, count, rev };
+    Ok(Answer::ok(&body).at(rev).seen(freshness))
+}

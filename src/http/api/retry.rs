@@ -1,0 +1,131 @@
+//! `POST /work/retry`.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    http::{
+        answer::{Answer, Failure, refused},
+        call::{
+            Call,
+            steps::{self, Cost, Plan, Steps},
+        },
+        convert::{command, present::Operated},
+    },
+    node::{Consistency, View},
+    queue::{Action, JobId, Rejection, RequestId, RetryJobs, Rev, State},
+    wire::{Done, Retried, RetriedJobs, RetryRequest, RetryResponse},
+};
+
+pub(super) async fn retry(mut call: Call) -> Result<Answer, Failure> {
+    let request = RetryRequest::parse(&call.body_alone()?)?;
+    let body = if request.dry_run {
+        dry_run_of(&call, &request.which).await?
+    } else {
+        retry_now(&call, request.which, request.request_id).await?
+    };
+    let rev = body.rev;
+    Ok(Answer::ok(&body).at(rev))
+}
+
+async fn retry_now(
+    call: &Call,
+    which: Retried,
+    request_id: Option<RequestId>,
+) -> Result<RetryResponse, Failure> {
+    let (done, rev) = match which.clone() {
+        Retried::Job { work_id } => call.operate(request_id, Action::RetryJob(work_id)).await?,
+        Retried::Jobs(jobs) => retry_jobs(call, command::retry_jobs(jobs), request_id).await?,
+    };
+    Ok(RetryResponse {
+        status: Done::Retried,
+        count: done.jobs.len(),
+        more: has_more(call, which).await,
+        work_ids: done.jobs,
+        dry_run: false,
+        duplicate: done.duplicate,
+        rev,
+    })
+}
+
+/// Retries jobs of a queue. If they have very many dependencies, the call goes in steps. These name their jobs, because a job
+/// of the first step may have failed again before the second.
+async fn retry_jobs(
+    call: &Call,
+    retry: RetryJobs,
+    request_id: Option<RequestId>,
+) -> Result<(Operated, Rev), Failure> {
+    let RetryJobs { queue, state, limit } = &retry;
+    let mut steps =
+        Steps::new(call, request_id, &format!("retry {queue} {} {limit}", state.as_str()))?;
+    loop {
+        let done: BTreeSet<&JobId> = steps.done().flat_map(|done| &done.jobs).collect();
+        let looked = |state: &State| {
+            let left = state.retriable(&retry).into_iter().filter(|job| !done.contains(job));
+            // Before version 4, the log lacks the operation that ends a call in steps.
+            let count =
+                |job: &JobId| if state.version() < 4 { 0 } else { state.dependency_count(job) };
+            let left = left.take((*limit as usize).saturating_sub(done.len())).map(|job| {
+                let cost = Cost { bytes: 0, dependencies: count(&job) };
+                (Action::RetryJob(job), cost)
+            });
+            steps::cut(left)
+        };
+        let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await;
+        let view = view.map_err(|fault| steps.failed(fault.into()))?;
+        let plan = Plan { whole: Action::RetryJobs(retry.clone()), steps: view.value };
+        if let Some(done) = steps.carry_out(plan).await? {
+            return Ok(done);
+        }
+    }
+}
+
+/// Whether jobs are left after a bulk retry. `false` if that is unknown: the retry is already done,
+/// so the call must not fail.
+async fn has_more(call: &Call, which: Retried) -> bool {
+    let Retried::Jobs(jobs) = which else { return false };
+    let looked = |state: &State| how_many(state, &jobs) > 0;
+    let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await;
+    view.is_ok_and(|view| view.value)
+}
+
+/// The number of the queue's jobs in the requested state.
+fn how_many(state: &State, jobs: &RetriedJobs) -> usize {
+    let counts = state.queue(&jobs.queue).map(|queue| queue.totals.by_status);
+    let count = counts.and_then(|counts| counts.get(&jobs.state).copied()).unwrap_or(0);
+    usize::try_from(count).unwrap_or(usize::MAX)
+}
+
+/// The answer to a dry run. Proposes nothing.
+async fn dry_run_of(call: &Call, which: &Retried) -> Result<RetryResponse, Failure> {
+    let looked = |state: &State| jobs_to_retry(state, which);
+    let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await?;
+    let View { value, rev } = view;
+    let (work_ids, more) = value.map_err(|rejection| refused(rejection, rev))?;
+    Ok(RetryResponse {
+        status: Done::Retried,
+        count: work_ids.len(),
+        work_ids,
+        dry_run: true,
+        more,
+        duplicate: false,
+        rev,
+    })
+}
+
+/// The jobs that a retry would affect, and whether the queue has more jobs in the same state.
+fn jobs_to_retry(state: &State, which: &Retried) -> Result<(Vec<JobId>, bool), Rejection> {
+    match which {
+        Retried::Job { work_id } => {
+            state.can_retry(work_id)?;
+            Ok((vec![work_id.clone()], false))
+        }
+        Retried::Jobs(jobs) => {
+            if state.queue(&jobs.queue).is_none() {
+                return Err(Rejection::QueueNotFound { queue: jobs.queue.clone() });
+            }
+            let found = state.retriable(&command::retry_jobs(jobs.clone()));
+            let is_more = how_many(state, jobs) > found.len();
+            Ok((found, is_more))
+        }
+    }
+}

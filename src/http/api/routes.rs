@@ -1,0 +1,791 @@
+//! The API: every route once. The router and `GET /openapi.json` are both built from this table, so that every route is
+//! documented.
+
+use std::collections::BTreeMap;
+
+use hyper::{
+    Method,
+    header::{ALLOW, HeaderValue},
+};
+
+use super::{
+    admin, audit, bulk, ca, claims, closing, cluster, dashboard, dead_letters, events, history,
+    jobs, lease, list, metrics, openapi, peers, queues, read, retry, schedules, settle, statistics,
+    tokens, voters, why, workers,
+};
+use crate::{
+    http::{
+        answer::{Failure, Response},
+        call::{
+            Audited, Route,
+            scopes::{ADD, ADMIN, CHANGE, CLAIM, EVERYONE, MANAGE, READ},
+        },
+    },
+    queue::{JobId, QueueName, ScheduleName, Scope, TokenName, WorkerId},
+    wire::{
+        AccessResponse, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse,
+        AddVoterRequest, ApiError, AuditQuery, AuditResponse, BulkRequest, BulkResponse,
+        CancelRequest, ChangeRequest, ChangeResponse, ClaimBatchResponse, ClaimRequest,
+        ClaimResponse, CloseRequest, Code, CompleteBatchRequest, CompleteBatchResponse,
+        CompleteRequest, ConfigChange, ConfigResponse, CountQuery, CountResponse,
+        CreateTokenRequest, CreateTokenResponse, DeadLettersResponse, DiscardRequest,
+        DiscardResponse, ElectionStatus, ErrorsResponse, Event, EventsQuery, FailRequest,
+        ForNodeResponse, GetQuery, GetResponse, GetScheduleQuery, GossipKeysResponse, Health,
+        HeartbeatRequest, HeartbeatResponse, HistoryQuery, HistoryResponse, LeaseQuery,
+        LeaseStatus, ListQuery, ListResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery,
+        PauseQueueRequest, PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery,
+        RatesResponse, ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest,
+        ResumeQueueRequest, RetryRequest, RetryResponse, RevokeTokenResponse, ScheduleOperated,
+        ScheduleResponse, SchedulesQuery, SchedulesResponse, SetDeadLettersRequest,
+        SetQueueRequest, SetQueueResponse, SetScheduleRequest, SettleResponse, ShutdownResponse,
+        SnapshotResponse, StartRequest, StatusQuery, TokensResponse, TransferRequest,
+        TransferResponse, UsageQuery, UsageResponse, VoterRequest, VoterResponse, WhyResponse,
+        WorkStatus, WorkerOperated, WorkerResponse, WorkersResponse,
+    },
+};
+
+/// The first parts of the paths of operators' calls.
+const OPERATORS: [&str; 5] = ["admin", "audit", "cluster", "election", "tokens"];
+/// The typical errors of adding jobs.
+const ADDS: &[Code] = &[
+    Code::IdConflict,
+    Code::DependencyCycle,
+    Code::PayloadTooLarge,
+    Code::QueueFull,
+    Code::DiskFull,
+    Code::MemoryFull,
+];
+/// The typical errors of changing a job.
+const CHANGES: &[Code] = &[
+    Code::NotFound,
+    Code::WrongState,
+    Code::IdConflict,
+    Code::PayloadTooLarge,
+    Code::QueueFull,
+    Code::DiskFull,
+    Code::MemoryFull,
+];
+/// The fields that a claim also accepts in its query.
+const CLAIM_QUERY: &[&str] =
+    &["node_id", "session", "queues", "work_types", "lease_ms", "wait_ms", "request_id"];
+/// The fields that a claim of several jobs also accepts in its query.
+const CLAIM_BATCH_QUERY: &[&str] =
+    &["node_id", "session", "queues", "work_types", "lease_ms", "wait_ms", "request_id", "max"];
+
+/// The fields in the query of a list of jobs.
+const LIST_QUERY: &[&str] = &[
+    "queue",
+    "state",
+    "work_type",
+    "tag",
+    "node_id",
+    "error",
+    "error_group",
+    "text",
+    "added_before_ms",
+    "added_since_ms",
+    "ended_since_ms",
+    "ended_before_ms",
+    "limit",
+    "after",
+    "consistency",
+    "order",
+    "brief",
+];
+/// The fields in the query of a count of jobs.
+const COUNT_QUERY: &[&str] = &[
+    "queue",
+    "state",
+    "work_type",
+    "tag",
+    "node_id",
+    "error",
+    "error_group",
+    "text",
+    "added_before_ms",
+    "added_since_ms",
+    "ended_since_ms",
+    "ended_before_ms",
+    "limit",
+    "consistency",
+    "by",
+];
+/// The fields in the query of groups of errors.
+const FILTER_QUERY: &[&str] = &[
+    "queue",
+    "state",
+    "work_type",
+    "tag",
+    "node_id",
+    "error",
+    "error_group",
+    "text",
+    "added_before_ms",
+    "added_since_ms",
+    "ended_since_ms",
+    "ended_before_ms",
+    "limit",
+    "consistency",
+];
+/// The fields that the audit shows. They never have a payload, or a text of one.
+const BULK_AUDIT: &[&str] = &[
+    "do",
+    "where.work_ids",
+    "where.queue",
+    "where.state",
+    "where.work_type",
+    "where.tags",
+    "where.node_id",
+    "where.error_group",
+    "where.added_before_ms",
+    "where.added_since_ms",
+    "where.ended_since_ms",
+    "where.ended_before_ms",
+    "change.queue",
+    "change.priority",
+    "change.delay_ms",
+    "change.run_at_ms",
+    "limit",
+    "after",
+    "dry_run",
+    "by",
+];
+const QUEUE_AUDIT: &[&str] = &[
+    "paused",
+    "max_jobs",
+    "max_bytes",
+    "default_lease_ms",
+    "max_attempts",
+    "max_leased",
+    "rate_per_second",
+    "private",
+    "reserve_after_ms",
+    "share_max_leased",
+    "share_rate",
+    "share_rate_period_ms",
+];
+const SCHEDULE_AUDIT: &[&str] = &[
+    "cron",
+    "time_zone",
+    "every_ms",
+    "job.queue",
+    "job.work_type",
+    "missed",
+    "missed_max",
+    "overlap",
+    "paused",
+];
+
+const HISTORY_QUERY: &[&str] = &["status", "limit", "consistency"];
+const EVENTS_QUERY: &[&str] = &["types", "queue", "after"];
+const NAMES_QUERY: &[&str] = &["limit", "after", "consistency"];
+
+/// All routes, by their section in the documentation.
+pub(super) fn table() -> Vec<(&'static str, Vec<Route>)> {
+    vec![
+        ("jobs", jobs()),
+        ("leases", leases()),
+        ("queues", queues()),
+        ("schedules", schedules()),
+        ("workers", workers()),
+        ("statistics", statistics()),
+        ("node", node()),
+        ("cluster", changes()),
+        ("tokens", tokens()),
+        ("admin", admin()),
+    ]
+}
+
+fn jobs() -> Vec<Route> {
+    vec![
+        Route::new(Method::POST, "/work/add", ADD, jobs::add)
+            .fails(ADDS)
+            .says("Adds a job. The status is 201, or 200 if the job already existed or the add was merged.")
+            .takes::<AddRequest>()
+            .takes_idempotency_key()
+            .answers::<AddResponse>()
+            .with_statuses(&[201, 200]),
+        Route::new(Method::POST, "/work/add_batch", ADD, jobs::add_batch)
+            .fails(ADDS)
+            .says("Adds up to 1000 jobs: all or none, or each independently.")
+            .takes::<AddBatchRequest>()
+            .takes_idempotency_key()
+            .answers::<AddBatchResponse>(),
+        Route::new(Method::POST, "/work/cancel", CHANGE, jobs::cancel)
+            .fails(&[Code::NotFound, Code::WrongState])
+            .says("Cancels an unfinished job. Its worker's token becomes invalid at once.")
+            .takes::<CancelRequest>()
+            .answers::<SettleResponse>(),
+        Route::new(Method::POST, "/work/retry", CHANGE, retry::retry)
+            .audits_those_of_queues(&["queue", "state", "limit", "dry_run"])
+            .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict, Code::QueueFull])
+            .says("Retries one finished job, or several of a queue.")
+            .takes::<RetryRequest>()
+            .takes_idempotency_key()
+            .answers::<RetryResponse>(),
+        Route::new(Method::POST, "/work/discard", CHANGE, dead_letters::discard)
+            .audits_those_of_queues(&["queue", "limit"])
+            .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict])
+            .says("Deletes one dead letter, or those of a queue, oldest first.")
+            .takes::<DiscardRequest>()
+            .takes_idempotency_key()
+            .answers::<DiscardResponse>(),
+        Route::new(Method::GET, "/dead-letters", READ, dead_letters::get)
+            .says("Shows how many dead letters the cluster keeps, and the limits.")
+            .query::<ReadQuery>(&["consistency"])
+            .answers::<DeadLettersResponse>(),
+        Route::new(Method::PUT, "/dead-letters", MANAGE, dead_letters::set)
+            .audits(&["max_jobs", "max_bytes"])
+            .fails(&[Code::IdConflict])
+            .says("Limits how many dead letters the cluster keeps.")
+            .takes::<SetDeadLettersRequest>()
+            .takes_idempotency_key()
+            .answers::<DeadLettersResponse>(),
+        Route::new(Method::GET, "/work/list", READ, list::list)
+            .says("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
+            .query::<PageQuery>(LIST_QUERY)
+            .answers::<ListResponse>(),
+        Route::new(Method::GET, "/work/count", READ, bulk::count)
+            .says("Counts the jobs that meet all conditions.")
+            .query::<CountQuery>(COUNT_QUERY)
+            .answers::<CountResponse>(),
+        Route::new(Method::GET, "/work/errors", READ, bulk::errors)
+            .says("Groups the errors of failed jobs, the most frequent first.")
+            .query::<ListQuery>(FILTER_QUERY)
+            .answers::<ErrorsResponse>(),
+        Route::new(Method::POST, "/work/change", CHANGE, bulk::change)
+            .fails(CHANGES)
+            .says("Changes a job that no worker holds.")
+            .takes::<ChangeRequest>()
+            .takes_idempotency_key()
+            .answers::<ChangeResponse>(),
+        Route::new(Method::POST, "/work/bulk", MANAGE, bulk::bulk)
+            .audits(BULK_AUDIT)
+            .fails(&[Code::IdConflict, Code::WrongState, Code::DiskFull, Code::MemoryFull])
+            .says("Retries, cancels, discards or changes all jobs that meet the conditions.")
+            .takes::<BulkRequest>()
+            .takes_idempotency_key()
+            .answers::<BulkResponse>(),
+        Route::new(Method::GET, "/work/history", READ, history::history)
+            .says("Lists finished jobs, the latest first.")
+            .query::<HistoryQuery>(HISTORY_QUERY)
+            .answers::<HistoryResponse>(),
+        Route::new(Method::GET, "/work/get/{work_id}", READ, read::get)
+            .fails(&[Code::NotFound, Code::TooManyWaiters])
+            .says("Shows a job. Can wait until it ends.")
+            .of::<JobId>()
+            .query::<GetQuery>(&["wait_ms", "consistency", "related"])
+            .answers::<GetResponse>(),
+        Route::new(Method::GET, "/work/why/{work_id}", READ, why::of_job)
+            .fails(&[Code::NotFound])
+            .says("Explains why a job isn't running.")
+            .of::<JobId>()
+            .query::<ReadQuery>(&["consistency"])
+            .answers::<WhyResponse>(),
+        Route::new(Method::GET, "/work/status", READ, read::status)
+            .says("Counts the jobs by state, type and queue.")
+            .query::<ReadQuery>(&["consistency"])
+            .answers::<WorkStatus>(),
+        Route::new(Method::GET, "/work/for-node/{node_id}", READ, read::for_node)
+            .says("Lists the jobs that a worker holds, the oldest lease first.")
+            .of::<WorkerId>()
+            .query::<ReadQuery>(&["consistency"])
+            .answers::<ForNodeResponse>(),
+    ]
+}
+
+fn statistics() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/rates", READ, statistics::rates)
+            .says(
+                "Shows how many jobs were added, completed and failed over time, for up to a day.",
+            )
+            .query::<RatesQuery>(&["steps", "step_ms", "queue"])
+            .answers::<RatesResponse>(),
+        Route::new(Method::GET, "/usage", READ, statistics::usage)
+            .fails(&[Code::WrongState])
+            .says("Shows jobs, failures and run time by queue, type or share, for up to 400 days.")
+            .query::<UsageQuery>(&["by", "step", "steps", "name", "format", "consistency"])
+            .answers::<UsageResponse>(),
+    ]
+}
+
+fn leases() -> Vec<Route> {
+    vec![
+        Route::new(Method::POST, "/work/claim", CLAIM, claims::claim)
+            .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
+            .says("Gives a worker the next ready job. Can wait for one.")
+            .query::<ClaimRequest>(CLAIM_QUERY)
+            .may_take::<ClaimRequest>()
+            .takes_idempotency_key()
+            .answers::<ClaimResponse>(),
+        Route::new(Method::POST, "/work/claim_batch", CLAIM, claims::claim_batch)
+            .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
+            .says("Gives a worker up to `max` ready jobs. Can wait for one.")
+            .query::<ClaimRequest>(CLAIM_BATCH_QUERY)
+            .may_take::<ClaimRequest>()
+            .takes_idempotency_key()
+            .answers::<ClaimBatchResponse>(),
+        Route::new(Method::POST, "/work/start", CLAIM, settle::start)
+            .fails(&[Code::NotFound, Code::StaleToken])
+            .says("Marks a claimed job as `running`. The first heartbeat does the same.")
+            .takes::<StartRequest>()
+            .answers::<SettleResponse>(),
+        Route::new(Method::POST, "/work/heartbeat", CLAIM, settle::heartbeat)
+            .fails(&[Code::PayloadTooLarge, Code::TooManyWaiters])
+            .says("Extends a worker's leases, and reports cancelled jobs. Can wait for news.")
+            .takes::<HeartbeatRequest>()
+            .answers::<HeartbeatResponse>(),
+        Route::new(Method::POST, "/work/complete", CLAIM, settle::complete)
+            .fails(&[
+                Code::DiskFull,
+                Code::MemoryFull,
+                Code::NotFound,
+                Code::StaleToken,
+                Code::IdConflict,
+                Code::DependencyCycle,
+                Code::PayloadTooLarge,
+            ])
+            .says("Ends a job as `completed`. Can add the next jobs in the same step.")
+            .takes::<CompleteRequest>()
+            .answers::<SettleResponse>(),
+        Route::new(Method::POST, "/work/complete_batch", CLAIM, settle::complete_batch)
+            .fails(&[Code::PayloadTooLarge, Code::DiskFull, Code::MemoryFull])
+            .says("Completes up to 1000 jobs, each independently.")
+            .takes::<CompleteBatchRequest>()
+            .answers::<CompleteBatchResponse>(),
+        Route::new(Method::POST, "/work/fail", CLAIM, settle::fail)
+            .fails(&[Code::NotFound, Code::StaleToken])
+            .says("Reports a failed attempt. The job is retried, or becomes a dead letter.")
+            .takes::<FailRequest>()
+            .answers::<SettleResponse>(),
+        Route::new(Method::POST, "/work/release", CLAIM, settle::release)
+            .fails(&[Code::NotFound, Code::StaleToken])
+            .says("Returns a job to its queue. The attempt doesn't count.")
+            .takes::<ReleaseRequest>()
+            .answers::<SettleResponse>(),
+    ]
+}
+
+fn queues() -> Vec<Route> {
+    let operation = |route: Route, summary| {
+        let route = route.says(summary).of::<QueueName>();
+        route.may_take::<OperationRequest>().takes_idempotency_key().answers::<QueueOperated>()
+    };
+    vec![
+        Route::new(Method::GET, "/queues", READ, queues::list)
+            .says("Lists the queues by name, with their settings and counts.")
+            .query::<NamesQuery<QueueName>>(NAMES_QUERY)
+            .answers::<QueuesResponse>(),
+        Route::new(Method::GET, "/queues/{name}", READ, queues::get)
+            .fails(&[Code::NotFound])
+            .says("Shows a queue.")
+            .of::<QueueName>()
+            .query::<ReadQuery>(&["consistency"])
+            .answers::<QueueResponse>(),
+        Route::new(Method::GET, "/queues/{name}/why", READ, why::of_queue)
+            .fails(&[Code::NotFound])
+            .says("Explains why the next job of a queue isn't running.")
+            .of::<QueueName>()
+            .query::<ReadQuery>(&["consistency"])
+            .answers::<WhyResponse>(),
+        Route::new(Method::PUT, "/queues/{name}", MANAGE, queues::set)
+            .audits(QUEUE_AUDIT)
+            .fails(&[Code::IdConflict])
+            .says("Changes a queue's settings, or creates the queue.")
+            .of::<QueueName>()
+            .may_take::<SetQueueRequest>()
+            .takes_idempotency_key()
+            .answers::<SetQueueResponse>()
+            .with_statuses(&[200, 201]),
+        operation(
+            Route::new(Method::DELETE, "/queues/{name}", CHANGE, queues::delete)
+                .audits(&[])
+                .fails(&[Code::NotFound, Code::WrongState, Code::IdConflict]),
+            "Deletes a queue without unfinished jobs, and its settings.",
+        ),
+        operation(
+            Route::new(Method::POST, "/queues/{name}/pause", MANAGE, queues::pause)
+                .audits(&["share", "for_ms"])
+                .fails(&[Code::NotFound, Code::IdConflict]),
+            "Pauses a queue or one of its shares: workers get no more of its jobs, and keep those that they hold.",
+        )
+        .may_take_wider::<OperationRequest, PauseQueueRequest>(),
+        operation(
+            Route::new(Method::POST, "/queues/{name}/resume", MANAGE, queues::resume)
+                .audits(&["share"])
+                .fails(&[Code::NotFound, Code::IdConflict]),
+            "Resumes a queue or one of its shares: workers get its jobs again.",
+        )
+        .may_take_wider::<OperationRequest, ResumeQueueRequest>(),
+        operation(
+            Route::new(Method::POST, "/queues/{name}/purge", MANAGE, queues::purge)
+                .audits(&[])
+                .fails(&[Code::NotFound, Code::IdConflict]),
+            "Cancels all unfinished jobs of a queue. Their workers' tokens become invalid at once.",
+        ),
+    ]
+}
+
+fn schedules() -> Vec<Route> {
+    let operation = |route: Route, summary| {
+        let route = route.says(summary).of::<ScheduleName>();
+        route.may_take::<OperationRequest>().takes_idempotency_key().answers::<ScheduleOperated>()
+    };
+    vec![
+        Route::new(Method::GET, "/schedules", READ, schedules::list)
+            .says("Lists the schedules by name, each with its next times.")
+            .query::<SchedulesQuery>(&["limit", "after", "consistency", "times"])
+            .answers::<SchedulesResponse>(),
+        Route::new(Method::GET, "/schedules/{name}", READ, schedules::get)
+            .fails(&[Code::NotFound])
+            .says("Shows a schedule and its next times.")
+            .of::<ScheduleName>()
+            .query::<GetScheduleQuery>(&["times", "consistency"])
+            .answers::<ScheduleResponse>(),
+        Route::new(Method::PUT, "/schedules/{name}", MANAGE, schedules::set)
+            .audits(SCHEDULE_AUDIT)
+            .fails(&[Code::IdConflict])
+            .says("Creates a schedule (201) or replaces it (200).")
+            .of::<ScheduleName>()
+            .takes::<SetScheduleRequest>()
+            .takes_idempotency_key()
+            .answers::<ScheduleResponse>()
+            .with_statuses(&[200, 201]),
+        operation(
+            Route::new(Method::DELETE, "/schedules/{name}", MANAGE, schedules::delete)
+                .audits(&[])
+                .fails(&[Code::NotFound, Code::IdConflict]),
+            "Deletes a schedule. Its jobs stay.",
+        ),
+        operation(
+            Route::new(Method::POST, "/schedules/{name}/pause", MANAGE, schedules::pause)
+                .audits(&[])
+                .fails(&[Code::NotFound, Code::IdConflict]),
+            "Pauses a schedule: it adds no jobs.",
+        ),
+        operation(
+            Route::new(Method::POST, "/schedules/{name}/resume", MANAGE, schedules::resume)
+                .audits(&[])
+                .fails(&[Code::NotFound, Code::IdConflict]),
+            "Resumes a schedule. Times that passed during the pause get no job.",
+        ),
+        operation(
+            Route::new(Method::POST, "/schedules/{name}/run", MANAGE, schedules::run)
+                .audits(&[])
+                .fails(&[Code::NotFound, Code::IdConflict, Code::QueueFull]),
+            "Adds a schedule's job now, in addition to its regular times.",
+        ),
+    ]
+}
+
+fn workers() -> Vec<Route> {
+    let operation = |route: Route, summary| {
+        let route = route.says(summary).of::<WorkerId>();
+        route.may_take::<OperationRequest>().takes_idempotency_key().answers::<WorkerOperated>()
+    };
+    vec![
+        Route::new(Method::GET, "/workers", READ, workers::list)
+            .says("Lists the workers that were active in the last hour, by name.")
+            .query::<NamesQuery<WorkerId>>(NAMES_QUERY)
+            .answers::<WorkersResponse>(),
+        Route::new(Method::GET, "/workers/{node_id}", READ, workers::get)
+            .fails(&[Code::NotFound])
+            .says("Shows a worker.")
+            .of::<WorkerId>()
+            .query::<ReadQuery>(&["consistency"])
+            .answers::<WorkerResponse>(),
+        operation(
+            Route::new(Method::POST, "/workers/{node_id}/drain", MANAGE, workers::drain)
+                .audits(&[])
+                .fails(&[Code::IdConflict]),
+            "Stops giving a worker new jobs. It keeps the jobs that it holds.",
+        ),
+        operation(
+            Route::new(Method::POST, "/workers/{node_id}/resume", MANAGE, workers::resume)
+                .audits(&[])
+                .fails(&[Code::IdConflict]),
+            "Gives a drained worker new jobs again.",
+        ),
+    ]
+}
+
+fn node() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/health", EVERYONE, cluster::health)
+            .says("Answers 200 while the process runs.")
+            .answers::<Health>(),
+        Route::new(Method::GET, "/ready", EVERYONE, cluster::ready)
+            .fails(&[Code::NotReady, Code::ShuttingDown])
+            .says("Answers 200 if the node knows a leader and has caught up.")
+            .answers::<Ready>(),
+        Route::new(Method::GET, "/ca", EVERYONE, ca::ca)
+            .fails(&[Code::NotFound])
+            .says("Answers the certificates of the cluster's authorities as PEM, for clients without a pinned token.")
+            .answers_media(ca::PEM),
+        Route::new(Method::GET, "/status", READ, cluster::status)
+            .says("Shows the node, its cluster, the number of jobs, and everything that is wrong.")
+            .query::<StatusQuery>(&["queues"])
+            .answers::<NodeStatus>(),
+        Route::new(Method::GET, "/election/status", READ, cluster::election)
+            .says("Shows the leader, and the changes of leader that this node has seen.")
+            .answers::<ElectionStatus>(),
+        Route::new(Method::GET, "/lease/status", READ, lease::status)
+            .says("Shows when a quorum of the voters last acknowledged the leader.")
+            .query::<LeaseQuery>(&["of"])
+            .answers::<LeaseStatus>(),
+        // Workers find the gossip with it.
+        Route::new(Method::GET, "/peers", &[Scope::Read, Scope::Claim], peers::peers)
+            .says("Lists the nodes and workers that gossip knows, as this node sees them.")
+            .answers::<PeersResponse>(),
+        Route::new(Method::GET, "/gossip/peers", READ, peers::peers)
+            .says("The same as `/peers`.")
+            .answers::<PeersResponse>(),
+        Route::new(Method::GET, "/gossip/keys", CLAIM, peers::gossip_keys)
+            .fails(&[Code::Forbidden])
+            .says("Answers the keys of the gossip to workers that take part in it.")
+            .answers::<GossipKeysResponse>(),
+        Route::new(Method::GET, "/events", READ, events::events)
+            .fails(&[Code::TooManyWaiters])
+            .says("Streams events of jobs, nodes and workers as server-sent events.")
+            .query::<EventsQuery>(EVENTS_QUERY)
+            .streams::<Event>(),
+        Route::new(Method::GET, "/metrics", READ, metrics::metrics)
+            .says("Answers the node's metrics as OpenMetrics text, which Prometheus reads.")
+            .answers_media(metrics::OPEN_METRICS),
+        Route::new(Method::GET, "/openapi.json", READ, openapi::openapi)
+            .says("Answers this API as an OpenAPI document.")
+            .answers_media("application/json"),
+        Route::new(Method::GET, "/", EVERYONE, dashboard::page)
+            .says("Answers the dashboard, a web page.")
+            .answers_media(dashboard::HTML),
+        Route::new(Method::GET, "/dashboard.css", EVERYONE, dashboard::style)
+            .says("Answers the dashboard's style sheet.")
+            .answers_media(dashboard::CSS),
+        Route::new(Method::GET, "/dashboard.js", EVERYONE, dashboard::script)
+            .says("Answers the dashboard's script.")
+            .answers_media(dashboard::JAVASCRIPT),
+    ]
+}
+
+fn changes() -> Vec<Route> {
+    let change = |route: Route, summary| {
+        let route = route.says(summary);
+        route.answers::<VoterResponse>().with_statuses(&[200, 202])
+    };
+    vec![
+        change(
+            Route::new(Method::POST, "/cluster/add", ADMIN, voters::add)
+                .audits(&["node_id", "peer_addr"])
+                .fails(&[Code::WrongState, Code::OutcomeUnknown])
+                .takes::<AddVoterRequest>(),
+            "Adds a voter. The status is 200, or 202 while the node is still copying the data.",
+        ),
+        change(
+            Route::new(Method::POST, "/cluster/remove", ADMIN, voters::remove)
+                .audits(&["node_id", "peer_addr"])
+                .fails(&[Code::WrongState, Code::OutcomeUnknown])
+                .takes::<RemoveVoterRequest>(),
+            "Removes a voter. A leader hands over first.",
+        ),
+        change(
+            Route::new(Method::POST, "/cluster/replace", ADMIN, voters::replace)
+                .audits(&["node_id", "peer_addr"])
+                .fails(&[Code::NotFound, Code::WrongState, Code::OutcomeUnknown])
+                .takes::<VoterRequest>(),
+            "Replaces a voter that doesn't answer with a new node.",
+        ),
+        Route::new(Method::POST, "/cluster/close", ADMIN, closing::close)
+            .fails(&[Code::WrongState, Code::IdConflict])
+            .says("Closes the cluster: from now on, every call requires encryption and an access token.")
+            .may_take::<CloseRequest>()
+            .audits(&["force"])
+            .takes_idempotency_key()
+            .answers::<AccessResponse>(),
+        Route::new(Method::POST, "/cluster/open", ADMIN, closing::open)
+            .fails(&[Code::IdConflict])
+            .says("Opens a closed cluster again: calls without an access token may do what the servers' settings allow.")
+            .may_take::<OperationRequest>()
+            .audits(&[])
+            .takes_idempotency_key()
+            .answers::<AccessResponse>(),
+        Route::new(Method::POST, "/election/transfer", ADMIN, voters::transfer)
+            .audits(&["node_id", "peer_addr"])
+            .fails(&[Code::NotFound, Code::WrongState])
+            .says("Makes another voter the leader.")
+            .takes::<TransferRequest>()
+            .answers::<TransferResponse>(),
+        Route::new(Method::POST, "/election/start", ADMIN, voters::start)
+            .audits(&[])
+            .fails(&[Code::NotFound, Code::WrongState])
+            .says("Makes this node the leader. Without a leader, it starts an election.")
+            .answers::<TransferResponse>(),
+    ]
+}
+
+fn tokens() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/tokens", ADMIN, tokens::list)
+            .says("Lists the access tokens by name, without their secrets.")
+            .query::<ReadQuery>(&["consistency"])
+            .answers::<TokensResponse>(),
+        Route::new(Method::POST, "/tokens", ADMIN, tokens::create)
+            .audits(&["name", "scopes", "expires_in_ms"])
+            .fails(&[Code::IdConflict])
+            .says("Creates an access token, and answers its secret this once.")
+            .takes::<CreateTokenRequest>()
+            .takes_idempotency_key()
+            .answers::<CreateTokenResponse>()
+            .with_statuses(&[201, 200]),
+        Route::new(Method::DELETE, "/tokens/{name}", ADMIN, tokens::revoke)
+            .audits(&[])
+            .fails(&[Code::NotFound, Code::IdConflict])
+            .says(
+                "Revokes an access token. Every server refuses it as soon as it has applied this.",
+            )
+            .of::<TokenName>()
+            .may_take::<OperationRequest>()
+            .takes_idempotency_key()
+            .answers::<RevokeTokenResponse>(),
+    ]
+}
+
+fn admin() -> Vec<Route> {
+    vec![
+        Route::new(Method::GET, "/audit", ADMIN, audit::list)
+            .fails(&[Code::WrongState])
+            .says("Lists who changed the cluster and which calls were refused, the latest first.")
+            .query::<AuditQuery>(&["since_ms", "limit", "after", "consistency"])
+            .answers::<AuditResponse>(),
+        Route::new(Method::POST, "/admin/shutdown", ADMIN, admin::shutdown)
+            .audits(&[])
+            .says("Stops this node after the answer, as SIGTERM does.")
+            .answers::<ShutdownResponse>()
+            .with_statuses(&[202]),
+        Route::new(Method::GET, "/admin/config", ADMIN, admin::config)
+            .says("Lists the node's settings, and where each value comes from.")
+            .answers::<ConfigResponse>(),
+        Route::new(Method::POST, "/admin/config", ADMIN, admin::change_config)
+            .audits(&["hold_ms", "hold_upgrade", "log"])
+            .says("Changes settings of the running node, all or none.")
+            .takes::<ConfigChange>()
+            .answers::<ConfigResponse>(),
+        Route::new(Method::POST, "/admin/reload", ADMIN, admin::reload)
+            .audits(&[])
+            .says("Reads the configuration file, access tokens and gossip keys again, all or none.")
+            .answers::<ReloadResponse>(),
+        Route::new(Method::POST, "/admin/snapshot", ADMIN, admin::snapshot)
+            .audits(&[])
+            .fails(&[Code::OutcomeUnknown])
+            .says("Writes a snapshot of this node's replica now.")
+            .answers::<SnapshotResponse>(),
+        Route::new(Method::GET, "/admin/backup", ADMIN, admin::backup)
+            .audits(&[])
+            .fails(&[Code::RateLimited, Code::WrongState])
+            .says("Downloads a copy of the whole queue.")
+            .query::<ReadQuery>(&["consistency"])
+            .answers_media(admin::OCTETS),
+    ]
+}
+
+/// Finds the handler for a request in the table.
+#[derive(Debug)]
+pub(crate) struct Router(matchit::Router<Resource>);
+
+/// The handlers for one path, by method.
+#[derive(Debug)]
+struct Resource {
+    routes: Vec<Route>,
+}
+
+/// The route of a request.
+#[derive(Debug)]
+pub(crate) struct Found<'router> {
+    pub(crate) route: &'router Route,
+    /// The part of the request's path in place of the braces, still percent-encoded.
+    pub(crate) parameter: Option<String>,
+}
+
+impl Router {
+    pub(crate) fn new() -> Self {
+        let mut resources = BTreeMap::<_, Vec<_>>::new();
+        for mut route in table().into_iter().flat_map(|(_, routes)| routes) {
+            // Handlers of operators' calls can refuse them, too.
+            let refusals = is_operators(route.path).then_some(Audited::Refusals);
+            route.audited = route.audited.or(refusals);
+            resources.entry(route.path).or_default().push(route);
+        }
+        let mut router = matchit::Router::new();
+        for (path, routes) in resources {
+            router.insert(path, Resource { routes }).expect("the table has sound paths");
+        }
+        Self(router)
+    }
+
+    /// Finds a request's route, or answers that there is none. `HEAD` uses the route of `GET`.
+    pub(crate) fn find(&self, method: &Method, path: &str) -> Result<Found<'_>, Box<Response>> {
+        let Ok(matched) = self.0.at(path) else { return self.find_without_slashes(method, path) };
+        let Resource { routes } = matched.value;
+        let wanted = if *method == Method::HEAD { &Method::GET } else { method };
+        let Some(route) = routes.iter().find(|route| route.method == *wanted) else {
+            return Err(wrong_method(method, path, routes).into());
+        };
+        let parameter = matched.params.iter().next().map(|(_, value)| value.to_owned());
+        Ok(Found { route, parameter })
+    }
+
+    /// Finds the route for a path with extra slashes. A base address that ends in a slash leads to `//work/add`, and
+    /// some frameworks end every path in a slash. Names contain no slash and aren't empty, so the path has only one
+    /// meaning.
+    fn find_without_slashes(
+        &self,
+        method: &Method,
+        path: &str,
+    ) -> Result<Found<'_>, Box<Response>> {
+        let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
+        let plain = format!("/{}", parts.join("/"));
+        // A proxy may block operators' calls by the beginning of their paths. So these paths must be exact.
+        let is_other = plain != path && !is_operators(&plain) && self.0.at(&plain).is_ok();
+        let found = is_other.then(|| self.find(method, &plain));
+        found.and_then(Result::ok).ok_or_else(|| no_such_path(path).into())
+    }
+}
+
+/// Whether this is the path of an operator's call.
+fn is_operators(path: &str) -> bool {
+    let first = path.split('/').nth(1).unwrap_or_default();
+    OPERATORS.contains(&first)
+}
+
+fn no_such_path(path: &str) -> Response {
+    let error = ApiError::new(Code::NotFound, format!("There is no path {path}."));
+    Failure::from(error.with("path", path)).into()
+}
+
+fn wrong_method(method: &Method, path: &str, routes: &[Route]) -> Response {
+    let error = format!("{path} doesn't support {method}.");
+    let mut response = Response::from(Failure::from(ApiError::new(Code::MethodNotAllowed, error)));
+    let taken = routes.iter().map(|route| match route.method.as_str() {
+        "GET" => "GET,HEAD",
+        method => method,
+    });
+    let taken = HeaderValue::from_str(&taken.collect::<Vec<_>>().join(","));
+    response.headers_mut().insert(ALLOW, taken.expect("methods are ASCII"));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // The audit leaves out what programs and workers do with single jobs.
+    #[test]
+    fn every_call_of_an_operator_enters_the_audit() {
+        let routes = table().into_iter().flat_map(|(_, routes)| routes);
+        let changing =
+            routes.filter(|route| route.method != Method::GET && route.audited.is_none());
+        let left_out: Vec<_> = changing.map(|route| route.path).collect();
+        let of_jobs = |path: &&str| path.starts_with("/work/");
+        assert!(left_out.iter().all(of_jobs) && left_out.len() == 12, "{left_out:?}");
+    }
+}

@@ -1,0 +1,226 @@
+//! `GET /schedules`, `GET|PUT|DELETE /schedules/{name}`, `POST /schedules/{name}/pause`, `…/resume`, `…/run`.
+
+use hyper::StatusCode;
+use serde_json::value::to_raw_value;
+use tokio::task::yield_now;
+
+use crate::{
+    http::{
+        answer::{Answer, Failure, refused},
+        call::{Call, consistency},
+        convert::{
+            command,
+            present::{Operated, look},
+        },
+    },
+    node::{Calendar, Consistency, InvalidTimes, Unavailable, View},
+    queue::{
+        self, Action, JobId, JobOutline, Missed, Overlap, Rejection, RequestId, ScheduleName,
+        State, Times, WallMs,
+    },
+    wire::{
+        ApiError, Done, GetScheduleQuery, MissedTimes, OperationRequest, Overlapping, Schedule,
+        ScheduleOperated, ScheduleResponse, SchedulesQuery, SchedulesResponse, SetScheduleRequest,
+        hint_of_cron,
+    },
+};
+
+/// A page ends before its schedules have more bytes than this. One schedule has little more than 1 MiB.
+const PAGE_BYTES_MAX: usize = 32 << 20;
+
+pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
+    let SchedulesQuery { names: query, shown: wanted, .. } =
+        SchedulesQuery::parse(call.query.as_deref())?;
+    let (after, limit) = (query.after.clone(), query.limit as usize);
+    let looked = move |state: &State| {
+        let is_later =
+            |schedule: &&queue::Schedule| after.as_ref().is_none_or(|after| schedule.name > *after);
+        let (mut later, mut page, mut bytes) =
+            (state.schedules().filter(is_later).peekable(), Vec::new(), 0);
+        while let Some(schedule) =
+            later.next_if(|it| page.len() < limit && bytes + it.job_bytes() <= PAGE_BYTES_MAX)
+        {
+            bytes += schedule.job_bytes();
+            page.push(with_last(state, schedule));
+        }
+        (page, later.peek().is_some())
+    };
+    let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
+    let View { value: (found, is_more), rev } = view;
+    let next = found.last().filter(|_| is_more).map(|(last, _)| last.name.clone());
+    let now = WallMs(call.site.handle.agreed_wall_ms());
+    let mut schedules = Vec::with_capacity(found.len());
+    for schedule in found {
+        schedules.push(shown(schedule, now, wanted.times));
+        // A hundred times of a thousand schedules would keep other requests waiting.
+        if wanted.times > 1 {
+            yield_now().await;
+        }
+    }
+    let body = SchedulesResponse { count: schedules.len(), schedules, next, rev };
+    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
+}
+
+pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
+    let name = call.named("schedule", ScheduleName::parse)?;
+    let query = GetScheduleQuery::parse(call.query.as_deref())?;
+    let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
+    let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
+    let View { value: Some(found), rev } = view else {
+        return Err(refused(Rejection::ScheduleNotFound { schedule: name }, view.rev));
+    };
+    let schedule = shown(found, WallMs(call.site.handle.agreed_wall_ms()), query.shown.times);
+    let body = ScheduleResponse { status: None, schedule, duplicate: false, hint: None, rev };
+    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
+}
+
+pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
+    let name = call.named("schedule", ScheduleName::parse)?;
+    let mut request = SetScheduleRequest::parse(&call.body_alone()?)?;
+    let request_id = request.request_id.take();
+    let times = command::times(&request);
+    let next = next_of(&times, call.site.handle.agreed_wall_ms())?;
+    if next.is_none() {
+        return Err(ApiError::invalid("cron", "has no future times").into());
+    }
+    // A repeated request is the same only with the same next time, until log version 5.
+    let stays_paused = request.paused != Some(false);
+    let looked = |state: &State| {
+        let known = state.schedule(&name).filter(|it| it.times == times);
+        known.filter(|it| !it.is_paused || stays_paused).and_then(|it| it.next)
+    };
+    let known = call.site.handle.read(Consistency::Stale, call.hold, looked).await?.value;
+    let set = command::set_schedule(name.clone(), request, known.or(next));
+    let (done, _) = call.operate(request_id, Action::SetSchedule(Box::new(set))).await?;
+    let Operated { is_new, duplicate, .. } = done;
+    let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
+    let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await;
+    // The change is already applied, so if the read fails, the error "certainly not applied" would be wrong.
+    let View { value, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
+    let found =
+        value.ok_or_else(|| refused(Rejection::ScheduleNotFound { schedule: name }, rev))?;
+    let schedule = shown(found, WallMs(call.site.handle.agreed_wall_ms()), 1);
+    let status = Some(if is_new { Done::Created } else { Done::Updated });
+    let code = if is_new && !duplicate { StatusCode::CREATED } else { StatusCode::OK };
+    let hint = schedule.cron.as_deref().and_then(hint_of_cron);
+    let body = ScheduleResponse { status, schedule, duplicate, hint, rev };
+    Ok(Answer::ok(&body).with_status(code).at(rev))
+}
+
+pub(super) async fn pause(call: Call) -> Result<Answer, Failure> {
+    let pause = |schedule| Action::PauseSchedule { schedule, is_paused: true, next: None };
+    operate(call, Done::Paused, pause).await
+}
+
+pub(super) async fn resume(mut call: Call) -> Result<Answer, Failure> {
+    let (schedule, request_id) = named(&mut call)?;
+    let looked = |state: &State| state.schedule(&schedule).map(|it| it.times.clone());
+    let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await?;
+    let Some(times) = view.value else {
+        return Err(refused(Rejection::ScheduleNotFound { schedule }, view.rev));
+    };
+    let next = next_of(&times, call.site.handle.agreed_wall_ms())?;
+    let action = Action::PauseSchedule { schedule: schedule.clone(), is_paused: false, next };
+    carry_out(&call, Done::Resumed, schedule, request_id, action).await
+}
+
+pub(super) async fn run(mut call: Call) -> Result<Answer, Failure> {
+    let (schedule, request_id) = named(&mut call)?;
+    // A retry with the same request id adds the same job.
+    let key = request_id.unwrap_or_else(|| call.fresh_request_id());
+    let job = JobId::parse(&format!("{schedule}:{key}")).map_err(|_| {
+        let reason = "is too long: the job's id is the schedule's name and this text";
+        ApiError::invalid("request_id", reason)
+    })?;
+    let action = Action::RunSchedule { schedule: schedule.clone(), job };
+    carry_out(&call, Done::Added, schedule, Some(key), action).await
+}
+
+pub(super) async fn delete(call: Call) -> Result<Answer, Failure> {
+    operate(call, Done::Deleted, Action::DeleteSchedule).await
+}
+
+async fn operate(
+    mut call: Call,
+    status: Done,
+    action: fn(ScheduleName) -> Action,
+) -> Result<Answer, Failure> {
+    let (schedule, request_id) = named(&mut call)?;
+    let action = action(schedule.clone());
+    carry_out(&call, status, schedule, request_id, action).await
+}
+
+fn named(call: &mut Call) -> Result<(ScheduleName, Option<RequestId>), Failure> {
+    let schedule = call.named("schedule", ScheduleName::parse)?;
+    let request = OperationRequest::parse(&call.body_alone()?)?;
+    Ok((schedule, request.request_id.or_else(|| call.idempotency_key.take())))
+}
+
+async fn carry_out(
+    call: &Call,
+    status: Done,
+    schedule: ScheduleName,
+    request_id: Option<RequestId>,
+    action: Action,
+) -> Result<Answer, Failure> {
+    let (done, rev) = call.operate(request_id, action).await?;
+    let work_id = done.jobs.into_iter().next();
+    let body = ScheduleOperated { status, schedule, work_id, duplicate: done.duplicate, rev };
+    Ok(Answer::ok(&body).at(rev))
+}
+
+/// The first time after `now_ms`.
+fn next_of(times: &Times, now_ms: u64) -> Result<Option<WallMs>, ApiError> {
+    let calendar = Calendar::of(times)
+        .map_err(|InvalidTimes { field, reason }| ApiError::invalid(field, reason))?;
+    Ok(calendar.next_after(WallMs(now_ms)))
+}
+
+/// A schedule, and its last job if the state still knows that job.
+type WithLast = (queue::Schedule, Option<JobOutline>);
+
+fn with_last(state: &State, schedule: &queue::Schedule) -> WithLast {
+    (schedule.clone(), schedule.last.as_ref().and_then(|last| state.outline(last)))
+}
+
+/// Describes a schedule, with its next `count` times.
+fn shown((schedule, last): WithLast, now: WallMs, count: usize) -> Schedule {
+    let (cron, time_zone, every_ms) = match &schedule.times {
+        Times::Cron { expression, time_zone } => {
+            (Some(expression.to_string()), Some(time_zone.to_string()), None)
+        }
+        Times::Every(period_ms) => (None, None, Some(*period_ms)),
+    };
+    // Another node may know a time zone that this node doesn't.
+    let calendar = Calendar::of(&schedule.times).ok();
+    let first = schedule.next.filter(|_| !schedule.is_paused);
+    let first = first.or_else(|| calendar.as_ref()?.next_after(now));
+    let next = |at: &WallMs| calendar.as_ref()?.next_after(*at);
+    let job = command::request_of(&schedule.job, &schedule.conditions);
+    Schedule {
+        schedule: schedule.name.clone(),
+        cron,
+        time_zone,
+        every_ms,
+        job: to_raw_value(&job).expect("a job has string keys"),
+        missed: match schedule.missed {
+            Missed::None => MissedTimes::None,
+            Missed::Last => MissedTimes::Last,
+            Missed::All(_) => MissedTimes::All,
+        },
+        missed_max: match schedule.missed {
+            Missed::All(most) => Some(most),
+            Missed::None | Missed::Last => None,
+        },
+        overlap: match schedule.overlap {
+            Overlap::Add => Overlapping::Add,
+            Overlap::Skip => Overlapping::Skip,
+        },
+        paused: schedule.is_paused,
+        times_ms: std::iter::successors(first, next).take(count).map(|at| at.0).collect(),
+        last_work_id: schedule.last.clone(),
+        last: last.map(look::related),
+        added: schedule.added,
+        skipped: schedule.skipped,
+    }
+}

@@ -1,0 +1,162 @@
+//! Calls of workers that hold jobs: `POST /work/start`, `/work/heartbeat`, `/work/complete`,
+//! `/work/complete_batch`, `/work/fail`, `/work/release`.
+
+use std::{mem, time::Duration};
+
+use super::claims;
+use crate::{
+    http::{
+        answer::{Answer, Failure, Place, accepted},
+        call::Call,
+        convert::{Hints, command, present},
+    },
+    node::LeaseWatch,
+    queue::{Command, Heartbeat, Holding, JobId, Outcome},
+    wire::{
+        AndClaim, AndNext, ApiError, BeatStatus, ClaimKind, ClaimRequest, CompleteBatchRequest,
+        CompleteBatchResponse, CompleteRequest, FailRequest, HeartbeatRequest, HeartbeatResponse,
+        Item, ReleaseRequest, SettleResponse, StartRequest,
+    },
+};
+
+pub(super) async fn start(mut call: Call) -> Result<Answer, Failure> {
+    let start = StartRequest::parse(&call.body_alone()?)?;
+    let holding = Holding { job: start.work_id.clone(), token: start.token };
+    call.settle(start.work_id, Command::Start(holding)).await
+}
+
+pub(super) async fn heartbeat(mut call: Call) -> Result<Answer, Failure> {
+    let mut request = HeartbeatRequest::parse(&call.body_alone()?)?;
+    request.node_id = request.node_id.map(|name| call.worker(name));
+    let wait = request.wait_ms.map(Duration::from_millis);
+    let waiting = request.node_id.clone().filter(|_| wait.is_some_and(|wait| !wait.is_zero()));
+    let heartbeat = command::heartbeat(request);
+    let Some(worker) = waiting else {
+        let mut body = beat(&call, heartbeat).await?;
+        body.lost = wait.map(|_| Vec::new());
+        return Ok(Answer::ok(&body).at(body.rev));
+    };
+    // The watch starts before the leases are extended, so that no lost job is missed in between.
+    let ended_by = call.activity.mark_vital();
+    let watch = call.site.handle.watch_leases(&worker, ended_by)?;
+    let answered = beat_and_wait(&call, heartbeat, &watch, wait.unwrap_or_default()).await;
+    // The request got an answer, even if it is an error, so the worker doesn't count as gone.
+    watch.end();
+    answered
+}
+
+async fn beat_and_wait(
+    call: &Call,
+    heartbeat: Heartbeat,
+    watch: &LeaseWatch,
+    wait: Duration,
+) -> Result<Answer, Failure> {
+    let mut body = beat(call, heartbeat).await?;
+    let are_extended = body.items.iter().all(|item| item.status == BeatStatus::Extended);
+    let news = if are_extended { watch.news(wait).await } else { watch.seen() };
+    body.lost = Some(news.lost.into_iter().map(present::beaten).collect());
+    // This replica may be behind the leader, which has already extended the leases. Then the
+    // leader's answer is newer.
+    if news.rev >= body.rev {
+        (body.drain, body.rev) = (news.drain, news.rev);
+    }
+    Ok(Answer::ok(&body).at(body.rev))
+}
+
+async fn beat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatResponse, Failure> {
+    let outcome = call.submit_one(Command::Heartbeat(heartbeat)).await?;
+    let rev = outcome.rev;
+    let read = |answer| present::heartbeat(answer, rev);
+    accepted(outcome, Place::Batch("items"), read).map(|(body, _)| body)
+}
+
+pub(super) async fn complete(mut call: Call) -> Result<Answer, Failure> {
+    let AndClaim { request: complete, next } =
+        AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
+    call.site.shares.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
+    let work_id = complete.work_id.clone();
+    let hints = Hints::of(complete.then.iter().map(Some));
+    let command = call.complete(complete);
+    end(&call, work_id, vec![command], next, hints).await
+}
+
+/// Ends a job with the last of `commands`, and claims the worker's next job if the request has `next`.
+async fn end(
+    call: &Call,
+    work_id: JobId,
+    commands: Vec<Command>,
+    next: Option<Box<ClaimRequest>>,
+    hints: Hints,
+) -> Result<Answer, Failure> {
+    let last = |mut outcomes: Vec<Outcome>| outcomes.pop().expect("one outcome a command");
+    let Some(next) = next else {
+        let mut body = present::settled(work_id, last(call.submit(commands).await?))?;
+        hints.tell(body.then.iter_mut().map(Some));
+        return Ok(Answer::ok(&body).at(body.rev));
+    };
+    let (outcomes, mut next) = claims::end_and_claim(call, commands, *next, ClaimKind::One).await?;
+    let mut answer = present::settled(work_id, last(outcomes))?;
+    hints.tell(answer.then.iter_mut().map(Some));
+    let rev = answer.rev.max(next.rev);
+    let body = AndNext { answer, next: next.work.pop() };
+    Ok(next.carried_by(Answer::ok(&body).at(rev)))
+}
+
+pub(super) async fn complete_batch(mut call: Call) -> Result<Answer, Failure> {
+    let AndClaim { request: batch, next } =
+        AndClaim::<CompleteBatchRequest<_>>::parse(&call.body_alone()?)?;
+    let then = batch.items.iter().flatten().flat_map(|item| &item.then).collect();
+    call.site.shares.wait_to_add(&call.caller, then).await?;
+    let items = batch.items.into_iter().map(|item| {
+        let item = item?;
+        Ok((item.work_id.clone(), call.complete(item)))
+    });
+    let items: Vec<Result<(JobId, Command), ApiError>> = items.collect();
+    let commands = items.iter().filter_map(|item| item.as_ref().ok());
+    let commands = commands.map(|(_, command)| command.clone()).collect();
+    let (outcomes, next) = match next {
+        None => (call.submit(commands).await?, None),
+        Some(next) => {
+            let ended = claims::end_and_claim(&call, commands, *next, ClaimKind::Batch).await?;
+            (ended.0, Some(ended.1))
+        }
+    };
+    let rev = call.rev_after(&outcomes).await?;
+    let mut outcomes = outcomes.into_iter();
+    let items = items.into_iter().enumerate().map(|(index, item)| match item {
+        Err(fault) => Item::Refused(fault),
+        Ok((work_id, _)) => {
+            completed(work_id, outcomes.next().expect("one outcome a command"), index)
+        }
+    });
+    let answer = CompleteBatchResponse { items: items.collect(), rev };
+    let Some(mut next) = next else { return Ok(Answer::ok(&answer).at(rev)) };
+    let rev = rev.max(next.rev);
+    let body = AndNext { answer, next: mem::take(&mut next.work) };
+    Ok(next.carried_by(Answer::ok(&body).at(rev)))
+}
+
+fn completed(work_id: JobId, outcome: Outcome, index: usize) -> Item<SettleResponse> {
+    match present::settled(work_id, outcome) {
+        Ok(body) => Item::Done(body),
+        Err(failure) => Item::Refused(failure.error.at("items", index)),
+    }
+}
+
+pub(super) async fn fail(mut call: Call) -> Result<Answer, Failure> {
+    let AndClaim { request: fail, next } = AndClaim::<FailRequest>::parse(&call.body_alone()?)?;
+    let (work_id, pause_ms) = (fail.work_id.clone(), fail.pause_share_ms);
+    let fail = command::fail(fail);
+    let pause = command::pause_share(&fail.holding, pause_ms);
+    let commands = pause.into_iter().chain([Command::Fail(fail)]).collect();
+    end(&call, work_id, commands, next, Hints::default()).await
+}
+
+pub(super) async fn release(mut call: Call) -> Result<Answer, Failure> {
+    let release = ReleaseRequest::parse(&call.body_alone()?)?;
+    let (work_id, pause_ms) = (release.work_id.clone(), release.pause_share_ms);
+    let release = command::release(release);
+    let pause = command::pause_share(&release.holding, pause_ms);
+    let commands = pause.into_iter().chain([Command::Release(release)]).collect();
+    end(&call, work_id, commands, None, Hints::default()).await
+}

@@ -1,0 +1,75 @@
+//! `GET|POST /tokens`, `DELETE /tokens/{name}`.
+
+use hyper::StatusCode;
+
+use crate::{
+    http::{
+        answer::{Answer, Failure},
+        call::{LocalCall, consistency},
+        shared::hash,
+    },
+    queue::{Action, CreateToken, Permission, State, TokenName, TokenRecord},
+    wire::{
+        AccessToken, CreateTokenRequest, CreateTokenResponse, Done, Freshness, OperationRequest,
+        RevokeTokenResponse, TokenInfo, TokensResponse,
+    },
+};
+
+pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Answer, Failure> {
+    let freshness = Freshness::parse(call.query.as_deref())?;
+    let looked = |state: &State| state.access().clone();
+    let view = call.site.handle.read(consistency(freshness), call.hold, looked).await?;
+    let valid = view.value.tokens().filter(|token| !call.site.has_expired(token));
+    let (tokens, rev) = (valid.map(shown).collect::<Vec<_>>(), view.rev);
+    Ok(Answer::ok(&TokensResponse { count: tokens.len(), tokens, rev }).at(rev).seen(freshness))
+}
+
+pub(super) async fn create(LocalCall(mut call): LocalCall) -> Result<Answer, Failure> {
+    let request = CreateTokenRequest::parse(&call.body_alone()?)?;
+    let secret = request.secret.unwrap_or_else(AccessToken::generate);
+    let create = CreateToken {
+        name: request.name.clone(),
+        permission: Permission {
+            scopes: request.scopes.into_iter().collect(),
+            queues: request.queues.into_iter().collect(),
+            requests_per_second: request.requests_per_second,
+            bytes_per_second: request.bytes_per_second,
+        },
+        secret: hash(&secret),
+        expires_in_ms: request.expires_in_ms,
+    };
+    let (done, rev) =
+        call.operate(request.request_id, Action::CreateToken(Box::new(create))).await?;
+    let duplicate = done.duplicate;
+    let status = if duplicate { StatusCode::OK } else { StatusCode::CREATED };
+    let (name, created) = (request.name, Done::Created);
+    let secret = match &call.site.tls {
+        Some(tls) => secret.with_pin(&tls.pin()),
+        None => secret,
+    };
+    let body = CreateTokenResponse { status: created, name, secret, duplicate, rev };
+    Ok(Answer::ok(&body).with_status(status).at(rev))
+}
+
+pub(super) async fn revoke(LocalCall(mut call): LocalCall) -> Result<Answer, Failure> {
+    let name = call.named("name", TokenName::parse)?;
+    let request = OperationRequest::parse(&call.body_alone()?)?;
+    let (done, rev) = call.operate(request.request_id, Action::RevokeToken(name.clone())).await?;
+    let (status, duplicate) = (Done::Deleted, done.duplicate);
+    Ok(Answer::ok(&RevokeTokenResponse { status, name, duplicate, rev }).at(rev))
+}
+
+fn shown(token: &TokenRecord) -> TokenInfo {
+    let permission = &token.permission;
+    TokenInfo {
+        name: token.name.clone(),
+        scopes: permission.scopes.iter().copied().collect(),
+        queues: permission.queues.iter().cloned().collect(),
+        requests_per_second: permission.requests_per_second,
+        bytes_per_second: permission.bytes_per_second,
+        created_at_ms: token.created_at.0,
+        expires_at_ms: token.expires_at.map(|at| at.0),
+        last_used_at_ms: token.last_used_at.map(|at| at.0),
+        exposed: token.is_exposed,
+    }
+}

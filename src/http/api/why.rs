@@ -1,0 +1,72 @@
+//! `GET /work/why/{work_id}`, `GET /queues/{name}/why`.
+
+use crate::{
+    http::{
+        answer::{Answer, Failure, refused},
+        call::{Call, consistency},
+        convert::present::{error_of, why},
+    },
+    node::{Consistency, View},
+    queue::{Found, JobId, JobState, QueueName, Rejection, State, Waits},
+    wire::{Freshness, WhyResponse},
+};
+
+/// What the state says about the job in question.
+enum Looked {
+    /// The job, and its error if it has failed.
+    Job(Waits, Option<String>),
+    /// The job has ended and left the state.
+    Left(JobId, JobState),
+    /// The queue has no unfinished job.
+    Nothing,
+}
+
+pub(super) async fn of_job(call: Call) -> Result<Answer, Failure> {
+    let job = call.named("work_id", JobId::parse)?;
+    let looked = |state: &State| match state.job(&job)? {
+        Found::Job(view) => Some(Looked::Job(state.why(&job)?, error_of(&view))),
+        Found::Tombstone(left) => Some(Looked::Left(left.id, left.state)),
+    };
+    answer(&call, looked, || Rejection::JobNotFound { job: job.clone() }, None).await
+}
+
+/// Explains why no worker is processing the next job of a queue.
+pub(super) async fn of_queue(call: Call) -> Result<Answer, Failure> {
+    let queue = call.named("queue", QueueName::parse)?;
+    let looked = |state: &State| {
+        let next = || state.next_of(&queue).and_then(|job| state.why(&job));
+        state.queue(&queue).map(|_| next().map_or(Looked::Nothing, |it| Looked::Job(it, None)))
+    };
+    let unknown = || Rejection::QueueNotFound { queue: queue.clone() };
+    answer(&call, looked, unknown, Some(&queue)).await
+}
+
+async fn answer(
+    call: &Call,
+    looked: impl FnOnce(&State) -> Option<Looked> + Send,
+    unknown: impl FnOnce() -> Rejection + Send,
+    queue: Option<&QueueName>,
+) -> Result<Answer, Failure> {
+    let freshness = Freshness::parse(call.query.as_deref())?;
+    let (handle, consistency) = (&call.site.handle, consistency(freshness));
+    let looked = |state: &State| (looked(state), state.clock());
+    let View { value: (found, clock), rev } = handle.read(consistency, call.hold, looked).await?;
+    let (queue, job, reasons) = match found {
+        None => return Err(refused(unknown(), rev)),
+        Some(Looked::Nothing) => (queue.cloned(), None, vec![why::nothing_to_do(queue)]),
+        Some(Looked::Left(job, state)) => (None, Some((job, state)), vec![why::ended(state, None)]),
+        Some(Looked::Job(waits, error)) => {
+            let askers = match consistency {
+                Consistency::Linearizable => handle.askers().await,
+                Consistency::Stale => handle.askers_here(),
+            };
+            let now = why::Now { clock, wall_ms: handle.agreed_wall_ms() };
+            let shortage = handle.shortage_for_claims();
+            let reasons = why::reasons(&waits, error.as_deref(), &askers, shortage, now);
+            (Some(waits.queue), Some((waits.job, waits.state)), reasons)
+        }
+    };
+    let (work_id, state) = job.unzip();
+    let body = WhyResponse { work_id, queue, state, reasons, rev };
+    Ok(Answer::ok(&body).at(rev).seen(freshness))
+}

@@ -1,0 +1,65 @@
+//! `GET /workers`, `GET /workers/{node_id}`, `POST /workers/{node_id}/drain`, `…/resume`.
+
+use crate::{
+    http::{
+        answer::{Answer, Failure},
+        call::{Call, consistency},
+        convert::present::look,
+    },
+    node::{Asker, View},
+    queue::{Action, WorkerId},
+    wire::{
+        ApiError, Code, Done, Freshness, NamesQuery, OperationRequest, WorkerOperated,
+        WorkerResponse, WorkersResponse,
+    },
+};
+
+pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
+    let query = NamesQuery::parse(call.query.as_deref(), WorkerId::parse)?;
+    let (after, limit) = (query.after.as_ref(), query.limit as usize);
+    let (ages, askers) = (call.site.handle.ages(), askers(&call, query.freshness).await);
+    let looked = |state: &queue::State| look::workers(state, after, limit, &ages, &askers);
+    let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
+    let (rev, (workers, next)) = (view.rev, view.value);
+    let body = WorkersResponse { count: workers.len(), workers, next, rev };
+    Ok(Answer::ok(&body).at(rev).seen(query.freshness))
+}
+
+pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
+    let id = call.named("node_id", WorkerId::parse)?;
+    let freshness = Freshness::parse(call.query.as_deref())?;
+    let (ages, askers) = (call.site.handle.ages(), askers(&call, freshness).await);
+    let looked = |state: &queue::State| look::worker(state, &id, &ages, &askers);
+    let view = call.site.handle.read(consistency(freshness), call.hold, looked).await?;
+    let View { value: Some(worker), rev } = view else {
+        let error = ApiError::new(Code::NotFound, format!("There is no worker {id}."));
+        let error = error.with("node_id", id.as_str());
+        return Err(Failure { rev: Some(view.rev), ..error.into() });
+    };
+    Ok(Answer::ok(&WorkerResponse { worker, rev }).at(rev).seen(freshness))
+}
+
+/// The workers that ask for jobs, or did so before they got busy, through any voter.
+async fn askers(call: &Call, freshness: Freshness) -> Vec<Asker> {
+    call.site.handle.askers_everywhere(consistency(freshness)).await
+}
+
+pub(super) async fn drain(call: Call) -> Result<Answer, Failure> {
+    operate(call, Done::Draining, |worker| Action::DrainWorker { worker, is_draining: true }).await
+}
+
+pub(super) async fn resume(call: Call) -> Result<Answer, Failure> {
+    operate(call, Done::Resumed, |worker| Action::DrainWorker { worker, is_draining: false }).await
+}
+
+async fn operate(
+    mut call: Call,
+    status: Done,
+    action: fn(WorkerId) -> Action,
+) -> Result<Answer, Failure> {
+    let id = call.named("node_id", WorkerId::parse)?;
+    let request = OperationRequest::parse(&call.body_alone()?)?;
+    let (done, rev) = call.operate(request.request_id, action(id.clone())).await?;
+    let body = WorkerOperated { status, node_id: id, duplicate: done.duplicate, rev };
+    Ok(Answer::ok(&body).at(rev))
+}

@@ -1,0 +1,46 @@
+//! The calls of a route that enter the audit, and the fields of their bodies that it shows.
+
+use std::sync::OnceLock;
+
+use super::audit_text;
+
+/// The calls of a route that enter the audit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audited {
+    /// Only refused calls.
+    Refusals,
+    /// All calls, with these fields of their bodies.
+    All(&'static [&'static str]),
+    /// Calls whose body names a queue, with these fields. They are about many jobs.
+    OfQueues(&'static [&'static str]),
+}
+
+/// The fields of a request that the audit shows.
+#[derive(Debug)]
+pub(crate) struct Details {
+    names: &'static [&'static str],
+    found: OnceLock<Option<String>>,
+}
+
+impl Details {
+    /// Looks for the fields that the audit shows of such calls.
+    pub(crate) fn new(audited: Audited) -> Self {
+        let names = match audited {
+            Audited::Refusals => &[],
+            Audited::All(names) | Audited::OfQueues(names) => names,
+        };
+        Self { names, found: OnceLock::new() }
+    }
+
+    /// The fields that were read, as JSON.
+    pub(crate) fn found(&self) -> Option<String> {
+        self.found.get().cloned().flatten()
+    }
+
+    /// Reads the fields in a request's body.
+    pub(crate) fn read(&self, body: &[u8]) {
+        if !self.names.is_empty() {
+            self.found.get_or_init(|| audit_text::details(body, self.names));
+        }
+    }
+}

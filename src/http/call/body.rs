@@ -1,0 +1,169 @@
+//! Reads the bodies of requests within limits of size, time and memory.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::{Bytes, BytesMut};
+use http_body_util::BodyExt;
+use hyper::{
+    HeaderMap, StatusCode, Version,
+    body::{Body as _, Frame, Incoming},
+    header::CONTENT_LENGTH,
+};
+use tokio::{
+    runtime,
+    time::{Instant, timeout},
+};
+
+use crate::{
+    http::{
+        answer::{Encoding, Failure},
+        connection::Limits,
+        shared::{Budget, Share},
+    },
+    wire::{ApiError, Code},
+};
+
+/// The body of a request. Over HTTP/2, the rest of a body that nobody reads is discarded as it arrives. Otherwise its stream would
+/// be reset, its further frames would count as errors, and some refused calls would end all calls of the connection.
+#[derive(Debug)]
+pub(crate) struct RequestBody {
+    /// `None` only while this is dropped.
+    incoming: Option<Incoming>,
+    /// How long to discard the rest; `None` over HTTP/1, where the connection is closed instead.
+    discard_for: Option<Duration>,
+}
+
+impl RequestBody {
+    pub(crate) fn new(incoming: Incoming, version: Version, limits: &Limits) -> Self {
+        let discard_for = (version == Version::HTTP_2).then_some(limits.body_idle_timeout);
+        Self { incoming: Some(incoming), discard_for }
+    }
+}
+
+impl hyper::body::Body for RequestBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        self.incoming.as_mut().map_or(Poll::Ready(None), |body| Pin::new(body).poll_frame(context))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.incoming.as_ref().is_none_or(Incoming::is_end_stream)
+    }
+}
+
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        // The stream stays open meanwhile, so the limit of streams also limits these tasks.
+        if let Some(patience) = self.discard_for
+            && let Some(mut rest) = self.incoming.take().filter(|body| !body.is_end_stream())
+            && let Ok(runtime) = runtime::Handle::try_current()
+        {
+            runtime.spawn(timeout(patience, async move {
+                while let Some(Ok(_)) = rest.frame().await {}
+            }));
+        }
+    }
+}
+
+/// Reads a whole body within the limits of size and time, and decompresses it within the same limit of size. After
+/// an error the rest of the body may still arrive, so the answer closes the connection.
+pub(crate) async fn read(
+    headers: &HeaderMap,
+    encoding: Option<Encoding>,
+    body: RequestBody,
+    limits: &Limits,
+    budget: &Budget,
+) -> Result<Bytes, Failure> {
+    let mut share = Share::default();
+    let body = read_as_it_comes(headers, body, limits, budget, &mut share)
+        .await
+        .map_err(|failure| Failure { closes_connection: true, ..failure })?;
+    // An empty body isn't compressed, even if the headers name an encoding (as with `curl -d ''`).
+    let Some(encoding) = encoding.filter(|_| !body.is_empty()) else { return Ok(body) };
+    let bytes_max = limits.body_bytes_max;
+    let take = |bytes| budget.take(bytes, &mut share);
+    Ok(encoding.unpack(&body, bytes_max, take, || too_large(bytes_max)).await?)
+}
+
+async fn read_as_it_comes(
+    headers: &HeaderMap,
+    mut body: RequestBody,
+    limits: &Limits,
+    budget: &Budget,
+    share: &mut Share,
+) -> Result<Bytes, Failure> {
+    let bytes_max = limits.body_bytes_max;
+    let declared =
+        headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    if declared.is_some_and(|length: u64| length > bytes_max as u64) {
+        return Err(too_large(bytes_max).into());
+    }
+    let (mut read, start) = (BytesMut::new(), Instant::now());
+    loop {
+        let patience = patience(limits, read.len(), start.elapsed());
+        let Ok(frame) = timeout(patience, body.frame()).await else { return Err(too_slow()) };
+        let Some(frame) = frame else { return Ok(read.freeze()) };
+        let Ok(chunk) = frame.map_err(|fault| broken_off(&fault))?.into_data() else { continue };
+        if read.len() + chunk.len() > bytes_max {
+            return Err(too_large(bytes_max).into());
+        }
+        budget.take(chunk.len(), share)?;
+        if read.is_empty() && body.is_end_stream() {
+            return Ok(chunk);
+        }
+        read.extend_from_slice(&chunk);
+    }
+}
+
+/// How long to wait for the next piece of a body: the idle timeout, or less for a slow body. In total, a body may
+/// take the idle timeout plus the time that its received bytes take at the minimum rate.
+fn patience(limits: &Limits, received: usize, elapsed: Duration) -> Duration {
+    let idle = limits.body_idle_timeout;
+    let rate = f64::from(limits.body_bytes_per_second_min.max(1));
+    let received = u32::try_from(received).unwrap_or(u32::MAX);
+    let allowed = idle + Duration::from_secs_f64(f64::from(received) / rate);
+    idle.min(allowed.saturating_sub(elapsed))
+}
+
+fn too_large(bytes_max: usize) -> ApiError {
+    let error = format!("The body is larger than {bytes_max} bytes. Send fewer items at a time.");
+    ApiError::new(Code::PayloadTooLarge, error).with("field", "body").with("bytes_max", bytes_max)
+}
+
+/// The network may have paused for a moment, so the client may retry (RFC 9110 §15.5.9). There is no other code for
+/// this, because older clients only know the codes of their table.
+fn too_slow() -> Failure {
+    let error = ApiError::new(Code::InvalidJson, "The body arrived too slowly. Try again.");
+    let error = ApiError { retryable: true, ..error.with("field", "body") };
+    Failure { status: Some(StatusCode::REQUEST_TIMEOUT), ..error.into() }
+}
+
+fn broken_off(fault: &hyper::Error) -> ApiError {
+    let error = format!("The body is incomplete: {fault}.");
+    ApiError::new(Code::InvalidJson, error).with("field", "body")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_must_keep_up_with_the_least_rate() {
+        let limits = Limits::default();
+        let patience =
+            |received, seconds| patience(&limits, received, Duration::from_secs(seconds)).as_secs();
+        assert_eq!(patience(0, 0), 10);
+        assert_eq!(patience(0, 4), 6);
+        assert_eq!(patience(11, 11), 0);
+        assert_eq!(patience(1 << 20, 11), 10);
+    }
+}

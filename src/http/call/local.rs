@@ -1,0 +1,88 @@
+//! Calls that only an operator may make: from the node's own machine, or with a token for `admin`.
+
+use std::sync::Arc;
+
+use hyper::Request;
+
+use super::request::{Arrival, Call, Taken};
+use crate::{
+    http::{
+        answer::Failure,
+        connection::{Peer, host, is_address_or_localhost},
+        shared::Reach,
+    },
+    wire::{ApiError, Code},
+};
+
+/// An operator's call: it comes from this machine, or has a token of the cluster for `admin`. `--insecure` and the tokens in
+/// an access file open the queue to others who reach the port, but not the process.
+#[derive(Debug)]
+pub(crate) struct LocalCall(pub(crate) Call);
+
+impl Taken for LocalCall {
+    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+        let checked = match arrival.caller.reach {
+            Reach::Everywhere => Ok(()),
+            Reach::Machine => check_local(&arrival),
+        };
+        // Reads the request even if it is refused, so that the connection can be used again.
+        let call = Call::of(arrival).await?;
+        checked?;
+        Ok(Self(call))
+    }
+}
+
+impl LocalCall {
+    /// The process that carries out the call. Fails if the server is part of another program.
+    pub(crate) fn operator(&self) -> Result<&Arc<dyn Operator>, ApiError> {
+        let nobody = || {
+            let error = "This server is part of another program, which doesn't support this call.";
+            ApiError::new(Code::Forbidden, error)
+        };
+        self.0.site.operator.as_ref().ok_or_else(nobody)
+    }
+}
+
+/// Checks that a request comes from this machine.
+pub(crate) fn check_local(arrival: &Arrival) -> Result<(), ApiError> {
+    check_host(&arrival.request).and_then(|()| check_peer(arrival.peer))
+}
+
+fn check_peer(peer: Peer) -> Result<(), ApiError> {
+    if peer.is_local() {
+        return Ok(());
+    }
+    let error = "This call is only accepted from the node's own machine, or with a token for `admin` from \
+                 `queue token create`.";
+    Err(ApiError::new(Code::Forbidden, error))
+}
+
+/// Refuses host names other than `localhost` and addresses. A web page in a browser on this machine also connects
+/// from here, and DNS rebinding can make this server its origin. For all other calls, a server on a public address
+/// accepts any host name.
+fn check_host<B>(request: &Request<B>) -> Result<(), ApiError> {
+    match host(request.uri(), request.headers())? {
+        Some(host) if !is_address_or_localhost(host) => {
+            let error =
+                format!("This call requires the host `localhost` or an IP address, not {host:?}.");
+            Err(ApiError::new(Code::Forbidden, error).with("field", "Host"))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_that_was_rebound_to_this_machine_orders_nothing() {
+        let to = |host: &str| {
+            let request = Request::builder().uri("/admin/shutdown").header("Host", host);
+            check_host(&request.body(()).unwrap())
+        };
+        assert_eq!(to("evil.example:8770").unwrap_err().code, Code::Forbidden);
+        assert_eq!(to("localhost:8770"), Ok(()));
+        assert_eq!(to("127.0.0.1:8770"), Ok(()));
+    }
+}

@@ -1,0 +1,354 @@
+//! A request as handlers get it: completely read, and within the limits.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use hyper::{
+    HeaderMap, Method, Request,
+    header::{CONTENT_LENGTH, HeaderName},
+};
+
+use super::{
+    audited::Details,
+    body::{self, RequestBody},
+};
+use crate::{
+    http::{
+        answer::{Answer, Encoding, Failure, Place, accepted, refusal},
+        connection::{Activity, Peer},
+        convert::{
+            command::{self, Wanted},
+            present::{self, Operated},
+        },
+        shared::{Caller, Site},
+    },
+    node::Consistency,
+    queue::{Action, Command, InvalidName, JobId, Operation, Outcome, RequestId, Rev, State},
+    wire::{AddRequest, ApiError, Code, CompleteRequest, Freshness, percent_decoded},
+};
+
+const X_QUEUE_HOLD_MS: HeaderName = HeaderName::from_static("x-queue-hold-ms");
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// The longest time that a client can ask a request to wait for a leader, ms.
+pub(crate) const HOLD_MS_MAX: u64 = 60_000;
+
+/// A request that the gate admitted, and the server that received it.
+#[derive(Debug)]
+pub(crate) struct Arrival {
+    pub(crate) request: Request<RequestBody>,
+    /// The part of the path in place of the braces in the route's path, still percent-encoded.
+    pub(crate) parameter: Option<String>,
+    pub(crate) site: Arc<Site>,
+    /// The request's connection. `peer` has the addresses of its two ends.
+    pub(crate) activity: Arc<Activity>,
+    pub(crate) peer: Peer,
+    pub(crate) caller: Caller,
+    /// Takes the parts of the request that the audit shows, if it shows any.
+    pub(crate) details: Option<Arc<Details>>,
+}
+
+/// The argument of a handler, built from an arrival. If that fails, the failure is the answer.
+pub(crate) trait Taken: Sized {
+    fn of(arrival: Arrival) -> impl Future<Output = Result<Self, Failure>> + Send;
+}
+
+/// One call, completely read.
+#[derive(Debug)]
+pub(crate) struct Call {
+    pub(crate) site: Arc<Site>,
+    /// How long the call may wait for a leader.
+    pub(crate) hold: Duration,
+    /// The query, without its question mark.
+    pub(crate) query: Option<String>,
+    /// The part of the path that [`Call::named`] parses.
+    parameter: Option<String>,
+    /// The request's body until [`Call::take_body`] takes it; empty on a `GET`.
+    body: Bytes,
+    /// The header `Idempotency-Key`.
+    pub(crate) idempotency_key: Option<RequestId>,
+    /// The request's connection.
+    pub(crate) activity: Arc<Activity>,
+    pub(crate) caller: Caller,
+}
+
+impl Taken for Call {
+    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+        let Arrival { request, parameter, site, activity, caller, details, .. } = arrival;
+        let (parts, body) = request.into_parts();
+        let takes_body = !matches!(parts.method, Method::GET | Method::HEAD);
+        let encoding = if takes_body { Encoding::of(&parts.headers) } else { Ok(None) };
+        let encoding = encoding.map_err(Failure::unsupported_encoding)?;
+        // Reads the body even if nothing uses it, because hyper closes the connection otherwise.
+        let body = body::read(&parts.headers, encoding, body, &site.limits, &site.budget).await?;
+        // The gate only counted the length that a request declares. A body may have none, or be compressed.
+        let declared =
+            parts.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+        let more_bytes = (body.len() as u64).saturating_sub(declared.unwrap_or(0));
+        if more_bytes > 0 {
+            site.shares.add_bytes(&caller, parts.uri.path(), more_bytes);
+        }
+        let body = if takes_body { body } else { Bytes::new() };
+        if let Some(details) = details {
+            details.read(&body);
+        }
+        let hold = hold(&parts.headers, site.limits.hold.get())?;
+        let idempotency_key = idempotency_key(&parts.headers)?;
+        let query = parts.uri.query().map(str::to_owned);
+        Ok(Self { site, hold, query, parameter, body, idempotency_key, activity, caller })
+    }
+}
+
+/// For the dashboard's files, which read more headers than a [`Call`] has.
+impl Taken for (HeaderMap, Call) {
+    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+        let headers = arrival.request.headers().clone();
+        Ok((headers, Call::of(arrival).await?))
+    }
+}
+
+impl Call {
+    /// Takes the body out of the call. A request that then waits must not keep its body, because it may be 8 MiB of
+    /// blanks that no limit counts any more.
+    pub(crate) fn take_body(&mut self) -> Bytes {
+        std::mem::take(&mut self.body)
+    }
+
+    /// Takes the body of a call that has no query; refuses any query.
+    pub(crate) fn body_alone(&mut self) -> Result<Bytes, ApiError> {
+        self.no_query()?;
+        Ok(self.take_body())
+    }
+
+    /// Parses the name in the path. A refusal calls it `field`.
+    pub(crate) fn named<T>(
+        &self,
+        field: &str,
+        parse: fn(&str) -> Result<T, InvalidName>,
+    ) -> Result<T, ApiError> {
+        let encoded = self.parameter.as_deref().unwrap_or_default();
+        let name = percent_decoded(encoded)
+            .ok_or_else(|| ApiError::invalid(field, "must be percent-encoded UTF-8"))?;
+        parse(&name).map_err(|fault| ApiError::invalid(field, fault))
+    }
+
+    /// Refuses a query, by the name of its first parameter. If the parameter were ignored, the client would believe
+    /// that it had an effect.
+    pub(crate) fn no_query(&self) -> Result<(), ApiError> {
+        let Some(query) = self.query.as_deref().filter(|query| !query.is_empty()) else {
+            return Ok(());
+        };
+        let name = query.split(['=', '&']).next().unwrap_or_default();
+        Err(ApiError::invalid(name, "is unknown: this call has no query parameters"))
+    }
+
+    /// A job with its id: the id in the request; else the caller's key with the job's index in the request, so that a
+    /// retry gets the same id; else a new id.
+    pub(crate) fn new_job(
+        &self,
+        mut job: AddRequest,
+        index: usize,
+        key: Option<&RequestId>,
+    ) -> Result<Wanted, ApiError> {
+        let id = match (job.work_id.take(), key) {
+            (Some(id), _) => id,
+            (None, None) => self.fresh_job_id(),
+            (None, Some(key)) => JobId::parse(&format!("{key}:{index}")).map_err(|_| {
+                ApiError::invalid("request_id", "must be at most 120 characters for this call")
+            })?,
+        };
+        Ok(Wanted::new(id, job))
+    }
+
+    fn fresh_job_id(&self) -> JobId {
+        JobId::parse(&self.site.handle.fresh_id()).expect("a fresh id is a name")
+    }
+
+    pub(crate) fn fresh_request_id(&self) -> RequestId {
+        RequestId::parse(&self.site.handle.fresh_id()).expect("a fresh id is a name")
+    }
+
+    /// The request id in the body (`named`) or in the header, or else a new one.
+    pub(crate) fn request_id(&self, named: Option<RequestId>) -> Result<RequestId, ApiError> {
+        let given = one_of(named, self.idempotency_key.clone())?;
+        Ok(given.unwrap_or_else(|| self.fresh_request_id()))
+    }
+
+    /// Proposes an operation under the request id in its body (`named`) or in the header. Without either, the operation
+    /// gets a new id: the cluster then recognizes a repetition by a node, but not by the client.
+    pub(crate) async fn operate(
+        &self,
+        named: Option<RequestId>,
+        action: Action,
+    ) -> Result<(Operated, Rev), Failure> {
+        let request_id = self.request_id(named)?;
+        let command = Command::Operate(Operation { request_id, action });
+        let outcome = self.submit_one(command).await?;
+        accepted(outcome, Place::Alone, present::operated)
+    }
+
+    /// Fails unless the cluster has switched to this version of the log or a later one.
+    pub(crate) async fn must_follow(&self, version: u32) -> Result<(), Failure> {
+        let handle = &self.site.handle;
+        if handle.log_version().in_force >= version {
+            return Ok(());
+        }
+        // This node may be the last to learn that the cluster has switched its version, so it asks for the newest
+        // state.
+        let deadline = tokio::time::Instant::now() + self.hold;
+        let (view, waits_for) = loop {
+            let view = handle.read(Consistency::Linearizable, self.hold, State::version).await?;
+            if view.value >= version {
+                return Ok(());
+            }
+            // If no server holds it up, the switch is under way, as in a new cluster's first moments.
+            let waits_for = handle.log_version().waits_for;
+            if waits_for.is_some() || tokio::time::Instant::now() >= deadline {
+                break (view, waits_for);
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        };
+        let waits_for = waits_for.unwrap_or_else(|| "the leader, which is about to".to_owned());
+        let error = format!(
+            "This call requires version {version} of the log, and the cluster hasn't switched to it yet. The switch \
+             waits for {waits_for}. `queue status` shows the version."
+        );
+        let error = ApiError::new(Code::WrongState, error).with("waits_for", waits_for);
+        Err(error.with("log_version", view.value).into())
+    }
+
+    /// Fails unless the cluster's log can have all of these commands.
+    pub(crate) async fn must_follow_all(&self, commands: &[Command]) -> Result<(), Failure> {
+        match commands.iter().map(Command::since).max() {
+            Some(version @ 2..) => self.must_follow(version).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// The command for a completion. Each job of `then` gets an id if it has none.
+    pub(crate) fn complete(&self, complete: CompleteRequest) -> Command {
+        command::complete(complete, || self.fresh_job_id())
+    }
+
+    /// Proposes commands. Returns one outcome for each command, in the same order.
+    pub(crate) async fn submit(&self, commands: Vec<Command>) -> Result<Vec<Outcome>, Failure> {
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.must_follow_all(&commands).await?;
+        let commands = self.within(commands).await?;
+        let handle = &self.site.handle;
+        handle.submit(commands, self.hold).await.map_err(|fault| refusal(handle, fault))
+    }
+
+    /// The revision after these outcomes. Without any outcome it is that of a new read, so that `rev` respects real
+    /// time even in an answer to an empty request (S12).
+    pub(crate) async fn rev_after(&self, outcomes: &[Outcome]) -> Result<Rev, Failure> {
+        if let Some(last) = outcomes.last() {
+            return Ok(last.rev);
+        }
+        let now = self.site.handle.read(Consistency::Linearizable, self.hold, |_| ());
+        Ok(now.await?.rev)
+    }
+
+    /// Proposes one command.
+    pub(crate) async fn submit_one(&self, command: Command) -> Result<Outcome, Failure> {
+        let outcomes = self.submit(vec![command]).await?;
+        Ok(outcomes.into_iter().next().expect("one outcome a command"))
+    }
+
+    /// Proposes a command for one job, and answers with its result.
+    pub(crate) async fn settle(&self, job: JobId, command: Command) -> Result<Answer, Failure> {
+        let outcome = self.submit_one(command).await?;
+        let body = present::settled(job, outcome)?;
+        Ok(Answer::ok(&body).at(body.rev))
+    }
+}
+
+/// The consistency of a read with this freshness.
+pub(crate) fn consistency(freshness: Freshness) -> Consistency {
+    match freshness {
+        Freshness::Linearizable => Consistency::Linearizable,
+        Freshness::Stale => Consistency::Stale,
+    }
+}
+
+fn hold(headers: &HeaderMap, unless_said: Duration) -> Result<Duration, ApiError> {
+    let Some(header) = headers.get(X_QUEUE_HOLD_MS) else { return Ok(unless_said) };
+    let hold_ms = header.to_str().ok().and_then(|text| text.parse().ok());
+    let Some(hold_ms) = hold_ms.filter(|hold_ms| *hold_ms <= HOLD_MS_MAX) else {
+        let reason = format!("must be an integer from 0 to {HOLD_MS_MAX}");
+        return Err(ApiError::invalid("X-Queue-Hold-Ms", reason));
+    };
+    Ok(Duration::from_millis(hold_ms))
+}
+
+fn idempotency_key(headers: &HeaderMap) -> Result<Option<RequestId>, ApiError> {
+    let Some(header) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
+    let given = header.to_str().unwrap_or_default();
+    // The header's draft (draft-ietf-httpapi-idempotency-key-header §2.1) puts the key in quotes, and people also send
+    // it without. Names can't contain quotes, so both forms mean the same key, even after a client library begins to
+    // add quotes.
+    let quoted = given.strip_prefix('"').and_then(|key| key.strip_suffix('"'));
+    let key = RequestId::parse(quoted.unwrap_or(given));
+    key.map(Some).map_err(|fault| ApiError::invalid("Idempotency-Key", fault))
+}
+
+/// The request id from the body or the header. If both have an id, they must agree.
+fn one_of(
+    named: Option<RequestId>,
+    header: Option<RequestId>,
+) -> Result<Option<RequestId>, ApiError> {
+    if named.is_some() && header.is_some() && named != header {
+        let reason = "differs from the header `Idempotency-Key`; send only one of them";
+        return Err(ApiError::invalid("request_id", reason));
+    }
+    Ok(named.or(header))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_has_one_identity() {
+        let id = |name: &str| Some(RequestId::parse(name).unwrap());
+        assert_eq!(one_of(None, None).unwrap(), None);
+        assert_eq!(one_of(id("a"), None).unwrap(), id("a"));
+        assert_eq!(one_of(None, id("b")).unwrap(), id("b"));
+        assert_eq!(one_of(id("a"), id("a")).unwrap(), id("a"));
+        assert_eq!(one_of(id("a"), id("b")).unwrap_err().details["field"], "request_id");
+    }
+
+    #[test]
+    fn an_idempotency_key_is_the_same_with_and_without_quotes() {
+        let key = |value: &'static str| {
+            let mut headers = HeaderMap::new();
+            headers.insert("idempotency-key", hyper::header::HeaderValue::from_static(value));
+            idempotency_key(&headers)
+        };
+        assert_eq!(idempotency_key(&HeaderMap::new()).unwrap(), None);
+        assert_eq!(key("\"a-1\"").unwrap(), Some(RequestId::parse("a-1").unwrap()));
+        assert_eq!(key("\"a-1\"").unwrap(), key("a-1").unwrap());
+        for value in ["", "\"", "\"\"", "\"a", "a\"", "\"a\";p=1", "a b"] {
+            assert_eq!(key(value).unwrap_err().details["field"], "Idempotency-Key", "{value}");
+        }
+    }
+
+    fn held(value: &'static str) -> Result<Duration, ApiError> {
+        let mut headers = HeaderMap::new();
+        headers.insert("x-queue-hold-ms", hyper::header::HeaderValue::from_static(value));
+        hold(&headers, Duration::from_secs(5))
+    }
+
+    /// api 1.hold.header
+    #[test]
+    fn a_hold_is_the_servers_unless_asked_and_at_most_a_minute() {
+        let servers = Duration::from_millis(7);
+        assert_eq!(hold(&HeaderMap::new(), servers).unwrap(), servers);
+        assert_eq!(held("250").unwrap(), Duration::from_millis(250));
+        for value in ["60001", "-1", "5s", ""] {
+            assert_eq!(held(value).unwrap_err().details["field"], "X-Queue-Hold-Ms");
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! One route: its method and path, its handler and its documentation.
+
+use std::{fmt, pin::Pin};
+
+use hyper::Method;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+
+use super::{
+    audited::Audited,
+    request::{Arrival, Taken},
+};
+use crate::{
+    http::answer::{Failure, Response},
+    queue::Scope,
+    wire::Code,
+};
+
+/// Returns a reference to a type's schema, and adds the schema to the generator's collection.
+pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
+
+/// One row of the table in `api/routes.rs`.
+#[derive(Debug)]
+pub(crate) struct Route {
+    pub(crate) method: Method,
+    pub(crate) path: &'static str,
+    /// The scopes of which a token needs one. Empty: everyone may call, without a token.
+    pub(crate) scopes: &'static [Scope],
+    /// A sentence that describes the route.
+    pub(crate) summary: &'static str,
+    /// The type of the parameter in the path's braces.
+    pub(crate) path_parameter: Option<SchemaOf>,
+    /// The type of the query, and the fields of the type that the route accepts.
+    pub(crate) query: Option<(SchemaOf, &'static [&'static str])>,
+    /// The type of the request's body.
+    pub(crate) request: Option<SchemaOf>,
+    /// Whether the request must have a body.
+    pub(crate) is_request_required: bool,
+    /// Whether the header `Idempotency-Key` makes the call safe to retry.
+    pub(crate) takes_idempotency_key: bool,
+    pub(crate) answer: Content,
+    /// The possible statuses of a successful answer.
+    pub(crate) statuses: &'static [u16],
+    /// The typical errors of the route. All routes can have others, such as `invalid_argument`.
+    pub(crate) errors: &'static [Code],
+    /// The calls that enter the audit; `None`: only those that are refused before the handler gets them.
+    pub(crate) audited: Option<Audited>,
+    pub(crate) handler: Handler,
+}
+
+/// The function that answers a route's requests.
+pub(crate) struct Handler(Box<dyn Fn(Arrival) -> Answering + Send + Sync>);
+
+type Answering = Pin<Box<dyn Future<Output = Response> + Send>>;
+
+impl Handler {
+    fn new<C, F, A>(handle: fn(C) -> F) -> Self
+    where
+        C: Taken + Send + 'static,
+        F: Future<Output = Result<A, Failure>> + Send + 'static,
+        A: Into<Response> + 'static,
+    {
+        let answer = async move |arrival| handle(C::of(arrival).await?).await;
+        Self(Box::new(move |arrival| {
+            Box::pin(async move { answer(arrival).await.map_or_else(Response::from, A::into) })
+        }))
+    }
+
+    pub(crate) fn answer(&self, arrival: Arrival) -> Answering {
+        (self.0)(arrival)
+    }
+}
+
+impl fmt::Debug for Handler {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Handler")
+    }
+}
+
+/// The body of a successful answer.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Content {
+    /// JSON of this schema.
+    Json(SchemaOf),
+    /// Server-sent events whose data is JSON of this schema.
+    Events(SchemaOf),
+    /// A body of this other media type.
+    Other(&'static str),
+}
+
+impl Route {
+    /// Creates a route whose requests this handler answers.
+    pub(crate) fn new<C, F, A>(
+        method: Method,
+        path: &'static str,
+        scopes: &'static [Scope],
+        handle: fn(C) -> F,
+    ) -> Self
+    where
+        C: Taken + Send + 'static,
+        F: Future<Output = Result<A, Failure>> + Send + 'static,
+        A: Into<Response> + 'static,
+    {
+        Self {
+            method,
+            path,
+            scopes,
+            summary: "",
+            path_parameter: None,
+            query: None,
+            request: None,
+            is_request_required: false,
+            takes_idempotency_key: false,
+            answer: Content::Other("application/json"),
+            statuses: &[200],
+            errors: &[],
+            audited: None,
+            handler: Handler::new(handle),
+        }
+    }
+
+    /// The route's method, as `OpenAPI` writes it.
+    pub(crate) fn verb(&self) -> String {
+        self.method.as_str().to_ascii_lowercase()
+    }
+
+    /// Sets the sentence that describes the route.
+    pub(crate) fn says(self, summary: &'static str) -> Self {
+        Self { summary, ..self }
+    }
+
+    /// Sets the type of the parameter in the path.
+    pub(crate) fn of<T: JsonSchema>(self) -> Self {
+        Self { path_parameter: Some(schema_of::<T>), ..self }
+    }
+
+    /// Accepts these fields of `T` in the query.
+    pub(crate) fn query<T: JsonSchema>(self, fields: &'static [&'static str]) -> Self {
+        Self { query: Some((schema_of::<T>, fields)), ..self }
+    }
+
+    /// Requires a `T` as the request's body.
+    pub(crate) fn takes<T: JsonSchema>(self) -> Self {
+        Self { is_request_required: true, ..self.may_take::<T>() }
+    }
+
+    /// Accepts a `T` as the request's body, or an empty body.
+    pub(crate) fn may_take<T: JsonSchema>(self) -> Self {
+        Self { request: Some(schema_of::<T>), ..self }
+    }
+
+    /// Accepts a `T` or an empty body where a release accepted an `Old`, which has fewer fields. The document goes on
+    /// naming `Old`, because generated clients use that name.
+    pub(crate) fn may_take_wider<Old: JsonSchema, T: JsonSchema>(self) -> Self {
+        let wider: SchemaOf = |schemas| {
+            let mut schema = schema_of::<Old>(schemas);
+            let fields = T::json_schema(schemas).remove("properties");
+            schema.insert("properties".to_owned(), fields.unwrap_or_default());
+            schema
+        };
+        Self { request: Some(wider), ..self }
+    }
+
+    /// Accepts the header `Idempotency-Key`, which makes the call safe to retry.
+    pub(crate) fn takes_idempotency_key(self) -> Self {
+        Self { takes_idempotency_key: true, ..self }
+    }
+
+    /// Answers with a `T` as JSON.
+    pub(crate) fn answers<T: JsonSchema>(self) -> Self {
+        Self { answer: Content::Json(schema_of::<T>), ..self }
+    }
+
+    /// Answers with a stream of server-sent events, each of which has a `T` as its data.
+    pub(crate) fn streams<T: JsonSchema>(self) -> Self {
+        Self { answer: Content::Events(schema_of::<T>), ..self }
+    }
+
+    /// Answers with a body of this media type.
+    pub(crate) fn answers_media(self, media_type: &'static str) -> Self {
+        Self { answer: Content::Other(media_type), ..self }
+    }
+
+    /// Sets the possible statuses of a successful answer, instead of 200.
+    pub(crate) fn with_statuses(self, statuses: &'static [u16]) -> Self {
+        Self { statuses, ..self }
+    }
+
+    /// Sets the typical errors of the route.
+    pub(crate) fn fails(self, errors: &'static [Code]) -> Self {
+        Self { errors, ..self }
+    }
+
+    /// Brings all calls to the audit, with these fields of their bodies. `a.b` is the field `b` of the object `a`.
+    pub(crate) fn audits(self, fields: &'static [&'static str]) -> Self {
+        Self { audited: Some(Audited::All(fields)), ..self }
+    }
+
+    /// Brings the calls to the audit whose body names a queue.
+    pub(crate) fn audits_those_of_queues(self, fields: &'static [&'static str]) -> Self {
+        Self { audited: Some(Audited::OfQueues(fields)), ..self }
+    }
+
+    /// The name in the braces of the route's path.
+    pub(crate) fn parameter_name(&self) -> Option<&'static str> {
+        let (_, rest) = self.path.split_once('{')?;
+        rest.split_once('}').map(|(name, _)| name)
+    }
+}
+
+fn schema_of<T: JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {
+    schemas.subschema_for::<T>()
+}

@@ -1,0 +1,178 @@
+//! Keeps the calls of a token for some queues within these queues.
+//!
+//! The rules do that ([`crate::queue::Within`]). Until the cluster has switched to version 6 of the log, a job's queue is looked
+//! up before the command is proposed, and workers, groups and schedules aren't kept apart.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::request::Call;
+use crate::{
+    http::answer::Failure,
+    node::Consistency,
+    queue::{
+        Command, Complete, Holding, JobId, NewJob, Permission, QueueName, Reach, State, Version,
+        WorkerId,
+    },
+    wire::{ApiError, Code},
+};
+
+/// Whether a token for some queues allows this route at all. All other routes concern jobs of all queues.
+pub(crate) fn is_about_single_jobs(path: &str) -> bool {
+    [
+        "/openapi.json",
+        "/work/add",
+        "/work/add_batch",
+        "/work/cancel",
+        "/work/claim",
+        "/work/claim_batch",
+        "/work/complete",
+        "/work/complete_batch",
+        "/work/fail",
+        "/work/get/{work_id}",
+        "/work/heartbeat",
+        "/work/release",
+        "/work/start",
+    ]
+    .contains(&path)
+}
+
+/// The jobs that a command concerns.
+#[derive(Default)]
+struct Concerned<'command> {
+    /// New jobs.
+    new: Vec<&'command NewJob>,
+    /// Jobs that must exist.
+    known: Vec<&'command JobId>,
+}
+
+impl<'command> Concerned<'command> {
+    /// Returns `None` if the command isn't about single jobs.
+    fn by(command: &'command Command) -> Option<Self> {
+        let complete = |complete: &'command Complete| Self {
+            new: complete.then.iter().collect(),
+            known: vec![&complete.holding.job],
+        };
+        let held = |holding: &'command Holding| Self { new: vec![], known: vec![&holding.job] };
+        Some(match command {
+            Command::Add(add) => Self { new: add.jobs.iter().collect(), known: vec![] },
+            Command::AddWith(add) => Self { new: add.jobs.iter().collect(), known: vec![] },
+            Command::AddUnique(it) => Self { new: it.add.jobs.iter().collect(), known: vec![] },
+            Command::Complete(it) => complete(it),
+            Command::CompleteWith(it) => complete(&it.complete),
+            Command::CompleteUnique(it) => complete(&it.with.complete),
+            Command::Start(holding) => held(holding),
+            Command::PauseShare(pause) => held(&pause.holding),
+            Command::Fail(fail) => held(&fail.holding),
+            Command::Release(release) => held(&release.holding),
+            Command::Cancel(cancel) => Self { new: vec![], known: vec![&cancel.job] },
+            Command::Heartbeat(heartbeat) => {
+                let known = heartbeat.items.iter().map(|beat| &beat.holding.job).collect();
+                Self { new: vec![], known }
+            }
+            _ => return None,
+        })
+    }
+}
+
+impl Call {
+    /// Whether the caller may see a job of this queue. `None` stands for a queue that is no longer known.
+    pub(crate) fn sees(&self, queue: Option<&QueueName>) -> bool {
+        self.limits().is_none_or(|limits| queue.is_some_and(|queue| limits.has_queue(queue)))
+    }
+
+    /// The caller's permission, if it is for some queues.
+    pub(crate) fn limits(&self) -> Option<&Permission> {
+        self.caller.permission().filter(|permission| !permission.has_all_queues())
+    }
+
+    /// The caller's queues, if it has only some and the rules can keep it within them.
+    fn reach(&self) -> Option<Reach> {
+        let limits = self.limits()?;
+        let is_known = self.site.handle.log_version().in_force >= Version::SIXTH.0;
+        is_known.then(|| Reach(Arc::new(limits.queues.clone())))
+    }
+
+    /// The worker that calls under this name.
+    pub(crate) fn worker(&self, name: WorkerId) -> WorkerId {
+        self.reach().map(|reach| reach.worker(&name)).unwrap_or(name)
+    }
+
+    /// Limits commands to the caller's queues. Fails if one of them adds a job to another queue.
+    pub(crate) async fn within(&self, commands: Vec<Command>) -> Result<Vec<Command>, Failure> {
+        if self.limits().is_none() {
+            return Ok(commands);
+        }
+        let all = commands.iter().map(Concerned::by).collect::<Option<Vec<_>>>();
+        let all = all.ok_or_else(all_queues_needed)?;
+        if let Some(job) =
+            all.iter().flat_map(|one| &one.new).find(|job| !self.sees(Some(&job.queue)))
+        {
+            let error = format!("queue: `{}` isn't a queue of your access token.", job.queue);
+            return Err(ApiError::new(Code::Forbidden, error).with("field", "queue").into());
+        }
+        if let Some(reach) = self.reach() {
+            return Ok(commands.into_iter().map(|command| reach.limit(command)).collect());
+        }
+        self.look_up(&all, matches!(commands[..], [Command::Cancel(_)])).await?;
+        Ok(commands)
+    }
+
+    /// Fails if one of the jobs is in another queue now. With `must_exist` also if it is unknown, because it may be on its way.
+    async fn look_up(&self, all: &[Concerned<'_>], must_exist: bool) -> Result<(), Failure> {
+        let new: Vec<&JobId> = all.iter().flat_map(|one| &one.new).map(|job| &job.id).collect();
+        let awaited = all.iter().flat_map(|one| &one.new).flat_map(|job| &job.depends_on);
+        let named: Vec<&JobId> =
+            awaited.chain(all.iter().flat_map(|one| one.known.clone())).collect();
+        let queues = self.queues_of([&new[..], &named].concat()).await?;
+        let is_foreign =
+            |id: &&JobId| queues.get(id).map_or(must_exist, |queue| !self.sees(queue.as_ref()));
+        if let Some(taken) = new.into_iter().find(is_foreign) {
+            let error = format!("The id {taken} is taken by another job.");
+            return Err(ApiError::new(Code::IdConflict, error)
+                .with("work_id", taken.as_str())
+                .into());
+        }
+        named.into_iter().find(is_foreign).map_or(Ok(()), |foreign| Err(no_job(foreign).into()))
+    }
+
+    /// Fails if a claim could bring jobs of queues that the caller's token isn't for.
+    pub(crate) fn claims_within(&self, queues: &[QueueName]) -> Result<(), ApiError> {
+        let Some(permission) = self.limits() else { return Ok(()) };
+        if !queues.is_empty() && queues.iter().all(|queue| permission.has_queue(queue)) {
+            return Ok(());
+        }
+        let own: Vec<_> = permission.queues.iter().map(|queue| format!("`{queue}`")).collect();
+        let error = format!(
+            "queues: your access token is for {} only, so name the queues to claim from, and no others.",
+            own.join(", ")
+        );
+        Err(ApiError::new(Code::Forbidden, error).with("field", "queues"))
+    }
+
+    /// The queue of each job that exists; `None` for jobs that have left the state.
+    async fn queues_of(
+        &self,
+        ids: Vec<&JobId>,
+    ) -> Result<BTreeMap<JobId, Option<QueueName>>, Failure> {
+        let looked = |state: &State| {
+            let queue_of = |id: &&JobId| state.outline(id).map(|job| (job.id, job.queue));
+            ids.iter().filter_map(queue_of).collect::<BTreeMap<_, _>>()
+        };
+        let handle = &self.site.handle;
+        let here = handle.read(Consistency::Stale, self.hold, looked).await?.value;
+        if ids.iter().all(|id| here.contains_key(id)) {
+            return Ok(here);
+        }
+        // This node may not have applied the job yet.
+        Ok(handle.read(Consistency::Linearizable, self.hold, looked).await?.value)
+    }
+}
+
+pub(crate) fn no_job(id: &JobId) -> ApiError {
+    ApiError::new(Code::NotFound, format!("There is no job {id}.")).with("work_id", id.as_str())
+}
+
+pub(crate) fn all_queues_needed() -> ApiError {
+    let error = "This call requires an access token for all queues; yours is for some of them.";
+    ApiError::new(Code::Forbidden, error).with("queues", "all")
+}

@@ -1,0 +1,18 @@
+//! One connection of a client: its two ends, its limits and deadlines, and the answers on their way through it.
+
+mod activity;
+mod credentials;
+mod delivery;
+mod limits;
+mod peer;
+mod sending;
+
+pub(crate) use activity::Activity;
+pub(crate) use credentials::Credentials;
+pub(crate) use delivery::Grants;
+pub use limits::{Exposure, Hold, Limits};
+pub(crate) use peer::{
+    PROXY_NEEDS_TLS, Peer, host, is_address_or_localhost, is_loopback_host, is_passed_on,
+    without_port,
+};
+pub(crate) use sending::{AnswerBody, Body, Tracked};

@@ -1,0 +1,466 @@
+//! Turns requests into the queue's commands. Only this module fills in defaults and ids. Clients in the same process
+//! (the simulation) use it, too.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, LazyLock},
+};
+
+use bytes::Bytes;
+use serde_json::value::RawValue;
+
+use super::present;
+use crate::{
+    queue::{
+        Action, Add, AddUnique, AddWith, Backoff, Beat, Claim, ClaimWith, Command, Complete,
+        CompleteUnique, CompleteWith, Conditions, ConfigureQueue, Delay, Fail, Filter, Has,
+        Heartbeat, Holding, JobChange, JobId, Missed, NAME_DEFAULT, Need, NewJob, OnDuplicate,
+        Overlap, PRIORITY_DEFAULT, Patch, PauseShare, Payload, QueueName, RankedClaim, Release,
+        RequestId, Retry, RetryJobs, ScheduleName, SetPlacement, SetQueue, SetSchedule,
+        SetShareLimits, Times, UNIQUE_TAG, WallMs, WorkType,
+    },
+    wire,
+};
+
+/// The most jobs that `claim_batch` grants, unless the request names a number.
+const BATCH_MAX: u32 = 10;
+static JSON: LazyLock<Arc<str>> = LazyLock::new(|| "application/json".into());
+const IS_A_NAME: &str = "the constant and the fresh id are names";
+
+/// A job to add, with its conditions.
+#[derive(Debug, Clone)]
+pub(crate) struct Wanted {
+    pub(crate) job: NewJob,
+    pub(crate) conditions: Conditions,
+    /// Whether the job's queue becomes private if this job creates it.
+    pub(crate) is_private: bool,
+    /// When the add is merged into a job with the same tag `unique`; `None`: never.
+    pub(crate) mode: Option<OnDuplicate>,
+}
+
+impl Wanted {
+    /// The job that a request describes, with this id.
+    pub(crate) fn new(id: JobId, mut request: wire::AddRequest) -> Self {
+        let conditions = Conditions {
+            needs: std::mem::take(&mut request.needs).into_iter().map(need).collect(),
+            depends_min: request.depends_min,
+            run_max_ms: request.run_max_ms,
+            share: request.share.take(),
+        };
+        let is_private = request.private.unwrap_or_default();
+        let mode = request.unique.take().map(|key| {
+            request.tags.insert(UNIQUE_TAG.to_owned(), key);
+            request.on_duplicate.unwrap_or_default()
+        });
+        Self { job: new_job(id, request), conditions, is_private, mode }
+    }
+}
+
+fn need((name, need): (String, wire::Need)) -> (Arc<str>, Need) {
+    let need = match need {
+        wire::Need::Amount(amount) => Need::Amount(amount),
+        wire::Need::Kind(kind) => Need::Kind(kind.into()),
+    };
+    (name.into(), need)
+}
+
+fn has((name, has): (String, wire::Has)) -> (Arc<str>, Has) {
+    let has = match has {
+        wire::Has::Amount(amount) => Has::Amount(amount),
+        wire::Has::Kind(kind) => Has::Kinds([kind.into()].into()),
+        wire::Has::Kinds(kinds) => Has::Kinds(kinds.into_iter().map(Arc::from).collect()),
+    };
+    (name.into(), has)
+}
+
+/// The command that adds the job of a request, with this id.
+pub fn add_one(id: JobId, request: wire::AddRequest) -> Command {
+    add(vec![Wanted::new(id, request)])
+}
+
+/// The command that adds jobs. It is the oldest one that fits, so that a cluster with older servers refuses only the
+/// jobs that need a newer one.
+pub(crate) fn add(wanted: Vec<Wanted>) -> Command {
+    let private = wanted.iter().filter(|wanted| wanted.is_private);
+    let private: BTreeSet<QueueName> = private.map(|wanted| wanted.job.queue.clone()).collect();
+    let modes = modes(&wanted);
+    let (jobs, conditions) = apart(wanted);
+    if let Some(modes) = modes {
+        let add = AddWith { jobs, conditions, private };
+        Command::AddUnique(Box::new(AddUnique { add, modes }))
+    } else if conditions.is_empty() && private.is_empty() {
+        Command::Add(Add { jobs })
+    } else {
+        Command::AddWith(AddWith { jobs, conditions, private })
+    }
+}
+
+/// The mode of each job; `None` if no job has `unique`.
+fn modes(wanted: &[Wanted]) -> Option<Vec<Option<OnDuplicate>>> {
+    let modes = wanted.iter().map(|wanted| wanted.mode);
+    modes.clone().any(|mode| mode.is_some()).then(|| modes.collect())
+}
+
+/// Separates jobs from their conditions. The list of conditions is empty if no job has any.
+fn apart(wanted: Vec<Wanted>) -> (Vec<NewJob>, Vec<Conditions>) {
+    let has_any = wanted.iter().any(|wanted| !wanted.conditions.is_empty());
+    let (jobs, conditions) = wanted.into_iter().map(|it| (it.job, it.conditions)).unzip();
+    (jobs, if has_any { conditions } else { Vec::new() })
+}
+
+/// Converts a job of a request to the queue's type, with this id and all defaults.
+pub(crate) fn new_job(id: JobId, job: wire::AddRequest) -> NewJob {
+    NewJob {
+        id,
+        queue: job.queue.unwrap_or_else(|| QueueName::parse(NAME_DEFAULT).expect(IS_A_NAME)),
+        work_type: job.work_type.unwrap_or_else(|| WorkType::parse(NAME_DEFAULT).expect(IS_A_NAME)),
+        payload: payload(job.payload),
+        priority: job.priority.unwrap_or(PRIORITY_DEFAULT),
+        delay: delay(job.delay_ms, job.run_at_ms),
+        lease_ms: job.lease_ms,
+        max_attempts: job.max_attempts,
+        backoff: job.backoff.map_or_else(Backoff::default, backoff),
+        expires_in_ms: job.expires_in_ms,
+        depends_on: job.depends_on,
+        on_dependency_failure: job.on_dependency_failure.unwrap_or_default(),
+        group: job.group,
+        tags: job.tags,
+    }
+}
+
+fn payload(json: Option<Box<RawValue>>) -> Payload {
+    let bytes = json.map_or_else(|| Bytes::from_static(b"{}"), json_bytes);
+    Payload { bytes: bytes.into(), content_type: Arc::clone(&JSON) }
+}
+
+fn json_bytes(json: Box<RawValue>) -> Bytes {
+    Box::<str>::from(json).into_boxed_bytes().into()
+}
+
+fn delay(delay_ms: Option<u64>, run_at_ms: Option<u64>) -> Delay {
+    match (delay_ms, run_at_ms) {
+        (_, Some(run_at_ms)) => Delay::Until(WallMs(run_at_ms)),
+        (None | Some(0), None) => Delay::None,
+        (Some(delay_ms), None) => Delay::For(delay_ms),
+    }
+}
+
+fn backoff(backoff: wire::Backoff) -> Backoff {
+    Backoff {
+        initial_ms: backoff.initial_ms,
+        factor_thousandths: thousandths(backoff.factor),
+        max_ms: backoff.max_ms,
+        jitter_thousandths: thousandths(backoff.jitter),
+    }
+}
+
+/// Converts a factor to thousandths, because the queue's rules use no floats.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the wire holds factors and jitters to 0–1000, so this is at most a million"
+)]
+fn thousandths(number: f64) -> u32 {
+    (number * 1000.0).round() as u32
+}
+
+/// The claim that a request describes.
+pub fn claim(
+    claim: wire::ClaimRequest,
+    kind: wire::ClaimKind,
+    request_id: RequestId,
+) -> RankedClaim {
+    let max = match kind {
+        wire::ClaimKind::One => 1,
+        wire::ClaimKind::Batch => claim.max.unwrap_or(BATCH_MAX),
+    };
+    let capacity = claim.capacity.into_iter().map(has).collect();
+    let rank = claim.rank.unwrap_or_default();
+    let claim = Claim {
+        worker: claim.node_id,
+        session: claim.session,
+        queues: claim.queues,
+        work_types: claim.work_types,
+        max,
+        lease_ms: claim.lease_ms,
+        request_id,
+        labels: claim.labels,
+    };
+    RankedClaim { with: ClaimWith { claim, capacity }, rank }
+}
+
+/// The heartbeat that a request describes.
+pub fn heartbeat(heartbeat: wire::HeartbeatRequest) -> Heartbeat {
+    let items = heartbeat.items.into_iter().map(|beat| Beat {
+        holding: Holding { job: beat.work_id, token: beat.token },
+        lease_ms: beat.lease_ms,
+        progress: beat.progress.map(json_bytes),
+    });
+    Heartbeat { worker: heartbeat.node_id, items: items.collect() }
+}
+
+/// The completion that a request describes. Jobs in `then` get a new id if they have none.
+pub fn complete(complete: wire::CompleteRequest, fresh_id: impl Fn() -> JobId) -> Command {
+    let then = complete.then.into_iter().map(|mut job| {
+        let id = job.work_id.take().unwrap_or_else(&fresh_id);
+        Wanted::new(id, job)
+    });
+    let then: Vec<Wanted> = then.collect();
+    let modes = modes(&then);
+    let (then, conditions) = apart(then);
+    let complete = Complete {
+        holding: Holding { job: complete.work_id, token: complete.token },
+        result: complete.result.map(json_bytes),
+        then,
+    };
+    if let Some(modes) = modes {
+        let with = CompleteWith { complete, conditions };
+        Command::CompleteUnique(Box::new(CompleteUnique { with, modes }))
+    } else if conditions.is_empty() {
+        Command::Complete(complete)
+    } else {
+        Command::CompleteWith(Box::new(CompleteWith { complete, conditions }))
+    }
+}
+
+/// The failure that a request describes.
+pub fn fail(fail: wire::FailRequest) -> Fail {
+    let retry = match (fail.retry, fail.retry_in_ms) {
+        (Some(false), _) => Retry::Never,
+        (_, Some(retry_in_ms)) => Retry::After(retry_in_ms),
+        (_, None) => Retry::Backoff,
+    };
+    Fail {
+        holding: Holding { job: fail.work_id, token: fail.token },
+        error: fail.error.map(Arc::from),
+        retry,
+    }
+}
+
+/// The release that a request describes.
+pub fn release(release: wire::ReleaseRequest) -> Release {
+    Release {
+        holding: Holding { job: release.work_id, token: release.token },
+        delay_ms: release.delay_ms.unwrap_or(0),
+    }
+}
+
+/// The command for `pause_share_ms`. It must come before the failure or release, while the token still holds the job.
+pub fn pause_share(holding: &Holding, pause_share_ms: Option<u64>) -> Option<Command> {
+    pause_share_ms.map(|ms| Command::PauseShare(PauseShare { holding: holding.clone(), ms }))
+}
+
+pub(crate) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action {
+    let placement = SetPlacement {
+        is_private: match set.private {
+            Patch::Keep => None,
+            Patch::Clear => Some(false),
+            Patch::Set(is_private) => Some(is_private),
+        },
+        reserve_after_ms: set.reserve_after_ms,
+    };
+    let places = placement.is_private.is_some() || placement.reserve_after_ms != Patch::Keep;
+    let shares = SetShareLimits {
+        max_leased: set.share_max_leased,
+        rate: set.share_rate,
+        period_ms: match (set.share_rate, set.share_rate_period_ms) {
+            // Otherwise the next rate would get the period of this one.
+            (Patch::Clear, Patch::Keep) => Patch::Clear,
+            (_, period_ms) => period_ms,
+        },
+    };
+    let set = SetQueue {
+        queue,
+        is_paused: match set.paused {
+            Patch::Keep => None,
+            Patch::Clear => Some(false),
+            Patch::Set(is_paused) => Some(is_paused),
+        },
+        max_jobs: set.max_jobs,
+        max_bytes: set.max_bytes,
+        default_lease_ms: set.default_lease_ms,
+        max_attempts: set.max_attempts,
+        max_leased: set.max_leased,
+        rate_per_second: set.rate_per_second,
+    };
+    if shares != SetShareLimits::default() {
+        Action::ConfigureQueue(Box::new(ConfigureQueue { set, placement, shares }))
+    } else if places {
+        Action::PlaceQueue { set, placement }
+    } else {
+        Action::SetQueue(set)
+    }
+}
+
+pub(crate) fn retry_jobs(jobs: wire::RetriedJobs) -> RetryJobs {
+    RetryJobs { queue: jobs.queue, state: jobs.state, limit: jobs.limit }
+}
+
+pub(crate) fn filter(list: wire::ListQuery) -> Filter {
+    let wire::ListQuery { queue, states, work_type, tags, past, .. } = list;
+    Filter { queue, states, work_type, tags, ..of_past(past) }
+}
+
+/// The filter that selects the jobs of a bulk action.
+pub(crate) fn filter_of(filter: wire::JobFilter) -> Filter {
+    let wire::JobFilter { queue, states, work_type, tags, past } = filter;
+    Filter { queue, states, work_type, tags: tags.into_iter().collect(), ..of_past(past) }
+}
+
+fn of_past(past: wire::Past) -> Filter {
+    Filter {
+        worker: past.node_id,
+        error: past.error,
+        error_group: past.error_group.map(|group| group.0),
+        text: past.text,
+        added_before: past.added_before_ms.map(WallMs),
+        added_since: past.added_since_ms.map(WallMs),
+        ended_since: past.ended_since_ms.map(WallMs),
+        ended_before: past.ended_before_ms.map(WallMs),
+        ..Filter::default()
+    }
+}
+
+/// The changes to a job that a request describes.
+pub(crate) fn job_change(changes: wire::JobChanges) -> JobChange {
+    let is_delayed = changes.delay_ms.is_some() || changes.run_at_ms.is_some();
+    JobChange {
+        queue: changes.queue,
+        priority: changes.priority,
+        delay: is_delayed.then(|| delay(changes.delay_ms, changes.run_at_ms)),
+        tags: changes.tags,
+        payload: changes.payload.map(|json| payload(Some(json))),
+    }
+}
+
+/// The times of a schedule.
+pub(crate) fn times(set: &wire::SetScheduleRequest) -> Times {
+    match (&set.cron, set.every_ms) {
+        (Some(expression), _) => Times::Cron {
+            expression: expression.as_str().into(),
+            time_zone: set.time_zone.as_deref().unwrap_or("UTC").into(),
+        },
+        (None, every_ms) => Times::Every(every_ms.unwrap_or(u64::MAX)),
+    }
+}
+
+/// The new settings of a schedule, whose first time is `next`.
+pub(crate) fn set_schedule(
+    schedule: ScheduleName,
+    set: wire::SetScheduleRequest,
+    next: Option<WallMs>,
+) -> SetSchedule {
+    let id = JobId::parse(schedule.as_str()).expect("a schedule's name is a job's, too");
+    let times = times(&set);
+    let Wanted { job, conditions, .. } = Wanted::new(id, set.job);
+    SetSchedule {
+        schedule,
+        times,
+        job,
+        conditions,
+        missed: match set.missed {
+            wire::MissedTimes::None => Missed::None,
+            wire::MissedTimes::Last => Missed::Last,
+            wire::MissedTimes::All => Missed::All(set.missed_max),
+        },
+        overlap: match set.overlap {
+            wire::Overlapping::Add => Overlap::Add,
+            wire::Overlapping::Skip => Overlap::Skip,
+        },
+        is_paused: set.paused,
+        next,
+    }
+}
+
+/// Converts a schedule's job back to the request that describes it.
+pub(crate) fn request_of(job: &NewJob, conditions: &Conditions) -> wire::AddRequest {
+    let is_default = |name: &str| name == NAME_DEFAULT;
+    let needs = conditions.needs.iter().map(|(name, need)| {
+        let need = match need {
+            Need::Amount(amount) => wire::Need::Amount(*amount),
+            Need::Kind(kind) => wire::Need::Kind(kind.to_string()),
+        };
+        (name.to_string(), need)
+    });
+    let (delay_ms, run_at_ms) = match job.delay {
+        Delay::None => (None, None),
+        Delay::For(ms) => (Some(ms), None),
+        Delay::Until(at) => (None, Some(at.0)),
+    };
+    wire::AddRequest {
+        payload: Some(present::payload(&job.payload)),
+        queue: Some(job.queue.clone()).filter(|queue| !is_default(queue.as_str())),
+        work_type: Some(job.work_type.clone()).filter(|kind| !is_default(kind.as_str())),
+        priority: Some(job.priority).filter(|priority| *priority != PRIORITY_DEFAULT),
+        delay_ms,
+        run_at_ms,
+        lease_ms: job.lease_ms,
+        max_attempts: job.max_attempts,
+        backoff: (job.backoff != Backoff::default()).then(|| wire::Backoff {
+            initial_ms: job.backoff.initial_ms,
+            factor: f64::from(job.backoff.factor_thousandths) / 1000.0,
+            max_ms: job.backoff.max_ms,
+            jitter: f64::from(job.backoff.jitter_thousandths) / 1000.0,
+        }),
+        expires_in_ms: job.expires_in_ms,
+        group: job.group.clone(),
+        tags: job.tags.clone(),
+        needs: needs.collect(),
+        run_max_ms: conditions.run_max_ms,
+        share: conditions.share.clone(),
+        ..wire::AddRequest::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn job(body: &str) -> NewJob {
+        let request = wire::AddRequest::parse(body.as_bytes()).unwrap();
+        new_job(JobId::parse("j").unwrap(), request)
+    }
+
+    #[test]
+    fn what_is_not_said_has_the_tables_default() {
+        let job = job("{}");
+        assert_eq!((job.queue.as_str(), job.work_type.as_str()), ("default", "default"));
+        assert_eq!((job.priority, job.delay, job.backoff), (50, Delay::None, Backoff::default()));
+        assert_eq!(job.payload.bytes, Bytes::from_static(b"{}").into());
+        assert_eq!(&*job.payload.content_type, "application/json");
+    }
+
+    #[test]
+    fn what_is_said_arrives() {
+        let job =
+            job(r#"{"payload":[1, 2],"delay_ms":"1s","backoff":{"factor":1.5,"jitter":0.333}}"#);
+        assert_eq!((job.id.as_str(), job.delay), ("j", Delay::For(1000)));
+        assert_eq!(job.payload.bytes, Bytes::from_static(b"[1, 2]").into());
+        let thousandths = (job.backoff.factor_thousandths, job.backoff.jitter_thousandths);
+        assert_eq!(thousandths, (1500, 333));
+    }
+
+    #[test]
+    fn a_queue_whose_pause_is_cleared_is_let_on() {
+        let set = |body: &str| {
+            let request = wire::SetQueueRequest::parse(body.as_bytes()).unwrap();
+            match set_queue(QueueName::parse("q").unwrap(), &request) {
+                Action::SetQueue(set) => set,
+                other => panic!("{other:?} is more than was asked for"),
+            }
+        };
+        let paused = |body| set(body).is_paused;
+        assert_eq!((paused("{}"), paused(r#"{"paused":null}"#)), (None, Some(false)));
+        assert_eq!(paused(r#"{"paused":true}"#), Some(true));
+        let one = set(r#"{"max_jobs":7,"max_leased":null}"#);
+        assert_eq!((one.max_jobs, one.max_leased), (Patch::Set(7), Patch::Clear));
+    }
+
+    #[test]
+    fn fail_says_when_to_try_again() {
+        let retry = |body: &str| fail(wire::FailRequest::parse(body.as_bytes()).unwrap()).retry;
+        assert_eq!(retry(r#"{"work_id":"j","token":1}"#), Retry::Backoff);
+        assert_eq!(retry(r#"{"work_id":"j","token":1,"retry_in_ms":5}"#), Retry::After(5));
+        assert_eq!(retry(r#"{"work_id":"j","token":1,"retry":false}"#), Retry::Never);
+    }
+}

@@ -1,0 +1,7 @@
+//! Converts between the wire and the queue: requests to commands, and the queue's answers and state to JSON.
+
+pub mod command;
+mod hints;
+pub(crate) mod present;
+
+pub(crate) use hints::Hints;

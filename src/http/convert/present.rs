@@ -1,0 +1,213 @@
+//! Converts the queue's answers to the types of the wire, with one function for each type.
+
+pub(crate) mod look;
+mod lost;
+pub(crate) mod why;
+
+use std::{borrow::Cow, sync::Arc};
+
+use bytes::Bytes;
+use serde_json::value::{RawValue, to_raw_value};
+
+use crate::{
+    http::answer::{Failure, Place, accepted},
+    queue::{
+        self, Added, Answer, BeatStatus, Claimed, Grant, JobId, JobNumber, Once, Outcome, Payload,
+        Rev,
+    },
+    wire::{
+        self, AddResponse, AddedItem, Done, GrantedWork, HeartbeatResponse, LostWork,
+        SettleResponse, Work, readable,
+    },
+};
+
+pub(crate) use lost::error_of;
+
+fn is_duplicate(once: Once) -> bool {
+    once == Once::Duplicate
+}
+
+// The functions that take an [`Answer`] return `None` for answers to other commands.
+
+/// The jobs of an `add`.
+pub(crate) fn added(answer: Answer) -> Option<Vec<Added>> {
+    let Answer::Added(added) = answer else { return None };
+    Some(added)
+}
+
+/// The only job of an `add`.
+pub(crate) fn added_one(answer: Answer) -> Option<Added> {
+    added(answer)?.pop()
+}
+
+pub(crate) fn add_response(job: Added, rev: Rev) -> AddResponse {
+    AddResponse {
+        status: Done::Added,
+        work_id: job.id,
+        queue: job.queue,
+        work_type: job.work_type,
+        priority: job.priority,
+        state: job.state,
+        duplicate: is_duplicate(job.once),
+        hint: None,
+        rev,
+    }
+}
+
+pub(crate) fn added_item(job: Added) -> AddedItem {
+    AddedItem { work_id: job.id, duplicate: is_duplicate(job.once), hint: None }
+}
+
+/// The jobs of a claim; empty when nothing was ready.
+pub(crate) fn claimed(answer: Answer) -> Option<Vec<Claimed>> {
+    let Answer::Claimed(claimed) = answer else { return None };
+    Some(claimed)
+}
+
+pub(crate) fn work(claimed: Claimed) -> Work {
+    match claimed {
+        Claimed::Granted(grant) => Work::Granted(Box::new(granted(grant))),
+        Claimed::Lost { job, token, state } => {
+            Work::Lost(LostWork { work_id: job, token, lost: true, state })
+        }
+    }
+}
+
+fn granted(grant: Grant) -> GrantedWork {
+    GrantedWork {
+        work_id: grant.job,
+        queue: grant.queue,
+        work_type: grant.work_type,
+        payload: payload(&grant.payload),
+        priority: grant.priority,
+        attempt: grant.attempt,
+        max_attempts: grant.max_attempts,
+        token: grant.token,
+        lease_ms: grant.lease_ms,
+        lease_expires_in_ms: grant.lease_expires_in_ms,
+        added_at_ms: grant.added_at.0,
+        tags: grant.tags,
+        dependencies: None,
+    }
+}
+
+pub(crate) fn payload(payload: &Payload) -> Box<RawValue> {
+    // Whoever reads a job from the state also fills in its payload.
+    json(payload.bytes.here().unwrap_or(&Bytes::new()))
+}
+
+/// Returns stored bytes as JSON, unchanged except for half characters ([`readable`]). Bytes that aren't JSON,
+/// because they did not come through this API, become a string.
+pub(crate) fn json(bytes: &Bytes) -> Box<RawValue> {
+    let json = serde_json::from_slice::<Box<RawValue>>(bytes).unwrap_or_else(|_| {
+        to_raw_value(&String::from_utf8_lossy(bytes)).expect("a string is JSON")
+    });
+    match readable(json.get()) {
+        Cow::Borrowed(_) => json,
+        Cow::Owned(repaired) => {
+            RawValue::from_string(repaired).expect("replacing an escape keeps the JSON valid")
+        }
+    }
+}
+
+/// The answer to a command for one job.
+pub(crate) fn settled(job: JobId, outcome: Outcome) -> Result<SettleResponse, Failure> {
+    let rev = outcome.rev;
+    let read = |answer| settle_response(job, answer, rev);
+    accepted(outcome, Place::Batch("then"), read).map(|(body, _)| body)
+}
+
+/// The answer to `start`, `complete`, `fail`, `release` and `cancel`.
+fn settle_response(work_id: JobId, answer: Answer, rev: Rev) -> Option<SettleResponse> {
+    let (status, once, run_at, then) = match answer {
+        Answer::Started(once) => (Done::Started, once, None, Vec::new()),
+        Answer::Completed { once, then } => (Done::Completed, once, None, then),
+        Answer::Retrying { once, run_at } => (Done::Retrying, once, Some(run_at), Vec::new()),
+        Answer::Failed(once) => (Done::Failed, once, None, Vec::new()),
+        Answer::Released(once) => (Done::Released, once, None, Vec::new()),
+        Answer::Cancelled(once) => (Done::Cancelled, once, None, Vec::new()),
+        _ => return None,
+    };
+    let (run_at_ms, then) = (run_at.map(|at| at.0), then.into_iter().map(added_item).collect());
+    Some(SettleResponse { status, work_id, run_at_ms, then, duplicate: is_duplicate(once), rev })
+}
+
+pub(crate) fn heartbeat(answer: Answer, rev: Rev) -> Option<HeartbeatResponse> {
+    let Answer::Heartbeat { items, drain } = answer else { return None };
+    let items = items.into_iter().map(beaten).collect();
+    Some(HeartbeatResponse { items, drain, lost: None, rev })
+}
+
+pub(crate) fn beaten(beaten: queue::Beaten) -> wire::Beaten {
+    let (status, lease_expires_in_ms) = match beaten.status {
+        BeatStatus::Extended { lease_expires_in_ms } => {
+            (wire::BeatStatus::Extended, Some(lease_expires_in_ms))
+        }
+        BeatStatus::Lost => (wire::BeatStatus::Lost, None),
+        BeatStatus::CancelRequested => (wire::BeatStatus::CancelRequested, None),
+    };
+    wire::Beaten { work_id: beaten.job, token: beaten.token, status, lease_expires_in_ms }
+}
+
+/// The result of an operation. Values that the operation doesn't have are absent.
+#[derive(Debug, Default)]
+pub(crate) struct Operated {
+    /// Whether an earlier call had already done it.
+    pub(crate) duplicate: bool,
+    /// Whether the operation created its queue or schedule.
+    pub(crate) is_new: bool,
+    /// The number of affected jobs.
+    pub(crate) count: Option<u64>,
+    /// The jobs that were added or retried.
+    pub(crate) jobs: Vec<JobId>,
+    /// The job to continue after, if an action on many jobs isn't finished.
+    pub(crate) next: Option<JobNumber>,
+    /// The reason why an action on many jobs stopped early.
+    pub(crate) stopped: Option<Arc<str>>,
+}
+
+/// The result of an operation on a queue, a schedule, a worker or jobs.
+pub(crate) fn operated(answer: Answer) -> Option<Operated> {
+    let rest = Operated::default();
+    let (once, operated) = match answer {
+        Answer::QueueDeleted(once)
+        | Answer::DrainSet(once)
+        | Answer::DeadLettersBound(once)
+        | Answer::JobChanged(once)
+        | Answer::AccessChanged(once)
+        | Answer::Audited(once) => (once, rest),
+        Answer::QueueSet { once, is_new } => (once, Operated { is_new, ..rest }),
+        Answer::Purged { once, count } | Answer::Discarded { once, count } => {
+            (once, Operated { count: Some(count), ..rest })
+        }
+        Answer::Retried { once, jobs } => (once, Operated { jobs, ..rest }),
+        Answer::OnSchedule { once, is_new, jobs } => (once, Operated { is_new, jobs, ..rest }),
+        Answer::OnJobs { once, count, next, stopped } => {
+            (once, Operated { count: Some(count), next, stopped, ..rest })
+        }
+        _ => return None,
+    };
+    Some(Operated { duplicate: is_duplicate(once), ..operated })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_goes_out_as_the_bytes_that_came_in() {
+        for text in [r#"{ "a" : 1.0e2 }"#, "null", r#""\u00e9""#] {
+            assert_eq!(json(&Bytes::copy_from_slice(text.as_bytes())).get(), text);
+        }
+        assert_eq!(json(&Bytes::from_static(b"a \xff")).get(), "\"a \u{fffd}\"");
+        assert_eq!(json(&Bytes::from_static(br#"{"a":"\ud83d"}"#)).get(), r#"{"a":"\ufffd"}"#);
+    }
+
+    #[test]
+    fn a_duplicate_completion_says_so_beside_the_jobs_of_then() {
+        let job = JobId::parse("j").unwrap();
+        let answer = Answer::Completed { once: Once::Duplicate, then: Vec::new() };
+        let json = serde_json::to_string(&settle_response(job, answer, Rev(9)).unwrap()).unwrap();
+        assert_eq!(json, r#"{"status":"completed","work_id":"j","duplicate":true,"rev":9}"#);
+    }
+}

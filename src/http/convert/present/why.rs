@@ -1,0 +1,227 @@
+//! Explains why no worker is processing a job.
+
+use crate::{
+    node::Asker,
+    queue::{
+        ClockMs, Has, JobId, JobState, Need, Needs, Obstacle, QueueName, Waits, are_asked_for,
+        could_take,
+    },
+    wire::{Reason, WhyCode, for_people},
+};
+
+/// The most workers that an explanation names.
+const WORKERS_NAMED: usize = 3;
+
+/// The current time on the clocks that durations refer to.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Now {
+    /// The cluster's clock, as the state has it.
+    pub(crate) clock: ClockMs,
+    /// This node's wall clock.
+    pub(crate) wall_ms: u64,
+}
+
+/// The reasons why no worker is processing a job: first the obstacles in its queue, then the obstacles among the
+/// workers that ask for jobs. `error` is the error of a failed job, and `shortage` the reason why all claims are refused.
+pub(crate) fn reasons(
+    waits: &Waits,
+    error: Option<&str>,
+    askers: &[Asker],
+    shortage: Option<String>,
+    now: Now,
+) -> Vec<Reason> {
+    let obstacles = waits.obstacles.iter();
+    let mut reasons: Vec<Reason> =
+        obstacles.map(|obstacle| explain(obstacle, waits, error, now)).collect();
+    let is_settled =
+        waits.state.is_terminal() || matches!(waits.state, JobState::Claimed | JobState::Running);
+    if is_settled {
+        return reasons;
+    }
+    if let Some(shortage) = shortage {
+        // Released programs may list all codes, so a new reason gets none of its own.
+        reasons.push(reason(WhyCode::Other, format!("all claims are refused, because {shortage}")));
+        return reasons;
+    }
+    let asking: Vec<&Asker> = askers.iter().filter(|asker| asks_for(asker, waits)).collect();
+    let is_able = |asker: &&&Asker| could_take(&asker.capacity, &waits.needs);
+    let able: Vec<&Asker> = asking.iter().filter(is_able).copied().collect();
+    if able.is_empty() && !asking.is_empty() {
+        reasons.push(no_fit(&waits.needs, &asking));
+    } else if reasons.is_empty() {
+        reasons.push(of_workers(waits, &able));
+    }
+    reasons
+}
+
+/// The reason for a queue without unfinished jobs.
+pub(crate) fn nothing_to_do(queue: Option<&QueueName>) -> Reason {
+    let queue = queue.map_or("", QueueName::as_str);
+    reason(WhyCode::Empty, format!("queue {queue} has no unfinished job"))
+}
+
+/// The reason for a job that has ended in this state. `error` is the error of a failed job.
+pub(crate) fn ended(state: JobState, error: Option<&str>) -> Reason {
+    let why = error.filter(|_| state == JobState::Failed);
+    let why = why.and_then(|error| error.trim().lines().next());
+    let why = why.map_or_else(String::new, |why| format!(": {}", why.trim()));
+    reason(WhyCode::Ended, format!("it has already ended as {}{why}", state.as_str()))
+}
+
+fn reason(code: WhyCode, text: String) -> Reason {
+    Reason { code, subcode: None, text }
+}
+
+/// A reason that is newer than the codes. Released programs may list all codes, so it gets none of its own.
+fn other(subcode: &str, text: String) -> Reason {
+    Reason { code: WhyCode::Other, subcode: Some(subcode.to_owned()), text }
+}
+
+fn explain(obstacle: &Obstacle, waits: &Waits, error: Option<&str>, now: Now) -> Reason {
+    let queue = &waits.queue;
+    match obstacle {
+        Obstacle::Ended => ended(waits.state, error),
+        Obstacle::Leased { worker, since } => {
+            let held = for_people(now.wall_ms.saturating_sub(since.0));
+            reason(WhyCode::Leased, format!("worker {worker} has held it for {held}"))
+        }
+        Obstacle::Delayed { run_at } => {
+            let left = for_people(run_at.0.saturating_sub(now.wall_ms));
+            reason(WhyCode::Delayed, format!("it is delayed, and can start in {left}"))
+        }
+        Obstacle::Dependencies { open, count, some } => {
+            reason(WhyCode::Blocked, dependencies(open, *count, *some))
+        }
+        Obstacle::Group { job, state } => {
+            let state = state.as_str();
+            reason(
+                WhyCode::Group,
+                format!("job {job} of the same group runs first, and is {state}"),
+            )
+        }
+        Obstacle::Paused => reason(
+            WhyCode::Paused,
+            format!("queue {queue} is paused; resume it with `queue resume {queue}`"),
+        ),
+        Obstacle::Leases { leased } => {
+            let text = format!(
+                "queue {queue} already runs as many jobs as its limit `max_leased` allows: {leased}"
+            );
+            reason(WhyCode::MaxLeased, text)
+        }
+        Obstacle::Rate { per_second, until } => {
+            let left = for_people(until.0.saturating_sub(now.clock.0));
+            let text = format!(
+                "queue {queue} has started as many jobs in this second as its limit `rate_per_second` allows: {per_second}; more can start in {left}"
+            );
+            reason(WhyCode::Rate, text)
+        }
+        Obstacle::ShareLeases { share, limit } => {
+            let text = format!(
+                "share {share} already runs as many jobs as the limit `share_max_leased` allows: {limit}"
+            );
+            other("share_max_leased", text)
+        }
+        Obstacle::ShareRate { share, until } => {
+            let left = for_people(until.0.saturating_sub(now.clock.0));
+            let text = format!(
+                "share {share} has started as many jobs as the limit `share_rate` allows; more can start in {left}, or after `queue resume {queue} --share {share}`"
+            );
+            other("share_rate", text)
+        }
+        Obstacle::SharePaused { share, until } => {
+            let left = for_people(until.0.saturating_sub(now.clock.0));
+            let text = format!(
+                "share {share} is paused for another {left}; resume it with `queue resume {queue} --share {share}`"
+            );
+            other("share_paused", text)
+        }
+        Obstacle::Turn { next } => {
+            reason(WhyCode::Turn, format!("job {next} of queue {queue} runs first"))
+        }
+        Obstacle::Reserved { worker } => {
+            let text =
+                format!("worker {worker} is reserved for it, and starts it after its current jobs");
+            reason(WhyCode::Reserved, text)
+        }
+    }
+}
+
+fn dependencies(
+    open: &[(JobId, Option<JobState>)],
+    count: usize,
+    some: Option<(u32, u32)>,
+) -> String {
+    let state = |state: &Option<JobState>| state.map_or("unknown", JobState::as_str);
+    let named: Vec<String> = open.iter().map(|(id, it)| format!("{id} ({})", state(it))).collect();
+    let more = match count - open.len() {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    let named = named.join(", ");
+    match some {
+        None => format!("it waits for {named}{more}"),
+        Some((least, met)) => {
+            format!(
+                "{least} of its dependencies must complete, and {met} have: it waits for {named}{more}"
+            )
+        }
+    }
+}
+
+/// Whether the worker's last claim included jobs of this queue and type.
+fn asks_for(asker: &Asker, waits: &Waits) -> bool {
+    let named = (&asker.queues[..], &asker.work_types[..]);
+    are_asked_for(named, (&waits.queue, &waits.work_type), waits.is_private)
+}
+
+/// Says that no worker has everything that the job needs, with the most that workers have.
+fn no_fit(needs: &Needs, asking: &[&Asker]) -> Reason {
+    let of_need = |(name, need): (&std::sync::Arc<str>, &Need)| {
+        let have = asking.iter().filter_map(|asker| asker.capacity.get(name));
+        match need {
+            Need::Amount(amount) => {
+                let amounts = have.filter_map(|has| match has {
+                    Has::Amount(amount) => Some(*amount),
+                    Has::Kinds(_) => None,
+                });
+                let most = amounts.max().unwrap_or(0);
+                format!("{name} {amount}, and workers have at most {most}")
+            }
+            Need::Kind(kind) => {
+                let kinds =
+                    have.filter(|has| matches!(has, Has::Kinds(kinds) if kinds.contains(kind)));
+                format!("{name} {kind}, which {} of them have", kinds.count())
+            }
+        }
+    };
+    let needs: Vec<String> = needs.iter().map(of_need).collect();
+    let text = format!("no worker taking these jobs meets this job's needs ({})", needs.join("; "));
+    reason(WhyCode::NoFit, text)
+}
+
+/// Says that the queue would grant the job at once, but no worker asks for it.
+fn of_workers(waits: &Waits, able: &[&Asker]) -> Reason {
+    let (queue, work_type) = (&waits.queue, &waits.work_type);
+    if able.iter().any(|asker| asker.is_waiting) {
+        return reason(WhyCode::Next, "a waiting worker gets it now".to_owned());
+    }
+    let mut last: Vec<&&Asker> = able.iter().collect();
+    last.sort_by_key(|asker| asker.asked_ms_ago);
+    let named = last
+        .iter()
+        .take(WORKERS_NAMED)
+        .map(|asker| format!("{} {} ago", asker.worker, for_people(asker.asked_ms_ago)));
+    let named: Vec<String> = named.collect();
+    let named = if named.is_empty() {
+        "none has asked recently".to_owned()
+    } else {
+        format!("last asked: {}", named.join(", "))
+    };
+    let private =
+        if waits.is_private { "; the queue is private, so workers must name it" } else { "" };
+    let text = format!(
+        "no worker is waiting for jobs of queue {queue} and type {work_type} ({named}){private}"
+    );
+    reason(WhyCode::NobodyAsks, text)
+}

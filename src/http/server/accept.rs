@@ -1,0 +1,422 @@
+//! Accepts connections. hyper serves each connection, and a watchdog enforces its deadlines.
+
+use std::{
+    convert::Infallible,
+    io,
+    net::{Ipv4Addr, SocketAddr},
+    sync::{Arc, atomic::AtomicUsize},
+    time::Duration,
+};
+
+use hyper::{body::Incoming, service::service_fn};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo, TokioTimer},
+    server::conn::auto::Builder,
+};
+use tokio::{
+    net::{TcpListener, TcpStream},
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    task::{JoinHandle, JoinSet},
+    time::{sleep, timeout},
+};
+
+use super::{
+    gate::Gate,
+    options::{HttpOptions, ServeError},
+    socket::ClientSocket,
+    stream::Stream,
+};
+use crate::{
+    http::{
+        connection::{Activity, Exposure, Limits, Peer},
+        shared::{Budget, Meters, Shares, Site, TokenUse},
+    },
+    node::{ConnectionEnd, Handle},
+    queue::WallMs,
+};
+
+/// The most bytes of a request's head that hyper accepts. This bounds memory. The gate already refuses heads above
+/// [`Limits::header_bytes_max`], with an answer that says so.
+const HEAD_BUFFER_BYTES: u32 = 64 << 10;
+/// The most reset streams of one HTTP/2 connection that the server hasn't handled yet (CVE-2023-44487).
+const RESETS_MAX: usize = 32;
+/// The most streams that the server resets for errors in the whole life of one HTTP/2 connection (RUSTSEC-2024-0003).
+const OWN_RESETS_MAX: usize = 1024;
+/// The time between HTTP/2 pings, and the time that a client has to answer a ping before it is disconnected.
+const PING_INTERVAL: Duration = Duration::from_secs(20);
+
+/// How long a client's machine may leave sent data unacknowledged before the kernel ends the connection. Nothing
+/// else reports a pulled cable. Twice the time between heartbeats in a stream of events.
+#[cfg(target_os = "linux")]
+const USER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A running server.
+#[derive(Debug)]
+pub struct Server {
+    local_addr: SocketAddr,
+    accepting: JoinHandle<()>,
+}
+
+impl Server {
+    /// The address that the server listens on.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.local_addr
+    }
+
+    /// Waits until the server has stopped: its port is free, and every request was answered or cut off after
+    /// [`Limits::drain_timeout`].
+    pub async fn stopped(self) {
+        if let Err(fault) = self.accepting.await {
+            tracing::error!(%fault, "the accept loop ended badly");
+        }
+    }
+}
+
+/// Binds [`HttpOptions::listen`] and serves `handle` there until `shutdown` ends. Then it stops so that no client
+/// loses an answer. For [`Limits::farewell`] it still accepts requests, and each answer says that its connection
+/// will close. Then it stops listening, answers all calls that wait for something ([`Handle::end_waits`]), lets
+/// requests finish and closes idle connections.
+pub async fn serve(
+    options: HttpOptions,
+    handle: Handle,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> Result<Server, ServeError> {
+    let address = options.listen;
+    check_exposure(&options, address)?;
+    let bound = TcpListener::bind(address).await;
+    let listener = bound.map_err(|source| ServeError::Listen { address, source })?;
+    serve_on(listener, options, handle, shutdown)
+}
+
+/// Like [`serve`], but on a listener that is already bound, so that no other process can take its port between a
+/// check and its use. Doesn't bind [`HttpOptions::listen`].
+pub fn serve_on(
+    listener: TcpListener,
+    options: HttpOptions,
+    handle: Handle,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> Result<Server, ServeError> {
+    let address = options.listen;
+    let bound = listener.local_addr();
+    let local_addr = bound.map_err(|source| ServeError::Listen { address, source })?;
+    check_exposure(&options, local_addr)?;
+    if options.exposure == Exposure::Insecure && !local_addr.ip().is_loopback() {
+        if handle.is_closed() {
+            tracing::info!("`insecure` has no effect, because the cluster is closed: remove it");
+        } else {
+            let who = if options.access.is_some() {
+                "access tokens go unencrypted to"
+            } else {
+                "anyone who reaches it may use the queue at"
+            };
+            tracing::warn!(address = %local_addr, "{who} this address");
+        }
+    }
+    let limits = options.limits;
+    let site = Site {
+        handle,
+        budget: Budget::new(limits.bodies_bytes_max),
+        limits,
+        bound: local_addr,
+        exposure: options.exposure,
+        access: options.access,
+        host_names: options.host_names,
+        meters: Meters::new(),
+        operator: options.operator,
+        tls: options.tls,
+        shares: Shares::default(),
+        audit: Arc::default(),
+        token_use: TokenUse::default(),
+    };
+    let builder = builder(&site.limits);
+    let front = Arc::new(Front { builder, gate: Gate::new(site), answers_bytes: Arc::default() });
+    let accepting = tokio::spawn(front.accept_until(shutdown, listener));
+    Ok(Server { local_addr, accepting })
+}
+
+fn check_exposure(options: &HttpOptions, address: SocketAddr) -> Result<(), ServeError> {
+    let is_guarded = options.exposure == Exposure::Insecure || options.tls.is_some();
+    if !is_guarded && !address.ip().is_loopback() {
+        return Err(ServeError::Exposed { address });
+    }
+    Ok(())
+}
+
+fn builder(limits: &Limits) -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        // The watchdog enforces this deadline, because hyper's timer also runs while a connection is idle.
+        .header_read_timeout(None)
+        .max_buf_size(HEAD_BUFFER_BYTES as usize);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(limits.streams_max)
+        .max_pending_accept_reset_streams(RESETS_MAX)
+        .max_local_error_reset_streams(OWN_RESETS_MAX)
+        .max_header_list_size(HEAD_BUFFER_BYTES)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_INTERVAL);
+    builder
+}
+
+/// The parts of the server that all connections share.
+#[derive(Debug)]
+struct Front {
+    gate: Gate,
+    builder: Builder<TokioExecutor>,
+    /// The bytes that the answers of all connections take; see [`Activity::new`].
+    answers_bytes: Arc<AtomicUsize>,
+}
+
+impl Front {
+    async fn accept_until(
+        self: Arc<Self>,
+        shutdown: impl Future<Output = ()> + Send,
+        listener: TcpListener,
+    ) {
+        let limits = &self.gate.site.limits;
+        let mut connections = Connections::new(limits);
+        tokio::pin!(shutdown);
+        loop {
+            tokio::select! {
+                () = &mut shutdown => break,
+                Some(_) = connections.open.join_next() => {}
+                accepted = accept(&listener, &connections.places) => {
+                    connections.start(&self, accepted);
+                }
+            }
+        }
+        self.gate.close();
+        let farewell = sleep(limits.farewell);
+        tokio::pin!(farewell);
+        while !connections.open.is_empty() {
+            tokio::select! {
+                () = &mut farewell => break,
+                Some(_) = connections.open.join_next() => {}
+                accepted = accept(&listener, &connections.places) => {
+                    connections.start(&self, accepted);
+                }
+            }
+        }
+        connections.accept_backlog(&self, listener);
+        self.gate.end_waits();
+        connections.close(limits.drain_timeout).await;
+        self.gate.site.audit.finish().await;
+    }
+
+    async fn serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        place: OwnedSemaphorePermit,
+        mut closing: watch::Receiver<bool>,
+    ) {
+        let Site { handle, limits, meters, tls, .. } = &*self.gate.site;
+        let (_open, activity) =
+            (meters.connection(), Activity::new(limits, Arc::clone(&self.answers_bytes)));
+        // A connection that has already ended has no addresses.
+        let ip = |end: io::Result<SocketAddr>| {
+            end.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip())
+        };
+        let (from, to) = (ip(stream.peer_addr()), ip(stream.local_addr()));
+        let is_late = async {
+            let is_closing = async { drop(closing.wait_for(|is_closing| *is_closing).await) };
+            if timeout(limits.header_timeout, is_closing).await.is_ok() {
+                sleep(limits.farewell).await;
+            }
+        };
+        let socket = tokio::select! {
+            biased;
+            socket = ClientSocket::accept(stream, tls.as_ref()) => socket,
+            () = is_late => Err(io::ErrorKind::TimedOut.into()),
+        };
+        let socket = match socket {
+            Ok(socket) => socket,
+            Err(fault) => {
+                tracing::debug!(%fault, %from, "a connection did not begin");
+                return;
+            }
+        };
+        let peer = Peer { from, to, is_encrypted: matches!(socket, ClientSocket::Tls(_)) };
+        let stream = TokioIo::new(Stream::new(socket, Arc::clone(&activity)));
+        let (front, own_activity) = (Arc::clone(&self), Arc::clone(&activity));
+        let service = service_fn(move |request: hyper::Request<Incoming>| {
+            let (front, activity) = (Arc::clone(&front), Arc::clone(&own_activity));
+            // Not in the future, because hyper looks for the end before it polls that.
+            activity.withhold_end(request.version());
+            async move { Ok::<_, Infallible>(front.gate.answer(activity, peer, request).await) }
+        });
+        let connection = self.builder.serve_connection(stream, service).into_owned();
+        tokio::pin!(connection);
+        let may_close = async {
+            // An error means that the server has ended, and the connection with it.
+            _ = closing.wait_for(|is_closing| *is_closing).await;
+            activity.may_close(limits.farewell).await;
+        };
+        let served = async {
+            tokio::select! {
+                ended = connection.as_mut() => return ended,
+                () = may_close => connection.as_mut().graceful_shutdown(),
+            }
+            connection.await
+        };
+        tokio::select! {
+            ended = served => {
+                if let Err(fault) = ended {
+                    tracing::debug!(%fault, "a connection ended early");
+                }
+            }
+            () = activity.in_use.refused(handle.access_changes(), || WallMs(handle.agreed_wall_ms())) => {
+                activity.on_end(ConnectionEnd::Refused);
+                tracing::debug!(from = %peer.from, "closed a connection whose access token has ended");
+            }
+            overdue = activity.overdue() => tracing::debug!(?overdue, "closed a connection that missed a deadline"),
+        }
+        drop(place);
+    }
+}
+
+/// The open connections, and the signal for them to close when the server stops.
+struct Connections {
+    open: JoinSet<()>,
+    places: Arc<Semaphore>,
+    closing: watch::Sender<bool>,
+}
+
+impl Connections {
+    fn new(limits: &Limits) -> Self {
+        Self {
+            open: JoinSet::new(),
+            places: Arc::new(Semaphore::new(limits.connections_max)),
+            closing: watch::Sender::new(false),
+        }
+    }
+
+    fn start(&mut self, front: &Arc<Front>, (stream, place): (TcpStream, OwnedSemaphorePermit)) {
+        self.open.spawn(Arc::clone(front).serve(stream, place, self.closing.subscribe()));
+    }
+
+    /// Accepts the connections in the listener's backlog, as far as there is room, and stops listening. Closing the
+    /// listener resets the connections that are left in its backlog.
+    fn accept_backlog(&mut self, front: &Arc<Front>, listener: TcpListener) {
+        let Ok(listener) = listener.into_std() else { return };
+        while let Ok(place) = Arc::clone(&self.places).try_acquire_owned() {
+            let stream = match listener.accept() {
+                Ok((stream, _)) => stream,
+                // This client disconnected before it was accepted. Others may be behind it in the backlog.
+                Err(fault) if fault.kind() == io::ErrorKind::ConnectionAborted => continue,
+                // The listener doesn't block: `WouldBlock` says that the backlog is empty. After any other error,
+                // probably a lack of file descriptors, the next attempt would fail, too.
+                Err(_) => return,
+            };
+            if let Ok(stream) =
+                stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream))
+            {
+                prepare(&stream);
+                self.start(front, (stream, place));
+            }
+        }
+    }
+
+    async fn close(mut self, patience: Duration) {
+        self.closing.send_replace(true);
+        let all = async { while self.open.join_next().await.is_some() {} };
+        if timeout(patience, all).await.is_err() {
+            tracing::warn!(
+                connections = self.open.len(),
+                "closed connections with unfinished requests"
+            );
+        }
+        self.open.shutdown().await;
+    }
+}
+
+/// Sets the kernel's options for a connection. Ignores errors, because a connection that has already ended needs no
+/// options.
+fn prepare(stream: &TcpStream) {
+    // Answers are small and written at once, so Nagle's algorithm would only delay them.
+    _ = stream.set_nodelay(true);
+    #[cfg(target_os = "linux")]
+    {
+        let timeout_ms = u32::try_from(USER_TIMEOUT.as_millis()).expect("it is half a minute");
+        _ = rustix::net::sockopt::set_tcp_user_timeout(stream, timeout_ms);
+    }
+}
+
+/// Returns the next connection and its place. Waits for a free place first, so that further connections stay in the
+/// listener's backlog. Safe to drop between two polls, because an accepted connection is returned at once.
+async fn accept(
+    listener: &TcpListener,
+    places: &Arc<Semaphore>,
+) -> (TcpStream, OwnedSemaphorePermit) {
+    let place = Arc::clone(places).acquire_owned().await.expect("it is never closed");
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                prepare(&stream);
+                return (stream, place);
+            }
+            // No file descriptors are left, or the client disconnected before it was accepted. Other connections go
+            // on.
+            Err(fault) => {
+                tracing::warn!(%fault, "could not accept a connection");
+                sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::Either;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+    use crate::http::connection::{AnswerBody, Tracked};
+
+    // Situation: over HTTP/1 a client reads a large answer at little more than the minimum rate, for much longer
+    // than a connection may be idle. Claim: it gets the whole answer.
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_takes_a_large_answer_slowly_is_not_idle() {
+        const ANSWER_BYTES: usize = 8 << 20;
+        let limits = Limits::default();
+        let activity = Activity::new(&limits, Arc::default());
+        let service = service_fn(|request: hyper::Request<Incoming>| {
+            let in_flight = activity.begin(request.version());
+            in_flight.answered(ANSWER_BYTES).unwrap();
+            let body = Either::Left(AnswerBody::new(vec![b' '; ANSWER_BYTES].into(), None));
+            async { Ok::<_, Infallible>(hyper::Response::new(Tracked::new(body, in_flight))) }
+        });
+        let (mut client, server) = tokio::io::duplex(20 << 10);
+        let builder = builder(&limits);
+        let stream = TokioIo::new(Stream::new(server, Arc::clone(&activity)));
+        let connection = builder.serve_connection(stream, service);
+        let taking = async {
+            client.write_all(b"GET / HTTP/1.1\r\nConnection: close\r\n\r\n").await.unwrap();
+            let (mut piece, mut taken) = (vec![0; 20 << 10], 0);
+            loop {
+                sleep(Duration::from_secs(1)).await;
+                match client.read(&mut piece).await.unwrap() {
+                    0 => return taken,
+                    bytes => taken += bytes,
+                }
+            }
+        };
+        tokio::select! {
+            (_, taken) = async { tokio::join!(connection, taking) } => assert!(taken > ANSWER_BYTES),
+            overdue = activity.overdue() => panic!("{overdue:?}"),
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_kernel_gives_up_a_client_that_takes_nothing_for_half_a_minute() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, _place) = accept(&listener, &Arc::new(Semaphore::new(1))).await;
+        assert_eq!(rustix::net::sockopt::tcp_user_timeout(&stream), Ok(30_000));
+        assert!(stream.nodelay().unwrap());
+    }
+}

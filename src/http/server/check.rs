@@ -1,0 +1,158 @@
+//! Checks the access token of a request.
+//!
+//! A server accepts the tokens in its access file, if it has one, the operator's, which follows from the cluster key, and those
+//! that the cluster keeps. In a closed cluster every request needs a token and TLS. Otherwise, and without a file, requests need
+//! none. But a request with a token of the cluster may do only what that token allows, and an unknown one is refused.
+
+use std::sync::Arc;
+
+use hyper::{HeaderMap, header::AUTHORIZATION};
+
+use crate::{
+    http::{
+        answer::Failure,
+        call::{Route, all_queues_needed, is_about_single_jobs},
+        connection::{PROXY_NEEDS_TLS, Peer, is_passed_on},
+        shared::{Caller, Reach, Site, hash},
+    },
+    node::Consistency,
+    queue::{AccessControl, Permission, SecretHash, State, TokenRecord},
+    wire::{AccessToken, ApiError, Code},
+};
+
+/// Checks that a request may make a call of this route.
+pub(super) async fn check(
+    site: &Site,
+    peer: Peer,
+    Route { path, scopes: wanted, .. }: &Route,
+    headers: &HeaderMap,
+) -> Result<Caller, Failure> {
+    let given = headers.get(AUTHORIZATION).and_then(|given| given.to_str().ok());
+    let is_exposed = !peer.is_encrypted && given.and_then(pin_in).is_some();
+    if let Some(token) = given.filter(|_| is_exposed).and_then(AccessToken::of_cluster)
+        && let Some(token) = site.handle.access().token_of(&hash(&token))
+    {
+        site.token_use.note_exposure(&site.handle, token);
+    }
+    if wanted.is_empty() {
+        return Ok(Caller::unnamed(peer, Reach::Machine));
+    }
+    let is_closed = site.is_closed_to(peer);
+    let in_clear = || match (is_passed_on(headers), is_exposed) {
+        (true, _) => unencrypted_by_proxy(is_exposed),
+        (false, true) => exposed(),
+        (false, false) => unencrypted(),
+    };
+    if is_closed && !peer.is_encrypted {
+        return Err(in_clear().into());
+    }
+    let file = site.access.as_ref();
+    if let Some(scope) = file.zip(given).and_then(|(file, given)| file.scope_of(given)) {
+        let caller = Caller::with_file_scope(peer, scope);
+        return caller.must_have(wanted).map(|()| caller).map_err(Into::into);
+    }
+    if let Some(token) = given.and_then(AccessToken::of_cluster) {
+        if is_exposed {
+            return Err(in_clear().into());
+        }
+        let secret = hash(&token);
+        if site.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
+            return Ok(Caller::unnamed(peer, Reach::Everywhere));
+        }
+        let token = token_in_cluster(site, secret).await?;
+        if site.has_expired(&token) {
+            // Workers end after a 401, and a server that has just started may not know yet that its clock is wrong.
+            site.handle.compare_wall_clock().await;
+            if site.has_expired(&token) {
+                return Err(unknown().into());
+            }
+        }
+        site.token_use.note_use(&site.handle, &token);
+        if let Some(tls) = &site.tls {
+            tls.note_pin(&token.name, || given.and_then(pin_in));
+        }
+        let caller = Caller::with_token(peer, token);
+        caller.must_have(wanted)?;
+        let sees_all = caller.permission().is_none_or(Permission::has_all_queues);
+        if !sees_all && !is_about_single_jobs(path) {
+            return Err(all_queues_needed().into());
+        }
+        return Ok(caller);
+    }
+    // Other credentials may be for a proxy in front of the server.
+    let needs_token = is_closed || file.is_some() || (site.tls.is_some() && decides_access(path));
+    if !needs_token {
+        return Ok(Caller::without_token(peer));
+    }
+    Err(if given.is_some() { unknown() } else { missing() }.into())
+}
+
+/// Whether a call decides who has access. As soon as there is an operator's token, such calls require a token: otherwise
+/// everybody who reaches the server through a proxy on its machine could make one.
+fn decides_access(path: &str) -> bool {
+    path.starts_with("/tokens") || matches!(path, "/cluster/close" | "/cluster/open")
+}
+
+/// A token that the cluster keeps.
+async fn token_in_cluster(site: &Site, secret: SecretHash) -> Result<Arc<TokenRecord>, Failure> {
+    let token = |access: &AccessControl| access.token_of(&secret).cloned();
+    if let Some(token) = token(&site.handle.access()) {
+        return Ok(token);
+    }
+    // The token may be newer than the last entry that this node has applied.
+    let hold = site.limits.hold.get();
+    let looked = |state: &State| token(state.access());
+    let view = site.handle.read(Consistency::Linearizable, hold, looked).await?;
+    view.value.ok_or_else(|| unknown().into())
+}
+
+/// The pin of the token in the header `Authorization`.
+fn pin_in(given: &str) -> Option<String> {
+    let token = given.split_once(' ').and_then(|(_, token)| AccessToken::parse(token.trim()).ok());
+    token?.pin().map(str::to_owned)
+}
+
+/// The caller's name in the audit: that of its access token, or `file:SCOPE` for a token in the access file.
+pub(super) fn name_in_audit(site: &Site, headers: &HeaderMap) -> Option<String> {
+    let given = headers.get(AUTHORIZATION)?.to_str().ok()?;
+    if let Some(scope) = site.access.as_ref().and_then(|file| file.scope_of(given)) {
+        return Some(format!("file:{}", scope.as_str()));
+    }
+    let secret = hash(&AccessToken::of_cluster(given)?);
+    if site.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
+        return Some("operator".to_owned());
+    }
+    site.handle.access().token_of(&secret).map(|token| token.name.to_string())
+}
+
+fn unencrypted() -> ApiError {
+    let error = "This cluster is closed: every call requires an access token and `https://`. With a token from `queue token \
+                 create`, `queue` and the clients use both. On a server, `sudo queue` needs no token.";
+    ApiError::new(Code::Forbidden, error)
+}
+
+fn exposed() -> ApiError {
+    let error = "This access token is for encrypted calls only, and was sent unencrypted. Use `https://`. Anyone on the way \
+                 may have read the token: replace it (`queue token create`, then `queue token revoke`).";
+    ApiError::new(Code::Forbidden, error).with("field", "Authorization")
+}
+
+fn unencrypted_by_proxy(is_exposed: bool) -> ApiError {
+    if !is_exposed {
+        return ApiError::new(Code::Forbidden, PROXY_NEEDS_TLS);
+    }
+    let error = format!(
+        "{PROXY_NEEDS_TLS} The access token was sent unencrypted: replace it (`queue token create`, then `queue token revoke`)."
+    );
+    ApiError::new(Code::Forbidden, error).with("field", "Authorization")
+}
+
+fn missing() -> ApiError {
+    let error = "This server requires an access token: send `Authorization: Bearer TOKEN`.";
+    ApiError::new(Code::Unauthorized, error)
+}
+
+fn unknown() -> ApiError {
+    let error = "Unknown access token. It may have expired or been revoked.";
+    ApiError::new(Code::Unauthorized, error).with("field", "Authorization")
+}

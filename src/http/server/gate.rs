@@ -1,0 +1,330 @@
+//! The checks that every request passes, and the headers that every answer gets.
+
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use hyper::{
+    HeaderMap, Method, Request, Uri, Version,
+    body::{Body as _, Incoming},
+    header::{AUTHORIZATION, CONNECTION, HeaderName, HeaderValue, ORIGIN},
+};
+use tokio::time::Instant;
+
+use super::{check::check, trace::Trace};
+use crate::{
+    http::{
+        answer::{self, Failure, Response, X_QUEUE_REV},
+        api::{Found, Router},
+        call::{Arrival, Audited, RequestBody, Route},
+        connection::{Activity, Peer, Tracked, host, is_passed_on, without_port},
+        shared::{Caller, Site},
+    },
+    node::Handle,
+    queue::Rev,
+    wire::{ApiError, Code, percent_decoded},
+};
+
+const X_QUEUE_NODE: HeaderName = HeaderName::from_static("x-queue-node");
+const X_QUEUE_LEADER: HeaderName = HeaderName::from_static("x-queue-leader");
+const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// Checks each request, routes it to its handler, and adds the common headers to the answer.
+#[derive(Debug)]
+pub(super) struct Gate {
+    pub(super) site: Arc<Site>,
+    /// This node's name.
+    node: HeaderValue,
+    router: Router,
+    is_closing: AtomicBool,
+}
+
+impl Gate {
+    pub(super) fn new(site: Site) -> Self {
+        let node = text(&site.handle.status().raft.me.label);
+        Self {
+            site: Arc::new(site),
+            node,
+            router: Router::new(),
+            is_closing: AtomicBool::new(false),
+        }
+    }
+
+    /// Makes each further answer over HTTP/1 the last of its connection, as its header `Connection` then says.
+    pub(super) fn close(&self) {
+        self.is_closing.store(true, Ordering::Relaxed);
+    }
+
+    /// Answers all calls that wait for something to happen.
+    pub(super) fn end_waits(&self) {
+        self.site.handle.end_waits();
+    }
+
+    /// Answers one request of a connection. Never fails: an error is answered, too.
+    pub(super) async fn answer(
+        &self,
+        activity: Arc<Activity>,
+        peer: Peer,
+        request: Request<Incoming>,
+    ) -> hyper::Response<Tracked> {
+        let (method, came_at) = (request.method().clone(), Instant::now());
+        let version = request.version();
+        let request_bytes = request.body().size_hint().lower();
+        let request = request.map(|body| RequestBody::new(body, version, &self.site.limits));
+        let in_flight = activity.begin(version);
+        let id = request_id(request.headers(), &self.site.handle);
+        let (from, peer) = (peer.from, caller(peer, request.headers()));
+        let found = admitted(&request, &self.site)
+            .map_err(|refusal| Box::new(Failure::from(refusal).into()))
+            .and_then(|()| self.router.find(&method, request.uri().path()));
+        let found = match found {
+            Ok(found) => self
+                .welcome(peer, found.route, request.headers(), request_bytes)
+                .await
+                .map(|caller| (found, caller))
+                .map_err(|refusal| Box::new(refusal.into())),
+            Err(refusal) => Err(refusal),
+        };
+        let own_caller = found.as_ref().ok().map(|(_, caller)| caller.clone());
+        if let Ok((found, caller)) = &found
+            && let Some(credentials) = caller.credentials
+            && !revokes_itself(found, caller)
+        {
+            in_flight.uses(credentials);
+        }
+        let (route, mut response) = match found {
+            Ok((Found { route, parameter }, caller)) => {
+                let (site, activity) = (Arc::clone(&self.site), Arc::clone(&activity));
+                let trace =
+                    route.audited.map(|audited| Trace::begin(&site, &request, from, audited));
+                let details = trace.as_ref().map(Trace::details);
+                let arrival = Arrival { request, parameter, site, activity, peer, caller, details };
+                let response = route.handler.answer(arrival).await;
+                if let Some(trace) = trace {
+                    trace.end(&response);
+                }
+                (route.path, response)
+            }
+            Err(mut refusal) => {
+                Trace::begin(&self.site, &request, from, Audited::Refusals).end(&refusal);
+                // A body that nobody reads makes hyper close the connection, so the answer must say so.
+                if version < Version::HTTP_2 && !request.body().is_end_stream() {
+                    refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
+                ("none", *refusal)
+            }
+        };
+        if response.body().size_hint().exact().is_none() {
+            activity.pass_end();
+        }
+        if method == Method::HEAD {
+            response = answer::without_body(response);
+        }
+        // A call that may have changed something is answered however much memory that takes, because its client must
+        // learn the result.
+        if let Err(no_room) = in_flight.answered(whole_bytes(&response))
+            && method == Method::GET
+        {
+            response = Failure::from(no_room).into();
+            _ = in_flight.answered(whole_bytes(&response));
+        }
+        if let Some(caller) = &own_caller {
+            self.site.shares.add_bytes(caller, route, whole_bytes(&response) as u64);
+        }
+        self.site.meters.answered(&method, route, &response, came_at.elapsed());
+        // HTTP/2 announces the end of a connection in a frame, not in a header.
+        if version < Version::HTTP_2 && self.is_closing.load(Ordering::Relaxed) {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        self.stamp(response.headers_mut(), id);
+        response.map(|body| Tracked::new(body, in_flight))
+    }
+
+    /// Checks that the caller may make this call now.
+    async fn welcome(
+        &self,
+        peer: Peer,
+        route: &Route,
+        headers: &HeaderMap,
+        request_bytes: u64,
+    ) -> Result<Caller, Failure> {
+        let site = &self.site;
+        let caller = check(site, peer, route, headers).await?;
+        site.shares.take(&caller, route.path, request_bytes)?;
+        // Only a server with the cluster key can take part in closing the cluster.
+        if site.tls.is_some() && !route.scopes.is_empty() {
+            let has_token = headers.contains_key(AUTHORIZATION);
+            site.handle.note_caller(peer.from, has_token, peer.is_encrypted);
+        }
+        Ok(caller)
+    }
+
+    fn stamp(&self, headers: &mut HeaderMap, request_id: HeaderValue) {
+        let handle = &self.site.handle;
+        headers.insert(X_REQUEST_ID, request_id);
+        headers.insert(X_QUEUE_LEADER, text(&handle.leader().unwrap_or_default()));
+        if !headers.contains_key(X_QUEUE_REV) {
+            let Rev(rev) = handle.rev();
+            headers.insert(X_QUEUE_REV, rev.into());
+        }
+        headers.insert(X_QUEUE_NODE, self.node.clone());
+    }
+}
+
+/// Whether a call revokes its own token. It must get its answer, although the token's other calls are cut.
+fn revokes_itself(found: &Found<'_>, caller: &Caller) -> bool {
+    let is_own = |named: &String| {
+        caller.name().is_some_and(|own| percent_decoded(named).is_some_and(|it| it == own.as_str()))
+    };
+    found.route.path == "/tokens/{name}" && found.parameter.as_ref().is_some_and(is_own)
+}
+
+/// The bytes that an answer's body takes; 0 for a stream, which only holds one piece at a time.
+fn whole_bytes(response: &Response) -> usize {
+    let bytes = response.body().size_hint().exact().unwrap_or(0);
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+fn admitted<B>(request: &Request<B>, site: &Site) -> Result<(), ApiError> {
+    let bytes = head_bytes(request.uri(), request.headers());
+    if bytes > site.limits.header_bytes_max {
+        return Err(ApiError::too_large("header", bytes, site.limits.header_bytes_max));
+    }
+    let host = host(request.uri(), request.headers())?;
+    check_host(host, site.bound, &site.host_names)?;
+    check_origin(request.headers(), host, &site.host_names)
+}
+
+/// The size of a request's head over HTTP/1.1: each header with its colon, space and line end.
+fn head_bytes(uri: &Uri, headers: &HeaderMap) -> usize {
+    let headers = headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 4);
+    headers.sum::<usize>() + uri.path().len() + uri.query().map_or(0, str::len)
+}
+
+/// Refuses unknown host names on a node that listens on loopback. The owner of another site can point its name to
+/// 127.0.0.1 (DNS rebinding), and that site's scripts then count as same-origin here. `Host` still has the name under
+/// which the page was loaded.
+fn check_host(host: Option<&str>, bound: SocketAddr, names: &[String]) -> Result<(), ApiError> {
+    let Some(host) = host.filter(|_| bound.ip().is_loopback()) else { return Ok(()) };
+    let name = without_port(host);
+    let is_ours = ["localhost", "127.0.0.1", "[::1]"].contains(&name.to_ascii_lowercase().as_str())
+        || name.trim_matches(['[', ']']).parse() == Ok(bound.ip())
+        || is_among(names, name);
+    if is_ours {
+        return Ok(());
+    }
+    let error = format!(
+        "This node accepts the host names localhost and {}, not {name:?}. If a proxy uses that name, add it to the \
+         node's --host-names (host_names).",
+        bound.ip()
+    );
+    Err(ApiError::new(Code::Forbidden, error).with("field", "Host"))
+}
+
+/// The address of the client. A request forwarded by a local proxy doesn't count as local, although its connection is.
+fn caller(peer: Peer, headers: &HeaderMap) -> Peer {
+    if is_passed_on(headers) { Peer { from: Ipv4Addr::UNSPECIFIED.into(), ..peer } } else { peer }
+}
+
+/// Whether the operator listed this host as a name of the node. Ignores a final dot.
+fn is_among(names: &[String], host: &str) -> bool {
+    let host = host.trim_matches(['[', ']']).trim_end_matches('.');
+    names.iter().any(|name| name.trim_matches(['[', ']']).eq_ignore_ascii_case(host))
+}
+
+/// Refuses requests from web pages of other origins. Browsers name the page's origin in every cross-origin request,
+/// and this API offers no CORS. A proxy may leave out the port in `Host`, or send another host, so pages under any of
+/// the node's names are allowed.
+fn check_origin(headers: &HeaderMap, host: Option<&str>, names: &[String]) -> Result<(), ApiError> {
+    let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
+    let origin = origin.to_str().unwrap_or_default();
+    let authority = origin.strip_prefix("http://").or(origin.strip_prefix("https://"));
+    let is_own = |authority| Some(authority) == host || is_among(names, without_port(authority));
+    if authority.is_some_and(is_own) {
+        return Ok(());
+    }
+    let error = "Web pages of other sites can't call this node. If this is the node's own page behind a proxy, add the \
+                 page's host name to the node's --host-names (host_names).";
+    Err(ApiError::new(Code::Forbidden, error).with("field", "Origin"))
+}
+
+/// The client's own id for the request if it is safe to print, else a new id.
+fn request_id(headers: &HeaderMap, handle: &Handle) -> HeaderValue {
+    let given = headers.get(X_REQUEST_ID).filter(|id| {
+        (1..=128).contains(&id.len()) && id.as_bytes().iter().all(u8::is_ascii_graphic)
+    });
+    given.cloned().unwrap_or_else(|| text(&handle.fresh_id()))
+}
+
+fn text(text: &str) -> HeaderValue {
+    HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_loopback_node_answers_only_to_its_own_names() {
+        let bound = "127.0.0.2:8770".parse().unwrap();
+        for host in
+            ["localhost", "LOCALHOST:8770", "127.0.0.1:1", "[::1]:8770", "[::1]", "127.0.0.2"]
+        {
+            assert!(check_host(Some(host), bound, &[]).is_ok(), "{host}");
+        }
+        assert!(check_host(None, bound, &[]).is_ok());
+        for host in ["evil.example", "localhost.evil.example:8770", "127.0.0.3", "", "10.0.0.1:80"]
+        {
+            let refused = check_host(Some(host), bound, &[]).unwrap_err();
+            assert_eq!(refused.code, Code::Forbidden, "{host}");
+            assert!(refused.error.contains("--host-names"), "{}", refused.error);
+        }
+        assert!(check_host(Some("queue.example"), "0.0.0.0:8770".parse().unwrap(), &[]).is_ok());
+    }
+
+    // Situation: a proxy in front of a node on loopback forwards the name that the client used, with or without a
+    // port, or sends the address that it connects to. Claim: the node answers to its configured names, its own page
+    // included, and to no others.
+    #[test]
+    fn a_node_behind_a_proxy_answers_to_the_names_that_it_was_given() {
+        let names = ["queue.example.org".to_owned(), "203.0.113.5".to_owned()];
+        let bound = "127.0.0.1:8770".parse().unwrap();
+        for host in
+            ["queue.example.org", "Queue.Example.Org:8443", "queue.example.org.", "203.0.113.5:80"]
+        {
+            assert!(check_host(Some(host), bound, &names).is_ok(), "{host}");
+        }
+        for host in ["example.org", "evil.queue.example.org", "queue.example.org.evil.example"] {
+            assert!(check_host(Some(host), bound, &names).is_err(), "{host}");
+        }
+        let check = |origin: &'static str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(ORIGIN, HeaderValue::from_static(origin));
+            check_origin(&headers, Some("127.0.0.1:8770"), &names)
+        };
+        for origin in ["https://queue.example.org", "https://queue.example.org:8443"] {
+            assert!(check(origin).is_ok(), "{origin}");
+        }
+        for origin in ["https://evil.example", "https://queue.example.org.evil.example", "null"] {
+            assert!(check(origin).unwrap_err().error.contains("--host-names"), "{origin}");
+        }
+    }
+
+    #[test]
+    fn only_a_page_of_this_origin_is_answered() {
+        let check = |origin: &'static str| {
+            let mut headers = HeaderMap::new();
+            headers.insert(ORIGIN, HeaderValue::from_static(origin));
+            check_origin(&headers, Some("localhost:8770"), &[])
+        };
+        assert!(check("http://localhost:8770").is_ok());
+        for origin in ["null", "http://localhost:3000", "http://evil.example", "file://", ""] {
+            assert_eq!(check(origin).unwrap_err().code, Code::Forbidden, "{origin}");
+        }
+        assert!(check_origin(&HeaderMap::new(), None, &[]).is_ok());
+    }
+}

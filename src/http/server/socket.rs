@@ -1,0 +1,117 @@
+//! A client's socket, in clear or with TLS. One port speaks both.
+
+#[cfg(target_os = "linux")]
+use std::time::Duration;
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+
+use crate::http::shared::Tls;
+
+/// The first byte of every TLS connection. No HTTP request begins with it.
+const HANDSHAKE: u8 = 0x16;
+
+/// The kernel probes a vital connection after this much silence, and repeats the probe at this interval. The connection
+/// ends when the client's machine hasn't answered for [`GONE_AFTER`].
+#[cfg(target_os = "linux")]
+const PROBE_AFTER: Duration = Duration::from_secs(2);
+#[cfg(target_os = "linux")]
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+#[cfg(target_os = "linux")]
+const GONE_AFTER: Duration = Duration::from_secs(5);
+
+/// A socket that can check whether the client's machine is still there.
+pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin {
+    /// Makes the connection end soon after the client's machine is gone, even if neither side sends data.
+    fn look_for_client(&self) {}
+}
+
+/// An accepted connection.
+#[derive(Debug)]
+pub(super) enum ClientSocket {
+    Clear(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>),
+}
+
+impl ClientSocket {
+    /// Waits for the client's first byte, and if it begins TLS, for the handshake.
+    pub(super) async fn accept(socket: TcpStream, tls: Option<&Tls>) -> io::Result<Self> {
+        let Some(tls) = tls else { return Ok(Self::Clear(socket)) };
+        let mut first = [0];
+        socket.peek(&mut first).await?;
+        if first[0] != HANDSHAKE {
+            return Ok(Self::Clear(socket));
+        }
+        let socket = TlsAcceptor::from(tls.config()).accept(socket).await?;
+        Ok(Self::Tls(Box::new(socket)))
+    }
+}
+
+impl Socket for ClientSocket {
+    #[cfg(target_os = "linux")]
+    fn look_for_client(&self) {
+        use rustix::net::sockopt;
+
+        let socket = match self {
+            Self::Clear(socket) => socket,
+            Self::Tls(socket) => socket.get_ref().0,
+        };
+        // Ignores errors: they mean that the socket is already closed.
+        _ = sockopt::set_tcp_keepidle(socket, PROBE_AFTER);
+        _ = sockopt::set_tcp_keepintvl(socket, PROBE_EVERY);
+        let gone_after_ms = u32::try_from(GONE_AFTER.as_millis()).expect("it is a few seconds");
+        _ = sockopt::set_tcp_user_timeout(socket, gone_after_ms);
+        _ = sockopt::set_socket_keepalive(socket, true);
+    }
+}
+
+#[cfg(test)]
+impl Socket for tokio::io::DuplexStream {}
+
+impl AsyncRead for ClientSocket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Clear(socket) => Pin::new(socket).poll_read(context, buffer),
+            Self::Tls(socket) => Pin::new(socket).poll_read(context, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for ClientSocket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Clear(socket) => Pin::new(socket).poll_write(context, bytes),
+            Self::Tls(socket) => Pin::new(socket).poll_write(context, bytes),
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Clear(socket) => Pin::new(socket).poll_flush(context),
+            Self::Tls(socket) => Pin::new(socket).poll_flush(context),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Clear(socket) => Pin::new(socket).poll_shutdown(context),
+            Self::Tls(socket) => Pin::new(socket).poll_shutdown(context),
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The socket that hyper uses. It reports to the connection's [`Activity`], replaces hyper's own
+//! error answers by the API's JSON, and closes in a way that lets the client read a refusal.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::Buf;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::Sleep,
+};
+
+use super::socket::Socket;
+use crate::{
+    http::connection::Activity,
+    node::ConnectionEnd,
+    wire::{ApiError, Code},
+};
+
+/// How long a closing connection still reads the client's data. Closing with unread data resets the
+/// connection, and the client would lose the answer that explains the refusal (RFC 9112 §9.6).
+const LINGER: Duration = Duration::from_secs(1);
+
+/// A byte stream between a client and hyper.
+#[derive(Debug)]
+pub(super) struct Stream<S> {
+    inner: S,
+    activity: Arc<Activity>,
+    /// An answer that replaces hyper's own.
+    substitute: Option<bytes::Bytes>,
+    linger: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S> Stream<S> {
+    pub(super) fn new(inner: S, activity: Arc<Activity>) -> Self {
+        Self { inner, activity, substitute: None, linger: None }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let read = ready!(Pin::new(&mut self.inner).poll_read(context, buffer));
+        if read.as_ref().is_err_and(|fault| fault.kind() == io::ErrorKind::TimedOut) {
+            self.activity.on_end(ConnectionEnd::CutOff);
+        }
+        read?;
+        if buffer.filled().len() > before {
+            self.activity.on_read();
+        } else if buffer.remaining() > 0 && self.activity.withholds_end(context) {
+            return Poll::Pending;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> Stream<S> {
+    fn poll_write_some(
+        &mut self,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.inner).poll_write(context, bytes);
+        match written {
+            Poll::Pending => self.activity.on_write_blocked(),
+            Poll::Ready(Ok(bytes)) => self.activity.on_write_progress(bytes as u64),
+            Poll::Ready(Err(_)) => self.activity.on_write_progress(0),
+        }
+        written
+    }
+}
+
+impl<S: Socket> AsyncWrite for Stream<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.substitute.is_none() {
+            self.substitute = substitute(bytes);
+        }
+        let Some(mut answer) = self.substitute.take() else {
+            return self.poll_write_some(context, bytes);
+        };
+        while answer.has_remaining() {
+            match self.poll_write_some(context, &answer) {
+                Poll::Ready(Ok(0)) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                Poll::Ready(Ok(written)) => answer.advance(written),
+                Poll::Ready(Err(fault)) => return Poll::Ready(Err(fault)),
+                Poll::Pending => {
+                    self.substitute = Some(answer);
+                    return Poll::Pending;
+                }
+            }
+        }
+        Poll::Ready(Ok(bytes.len()))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(Pin::new(&mut self.inner).poll_flush(context))?;
+        if self.activity.on_flushed() {
+            self.inner.look_for_client();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.linger.is_none() {
+            ready!(Pin::new(&mut self.inner).poll_shutdown(context))?;
+        }
+        let linger = self.linger.get_or_insert_with(|| Box::pin(tokio::time::sleep(LINGER)));
+        if linger.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Ok(()));
+        }
+        let mut discarded = [0; 4096];
+        loop {
+            let mut buffer = ReadBuf::new(&mut discarded);
+            match ready!(Pin::new(&mut self.inner).poll_read(context, &mut buffer)) {
+                Ok(()) if !buffer.filled().is_empty() => {}
+                _ => return Poll::Ready(Ok(())),
+            }
+        }
+    }
+}
+
+/// The replacement for an error answer that hyper made on its own, to a request that it couldn't
+/// read. hyper's error answers have no body. The server's answers never look like them: they have a
+/// body, and no line within a JSON body can read `content-length: 0`.
+fn substitute(written: &[u8]) -> Option<bytes::Bytes> {
+    let status = written.strip_prefix(b"HTTP/1.1 ").or(written.strip_prefix(b"HTTP/1.0 "))?;
+    let error = match status.get(..4)? {
+        b"400 " => ApiError::new(Code::InvalidJson, "This isn't a valid HTTP request."),
+        b"414 " | b"431 " => {
+            let error = "The request's head is too large. It may have 100 headers and 16 KiB.";
+            ApiError::new(Code::PayloadTooLarge, error).with("field", "header")
+        }
+        _ => return None,
+    };
+    let is_whole = written.ends_with(b"\r\n\r\n");
+    let is_empty = written.windows(19).any(|line| line == b"content-length: 0\r\n");
+    (is_whole && is_empty).then(|| rendered(&error))
+}
+
+fn rendered(error: &ApiError) -> bytes::Bytes {
+    let body = serde_json::to_string(error).expect("an error is JSON");
+    let status = error.code.http_status();
+    let reason = hyper::StatusCode::from_u16(status)
+        .ok()
+        .and_then(|status| status.canonical_reason())
+        .unwrap_or_default();
+    let length = body.len();
+    format!(
+        "HTTP/1.1 {status} {reason}\r\ncontent-type: application/json\r\n\
+         content-length: {length}\r\nconnection: close\r\n\r\n{body}"
+    )
+    .into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_hypers_own_refusals_are_replaced() {
+        let own = b"HTTP/1.1 431 Request Header Fields Too Large\r\ncontent-length: 0\r\n\r\n";
+        let replaced = substitute(own).unwrap();
+        assert!(replaced.starts_with(b"HTTP/1.1 413 Payload Too Large\r\n"));
+        assert!(replaced.ends_with(b"}"));
+        let ours = b"HTTP/1.1 400 Bad Request\r\ncontent-length: 2\r\n\r\n{}";
+        assert!(substitute(ours).is_none());
+        assert!(substitute(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").is_none());
+        assert!(substitute(b"").is_none());
+    }
+}

@@ -1,0 +1,102 @@
+//! Follows a call from its arrival to its answer, for the audit: calls with which operators change the cluster, and refused calls.
+//!
+//! ```text
+//!   gate ─▶ Trace ─▶ handler ─▶ answer ─▶ Recorder ─▶ the server's log
+//!                                            └─ in the background ─▶ the replicated state ─▶ GET /audit, events
+//! ```
+//! The table of routes says which calls are audited.
+
+use std::{net::IpAddr, sync::Arc};
+
+use hyper::{HeaderMap, Request, header::HeaderName};
+
+use super::check::name_in_audit;
+use crate::{
+    http::{
+        answer::{Response, X_QUEUE_REV},
+        call::{Audited, Details, audit_text},
+        shared::Site,
+    },
+    queue::{AuditRecord, Rev, WallMs},
+    wire::Code,
+};
+
+/// How `queue run` deletes the queue that it made for one command.
+const OF_RUN: &str = "DELETE /queues/run.";
+
+/// A call that is being answered. It enters the audit when this is dropped, so that a client that doesn't wait for its answer
+/// hides nothing.
+#[derive(Debug)]
+pub(super) struct Trace {
+    site: Arc<Site>,
+    audited: Audited,
+    details: Arc<Details>,
+    record: Option<AuditRecord>,
+}
+
+impl Trace {
+    /// Begins with a call that came from this address.
+    pub(super) fn begin<B>(
+        site: &Arc<Site>,
+        request: &Request<B>,
+        from: IpAddr,
+        audited: Audited,
+    ) -> Self {
+        let (headers, path) = (request.headers(), request.uri().path());
+        let record = AuditRecord {
+            at: WallMs(0),
+            // The recorder fills it in, because it is costly to find, and most refused calls get no record.
+            node: "".into(),
+            caller: name_in_audit(site, headers).map(Into::into),
+            from: from.to_canonical().to_string().into(),
+            forwarded_for: forwarded_for(headers).map(Into::into),
+            call: audit_text::shown(&format!("{} {path}", request.method())).into(),
+            details: None,
+            status: None,
+            code: None,
+            rev: None,
+            left_out: 0,
+        };
+        let details = Arc::new(Details::new(audited));
+        Self { site: Arc::clone(site), audited, details, record: Some(record) }
+    }
+
+    /// The fields to read in the request's body.
+    pub(super) fn details(&self) -> Arc<Details> {
+        Arc::clone(&self.details)
+    }
+
+    /// Ends with the answer.
+    pub(super) fn end(mut self, response: &Response) {
+        if let Some(record) = &mut self.record {
+            let rev = response.headers().get(X_QUEUE_REV).and_then(|rev| rev.to_str().ok());
+            record.status = Some(response.status().as_u16());
+            record.code = response.extensions().get::<Code>().map(|code| code.as_str().into());
+            record.rev = rev.and_then(|rev| rev.parse().ok()).map(Rev);
+        }
+    }
+}
+
+impl Drop for Trace {
+    fn drop(&mut self) {
+        let Some(mut record) = self.record.take() else { return };
+        let details = self.details.found();
+        let is_audited = match self.audited {
+            Audited::Refusals => false,
+            Audited::All(_) => !record.call.starts_with(OF_RUN),
+            Audited::OfQueues(_) => details.as_ref().is_some_and(|it| it.contains("\"queue\":")),
+        };
+        if is_audited || record.is_refusal() {
+            record.at = WallMs(self.site.handle.agreed_wall_ms());
+            record.details = details.map(Into::into);
+            self.site.audit.record(&self.site.handle, record);
+        }
+    }
+}
+
+/// The client's address as a proxy reports it.
+fn forwarded_for(headers: &HeaderMap) -> Option<String> {
+    let names = ["x-forwarded-for", "forwarded", "x-real-ip"].map(HeaderName::from_static);
+    let given = names.iter().find_map(|name| headers.get(name))?;
+    Some(audit_text::shown(&String::from_utf8_lossy(given.as_bytes())))
+}

@@ -1,0 +1,128 @@
+//! The caller of a request, and the calls that its token allows.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use crate::{
+    http::connection::{Credentials, Peer},
+    queue::{AccessControl, Permission, Scope, TokenName, TokenRecord},
+    wire::{ApiError, Code},
+};
+
+/// The caller of a request.
+#[derive(Debug, Clone)]
+pub(crate) struct Caller {
+    pub(crate) peer: Peer,
+    pub(crate) reach: Reach,
+    /// The caller's token, if the cluster keeps it.
+    token: Option<Arc<TokenRecord>>,
+    /// What the server must go on accepting until the request is answered. `None`: nothing that can change.
+    pub(crate) credentials: Option<Credentials>,
+    /// The scope of the caller's token, if it is in the access file.
+    file_scope: Option<Scope>,
+}
+
+/// From where a request may make operators' calls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// Only from the server's own machine.
+    Machine,
+    /// From everywhere, because the request has a token for `admin`: the operator's, or one that the cluster keeps.
+    Everywhere,
+}
+
+impl Caller {
+    /// A caller without a token of the cluster.
+    pub(crate) fn unnamed(peer: Peer, reach: Reach) -> Self {
+        Self { peer, reach, token: None, credentials: None, file_scope: None }
+    }
+
+    /// A caller with a token of the access file.
+    pub(crate) fn with_file_scope(peer: Peer, scope: Scope) -> Self {
+        Self { file_scope: Some(scope), ..Self::unnamed(peer, Reach::Machine) }
+    }
+
+    /// A caller that needs no token, as long as the cluster stays open.
+    pub(crate) fn without_token(peer: Peer) -> Self {
+        Self { credentials: Some(Credentials::None), ..Self::unnamed(peer, Reach::Machine) }
+    }
+
+    /// A caller with a token of the cluster.
+    pub(crate) fn with_token(peer: Peer, token: Arc<TokenRecord>) -> Self {
+        let is_admin = token.permission.scopes.contains(&Scope::Admin);
+        Self {
+            peer,
+            reach: if is_admin { Reach::Everywhere } else { Reach::Machine },
+            credentials: Some(Credentials::Token {
+                secret: token.secret,
+                expires_at: token.expires_at,
+            }),
+            file_scope: None,
+            token: Some(token),
+        }
+    }
+
+    /// The calls that the caller's token allows. `None` without a token of the cluster.
+    pub(crate) fn permission(&self) -> Option<&Permission> {
+        self.token.as_ref().map(|token| &token.permission)
+    }
+
+    /// The name of the caller's token. `None` without a token of the cluster.
+    pub(crate) fn name(&self) -> Option<&TokenName> {
+        self.token.as_ref().map(|token| &token.name)
+    }
+
+    /// Fails if the caller's token doesn't allow calls that require one of these scopes.
+    pub(crate) fn must_have(&self, wanted: &[Scope]) -> Result<(), ApiError> {
+        match (self.permission(), self.file_scope) {
+            (Some(permission), _) => check_scopes(&permission.scopes, wanted),
+            (None, Some(scope)) => check_scopes(&[scope].into(), wanted),
+            (None, None) => Ok(()),
+        }
+    }
+
+    /// Whether the answer may have the keys of the gossip. With them, its holder could declare servers and workers dead.
+    pub(crate) fn may_gossip(&self, access: &AccessControl) -> bool {
+        let may_claim_all = match &self.token {
+            Some(token) => {
+                token.permission.may_claim_all() && access.token_of(&token.secret).is_some()
+            }
+            None => self.reach == Reach::Everywhere || self.file_scope >= Some(Scope::Work),
+        };
+        self.peer.is_encrypted && may_claim_all
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_permission(permission: Permission) -> Self {
+        use crate::queue::{SecretHash, WallMs};
+
+        let token = TokenRecord {
+            name: TokenName::parse("t").expect("it is a name"),
+            permission,
+            secret: SecretHash([0; 32]),
+            created_at: WallMs::default(),
+            expires_at: None,
+            last_used_at: None,
+            is_exposed: false,
+        };
+        let here = [127, 0, 0, 1].into();
+        Self::with_token(Peer { from: here, to: here, is_encrypted: true }, Arc::new(token))
+    }
+}
+
+/// Checks that a token with these scopes allows a call that requires one of `wanted`.
+fn check_scopes(held: &BTreeSet<Scope>, wanted: &[Scope]) -> Result<(), ApiError> {
+    let is_allowed = |wanted: &Scope| {
+        held.contains(wanted) || (*wanted == Scope::Read && held.contains(&Scope::Work))
+    };
+    if held.contains(&Scope::Admin) || wanted.iter().any(is_allowed) {
+        return Ok(());
+    }
+    let (needed, yours) = (named(wanted, " or "), named(held, " and "));
+    let error = format!("This call requires an access token for {needed}; yours is for {yours}.");
+    Err(ApiError::new(Code::Forbidden, error).with("scope", wanted[0].as_str()))
+}
+
+fn named<'scopes>(scopes: impl IntoIterator<Item = &'scopes Scope>, between: &str) -> String {
+    let names = scopes.into_iter().map(|scope| format!("`{}`", scope.as_str()));
+    names.collect::<Vec<_>>().join(between)
+}

@@ -1,0 +1,114 @@
+//! The metrics of the HTTP server: requests and their durations, refusals, connections.
+
+use std::{sync::Arc, time::Duration};
+
+use hyper::Method;
+use prometheus_client::{
+    encoding::EncodeLabelSet,
+    metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
+    registry::{Registry, Unit},
+};
+
+use crate::{http::answer::Response, wire::Code};
+
+/// The upper bounds of the histogram's buckets, seconds: up to the longest hold and long poll.
+const DURATIONS: [f64; 15] =
+    [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
+
+/// The counters, shared by every connection.
+#[derive(Debug, Clone)]
+pub(crate) struct Meters {
+    requests: Family<RequestLabels, Counter>,
+    durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
+    refused: Family<CodeLabels, Counter>,
+    connections: Arc<Gauge>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct RequestLabels {
+    method: &'static str,
+    route: &'static str,
+    status: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct RouteLabels {
+    route: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct CodeLabels {
+    code: &'static str,
+}
+
+/// Counts one connection as open until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Open(Arc<Gauge>);
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
+impl Meters {
+    pub(crate) fn new() -> Self {
+        Self {
+            requests: Family::default(),
+            durations: Family::new_with_constructor(|| Histogram::new(DURATIONS)),
+            refused: Family::default(),
+            connections: Arc::default(),
+        }
+    }
+
+    /// Counts a connection as open until the returned value is dropped.
+    pub(crate) fn connection(&self) -> Open {
+        self.connections.inc();
+        Open(Arc::clone(&self.connections))
+    }
+
+    /// Counts an answered request under the path of its route. No label contains text from a client.
+    pub(crate) fn answered(
+        &self,
+        method: &Method,
+        route: &'static str,
+        response: &Response,
+        took: Duration,
+    ) {
+        let status = class(response.status().as_u16());
+        let labels = RequestLabels { method: known(method), route, status };
+        self.requests.get_or_create(&labels).inc();
+        self.durations.get_or_create(&RouteLabels { route }).observe(took.as_secs_f64());
+        if let Some(code) = response.extensions().get::<Code>() {
+            self.refused.get_or_create(&CodeLabels { code: code.as_str() }).inc();
+        }
+    }
+
+    /// Adds the counters to the registry of an answer.
+    pub(crate) fn register(&self, registry: &mut Registry) {
+        let help = "Answered requests, by method, route and status class";
+        registry.register("http_requests", help, self.requests.clone());
+        let help = "Time from a request to its answer, including the waiting time of long polls";
+        let durations = self.durations.clone();
+        registry.register_with_unit("http_request_duration", help, Unit::Seconds, durations);
+        let help = "Failed requests, by error code";
+        registry.register("http_refused_requests", help, self.refused.clone());
+        let connections = Gauge::<i64>::clone(&self.connections);
+        registry.register("http_open_connections", "Open connections of clients", connections);
+    }
+}
+
+const fn class(status: u16) -> &'static str {
+    match status {
+        0..300 => "2xx",
+        300..400 => "3xx",
+        400..500 => "4xx",
+        500.. => "5xx",
+    }
+}
+
+/// The name of a method that the API has; `other` for all others.
+fn known(method: &Method) -> &'static str {
+    let methods = ["GET", "HEAD", "POST", "PUT", "DELETE"];
+    methods.into_iter().find(|known| method == *known).unwrap_or("other")
+}

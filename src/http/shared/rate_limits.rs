@@ -1,0 +1,265 @@
+//! A token's share of a server: requests and bytes a second.
+//!
+//! Both are counted as time: a request for a token with 100 requests a second uses up 10 ms. A token whose used time is more
+//! than [`BURST`] ahead of the clock has to wait. So an idle token can send what it may send in a second at once.
+//!
+//! Heartbeats and the ends of jobs pass even then, but bring no new work: `next` gets no job, and `then` waits for its turn.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep};
+
+use super::caller::Caller;
+use crate::{
+    queue::TokenName,
+    wire::{AddRequest, ApiError, Code},
+};
+
+const BURST: Duration = Duration::from_secs(1);
+/// The longest wait that small calls which always pass can cause, however many there are.
+const SMALL_DEBT_MAX: Duration = Duration::from_secs(2);
+/// The longest wait that any calls can cause.
+const DEBT_MAX: Duration = Duration::from_secs(10);
+/// How long a completion with `then` waits for its turn. If that is later, it is refused, and its worker keeps the lease.
+const TURN_PATIENCE: Duration = Duration::from_secs(1);
+
+/// How much of its share each token has used.
+#[derive(Debug, Default)]
+pub(crate) struct Shares(Mutex<BTreeMap<TokenName, Share>>);
+
+#[derive(Debug)]
+struct Share {
+    all: Used,
+    /// The part of `all` that completions with `then` have used. Only this decides on their turn, so that a worker's other calls
+    /// can't keep it from ending a job.
+    then: Used,
+}
+
+/// The time until which a share is used up, for each limit.
+#[derive(Debug, Clone, Copy)]
+struct Used {
+    requests: Instant,
+    bytes: Instant,
+}
+
+/// The limits of a token, each per second.
+#[derive(Debug, Clone, Copy)]
+struct Rates<'token> {
+    name: &'token TokenName,
+    requests: Option<u32>,
+    bytes: Option<u64>,
+}
+
+/// Whether a call is refused when the share is used up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Passes {
+    Always,
+    WithinShare,
+}
+
+impl Shares {
+    /// Counts a request with the bytes that it declares, or refuses it because the token's share is used up. Heartbeats and the
+    /// ends of jobs are only counted.
+    pub(crate) fn take(&self, caller: &Caller, path: &str, bytes: u64) -> Result<(), ApiError> {
+        let Some(rates) = rates(caller) else { return Ok(()) };
+        self.with(rates, |Share { all, .. }, now| {
+            let passes = passes(path);
+            if passes == Passes::WithinShare && !all.wait(now).is_zero() {
+                return Err(all.refusal(rates, now));
+            }
+            all.add(rates.cost(1, bytes), passes, now);
+            Ok(())
+        })
+    }
+
+    /// Counts further bytes of a request, or those of its answer.
+    pub(crate) fn add_bytes(&self, caller: &Caller, path: &str, bytes: u64) {
+        let Some(rates) = rates(caller) else { return };
+        self.with(rates, |share, now| share.all.add(rates.cost(0, bytes), passes(path), now));
+    }
+
+    /// Whether the caller must wait before it gets more jobs.
+    pub(crate) fn is_used_up(&self, caller: &Caller) -> bool {
+        rates(caller)
+            .is_some_and(|rates| self.with(rates, |share, now| !share.all.wait(now).is_zero()))
+    }
+
+    /// Waits until a request that ends jobs may add these jobs of `then`. Fails if that would take too long.
+    pub(crate) async fn wait_to_add(
+        &self,
+        caller: &Caller,
+        then: Vec<&AddRequest>,
+    ) -> Result<(), ApiError> {
+        let Some(rates) = rates(caller).filter(|_| !then.is_empty()) else { return Ok(()) };
+        let payloads = then.iter().filter_map(|job| job.payload.as_deref());
+        let bytes = payloads.map(|payload| payload.get().len() as u64).sum();
+        let turn = self.with(rates, |Share { then, .. }, now| {
+            let wait = then.wait(now);
+            if wait > TURN_PATIENCE {
+                return Err(then.refusal(rates, now));
+            }
+            then.add(rates.cost(1, bytes), Passes::WithinShare, now);
+            Ok(wait)
+        })?;
+        if !turn.is_zero() {
+            sleep(turn).await;
+        }
+        Ok(())
+    }
+
+    fn with<T>(&self, rates: Rates<'_>, change: impl FnOnce(&mut Share, Instant) -> T) -> T {
+        let mut shares = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        shares.retain(|_, share| share.all.until().max(share.then.until()) > now);
+        let unused = Used { requests: now, bytes: now };
+        change(shares.entry(rates.name.clone()).or_insert(Share { all: unused, then: unused }), now)
+    }
+}
+
+impl Used {
+    fn until(self) -> Instant {
+        self.requests.max(self.bytes)
+    }
+
+    /// How long the next call must wait.
+    fn wait(self, now: Instant) -> Duration {
+        self.until().saturating_duration_since(now + BURST)
+    }
+
+    /// Uses up this much time of the limits for requests and for bytes.
+    fn add(&mut self, costs: [Duration; 2], passes: Passes, now: Instant) {
+        for (used, cost) in [&mut self.requests, &mut self.bytes].into_iter().zip(costs) {
+            let debt_max = match passes {
+                Passes::Always => cost.clamp(SMALL_DEBT_MAX, DEBT_MAX),
+                Passes::WithinShare => DEBT_MAX,
+            };
+            let before = now.max(*used);
+            *used = (before + cost).min(now + BURST + debt_max).max(before);
+        }
+    }
+
+    fn refusal(self, rates: Rates<'_>, now: Instant) -> ApiError {
+        let limit = match (self.bytes > self.requests, rates.requests, rates.bytes) {
+            (true, _, Some(bytes)) => format!("{bytes} bytes"),
+            (_, Some(requests), _) => format!("{requests} requests"),
+            _ => "few requests".to_owned(),
+        };
+        let name = rates.name;
+        let error = format!(
+            "The access token `{name}` may use {limit} a second at each server, and has used them up."
+        );
+        let retry_after_ms = u64::try_from(self.wait(now).as_millis()).unwrap_or(u64::MAX).max(1);
+        ApiError::new(Code::RateLimited, error).with("retry_after_ms", retry_after_ms)
+    }
+}
+
+impl Rates<'_> {
+    /// The time that this many requests and bytes use up of each limit.
+    fn cost(self, requests: u64, bytes: u64) -> [Duration; 2] {
+        [(requests, self.requests.map(u64::from)), (bytes, self.bytes)].map(|(count, rate)| {
+            let nanos = rate
+                .map_or(0, |rate| u128::from(count) * BURST.as_nanos() / u128::from(rate.max(1)));
+            Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)).min(BURST + DEBT_MAX)
+        })
+    }
+}
+
+/// The limits of the caller's token, if it has limits.
+fn rates(caller: &Caller) -> Option<Rates<'_>> {
+    let permission = caller.permission()?;
+    let (requests, bytes) = (permission.requests_per_second, permission.bytes_per_second);
+    (requests.is_some() || bytes.is_some()).then_some(Rates {
+        name: caller.name()?,
+        requests,
+        bytes,
+    })
+}
+
+/// A call always passes if refusing it would lose work that is already done, or end leases.
+fn passes(path: &str) -> Passes {
+    match path {
+        "/work/start"
+        | "/work/heartbeat"
+        | "/work/complete"
+        | "/work/complete_batch"
+        | "/work/fail"
+        | "/work/release" => Passes::Always,
+        _ => Passes::WithinShare,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::queue::Permission;
+
+    fn caller(requests: Option<u32>, bytes: Option<u64>) -> Caller {
+        Caller::with_permission(Permission {
+            requests_per_second: requests,
+            bytes_per_second: bytes,
+            ..Permission::default()
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_token_gets_its_requests_a_second_and_may_always_end_jobs() {
+        let (shares, caller) = (Shares::default(), caller(Some(10), None));
+        let take = |path| shares.take(&caller, path, 0);
+        let accepted = (0..100).filter(|_| take("/work/add").is_ok()).count();
+        assert_eq!(accepted, 11);
+        let refused = take("/work/add").unwrap_err();
+        assert_eq!((refused.code, refused.retry_after_ms()), (Code::RateLimited, Some(100)));
+        assert_eq!(take("/work/complete"), Ok(()));
+        tokio::time::advance(Duration::from_secs(10)).await;
+        assert_eq!((0..100).filter(|_| take("/work/add").is_ok()).count(), 11);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_debt_lasts_seconds() {
+        let (shares, caller) = (Shares::default(), caller(Some(10), Some(1_000)));
+        let wait_ms = || shares.take(&caller, "/work/claim", 0).unwrap_err().retry_after_ms();
+        for _ in 0..10_000 {
+            shares.take(&caller, "/work/complete", 100).unwrap();
+        }
+        assert_eq!(wait_ms(), Some(2_000));
+        for _ in 0..10 {
+            shares.add_bytes(&caller, "/work/claim", u64::MAX);
+        }
+        shares.take(&caller, "/work/heartbeat", 0).unwrap();
+        assert_eq!(wait_ms(), Some(10_000));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn jobs_that_follow_are_added_at_the_rate_whatever_else_the_token_does() {
+        let (shares, caller) = (Shares::default(), caller(Some(10), Some(10_000)));
+        let (small, start) = (AddRequest::default(), Instant::now());
+        for _ in 0..111 {
+            for _ in 0..5 {
+                shares.take(&caller, "/work/heartbeat", 0).unwrap();
+            }
+            shares.wait_to_add(&caller, vec![&small]).await.unwrap();
+        }
+        assert_eq!(start.elapsed().as_secs(), 10);
+        let large = AddRequest::new(&"x".repeat(50_000)).unwrap();
+        shares.wait_to_add(&caller, vec![&large]).await.unwrap();
+        let refused = shares.wait_to_add(&caller, vec![&small]).await.unwrap_err();
+        assert!(refused.error.contains("10000 bytes"), "{}", refused.error);
+        assert_eq!(shares.wait_to_add(&caller, vec![]).await, Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn bytes_count_when_they_are_known() {
+        let (shares, caller) = (Shares::default(), caller(None, Some(1_000)));
+        let take = || shares.take(&caller, "/work/list", 0);
+        assert_eq!(take(), Ok(()));
+        shares.add_bytes(&caller, "/work/list", 3_000);
+        let refused = take().unwrap_err();
+        assert!(refused.error.contains("1000 bytes"), "{}", refused.error);
+        tokio::time::advance(Duration::from_secs(2)).await;
+        assert_eq!(take(), Ok(()));
+    }
+}

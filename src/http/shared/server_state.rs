@@ -1,0 +1,53 @@
+//! The state that all calls of one server share.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use super::{
+    access_file::Access, budget::Budget, meters::Meters, operator::Operator, rate_limits::Shares,
+    recorder::Recorder, tls::Tls, token_use::TokenUse,
+};
+use crate::{
+    http::connection::{Exposure, Limits, Peer},
+    node::{Handle, Overview},
+    queue::{TokenRecord, WallMs},
+};
+
+/// The node's handle and the server's settings, which all handlers share.
+#[derive(Debug)]
+pub(crate) struct Site {
+    pub(crate) handle: Handle,
+    pub(crate) limits: Limits,
+    pub(crate) budget: Budget,
+    pub(crate) bound: SocketAddr,
+    pub(crate) exposure: Exposure,
+    pub(crate) access: Option<Access>,
+    /// The node's further names; see [`crate::http::HttpOptions::host_names`].
+    pub(crate) host_names: Vec<String>,
+    pub(crate) meters: Meters,
+    pub(crate) operator: Option<Arc<dyn Operator>>,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) shares: Shares,
+    pub(crate) audit: Arc<Recorder>,
+    pub(crate) token_use: TokenUse,
+}
+
+impl Site {
+    /// The node's overview, with the problems of its certificates and settings.
+    pub(crate) fn overview(&self) -> Overview {
+        let of_tls = self.tls.iter().flat_map(|tls| tls.troubles(&self.handle));
+        let of_files = self.operator.iter().flat_map(|operator| operator.troubles());
+        self.handle.overview().with(of_tls.chain(of_files), WallMs(self.handle.agreed_wall_ms()))
+    }
+
+    /// Whether a request from there needs TLS and an access token: the cluster is closed, or other machines can reach this
+    /// server although its operator didn't accept unprotected calls.
+    pub(crate) fn is_closed_to(&self, peer: Peer) -> bool {
+        let is_exposed = self.exposure == Exposure::LoopbackOnly && !self.bound.ip().is_loopback();
+        self.handle.is_closed() || (is_exposed && !peer.is_local())
+    }
+
+    /// Whether a token's time is over. An entry of the log removes it soon, but only if there is a leader.
+    pub(crate) fn has_expired(&self, token: &TokenRecord) -> bool {
+        token.expires_at.is_some_and(|at| at.0 <= self.handle.agreed_wall_ms())
+    }
+}
