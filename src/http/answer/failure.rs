@@ -9,9 +9,9 @@ use crate::{
     wire::{ApiError, Code},
 };
 
-/// The list in a request that the index of a rejection refers to.
+/// Whether a request has a list, to which the index of a rejection then refers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum RequestShape {
     /// No list: the request is one job.
     Alone,
     /// The list in this field.
@@ -22,23 +22,23 @@ pub(crate) enum Place {
 /// the outcome is unknown.
 pub(crate) fn accepted<T>(
     outcome: Outcome,
-    place: Place,
+    shape: RequestShape,
     read: impl FnOnce(Answer) -> Option<T>,
 ) -> Result<(T, Rev), Failure> {
     let rev = outcome.rev;
     match outcome.result {
         Ok(answer) => Ok((read(answer).ok_or(Unavailable::OutcomeUnknown)?, rev)),
-        Err(rejection) => Err(Failure { rev: Some(rev), ..rejected(rejection, place).into() }),
+        Err(rejection) => Err(Failure { rev: Some(rev), ..rejected(rejection, shape).into() }),
     }
 }
 
 /// The failure for a rejection that was found by reading the state, without proposing a command.
 pub(crate) fn refused(rejection: Rejection, rev: Rev) -> Failure {
-    Failure { rev: Some(rev), ..rejected(rejection, Place::Alone).into() }
+    Failure { rev: Some(rev), ..rejected(rejection, RequestShape::Alone).into() }
 }
 
 /// The entry of the error table for a rejection. The state is unchanged after any rejection.
-fn rejected(rejection: Rejection, place: Place) -> ApiError {
+fn rejected(rejection: Rejection, shape: RequestShape) -> ApiError {
     match rejection {
         Rejection::JobNotFound { job } => {
             ApiError::new(Code::NotFound, format!("There is no job {job}."))
@@ -73,7 +73,7 @@ fn rejected(rejection: Rejection, place: Place) -> ApiError {
             let error =
                 format!("Job {job} already exists with different content; use another `work_id`.");
             let error = ApiError::new(Code::IdConflict, error).with("field", "work_id");
-            placed(error.with("work_id", job.as_str()), place, index)
+            with_index(error.with("work_id", job.as_str()), shape, index)
         }
         Rejection::RequestIdConflict => {
             let error =
@@ -85,7 +85,7 @@ fn rejected(rejection: Rejection, place: Place) -> ApiError {
             ApiError::new(Code::QueueFull, error).with("retry_after_ms", retry_after_ms)
         }
         Rejection::Invalid { index, field, reason } => {
-            placed(ApiError::invalid(&field, reason), place, index)
+            with_index(ApiError::invalid(&field, reason), shape, index)
         }
         Rejection::QueueNotFound { queue } => {
             ApiError::new(Code::NotFound, format!("There is no queue {queue}."))
@@ -128,15 +128,15 @@ fn rejected(rejection: Rejection, place: Place) -> ApiError {
         Rejection::DependencyCycle { index, job } => {
             let error = format!("`depends_on` of job {job} creates a cycle.");
             let error = ApiError::new(Code::DependencyCycle, error).with("field", "depends_on");
-            placed(error.with("work_id", job.as_str()), place, index)
+            with_index(error.with("work_id", job.as_str()), shape, index)
         }
     }
 }
 
-fn placed(error: ApiError, place: Place, index: u32) -> ApiError {
-    match place {
-        Place::Alone => error,
-        Place::Batch(field) => error.at(field, index as usize),
+fn with_index(error: ApiError, shape: RequestShape, index: u32) -> ApiError {
+    match shape {
+        RequestShape::Alone => error,
+        RequestShape::Batch(field) => error.at(field, index as usize),
     }
 }
 

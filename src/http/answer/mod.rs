@@ -5,5 +5,5 @@ mod failure;
 mod response;
 
 pub(crate) use encoding::Encoding;
-pub(crate) use failure::{Place, accepted, refusal, refused};
+pub(crate) use failure::{RequestShape, accepted, refusal, refused};
 pub(crate) use response::{Answer, Failure, Response, X_QUEUE_REV, stream, text, without_body};

@@ -40,7 +40,7 @@ pub(super) async fn shutdown(call: LocalCall) -> Result<Answer, Failure> {
     let operator = call.operator()?;
     tracing::info!("stopping: received POST /admin/shutdown");
     operator.shut_down();
-    let node_id = call.0.site.handle.status().raft.me.label;
+    let node_id = call.0.server.handle.status().raft.me.label;
     let body = ShutdownResponse { status: "shutting_down".to_owned(), node_id };
     Ok(Answer::ok(&body).with_status(StatusCode::ACCEPTED).seen(Freshness::Stale))
 }
@@ -66,7 +66,7 @@ pub(super) async fn reload(call: LocalCall) -> Result<Answer, Failure> {
 
 pub(super) async fn snapshot(call: LocalCall) -> Result<Answer, Failure> {
     call.0.no_query()?;
-    let handle = &call.0.site.handle;
+    let handle = &call.0.server.handle;
     let written = timeout(SNAPSHOT_PATIENCE, handle.snapshot()).await;
     let log_index = written.map_err(|_| Unavailable::OutcomeUnknown)??;
     let node_id = handle.status().raft.me.label;
@@ -77,7 +77,7 @@ pub(super) async fn snapshot(call: LocalCall) -> Result<Answer, Failure> {
 pub(super) async fn backup(call: LocalCall) -> Result<Response, Failure> {
     let call = call.0;
     let freshness = Freshness::parse(call.query.as_deref())?;
-    if let (count @ 1.., jobs) = call.site.handle.unmended_payloads(1).await
+    if let (count @ 1.., jobs) = call.server.handle.unmended_payloads(1).await
         && let Some(job) = jobs.first().map(JobId::as_str)
     {
         let error = format!(
@@ -86,7 +86,7 @@ pub(super) async fn backup(call: LocalCall) -> Result<Response, Failure> {
         );
         return Err(ApiError::new(Code::WrongState, error).with("work_id", job).into());
     }
-    let backup = call.site.handle.backup(consistency(freshness), call.hold).await?;
+    let backup = call.server.handle.backup(consistency(freshness), call.hold).await?;
     let Rev(rev) = backup.rev();
     let disposition = format!("attachment; filename=\"queue-{rev}.backup\"");
     let disposition = HeaderValue::from_str(&disposition).expect("it is ASCII");

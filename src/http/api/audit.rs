@@ -24,7 +24,7 @@ pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Answer, Failure> 
         let calls = calls.filter(|(_, record)| record.at >= since);
         calls.take(limit + 1).map(|(number, record)| (number, Arc::clone(record))).collect()
     };
-    let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
+    let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let records: Vec<_> = view.value;
     let shown = records.iter().take(limit);
     let calls: Vec<_> = shown.map(|(number, record)| present(*number, record)).collect();

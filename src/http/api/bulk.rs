@@ -187,7 +187,7 @@ async fn find(
             let found: Vec<_> = found.into_iter().map(|job| (job, count(job))).collect();
             (found, ids, next)
         };
-        let handle = &call.site.handle;
+        let handle = &call.server.handle;
         let looked = handle.search(consistency, call.hold, filter, after, looked).await?;
         let View { value: (found, ids, next), rev } = looked;
         // This replica's state never goes back in time, so later reads are at least as fresh as the first.
@@ -215,7 +215,7 @@ async fn look_at_all(
     let (mut after, mut first) = (None, None);
     loop {
         let looked = |state: &State, filter: &Filter| look(state, filter, after);
-        let handle = &call.site.handle;
+        let handle = &call.server.handle;
         let looked = handle.search(consistency, call.hold, &mut filter, after, looked).await?;
         let View { value: next, rev } = looked;
         consistency = Consistency::Stale;

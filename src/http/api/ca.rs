@@ -13,7 +13,7 @@ pub(super) const PEM: &str = "application/x-pem-file";
 
 pub(super) async fn ca(call: Call) -> Result<Response, Failure> {
     call.no_query()?;
-    let Some(tls) = &call.site.tls else {
+    let Some(tls) = &call.server.tls else {
         let error = "This server has no certificate: it was started without a cluster key.";
         return Err(ApiError::new(Code::NotFound, error).into());
     };

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
     http::{
-        answer::{Answer, Failure, Place, accepted, refusal},
+        answer::{Answer, Failure, RequestShape, accepted, refusal},
         call::{Call, steps::DEPENDENCIES_A_STEP},
         connection::{Activity, Grants},
         convert::{command, present},
@@ -73,13 +73,13 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<Got, Failure> {
     // Granted jobs are always sent, however much memory the answer takes. So there must be room before the claim.
     call.activity.has_room()?;
     call.claims_within(&claim.with.claim.queues)?;
-    let handle = call.site.handle.clone();
+    let handle = call.server.handle.clone();
     let outcome = if is_ours {
         handle.claim(claim, wait, call.hold).await?
     } else {
         handle.claim_named(claim, wait, call.hold).await?
     };
-    let (claimed, rev) = accepted(outcome, Place::Alone, present::claimed)?;
+    let (claimed, rev) = accepted(outcome, RequestShape::Alone, present::claimed)?;
     // From here on no granted job gets lost: clients that named the request repeat it, and for all others the jobs are
     // released.
     let grants = is_ours.then(|| Grants::new(handle.clone(), holdings(&claimed)));
@@ -119,7 +119,7 @@ pub(super) async fn end_and_claim(
     mut next: ClaimRequest,
     kind: ClaimKind,
 ) -> Result<(Vec<Outcome>, Next), Failure> {
-    let handle = &call.site.handle;
+    let handle = &call.server.handle;
     next.node_id = call.worker(next.node_id);
     let is_named = next.request_id.is_some();
     let request_id = next.request_id.clone().unwrap_or_else(|| call.fresh_request_id());
@@ -127,7 +127,7 @@ pub(super) async fn end_and_claim(
     let claim = command::claim(next, kind, request_id);
     call.claims_within(&claim.with.claim.queues)?;
     let can_claim = claim.command().since() <= handle.log_version().in_force;
-    let can_claim = can_claim && !call.site.shares.is_used_up(&call.caller);
+    let can_claim = can_claim && !call.server.rate_limits.is_used_up(&call.caller);
     if ends.is_empty() || !can_claim || call.activity.has_room().is_err() {
         return Ok((call.submit(ends).await?, Next::default()));
     }
@@ -181,7 +181,7 @@ async fn dependencies(
             }
         };
         // The jobs are already granted, so the error "certainly not applied" would be wrong.
-        let read = call.site.handle.read(consistency, call.hold, looked).await;
+        let read = call.server.handle.read(consistency, call.hold, looked).await;
         read.map_err(|_| Unavailable::OutcomeUnknown)?;
         consistency = Consistency::Stale;
         tokio::task::yield_now().await;

@@ -17,12 +17,12 @@ const NAMED_MAX: usize = 10;
 
 pub(super) async fn close(LocalCall(mut call): LocalCall) -> Result<Answer, Failure> {
     let CloseRequest { force, request_id } = CloseRequest::parse(&call.body_alone()?)?;
-    if call.site.tls.is_none() {
+    if call.server.tls.is_none() {
         let error = "This server has no cluster key, so it would refuse every call: set `cluster_key_file` on all servers.";
         return Err(ApiError::new(Code::WrongState, error).into());
     }
-    if !call.site.handle.is_closed() && !force {
-        check(&call.site.handle.lockout().await)?;
+    if !call.server.handle.is_closed() && !force {
+        check(&call.server.handle.lockout().await)?;
     }
     answer(&LocalCall(call), true, request_id).await
 }

@@ -6,7 +6,7 @@ use super::read;
 use crate::{
     http::{
         answer::{Answer, Failure},
-        call::{Arrival, Call, Taken, check_local},
+        call::{Arrival, Call, FromRequest, check_local},
         connection::Exposure,
         shared::Reach,
     },
@@ -24,9 +24,9 @@ pub(super) async fn health(call: Call) -> Result<Answer, Failure> {
     call.no_query()?;
     Ok(Answer::ok(&Health {
         status: "ok".to_owned(),
-        node_id: call.site.handle.status().raft.me.label,
+        node_id: call.server.handle.status().raft.me.label,
         version: VERSION.to_owned(),
-        insecure: call.site.exposure == Exposure::Insecure && !call.site.handle.is_closed(),
+        insecure: call.server.exposure == Exposure::Insecure && !call.server.handle.is_closed(),
     }))
 }
 
@@ -34,10 +34,10 @@ pub(super) async fn ready(call: Call) -> Result<Answer, Failure> {
     call.no_query()?;
     // A node that is shutting down stays in the cluster to the end, but clients should send it no more
     // requests.
-    if call.site.handle.is_leaving() {
+    if call.server.handle.is_leaving() {
         return Err(Unavailable::NotApplied(Reason::ShuttingDown).into());
     }
-    let status = call.site.handle.status();
+    let status = call.server.handle.status();
     let checks: Vec<Check> = status.checks.into_iter().map(check).collect();
     if status.is_ready {
         return Ok(Answer::ok(&Ready { status: "ready".to_owned(), checks }));
@@ -64,7 +64,7 @@ pub(super) struct Scoped {
     scopes: Vec<Scope>,
 }
 
-impl Taken for Scoped {
+impl FromRequest for Scoped {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         use Scope::{Add, Admin, Claim, Manage, Read, Work};
         let caller = &arrival.caller;
@@ -85,18 +85,18 @@ impl Taken for Scoped {
 pub(super) async fn status(Scoped { call, scopes }: Scoped) -> Result<Answer, Failure> {
     let query = StatusQuery::parse(call.query.as_deref())?;
     let (mut work, rev) = read::totals(&call, Consistency::Stale, read::QUEUES_A_READ).await?;
-    let overview = call.site.overview();
+    let overview = call.server.overview();
     work.queue_count = Some(work.queues.len());
     if let Some(most) = query.queues {
         work.queues = neediest(work.queues, most, &overview.troubles);
     }
-    let status = call.site.handle.status();
+    let status = call.server.handle.status();
     let raft = status.raft;
     let configured = raft.voters.len() + raft.learners.len();
     // Without gossip the number of living nodes is unknown. While there is a leader, a majority lives, so
     // assume all.
     let assumed = if raft.leader.is_some() { configured } else { 1 };
-    let gossip = call.site.handle.gossip().map(|gossip| gossip.figures());
+    let gossip = call.server.handle.gossip().map(|gossip| gossip.figures());
     let body = NodeStatus {
         node_id: raft.me.label,
         role: role(raft.role, raft.leader.is_some()),
@@ -112,8 +112,8 @@ pub(super) async fn status(Scoped { call, scopes }: Scoped) -> Result<Answer, Fa
         uptime_ms: status.uptime_ms,
         version: VERSION.to_owned(),
         swim: gossip.as_ref().map(swim),
-        archive: Some(archive(call.site.handle.archive_status())),
-        log_version: Some(log_version(call.site.handle.log_version())),
+        archive: Some(archive(call.server.handle.archive_status())),
+        log_version: Some(log_version(call.server.handle.log_version())),
         open_to: open_to(&call),
         headline: Some(overview.headline),
         summary: Some(overview.summary),
@@ -148,10 +148,10 @@ fn neediest(
 }
 
 fn open_to(call: &Call) -> Option<String> {
-    let site = &call.site;
-    let is_open = site.exposure == Exposure::Insecure && site.access.is_none();
-    (is_open && !site.bound.ip().is_loopback() && !site.handle.is_closed())
-        .then(|| format!("everyone who reaches {}", site.bound))
+    let server = &call.server;
+    let is_open = server.exposure == Exposure::Insecure && server.access.is_none();
+    (is_open && !server.bound.ip().is_loopback() && !server.handle.is_closed())
+        .then(|| format!("everyone who reaches {}", server.bound))
 }
 
 fn swim(gossip: &GossipFigures) -> wire::Swim {
@@ -193,7 +193,7 @@ fn trouble(trouble: node::Trouble) -> wire::Trouble {
 
 pub(super) async fn election(call: Call) -> Result<Answer, Failure> {
     call.no_query()?;
-    let status = call.site.handle.status();
+    let status = call.server.handle.status();
     let (me, leader) = (status.raft.me, status.raft.leader);
     let change = |change: node::LeaderChange| wire::LeaderChange {
         term: change.term,

@@ -14,7 +14,7 @@ use hyper::{
 
 use crate::http::{
     answer::{self, Failure, Response},
-    call::{Arrival, Call, Taken},
+    call::{Arrival, Call, FromRequest},
     connection::{PROXY_NEEDS_TLS, is_loopback_host, is_passed_on},
 };
 
@@ -38,7 +38,7 @@ pub(super) struct Visit {
     call: Call,
 }
 
-impl Taken for Visit {
+impl FromRequest for Visit {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         let is_through_proxy = is_through_proxy(&arrival.request);
         let (headers, call) = <(HeaderMap, Call)>::of(arrival).await?;
@@ -51,7 +51,7 @@ impl Taken for Visit {
 pub(super) async fn page(visit: Visit) -> Result<Response, Failure> {
     let Visit { headers, is_through_proxy, call } = visit;
     let mut page = PAGE.answer(&headers, &call)?;
-    if call.caller.peer.is_encrypted || !call.site.is_closed_to(call.caller.peer) {
+    if call.caller.peer.is_encrypted || !call.server.is_closed_to(call.caller.peer) {
         return Ok(page);
     }
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());

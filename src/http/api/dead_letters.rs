@@ -42,14 +42,14 @@ async fn has_more(call: &Call, queue: QueueName) -> bool {
         let by_status = state.queue(&queue).map(|queue| queue.totals.by_status);
         by_status.is_some_and(|by_status| by_status.contains_key(&JobState::Failed))
     };
-    let view = call.site.handle.read(Consistency::Linearizable, call.hold, failed).await;
+    let view = call.server.handle.read(Consistency::Linearizable, call.hold, failed).await;
     view.is_ok_and(|view| view.value)
 }
 
 pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     let ReadQuery { freshness, .. } = ReadQuery::parse(call.query.as_deref())?;
     let consistency = consistency(freshness);
-    let view = call.site.handle.read(consistency, call.hold, State::dead_letters).await?;
+    let view = call.server.handle.read(consistency, call.hold, State::dead_letters).await?;
     Ok(Answer::ok(&response(view.value, view.rev)).at(view.rev))
 }
 
@@ -58,7 +58,7 @@ pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
     let bound = BoundDeadLetters { jobs_max: request.max_jobs, bytes_max: request.max_bytes };
     call.operate(request.request_id, Action::BoundDeadLetters(bound)).await?;
     let seen = State::dead_letters;
-    let view = call.site.handle.read(Consistency::Linearizable, call.hold, seen).await?;
+    let view = call.server.handle.read(Consistency::Linearizable, call.hold, seen).await?;
     Ok(Answer::ok(&response(view.value, view.rev)).at(view.rev))
 }
 

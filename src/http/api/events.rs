@@ -23,7 +23,7 @@ use super::{audit, peers::kind};
 use crate::{
     http::{
         answer::{self, Failure, Response},
-        call::{Arrival, Call, Taken, check_local, scopes::ADMIN},
+        call::{Arrival, Call, FromRequest, check_local, scopes::ADMIN},
         shared::Reach,
     },
     node::{
@@ -48,7 +48,7 @@ pub(super) struct Listening {
     call: Call,
 }
 
-impl Taken for Listening {
+impl FromRequest for Listening {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         let (headers, is_local) = (arrival.request.headers().clone(), check_local(&arrival));
         Ok(Self { headers, is_local, call: Call::of(arrival).await? })
@@ -66,9 +66,9 @@ pub(super) async fn events(listening: Listening) -> Result<Response, Failure> {
     }
     let after = after(&headers, &query)?;
     let (pieces, body) = mpsc::channel(1);
-    match call.site.handle.listen(after).map_err(refused) {
+    match call.server.handle.listen(after).map_err(refused) {
         Ok(listener) => {
-            tokio::spawn(feed(listener, query, pieces, call.site.limits.event_heartbeat));
+            tokio::spawn(feed(listener, query, pieces, call.server.limits.event_heartbeat));
         }
         // A browser's `EventSource` never reconnects after a status other than 200. So it gets a stream that ends at
         // once, and then reconnects.

@@ -20,7 +20,7 @@ const HISTORY_BYTES: usize = 8 << 20;
 pub(super) async fn history(call: Call) -> Result<Answer, Failure> {
     let query = HistoryQuery::parse(call.query.as_deref())?;
     let HistoryQuery { ref states, limit, freshness } = query;
-    let handle = &call.site.handle;
+    let handle = &call.server.handle;
     let looked = |state: &State| (state.history(states, limit), state.wall());
     let view = handle.read(consistency(freshness), call.hold, looked).await?;
     let (mut kept, now) = view.value;
@@ -80,7 +80,7 @@ impl Page {
             limit: self.limit - self.jobs.len(),
             bytes_max: HISTORY_BYTES.saturating_sub(self.bytes),
         };
-        let archived = call.site.handle.archived_history(wanted).await?.into_iter();
+        let archived = call.server.handle.archived_history(wanted).await?.into_iter();
         let fitting: Vec<JobView> = archived.filter(|job| self.takes(job)).collect();
         self.jobs.extend(fitting.into_iter().map(look::archived));
         Ok(())
@@ -91,7 +91,7 @@ impl Page {
 /// The tombstone says exactly how the job ended, so an archived job that ended otherwise is an earlier
 /// job with the same id.
 pub(super) async fn found_in_archive(call: &Call, id: &JobId, left: Option<Job>) -> Option<Job> {
-    let found = call.site.handle.archived(id).await.ok().flatten();
+    let found = call.server.handle.archived(id).await.ok().flatten();
     match (left, found) {
         (None, found) => found.map(look::archived),
         (Some(tombstone), Some(job)) if ended_as(&tombstone, &job) => {

@@ -4,7 +4,7 @@ use hyper::StatusCode;
 
 use crate::{
     http::{
-        answer::{Answer, Failure, Place, accepted},
+        answer::{Answer, Failure, RequestShape, accepted},
         call::Call,
         convert::{
             Hints,
@@ -24,7 +24,7 @@ pub(super) async fn add(mut call: Call) -> Result<Answer, Failure> {
     let hint = request.hint.take();
     let job = call.new_job(request, 0, call.idempotency_key.as_ref())?;
     let outcome = call.submit_one(command::add(vec![job])).await?;
-    let (added, rev) = accepted(outcome, Place::Alone, present::added_one)?;
+    let (added, rev) = accepted(outcome, RequestShape::Alone, present::added_one)?;
     let body = AddResponse { hint, ..present::add_response(added, rev) };
     let status = if body.duplicate { StatusCode::OK } else { StatusCode::CREATED };
     Ok(Answer::ok(&body).with_status(status).at(rev))
@@ -58,7 +58,7 @@ type Each = (Vec<Item<AddedItem>>, Rev);
 
 async fn add_all_or_none(call: &Call, jobs: Vec<Wanted>) -> Result<Each, Failure> {
     let outcome = call.submit_one(command::add(jobs)).await?;
-    let (added, rev) = accepted(outcome, Place::Batch("items"), present::added)?;
+    let (added, rev) = accepted(outcome, RequestShape::Batch("items"), present::added)?;
     let items = added.into_iter().map(|job| Item::Done(present::added_item(job)));
     Ok((items.collect(), rev))
 }
@@ -79,7 +79,7 @@ async fn add_each(call: &Call, jobs: Vec<Result<Wanted, ApiError>>) -> Result<Ea
 }
 
 fn added_alone(outcome: Outcome, index: usize) -> Item<AddedItem> {
-    match accepted(outcome, Place::Alone, present::added_one) {
+    match accepted(outcome, RequestShape::Alone, present::added_one) {
         Ok((added, _)) => Item::Done(present::added_item(added)),
         Err(failure) => Item::Refused(failure.error.at("items", index)),
     }

@@ -9,7 +9,7 @@ use crate::{
 };
 
 pub(super) async fn status(call: Call) -> Result<Answer, Failure> {
-    let handle = &call.site.handle;
+    let handle = &call.server.handle;
     let contact = match LeaseQuery::parse(call.query.as_deref())?.of {
         Some(LeaseOf::Leader) => handle.contact_of_leader().await,
         _ => handle.contact(),

@@ -53,7 +53,7 @@ async fn fill(
         let (after, limit, form) = (page.after, page.room(), page.form);
         let looked =
             |state: &State, filter: &Filter| look::listed(state, filter, after, limit, form);
-        let handle = &call.site.handle;
+        let handle = &call.server.handle;
         let looked = handle.search(consistency, call.hold, &mut filter, after, looked).await?;
         let View { mut value, rev } = looked;
         let payloads = value.0.iter_mut().filter_map(|(_, seen)| look::payload_of(seen));

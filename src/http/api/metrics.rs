@@ -39,7 +39,7 @@ type Decimal = Gauge<f64, AtomicU64>;
 
 pub(super) async fn metrics(call: Call) -> Result<Response, Failure> {
     call.no_query()?;
-    let handle = &call.site.handle;
+    let handle = &call.server.handle;
     let view = read::count_all(&call, Consistency::Stale, read::QUEUES_A_READ).await?;
     let dead_letters = handle.read(Consistency::Stale, call.hold, State::dead_letters).await?.value;
     let mut registry = Registry::with_prefix("queue");
@@ -47,9 +47,9 @@ pub(super) async fn metrics(call: Call) -> Result<Response, Failure> {
     let (totals, wall) = view.value;
     register_jobs(&mut registry, totals, &Waits { ages: handle.ages(), wall }, view.rev);
     register_dead_letters(&mut registry, &dead_letters);
-    register_troubles(&mut registry, &call.site.overview().troubles);
-    register_ends(&mut registry, handle, call.site.tls.as_ref());
-    call.site.meters.register(&mut registry);
+    register_troubles(&mut registry, &call.server.overview().troubles);
+    register_ends(&mut registry, handle, call.server.tls.as_ref());
+    call.server.meters.register(&mut registry);
     let mut text = process::metrics();
     encode(&mut text, &registry).expect("a string takes everything");
     Ok(answer::text(OPEN_METRICS, text))

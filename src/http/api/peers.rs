@@ -16,7 +16,7 @@ use crate::{
 
 pub(super) async fn peers(call: Call) -> Result<Answer, Failure> {
     call.no_query()?;
-    let handle = &call.site.handle;
+    let handle = &call.server.handle;
     let gossip = handle.gossip();
     let members = gossip.iter().flat_map(Gossip::members);
     let (now_ms, free_bytes) = (handle.wall_ms(), handle.free_bytes());
@@ -35,7 +35,7 @@ pub(super) async fn peers(call: Call) -> Result<Answer, Failure> {
 /// The keys are as good as those of the servers, so only callers get them who could end leases anyway.
 pub(super) async fn gossip_keys(call: Call) -> Result<Answer, Failure> {
     call.no_query()?;
-    let handle = &call.site.handle;
+    let handle = &call.server.handle;
     let keyring = || handle.gossip().and_then(|gossip| gossip.keyring());
     let check = || {
         let error =

@@ -22,9 +22,9 @@ use crate::{
 pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
     let query = NamesQuery::parse(call.query.as_deref(), QueueName::parse)?;
     let (after, limit) = (query.after.as_ref(), query.limit as usize);
-    let ages = call.site.handle.ages();
+    let ages = call.server.handle.ages();
     let looked = |state: &queue::State| look::queues(state, after, limit, &ages);
-    let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
+    let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let (rev, (queues, next)) = (view.rev, view.value);
     let body = QueuesResponse { count: queues.len(), queues, next, rev };
     Ok(Answer::ok(&body).at(rev).seen(query.freshness))
@@ -33,9 +33,9 @@ pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
 pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     let name = call.named("queue", QueueName::parse)?;
     let freshness = Freshness::parse(call.query.as_deref())?;
-    let ages = call.site.handle.ages();
+    let ages = call.server.handle.ages();
     let looked = |state: &queue::State| look::queue(state, &name, &ages);
-    let view = call.site.handle.read(consistency(freshness), call.hold, looked).await?;
+    let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let View { value: Some(queue), rev } = view else {
         return Err(refused(Rejection::QueueNotFound { queue: name }, view.rev));
     };
@@ -48,9 +48,9 @@ pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
     let request_id = request.request_id.take();
     let action = command::set_queue(name.clone(), &request);
     let (Operated { is_new, duplicate, .. }, _) = call.operate(request_id, action).await?;
-    let ages = call.site.handle.ages();
+    let ages = call.server.handle.ages();
     let looked = |state: &queue::State| look::queue(state, &name, &ages);
-    let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await;
+    let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
     // The change is already applied, so if the read fails, the error "certainly not applied" would be
     // wrong.
     let View { value: queue, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;

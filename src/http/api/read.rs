@@ -58,11 +58,11 @@ async fn hide_foreign_dependencies(call: &Call, job: &mut Job) -> Result<(), Fai
         let queue_of = |id: &JobId| (id.clone(), state.outline(id).and_then(|other| other.queue));
         job.depends_on.iter().map(queue_of).collect::<Vec<_>>()
     };
-    let queues = call.site.handle.read(Consistency::Stale, call.hold, looked).await?.value;
+    let queues = call.server.handle.read(Consistency::Stale, call.hold, looked).await?.value;
     let mut foreign = BTreeSet::new();
     for (id, mut queue) in queues {
         if queue.is_none() {
-            queue = call.site.handle.archived(&id).await.ok().flatten().map(|other| other.queue);
+            queue = call.server.handle.archived(&id).await.ok().flatten().map(|other| other.queue);
         }
         if !call.sees(queue.as_ref()) {
             foreign.insert(id);
@@ -89,7 +89,7 @@ async fn relatives(call: &Call, job: &Job) -> Result<(Vec<RelatedJob>, Vec<Relat
         (dependencies.map(look::related).collect(), dependents.map(look::related).collect())
     };
     // This replica's state never goes back in time, so this read is at least as fresh as that of the job.
-    Ok(call.site.handle.read(Consistency::Stale, call.hold, looked).await?.value)
+    Ok(call.server.handle.read(Consistency::Stale, call.hold, looked).await?.value)
 }
 
 /// Reads a job that the caller may see. If the job hasn't ended, waits up to `wait` for its end and reads it again.
@@ -99,7 +99,7 @@ async fn when_ended(
     consistency: Consistency,
     wait: Duration,
 ) -> Result<View<Option<look::Seen>>, Failure> {
-    let (handle, deadline) = (&call.site.handle, Instant::now() + wait);
+    let (handle, deadline) = (&call.server.handle, Instant::now() + wait);
     loop {
         // Reads before it waits, because only then the local replica is known to have the job.
         let mut view = handle.read(consistency, call.hold, |state| look::found(state, job)).await?;
@@ -134,12 +134,12 @@ pub(super) async fn totals(
     at_a_time: usize,
 ) -> Result<(WorkStatus, Rev), Failure> {
     let View { value: (totals, wall), rev } = count_all(call, consistency, at_a_time).await?;
-    let raft = call.site.handle.status().raft;
+    let raft = call.server.handle.status().raft;
     let body = WorkStatus {
         is_leader: raft.leader.as_ref().is_some_and(|leader| leader.id == raft.me.id),
         leader_id: raft.leader.map(|leader| leader.label),
         rev,
-        ..look::totals(totals, wall, &call.site.handle.ages())
+        ..look::totals(totals, wall, &call.server.handle.ages())
     };
     Ok((body, rev))
 }
@@ -155,7 +155,7 @@ pub(super) async fn count_all(
     loop {
         let looked = |state: &State| (state.totals_after(&totals, at_a_time), state.wall());
         let View { value: (page, wall), rev } =
-            call.site.handle.read(consistency, call.hold, looked).await?;
+            call.server.handle.read(consistency, call.hold, looked).await?;
         if totals.add(page) < at_a_time {
             return Ok(View { value: (totals, wall), rev });
         }
@@ -167,9 +167,9 @@ pub(super) async fn for_node(call: Call) -> Result<Answer, Failure> {
     let worker = call.named("node_id", WorkerId::parse)?;
     let freshness = Freshness::parse(call.query.as_deref())?;
     let looked = |state: &State| look::held_by(state, &worker);
-    let view = call.site.handle.read(consistency(freshness), call.hold, looked).await?;
+    let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let (rev, (count, mut held)) = (view.rev, view.value);
-    call.site.handle.fill_payloads(held.iter_mut().filter_map(look::payload_of)).await?;
+    call.server.handle.fill_payloads(held.iter_mut().filter_map(look::payload_of)).await?;
     let work_items: Vec<Job> = held.into_iter().map(look::job).collect();
     let body = ForNodeResponse { node_id: worker, work_items, count, rev };
     Ok(Answer::ok(&body).at(rev).seen(freshness))

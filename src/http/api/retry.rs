@@ -70,7 +70,7 @@ async fn retry_jobs(
             });
             steps::cut(left)
         };
-        let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await;
+        let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
         let view = view.map_err(|fault| steps.failed(fault.into()))?;
         let plan = Plan { whole: Action::RetryJobs(retry.clone()), steps: view.value };
         if let Some(done) = steps.carry_out(plan).await? {
@@ -84,7 +84,7 @@ async fn retry_jobs(
 async fn has_more(call: &Call, which: Retried) -> bool {
     let Retried::Jobs(jobs) = which else { return false };
     let looked = |state: &State| how_many(state, &jobs) > 0;
-    let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await;
+    let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
     view.is_ok_and(|view| view.value)
 }
 
@@ -98,7 +98,7 @@ fn how_many(state: &State, jobs: &RetriedJobs) -> usize {
 /// The answer to a dry run. Proposes nothing.
 async fn dry_run_of(call: &Call, which: &Retried) -> Result<RetryResponse, Failure> {
     let looked = |state: &State| jobs_to_retry(state, which);
-    let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await?;
+    let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
     let View { value, rev } = view;
     let (work_ids, more) = value.map_err(|rejection| refused(rejection, rev))?;
     Ok(RetryResponse {

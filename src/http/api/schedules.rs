@@ -45,10 +45,10 @@ pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
         }
         (page, later.peek().is_some())
     };
-    let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
+    let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let View { value: (found, is_more), rev } = view;
     let next = found.last().filter(|_| is_more).map(|(last, _)| last.name.clone());
-    let now = WallMs(call.site.handle.agreed_wall_ms());
+    let now = WallMs(call.server.handle.agreed_wall_ms());
     let mut schedules = Vec::with_capacity(found.len());
     for schedule in found {
         schedules.push(shown(schedule, now, wanted.times));
@@ -65,11 +65,11 @@ pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     let name = call.named("schedule", ScheduleName::parse)?;
     let query = GetScheduleQuery::parse(call.query.as_deref())?;
     let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
-    let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
+    let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let View { value: Some(found), rev } = view else {
         return Err(refused(Rejection::ScheduleNotFound { schedule: name }, view.rev));
     };
-    let schedule = shown(found, WallMs(call.site.handle.agreed_wall_ms()), query.shown.times);
+    let schedule = shown(found, WallMs(call.server.handle.agreed_wall_ms()), query.shown.times);
     let body = ScheduleResponse { status: None, schedule, duplicate: false, hint: None, rev };
     Ok(Answer::ok(&body).at(rev).seen(query.freshness))
 }
@@ -79,7 +79,7 @@ pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
     let mut request = SetScheduleRequest::parse(&call.body_alone()?)?;
     let request_id = request.request_id.take();
     let times = command::times(&request);
-    let next = next_of(&times, call.site.handle.agreed_wall_ms())?;
+    let next = next_of(&times, call.server.handle.agreed_wall_ms())?;
     if next.is_none() {
         return Err(ApiError::invalid("cron", "has no future times").into());
     }
@@ -89,17 +89,17 @@ pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
         let known = state.schedule(&name).filter(|it| it.times == times);
         known.filter(|it| !it.is_paused || stays_paused).and_then(|it| it.next)
     };
-    let known = call.site.handle.read(Consistency::Stale, call.hold, looked).await?.value;
+    let known = call.server.handle.read(Consistency::Stale, call.hold, looked).await?.value;
     let set = command::set_schedule(name.clone(), request, known.or(next));
     let (done, _) = call.operate(request_id, Action::SetSchedule(Box::new(set))).await?;
     let Operated { is_new, duplicate, .. } = done;
     let looked = |state: &State| state.schedule(&name).map(|found| with_last(state, found));
-    let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await;
+    let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await;
     // The change is already applied, so if the read fails, the error "certainly not applied" would be wrong.
     let View { value, rev } = view.map_err(|_| Unavailable::OutcomeUnknown)?;
     let found =
         value.ok_or_else(|| refused(Rejection::ScheduleNotFound { schedule: name }, rev))?;
-    let schedule = shown(found, WallMs(call.site.handle.agreed_wall_ms()), 1);
+    let schedule = shown(found, WallMs(call.server.handle.agreed_wall_ms()), 1);
     let status = Some(if is_new { Done::Created } else { Done::Updated });
     let code = if is_new && !duplicate { StatusCode::CREATED } else { StatusCode::OK };
     let hint = schedule.cron.as_deref().and_then(hint_of_cron);
@@ -115,11 +115,11 @@ pub(super) async fn pause(call: Call) -> Result<Answer, Failure> {
 pub(super) async fn resume(mut call: Call) -> Result<Answer, Failure> {
     let (schedule, request_id) = named(&mut call)?;
     let looked = |state: &State| state.schedule(&schedule).map(|it| it.times.clone());
-    let view = call.site.handle.read(Consistency::Linearizable, call.hold, looked).await?;
+    let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;
     let Some(times) = view.value else {
         return Err(refused(Rejection::ScheduleNotFound { schedule }, view.rev));
     };
-    let next = next_of(&times, call.site.handle.agreed_wall_ms())?;
+    let next = next_of(&times, call.server.handle.agreed_wall_ms())?;
     let action = Action::PauseSchedule { schedule: schedule.clone(), is_paused: false, next };
     carry_out(&call, Done::Resumed, schedule, request_id, action).await
 }

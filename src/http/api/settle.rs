@@ -6,7 +6,7 @@ use std::{mem, time::Duration};
 use super::claims;
 use crate::{
     http::{
-        answer::{Answer, Failure, Place, accepted},
+        answer::{Answer, Failure, RequestShape, accepted},
         call::Call,
         convert::{Hints, command, present},
     },
@@ -38,7 +38,7 @@ pub(super) async fn heartbeat(mut call: Call) -> Result<Answer, Failure> {
     };
     // The watch starts before the leases are extended, so that no lost job is missed in between.
     let ended_by = call.activity.mark_vital();
-    let watch = call.site.handle.watch_leases(&worker, ended_by)?;
+    let watch = call.server.handle.watch_leases(&worker, ended_by)?;
     let answered = beat_and_wait(&call, heartbeat, &watch, wait.unwrap_or_default()).await;
     // The request got an answer, even if it is an error, so the worker doesn't count as gone.
     watch.end();
@@ -67,13 +67,13 @@ async fn beat(call: &Call, heartbeat: Heartbeat) -> Result<HeartbeatResponse, Fa
     let outcome = call.submit_one(Command::Heartbeat(heartbeat)).await?;
     let rev = outcome.rev;
     let read = |answer| present::heartbeat(answer, rev);
-    accepted(outcome, Place::Batch("items"), read).map(|(body, _)| body)
+    accepted(outcome, RequestShape::Batch("items"), read).map(|(body, _)| body)
 }
 
 pub(super) async fn complete(mut call: Call) -> Result<Answer, Failure> {
     let AndClaim { request: complete, next } =
         AndClaim::<CompleteRequest>::parse(&call.body_alone()?)?;
-    call.site.shares.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
+    call.server.rate_limits.wait_to_add(&call.caller, complete.then.iter().collect()).await?;
     let work_id = complete.work_id.clone();
     let hints = Hints::of(complete.then.iter().map(Some));
     let command = call.complete(complete);
@@ -106,7 +106,7 @@ pub(super) async fn complete_batch(mut call: Call) -> Result<Answer, Failure> {
     let AndClaim { request: batch, next } =
         AndClaim::<CompleteBatchRequest<_>>::parse(&call.body_alone()?)?;
     let then = batch.items.iter().flatten().flat_map(|item| &item.then).collect();
-    call.site.shares.wait_to_add(&call.caller, then).await?;
+    call.server.rate_limits.wait_to_add(&call.caller, then).await?;
     let items = batch.items.into_iter().map(|item| {
         let item = item?;
         Ok((item.work_id.clone(), call.complete(item)))

@@ -23,7 +23,7 @@ const CSV: &str = "text/csv; charset=utf-8";
 /// `GET /rates`. It needs no leader, because charts matter most while there is none.
 pub(super) async fn rates(call: Call) -> Result<Answer, Failure> {
     let RatesQuery { steps, step_ms, queue } = RatesQuery::parse(call.query.as_deref())?;
-    let handle = &call.site.handle;
+    let handle = &call.server.handle;
     let View { value: all, rev } = handle.statistics(Consistency::Stale, call.hold).await?;
     let not_kept = || ApiError::invalid("step_ms", "must be a multiple of 5000");
     let series = all.rates(step_ms).ok_or_else(not_kept)?;
@@ -49,7 +49,7 @@ pub(super) async fn rates(call: Call) -> Result<Answer, Failure> {
 pub(super) async fn usage(call: Call) -> Result<Response, Failure> {
     let query = UsageQuery::parse(call.query.as_deref())?;
     call.must_follow(node::STATISTICS_LOG_VERSION).await?;
-    let handle = &call.site.handle;
+    let handle = &call.server.handle;
     let View { value: all, rev } =
         handle.statistics(consistency(query.freshness), call.hold).await?;
     let key = match query.by {

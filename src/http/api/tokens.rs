@@ -18,8 +18,8 @@ use crate::{
 pub(super) async fn list(LocalCall(call): LocalCall) -> Result<Answer, Failure> {
     let freshness = Freshness::parse(call.query.as_deref())?;
     let looked = |state: &State| state.access().clone();
-    let view = call.site.handle.read(consistency(freshness), call.hold, looked).await?;
-    let valid = view.value.tokens().filter(|token| !call.site.has_expired(token));
+    let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
+    let valid = view.value.tokens().filter(|token| !call.server.has_expired(token));
     let (tokens, rev) = (valid.map(shown).collect::<Vec<_>>(), view.rev);
     Ok(Answer::ok(&TokensResponse { count: tokens.len(), tokens, rev }).at(rev).seen(freshness))
 }
@@ -43,7 +43,7 @@ pub(super) async fn create(LocalCall(mut call): LocalCall) -> Result<Answer, Fai
     let duplicate = done.duplicate;
     let status = if duplicate { StatusCode::OK } else { StatusCode::CREATED };
     let (name, created) = (request.name, Done::Created);
-    let secret = match &call.site.tls {
+    let secret = match &call.server.tls {
         Some(tls) => secret.with_pin(&tls.pin()),
         None => secret,
     };

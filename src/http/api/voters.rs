@@ -53,9 +53,9 @@ async fn answer(
         hint: None,
     };
     let is_removal = matches!(change, Change::Remove { .. });
-    match call.0.site.handle.change_voters(change, wait, call.0.hold).await? {
+    match call.0.server.handle.change_voters(change, wait, call.0.hold).await? {
         ChangeState::Ended(Ok(Changed { is_duplicate })) => {
-            let node = &call.0.site.handle;
+            let node = &call.0.server.handle;
             let hint = match (is_removal, is_duplicate) {
                 (true, _) => Some(hint_of_removal(&voters(node), &request.node_id, is_duplicate)),
                 (false, true) => Some(hint_of_voter(&node.lagging_voters(), &request.node_id)),
@@ -66,7 +66,7 @@ async fn answer(
         ChangeState::Ended(Err(refused)) => {
             let is_behind = matches!(refused, ChangeError::Behind { .. });
             let mut error = refusal(&refused);
-            if let Some(damage) = damage(&call.0.site.handle).filter(|_| is_behind) {
+            if let Some(damage) = damage(&call.0.server.handle).filter(|_| is_behind) {
                 error.error = format!("{} {damage}", error.error);
             }
             Err(error.into())
@@ -77,7 +77,7 @@ async fn answer(
                 status: phase(progress.phase).to_owned(),
                 match_index: is_known.then_some(progress.matched),
                 target_index: is_known.then_some(progress.target),
-                hint: damage(&call.0.site.handle).filter(|_| is_known),
+                hint: damage(&call.0.server.handle).filter(|_| is_known),
                 ..body
             };
             Ok(Answer::ok(&body).with_status(StatusCode::ACCEPTED))
@@ -137,14 +137,14 @@ fn phase(phase: ChangePhase) -> &'static str {
 
 pub(super) async fn transfer(mut call: LocalCall) -> Result<Answer, Failure> {
     let TransferRequest { to } = TransferRequest::parse(&call.0.body_alone()?)?;
-    let transferred = call.0.site.handle.transfer(&to, call.0.hold).await?;
+    let transferred = call.0.server.handle.transfer(&to, call.0.hold).await?;
     transferred_to(&call, to, transferred)
 }
 
 pub(super) async fn start(call: LocalCall) -> Result<Answer, Failure> {
     call.0.no_query()?;
-    let transferred = call.0.site.handle.stand(call.0.hold).await?;
-    let me = call.0.site.handle.status().raft.me.label;
+    let transferred = call.0.server.handle.stand(call.0.hold).await?;
+    let me = call.0.server.handle.status().raft.me.label;
     transferred_to(&call, me, transferred)
 }
 
@@ -154,7 +154,7 @@ fn transferred_to(
     transferred: Result<bool, ChangeError>,
 ) -> Result<Answer, Failure> {
     let duplicate = transferred.map_err(|refused| refusal(&refused))?;
-    let term = call.0.site.handle.status().raft.term;
+    let term = call.0.server.handle.status().raft.term;
     let status = "transferred".to_owned();
     Ok(Answer::ok(&TransferResponse { status, leader_id, term, duplicate }).seen(Freshness::Stale))
 }

@@ -48,7 +48,7 @@ async fn answer(
     queue: Option<&QueueName>,
 ) -> Result<Answer, Failure> {
     let freshness = Freshness::parse(call.query.as_deref())?;
-    let (handle, consistency) = (&call.site.handle, consistency(freshness));
+    let (handle, consistency) = (&call.server.handle, consistency(freshness));
     let looked = |state: &State| (looked(state), state.clock());
     let View { value: (found, clock), rev } = handle.read(consistency, call.hold, looked).await?;
     let (queue, job, reasons) = match found {

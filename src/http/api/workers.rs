@@ -17,9 +17,9 @@ use crate::{
 pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
     let query = NamesQuery::parse(call.query.as_deref(), WorkerId::parse)?;
     let (after, limit) = (query.after.as_ref(), query.limit as usize);
-    let (ages, askers) = (call.site.handle.ages(), askers(&call, query.freshness).await);
+    let (ages, askers) = (call.server.handle.ages(), askers(&call, query.freshness).await);
     let looked = |state: &queue::State| look::workers(state, after, limit, &ages, &askers);
-    let view = call.site.handle.read(consistency(query.freshness), call.hold, looked).await?;
+    let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let (rev, (workers, next)) = (view.rev, view.value);
     let body = WorkersResponse { count: workers.len(), workers, next, rev };
     Ok(Answer::ok(&body).at(rev).seen(query.freshness))
@@ -28,9 +28,9 @@ pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
 pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     let id = call.named("node_id", WorkerId::parse)?;
     let freshness = Freshness::parse(call.query.as_deref())?;
-    let (ages, askers) = (call.site.handle.ages(), askers(&call, freshness).await);
+    let (ages, askers) = (call.server.handle.ages(), askers(&call, freshness).await);
     let looked = |state: &queue::State| look::worker(state, &id, &ages, &askers);
-    let view = call.site.handle.read(consistency(freshness), call.hold, looked).await?;
+    let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let View { value: Some(worker), rev } = view else {
         let error = ApiError::new(Code::NotFound, format!("There is no worker {id}."));
         let error = error.with("node_id", id.as_str());
@@ -41,7 +41,7 @@ pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
 
 /// The workers that ask for jobs, or did so before they got busy, through any voter.
 async fn askers(call: &Call, freshness: Freshness) -> Vec<Asker> {
-    call.site.handle.askers_everywhere(consistency(freshness)).await
+    call.server.handle.askers_everywhere(consistency(freshness)).await
 }
 
 pub(super) async fn drain(call: Call) -> Result<Answer, Failure> {

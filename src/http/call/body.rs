@@ -22,7 +22,7 @@ use crate::{
     http::{
         answer::{Encoding, Failure},
         connection::Limits,
-        shared::{Budget, Share},
+        shared::{Budget, BudgetPart},
     },
     wire::{ApiError, Code},
 };
@@ -83,14 +83,14 @@ pub(crate) async fn read(
     limits: &Limits,
     budget: &Budget,
 ) -> Result<Bytes, Failure> {
-    let mut share = Share::default();
-    let body = read_as_it_comes(headers, body, limits, budget, &mut share)
+    let mut part = BudgetPart::default();
+    let body = read_as_it_comes(headers, body, limits, budget, &mut part)
         .await
         .map_err(|failure| Failure { closes_connection: true, ..failure })?;
     // An empty body isn't compressed, even if the headers name an encoding (as with `curl -d ''`).
     let Some(encoding) = encoding.filter(|_| !body.is_empty()) else { return Ok(body) };
     let bytes_max = limits.body_bytes_max;
-    let take = |bytes| budget.take(bytes, &mut share);
+    let take = |bytes| budget.take(bytes, &mut part);
     Ok(encoding.unpack(&body, bytes_max, take, || too_large(bytes_max)).await?)
 }
 
@@ -99,7 +99,7 @@ async fn read_as_it_comes(
     mut body: RequestBody,
     limits: &Limits,
     budget: &Budget,
-    share: &mut Share,
+    part: &mut BudgetPart,
 ) -> Result<Bytes, Failure> {
     let bytes_max = limits.body_bytes_max;
     let declared =
@@ -116,7 +116,7 @@ async fn read_as_it_comes(
         if read.len() + chunk.len() > bytes_max {
             return Err(too_large(bytes_max).into());
         }
-        budget.take(chunk.len(), share)?;
+        budget.take(chunk.len(), part)?;
         if read.is_empty() && body.is_end_stream() {
             return Ok(chunk);
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hyper::Request;
 
-use super::request::{Arrival, Call, Taken};
+use super::request::{Arrival, Call, FromRequest};
 use crate::{
     http::{
         answer::Failure,
@@ -19,7 +19,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct LocalCall(pub(crate) Call);
 
-impl Taken for LocalCall {
+impl FromRequest for LocalCall {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         let checked = match arrival.caller.reach {
             Reach::Everywhere => Ok(()),
@@ -39,7 +39,7 @@ impl LocalCall {
             let error = "This server is part of another program, which doesn't support this call.";
             ApiError::new(Code::Forbidden, error)
         };
-        self.0.site.operator.as_ref().ok_or_else(nobody)
+        self.0.server.operator.as_ref().ok_or_else(nobody)
     }
 }
 

@@ -14,6 +14,6 @@ mod within;
 pub(crate) use audited::{Audited, Details};
 pub(crate) use body::RequestBody;
 pub(crate) use local::{LocalCall, check_local};
-pub(crate) use request::{Arrival, Call, HOLD_MS_MAX, Taken, consistency};
+pub(crate) use request::{Arrival, Call, FromRequest, HOLD_MS_MAX, consistency};
 pub(crate) use route::{Content, Route, SchemaOf};
 pub(crate) use within::{all_queues_needed, is_about_single_jobs};

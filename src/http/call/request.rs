@@ -14,13 +14,13 @@ use super::{
 };
 use crate::{
     http::{
-        answer::{Answer, Encoding, Failure, Place, accepted, refusal},
+        answer::{Answer, Encoding, Failure, RequestShape, accepted, refusal},
         connection::{Activity, Peer},
         convert::{
             command::{self, Wanted},
             present::{self, Operated},
         },
-        shared::{Caller, Site},
+        shared::{Caller, ServerState},
     },
     node::Consistency,
     queue::{Action, Command, InvalidName, JobId, Operation, Outcome, RequestId, Rev, State},
@@ -39,7 +39,7 @@ pub(crate) struct Arrival {
     pub(crate) request: Request<RequestBody>,
     /// The part of the path in place of the braces in the route's path, still percent-encoded.
     pub(crate) parameter: Option<String>,
-    pub(crate) site: Arc<Site>,
+    pub(crate) server: Arc<ServerState>,
     /// The request's connection. `peer` has the addresses of its two ends.
     pub(crate) activity: Arc<Activity>,
     pub(crate) peer: Peer,
@@ -49,14 +49,14 @@ pub(crate) struct Arrival {
 }
 
 /// The argument of a handler, built from an arrival. If that fails, the failure is the answer.
-pub(crate) trait Taken: Sized {
+pub(crate) trait FromRequest: Sized {
     fn of(arrival: Arrival) -> impl Future<Output = Result<Self, Failure>> + Send;
 }
 
 /// One call, completely read.
 #[derive(Debug)]
 pub(crate) struct Call {
-    pub(crate) site: Arc<Site>,
+    pub(crate) server: Arc<ServerState>,
     /// How long the call may wait for a leader.
     pub(crate) hold: Duration,
     /// The query, without its question mark.
@@ -72,35 +72,36 @@ pub(crate) struct Call {
     pub(crate) caller: Caller,
 }
 
-impl Taken for Call {
+impl FromRequest for Call {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
-        let Arrival { request, parameter, site, activity, caller, details, .. } = arrival;
+        let Arrival { request, parameter, server, activity, caller, details, .. } = arrival;
         let (parts, body) = request.into_parts();
         let takes_body = !matches!(parts.method, Method::GET | Method::HEAD);
         let encoding = if takes_body { Encoding::of(&parts.headers) } else { Ok(None) };
         let encoding = encoding.map_err(Failure::unsupported_encoding)?;
         // Reads the body even if nothing uses it, because hyper closes the connection otherwise.
-        let body = body::read(&parts.headers, encoding, body, &site.limits, &site.budget).await?;
+        let body =
+            body::read(&parts.headers, encoding, body, &server.limits, &server.budget).await?;
         // The gate only counted the length that a request declares. A body may have none, or be compressed.
         let declared =
             parts.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
         let more_bytes = (body.len() as u64).saturating_sub(declared.unwrap_or(0));
         if more_bytes > 0 {
-            site.shares.add_bytes(&caller, parts.uri.path(), more_bytes);
+            server.rate_limits.add_bytes(&caller, parts.uri.path(), more_bytes);
         }
         let body = if takes_body { body } else { Bytes::new() };
         if let Some(details) = details {
             details.read(&body);
         }
-        let hold = hold(&parts.headers, site.limits.hold.get())?;
+        let hold = hold(&parts.headers, server.limits.hold.get())?;
         let idempotency_key = idempotency_key(&parts.headers)?;
         let query = parts.uri.query().map(str::to_owned);
-        Ok(Self { site, hold, query, parameter, body, idempotency_key, activity, caller })
+        Ok(Self { server, hold, query, parameter, body, idempotency_key, activity, caller })
     }
 }
 
 /// For the dashboard's files, which read more headers than a [`Call`] has.
-impl Taken for (HeaderMap, Call) {
+impl FromRequest for (HeaderMap, Call) {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         let headers = arrival.request.headers().clone();
         Ok((headers, Call::of(arrival).await?))
@@ -161,11 +162,11 @@ impl Call {
     }
 
     fn fresh_job_id(&self) -> JobId {
-        JobId::parse(&self.site.handle.fresh_id()).expect("a fresh id is a name")
+        JobId::parse(&self.server.handle.fresh_id()).expect("a fresh id is a name")
     }
 
     pub(crate) fn fresh_request_id(&self) -> RequestId {
-        RequestId::parse(&self.site.handle.fresh_id()).expect("a fresh id is a name")
+        RequestId::parse(&self.server.handle.fresh_id()).expect("a fresh id is a name")
     }
 
     /// The request id in the body (`named`) or in the header, or else a new one.
@@ -184,12 +185,12 @@ impl Call {
         let request_id = self.request_id(named)?;
         let command = Command::Operate(Operation { request_id, action });
         let outcome = self.submit_one(command).await?;
-        accepted(outcome, Place::Alone, present::operated)
+        accepted(outcome, RequestShape::Alone, present::operated)
     }
 
     /// Fails unless the cluster has switched to this version of the log or a later one.
     pub(crate) async fn must_follow(&self, version: u32) -> Result<(), Failure> {
-        let handle = &self.site.handle;
+        let handle = &self.server.handle;
         if handle.log_version().in_force >= version {
             return Ok(());
         }
@@ -237,7 +238,7 @@ impl Call {
         }
         self.must_follow_all(&commands).await?;
         let commands = self.within(commands).await?;
-        let handle = &self.site.handle;
+        let handle = &self.server.handle;
         handle.submit(commands, self.hold).await.map_err(|fault| refusal(handle, fault))
     }
 
@@ -247,7 +248,7 @@ impl Call {
         if let Some(last) = outcomes.last() {
             return Ok(last.rev);
         }
-        let now = self.site.handle.read(Consistency::Linearizable, self.hold, |_| ());
+        let now = self.server.handle.read(Consistency::Linearizable, self.hold, |_| ());
         Ok(now.await?.rev)
     }
 

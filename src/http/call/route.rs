@@ -7,7 +7,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use super::{
     audited::Audited,
-    request::{Arrival, Taken},
+    request::{Arrival, FromRequest},
 };
 use crate::{
     http::answer::{Failure, Response},
@@ -55,7 +55,7 @@ type Answering = Pin<Box<dyn Future<Output = Response> + Send>>;
 impl Handler {
     fn new<C, F, A>(handle: fn(C) -> F) -> Self
     where
-        C: Taken + Send + 'static,
+        C: FromRequest + Send + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
         A: Into<Response> + 'static,
     {
@@ -96,7 +96,7 @@ impl Route {
         handle: fn(C) -> F,
     ) -> Self
     where
-        C: Taken + Send + 'static,
+        C: FromRequest + Send + 'static,
         F: Future<Output = Result<A, Failure>> + Send + 'static,
         A: Into<Response> + 'static,
     {

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use super::request::Call;
 use crate::{
     http::{
-        answer::{Failure, Place, accepted},
+        answer::{Failure, RequestShape, accepted},
         convert::present::{self, Operated},
     },
     node::Consistency,
@@ -107,7 +107,7 @@ impl<'call> Steps<'call> {
 
     async fn try_plan(&mut self, plan: Plan) -> Result<Option<(Operated, Rev)>, Failure> {
         let looked = |state: &State| (self.remembered(state), state.remembers(&self.request_id));
-        let view = self.call.site.handle.read(Consistency::Stale, self.call.hold, looked).await?;
+        let view = self.call.server.handle.read(Consistency::Stale, self.call.hold, looked).await?;
         let (done, is_finished) = view.value;
         let is_outdated = done.len() > self.done.len();
         if is_outdated {
@@ -150,7 +150,7 @@ impl<'call> Steps<'call> {
                     Err(Rejection::RequestIdConflict) => is_overtaken = true,
                     // The job has changed since it was chosen.
                     Err(Rejection::WrongState { .. } | Rejection::JobNotFound { .. }) => {}
-                    _ => match accepted(outcome, Place::Alone, present::operated) {
+                    _ => match accepted(outcome, RequestShape::Alone, present::operated) {
                         Ok((done, _)) => {
                             is_overtaken |= done.duplicate;
                             self.done.push((number, done));

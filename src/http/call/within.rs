@@ -88,7 +88,7 @@ impl Call {
     /// The caller's queues, if it has only some and the rules can keep it within them.
     fn reach(&self) -> Option<Reach> {
         let limits = self.limits()?;
-        let is_known = self.site.handle.log_version().in_force >= Version::SIXTH.0;
+        let is_known = self.server.handle.log_version().in_force >= Version::SIXTH.0;
         is_known.then(|| Reach(Arc::new(limits.queues.clone())))
     }
 
@@ -158,7 +158,7 @@ impl Call {
             let queue_of = |id: &&JobId| state.outline(id).map(|job| (job.id, job.queue));
             ids.iter().filter_map(queue_of).collect::<BTreeMap<_, _>>()
         };
-        let handle = &self.site.handle;
+        let handle = &self.server.handle;
         let here = handle.read(Consistency::Stale, self.hold, looked).await?.value;
         if ids.iter().all(|id| here.contains_key(id)) {
             return Ok(here);

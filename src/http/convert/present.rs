@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::{
-    http::answer::{Failure, Place, accepted},
+    http::answer::{Failure, RequestShape, accepted},
     queue::{
         self, Added, Answer, BeatStatus, Claimed, Grant, JobId, JobNumber, Once, Outcome, Payload,
         Rev,
@@ -114,7 +114,7 @@ pub(crate) fn json(bytes: &Bytes) -> Box<RawValue> {
 pub(crate) fn settled(job: JobId, outcome: Outcome) -> Result<SettleResponse, Failure> {
     let rev = outcome.rev;
     let read = |answer| settle_response(job, answer, rev);
-    accepted(outcome, Place::Batch("then"), read).map(|(body, _)| body)
+    accepted(outcome, RequestShape::Batch("then"), read).map(|(body, _)| body)
 }
 
 /// The answer to `start`, `complete`, `fail`, `release` and `cancel`.

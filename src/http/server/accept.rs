@@ -29,7 +29,7 @@ use super::{
 use crate::{
     http::{
         connection::{Activity, Exposure, Limits, Peer},
-        shared::{Budget, Meters, Shares, Site, TokenUse},
+        shared::{Budget, Meters, RateLimits, ServerState, TokenUse},
     },
     node::{ConnectionEnd, Handle},
     queue::WallMs,
@@ -113,7 +113,7 @@ pub fn serve_on(
         }
     }
     let limits = options.limits;
-    let site = Site {
+    let server = ServerState {
         handle,
         budget: Budget::new(limits.bodies_bytes_max),
         limits,
@@ -124,12 +124,12 @@ pub fn serve_on(
         meters: Meters::new(),
         operator: options.operator,
         tls: options.tls,
-        shares: Shares::default(),
+        rate_limits: RateLimits::default(),
         audit: Arc::default(),
         token_use: TokenUse::default(),
     };
-    let builder = builder(&site.limits);
-    let front = Arc::new(Front { builder, gate: Gate::new(site), answers_bytes: Arc::default() });
+    let builder = builder(&server.limits);
+    let front = Arc::new(Front { builder, gate: Gate::new(server), answers_bytes: Arc::default() });
     let accepting = tokio::spawn(front.accept_until(shutdown, listener));
     Ok(Server { local_addr, accepting })
 }
@@ -177,7 +177,7 @@ impl Front {
         shutdown: impl Future<Output = ()> + Send,
         listener: TcpListener,
     ) {
-        let limits = &self.gate.site.limits;
+        let limits = &self.gate.server.limits;
         let mut connections = Connections::new(limits);
         tokio::pin!(shutdown);
         loop {
@@ -204,7 +204,7 @@ impl Front {
         connections.accept_backlog(&self, listener);
         self.gate.end_waits();
         connections.close(limits.drain_timeout).await;
-        self.gate.site.audit.finish().await;
+        self.gate.server.audit.finish().await;
     }
 
     async fn serve(
@@ -213,7 +213,7 @@ impl Front {
         place: OwnedSemaphorePermit,
         mut closing: watch::Receiver<bool>,
     ) {
-        let Site { handle, limits, meters, tls, .. } = &*self.gate.site;
+        let ServerState { handle, limits, meters, tls, .. } = &*self.gate.server;
         let (_open, activity) =
             (meters.connection(), Activity::new(limits, Arc::clone(&self.answers_bytes)));
         // A connection that has already ended has no addresses.

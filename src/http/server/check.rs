@@ -13,7 +13,7 @@ use crate::{
         answer::Failure,
         call::{Route, all_queues_needed, is_about_single_jobs},
         connection::{PROXY_NEEDS_TLS, Peer, is_passed_on},
-        shared::{Caller, Reach, Site, hash},
+        shared::{Caller, Reach, ServerState, hash},
     },
     node::Consistency,
     queue::{AccessControl, Permission, SecretHash, State, TokenRecord},
@@ -22,7 +22,7 @@ use crate::{
 
 /// Checks that a request may make a call of this route.
 pub(super) async fn check(
-    site: &Site,
+    server: &ServerState,
     peer: Peer,
     Route { path, scopes: wanted, .. }: &Route,
     headers: &HeaderMap,
@@ -30,14 +30,14 @@ pub(super) async fn check(
     let given = headers.get(AUTHORIZATION).and_then(|given| given.to_str().ok());
     let is_exposed = !peer.is_encrypted && given.and_then(pin_in).is_some();
     if let Some(token) = given.filter(|_| is_exposed).and_then(AccessToken::of_cluster)
-        && let Some(token) = site.handle.access().token_of(&hash(&token))
+        && let Some(token) = server.handle.access().token_of(&hash(&token))
     {
-        site.token_use.note_exposure(&site.handle, token);
+        server.token_use.note_exposure(&server.handle, token);
     }
     if wanted.is_empty() {
         return Ok(Caller::unnamed(peer, Reach::Machine));
     }
-    let is_closed = site.is_closed_to(peer);
+    let is_closed = server.is_closed_to(peer);
     let in_clear = || match (is_passed_on(headers), is_exposed) {
         (true, _) => unencrypted_by_proxy(is_exposed),
         (false, true) => exposed(),
@@ -46,7 +46,7 @@ pub(super) async fn check(
     if is_closed && !peer.is_encrypted {
         return Err(in_clear().into());
     }
-    let file = site.access.as_ref();
+    let file = server.access.as_ref();
     if let Some(scope) = file.zip(given).and_then(|(file, given)| file.scope_of(given)) {
         let caller = Caller::with_file_scope(peer, scope);
         return caller.must_have(wanted).map(|()| caller).map_err(Into::into);
@@ -56,19 +56,19 @@ pub(super) async fn check(
             return Err(in_clear().into());
         }
         let secret = hash(&token);
-        if site.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
+        if server.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
             return Ok(Caller::unnamed(peer, Reach::Everywhere));
         }
-        let token = token_in_cluster(site, secret).await?;
-        if site.has_expired(&token) {
+        let token = token_in_cluster(server, secret).await?;
+        if server.has_expired(&token) {
             // Workers end after a 401, and a server that has just started may not know yet that its clock is wrong.
-            site.handle.compare_wall_clock().await;
-            if site.has_expired(&token) {
+            server.handle.compare_wall_clock().await;
+            if server.has_expired(&token) {
                 return Err(unknown().into());
             }
         }
-        site.token_use.note_use(&site.handle, &token);
-        if let Some(tls) = &site.tls {
+        server.token_use.note_use(&server.handle, &token);
+        if let Some(tls) = &server.tls {
             tls.note_pin(&token.name, || given.and_then(pin_in));
         }
         let caller = Caller::with_token(peer, token);
@@ -80,7 +80,7 @@ pub(super) async fn check(
         return Ok(caller);
     }
     // Other credentials may be for a proxy in front of the server.
-    let needs_token = is_closed || file.is_some() || (site.tls.is_some() && decides_access(path));
+    let needs_token = is_closed || file.is_some() || (server.tls.is_some() && decides_access(path));
     if !needs_token {
         return Ok(Caller::without_token(peer));
     }
@@ -94,15 +94,18 @@ fn decides_access(path: &str) -> bool {
 }
 
 /// A token that the cluster keeps.
-async fn token_in_cluster(site: &Site, secret: SecretHash) -> Result<Arc<TokenRecord>, Failure> {
+async fn token_in_cluster(
+    server: &ServerState,
+    secret: SecretHash,
+) -> Result<Arc<TokenRecord>, Failure> {
     let token = |access: &AccessControl| access.token_of(&secret).cloned();
-    if let Some(token) = token(&site.handle.access()) {
+    if let Some(token) = token(&server.handle.access()) {
         return Ok(token);
     }
     // The token may be newer than the last entry that this node has applied.
-    let hold = site.limits.hold.get();
+    let hold = server.limits.hold.get();
     let looked = |state: &State| token(state.access());
-    let view = site.handle.read(Consistency::Linearizable, hold, looked).await?;
+    let view = server.handle.read(Consistency::Linearizable, hold, looked).await?;
     view.value.ok_or_else(|| unknown().into())
 }
 
@@ -113,16 +116,16 @@ fn pin_in(given: &str) -> Option<String> {
 }
 
 /// The caller's name in the audit: that of its access token, or `file:SCOPE` for a token in the access file.
-pub(super) fn name_in_audit(site: &Site, headers: &HeaderMap) -> Option<String> {
+pub(super) fn name_in_audit(server: &ServerState, headers: &HeaderMap) -> Option<String> {
     let given = headers.get(AUTHORIZATION)?.to_str().ok()?;
-    if let Some(scope) = site.access.as_ref().and_then(|file| file.scope_of(given)) {
+    if let Some(scope) = server.access.as_ref().and_then(|file| file.scope_of(given)) {
         return Some(format!("file:{}", scope.as_str()));
     }
     let secret = hash(&AccessToken::of_cluster(given)?);
-    if site.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
+    if server.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
         return Some("operator".to_owned());
     }
-    site.handle.access().token_of(&secret).map(|token| token.name.to_string())
+    server.handle.access().token_of(&secret).map(|token| token.name.to_string())
 }
 
 fn unencrypted() -> ApiError {

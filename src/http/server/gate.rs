@@ -22,7 +22,7 @@ use crate::{
         api::{Found, Router},
         call::{Arrival, Audited, RequestBody, Route},
         connection::{Activity, Peer, Tracked, host, is_passed_on, without_port},
-        shared::{Caller, Site},
+        shared::{Caller, ServerState},
     },
     node::Handle,
     queue::Rev,
@@ -36,7 +36,7 @@ const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// Checks each request, routes it to its handler, and adds the common headers to the answer.
 #[derive(Debug)]
 pub(super) struct Gate {
-    pub(super) site: Arc<Site>,
+    pub(super) server: Arc<ServerState>,
     /// This node's name.
     node: HeaderValue,
     router: Router,
@@ -44,10 +44,10 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub(super) fn new(site: Site) -> Self {
-        let node = text(&site.handle.status().raft.me.label);
+    pub(super) fn new(server: ServerState) -> Self {
+        let node = text(&server.handle.status().raft.me.label);
         Self {
-            site: Arc::new(site),
+            server: Arc::new(server),
             node,
             router: Router::new(),
             is_closing: AtomicBool::new(false),
@@ -61,7 +61,7 @@ impl Gate {
 
     /// Answers all calls that wait for something to happen.
     pub(super) fn end_waits(&self) {
-        self.site.handle.end_waits();
+        self.server.handle.end_waits();
     }
 
     /// Answers one request of a connection. Never fails: an error is answered, too.
@@ -74,11 +74,11 @@ impl Gate {
         let (method, came_at) = (request.method().clone(), Instant::now());
         let version = request.version();
         let request_bytes = request.body().size_hint().lower();
-        let request = request.map(|body| RequestBody::new(body, version, &self.site.limits));
+        let request = request.map(|body| RequestBody::new(body, version, &self.server.limits));
         let in_flight = activity.begin(version);
-        let id = request_id(request.headers(), &self.site.handle);
+        let id = request_id(request.headers(), &self.server.handle);
         let (from, peer) = (peer.from, caller(peer, request.headers()));
-        let found = admitted(&request, &self.site)
+        let found = admitted(&request, &self.server)
             .map_err(|refusal| Box::new(Failure::from(refusal).into()))
             .and_then(|()| self.router.find(&method, request.uri().path()));
         let found = match found {
@@ -98,11 +98,12 @@ impl Gate {
         }
         let (route, mut response) = match found {
             Ok((Found { route, parameter }, caller)) => {
-                let (site, activity) = (Arc::clone(&self.site), Arc::clone(&activity));
+                let (server, activity) = (Arc::clone(&self.server), Arc::clone(&activity));
                 let trace =
-                    route.audited.map(|audited| Trace::begin(&site, &request, from, audited));
+                    route.audited.map(|audited| Trace::begin(&server, &request, from, audited));
                 let details = trace.as_ref().map(Trace::details);
-                let arrival = Arrival { request, parameter, site, activity, peer, caller, details };
+                let arrival =
+                    Arrival { request, parameter, server, activity, peer, caller, details };
                 let response = route.handler.answer(arrival).await;
                 if let Some(trace) = trace {
                     trace.end(&response);
@@ -110,7 +111,7 @@ impl Gate {
                 (route.path, response)
             }
             Err(mut refusal) => {
-                Trace::begin(&self.site, &request, from, Audited::Refusals).end(&refusal);
+                Trace::begin(&self.server, &request, from, Audited::Refusals).end(&refusal);
                 // A body that nobody reads makes hyper close the connection, so the answer must say so.
                 if version < Version::HTTP_2 && !request.body().is_end_stream() {
                     refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -133,9 +134,9 @@ impl Gate {
             _ = in_flight.answered(whole_bytes(&response));
         }
         if let Some(caller) = &own_caller {
-            self.site.shares.add_bytes(caller, route, whole_bytes(&response) as u64);
+            self.server.rate_limits.add_bytes(caller, route, whole_bytes(&response) as u64);
         }
-        self.site.meters.answered(&method, route, &response, came_at.elapsed());
+        self.server.meters.answered(&method, route, &response, came_at.elapsed());
         // HTTP/2 announces the end of a connection in a frame, not in a header.
         if version < Version::HTTP_2 && self.is_closing.load(Ordering::Relaxed) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -152,19 +153,19 @@ impl Gate {
         headers: &HeaderMap,
         request_bytes: u64,
     ) -> Result<Caller, Failure> {
-        let site = &self.site;
-        let caller = check(site, peer, route, headers).await?;
-        site.shares.take(&caller, route.path, request_bytes)?;
+        let server = &self.server;
+        let caller = check(server, peer, route, headers).await?;
+        server.rate_limits.take(&caller, route.path, request_bytes)?;
         // Only a server with the cluster key can take part in closing the cluster.
-        if site.tls.is_some() && !route.scopes.is_empty() {
+        if server.tls.is_some() && !route.scopes.is_empty() {
             let has_token = headers.contains_key(AUTHORIZATION);
-            site.handle.note_caller(peer.from, has_token, peer.is_encrypted);
+            server.handle.note_caller(peer.from, has_token, peer.is_encrypted);
         }
         Ok(caller)
     }
 
     fn stamp(&self, headers: &mut HeaderMap, request_id: HeaderValue) {
-        let handle = &self.site.handle;
+        let handle = &self.server.handle;
         headers.insert(X_REQUEST_ID, request_id);
         headers.insert(X_QUEUE_LEADER, text(&handle.leader().unwrap_or_default()));
         if !headers.contains_key(X_QUEUE_REV) {
@@ -189,14 +190,14 @@ fn whole_bytes(response: &Response) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-fn admitted<B>(request: &Request<B>, site: &Site) -> Result<(), ApiError> {
+fn admitted<B>(request: &Request<B>, server: &ServerState) -> Result<(), ApiError> {
     let bytes = head_bytes(request.uri(), request.headers());
-    if bytes > site.limits.header_bytes_max {
-        return Err(ApiError::too_large("header", bytes, site.limits.header_bytes_max));
+    if bytes > server.limits.header_bytes_max {
+        return Err(ApiError::too_large("header", bytes, server.limits.header_bytes_max));
     }
     let host = host(request.uri(), request.headers())?;
-    check_host(host, site.bound, &site.host_names)?;
-    check_origin(request.headers(), host, &site.host_names)
+    check_host(host, server.bound, &server.host_names)?;
+    check_origin(request.headers(), host, &server.host_names)
 }
 
 /// The size of a request's head over HTTP/1.1: each header with its colon, space and line end.

@@ -15,7 +15,7 @@ use crate::{
     http::{
         answer::{Response, X_QUEUE_REV},
         call::{Audited, Details, audit_text},
-        shared::Site,
+        shared::ServerState,
     },
     queue::{AuditRecord, Rev, WallMs},
     wire::Code,
@@ -28,7 +28,7 @@ const OF_RUN: &str = "DELETE /queues/run.";
 /// hides nothing.
 #[derive(Debug)]
 pub(super) struct Trace {
-    site: Arc<Site>,
+    server: Arc<ServerState>,
     audited: Audited,
     details: Arc<Details>,
     record: Option<AuditRecord>,
@@ -37,7 +37,7 @@ pub(super) struct Trace {
 impl Trace {
     /// Begins with a call that came from this address.
     pub(super) fn begin<B>(
-        site: &Arc<Site>,
+        server: &Arc<ServerState>,
         request: &Request<B>,
         from: IpAddr,
         audited: Audited,
@@ -47,7 +47,7 @@ impl Trace {
             at: WallMs(0),
             // The recorder fills it in, because it is costly to find, and most refused calls get no record.
             node: "".into(),
-            caller: name_in_audit(site, headers).map(Into::into),
+            caller: name_in_audit(server, headers).map(Into::into),
             from: from.to_canonical().to_string().into(),
             forwarded_for: forwarded_for(headers).map(Into::into),
             call: audit_text::shown(&format!("{} {path}", request.method())).into(),
@@ -58,7 +58,7 @@ impl Trace {
             left_out: 0,
         };
         let details = Arc::new(Details::new(audited));
-        Self { site: Arc::clone(site), audited, details, record: Some(record) }
+        Self { server: Arc::clone(server), audited, details, record: Some(record) }
     }
 
     /// The fields to read in the request's body.
@@ -87,9 +87,9 @@ impl Drop for Trace {
             Audited::OfQueues(_) => details.as_ref().is_some_and(|it| it.contains("\"queue\":")),
         };
         if is_audited || record.is_refusal() {
-            record.at = WallMs(self.site.handle.agreed_wall_ms());
+            record.at = WallMs(self.server.handle.agreed_wall_ms());
             record.details = details.map(Into::into);
-            self.site.audit.record(&self.site.handle, record);
+            self.server.audit.record(&self.server.handle, record);
         }
     }
 }

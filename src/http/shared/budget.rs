@@ -12,14 +12,14 @@ pub(crate) struct Budget(Arc<Semaphore>);
 
 /// One body's part of the [`Budget`], until it is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Share(Option<OwnedSemaphorePermit>);
+pub(crate) struct BudgetPart(Option<OwnedSemaphorePermit>);
 
 impl Budget {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self(Arc::new(Semaphore::new(bytes_max.min(Semaphore::MAX_PERMITS))))
     }
 
-    pub(crate) fn take(&self, bytes: usize, share: &mut Share) -> Result<(), ApiError> {
+    pub(crate) fn take(&self, bytes: usize, part: &mut BudgetPart) -> Result<(), ApiError> {
         let busy = || {
             ApiError::new(
                 Code::RateLimited,
@@ -29,9 +29,9 @@ impl Budget {
         };
         let bytes = u32::try_from(bytes).map_err(|_| busy())?;
         let more = Arc::clone(&self.0).try_acquire_many_owned(bytes).map_err(|_| busy())?;
-        match &mut share.0 {
+        match &mut part.0 {
             Some(permit) => permit.merge(more),
-            None => share.0 = Some(more),
+            None => part.0 = Some(more),
         }
         Ok(())
     }
@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn bodies_share_one_budget() {
         let budget = Budget::new(10);
-        let (mut one, mut other) = (Share::default(), Share::default());
+        let (mut one, mut other) = (BudgetPart::default(), BudgetPart::default());
         budget.take(6, &mut one).unwrap();
         assert_eq!(budget.take(6, &mut other).unwrap_err().code, Code::RateLimited);
         drop(one);

@@ -1,4 +1,4 @@
-//! A token's share of a server: requests and bytes a second.
+//! The rate limits of access tokens at one server: requests and bytes a second.
 //!
 //! Both are counted as time: a request for a token with 100 requests a second uses up 10 ms. A token whose used time is more
 //! than [`BURST`] ahead of the clock has to wait. So an idle token can send what it may send in a second at once.
@@ -27,19 +27,19 @@ const DEBT_MAX: Duration = Duration::from_secs(10);
 /// How long a completion with `then` waits for its turn. If that is later, it is refused, and its worker keeps the lease.
 const TURN_PATIENCE: Duration = Duration::from_secs(1);
 
-/// How much of its share each token has used.
+/// How much of its limits each token has used.
 #[derive(Debug, Default)]
-pub(crate) struct Shares(Mutex<BTreeMap<TokenName, Share>>);
+pub(crate) struct RateLimits(Mutex<BTreeMap<TokenName, Usage>>);
 
 #[derive(Debug)]
-struct Share {
+struct Usage {
     all: Used,
     /// The part of `all` that completions with `then` have used. Only this decides on their turn, so that a worker's other calls
     /// can't keep it from ending a job.
     then: Used,
 }
 
-/// The time until which a share is used up, for each limit.
+/// The time until which each limit is used up.
 #[derive(Debug, Clone, Copy)]
 struct Used {
     requests: Instant,
@@ -54,21 +54,21 @@ struct Rates<'token> {
     bytes: Option<u64>,
 }
 
-/// Whether a call is refused when the share is used up.
+/// Whether a call is refused when the limit is used up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Passes {
     Always,
-    WithinShare,
+    WithinLimit,
 }
 
-impl Shares {
-    /// Counts a request with the bytes that it declares, or refuses it because the token's share is used up. Heartbeats and the
+impl RateLimits {
+    /// Counts a request with the bytes that it declares, or refuses it because the token's limit is used up. Heartbeats and the
     /// ends of jobs are only counted.
     pub(crate) fn take(&self, caller: &Caller, path: &str, bytes: u64) -> Result<(), ApiError> {
         let Some(rates) = rates(caller) else { return Ok(()) };
-        self.with(rates, |Share { all, .. }, now| {
+        self.with(rates, |Usage { all, .. }, now| {
             let passes = passes(path);
-            if passes == Passes::WithinShare && !all.wait(now).is_zero() {
+            if passes == Passes::WithinLimit && !all.wait(now).is_zero() {
                 return Err(all.refusal(rates, now));
             }
             all.add(rates.cost(1, bytes), passes, now);
@@ -79,13 +79,13 @@ impl Shares {
     /// Counts further bytes of a request, or those of its answer.
     pub(crate) fn add_bytes(&self, caller: &Caller, path: &str, bytes: u64) {
         let Some(rates) = rates(caller) else { return };
-        self.with(rates, |share, now| share.all.add(rates.cost(0, bytes), passes(path), now));
+        self.with(rates, |usage, now| usage.all.add(rates.cost(0, bytes), passes(path), now));
     }
 
     /// Whether the caller must wait before it gets more jobs.
     pub(crate) fn is_used_up(&self, caller: &Caller) -> bool {
         rates(caller)
-            .is_some_and(|rates| self.with(rates, |share, now| !share.all.wait(now).is_zero()))
+            .is_some_and(|rates| self.with(rates, |usage, now| !usage.all.wait(now).is_zero()))
     }
 
     /// Waits until a request that ends jobs may add these jobs of `then`. Fails if that would take too long.
@@ -97,12 +97,12 @@ impl Shares {
         let Some(rates) = rates(caller).filter(|_| !then.is_empty()) else { return Ok(()) };
         let payloads = then.iter().filter_map(|job| job.payload.as_deref());
         let bytes = payloads.map(|payload| payload.get().len() as u64).sum();
-        let turn = self.with(rates, |Share { then, .. }, now| {
+        let turn = self.with(rates, |Usage { then, .. }, now| {
             let wait = then.wait(now);
             if wait > TURN_PATIENCE {
                 return Err(then.refusal(rates, now));
             }
-            then.add(rates.cost(1, bytes), Passes::WithinShare, now);
+            then.add(rates.cost(1, bytes), Passes::WithinLimit, now);
             Ok(wait)
         })?;
         if !turn.is_zero() {
@@ -111,12 +111,12 @@ impl Shares {
         Ok(())
     }
 
-    fn with<T>(&self, rates: Rates<'_>, change: impl FnOnce(&mut Share, Instant) -> T) -> T {
-        let mut shares = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    fn with<T>(&self, rates: Rates<'_>, change: impl FnOnce(&mut Usage, Instant) -> T) -> T {
+        let mut usages = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        shares.retain(|_, share| share.all.until().max(share.then.until()) > now);
+        usages.retain(|_, usage| usage.all.until().max(usage.then.until()) > now);
         let unused = Used { requests: now, bytes: now };
-        change(shares.entry(rates.name.clone()).or_insert(Share { all: unused, then: unused }), now)
+        change(usages.entry(rates.name.clone()).or_insert(Usage { all: unused, then: unused }), now)
     }
 }
 
@@ -135,7 +135,7 @@ impl Used {
         for (used, cost) in [&mut self.requests, &mut self.bytes].into_iter().zip(costs) {
             let debt_max = match passes {
                 Passes::Always => cost.clamp(SMALL_DEBT_MAX, DEBT_MAX),
-                Passes::WithinShare => DEBT_MAX,
+                Passes::WithinLimit => DEBT_MAX,
             };
             let before = now.max(*used);
             *used = (before + cost).min(now + BURST + debt_max).max(before);
@@ -188,7 +188,7 @@ fn passes(path: &str) -> Passes {
         | "/work/complete_batch"
         | "/work/fail"
         | "/work/release" => Passes::Always,
-        _ => Passes::WithinShare,
+        _ => Passes::WithinLimit,
     }
 }
 
@@ -207,8 +207,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_token_gets_its_requests_a_second_and_may_always_end_jobs() {
-        let (shares, caller) = (Shares::default(), caller(Some(10), None));
-        let take = |path| shares.take(&caller, path, 0);
+        let (limits, caller) = (RateLimits::default(), caller(Some(10), None));
+        let take = |path| limits.take(&caller, path, 0);
         let accepted = (0..100).filter(|_| take("/work/add").is_ok()).count();
         assert_eq!(accepted, 11);
         let refused = take("/work/add").unwrap_err();
@@ -220,43 +220,43 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_debt_lasts_seconds() {
-        let (shares, caller) = (Shares::default(), caller(Some(10), Some(1_000)));
-        let wait_ms = || shares.take(&caller, "/work/claim", 0).unwrap_err().retry_after_ms();
+        let (limits, caller) = (RateLimits::default(), caller(Some(10), Some(1_000)));
+        let wait_ms = || limits.take(&caller, "/work/claim", 0).unwrap_err().retry_after_ms();
         for _ in 0..10_000 {
-            shares.take(&caller, "/work/complete", 100).unwrap();
+            limits.take(&caller, "/work/complete", 100).unwrap();
         }
         assert_eq!(wait_ms(), Some(2_000));
         for _ in 0..10 {
-            shares.add_bytes(&caller, "/work/claim", u64::MAX);
+            limits.add_bytes(&caller, "/work/claim", u64::MAX);
         }
-        shares.take(&caller, "/work/heartbeat", 0).unwrap();
+        limits.take(&caller, "/work/heartbeat", 0).unwrap();
         assert_eq!(wait_ms(), Some(10_000));
     }
 
     #[tokio::test(start_paused = true)]
     async fn jobs_that_follow_are_added_at_the_rate_whatever_else_the_token_does() {
-        let (shares, caller) = (Shares::default(), caller(Some(10), Some(10_000)));
+        let (limits, caller) = (RateLimits::default(), caller(Some(10), Some(10_000)));
         let (small, start) = (AddRequest::default(), Instant::now());
         for _ in 0..111 {
             for _ in 0..5 {
-                shares.take(&caller, "/work/heartbeat", 0).unwrap();
+                limits.take(&caller, "/work/heartbeat", 0).unwrap();
             }
-            shares.wait_to_add(&caller, vec![&small]).await.unwrap();
+            limits.wait_to_add(&caller, vec![&small]).await.unwrap();
         }
         assert_eq!(start.elapsed().as_secs(), 10);
         let large = AddRequest::new(&"x".repeat(50_000)).unwrap();
-        shares.wait_to_add(&caller, vec![&large]).await.unwrap();
-        let refused = shares.wait_to_add(&caller, vec![&small]).await.unwrap_err();
+        limits.wait_to_add(&caller, vec![&large]).await.unwrap();
+        let refused = limits.wait_to_add(&caller, vec![&small]).await.unwrap_err();
         assert!(refused.error.contains("10000 bytes"), "{}", refused.error);
-        assert_eq!(shares.wait_to_add(&caller, vec![]).await, Ok(()));
+        assert_eq!(limits.wait_to_add(&caller, vec![]).await, Ok(()));
     }
 
     #[tokio::test(start_paused = true)]
     async fn bytes_count_when_they_are_known() {
-        let (shares, caller) = (Shares::default(), caller(None, Some(1_000)));
-        let take = || shares.take(&caller, "/work/list", 0);
+        let (limits, caller) = (RateLimits::default(), caller(None, Some(1_000)));
+        let take = || limits.take(&caller, "/work/list", 0);
         assert_eq!(take(), Ok(()));
-        shares.add_bytes(&caller, "/work/list", 3_000);
+        limits.add_bytes(&caller, "/work/list", 3_000);
         let refused = take().unwrap_err();
         assert!(refused.error.contains("1000 bytes"), "{}", refused.error);
         tokio::time::advance(Duration::from_secs(2)).await;

@@ -3,8 +3,8 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use super::{
-    access_file::Access, budget::Budget, meters::Meters, operator::Operator, rate_limits::Shares,
-    recorder::Recorder, tls::Tls, token_use::TokenUse,
+    access_file::Access, budget::Budget, meters::Meters, operator::Operator,
+    rate_limits::RateLimits, recorder::Recorder, tls::Tls, token_use::TokenUse,
 };
 use crate::{
     http::connection::{Exposure, Limits, Peer},
@@ -14,7 +14,7 @@ use crate::{
 
 /// The node's handle and the server's settings, which all handlers share.
 #[derive(Debug)]
-pub(crate) struct Site {
+pub(crate) struct ServerState {
     pub(crate) handle: Handle,
     pub(crate) limits: Limits,
     pub(crate) budget: Budget,
@@ -26,12 +26,12 @@ pub(crate) struct Site {
     pub(crate) meters: Meters,
     pub(crate) operator: Option<Arc<dyn Operator>>,
     pub(crate) tls: Option<Tls>,
-    pub(crate) shares: Shares,
+    pub(crate) rate_limits: RateLimits,
     pub(crate) audit: Arc<Recorder>,
     pub(crate) token_use: TokenUse,
 }
 
-impl Site {
+impl ServerState {
     /// The node's overview, with the problems of its certificates and settings.
     pub(crate) fn overview(&self) -> Overview {
         let of_tls = self.tls.iter().flat_map(|tls| tls.troubles(&self.handle));
