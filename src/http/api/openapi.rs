@@ -138,8 +138,8 @@ fn parameters(route: &Route, schemas: &mut SchemaGenerator) -> Vec<Value> {
         let schema = schema(schemas);
         parameters.push(json!({ "name": name, "in": "path", "required": true, "schema": schema }));
     }
-    if let Some((schema, fields)) = route.query {
-        parameters.extend(query_parameters(schema, fields, schemas));
+    if let Some((schema, fields)) = &route.query {
+        parameters.extend(query_parameters(*schema, fields, schemas));
     }
     let headers =
         [("HoldMs", true), ("RequestId", true), ("IdempotencyKey", route.takes_idempotency_key)];

@@ -68,49 +68,7 @@ const CHANGES: &[Code] = &[
 /// The fields that a claim also accepts in its query.
 const CLAIM_QUERY: &[&str] =
     &["node_id", "session", "queues", "work_types", "lease_ms", "wait_ms", "request_id"];
-/// The fields that a claim of several jobs also accepts in its query.
-const CLAIM_BATCH_QUERY: &[&str] =
-    &["node_id", "session", "queues", "work_types", "lease_ms", "wait_ms", "request_id", "max"];
-
-/// The fields in the query of a list of jobs.
-const LIST_QUERY: &[&str] = &[
-    "queue",
-    "state",
-    "work_type",
-    "tag",
-    "node_id",
-    "error",
-    "error_group",
-    "text",
-    "added_before_ms",
-    "added_since_ms",
-    "ended_since_ms",
-    "ended_before_ms",
-    "limit",
-    "after",
-    "consistency",
-    "order",
-    "brief",
-];
-/// The fields in the query of a count of jobs.
-const COUNT_QUERY: &[&str] = &[
-    "queue",
-    "state",
-    "work_type",
-    "tag",
-    "node_id",
-    "error",
-    "error_group",
-    "text",
-    "added_before_ms",
-    "added_since_ms",
-    "ended_since_ms",
-    "ended_before_ms",
-    "limit",
-    "consistency",
-    "by",
-];
-/// The fields in the query of groups of errors.
+/// The fields of a filter in a query.
 const FILTER_QUERY: &[&str] = &[
     "queue",
     "state",
@@ -124,8 +82,6 @@ const FILTER_QUERY: &[&str] = &[
     "added_since_ms",
     "ended_since_ms",
     "ended_before_ms",
-    "limit",
-    "consistency",
 ];
 /// The fields that the audit shows. They never have a payload, or a text of one.
 const BULK_AUDIT: &[&str] = &[
@@ -243,15 +199,15 @@ fn jobs() -> Vec<Route> {
             .answers::<DeadLettersResponse>(),
         Route::new(Method::GET, "/work/list", READ, list::list)
             .says("Lists the jobs that meet all conditions, oldest or newest first, page by page.")
-            .query::<PageQuery>(LIST_QUERY)
+            .query::<PageQuery>(&[FILTER_QUERY, &["limit", "after", "consistency", "order", "brief"]].concat())
             .answers::<ListResponse>(),
         Route::new(Method::GET, "/work/count", READ, bulk::count)
             .says("Counts the jobs that meet all conditions.")
-            .query::<CountQuery>(COUNT_QUERY)
+            .query::<CountQuery>(&[FILTER_QUERY, &["limit", "consistency", "by"]].concat())
             .answers::<CountResponse>(),
         Route::new(Method::GET, "/work/errors", READ, bulk::errors)
             .says("Groups the errors of failed jobs, the most frequent first.")
-            .query::<ListQuery>(FILTER_QUERY)
+            .query::<ListQuery>(&[FILTER_QUERY, &["limit", "consistency"]].concat())
             .answers::<ErrorsResponse>(),
         Route::new(Method::POST, "/work/change", CHANGE, bulk::change)
             .fails(CHANGES)
@@ -322,7 +278,7 @@ fn leases() -> Vec<Route> {
         Route::new(Method::POST, "/work/claim_batch", CLAIM, claims::claim_batch)
             .fails(&[Code::StaleSession, Code::IdConflict, Code::TooManyWaiters])
             .says("Gives a worker up to `max` ready jobs. Can wait for one.")
-            .query::<ClaimRequest>(CLAIM_BATCH_QUERY)
+            .query::<ClaimRequest>(&[CLAIM_QUERY, &["max"]].concat())
             .may_take::<ClaimRequest>()
             .takes_idempotency_key()
             .answers::<ClaimBatchResponse>(),

@@ -30,7 +30,7 @@ pub(crate) struct Route {
     /// The type of the parameter in the path's braces.
     pub(crate) path_parameter: Option<SchemaOf>,
     /// The type of the query, and the fields of the type that the route accepts.
-    pub(crate) query: Option<(SchemaOf, &'static [&'static str])>,
+    pub(crate) query: Option<(SchemaOf, Vec<&'static str>)>,
     /// The type of the request's body.
     pub(crate) request: Option<SchemaOf>,
     /// Whether the request must have a body.
@@ -134,8 +134,8 @@ impl Route {
     }
 
     /// Accepts these fields of `T` in the query.
-    pub(crate) fn query<T: JsonSchema>(self, fields: &'static [&'static str]) -> Self {
-        Self { query: Some((schema_of::<T>, fields)), ..self }
+    pub(crate) fn query<T: JsonSchema>(self, fields: &[&'static str]) -> Self {
+        Self { query: Some((schema_of::<T>, fields.to_vec())), ..self }
     }
 
     /// Requires a `T` as the request's body.
