@@ -1,15 +1,12 @@
 //! The HTTP server, a thin layer: it parses requests, calls the node's handle and writes answers.
 //!
 //! ```text
-//!   TcpStream ─▶ connection (deadlines) ─▶ hyper ─▶ gate (Host, access, shares) ─▶ routes
-//!                                                                                   │
-//!      one file a resource: jobs · claims · settle · read · list · bulk · schedules  │
-//!                 queues · workers · cluster · voters · peers · lease · events       │
-//!                                             metrics · admin · dashboard  ◀─────────┘
-//!         request ─▶ wire ─▶ command ─▶ node::Handle ─▶ present ─▶ answer
-//!                                            └─ rejection ─▶ failure (one table)
+//!   TcpStream ─▶ server (Host, access, rate limits) ─▶ call ─▶ api (one file a resource)
+//!                                                               └─▶ convert ─▶ node::Handle
+//!   TcpStream ◀─ connection (deadlines) ◀─ answer ◀─ convert ◀─────────────────────┘
 //! ```
-//! One table (`routes`) lists all routes. The router and `GET /openapi.json` are built from it.
+//! One table (`api/routes.rs`) lists all routes. The router and `GET /openapi.json` are built from it. `DESIGN.md` says which
+//! part may use which.
 //!
 //! **Invariant:** every error is answered with the JSON of [`crate::wire::ApiError`].
 

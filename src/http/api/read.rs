@@ -9,7 +9,7 @@ use super::history::found_in_archive;
 use crate::{
     http::{
         answer::{Answer, Failure},
-        call::{Call, consistency},
+        call::{Call, consistency, no_job},
         convert::present::look,
     },
     node::{Consistency, View},

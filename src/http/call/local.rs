@@ -9,7 +9,7 @@ use crate::{
     http::{
         answer::Failure,
         connection::{Peer, host, is_address_or_localhost},
-        shared::Reach,
+        shared::{Operator, Reach},
     },
     wire::{ApiError, Code},
 };
