@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Action, Answer, Command, Once, State};
+use crate::{Action, Answer, Command, Once, State};
 
 /// The newest version of the rules that this build knows. Raise it whenever the rules answer any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
@@ -18,10 +18,10 @@ pub struct Version(pub u32);
 impl Version {
     /// Dead letters stay. Delays, backoffs and expiries count the time without a leader. A job that was put back waits for its
     /// failed dependencies. A finished job stays as long as an unfinished job depends on it.
-    pub(super) const FOURTH: Self = Self(4);
-    /// Finished jobs may leave early. Memory limits the tombstones, instead of [`super::Limits::tombstones_max`].
+    pub(crate) const FOURTH: Self = Self(4);
+    /// Finished jobs may leave early. Memory limits the tombstones, instead of [`crate::Limits::tombstones_max`].
     /// There are access tokens, and an audit.
-    pub(super) const FIFTH: Self = Self(5);
+    pub(crate) const FIFTH: Self = Self(5);
     /// Commands may be limited to some queues. Tombstones know their queue. A schedule's job gets another id if a job of
     /// another queue has taken its own. There are unique jobs, and limits and pauses for shares.
     pub const SIXTH: Self = Self(6);
@@ -76,7 +76,7 @@ impl State {
     }
 
     /// Follows a version from the next command on. Does nothing if the state already follows it or a later one.
-    pub(super) fn switch_to(&mut self, version: Version) -> Answer {
+    pub(crate) fn switch_to(&mut self, version: Version) -> Answer {
         let once = if version > self.version { Once::First } else { Once::Duplicate };
         self.version = self.version.max(version);
         Answer::Switched(once)

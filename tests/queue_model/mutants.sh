@@ -3,9 +3,9 @@
 #
 #   tests/queue_model/mutants.sh DIRECTORY [SHARD/OF] [FILE...]
 #
-# cargo-mutants (cargo install cargo-mutants) works on the files named (dispatch, settle, …; all when none is), or
-# on one shard of what it finds, and writes what it saw into DIRECTORY. A mutant that is MISSED is either equal to
-# what it replaced, or wants a test.
+# cargo-mutants (cargo install cargo-mutants) works on the files named (jobs/dispatch, jobs/settle, …; all when none
+# is), or on one shard of what it finds, and writes what it saw into DIRECTORY. A mutant that is MISSED is either equal
+# to what it replaced, or wants a test.
 set -euo pipefail
 directory=$(realpath "${1:?where to write}") && shift
 shard=(--shard "${1:-0/1}") && shift || true

@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     Action, Add, Backoff, Beat, BeatStatus, Cancel, Claimed, Complete, Delay, Fail, Found, Grant,
     Heartbeat, Holding, NewJob, OnDependencyFailure, Once, Operation, Record, Release, RequestId,
-    RestoreError, Retry, Stamp, Token, WorkerId, chain,
+    RestoreError, Retry, Stamp, Token, WorkerId, model::chain,
 };
 
 /// A state with clocks that the test moves.

@@ -1,0 +1,7 @@
+//! Who may call what: access tokens, their permissions, the audit, and the keys of the gossip.
+
+pub(crate) mod audit;
+pub(crate) mod gossip_keys;
+pub(crate) mod permission;
+pub(crate) mod reach;
+pub(crate) mod tokens;

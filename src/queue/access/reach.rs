@@ -1,0 +1,137 @@
+//! Commands of a token for some queues. Jobs of other queues don't exist for such a command (guarantees, S26).
+//!
+//! The rules decide this, not the node that took the call, because a job may be added or moved while the command is on its way.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::{
+    Add, AddUnique, AddWith, Answer, Cancel, Change, Command, Complete, CompleteUnique,
+    CompleteWith, Fail, Heartbeat, Holding, NewJob, PauseShare, QueueName, QueuePattern, Rejection,
+    Release, State, WorkerId, model::chain, state::Kept,
+};
+
+/// The queues that a token is limited to.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Reach(pub Arc<BTreeSet<QueuePattern>>);
+
+/// A command about single jobs, and the queues whose jobs exist for it. The jobs that it adds are *local*: their group and
+/// their tag `schedule` count only in their own queue.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Within {
+    /// The queues.
+    pub reach: Reach,
+    /// An add, a cancel, or a call of a job's holder. Other commands can't be decoded.
+    #[serde(deserialize_with = "about_single_jobs")]
+    pub command: Command,
+}
+
+impl Reach {
+    /// Whether the jobs of this queue are within reach.
+    pub fn has(&self, queue: &QueueName) -> bool {
+        self.0.iter().any(|pattern| pattern.matches(queue))
+    }
+
+    /// The worker that calls under this name. Tokens with the same queues have the same workers, so a token can be replaced.
+    pub fn worker(&self, name: &WorkerId) -> WorkerId {
+        name.apart(chain::hash_of(self))
+    }
+
+    /// Limits a command about single jobs to these queues.
+    pub fn limit(&self, command: Command) -> Command {
+        Command::Within(Box::new(Within { reach: self.clone(), command }))
+    }
+
+    /// A tombstone from before version 6 doesn't know its queue, so it is out of reach.
+    pub(crate) fn has_job(&self, kept: &Kept<'_>) -> bool {
+        kept.queue().is_some_and(|queue| self.has(queue))
+    }
+}
+
+impl Command {
+    /// The command without its limit to some queues.
+    pub fn inner(&self) -> &Self {
+        match self {
+            Self::Within(within) => &within.command,
+            command => command,
+        }
+    }
+}
+
+impl State {
+    pub(crate) fn within(
+        &mut self,
+        within: Within,
+        changes: &mut Vec<Change>,
+    ) -> Result<Answer, Rejection> {
+        self.reach = Some(within.reach);
+        let mut result = self.carry_out(within.command, changes);
+        // The first `complete` with this fencing token may have come from a token for all queues.
+        if let (Some(reach), Ok(Answer::Completed { then, .. })) = (self.reach.take(), &mut result)
+        {
+            then.retain(|job| reach.has(&job.queue));
+        }
+        result
+    }
+
+    /// Checks that a new job is for a queue within reach, and that no job out of reach has its id.
+    pub(crate) fn check_reach(&self, index: u32, job: &NewJob) -> Result<(), Rejection> {
+        let Some(reach) = &self.reach else { return Ok(()) };
+        if !reach.has(&job.queue) {
+            let reason = "isn't a queue of the access token".into();
+            return Err(Rejection::Invalid { index, field: "queue".into(), reason });
+        }
+        if self.find_anywhere(&job.id).is_some_and(|kept| !reach.has_job(&kept)) {
+            return Err(Rejection::JobIdConflict { job: job.id.clone(), index });
+        }
+        Ok(())
+    }
+}
+
+/// Reads a command that [`Within`] may contain. With any command, nested limits could overflow the stack.
+fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D::Error> {
+    #[derive(Deserialize)]
+    enum Refused {}
+
+    /// The variants of [`Command`], in their order.
+    #[derive(Deserialize)]
+    enum Read {
+        Add(Add),
+        Claim(Refused),
+        Start(Holding),
+        Heartbeat(Heartbeat),
+        Complete(Complete),
+        Fail(Fail),
+        Release(Release),
+        Cancel(Cancel),
+        Operate(Refused),
+        WorkerDown(Refused),
+        Switch(Refused),
+        TakeOver(Refused),
+        AddWith(AddWith),
+        ClaimWith(Refused),
+        CompleteWith(Box<CompleteWith>),
+        Fire(Refused),
+        MakeRoom(Refused),
+        Within(Refused),
+        AddUnique(Box<AddUnique>),
+        CompleteUnique(Box<CompleteUnique>),
+        PauseShare(PauseShare),
+    }
+
+    Ok(match Read::deserialize(source)? {
+        Read::Add(it) => Command::Add(it),
+        Read::Start(it) => Command::Start(it),
+        Read::Heartbeat(it) => Command::Heartbeat(it),
+        Read::Complete(it) => Command::Complete(it),
+        Read::Fail(it) => Command::Fail(it),
+        Read::Release(it) => Command::Release(it),
+        Read::Cancel(it) => Command::Cancel(it),
+        Read::AddWith(it) => Command::AddWith(it),
+        Read::CompleteWith(it) => Command::CompleteWith(it),
+        Read::AddUnique(it) => Command::AddUnique(it),
+        Read::CompleteUnique(it) => Command::CompleteUnique(it),
+        Read::PauseShare(it) => Command::PauseShare(it),
+    })
+}

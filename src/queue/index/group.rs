@@ -1,0 +1,114 @@
+//! Groups: the jobs of a group run one at a time, in add order.
+//!
+//! A group has one line in each queue, with all of its jobs there, and one line across queues, without its local jobs. A job
+//! runs when it is first in each of its lines.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{GroupName, JobNumber, QueueName, model::job::Job};
+
+/// A group, and the queue of one of its lines; `None` for the line across queues.
+pub(crate) type LineKey = (GroupName, Option<QueueName>);
+/// The first jobs of the lines that a job belongs to: across queues, and in its queue.
+pub(crate) type Heads = [Option<JobNumber>; 2];
+
+/// The lines that have unfinished jobs. Derived from the jobs; rebuilt at load.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Groups(BTreeMap<LineKey, Line>);
+
+/// A line of jobs. Its *head* is the first unfinished job. Only the head can be claimed, and only while no job of the line
+/// is leased. A head that is delayed, backing off or blocked holds back the jobs behind it. If a retry or a move puts a job in
+/// front of a leased one, the new head waits until that lease ends.
+#[derive(Debug, PartialEq, Eq)]
+struct Line {
+    head: JobNumber,
+    /// The other unfinished jobs in add order. Apart from the head, because an empty set takes no memory.
+    behind: BTreeSet<JobNumber>,
+    /// The leased job, if there is one.
+    leased: Option<JobNumber>,
+}
+
+impl Job {
+    /// The lines that the job belongs to.
+    pub(crate) fn lines(&self) -> impl Iterator<Item = LineKey> + use<> {
+        self.keys().into_iter().flatten()
+    }
+
+    fn keys(&self) -> [Option<LineKey>; 2] {
+        let Some(group) = self.group() else { return [None, None] };
+        let across = (!self.attributes.is_local).then(|| (group.clone(), None));
+        [across, Some((group.clone(), Some(self.attributes.queue.clone())))]
+    }
+}
+
+impl Groups {
+    /// The number of lines.
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    #[inline]
+    pub(crate) fn enter(&mut self, job: &Job) {
+        if job.group().is_some() && !job.state().is_terminal() {
+            job.lines().for_each(|key| self.enter_line(key, job));
+        }
+    }
+
+    fn enter_line(&mut self, key: LineKey, job: &Job) {
+        let alone = || Line { head: job.number, behind: BTreeSet::new(), leased: None };
+        let line = self.0.entry(key).or_insert_with(alone);
+        if line.head != job.number {
+            line.behind.insert(line.head.max(job.number));
+            line.head = line.head.min(job.number);
+        }
+        if job.lease().is_some() {
+            line.leased = Some(job.number);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn leave(&mut self, job: &Job) {
+        if job.group().is_some() {
+            job.lines().for_each(|key| self.leave_line(&key, job.number));
+        }
+    }
+
+    fn leave_line(&mut self, key: &LineKey, job: JobNumber) {
+        let Some(line) = self.0.get_mut(key) else { return };
+        line.leased = line.leased.filter(|leased| *leased != job);
+        if line.head != job {
+            line.behind.remove(&job);
+        } else if let Some(next) = line.behind.pop_first() {
+            line.head = next;
+        } else {
+            self.0.remove(key);
+        }
+    }
+
+    /// Returns the first unfinished job of each of a job's lines.
+    pub(crate) fn heads(&self, job: &Job) -> Heads {
+        job.keys().map(|key| Some(self.0.get(&key?)?.head))
+    }
+
+    /// Returns another job that this one waits for: the leased job of one of its lines, or else the job that is next there.
+    pub(crate) fn ahead_of(&self, job: &Job) -> Option<JobNumber> {
+        let lines = job.lines().filter_map(|key| self.0.get(&key));
+        lines.map(|line| line.leased.unwrap_or(line.head)).find(|first| *first != job.number)
+    }
+
+    /// Whether the job's group allows a claim now. Always true for jobs without a group.
+    #[inline]
+    pub(crate) fn allows_claim(&self, job: &Job) -> bool {
+        let allows_claim = |line: &Line| line.head == job.number && line.leased.is_none();
+        job.group().is_none() || job.lines().all(|key| self.0.get(&key).is_some_and(allows_claim))
+    }
+
+    /// Returns the heads that wait because a later job of their line is leased.
+    pub(crate) fn heads_held_back(&self) -> impl Iterator<Item = JobNumber> {
+        let held_back = |line: &Line| {
+            let leased = line.leased?;
+            (line.head != leased).then_some(line.head)
+        };
+        self.0.values().filter_map(held_back)
+    }
+}

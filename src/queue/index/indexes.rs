@@ -1,0 +1,377 @@
+//! Indexes over the state, so that no operation has to search all jobs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use imbl::OrdMap;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::{
+    Claim, JobId, JobNumber, QueueName, QueueRecord, Remains, RequestId, Schedule, ScheduleName,
+    State, Token, TokenName, TokenRecord, WallMs, WorkerId,
+    index::{
+        bounds::Bounds,
+        by_number::Jobs,
+        counts::Counts,
+        garbage::Garbage,
+        group::Groups,
+        needed::Needed,
+        places::{Place, Places},
+        ready::Ready,
+        runs::Runs,
+        timers::{Timers, Times},
+    },
+    jobs::{
+        dependency::Dependents,
+        unique::{Stage, Uniques},
+    },
+    model::{
+        chain,
+        conditions::{Loads, Variety},
+        job::{Attempt, Job, Phase},
+        lease::Lease,
+        tombstone::TombstoneNumber,
+    },
+    queues::{
+        operation::Memories,
+        schedules::UnderWay,
+        share_limits::{Share, ShareLoads},
+    },
+    read::weight::{Size, Weighed},
+    workers::{session::Sessions, worker::Sightings},
+};
+
+/// All indexes. They are never stored: [`Indexes::of`] rebuilds them, and `invariants` compares them with a rebuilt
+/// copy.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Indexes {
+    pub(crate) places: Places,
+    pub(crate) ready: Ready,
+    pub(crate) timers: Timers,
+    pub(crate) counts: Counts,
+    pub(crate) dependents: Dependents,
+    pub(crate) groups: Groups,
+    pub(crate) bounds: Bounds,
+    pub(crate) memories: Memories,
+    pub(crate) sightings: Sightings,
+    /// The leased jobs of each worker, oldest grant first.
+    pub(crate) holders: BTreeMap<WorkerId, BTreeSet<(Token, JobNumber)>>,
+    pub(crate) sessions: Sessions,
+    pub(crate) loads: Loads,
+    pub(crate) variety: Variety,
+    pub(crate) needed: Needed,
+    pub(crate) under_way: UnderWay,
+    pub(crate) uniques: Uniques,
+    pub(crate) share_loads: ShareLoads,
+    /// The next time of each schedule that is not paused.
+    pub(crate) next_times: BTreeSet<(WallMs, ScheduleName)>,
+    /// When each access token expires.
+    pub(crate) token_ends: BTreeSet<(WallMs, TokenName)>,
+    /// The grants that answered each claim. Different claims may have the same key, so callers must compare the worker and the
+    /// request id of the attempt. A token is kept as its distance from the job's number, which the grants of a claim often share.
+    claims: Runs<(ClaimKey, u64)>,
+    /// The size of all jobs, kept results, queues, workers, operations, merged adds, times of shares, schedules and access tokens.
+    pub(crate) size: Size,
+    /// The length of all stored payloads, bytes.
+    pub(crate) stored_bytes: u64,
+    pub(crate) garbage: Garbage,
+}
+
+/// The attributes with which a job was indexed before a change, except its dependencies and its group.
+pub(crate) struct Before {
+    phase: Phase,
+    times: Times,
+    size: Size,
+    stage: Stage,
+}
+
+impl Before {
+    pub(crate) fn was_leased(&self) -> bool {
+        self.phase.lease().is_some()
+    }
+}
+
+/// A short key for a claim's worker and request id ([`chain::key_of`]).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct ClaimKey(u64);
+
+impl Indexes {
+    /// Builds the indexes of a state.
+    pub(crate) fn of(state: &State) -> Self {
+        let mut indexes = Self::default();
+        indexes.ready.follow_on(&state.indexes.ready);
+        for queue in state.queues.values() {
+            indexes.bounds.enter(queue);
+            indexes.size += queue.weigh();
+        }
+        for job in state.jobs.values() {
+            indexes.add(job, state.queues.get(&job.attributes.queue));
+        }
+        for (number, tombstone) in state.tombstones.iter() {
+            indexes.inter(&tombstone.id, number);
+        }
+        indexes.size += state.remains.values().map(Remains::weigh).sum();
+        indexes.size += state.schedules.values().map(Schedule::weigh).sum();
+        indexes.size += state.access.tokens().map(TokenRecord::weigh).sum();
+        for worker in state.workers.values() {
+            indexes.sightings.enter(worker);
+            indexes.size += worker.weigh();
+            indexes.sessions.follow(&worker.id, worker.session);
+        }
+        for remembered in state.memory.values() {
+            indexes.memories.enter(remembered);
+            indexes.size += remembered.weigh();
+        }
+        for (id, merged) in &state.merged {
+            indexes.uniques.merged.insert((merged.until, id.clone()));
+            indexes.size += (id, merged).weigh();
+        }
+        for (share, times) in &state.share_times {
+            indexes.share_loads.ends.extend(times.next().map(|at| (at, share.clone())));
+            indexes.size += share.weigh();
+        }
+        indexes.next_times.extend(state.schedules.values().filter_map(Schedule::waits_for));
+        let tokens = state.access.tokens();
+        let ends = tokens.filter_map(|token| Some((token.expires_at?, token.name.clone())));
+        indexes.token_ends.extend(ends);
+        indexes.link(&state.jobs);
+        indexes.close(&state.queues, &indexes.share_loads.closed(state));
+        // Heads of groups that are held back may have got a turn meanwhile, so the turns are copied again.
+        indexes.ready.follow_on(&state.indexes.ready);
+        indexes
+    }
+
+    /// Closes these shares, and the queues that claims can't use now. Requires that all jobs are indexed.
+    pub(crate) fn close(&mut self, queues: &OrdMap<QueueName, QueueRecord>, shares: &[Share]) {
+        for share in shares {
+            self.ready.set_share_open(share, false);
+        }
+        for (name, record) in queues {
+            self.ready.set_private(name, record.placement.is_private);
+            let is_open = record.is_open(self.counts.of(name).leased());
+            self.ready.set_open(name, is_open);
+            self.timers.dead_letters.note_queue(name, record.exists);
+        }
+    }
+
+    /// Finds the ended dependencies that jobs still wait for. Removes the heads of groups that must wait for a leased
+    /// job from the ready jobs. Requires that all jobs are indexed.
+    pub(crate) fn link(&mut self, jobs: &Jobs) {
+        let job_of = |id: &JobId| {
+            self.places.find(id, |place| match place {
+                Place::Job(number) => jobs.get(number).filter(|job| job.id == *id),
+                Place::Tombstone(_) => None,
+            })
+        };
+        for id in self.dependents.awaited() {
+            match job_of(&id).map(|job| job.phase) {
+                None => self.dependents.on_gone(&id),
+                Some(Phase::Ended(ending)) => self.dependents.on_end(&id, ending.how),
+                Some(_) => {}
+            }
+        }
+        for head in self.groups.heads_held_back() {
+            if let Some(job) = jobs.get(head) {
+                self.ready.remove(job);
+            }
+        }
+    }
+
+    /// Adds a job to the indexes. `queue` is the job's queue if one of its purges may cover the job.
+    pub(crate) fn add(&mut self, job: &Job, queue: Option<&QueueRecord>) {
+        let purge = queue.and_then(|queue| queue.purge_of(job.number));
+        let purge = purge.filter(|_| !job.state().is_terminal());
+        self.size += job.weigh();
+        self.stored_bytes += job.stored_bytes();
+        self.places.insert(&job.id, Place::Job(job.number));
+        self.counts.add(job, purge);
+        self.timers.enter(job);
+        self.dependents.enter(job);
+        self.groups.enter(job);
+        self.uniques.follow(job, None, job.stage());
+        if job.conditional().is_some() && !job.state().is_terminal() {
+            self.variety.enter(job);
+        }
+        if !job.state().is_terminal() {
+            self.needed.enter(job);
+            self.under_way.enter(job);
+        }
+        if let Some(lease) = job.lease() {
+            self.add_lease(job, lease);
+        }
+        if purge.is_none() && self.is_ready(job) {
+            self.ready.insert(job);
+        }
+        for attempt in &job.attempts {
+            let key = ClaimKey::of(&attempt.worker, &attempt.request_id);
+            self.claims.insert(key.with(attempt.token, job.number), job.number);
+        }
+    }
+
+    /// Adds a tombstone that was read from a snapshot or replaces a job.
+    pub(crate) fn inter(&mut self, id: &JobId, number: TombstoneNumber) {
+        self.places.insert(id, Place::Tombstone(number));
+    }
+
+    /// Removes a finished job that leaves the state.
+    pub(crate) fn remove(&mut self, job: &Job) {
+        self.size -= job.weigh();
+        self.stored_bytes -= job.stored_bytes();
+        self.places.remove(&job.id, Place::Job(job.number));
+        self.counts.remove(job);
+        self.timers.leave(job);
+        self.dependents.leave(job);
+        self.dependents.on_gone(&job.id);
+        for attempt in &job.attempts {
+            self.forget(job.number, attempt);
+        }
+    }
+
+    /// Removes a job before its attributes change; [`Indexes::put_in`] must follow. No worker holds the job and no
+    /// purge covers it. Its id and dependencies stay indexed.
+    pub(crate) fn take_out(&mut self, job: &Job) {
+        self.size -= job.weigh();
+        self.stored_bytes -= job.stored_bytes();
+        self.counts.remove(job);
+        self.timers.leave(job);
+        self.groups.leave(job);
+        self.uniques.follow(job, job.stage(), None);
+        if !job.state().is_terminal() {
+            self.variety.leave(job);
+            self.under_way.leave(job);
+        }
+        if job.phase == Phase::Pending {
+            self.ready.remove(job);
+        }
+    }
+
+    /// Adds a job again after its attributes have changed.
+    pub(crate) fn put_in(&mut self, job: &Job) {
+        self.size += job.weigh();
+        self.stored_bytes += job.stored_bytes();
+        self.counts.add(job, None);
+        self.timers.enter(job);
+        self.groups.enter(job);
+        self.uniques.follow(job, None, job.stage());
+        if !job.state().is_terminal() {
+            self.variety.enter(job);
+            self.under_way.enter(job);
+        }
+        if job.phase == Phase::Pending && self.groups.allows_claim(job) {
+            self.ready.insert(job);
+        }
+    }
+
+    /// Prepares for a change of a job. The result must be passed to [`Indexes::follow`].
+    pub(crate) fn before(&mut self, job: &Job) -> Before {
+        self.dependents.leave(job);
+        self.groups.leave(job);
+        Before { phase: job.phase, times: Times::of(job), size: job.weigh(), stage: job.stage() }
+    }
+
+    /// Updates the indexes after a change of a job. Indexes whose keys didn't change aren't touched.
+    pub(crate) fn follow(&mut self, before: &Before, job: &Job) {
+        self.size -= before.size;
+        self.size += job.weigh();
+        self.counts.follow(before.phase.state(), job);
+        self.timers.follow(before.times, job);
+        self.dependents.enter(job);
+        self.groups.enter(job);
+        self.variety.follow(before.phase.state(), job);
+        self.uniques.follow(job, before.stage, job.stage());
+        self.needed.follow(before.phase.state(), job);
+        match (before.phase.state().is_terminal(), job.state().is_terminal()) {
+            (false, true) => self.under_way.leave(job),
+            (true, false) => self.under_way.enter(job),
+            _ => {}
+        }
+        let (old, new) = (before.phase.lease(), job.lease());
+        if old.map(|lease| lease.token) != new.map(|lease| lease.token) {
+            if let Some(lease) = old {
+                self.remove_lease(job, lease);
+            }
+            if let Some(lease) = new {
+                self.add_lease(job, lease);
+            }
+        }
+        if before.phase == Phase::Pending {
+            self.ready.remove(job);
+        }
+        if self.is_ready(job) {
+            self.ready.insert(job);
+        }
+    }
+
+    /// Adds a lease of the worker of the job's last attempt.
+    fn add_lease(&mut self, job: &Job, lease: &Lease) {
+        let Some(Attempt { worker, .. }) = job.attempts.last() else { return };
+        self.sessions.enter(worker, lease, job.number);
+        self.loads.take(worker, job);
+        self.share_loads.take(job);
+        let grant = (lease.token, job.number);
+        match self.holders.get_mut(worker) {
+            Some(held) => {
+                held.insert(grant);
+            }
+            None => {
+                self.holders.insert(worker.clone(), BTreeSet::from([grant]));
+            }
+        }
+    }
+
+    /// Removes a lease of the worker of the job's last attempt.
+    fn remove_lease(&mut self, job: &Job, lease: &Lease) {
+        let Some(Attempt { worker, .. }) = job.attempts.last() else { return };
+        self.sessions.leave(worker, lease, job.number);
+        self.loads.free(worker, job);
+        self.share_loads.free(job);
+        if let Some(held) = self.holders.get_mut(worker) {
+            held.remove(&(lease.token, job.number));
+            if held.is_empty() {
+                self.holders.remove(worker);
+            }
+        }
+    }
+
+    /// Whether a worker can claim the job now.
+    pub(crate) fn is_ready(&self, job: &Job) -> bool {
+        job.phase == Phase::Pending && self.groups.allows_claim(job) && !self.is_purged(job)
+    }
+
+    /// Whether a purge covers this unfinished job.
+    fn is_purged(&self, job: &Job) -> bool {
+        !self.bounds.purging.is_empty() && self.counts.is_purged(job)
+    }
+
+    /// Remembers that a claim was granted a job.
+    pub(crate) fn remember(&mut self, job: JobNumber, token: Token, claim: &Claim) {
+        self.claims.insert(ClaimKey::of(&claim.worker, &claim.request_id).with(token, job), job);
+    }
+
+    /// Forgets an attempt that the job no longer remembers.
+    pub(crate) fn forget(&mut self, job: JobNumber, attempt: &Attempt) {
+        let key = ClaimKey::of(&attempt.worker, &attempt.request_id);
+        self.claims.remove(key.with(attempt.token, job), job);
+    }
+
+    /// Returns the grants that may have answered an earlier claim with the same request id, oldest first.
+    pub(crate) fn grants_to(&self, claim: &Claim) -> impl Iterator<Item = (Token, JobNumber)> {
+        let key = ClaimKey::of(&claim.worker, &claim.request_id);
+        let grants = self.claims.between((key, 0), (key, u64::MAX));
+        let grants = grants.map(|((_, distance), job)| (Token(job.0.wrapping_add(distance)), job));
+        let mut grants: Vec<_> = grants.collect();
+        grants.sort_unstable();
+        grants.into_iter()
+    }
+}
+
+impl ClaimKey {
+    fn with(self, token: Token, job: JobNumber) -> (Self, u64) {
+        (self, token.0.wrapping_sub(job.0))
+    }
+
+    fn of(worker: &WorkerId, request_id: &RequestId) -> Self {
+        let text = request_id.as_str();
+        let of_worker = xxh3_64(worker.whole().as_bytes());
+        Self(chain::key_of(text, xxh3_64_with_seed(text.as_bytes(), of_worker)))
+    }
+}

@@ -1,0 +1,466 @@
+//! Finds the next job for a claim: the ready jobs, in the order of claims.
+//!
+//! A *lane* holds the ready jobs of one queue and one type. Above the lanes are sets that contain only the first job of each
+//! lane (its head): by queue, by type and all together. So a claim reads the first job of a few small sets, and its cost
+//! doesn't depend on jobs of other types. If a queue must not be served, its heads are removed from the sets above, and its
+//! lanes stay unchanged.
+//!
+//! Jobs with a *share* have separate lanes. If a queue has such jobs, the shares with the same priority take turns: after a
+//! share was served, or when it gets its first ready job, it goes to the end of the line. The jobs without a share form their
+//! own share. A share that must not be served is taken out of the line; it keeps its lanes and its turn.
+
+mod reservations;
+mod shelf;
+mod turns;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+};
+
+pub use self::reservations::Reservation;
+pub(crate) use self::turns::{ShareKey, Turns};
+use self::{reservations::Reservations, shelf::Shelf};
+use crate::{
+    Claim, QueueName, ShareName, WorkType,
+    index::by_name::ByName,
+    model::{
+        conditions::Room,
+        job::{Job, Rank},
+    },
+    queues::share_limits::Share,
+};
+
+/// The ready jobs by rank. Derived from the jobs and rebuilt at load, except for the turns and the reservations.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ready {
+    /// The heads of the lanes of all visible queues ([`Ready::is_shown`]).
+    heads: Shelf,
+    queues: ByName<QueueName, Lanes>,
+    /// The queues that must not be served, even if they have no ready jobs.
+    closed: BTreeSet<QueueName>,
+    /// The private queues: only claims that name them get their jobs.
+    private: BTreeSet<QueueName>,
+    /// The queues that have ready jobs with shares. A claim that names no queue looks at each of them.
+    sharing: BTreeSet<QueueName>,
+    /// The shares that must not be served, even if they have no ready jobs.
+    closed_shares: BTreeSet<Share>,
+    turns: Turns,
+    /// The memory of all lanes ([`Job::lane_bytes`]).
+    lanes_bytes: usize,
+    pub(crate) reservations: Reservations,
+}
+
+/// The lanes of one queue. A lane is never empty.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Lanes {
+    /// The lanes of the jobs without a share.
+    common: Shelf,
+    /// The lanes of each share, by the share's place in the line ([`Rank::of_turn`]).
+    shares: BTreeMap<Rank, Box<Shelf>>,
+    /// The places of the open shares that have lanes, by the needs and the type of the lanes' jobs.
+    line: Shelf,
+    /// The memory of the lanes ([`Job::lane_bytes`]).
+    bytes: usize,
+}
+
+impl Ready {
+    /// The number of queues with ready jobs.
+    pub(crate) fn queues_len(&self) -> usize {
+        self.queues.len()
+    }
+
+    /// The memory of all lanes, bytes.
+    pub(crate) fn lanes_bytes(&self) -> usize {
+        self.lanes_bytes
+    }
+
+    /// Returns the next job for a claim by a worker with this room. `passed` counts how many of the claim's first queues have
+    /// no job for it; start with 0. Grants don't change that, so the search for the claim's next job skips these queues.
+    pub(crate) fn next(&self, claim: &Claim, room: &Room<'_>, passed: &mut usize) -> Option<Rank> {
+        let types = &claim.work_types;
+        if claim.queues.is_empty() {
+            let first = self.heads.first(types, room);
+            if self.sharing.is_empty() {
+                return first;
+            }
+            let is_found = |queue: &&QueueName| self.is_open(queue) && !self.is_private(queue);
+            let sharing = self.sharing.iter().filter(is_found);
+            return sharing.filter_map(|queue| self.next_in(queue, types, room)).chain(first).min();
+        }
+        while let Some(queue) = claim.queues.get(*passed) {
+            let is_open = self.is_open(queue);
+            let next = is_open.then(|| self.next_in(queue, types, room)).flatten();
+            if next.is_some() {
+                return next;
+            }
+            *passed += 1;
+        }
+        None
+    }
+
+    /// The first job of a queue that has one of these types and that the worker has room for.
+    fn next_in(&self, queue: &QueueName, types: &[WorkType], room: &Room<'_>) -> Option<Rank> {
+        self.first_in(queue, |shelf| shelf.first(types, room))
+    }
+
+    /// The first job of a queue, for any worker.
+    pub(crate) fn head_of(&self, queue: &QueueName) -> Option<Rank> {
+        self.first_in(queue, Shelf::head)
+    }
+
+    /// The first job of the share whose turn comes first, even if that share is closed.
+    pub(crate) fn head_of_any_share(&self, queue: &QueueName) -> Option<Rank> {
+        self.queues.get(queue)?.shares.values().next()?.head()
+    }
+
+    /// The first job of a queue, given the first job of each set of lanes. Jobs are ordered by priority, then by the turn of
+    /// their share, then by age.
+    fn first_in(&self, queue: &QueueName, first: impl Fn(&Shelf) -> Option<Rank>) -> Option<Rank> {
+        let lanes = self.queues.get(queue)?;
+        let common = first(&lanes.common);
+        if lanes.shares.is_empty() {
+            return common;
+        }
+        let shared = first(&lanes.line).and_then(|place| {
+            let first = first(lanes.shares.get(&place)?)?;
+            Some((place, first))
+        });
+        let (Some(common), Some(shared)) = (common, shared) else {
+            return common.or(shared.map(|(_, first)| first));
+        };
+        let turn = self.turns.get(&(queue.clone(), common.patience(), None));
+        let place = Rank::of_turn(common.patience(), turn.unwrap_or_default());
+        Some((place, common).min(shared).1)
+    }
+
+    /// Adds a ready job. Returns `false` if it was already there.
+    pub(crate) fn insert(&mut self, job: &Job) -> bool {
+        let queue = &job.attributes.queue;
+        if let Some(share) = job.share() {
+            return self.insert_shared(job, share);
+        }
+        let lanes = self.queues.get_or_default(queue);
+        let (is_new, new_head) = lanes.common.insert(job);
+        if let Some((None, Some(_))) = new_head {
+            lanes.bytes += job.lane_bytes();
+            self.lanes_bytes += job.lane_bytes();
+        }
+        if let Some(new_head) = new_head.filter(|_| self.is_shown(queue)) {
+            self.heads.replace(job.needs(), &job.attributes.work_type, new_head);
+        }
+        is_new
+    }
+
+    fn insert_shared(&mut self, job: &Job, share: &ShareName) -> bool {
+        let (queue, patience) = (&job.attributes.queue, job.rank().patience());
+        let key = (queue.clone(), patience, Some(share.clone()));
+        let turn = self.turns.get(&key).unwrap_or_else(|| self.turns.give(key));
+        let is_in_line = self.has_open_share(job);
+        let lanes = self.queues.get_or_default(queue);
+        let place = Rank::of_turn(patience, turn);
+        let (is_new, new_head) = lanes.shares.entry(place).or_default().insert(job);
+        if let Some((None, Some(_))) = new_head {
+            if is_in_line {
+                lanes.line.replace(job.needs(), &job.attributes.work_type, (None, Some(place)));
+            }
+            lanes.bytes += job.lane_bytes();
+            self.lanes_bytes += job.lane_bytes();
+        }
+        if !self.sharing.contains(queue) {
+            let was_shown = self.is_shown(queue);
+            self.sharing.insert(queue.clone());
+            self.show(queue, was_shown);
+        }
+        is_new
+    }
+
+    pub(crate) fn remove(&mut self, job: &Job) {
+        let queue = &job.attributes.queue;
+        if !self.reservations.is_empty() {
+            self.reservations.end_of(queue, job.number);
+        }
+        let is_last = if let Some(share) = job.share() {
+            self.remove_shared(job, share);
+            self.queues.get(queue).is_some_and(Lanes::is_empty)
+        } else {
+            let Some(lanes) = self.queues.get_mut(queue) else { return };
+            let new_head = lanes.common.remove(job);
+            if let Some((Some(_), None)) = new_head {
+                lanes.bytes -= job.lane_bytes();
+                self.lanes_bytes -= job.lane_bytes();
+            }
+            let is_last = lanes.is_empty();
+            if let Some(new_head) = new_head.filter(|_| self.is_shown(queue)) {
+                self.heads.replace(job.needs(), &job.attributes.work_type, new_head);
+            }
+            is_last
+        };
+        if is_last {
+            self.queues.remove(queue);
+        }
+    }
+
+    fn remove_shared(&mut self, job: &Job, share: &ShareName) {
+        let (queue, patience) = (&job.attributes.queue, job.rank().patience());
+        let key = (queue.clone(), patience, Some(share.clone()));
+        let Some(turn) = self.turns.get(&key) else { return };
+        let is_in_line = self.has_open_share(job);
+        let Some(lanes) = self.queues.get_mut(queue) else { return };
+        let place = Rank::of_turn(patience, turn);
+        let Some(lane) = lanes.shares.get_mut(&place) else { return };
+        if let Some((Some(_), None)) = lane.remove(job) {
+            if is_in_line {
+                lanes.line.leave(job.needs(), &job.attributes.work_type, place, lane);
+            }
+            lanes.bytes -= job.lane_bytes();
+            self.lanes_bytes -= job.lane_bytes();
+        }
+        if !lane.is_empty() {
+            return;
+        }
+        lanes.shares.remove(&place);
+        self.turns.remove(&key);
+        if lanes.shares.is_empty() {
+            let was_shown = self.is_shown(queue);
+            self.sharing.remove(queue);
+            drop(self.turns.take(queue));
+            self.show(queue, was_shown);
+        }
+    }
+
+    pub(crate) fn has_shares(&self) -> bool {
+        !self.sharing.is_empty()
+    }
+
+    /// Moves the share of a job that was just granted to the end of the line, if the queue has shares. Costs one step per lane
+    /// of the share.
+    pub(crate) fn note_served(&mut self, job: &Job) {
+        let (queue, patience) = (&job.attributes.queue, job.rank().patience());
+        if !self.sharing.contains(queue) {
+            return;
+        }
+        let key = (queue.clone(), patience, job.share().cloned());
+        if job.share().is_none() {
+            self.turns.give(key);
+            return;
+        }
+        let Some(before) = self.turns.get(&key) else { return };
+        let is_in_line = self.has_open_share(job);
+        let (before, now) =
+            (Rank::of_turn(patience, before), Rank::of_turn(patience, self.turns.give(key)));
+        let Some(lanes) = self.queues.get_mut(queue) else { return };
+        if let Some(shelf) = lanes.shares.remove(&before) {
+            for (needs, work_type, _) in shelf.heads().take_while(|_| is_in_line) {
+                lanes.line.replace(needs, work_type, (Some(before), Some(now)));
+            }
+            lanes.shares.insert(now, shelf);
+        }
+    }
+
+    pub(crate) fn is_share_open(&self, share: &Share) -> bool {
+        !self.closed_shares.contains(share)
+    }
+
+    /// Whether the job has no share, or an open one.
+    pub(crate) fn has_open_share(&self, job: &Job) -> bool {
+        self.closed_shares.is_empty()
+            || job.share_in_queue().is_none_or(|share| self.is_share_open(&share))
+    }
+
+    pub(crate) fn closed_shares_len(&self) -> usize {
+        self.closed_shares.len()
+    }
+
+    /// Opens or closes a share for claims. Returns whether that changed anything; then it costs one step per lane of the share.
+    pub(crate) fn set_share_open(&mut self, share: &Share, is_open: bool) -> bool {
+        let closed = &mut self.closed_shares;
+        let has_changed = if is_open { closed.remove(share) } else { closed.insert(share.clone()) };
+        if has_changed && let Some(Lanes { shares, line, .. }) = self.queues.get_mut(&share.0) {
+            for (place, shelf) in places_of(share, shares, &self.turns) {
+                let new_head = if is_open { (None, Some(place)) } else { (Some(place), None) };
+                for (needs, work_type, _) in shelf.heads() {
+                    line.replace(needs, work_type, new_head);
+                }
+            }
+        }
+        has_changed
+    }
+
+    /// The first job of each lane of a share.
+    pub(crate) fn heads_of_share<'ready>(
+        &'ready self,
+        share: &'ready Share,
+    ) -> impl Iterator<Item = Rank> {
+        let lanes = self.queues.get(&share.0).into_iter();
+        let places = lanes.flat_map(move |lanes| places_of(share, &lanes.shares, &self.turns));
+        places.flat_map(|(_, shelf)| shelf.heads()).filter_map(|(_, _, head)| head)
+    }
+
+    pub(crate) fn turns(&self) -> &Turns {
+        &self.turns
+    }
+
+    /// Restores the turn of a share from a snapshot.
+    pub(crate) fn remember_turn(&mut self, key: ShareKey, turn: u64) {
+        self.turns.set(key, turn);
+    }
+
+    /// Restores the next turn from a snapshot.
+    pub(crate) fn set_next_turn(&mut self, next: u64) {
+        self.turns.next = next;
+    }
+
+    /// Copies the parts of another index that can't be derived from the jobs.
+    pub(crate) fn follow_on(&mut self, other: &Self) {
+        self.turns.clone_from(&other.turns);
+        self.reservations.clone_from(&other.reservations);
+    }
+
+    pub(crate) fn is_open(&self, queue: &QueueName) -> bool {
+        !self.closed.contains(queue)
+    }
+
+    /// Whether only claims that name the queue get its jobs.
+    pub(crate) fn is_private(&self, queue: &QueueName) -> bool {
+        self.private.contains(queue)
+    }
+
+    /// Whether the heads of the queue's lanes are in [`Ready::heads`].
+    fn is_shown(&self, queue: &QueueName) -> bool {
+        self.is_open(queue) && !self.is_private(queue) && !self.sharing.contains(queue)
+    }
+
+    /// Opens or closes a queue for claims. Costs one step per lane of the queue, or nothing if the queue already is open or
+    /// closed.
+    pub(crate) fn set_open(&mut self, queue: &QueueName, is_open: bool) {
+        let was_shown = self.is_shown(queue);
+        let has_changed =
+            if is_open { self.closed.remove(queue) } else { self.closed.insert(queue.clone()) };
+        if has_changed {
+            self.show(queue, was_shown);
+            self.reservations.release_worker(queue);
+        }
+    }
+
+    /// Makes a queue private or public. Costs one step per lane of the queue.
+    pub(crate) fn set_private(&mut self, queue: &QueueName, is_private: bool) {
+        let was_shown = self.is_shown(queue);
+        if is_private {
+            self.private.insert(queue.clone());
+        } else {
+            self.private.remove(queue);
+        }
+        self.show(queue, was_shown);
+    }
+
+    /// Adds the heads of a queue's lanes to [`Ready::heads`], or removes them, if the queue's visibility has changed.
+    fn show(&mut self, queue: &QueueName, was_shown: bool) {
+        let is_shown = self.is_shown(queue);
+        let Some(lanes) = self.queues.get(queue).filter(|_| is_shown != was_shown) else { return };
+        for (needs, work_type, head) in lanes.common.heads() {
+            let new_head = if is_shown { (None, head) } else { (head, None) };
+            self.heads.replace(needs, work_type, new_head);
+        }
+    }
+
+    pub(crate) fn has_jobs(&self, queue: &QueueName) -> bool {
+        self.queues.contains_key(queue)
+    }
+
+    /// The types of the ready jobs of a queue. `None` if the types alone don't determine which claims can get the jobs.
+    pub(crate) fn kinds(&self, queue: &QueueName) -> Option<impl Iterator<Item = &WorkType>> {
+        let is_plain = !self.is_private(queue) && !self.sharing.contains(queue);
+        let kinds = self.queues.get(queue).filter(|_| is_plain).map(|lanes| lanes.common.kinds());
+        match kinds {
+            Some(None) => None,
+            Some(kinds) => Some(kinds.into_iter().flatten()),
+            None => is_plain.then(|| None.into_iter().flatten()),
+        }
+    }
+
+    /// Removes all lanes of a queue at once. Each step of the returned iterator frees a small piece of them.
+    pub(crate) fn take(&mut self, queue: &QueueName) -> impl Iterator<Item = ()> + use<> {
+        let lanes = self.queues.remove(queue).unwrap_or_default();
+        self.lanes_bytes -= lanes.bytes;
+        if self.is_shown(queue) {
+            for (needs, work_type, head) in lanes.common.heads() {
+                self.heads.replace(needs, work_type, (head, None));
+            }
+        }
+        self.sharing.remove(queue);
+        self.reservations.forget(queue);
+        let shares = lanes.shares.into_values().map(|shelf| *shelf);
+        let lanes =
+            [lanes.common, lanes.line].into_iter().chain(shares).flat_map(Shelf::into_lanes);
+        let words = lanes.flat_map(|mut lane| iter::from_fn(move || lane.pop_word().then_some(())));
+        words.chain(self.turns.take(queue))
+    }
+}
+
+/// The places of a share among the `shares` of its queue, with their lanes. Costs one lookup for each priority in use.
+fn places_of<'ready>(
+    (queue, share): &'ready Share,
+    shares: &'ready BTreeMap<Rank, Box<Shelf>>,
+    turns: &'ready Turns,
+) -> impl Iterator<Item = (Rank, &'ready Shelf)> {
+    let from = |patience| Some(shares.range(Rank::of_turn(patience, 0)..).next()?.0.patience());
+    iter::successors(from(0), move |patience| from(patience + 1)).filter_map(move |patience| {
+        let turn = turns.get(&(queue.clone(), patience, Some(share.clone())))?;
+        let place = Rank::of_turn(patience, turn);
+        Some((place, &**shares.get(&place)?))
+    })
+}
+
+impl Lanes {
+    fn is_empty(&self) -> bool {
+        self.common.is_empty() && self.shares.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        Capacity,
+        state::tests::{Bench, job_in},
+    };
+
+    // Situation: a claim names several queues, and the first ones have no job for it. Claim: the search looks at these queues
+    // only once, so that a claim of a thousand jobs doesn't cost a thousand times as much as a claim of one job.
+    #[test]
+    fn queues_without_a_job_for_a_claim_are_searched_once() {
+        let mut bench = Bench::new();
+        for (id, queue, work_type) in [("1", "a", "other"), ("2", "c", "x"), ("3", "d", "x")] {
+            bench.add(job_in(id, queue, work_type, 50)).unwrap();
+        }
+        let claim = Claim {
+            queues: ["a", "b", "c", "d"].map(|name| QueueName::parse(name).unwrap()).into(),
+            work_types: vec![WorkType::parse("x").unwrap()],
+            ..bench.fresh_claim()
+        };
+        let mut passed = 0;
+        let capacity = Capacity::new();
+        let room = Room { capacity: &capacity, taken: None };
+        assert!(bench.state.indexes.ready.next(&claim, &room, &mut passed).is_some());
+        assert_eq!(passed, 2);
+        assert_eq!(bench.claim_with(claim.clone()).len(), 1);
+        assert!(bench.state.indexes.ready.next(&claim, &room, &mut passed).is_some());
+        assert_eq!(passed, 3);
+        bench.claim_ids(|_| ());
+        assert_eq!((bench.state.indexes.ready.next(&claim, &room, &mut passed), passed), (None, 4));
+    }
+
+    #[test]
+    fn taking_a_queue_returns_its_lanes_and_removes_their_heads() {
+        let mut bench = Bench::new();
+        for (id, queue, work_type) in
+            [("1", "a", "x"), ("2", "a", "y"), ("3", "a", "x"), ("4", "b", "x")]
+        {
+            bench.add(job_in(id, queue, work_type, 50)).unwrap();
+        }
+        let queue = QueueName::parse("a").unwrap();
+        assert_eq!(bench.state.indexes.ready.take(&queue).count(), 2, "a word of each lane");
+        assert_eq!(bench.state.indexes.ready.heads.len(), 1, "only the other queue's head is left");
+    }
+}

@@ -1,0 +1,199 @@
+//! Sets of lanes, in which a claim finds its next job by reading the first job of a few small sets.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use crate::{
+    Needs, WorkType,
+    index::{by_name::ByName, numbers::Numbers},
+    model::{
+        conditions::Room,
+        job::{Job, Rank},
+    },
+};
+
+/// The lanes of jobs that any worker can run, and separately the lanes of jobs with needs, grouped by these needs.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Shelf {
+    plain: Row,
+    by_needs: BTreeMap<Arc<Needs>, Row>,
+}
+
+/// The lanes of each type, and the heads of all lanes. In the sets above the queues, the lanes contain only heads.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Row {
+    heads: Numbers,
+    by_type: ByName<WorkType, Numbers>,
+}
+
+/// The head of a lane before a change and after it.
+pub(super) type NewHead = (Option<Rank>, Option<Rank>);
+
+impl Shelf {
+    /// The first job of these types that a worker has room for. Costs one lookup for each different set of needs.
+    pub(super) fn first(&self, types: &[WorkType], room: &Room<'_>) -> Option<Rank> {
+        let plain = self.plain.first(types);
+        if self.by_needs.is_empty() || room.capacity.is_empty() {
+            return plain;
+        }
+        let fitting = self.by_needs.iter().filter(|(needs, _)| room.is_enough_for(needs));
+        fitting.filter_map(|(_, row)| row.first(types)).chain(plain).min()
+    }
+
+    /// The first of all jobs.
+    pub(super) fn head(&self) -> Option<Rank> {
+        let rows = self.by_needs.values().chain([&self.plain]);
+        rows.filter_map(|row| row.heads.first()).min().map(Rank)
+    }
+
+    /// Adds a job to its lane. Returns whether the job is new, and the change of the lane's head, if any.
+    pub(super) fn insert(&mut self, job: &Job) -> (bool, Option<NewHead>) {
+        let rank = job.rank();
+        let row = self.row_for(job.needs());
+        let lane = row.by_type.get_or_default(&job.attributes.work_type);
+        let head = lane.first().map(Rank);
+        let is_new = lane.insert(rank.0);
+        let is_head = head.is_none_or(|head| rank < head);
+        if is_head {
+            replace(&mut row.heads, head, Some(rank));
+        }
+        (is_new, is_head.then_some((head, Some(rank))))
+    }
+
+    /// Removes a job from its lane, if it is there. Returns the change of the lane's head, if any.
+    pub(super) fn remove(&mut self, job: &Job) -> Option<NewHead> {
+        let row = match job.needs() {
+            None => &mut self.plain,
+            Some(needs) => self.by_needs.get_mut(needs)?,
+        };
+        let lane = row.by_type.get_mut(&job.attributes.work_type)?;
+        let head = lane.first().map(Rank);
+        lane.remove(job.rank().0);
+        let next = lane.first().map(Rank);
+        if next.is_none() {
+            row.by_type.remove(&job.attributes.work_type);
+        }
+        if head == next {
+            return None;
+        }
+        replace(&mut row.heads, head, next);
+        if let Some(needs) = job.needs().filter(|_| row.heads.is_empty()) {
+            self.by_needs.remove(needs);
+        }
+        Some((head, next))
+    }
+
+    /// Updates the head of a lane. Only for the set above the queues and for the line of shares.
+    pub(super) fn replace(
+        &mut self,
+        needs: Option<&Arc<Needs>>,
+        work_type: &WorkType,
+        (old, new): NewHead,
+    ) {
+        let row = self.row_for(needs);
+        row.replace(work_type, old, new);
+        if let Some(needs) = needs.filter(|_| row.heads.is_empty()) {
+            self.by_needs.remove(needs);
+        }
+    }
+
+    /// Removes the place of a share whose last lane of this type and these needs is gone. `left` has the share's other lanes.
+    /// Only for the line of shares.
+    pub(super) fn leave(
+        &mut self,
+        needs: Option<&Arc<Needs>>,
+        work_type: &WorkType,
+        place: Rank,
+        left: &Self,
+    ) {
+        let has_others = match needs {
+            None => !left.plain.heads.is_empty(),
+            Some(needs) => left.by_needs.contains_key(needs),
+        };
+        let row = self.row_for(needs);
+        row.replace(work_type, Some(place), None);
+        if has_others {
+            row.heads.insert(place.0);
+        } else if let Some(needs) = needs.filter(|_| row.heads.is_empty()) {
+            self.by_needs.remove(needs);
+        }
+    }
+
+    fn row_for(&mut self, needs: Option<&Arc<Needs>>) -> &mut Row {
+        match needs {
+            None => &mut self.plain,
+            Some(needs) => self.by_needs.entry(Arc::clone(needs)).or_default(),
+        }
+    }
+
+    /// The head of each lane, with the needs and the type of the lane's jobs.
+    pub(super) fn heads(
+        &self,
+    ) -> impl Iterator<Item = (Option<&Arc<Needs>>, &WorkType, Option<Rank>)> {
+        let by_needs = self.by_needs.iter().map(|(needs, row)| (Some(needs), row));
+        let rows = [(None, &self.plain)].into_iter().chain(by_needs);
+        rows.flat_map(|(needs, row)| {
+            let lanes = row.by_type.iter();
+            lanes.map(move |(work_type, lane)| (needs, work_type, lane.first().map(Rank)))
+        })
+    }
+
+    /// The types of the jobs. `None` if some of the jobs have needs.
+    pub(super) fn kinds(&self) -> Option<impl Iterator<Item = &WorkType>> {
+        self.by_needs.is_empty().then(|| self.plain.by_type.keys())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.plain.heads.is_empty() && self.by_needs.is_empty()
+    }
+
+    pub(super) fn into_lanes(self) -> impl Iterator<Item = Numbers> {
+        let rows = [self.plain].into_iter().chain(self.by_needs.into_values());
+        rows.flat_map(|row| row.by_type.into_values())
+    }
+
+    /// The number of heads of jobs without needs.
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.plain.heads.len()
+    }
+}
+
+impl Row {
+    /// The first job of these types. Without types, all match.
+    fn first(&self, types: &[WorkType]) -> Option<Rank> {
+        if types.is_empty() {
+            return self.heads.first().map(Rank);
+        }
+        let firsts = types.iter().filter_map(|work_type| self.by_type.get(work_type)?.first());
+        firsts.min().map(Rank)
+    }
+
+    /// Updates the head of a lane of the set above.
+    fn replace(&mut self, work_type: &WorkType, old: Option<Rank>, new: Option<Rank>) {
+        replace(&mut self.heads, old, new);
+        // An existing type, as at each grant, needs only one lookup. There may be very many types.
+        match self.by_type.get_mut(work_type) {
+            Some(of_type) => {
+                replace(of_type, old, new);
+                if of_type.is_empty() {
+                    self.by_type.remove(work_type);
+                }
+            }
+            None => {
+                if let Some(new) = new {
+                    self.by_type.get_or_default(work_type).insert(new.0);
+                }
+            }
+        }
+    }
+}
+
+fn replace(heads: &mut Numbers, old: Option<Rank>, new: Option<Rank>) {
+    // Inserting first is cheaper: both numbers are often in the same word, which then stays allocated.
+    if let Some(new) = new {
+        heads.insert(new.0);
+    }
+    if let Some(old) = old {
+        heads.remove(old.0);
+    }
+}

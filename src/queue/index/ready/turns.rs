@@ -1,0 +1,80 @@
+//! The order in which the shares of each queue are served.
+
+use imbl::OrdMap;
+
+use crate::{
+    QueueName, ShareName,
+    read::weight::{Size, TURNS_OF_QUEUE, Weighed},
+};
+
+/// A share with its queue and its priority (as [`Rank::patience`](crate::model::job::Rank::patience)).
+pub(crate) type ShareKey = (QueueName, u8, Option<ShareName>);
+
+/// The turns of the shares with ready jobs. The jobs without a share get a turn when one of them is served beside shares.
+/// They can't be derived from the jobs, so snapshots store them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Turns {
+    /// The turn of the next share that goes to the end of a line.
+    pub(crate) next: u64,
+    /// By queue, so that a purge takes all of a queue at once. None is empty.
+    given: OrdMap<QueueName, OfQueue>,
+    pub(crate) size: Size,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct OfQueue {
+    turns: OrdMap<(u8, Option<ShareName>), u64>,
+    size: Size,
+}
+
+impl Turns {
+    pub(super) fn get(&self, (queue, patience, share): &ShareKey) -> Option<u64> {
+        self.given.get(queue)?.turns.get(&(*patience, share.clone())).copied()
+    }
+
+    /// All turns, in the order of their keys.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ShareKey, u64)> {
+        self.given.iter().flat_map(|(queue, given)| {
+            let turns = given.turns.iter();
+            turns
+                .map(|((patience, share), turn)| ((queue.clone(), *patience, share.clone()), *turn))
+        })
+    }
+
+    /// Moves a share to the end of its line. Returns the new turn.
+    pub(super) fn give(&mut self, key: ShareKey) -> u64 {
+        let turn = self.next;
+        self.next += 1;
+        self.set(key, turn);
+        turn
+    }
+
+    pub(super) fn set(&mut self, key: ShareKey, turn: u64) {
+        let (size, (queue, patience, share)) = (key.weigh(), key);
+        let given = self.given.entry(queue).or_default();
+        let size = if given.turns.is_empty() { size + TURNS_OF_QUEUE } else { size };
+        if given.turns.insert((patience, share), turn).is_none() {
+            given.size += size;
+            self.size += size;
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &ShareKey) {
+        let (queue, patience, share) = key;
+        let Some(given) = self.given.get_mut(queue) else { return };
+        if given.turns.remove(&(*patience, share.clone())).is_some() {
+            given.size -= key.weigh();
+            self.size -= key.weigh();
+        }
+        if given.turns.is_empty() {
+            drop(self.take(queue));
+        }
+    }
+
+    /// Removes the turns of a queue at once. Each step of the returned iterator frees one of them.
+    pub(super) fn take(&mut self, queue: &QueueName) -> impl Iterator<Item = ()> + use<> {
+        let taken = self.given.remove(queue);
+        self.size -= taken.as_ref().map(|given| given.size).unwrap_or_default();
+        taken.into_iter().flat_map(|given| given.turns).map(drop)
+    }
+}

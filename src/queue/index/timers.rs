@@ -1,0 +1,190 @@
+//! The deadlines of jobs, in order.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    ClockMs, JobNumber, WallMs,
+    index::runs::Runs,
+    jobs::dead_letters::DeadLetters,
+    model::job::{EndState, Job, Phase, Wake},
+};
+
+/// The deadlines of all jobs. Derived from the jobs; rebuilt at load. Equal deadlines are ordered by the age of the jobs.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Timers {
+    /// The ends of leases, on the cluster clock.
+    leases: Runs<ClockMs>,
+    /// The ends of delays and backoffs, and the expiries, on the clock that also counts time without a leader.
+    promises: BTreeSet<(ClockMs, JobNumber, Due)>,
+    /// The `run_at` times of jobs that wait for the wall clock.
+    wall: BTreeSet<(WallMs, JobNumber)>,
+    /// The ends of retention. They have a set of their own, so that removing finished jobs never delays the expiry of a lease.
+    reaps: Runs<ClockMs>,
+    /// The ends of retention of failed jobs, which never leave early.
+    failed: BTreeSet<(ClockMs, JobNumber)>,
+    pub(crate) dead_letters: DeadLetters,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Due {
+    /// The job expires, because no worker has claimed it in time.
+    Expiry,
+    /// The job's lease ends.
+    Lease,
+    /// The job's delay or backoff ends.
+    Wake,
+}
+
+/// The deadlines of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Times {
+    next: Option<Next>,
+    /// When the job expires unless a worker claims it before.
+    expiry: Option<ClockMs>,
+}
+
+/// The deadline of a job's phase.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Next {
+    LeaseEnd(ClockMs),
+    Wake(ClockMs),
+    Wall(WallMs),
+    Reap(ClockMs),
+    /// The end of retention of a failed job.
+    ReapFailed(ClockMs),
+    /// No deadline: a dead letter that stays after the end of its retention. Contains that end and the job's size in bytes.
+    Stay(ClockMs, u64),
+}
+
+impl Times {
+    pub(crate) fn of(job: &Job) -> Self {
+        let next = match job.phase {
+            Phase::Scheduled(Wake::Clock { at, .. }) => Some(Next::Wake(at)),
+            Phase::Scheduled(Wake::Wall(at)) => Some(Next::Wall(at)),
+            Phase::Leased(lease) => Some(Next::LeaseEnd(lease.deadline)),
+            Phase::Ended(ending) if ending.has_outstayed() => {
+                Some(Next::Stay(ending.retained_until(), job.content_bytes() as u64))
+            }
+            Phase::Ended(ending) if ending.how == EndState::Failed => {
+                Some(Next::ReapFailed(ending.reap_at))
+            }
+            Phase::Ended(ending) => Some(Next::Reap(ending.reap_at)),
+            Phase::Blocked(_) | Phase::Pending | Phase::PutBack => None,
+        };
+        // A job that was put back doesn't expire.
+        let is_waiting =
+            matches!(job.phase, Phase::Scheduled(_) | Phase::Blocked(_) | Phase::Pending);
+        let expiry = job.expires_at().filter(|_| is_waiting && job.attempts.is_empty());
+        Self { next, expiry }
+    }
+}
+
+impl Timers {
+    pub(crate) fn enter(&mut self, job: &Job) {
+        self.set(job, Times::of(job));
+    }
+
+    pub(crate) fn leave(&mut self, job: &Job) {
+        self.clear(job, Times::of(job));
+    }
+
+    /// Updates the deadlines after a job has changed. `before` has the earlier deadlines.
+    pub(crate) fn follow(&mut self, before: Times, job: &Job) {
+        let now = Times::of(job);
+        if now != before {
+            self.clear(job, before);
+            self.set(job, now);
+        }
+    }
+
+    fn set(&mut self, job: &Job, times: Times) {
+        let number = job.number;
+        match times.next {
+            Some(Next::LeaseEnd(at)) => self.leases.insert(at, number),
+            Some(Next::Wake(at)) => _ = self.promises.insert((at, number, Due::Wake)),
+            Some(Next::Wall(at)) => _ = self.wall.insert((at, number)),
+            Some(Next::Reap(at)) => self.reaps.insert(at, number),
+            Some(Next::ReapFailed(at)) => _ = self.failed.insert((at, number)),
+            Some(Next::Stay(until, bytes)) => self.dead_letters.insert(until, job, bytes),
+            None => {}
+        }
+        self.promises.extend(times.expiry.map(|at| (at, number, Due::Expiry)));
+    }
+
+    fn clear(&mut self, job: &Job, times: Times) {
+        let number = job.number;
+        match times.next {
+            Some(Next::LeaseEnd(at)) => self.leases.remove(at, number),
+            Some(Next::Wake(at)) => _ = self.promises.remove(&(at, number, Due::Wake)),
+            Some(Next::Wall(at)) => _ = self.wall.remove(&(at, number)),
+            Some(Next::Reap(at)) => self.reaps.remove(at, number),
+            Some(Next::ReapFailed(at)) => _ = self.failed.remove(&(at, number)),
+            Some(Next::Stay(until, bytes)) => self.dead_letters.remove(until, job, bytes),
+            None => {}
+        }
+        if let Some(at) = times.expiry {
+            self.promises.remove(&(at, number, Due::Expiry));
+        }
+    }
+
+    /// The first deadline of a lease, delay, backoff or expiry. The time is on the clock that also counts time without a
+    /// leader, which is `made_up_ms` ahead of the cluster clock.
+    fn next(&self, made_up_ms: u64) -> Option<(ClockMs, JobNumber, Due)> {
+        let lease =
+            self.leases.first().map(|lease| (lease.0.after(made_up_ms), lease.1, Due::Lease));
+        lease.into_iter().chain(self.promises.first().copied()).min()
+    }
+
+    /// The first such deadline, if it has come.
+    pub(crate) fn due(&self, clock: ClockMs, made_up_ms: u64) -> Option<(JobNumber, Due)> {
+        let next = self.next(made_up_ms)?;
+        (next.0 <= clock.after(made_up_ms)).then_some((next.1, next.2))
+    }
+
+    /// The first job whose `run_at` has come.
+    pub(crate) fn due_by_wall(&self, wall: WallMs) -> Option<JobNumber> {
+        self.wall.first().filter(|first| first.0 <= wall).map(|first| first.1)
+    }
+
+    /// The first finished job whose retention has ended.
+    pub(crate) fn due_to_reap(&self, clock: ClockMs) -> Option<JobNumber> {
+        self.first_reap().filter(|first| first.0 <= clock).map(|first| first.1)
+    }
+
+    /// The first finished job that may leave early, if its retention ends by this time.
+    pub(crate) fn first_to_leave(&self, before: ClockMs) -> Option<JobNumber> {
+        self.reaps.first().filter(|first| first.0 <= before).map(|first| first.1)
+    }
+
+    fn first_reap(&self) -> Option<(ClockMs, JobNumber)> {
+        [self.reaps.first(), self.failed.first().copied()].into_iter().flatten().min()
+    }
+
+    /// The first deadline of a lease, delay, backoff or expiry, on the cluster clock.
+    pub(crate) fn next_clock(&self, made_up_ms: u64) -> Option<ClockMs> {
+        self.next(made_up_ms).map(|next| ClockMs(next.0.0.saturating_sub(made_up_ms)))
+    }
+
+    pub(crate) fn next_wall(&self) -> Option<WallMs> {
+        self.wall.first().map(|first| first.0)
+    }
+
+    pub(crate) fn next_reap(&self) -> Option<ClockMs> {
+        self.first_reap().map(|first| first.0)
+    }
+
+    /// The failed jobs whose retention hasn't ended, the latest first.
+    pub(crate) fn failed(&self) -> impl Iterator<Item = JobNumber> {
+        self.failed.iter().rev().map(|reap| reap.1)
+    }
+
+    /// The finished jobs, the latest first.
+    pub(crate) fn ended(&self) -> impl Iterator<Item = JobNumber> {
+        let (mut others, mut failed) =
+            (self.reaps.descending().peekable(), self.failed.iter().rev().copied().peekable());
+        let reaps = std::iter::from_fn(move || {
+            if others.peek() > failed.peek() { others.next() } else { failed.next() }
+        });
+        reaps.map(|reap| reap.1).chain(self.dead_letters.latest())
+    }
+}

@@ -1,0 +1,62 @@
+//! Bulk actions: one action on many jobs. A node has found the jobs on its replica; the rules check each job again.
+
+use crate::{
+    Answer, BulkAction, Cancel, Change, JobId, JobNumber, OnJobs, Once, RETRY_MAX, Rejection,
+    State, jobs::changes::can_apply,
+};
+
+impl State {
+    pub(crate) fn on_jobs(
+        &mut self,
+        on: &OnJobs,
+        changes: &mut Vec<Change>,
+    ) -> Result<Answer, Rejection> {
+        if on.jobs.len() > RETRY_MAX as usize {
+            let reason = format!("must be at most {RETRY_MAX}").into();
+            return Err(Rejection::Invalid { index: 0, field: "jobs".into(), reason });
+        }
+        let (mut count, mut stopped, mut next) = (0, None, on.next);
+        for number in &on.jobs {
+            let Some(id) = self.job_to_act_on(on, *number) else { continue };
+            match self.act_on(&id, on, changes) {
+                Ok(()) => count += 1,
+                Err(Rejection::Full { reason, .. }) => {
+                    (stopped, next) = (Some(reason), Some(before(*number)));
+                    break;
+                }
+                // The job has changed since the node found it.
+                Err(_) => {}
+            }
+        }
+        Ok(Answer::OnJobs { once: Once::First, count, next, stopped })
+    }
+
+    /// Returns the id of the job with this number, if the job still has one of the required states.
+    fn job_to_act_on(&self, on: &OnJobs, number: JobNumber) -> Option<JobId> {
+        let job = self.jobs.get(number)?;
+        let state = self.state_now(job);
+        let is_valid =
+            can_apply(&on.action, state) && (on.states.is_empty() || on.states.contains(&state));
+        is_valid.then(|| job.id.clone())
+    }
+
+    fn act_on(
+        &mut self,
+        id: &JobId,
+        on: &OnJobs,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), Rejection> {
+        match &on.action {
+            BulkAction::Retry => self.retry_job(id, changes),
+            BulkAction::Cancel => self.cancel(&Cancel { job: id.clone() }, changes),
+            BulkAction::Discard => self.discard_job(id),
+            BulkAction::Change(change) => self.change_job(id, change, on.by.as_ref(), changes),
+        }
+        .map(drop)
+    }
+}
+
+/// Returns the position from which a search finds this job again.
+fn before(number: JobNumber) -> JobNumber {
+    JobNumber(number.0.saturating_sub(1))
+}

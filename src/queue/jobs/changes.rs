@@ -1,0 +1,253 @@
+//! Changes to a job's attributes (queue, priority, delay, tags, payload) while no worker holds the job.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Answer, BulkAction, Change, JobChange, JobId, JobNumber, JobState, NEEDS_A_QUEUE_MAX, Once,
+    PRIORITY_MAX, QueueName, Rejection, State, TAGS_MAX, WallMs,
+    model::{
+        attributes::SharedAttributes,
+        job::{Job, Phase},
+    },
+    state::Kept,
+};
+
+/// The number of changes that a job remembers. The oldest is forgotten first.
+const EDITS_KEPT: usize = 8;
+
+/// A past change of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Edit {
+    /// The time of the change.
+    pub at: WallMs,
+    /// The name that the caller gave for the job's history.
+    pub by: Option<Arc<str>>,
+    /// The changed attributes.
+    pub what: Vec<Edited>,
+}
+
+/// A changed attribute, with its old value if that is short.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Edited {
+    /// The queue; the job was in this one before.
+    Queue(QueueName),
+    /// The priority; the job had this one before.
+    Priority(u8),
+    /// The delay.
+    Delay,
+    /// The tags.
+    Tags,
+    /// The payload.
+    Payload,
+}
+
+impl State {
+    /// Changes a job that no worker holds. If the job moves, earlier purges of the new queue don't cover it, as after
+    /// a retry.
+    pub(crate) fn change_job(
+        &mut self,
+        id: &JobId,
+        change: &JobChange,
+        by: Option<&Arc<str>>,
+        changes: &mut Vec<Change>,
+    ) -> Result<Answer, Rejection> {
+        let Some(Kept::Job(job)) = self.find(id) else {
+            return Err(Rejection::JobNotFound { job: id.clone() });
+        };
+        self.check_change(&job, change)?;
+        let number = job.number;
+        drop(job);
+        self.edit_job(number, change, by, changes);
+        Ok(Answer::JobChanged(Once::First))
+    }
+
+    /// Makes a change that has passed its checks, and notes it in the job's history.
+    pub(crate) fn edit_job(
+        &mut self,
+        number: JobNumber,
+        change: &JobChange,
+        by: Option<&Arc<str>>,
+        changes: &mut Vec<Change>,
+    ) {
+        let what = changed_attributes(self.job_numbered(number), change);
+        // A purged job has ended. After it's cleared, it can be changed like any job that has ended.
+        self.clear(number, changes);
+        if !what.is_empty() {
+            self.apply_change(number, change, changes);
+            let edit = Edit { at: self.wall, by: by.cloned(), what };
+            self.resize(number, |job| job.add_edit(edit));
+            self.rev.0 += 1;
+            let job = self.job_numbered(number);
+            if change.delay.is_none() && !job.state().is_terminal() {
+                changes.extend(self.indexes.change_of(job));
+            }
+            self.restart_delay(number, change, changes);
+        }
+    }
+
+    fn check_change(&self, job: &Job, change: &JobChange) -> Result<(), Rejection> {
+        let (state, id) = (job.state(), &job.id);
+        let is_held = job.lease().is_some();
+        let has_no_delay = state.is_terminal() || job.phase == Phase::PutBack;
+        if is_held || change.delay.is_some() && has_no_delay {
+            return Err(Rejection::WrongState { job: id.clone(), state });
+        }
+        let invalid = |field: &str, reason: String| {
+            Err(Rejection::Invalid { index: 0, field: field.into(), reason: reason.into() })
+        };
+        if change.priority.is_some_and(|priority| priority > PRIORITY_MAX) {
+            return invalid("priority", format!("must be 0 to {PRIORITY_MAX}"));
+        }
+        if tags_after(job, change).len() > TAGS_MAX {
+            return invalid("tags", format!("must be at most {TAGS_MAX}"));
+        }
+        let size = change.payload.as_ref().map_or(job.size(), |it| it.bytes.len() as u64);
+        let moves_to = change.queue.as_ref().filter(|queue| **queue != job.attributes.queue);
+        if state.is_terminal() {
+            return Ok(());
+        }
+        match moves_to {
+            Some(queue) => {
+                self.room(queue).take(size)?;
+                self.check_needs(job, queue)
+            }
+            None if size > job.size() => {
+                self.room(&job.attributes.queue).take_all(0, size - job.size())
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that a queue takes the job's `needs` although its jobs already have many different ones.
+    fn check_needs(&self, job: &Job, queue: &QueueName) -> Result<(), Rejection> {
+        let variety = &self.indexes.variety;
+        let is_new = job.needs().is_some_and(|needs| !variety.has(queue, needs));
+        if is_new && variety.of(queue) >= NEEDS_A_QUEUE_MAX {
+            let reason =
+                format!("the jobs of queue {queue} may have {NEEDS_A_QUEUE_MAX} different `needs`");
+            return Err(Rejection::Full { reason: reason.into(), retry_after_ms: 1000 });
+        }
+        Ok(())
+    }
+
+    fn apply_change(&mut self, number: JobNumber, change: &JobChange, changes: &mut Vec<Change>) {
+        let job = self.job_numbered(number);
+        let before = job.attributes.queue.clone();
+        let queue = change.queue.clone().unwrap_or_else(|| before.clone());
+        let content_type = change.payload.as_ref().map(|payload| &payload.content_type);
+        let attributes = SharedAttributes {
+            queue: queue.clone(),
+            work_type: job.attributes.work_type.clone(),
+            content_type: content_type.unwrap_or(&job.attributes.content_type).clone(),
+            priority: change.priority.unwrap_or(job.attributes.priority),
+            lease_ms: job.attributes.lease_ms,
+            max_attempts: job.attributes.max_attempts,
+            backoff: job.attributes.backoff,
+            is_local: job.attributes.is_local,
+        };
+        let tags = (!change.tags.is_empty()).then(|| tags_after(job, change));
+        let former = Arc::clone(&job.attributes);
+        let attributes = self.attributes.share(attributes);
+        self.attributes.release(&former);
+        if queue != before {
+            self.make_queue(&queue);
+            self.exempt(number, &queue);
+        }
+        let payload = change.payload.as_ref().map(|payload| payload.bytes.clone());
+        let payload = payload.map(|payload| self.store_payload(payload));
+        self.recast(number, changes, |job| {
+            job.attributes = attributes;
+            if let Some(payload) = payload {
+                job.payload = payload;
+            }
+            if let Some(tags) = tags {
+                job.set_tags(&tags);
+            }
+        });
+        // A dead letter is deleted if its queue no longer exists.
+        let exists = self.existing(&queue).is_ok();
+        self.indexes.timers.dead_letters.note_queue(&queue, exists);
+        if queue != before {
+            self.drop_if_gone(&before);
+        }
+    }
+
+    /// Restarts the job's delay from now, if the change includes a delay.
+    fn restart_delay(&mut self, number: JobNumber, change: &JobChange, changes: &mut Vec<Change>) {
+        let Some(delay) = change.delay else { return };
+        let phase = self.phase_after(delay);
+        if let Phase::Blocked(_) = self.job_numbered(number).phase {
+            let wake = match phase {
+                Phase::Scheduled(wake) => Some(wake),
+                _ => None,
+            };
+            self.adjust(number, |job| job.phase = Phase::Blocked(wake));
+        } else {
+            self.transition(number, changes, |job| job.phase = phase);
+        }
+    }
+}
+
+fn tags_after(job: &Job, change: &JobChange) -> BTreeMap<String, String> {
+    let mut tags = job.tags_as_map();
+    for (name, value) in &change.tags {
+        match value {
+            Some(value) => _ = tags.insert(name.clone(), value.clone()),
+            None => _ = tags.remove(name),
+        }
+    }
+    tags
+}
+
+/// Lists the attributes that a change modifies. A delay is always included, because it starts again from now.
+fn changed_attributes(job: &Job, change: &JobChange) -> Vec<Edited> {
+    let queue = change.queue.as_ref().filter(|queue| **queue != job.attributes.queue);
+    let priority = change.priority.filter(|priority| *priority != job.attributes.priority);
+    let has_other_tags = job.tags_as_map() != tags_after(job, change);
+    let payload = change.payload.as_ref();
+    let has_other_payload = payload.is_some_and(|payload| {
+        !job.payload.is_same(&payload.bytes) || payload.content_type != job.attributes.content_type
+    });
+    let what = [
+        queue.map(|_| Edited::Queue(job.attributes.queue.clone())),
+        priority.map(|_| Edited::Priority(job.attributes.priority)),
+        change.delay.map(|_| Edited::Delay),
+        has_other_tags.then_some(Edited::Tags),
+        has_other_payload.then_some(Edited::Payload),
+    ];
+    what.into_iter().flatten().collect()
+}
+
+impl Job {
+    pub(crate) fn edits(&self) -> &[Edit] {
+        self.extras.as_ref().map_or(&[], |extras| &extras.edits)
+    }
+
+    /// Adds a change to the job's history.
+    fn add_edit(&mut self, edit: Edit) {
+        let edits = &mut self.extras.get_or_insert_default().edits;
+        if edits.len() >= EDITS_KEPT {
+            edits.remove(0);
+        }
+        // `push` would reserve memory for four.
+        edits.reserve_exact(1);
+        edits.push(edit);
+    }
+
+    /// Restores the job's history from a snapshot.
+    pub(crate) fn remember_edits(&mut self, edits: Vec<Edit>) {
+        self.extras.get_or_insert_default().edits = edits.into();
+    }
+}
+
+/// Whether an action can apply to a job in this state.
+pub(crate) fn can_apply(action: &BulkAction, state: JobState) -> bool {
+    match action {
+        BulkAction::Retry => state.is_terminal(),
+        BulkAction::Cancel => !state.is_terminal(),
+        BulkAction::Discard => state == JobState::Failed,
+        BulkAction::Change(_) => !matches!(state, JobState::Claimed | JobState::Running),
+    }
+}

@@ -1,0 +1,240 @@
+//! Dead letters: failed jobs that stay after their retention until you retry or discard them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Answer, BoundDeadLetters, ClockMs, DEAD_LETTER_BYTES_MAX, DEAD_LETTERS_MAX, DiscardJobs, Job,
+    JobId, JobNumber, JobState, LIMIT_MAX, Once, QueueName, RETRY_MAX, Rejection, State, Version,
+    model::job::{EndState, Phase},
+    state::Kept,
+};
+
+/// Limits for the dead letters that stay after their retention. Beyond either limit, the oldest are deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadLetterBounds {
+    /// The largest number of dead letters.
+    pub jobs_max: u64,
+    /// The largest total size of their content (mostly payloads and errors), bytes.
+    pub bytes_max: u64,
+}
+
+impl Default for DeadLetterBounds {
+    fn default() -> Self {
+        Self { jobs_max: DEAD_LETTERS_MAX, bytes_max: DEAD_LETTER_BYTES_MAX }
+    }
+}
+
+/// The limits for dead letters and the number of deleted ones.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadLetterRecord {
+    pub(crate) bounds: DeadLetterBounds,
+    /// The number of dead letters that were deleted because of the limits.
+    pub(crate) dropped: u64,
+}
+
+/// The current numbers of dead letters and their limits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DeadLettersView {
+    /// The limits for dead letters that stay after their retention.
+    pub bounds: DeadLetterBounds,
+    /// The number of these dead letters.
+    pub jobs: u64,
+    /// Their total size, bytes.
+    pub bytes: u64,
+    /// The number of dead letters that were ever deleted because of the limits.
+    pub dropped: u64,
+}
+
+/// The dead letters that stay after their retention. Derived from the jobs; rebuilt at load.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct DeadLetters {
+    /// Sorted by the end of their retention.
+    order: BTreeSet<(ClockMs, JobNumber)>,
+    by_queue: BTreeMap<QueueName, BTreeSet<JobNumber>>,
+    /// The queues that were deleted although they have dead letters. These dead letters are deleted too, because no
+    /// one would look for them.
+    deleted_queues: BTreeSet<QueueName>,
+    bytes: u64,
+}
+
+impl DeadLetters {
+    pub(crate) fn insert(&mut self, retained_until: ClockMs, job: &Job, bytes: u64) {
+        self.order.insert((retained_until, job.number));
+        self.by_queue.entry(job.attributes.queue.clone()).or_default().insert(job.number);
+        self.bytes += bytes;
+    }
+
+    pub(crate) fn remove(&mut self, retained_until: ClockMs, job: &Job, bytes: u64) {
+        let queue = &job.attributes.queue;
+        self.order.remove(&(retained_until, job.number));
+        self.bytes -= bytes;
+        if let Some(of_queue) = self.by_queue.get_mut(queue) {
+            of_queue.remove(&job.number);
+            if of_queue.is_empty() {
+                self.by_queue.remove(queue);
+                self.deleted_queues.remove(queue);
+            }
+        }
+    }
+
+    /// Records whether a queue exists.
+    pub(crate) fn note_queue(&mut self, queue: &QueueName, exists: bool) {
+        if exists {
+            self.deleted_queues.remove(queue);
+        } else if self.by_queue.contains_key(queue) {
+            self.deleted_queues.insert(queue.clone());
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.order.is_empty()
+    }
+
+    /// Returns the dead letters, newest first.
+    pub(crate) fn latest(&self) -> impl Iterator<Item = JobNumber> {
+        self.order.iter().rev().map(|letter| letter.1)
+    }
+
+    fn first_of_deleted_queue(&self) -> Option<JobNumber> {
+        self.by_queue.get(self.deleted_queues.first()?)?.first().copied()
+    }
+
+    /// Returns the oldest dead letter if they exceed the limits.
+    fn first_beyond(&self, bounds: DeadLetterBounds) -> Option<JobNumber> {
+        let is_beyond = self.order.len() as u64 > bounds.jobs_max || self.bytes > bounds.bytes_max;
+        self.order.first().filter(|_| is_beyond).map(|letter| letter.1)
+    }
+}
+
+impl State {
+    /// Returns the current numbers of dead letters and their limits.
+    pub fn dead_letters(&self) -> DeadLettersView {
+        let DeadLetters { order, bytes, .. } = &self.indexes.timers.dead_letters;
+        let DeadLetterRecord { bounds, dropped } = self.dead_letters;
+        DeadLettersView { bounds, jobs: order.len() as u64, bytes: *bytes, dropped }
+    }
+
+    /// Whether a finished job stays after its retention, as a dead letter.
+    pub(crate) fn becomes_dead_letter(&self, job: &Job) -> bool {
+        let has_failed =
+            matches!(job.phase, Phase::Ended(ending) if ending.how == EndState::Failed);
+        has_failed
+            && self.version >= Version::FOURTH
+            && self.existing(&job.attributes.queue).is_ok()
+    }
+
+    /// Marks a failed job whose retention is over as a dead letter that stays.
+    pub(crate) fn keep_dead_letter(&mut self, number: JobNumber) {
+        self.adjust(number, |job| {
+            if let Phase::Ended(ending) = &mut job.phase {
+                ending.outstay();
+            }
+        });
+    }
+
+    /// Returns the dead letter to delete next: first those of deleted queues, then the oldest beyond the limits. The
+    /// flag tells whether it's beyond the limits.
+    fn next_dropped(&self) -> Option<(JobNumber, bool)> {
+        let letters = &self.indexes.timers.dead_letters;
+        let deleted = letters.first_of_deleted_queue().map(|number| (number, false));
+        let beyond = || letters.first_beyond(self.dead_letters.bounds);
+        deleted.or_else(|| beyond().map(|number| (number, true)))
+    }
+
+    /// Whether a dead letter must and can be deleted now.
+    pub(crate) fn has_letter_to_drop(&self) -> bool {
+        self.has_room_for_tombstones() && self.next_dropped().is_some()
+    }
+
+    /// Deletes the next dead letter that must go. `false` if there is none, or no room for its tombstone.
+    pub(crate) fn drop_dead_letter(&mut self) -> bool {
+        let next = self.next_dropped().filter(|_| self.has_room_for_tombstones());
+        let Some((number, is_beyond)) = next else { return false };
+        self.dead_letters.dropped += u64::from(is_beyond);
+        self.bury(number);
+        true
+    }
+
+    /// Whether a new job may reuse this job's id. That's so for a dead letter whose tombstone would already be gone
+    /// if it hadn't stayed, provided that no job waits for it.
+    pub(crate) fn has_reusable_id(&self, job: &Job) -> bool {
+        let Phase::Ended(ending) = job.phase else { return false };
+        ending.has_outstayed()
+            && ending.retained_until().after(self.limits.tombstone_ms()) <= self.clock
+            && !self.indexes.dependents.awaits(&job.id)
+    }
+
+    /// Removes the dead letter with this id, if there is one, because a new job gets the id.
+    pub(crate) fn remove_dead_letter(&mut self, id: &JobId) {
+        if let Some(Kept::Job(job)) = self.find(id) {
+            let number = job.number;
+            self.remove_finished(number);
+        }
+    }
+
+    pub(crate) fn discard_job(&mut self, id: &JobId) -> Result<Answer, Rejection> {
+        let Some(kept) = self.find(id) else {
+            return Err(Rejection::JobNotFound { job: id.clone() });
+        };
+        let state = kept.state();
+        if state != JobState::Failed {
+            return Err(Rejection::WrongState { job: id.clone(), state });
+        }
+        let Kept::Job(job) = kept else {
+            return Ok(Answer::Discarded { once: Once::Duplicate, count: 0 });
+        };
+        let number = job.number;
+        self.discard_all(&[number])
+    }
+
+    pub(crate) fn discard_jobs(&mut self, discard: &DiscardJobs) -> Result<Answer, Rejection> {
+        self.existing(&discard.queue)?;
+        if !(1..=RETRY_MAX).contains(&discard.limit) {
+            return Err(invalid("limit", format!("must be 1 to {RETRY_MAX}")));
+        }
+        let counts = self.indexes.counts.queues.get(&discard.queue);
+        let failed = counts.into_iter().flat_map(|it| it.in_terminal_state(JobState::Failed));
+        let chosen: Vec<JobNumber> = failed.take(discard.limit as usize).collect();
+        self.discard_all(&chosen)
+    }
+
+    fn discard_all(&mut self, numbers: &[JobNumber]) -> Result<Answer, Rejection> {
+        if numbers.len() as u64 > self.room_for_tombstones() {
+            return Err(self.full());
+        }
+        if !numbers.is_empty() {
+            self.rev.0 += 1;
+        }
+        for number in numbers {
+            self.bury(*number);
+        }
+        Ok(Answer::Discarded { once: Once::First, count: numbers.len() as u64 })
+    }
+
+    pub(crate) fn bound_dead_letters(
+        &mut self,
+        bound: &BoundDeadLetters,
+    ) -> Result<Answer, Rejection> {
+        for (field, value) in [("max_jobs", bound.jobs_max), ("max_bytes", bound.bytes_max)] {
+            if value.is_some_and(|value| value > LIMIT_MAX) {
+                return Err(invalid(field, format!("must be 0 to {LIMIT_MAX}")));
+            }
+        }
+        let before = self.dead_letters.bounds;
+        let bounds = DeadLetterBounds {
+            jobs_max: bound.jobs_max.unwrap_or(before.jobs_max),
+            bytes_max: bound.bytes_max.unwrap_or(before.bytes_max),
+        };
+        self.dead_letters.bounds = bounds;
+        if bounds != before {
+            self.rev.0 += 1;
+        }
+        Ok(Answer::DeadLettersBound(Once::First))
+    }
+}
+
+fn invalid(field: &str, reason: String) -> Rejection {
+    Rejection::Invalid { index: 0, field: field.into(), reason: reason.into() }
+}

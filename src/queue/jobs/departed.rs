@@ -1,0 +1,71 @@
+//! Finished jobs that have left the state, for callers that archive them. The rules never read them again.
+
+use std::{
+    hash::{Hash, Hasher},
+    sync::Arc,
+};
+
+use crate::{
+    ClockMs, Job, JobView, State,
+    model::{
+        job::{Attempt, Phase},
+        tags::Tags,
+    },
+};
+
+/// The jobs that left the state with an entry. Their tombstones are replicated, so these copies don't count when
+/// replicas compare their states: all values are equal and hash to nothing.
+#[derive(Debug, Clone, Default)]
+pub struct Departed(pub Vec<Arc<Job>>);
+
+impl PartialEq for Departed {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Departed {}
+
+impl Hash for Departed {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+/// The parts of a job that can be read without its state.
+impl Job {
+    /// The end of the job's retention on the cluster clock; `None` if the job hasn't finished. Jobs leave the state
+    /// in this order, then in the order of their numbers, except for dead letters, which may stay.
+    pub fn retained_until(&self) -> Option<ClockMs> {
+        match self.phase {
+            Phase::Ended(ending) => Some(ending.retained_until()),
+            _ => None,
+        }
+    }
+
+    /// Returns the whole job as it was when it left the state. A finished job has no lease, so the view doesn't
+    /// depend on the clock.
+    pub fn view(&self) -> JobView {
+        State::view_at(ClockMs::default(), self)
+    }
+
+    /// The size of everything that clients and workers wrote into the job, bytes. This is most of the job's memory.
+    pub fn content_bytes(&self) -> usize {
+        let errors: usize = self.attempts.iter().map(error_bytes).sum();
+        if self.extras.is_none() {
+            return self.payload.len() + errors;
+        }
+        let tags = self.tags().into_iter().flat_map(Tags::iter);
+        let tags: usize = tags.map(|(key, value)| key.len() + value.len()).sum();
+        let bonds = self.bonds().into_iter().flat_map(|bonds| &bonds.depends_on);
+        let bonds: usize = bonds.map(|job| job.as_str().len()).sum();
+        let reported = self.report().map_or(0, |report| {
+            let parts = [&report.progress, &report.result];
+            parts.into_iter().flatten().map(bytes::Bytes::len).sum()
+        });
+        self.payload.len() + tags + bonds + reported + errors
+    }
+}
+
+fn error_bytes(attempt: &Attempt) -> usize {
+    let error = attempt.ended.as_ref().and_then(|ended| ended.error.as_ref());
+    error.map_or(0, |error| error.len())
+}

@@ -1,0 +1,330 @@
+//! Jobs that wait for other jobs.
+//!
+//! A blocked job knows its unmet dependencies. When a dependency ends, the jobs that wait for it are updated one
+//! after the other, in as many entries as the limit on steps requires. A retried job keeps waiting when a dependency
+//! fails: the caller who retried the job must retry the dependency too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    Change, JobId, JobNumber, JobState, NewJob, OnDependencyFailure, State,
+    model::{
+        conditions::DependencyStatus,
+        job::{EndState, Job, Phase, Wake},
+    },
+    state::Kept,
+};
+
+impl Job {
+    /// Whether this job existed when `other` was added, or came with it.
+    pub(crate) fn was_there_for(&self, other: &Self) -> bool {
+        self.number < other.number || self.added_at == other.added_at
+    }
+}
+
+/// The jobs that wait for dependencies. Derived from the jobs; rebuilt at load.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Dependents {
+    /// The blocked jobs.
+    blocked: Waiting,
+    /// The retried jobs that wait for dependencies ([`Phase::PutBack`]).
+    put_back: Waiting,
+}
+
+/// Jobs that wait for dependencies, by dependency.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Waiting {
+    /// Pairs of an unmet dependency and a job that waits for it.
+    waiting: BTreeSet<(JobId, JobNumber)>,
+    /// The dependencies that have ended while some jobs still wait for them. These jobs must be updated.
+    ended: BTreeSet<JobId>,
+}
+
+impl Dependents {
+    /// The number of unmet dependencies of all jobs.
+    pub(crate) fn len(&self) -> usize {
+        self.blocked.waiting.len() + self.put_back.waiting.len()
+    }
+
+    pub(crate) fn enter(&mut self, job: &Job) {
+        match job.phase {
+            Phase::Blocked(_) => self.blocked.enter(job),
+            Phase::PutBack => self.put_back.enter(job),
+            Phase::Ended(ending) => self.on_end(&job.id, ending.how),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn leave(&mut self, job: &Job) {
+        match job.phase {
+            Phase::Blocked(_) => self.blocked.leave(job),
+            Phase::PutBack => self.put_back.leave(job),
+            // The dependency is retried: jobs that weren't updated yet keep waiting for it.
+            Phase::Ended(_) => {
+                self.blocked.ended.remove(&job.id);
+                self.put_back.ended.remove(&job.id);
+            }
+            _ => {}
+        }
+    }
+
+    /// Records the end of a job, so that the jobs that wait for it are updated.
+    pub(crate) fn on_end(&mut self, id: &JobId, how: EndState) {
+        self.blocked.on_end(id);
+        if how != EndState::Failed {
+            self.put_back.on_end(id);
+        }
+    }
+
+    /// Records that a finished job left the state, so that it can't be retried any more.
+    pub(crate) fn on_gone(&mut self, id: &JobId) {
+        self.blocked.on_end(id);
+        self.put_back.on_end(id);
+    }
+
+    /// Removes a dependency that a job doesn't wait for any more.
+    pub(crate) fn remove(&mut self, dependency: &JobId, job: JobNumber) {
+        self.blocked.remove(dependency, job);
+        self.put_back.remove(dependency, job);
+    }
+
+    /// Returns the dependencies that jobs wait for.
+    pub(crate) fn awaited(&self) -> BTreeSet<JobId> {
+        let waiting = self.blocked.waiting.iter().chain(&self.put_back.waiting);
+        waiting.map(|waiting| waiting.0.clone()).collect()
+    }
+
+    /// Whether any job waits for this one.
+    pub(crate) fn awaits(&self, id: &JobId) -> bool {
+        [&self.blocked, &self.put_back].iter().any(|it| it.first_waiting_for(id).is_some())
+    }
+
+    /// Returns the jobs that wait for this one: the blocked jobs in add order, then the retried jobs.
+    pub(crate) fn of(&self, id: &JobId) -> impl Iterator<Item = JobNumber> + use<'_> {
+        let pairs = (id.clone(), JobNumber(0))..=(id.clone(), JobNumber(u64::MAX));
+        let blocked = self.blocked.waiting.range(pairs.clone());
+        blocked.chain(self.put_back.waiting.range(pairs)).map(|waiting| waiting.1)
+    }
+
+    /// Returns the next job to update and its dependency that has ended.
+    pub(crate) fn next(&self) -> Option<(JobId, JobNumber)> {
+        self.blocked.next().or_else(|| self.put_back.next())
+    }
+}
+
+impl Waiting {
+    fn enter(&mut self, job: &Job) {
+        self.waiting.extend(job.unmet().map(|unmet| (unmet.clone(), job.number)));
+    }
+
+    fn leave(&mut self, job: &Job) {
+        job.unmet().for_each(|unmet| self.remove(unmet, job.number));
+    }
+
+    fn on_end(&mut self, id: &JobId) {
+        if self.first_waiting_for(id).is_some() {
+            self.ended.insert(id.clone());
+        }
+    }
+
+    fn remove(&mut self, dependency: &JobId, job: JobNumber) {
+        self.waiting.remove(&(dependency.clone(), job));
+        if self.ended.contains(dependency) && self.first_waiting_for(dependency).is_none() {
+            self.ended.remove(dependency);
+        }
+    }
+
+    fn next(&self) -> Option<(JobId, JobNumber)> {
+        let ended = self.ended.first()?;
+        Some((ended.clone(), self.first_waiting_for(ended)?))
+    }
+
+    fn first_waiting_for(&self, id: &JobId) -> Option<JobNumber> {
+        if self.waiting.is_empty() {
+            return None;
+        }
+        let mut from = self.waiting.range((id.clone(), JobNumber(0))..);
+        from.next().filter(|waiting| waiting.0 == *id).map(|waiting| waiting.1)
+    }
+}
+
+/// The status of a new job's dependencies.
+pub(crate) enum NewDependencies {
+    /// The job doesn't have to wait.
+    Met,
+    /// The job waits for these dependencies.
+    Unmet(BTreeSet<JobId>),
+    /// The job can never run, for this reason.
+    Failed(String),
+}
+
+impl State {
+    /// The job that `job` means by one of its dependencies, if it is still known. Once that is forgotten, a later job may have its
+    /// id. In another queue, and with a limited token on either side, that is somebody else's job.
+    pub(crate) fn dependency_of(&self, job: &Job, id: &JobId) -> Option<Kept<'_>> {
+        let is_strangers = |other: &Job| {
+            (job.attributes.is_local || other.attributes.is_local)
+                && other.attributes.queue != job.attributes.queue
+                && !other.was_there_for(job)
+        };
+        self.find(id).filter(|kept| !matches!(kept, Kept::Job(other) if is_strangers(other)))
+    }
+
+    /// Returns the status of a new job's dependencies. Dependencies that aren't in the state are part of the same
+    /// list.
+    pub(crate) fn dependency_status(&self, new: &NewJob) -> NewDependencies {
+        let mut unmet = BTreeSet::new();
+        for dependency in &new.depends_on {
+            match self.find(dependency).map(|kept| kept.state()) {
+                Some(JobState::Completed) => {}
+                Some(state) if state.is_terminal() => {
+                    if new.on_dependency_failure == OnDependencyFailure::Fail {
+                        return NewDependencies::Failed(reason(dependency, state));
+                    }
+                }
+                _ => {
+                    unmet.insert(dependency.clone());
+                }
+            }
+        }
+        if unmet.is_empty() { NewDependencies::Met } else { NewDependencies::Unmet(unmet) }
+    }
+
+    /// Returns the status of the dependencies of a new job with `depends_min`, and the number of completed ones.
+    pub(crate) fn status_of_some(&self, new: &NewJob, least: u32) -> (NewDependencies, u32) {
+        let (mut met, mut unmet) = (0, BTreeSet::new());
+        for dependency in new.depends_on.iter().collect::<BTreeSet<_>>() {
+            match self.find(dependency).map(|kept| kept.state()) {
+                Some(JobState::Completed) => met += 1,
+                Some(state) if state.is_terminal() => {}
+                _ => _ = unmet.insert(dependency.clone()),
+            }
+        }
+        let status = match DependencyStatus::of(met, unmet.len(), least, new.on_dependency_failure)
+        {
+            DependencyStatus::Met => NewDependencies::Met,
+            DependencyStatus::Waiting => NewDependencies::Unmet(unmet),
+            DependencyStatus::Failed(reason) => NewDependencies::Failed(reason),
+        };
+        (status, met)
+    }
+
+    /// Updates one job that waits for a dependency that has ended. `false` if there is none.
+    pub(crate) fn settle_dependent(&mut self, changes: &mut Vec<Change>) -> bool {
+        let Some((dependency, number)) = self.indexes.dependents.next() else { return false };
+        if self.clear(number, changes) {
+            return true; // A purged job no longer waits for anything.
+        }
+        let ended_as = self.find(&dependency).map_or(JobState::Failed, |kept| kept.state());
+        let job = self.job_numbered(number);
+        match status_after(job, &dependency, ended_as) {
+            DependencyStatus::Failed(reason) => {
+                let failed = self.ending(EndState::Failed);
+                self.transition(number, changes, |job| {
+                    job.report_mut().failure = Some(reason.into());
+                    job.phase = failed;
+                });
+            }
+            DependencyStatus::Waiting => {
+                self.indexes.dependents.remove(&dependency, number);
+                let job = self.job_mut(number);
+                job.meet(&dependency);
+                if let Some(conditional) = job.conditional_mut() {
+                    conditional.met += u32::from(ended_as == JobState::Completed);
+                }
+            }
+            DependencyStatus::Met => {
+                let freed = self.phase_after_dependencies(job);
+                self.transition(number, changes, |job| {
+                    job.meet_all();
+                    job.phase = freed;
+                });
+            }
+        }
+        true
+    }
+
+    /// Returns the new phase of a job whose dependencies are met: the job may still have to wait for its delay.
+    fn phase_after_dependencies(&self, job: &Job) -> Phase {
+        let Phase::Blocked(wake) = job.phase else { return Phase::Pending };
+        let still_waits = wake.filter(|wake| match *wake {
+            Wake::Clock { at, .. } => at > self.promised_clock(),
+            Wake::Wall(at) => at > self.wall,
+        });
+        still_waits.map_or(Phase::Pending, Phase::Scheduled)
+    }
+}
+
+impl Kept<'_> {
+    pub(crate) fn state(&self) -> JobState {
+        match self {
+            Self::Job(job) => job.state(),
+            Self::Tombstone(_, tombstone) => tombstone.state(),
+        }
+    }
+}
+
+/// Finds a dependency cycle among new jobs. Returns the position of a job in the cycle.
+///
+/// A job waits for its dependencies and for the previous job of its group, because groups run in add order. Only jobs
+/// of the same list can form a cycle, because existing jobs never wait for later ones. The search first sorts the
+/// jobs topologically. From the first job that can't be sorted, it follows the first unsorted dependency of each job,
+/// or else the previous job of the group, until it reaches a job with such a dependency for the second time.
+pub(crate) fn find_cycle(new_jobs: &[&NewJob], are_local: bool) -> Option<usize> {
+    let places: BTreeMap<&JobId, usize> =
+        new_jobs.iter().enumerate().map(|(place, job)| (&job.id, place)).collect();
+    let mut last_of = BTreeMap::new();
+    let before_in_group = new_jobs.iter().enumerate().map(|(place, job)| {
+        last_of.insert((job.group.as_ref()?, are_local.then_some(&job.queue)), place)
+    });
+    let before_in_group: Vec<Option<usize>> = before_in_group.collect();
+    let dependencies = |place: usize| {
+        new_jobs[place].depends_on.iter().filter_map(|dependency| places.get(dependency).copied())
+    };
+    let awaited = |place: usize| dependencies(place).chain(before_in_group[place]);
+    let mut unmet: Vec<usize> = (0..new_jobs.len()).map(|place| awaited(place).count()).collect();
+    let mut waiting = vec![Vec::new(); new_jobs.len()];
+    for place in 0..new_jobs.len() {
+        awaited(place).for_each(|other| waiting[other].push(place));
+    }
+    let mut ordered: Vec<usize> = (0..new_jobs.len()).filter(|place| unmet[*place] == 0).collect();
+    while let Some(place) = ordered.pop() {
+        for other in &waiting[place] {
+            unmet[*other] -= 1;
+            if unmet[*other] == 0 {
+                ordered.push(*other);
+            }
+        }
+    }
+    let mut place = unmet.iter().position(|unmet| *unmet > 0)?;
+    let mut walked = BTreeSet::new();
+    loop {
+        let dependency = dependencies(place).find(|dependency| unmet[*dependency] > 0);
+        // Groups alone can't form a cycle, so at least one job in the cycle has a `depends_on` to report.
+        if dependency.is_some() && !walked.insert(place) {
+            return Some(place);
+        }
+        place = dependency.or(before_in_group[place])?;
+    }
+}
+
+/// Returns the status of a job's dependencies after one of them has ended.
+fn status_after(job: &Job, dependency: &JobId, ended_as: JobState) -> DependencyStatus {
+    let on_failure = job.bonds().map(|bonds| bonds.on_dependency_failure).unwrap_or_default();
+    let has_completed = ended_as == JobState::Completed;
+    let left = job.unmet().count().saturating_sub(1);
+    if let Some((least, met)) = job.some_of_dependencies() {
+        return DependencyStatus::of(met + u32::from(has_completed), left, least, on_failure);
+    }
+    if !has_completed && on_failure == OnDependencyFailure::Fail {
+        DependencyStatus::Failed(reason(dependency, ended_as))
+    } else if left > 0 {
+        DependencyStatus::Waiting
+    } else {
+        DependencyStatus::Met
+    }
+}
+
+fn reason(dependency: &JobId, ended_as: JobState) -> String {
+    format!("its dependency {dependency} is {}", ended_as.as_str())
+}

@@ -1,0 +1,496 @@
+//! Adds jobs: either all jobs of a list or none.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use thin_vec::ThinVec;
+
+use crate::{
+    Added, Answer, Change, Command, Conditional, Conditions, Delay, JobId, JobState,
+    LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX,
+    NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate, Once, PRIORITY_MAX, QueueName, Rejection, State,
+    TAGS_MAX, Transition,
+    index::places,
+    jobs::dependency::{self, NewDependencies},
+    model::{
+        attributes::SharedAttributes,
+        chain,
+        job::{Bonds, EndState, Extras, Job, Phase, Report, Wake},
+        tags::Tags,
+    },
+    state::Kept,
+};
+
+/// A list of jobs that has passed all checks.
+pub(crate) struct Checked {
+    jobs: Vec<NewJob>,
+    /// The conditions of the first jobs; the remaining jobs have none.
+    conditions: Vec<Conditions>,
+    /// The content hash of each job; `None` for duplicates.
+    new: Vec<Option<u64>>,
+}
+
+impl State {
+    pub(crate) fn add(
+        &mut self,
+        jobs: Vec<NewJob>,
+        conditions: Vec<Conditions>,
+        modes: &[Option<OnDuplicate>],
+        private: &BTreeSet<QueueName>,
+        changes: &mut Vec<Change>,
+    ) -> Result<Answer, Rejection> {
+        let checked = self.check(jobs, conditions, modes)?;
+        // Checked after idempotency, so that repeats get their answer even when the queue accepts no new jobs.
+        if checked.has_new() && !self.has_room_for_tombstones() {
+            return Err(self.full());
+        }
+        if !self.indexes.bounds.on_adds.is_empty() || !checked.conditions.is_empty() {
+            let merges = if modes.is_empty() {
+                BTreeMap::new()
+            } else {
+                self.foresee_merges(checked.new_jobs(), modes)
+            };
+            self.check_room(&checked, &merges)?;
+            self.check_distinct_needs(&checked, &merges)?;
+        }
+        Ok(Answer::Added(self.enqueue(checked, modes, private, changes)))
+    }
+
+    /// The answer to a command that adds only jobs which exist already; `None` for all other commands. Such a repeat changes
+    /// nothing, so it can be answered while the log has no room for it.
+    pub fn repeated_add(&self, command: &Command) -> Option<Answer> {
+        let is_in_reach = |id| match command {
+            Command::Within(within) => match self.merged.get(id) {
+                Some(merged) => within.reach.has(&merged.answer.queue),
+                None => self.find(id).is_some_and(|kept| within.reach.has_job(&kept)),
+            },
+            _ => true,
+        };
+        let (jobs, conditions) = match command.inner() {
+            Command::Add(add) => (&add.jobs, &[][..]),
+            Command::AddWith(add) => (&add.jobs, &add.conditions[..]),
+            Command::AddUnique(unique) => (&unique.add.jobs, &unique.add.conditions[..]),
+            _ => return None,
+        };
+        let repeated = jobs.iter().enumerate().map(|(index, job)| {
+            let conditions = conditions.get(index).filter(|it| !it.is_empty());
+            let is_same = self.content_hash_of(&job.id)? == chain::content_hash(job, conditions);
+            (is_same && is_in_reach(&job.id)).then(|| self.duplicate_of(job))
+        });
+        repeated.collect::<Option<_>>().map(Answer::Added)
+    }
+
+    fn duplicate_of(&self, new: &NewJob) -> Added {
+        if let Some(merged) = self.merged.get(&new.id) {
+            return merged.answer.clone();
+        }
+        Added {
+            state: self.state_of(&new.id),
+            id: new.id.clone(),
+            queue: new.queue.clone(),
+            work_type: new.work_type.clone(),
+            priority: new.priority,
+            once: Once::Duplicate,
+        }
+    }
+
+    /// Checks that each queue has room for all of its new jobs. A merged add needs room only for the bytes in `merges`.
+    fn check_room(&self, checked: &Checked, merges: &BTreeMap<u32, u64>) -> Result<(), Rejection> {
+        if self.indexes.bounds.on_adds.is_empty() {
+            return Ok(());
+        }
+        for (queue, (jobs, bytes)) in checked.new_by_queue(merges) {
+            match (jobs, bytes) {
+                (0, 0) => {}
+                (0, _) => self.room(queue).take_bytes(bytes)?,
+                _ => self.room(queue).take_all(jobs, bytes)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that all jobs may be added. Otherwise returns the reason for the first invalid job.
+    pub(crate) fn check(
+        &self,
+        jobs: Vec<NewJob>,
+        conditions: Vec<Conditions>,
+        modes: &[Option<OnDuplicate>],
+    ) -> Result<Checked, Rejection> {
+        let mut new = Vec::with_capacity(jobs.len());
+        let mut in_batch: BTreeMap<&JobId, u64> = BTreeMap::new();
+        let (names, may_have_duplicates) = (names_in(&jobs), may_have_duplicates(&jobs));
+        for (index, job) in (0..).zip(&jobs) {
+            let job_conditions = conditions.get(index as usize).filter(|it| !it.is_empty());
+            check_fields(index, job, job_conditions)?;
+            self.check_reach(index, job)?;
+            let content_hash = chain::content_hash(job, job_conditions);
+            let known = self.content_hash_of(&job.id).or_else(|| in_batch.get(&job.id).copied());
+            if known.is_some_and(|known| known != content_hash) {
+                return Err(Rejection::JobIdConflict { job: job.id.clone(), index });
+            }
+            if known.is_none() {
+                self.check_dependencies(index, job, &names)?;
+            }
+            if may_have_duplicates {
+                in_batch.insert(&job.id, content_hash);
+            }
+            new.push(known.is_none().then_some(content_hash));
+        }
+        let has_names = !names.is_empty();
+        if has_names || !modes.is_empty() {
+            self.check_keys(&jobs, modes)?;
+        }
+        let checked = Checked { jobs, conditions, new };
+        if has_names { checked.without_cycles(self.reach.is_some()) } else { Ok(checked) }
+    }
+
+    /// Checks that all dependencies of a job exist, in the state or in the same list.
+    fn check_dependencies(
+        &self,
+        index: u32,
+        job: &NewJob,
+        in_list: &BTreeSet<&JobId>,
+    ) -> Result<(), Rejection> {
+        let is_known = |id: &JobId| in_list.contains(id) || self.find(id).is_some();
+        match job.depends_on.iter().find(|dependency| !is_known(dependency)) {
+            None => Ok(()),
+            Some(unknown) => Err(Rejection::Invalid {
+                index,
+                field: "depends_on".into(),
+                reason: format!("names {unknown}, which is not known").into(),
+            }),
+        }
+    }
+
+    /// Checks that no queue gets too many different `needs`. The limit bounds the cost of claims.
+    fn check_distinct_needs(
+        &self,
+        checked: &Checked,
+        merges: &BTreeMap<u32, u64>,
+    ) -> Result<(), Rejection> {
+        if checked.conditions.is_empty() {
+            return Ok(());
+        }
+        let mut new: BTreeMap<&QueueName, BTreeSet<&Needs>> = BTreeMap::new();
+        for (index, job) in checked.new_jobs().filter(|(index, _)| !merges.contains_key(index)) {
+            let job_conditions = checked.conditions.get(index as usize);
+            let Some(needs) = job_conditions.map(|it| &it.needs).filter(|needs| !needs.is_empty())
+            else {
+                continue;
+            };
+            if !self.indexes.variety.has(&job.queue, needs) {
+                new.entry(&job.queue).or_default().insert(needs);
+            }
+        }
+        let is_too_much = |(queue, new): &(&QueueName, BTreeSet<&Needs>)| {
+            self.indexes.variety.of(queue) + new.len() > NEEDS_A_QUEUE_MAX
+        };
+        match new.into_iter().find(is_too_much) {
+            None => Ok(()),
+            Some((queue, _)) => Err(Rejection::Full {
+                reason: format!(
+                    "the jobs of queue {queue} may have {NEEDS_A_QUEUE_MAX} different `needs`"
+                )
+                .into(),
+                retry_after_ms: 1000,
+            }),
+        }
+    }
+
+    pub(crate) fn enqueue(
+        &mut self,
+        checked: Checked,
+        modes: &[Option<OnDuplicate>],
+        private: &BTreeSet<QueueName>,
+        changes: &mut Vec<Change>,
+    ) -> Vec<Added> {
+        let mode_at = |index: usize| modes.get(index).copied().flatten();
+        // First, because a job may depend on a later job of the list. That one is never unique.
+        if !self.indexes.timers.dead_letters.is_empty() {
+            for (_, new) in
+                checked.new_jobs().filter(|(index, _)| mode_at(*index as usize).is_none())
+            {
+                self.remove_dead_letter(&new.id);
+            }
+        }
+        // `collect` would reuse the memory of the jobs and then move the answers to a smaller block.
+        let mut added = Vec::with_capacity(checked.jobs.len());
+        let has_conditions = !checked.conditions.is_empty();
+        let mut conditions = checked.conditions.into_iter();
+        for (new, content_hash) in checked.jobs.into_iter().zip(checked.new) {
+            let job_conditions = if has_conditions { conditions.next() } else { None };
+            let answer = match content_hash {
+                Some(content_hash) => {
+                    if let Some(mode) = mode_at(added.len()) {
+                        if let Some(into) = self.job_with_key(&new, mode) {
+                            added.push(self.merge((new, content_hash), (into, mode), changes));
+                            continue;
+                        }
+                        self.remove_dead_letter(&new.id);
+                    }
+                    let is_private = !private.is_empty() && private.contains(&new.queue);
+                    if is_private && self.make_queue(&new.queue) {
+                        self.edit_queue(&new.queue, |queue| queue.placement.is_private = true);
+                    }
+                    self.insert(new, job_conditions, content_hash, changes)
+                }
+                None => self.duplicate_of(&new),
+            };
+            added.push(answer);
+        }
+        added
+    }
+
+    fn insert(
+        &mut self,
+        new: NewJob,
+        conditions: Option<Conditions>,
+        content_hash: u64,
+        changes: &mut Vec<Change>,
+    ) -> Added {
+        let job = self.job_of(new, conditions, content_hash);
+        let added = job.as_added(Once::First);
+        self.make_queue(&job.attributes.queue);
+        self.indexes.add(&job, None);
+        self.next_job.0 += 1;
+        self.rev.0 += 1;
+        changes.extend(self.indexes.change_of(&job));
+        if let Some(watched) = &mut self.watched {
+            watched.extend(Transition::of_added(&job, self.rev));
+        }
+        self.jobs.insert(job.number, Arc::new(job));
+        added
+    }
+
+    fn job_of(&mut self, new: NewJob, conditions: Option<Conditions>, content_hash: u64) -> Job {
+        let mut conditional = conditions.and_then(|conditions| self.conditional_of(conditions));
+        let (phase, bonds, report) = self.initial_phase(&new, &mut conditional);
+        let defaults = self.queues.get(&new.queue).map(|record| &record.settings);
+        let lease_ms = new.lease_ms.or(defaults.and_then(|defaults| defaults.default_lease_ms));
+        let max_attempts = new.max_attempts.or(defaults.and_then(|it| it.max_attempts));
+        let attributes = self.attributes.share(SharedAttributes {
+            queue: new.queue,
+            work_type: new.work_type,
+            content_type: new.payload.content_type,
+            priority: new.priority,
+            lease_ms: lease_ms.unwrap_or(LEASE_MS_DEFAULT),
+            max_attempts: max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT),
+            backoff: new.backoff,
+            is_local: self.reach.is_some(),
+        });
+        let extras = Extras {
+            tags: Tags::of(&new.tags),
+            expires_at: new.expires_in_ms.map(|ms| self.promised_clock().after(ms)),
+            bonds,
+            report,
+            conditional,
+            edits: ThinVec::new(),
+        };
+        Job {
+            number: self.next_job,
+            id: new.id,
+            content_hash,
+            attributes,
+            payload: self.store_payload(new.payload.bytes),
+            attempts_used: 0,
+            attempts_lost: 0,
+            added_at: self.wall,
+            phase,
+            attempts: ThinVec::new(),
+            extras: extras.kept(),
+        }
+    }
+
+    /// Returns the stored form of a new job's conditions; `None` if there are none.
+    fn conditional_of(&mut self, conditions: Conditions) -> Option<Box<Conditional>> {
+        if conditions.is_empty() {
+            return None;
+        }
+        let Conditions { needs, depends_min, run_max_ms, share } = conditions;
+        let needs = self.needs.share(needs);
+        Some(Box::new(Conditional { needs, depends_min, run_max_ms, share, met: 0, ends_by: None }))
+    }
+
+    /// Returns the phase of a new job, its dependencies and group, and the reason if it has already failed.
+    fn initial_phase(
+        &self,
+        new: &NewJob,
+        conditional: &mut Option<Box<Conditional>>,
+    ) -> (Phase, Option<Box<Bonds>>, Option<Box<Report>>) {
+        let delayed = self.phase_after(new.delay);
+        if new.depends_on.is_empty() && new.group.is_none() {
+            return (delayed, None, None);
+        }
+        // `collect` would reserve memory for four.
+        let mut depends_on = ThinVec::with_capacity(new.depends_on.len());
+        depends_on.extend_from_slice(&new.depends_on);
+        let mut bonds = Box::new(Bonds {
+            group: new.group.clone(),
+            depends_on,
+            unmet: ThinVec::new(),
+            on_dependency_failure: new.on_dependency_failure,
+        });
+        let status = match conditional.as_deref_mut() {
+            Some(Conditional { depends_min: Some(least), met, .. }) => {
+                let (status, completed) = self.status_of_some(new, *least);
+                *met = completed;
+                status
+            }
+            _ => self.dependency_status(new),
+        };
+        match status {
+            NewDependencies::Met => (delayed, Some(bonds), None),
+            NewDependencies::Unmet(unmet) => {
+                bonds.wait_for(unmet);
+                let wake = match delayed {
+                    Phase::Scheduled(wake) => Some(wake),
+                    _ => None,
+                };
+                (Phase::Blocked(wake), Some(bonds), None)
+            }
+            NewDependencies::Failed(reason) => {
+                let report = Report { failure: Some(reason.into()), ..Report::default() };
+                (self.ending(EndState::Failed), Some(bonds), Some(Box::new(report)))
+            }
+        }
+    }
+
+    /// Returns the phase of a job with this delay.
+    pub(crate) fn phase_after(&self, delay: Delay) -> Phase {
+        match delay {
+            Delay::None | Delay::For(0) => Phase::Pending,
+            Delay::For(ms) => Phase::Scheduled(Wake::Clock {
+                at: self.promised_clock().after(ms),
+                run_at: self.wall.after(ms),
+            }),
+            Delay::Until(at) if at <= self.wall => Phase::Pending,
+            Delay::Until(at) => Phase::Scheduled(Wake::Wall(at)),
+        }
+    }
+
+    fn content_hash_of(&self, id: &JobId) -> Option<u64> {
+        if !self.merged.is_empty()
+            && let Some(merged) = self.merged.get(id)
+        {
+            return Some(merged.content_hash);
+        }
+        Some(match self.find(id)? {
+            Kept::Job(job) if self.has_reusable_id(&job) => return None,
+            Kept::Job(job) => job.content_hash,
+            Kept::Tombstone(_, tombstone) => tombstone.content_hash,
+        })
+    }
+
+    fn state_of(&self, id: &JobId) -> JobState {
+        self.find(id).expect("the check found the job in the state or in the list").state()
+    }
+
+    pub(crate) fn full(&self) -> Rejection {
+        let room_at = self.tombstones.first_until().unwrap_or(self.clock);
+        Rejection::Full {
+            reason: "too many jobs have finished lately: every tombstone is taken".into(),
+            retry_after_ms: room_at.0.saturating_sub(self.clock.0).max(1),
+        }
+    }
+}
+
+/// Whether a list may contain an id twice. Compares short keys: comparing the ids themselves, which are scattered in
+/// memory, would cost more than all other checks together.
+fn may_have_duplicates(jobs: &[NewJob]) -> bool {
+    if jobs.len() < 2 {
+        return false;
+    }
+    let mut keys: Vec<u64> = jobs.iter().map(|job| places::key(&job.id)).collect();
+    keys.sort_unstable();
+    keys.windows(2).any(|pair| pair[0] == pair[1])
+}
+
+/// Returns the ids of a list if any of its jobs has dependencies, otherwise an empty set.
+fn names_in(jobs: &[NewJob]) -> BTreeSet<&JobId> {
+    if jobs.iter().all(|job| job.depends_on.is_empty()) {
+        return BTreeSet::new();
+    }
+    jobs.iter().map(|job| &job.id).collect()
+}
+
+impl Job {
+    /// The job in the answer to an add.
+    #[inline]
+    pub(crate) fn as_added(&self, once: Once) -> Added {
+        Added {
+            id: self.id.clone(),
+            queue: self.attributes.queue.clone(),
+            work_type: self.attributes.work_type.clone(),
+            priority: self.attributes.priority,
+            state: self.state(),
+            once,
+        }
+    }
+}
+
+impl Checked {
+    fn has_new(&self) -> bool {
+        self.new.iter().any(Option::is_some)
+    }
+
+    /// Returns the number of new jobs and their payload bytes for each queue.
+    fn new_by_queue(&self, merges: &BTreeMap<u32, u64>) -> BTreeMap<&QueueName, (u64, u64)> {
+        let mut by_queue = BTreeMap::new();
+        for (index, job) in self.new_jobs() {
+            let (jobs, bytes) = by_queue.entry(&job.queue).or_insert((0, 0));
+            let growth = merges.get(&index).copied();
+            *jobs += u64::from(growth.is_none());
+            *bytes += growth.unwrap_or(job.payload.bytes.len() as u64);
+        }
+        by_queue
+    }
+
+    /// Returns the new jobs with their positions in the list.
+    fn new_jobs(&self) -> impl Iterator<Item = (u32, &NewJob)> {
+        let jobs = (0..).zip(&self.jobs).zip(&self.new);
+        jobs.filter(|(_, content_hash)| content_hash.is_some()).map(|(job, _)| job)
+    }
+
+    fn without_cycles(self, are_local: bool) -> Result<Self, Rejection> {
+        let (places, jobs): (Vec<u32>, Vec<&NewJob>) = self.new_jobs().unzip();
+        match dependency::find_cycle(&jobs, are_local) {
+            None => Ok(self),
+            Some(place) => Err(Rejection::DependencyCycle {
+                index: places[place],
+                job: jobs[place].id.clone(),
+            }),
+        }
+    }
+}
+
+/// Checks that all fields are in range. HTTP checks this too, but jobs can also reach the log in other ways.
+pub(crate) fn check_fields(
+    index: u32,
+    job: &NewJob,
+    conditions: Option<&Conditions>,
+) -> Result<(), Rejection> {
+    let reason = |field: &str, reason: String| {
+        Err(Rejection::Invalid { index, field: field.into(), reason: reason.into() })
+    };
+    if let Some((field, fault)) = conditions.and_then(|conditions| conditions.fault(job)) {
+        return reason(field, fault);
+    }
+    if job.priority > PRIORITY_MAX {
+        return reason("priority", format!("must be 0 to {PRIORITY_MAX}"));
+    }
+    if job.lease_ms.is_some_and(|ms| !(LEASE_MS_MIN..=LEASE_MS_MAX).contains(&ms)) {
+        return reason("lease_ms", format!("must be {LEASE_MS_MIN} to {LEASE_MS_MAX}"));
+    }
+    if job.max_attempts.is_some_and(|number| !(1..=MAX_ATTEMPTS_MAX).contains(&number)) {
+        return reason("max_attempts", format!("must be 1 to {MAX_ATTEMPTS_MAX}"));
+    }
+    if job.backoff.jitter_thousandths > 1000 {
+        return reason("backoff.jitter", "must be 0 to 1".into());
+    }
+    if job.tags.len() > TAGS_MAX {
+        return reason("tags", format!("must be at most {TAGS_MAX}"));
+    }
+    Ok(())
+}

@@ -1,0 +1,216 @@
+//! The changes that happen because time passes. Each entry makes a limited number of them, in the order of the
+//! deadlines; later entries make the rest (guarantees, rule 9).
+
+use crate::{
+    AttemptEnd, Change, ClockMs, JobNumber, Stamp, State, Tombstone, Version,
+    index::{places::Place, timers::Due},
+    model::job::{EndState, Ended, Phase},
+};
+
+impl State {
+    /// Advances the clocks and handles what is due: leases and delays first, removals last. Returns the number of
+    /// steps that the entry has left.
+    pub(crate) fn pass_time(&mut self, stamp: Stamp, changes: &mut Vec<Change>) -> u32 {
+        self.clock = self.clock.max(stamp.clock);
+        self.wall = stamp.wall;
+        let mut steps_left = self.limits.steps_max;
+        while steps_left > 0 && self.step(changes) {
+            steps_left -= 1;
+        }
+        steps_left
+    }
+
+    /// Whether [`State::pass_time`] has left work for the next entry.
+    pub(crate) fn is_behind(&self) -> bool {
+        let timers = &self.indexes.timers;
+        let made_up_ms = self.lost_time.made_up_ms;
+        timers.due(self.clock, made_up_ms).is_some()
+            || timers.due_by_wall(self.wall).is_some()
+            || self.indexes.bounds.window_over(self.clock).is_some()
+            || self.indexes.ready.reservations.ends_at().is_some_and(|end| end <= self.clock)
+            || self.next_share_time().is_some_and(|at| at <= self.clock)
+            || self.indexes.sessions.is_behind()
+            || self.indexes.dependents.next().is_some()
+            || !self.indexes.bounds.purging.is_empty()
+            || (self.has_room_for_tombstones() && timers.due_to_reap(self.clock).is_some())
+            || self.has_letter_to_drop()
+            || self.remains.get_min().is_some_and(|first| first.1.until <= self.clock)
+            || self.next_forgotten().is_some_and(|due| due <= self.clock)
+            || self.next_token_end().is_some_and(|end| end <= self.wall)
+            || self.access.gossip_keys.next_at().is_some_and(|at| at <= self.clock)
+    }
+
+    /// Returns the time at which the next operation, merged add or worker is forgotten.
+    pub(crate) fn next_forgotten(&self) -> Option<ClockMs> {
+        let operation = self.indexes.memories.next_until();
+        [operation, self.next_forgotten_merged(), self.next_forgotten_worker()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Returns the time at which a tombstone can replace the next finished job.
+    pub(crate) fn next_burial(&self) -> Option<ClockMs> {
+        let reap_at = self.indexes.timers.next_reap()?;
+        if self.has_room_for_tombstones() {
+            return Some(reap_at);
+        }
+        self.tombstones.first_until().map(|until| until.max(reap_at))
+    }
+
+    pub(crate) fn has_room_for_tombstones(&self) -> bool {
+        self.room_for_tombstones() > 0
+    }
+
+    /// Returns how many tombstones may be added now. From version 5 on, their memory is limited instead of their
+    /// number.
+    pub(crate) fn room_for_tombstones(&self) -> u64 {
+        if self.version >= Version::FIFTH {
+            return u64::MAX;
+        }
+        self.limits.tombstones_max.saturating_sub(self.tombstones.len() as u64)
+    }
+
+    /// Does the most urgent piece of work. `false` if there is none.
+    fn step(&mut self, changes: &mut Vec<Change>) -> bool {
+        self.settle_timer(changes)
+            || self.end_window(changes)
+            || self.end_share_time(changes)
+            || self.indexes.ready.reservations.end_next(self.clock)
+            // Before any job is replaced by a tombstone, because the state must still know how dependencies ended.
+            || self.go_on(changes)
+            || self.remove_remains(self.clock)
+            || self.remove_oldest_tombstone()
+            || self.bury_next()
+            || self.drop_dead_letter()
+            || self.forget_operation()
+            || self.forget_merged()
+            || self.forget_worker()
+            || self.expire_token()
+            || self.access.gossip_keys.take_step(self.clock)
+    }
+
+    /// Continues work that an earlier step or command started. `false` if nothing is left.
+    pub(crate) fn go_on(&mut self, changes: &mut Vec<Change>) -> bool {
+        self.end_session(changes) || self.settle_dependent(changes) || self.clear_next(changes)
+    }
+
+    /// Handles the first deadline that has passed. `false` if there is none.
+    fn settle_timer(&mut self, changes: &mut Vec<Change>) -> bool {
+        let timers = &self.indexes.timers;
+        let by_wall = || timers.due_by_wall(self.wall).map(|number| (number, Due::Wake));
+        let by_clock = timers.due(self.clock, self.lost_time.made_up_ms);
+        let Some((number, due)) = by_clock.or_else(by_wall) else { return false };
+        if self.clear(number, changes) {
+            return true; // A purged job no longer waits for anything.
+        }
+        match due {
+            Due::Lease => self.lose_lease(number, AttemptEnd::Expired, changes),
+            Due::Wake => self.wake(number, changes),
+            Due::Expiry => self.expire(number, changes),
+        }
+        true
+    }
+
+    /// Ends an attempt because the worker lost its lease. The attempt counts. If the job has attempts left, it's
+    /// ready again immediately, in its original place.
+    pub(crate) fn lose_lease(
+        &mut self,
+        number: JobNumber,
+        how: AttemptEnd,
+        changes: &mut Vec<Change>,
+    ) {
+        let ended = Ended::plainly(how, self.wall);
+        let failed = self.ending(EndState::Failed);
+        self.transition(number, changes, |job| {
+            job.end_attempt(ended);
+            job.attempts_lost += 1;
+            job.phase = if job.has_attempts_left() { Phase::Pending } else { failed };
+        });
+    }
+
+    fn wake(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+        self.transition(number, changes, |job| job.phase = Phase::Pending);
+    }
+
+    fn expire(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
+        let expired = self.ending(EndState::Expired);
+        self.transition(number, changes, |job| job.phase = expired);
+    }
+
+    /// Replaces the first finished job whose retention is over with a tombstone, unless the job stays as a dead
+    /// letter. The job's state doesn't change, so neither does the revision. `false` if there is no such job, or no
+    /// room for a tombstone.
+    fn bury_next(&mut self) -> bool {
+        let due = self.indexes.timers.due_to_reap(self.clock);
+        let Some(number) = due.filter(|_| self.has_room_for_tombstones()) else { return false };
+        if self.becomes_dead_letter(self.job_numbered(number)) {
+            self.keep_dead_letter(number);
+        } else if self.is_needed(number) {
+            self.retain_anew(number);
+        } else {
+            self.bury(number);
+        }
+        true
+    }
+
+    /// Whether an unfinished job depends on this finished job, so that a worker may still ask for its result.
+    pub(crate) fn is_needed(&self, number: JobNumber) -> bool {
+        self.version >= Version::FOURTH
+            && self.indexes.needed.contains(&self.job_numbered(number).id)
+    }
+
+    /// Keeps a finished job for another retention period.
+    pub(crate) fn retain_anew(&mut self, number: JobNumber) {
+        let reap_at = self.clock.after(self.limits.retention_ms);
+        self.adjust(number, |job| {
+            if let Phase::Ended(ending) = &mut job.phase {
+                ending.reap_at = reap_at;
+            }
+        });
+    }
+
+    /// Replaces a finished job with a tombstone.
+    pub(crate) fn bury(&mut self, number: JobNumber) {
+        // The id of a job that leaves early stays reserved as long as that of any other job.
+        let retained_until = self.job_numbered(number).retained_until();
+        let retained_until = retained_until.filter(|_| self.version >= Version::FIFTH);
+        let from = self.clock.max(retained_until.unwrap_or_default());
+        let until = from.after(self.limits.tombstone_ms());
+        let tombstone = Tombstone::of(self.job_numbered(number), until, self.version);
+        let tombstone = tombstone.expect("only finished jobs leave the state");
+        if from > self.clock {
+            self.keep_remains(number, self.tombstones.next());
+        }
+        self.remove_finished(number);
+        self.enter_tombstone(&tombstone);
+    }
+
+    /// Adds a tombstone after all others.
+    pub(crate) fn enter_tombstone(&mut self, tombstone: &Tombstone) {
+        let place = self.tombstones.push(tombstone);
+        self.indexes.inter(&tombstone.id, place);
+    }
+
+    /// Removes a finished job from the state.
+    pub(crate) fn remove_finished(&mut self, number: JobNumber) {
+        let Some(job) = self.jobs.remove(number) else { return };
+        self.indexes.remove(&job);
+        self.attributes.release(&job.attributes);
+        if let Some(conditional) = job.conditional() {
+            self.needs.release(&conditional.needs);
+        }
+        self.drop_if_gone(&job.attributes.queue);
+        self.departed.0.push(job);
+    }
+
+    /// Removes the oldest tombstone if its time is over; otherwise returns `false`.
+    fn remove_oldest_tombstone(&mut self) -> bool {
+        let is_due = self.tombstones.first_until().is_some_and(|until| until <= self.clock);
+        let Some((number, gone)) = is_due.then(|| self.tombstones.pop()).flatten() else {
+            return false;
+        };
+        self.indexes.places.remove(&gone.id, Place::Tombstone(number));
+        true
+    }
+}

@@ -1,0 +1,155 @@
+//! Repeated calls: a repeat gets the same answer and changes nothing.
+//!
+//! A worker's call is identified by its token, and a claim by the worker and the request id. Both are stored with the
+//! attempts of the jobs, so they take a limited amount of memory for each job.
+
+use crate::{
+    Added, Answer, AttemptEnd, Claim, Claimed, Holding, Job, JobNumber, Once, Rejection, State,
+    Token, Tombstone, WallMs,
+    jobs::dispatch,
+    model::{chain, job::Attempt},
+    state::Kept,
+};
+
+/// A call of the worker that holds a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verb {
+    Start,
+    /// With the number of follow-up jobs in the call.
+    Complete(usize),
+    Fail,
+    Release,
+    /// Never a repeat: the call that it belongs to ends the lease.
+    PauseShare,
+}
+
+/// How to handle a call of a worker that holds or held the job.
+pub(crate) enum Call {
+    /// The token is valid: execute the call.
+    Due(JobNumber),
+    /// The call was executed before: return this answer.
+    Repeated(Answer),
+}
+
+/// An ended attempt, from a job or a tombstone.
+struct EndedAttempt {
+    ended_as: AttemptEnd,
+    has_started: bool,
+    run_at: Option<WallMs>,
+}
+
+impl State {
+    /// Decides whether a call is new or a repeat. Rejects it if the token is stale.
+    pub(crate) fn judge(&self, holding: &Holding, verb: Verb) -> Result<Call, Rejection> {
+        let Holding { job: id, token } = holding;
+        match self.find(id) {
+            None => Err(Rejection::JobNotFound { job: id.clone() }),
+            Some(Kept::Job(job)) if job.lease_under(*token).is_some() => Ok(Call::Due(job.number)),
+            Some(Kept::Job(job)) => {
+                let attempt = job.attempt_under(*token).and_then(EndedAttempt::of_attempt);
+                let then = || job.report()?.then.get(token).map(Vec::as_slice);
+                let repeated =
+                    attempt.as_ref().and_then(|it| it.answer(verb, || then().unwrap_or_default()));
+                repeated.map(Call::Repeated).ok_or_else(|| stale(&job, attempt))
+            }
+            Some(Kept::Tombstone(number, tombstone)) => {
+                let attempt = EndedAttempt::of_tombstone(&tombstone, *token);
+                let then = || self.remains.get(&number).map_or(&[][..], |remains| &remains.then);
+                let repeated = attempt.as_ref().and_then(|it| it.answer(verb, then));
+                repeated.map(Call::Repeated).ok_or_else(|| stale_tombstone(&tombstone, attempt))
+            }
+        }
+    }
+
+    /// Returns how the attempt with this token ended, if the state still knows that.
+    pub(crate) fn ended_as(&self, holding: &Holding) -> Option<AttemptEnd> {
+        let attempt = match self.find(&holding.job)? {
+            Kept::Job(job) => job.attempt_under(holding.token).and_then(EndedAttempt::of_attempt),
+            Kept::Tombstone(_, tombstone) => EndedAttempt::of_tombstone(&tombstone, holding.token),
+        };
+        attempt.map(|it| it.ended_as)
+    }
+
+    /// Returns the jobs that an earlier claim with the same request id got; `None` if the claim is new.
+    pub(crate) fn repeat_of(&self, claim: &Claim) -> Result<Option<Vec<Claimed>>, Rejection> {
+        let mut repeated = Vec::new();
+        let mut arguments = None; // only calculated if there is an earlier grant to compare with
+        for (token, number) in self.indexes.grants_to(claim) {
+            let job = self.current(self.job_numbered(number));
+            let Some(attempt) = job.attempt_under(token).filter(|it| it.answered(claim)) else {
+                continue;
+            };
+            if attempt.arguments != *arguments.get_or_insert_with(|| chain::claim_hash(claim)) {
+                return Err(Rejection::RequestIdConflict);
+            }
+            repeated.push(self.claimed_now(&job, token));
+        }
+        Ok((!repeated.is_empty()).then_some(repeated))
+    }
+
+    fn claimed_now(&self, job: &Job, token: Token) -> Claimed {
+        match job.lease_under(token) {
+            Some(lease) => Claimed::Granted(dispatch::grant_of(job, lease, self.clock)),
+            None => Claimed::Lost { job: job.id.clone(), token, state: job.state() },
+        }
+    }
+}
+
+impl Attempt {
+    /// Whether this claim was granted this attempt.
+    fn answered(&self, claim: &Claim) -> bool {
+        self.worker == claim.worker && self.request_id == claim.request_id
+    }
+}
+
+impl EndedAttempt {
+    fn of_attempt(attempt: &Attempt) -> Option<Self> {
+        let ended = attempt.ended.as_ref()?;
+        Some(Self { ended_as: ended.how, has_started: attempt.has_started, run_at: ended.run_at })
+    }
+
+    fn of_tombstone(tombstone: &Tombstone, token: Token) -> Option<Self> {
+        let last = tombstone.attempt_under(token)?;
+        Some(Self { ended_as: last.ended_as, has_started: last.has_started, run_at: last.run_at })
+    }
+
+    /// Returns the answer that the call got with this token; `None` if it never succeeded.
+    fn answer<'then>(&self, verb: Verb, then: impl FnOnce() -> &'then [Added]) -> Option<Answer> {
+        let once = Once::Duplicate;
+        match (verb, self.ended_as) {
+            (Verb::Start, _) if self.has_started => Some(Answer::Started(once)),
+            // Returns at most as many follow-up jobs as the call contains. Otherwise a thousand short calls in one
+            // entry could each get an answer with a thousand jobs.
+            (Verb::Complete(named), AttemptEnd::Completed) => {
+                let then = then().iter().take(named).cloned().collect();
+                Some(Answer::Completed { once, then })
+            }
+            (Verb::Fail, AttemptEnd::Failed) => Some(match self.run_at {
+                Some(run_at) => Answer::Retrying { once, run_at },
+                None => Answer::Failed(once),
+            }),
+            (Verb::Release, AttemptEnd::Released) => Some(Answer::Released(once)),
+            _ => None,
+        }
+    }
+}
+
+fn stale(job: &Job, attempt: Option<EndedAttempt>) -> Rejection {
+    Rejection::StaleToken {
+        job: job.id.clone(),
+        current_token: job.lease().map(|lease| lease.token),
+        holder: job.holder().cloned(),
+        state: job.state(),
+        ended_as: attempt.map(|it| it.ended_as),
+    }
+}
+
+fn stale_tombstone(tombstone: &Tombstone, attempt: Option<EndedAttempt>) -> Rejection {
+    Rejection::StaleToken {
+        job: tombstone.id.clone(),
+        current_token: None,
+        holder: None,
+        state: tombstone.state(),
+        ended_as: attempt.map(|it| it.ended_as),
+    }
+}

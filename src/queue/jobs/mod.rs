@@ -1,0 +1,17 @@
+//! The rules of a job's life: from its add, through claims and retries, until it leaves the state.
+
+pub(crate) mod bulk;
+pub(crate) mod changes;
+pub(crate) mod dead_letters;
+pub(crate) mod departed;
+pub(crate) mod dependency;
+pub(crate) mod dispatch;
+pub(crate) mod enqueue;
+pub(crate) mod expiry;
+pub(crate) mod idempotency;
+pub(crate) mod lost_time;
+pub(crate) mod remains;
+pub(crate) mod retry;
+pub(crate) mod settle;
+pub(crate) mod transition;
+pub(crate) mod unique;

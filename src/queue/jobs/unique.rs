@@ -1,0 +1,230 @@
+//! Unique jobs: an add that finds an unfinished job with its queue, type and key is *merged* into that job (guarantees, S27).
+//!
+//! The key is the job's tag [`UNIQUE_TAG`]. There is no lock that could leak: the index follows the jobs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Added, Change, ClockMs, Job, JobChange, JobId, JobNumber, NewJob, Once, QueueName, Rejection,
+    State, WorkType, model::chain, read::weight::Weighed,
+};
+
+/// The tag that holds a job's key.
+pub const UNIQUE_TAG: &str = "unique";
+/// The length of the longest key, bytes.
+pub const UNIQUE_BYTES_MAX: usize = 256;
+
+/// What an add does if an unfinished job has its key. A job has *started* once one of its attempts counts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OnDuplicate {
+    /// Adds nothing.
+    #[default]
+    Skip,
+    /// Adds nothing, unless all jobs with the key have started.
+    Follow,
+    /// Like `Follow`, but the job that hasn't started gets this payload, and this delay from now.
+    Replace,
+}
+
+/// A merged add. The state remembers it by its own id for [`crate::Limits::memory_ms`], so that a repeat changes nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Merged {
+    /// Another add with the same id must have the same hash.
+    pub(crate) content_hash: u64,
+    /// The job that the add was merged into, as it was then.
+    pub(crate) answer: Added,
+    /// The cluster clock at which the state forgets the add.
+    pub(crate) until: ClockMs,
+}
+
+/// A key, with the queue and the type in which it counts.
+type Key<'job> = (&'job QueueName, &'job WorkType, &'job str);
+
+/// The unfinished jobs that have a key, and the merged adds. Derived; rebuilt at load.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Uniques {
+    /// The hash of each job's [`Key`], and whether the job has started.
+    jobs: BTreeSet<(u64, bool, JobNumber)>,
+    /// The merged adds, in the order in which the state forgets them.
+    pub(crate) merged: BTreeSet<(ClockMs, JobId)>,
+}
+
+/// Whether a job has started; `None` if it has ended.
+pub(crate) type Stage = Option<bool>;
+
+impl Uniques {
+    /// Moves a job from one stage to another. `None` also stands for a job that is outside the indexes.
+    #[inline]
+    pub(crate) fn follow(&mut self, job: &Job, before: Stage, after: Stage) {
+        if before != after
+            && let Some(key) = job.key()
+        {
+            let hash = chain::hash_of(&key);
+            if let Some(has_started) = before {
+                self.jobs.remove(&(hash, has_started, job.number));
+            }
+            self.jobs.extend(after.map(|has_started| (hash, has_started, job.number)));
+        }
+    }
+
+    /// The number of unfinished jobs that have a key.
+    pub(crate) fn len(&self) -> usize {
+        self.jobs.len()
+    }
+}
+
+impl Job {
+    #[inline]
+    pub(crate) fn stage(&self) -> Stage {
+        (!self.state().is_terminal()).then_some(self.attempts_used > 0)
+    }
+
+    /// A job with dependencies has no key, because `replace` would let it run before them.
+    fn key(&self) -> Option<Key<'_>> {
+        let key = self.tags()?.get(UNIQUE_TAG)?;
+        let is_free = self.bonds().is_none_or(|bonds| bonds.depends_on.is_empty());
+        is_free.then_some((&self.attributes.queue, &self.attributes.work_type, key))
+    }
+}
+
+impl NewJob {
+    fn key(&self) -> Option<Key<'_>> {
+        let key = self.tags.get(UNIQUE_TAG).filter(|_| self.depends_on.is_empty())?;
+        Some((&self.queue, &self.work_type, key))
+    }
+}
+
+impl State {
+    /// Checks that each job with a mode has a key, and that no job of the list depends on an add that may create no job.
+    pub(crate) fn check_keys(
+        &self,
+        jobs: &[NewJob],
+        modes: &[Option<OnDuplicate>],
+    ) -> Result<(), Rejection> {
+        let needed: BTreeSet<&JobId> = jobs.iter().flat_map(|job| &job.depends_on).collect();
+        for (index, job) in (0..).zip(jobs) {
+            let has_mode = modes.get(index as usize).is_some_and(Option::is_some);
+            let len = job.tags.get(UNIQUE_TAG).map_or(0, String::len);
+            let reason = if has_mode && !(1..=UNIQUE_BYTES_MAX).contains(&len) {
+                format!("must be 1 to {UNIQUE_BYTES_MAX} bytes")
+            } else if has_mode && !job.depends_on.is_empty() {
+                "can't be used with `depends_on`".to_owned()
+            } else if needed.contains(&job.id) && (has_mode || self.merged.contains_key(&job.id)) {
+                "can't be used on a job that another job of the same call depends on".to_owned()
+            } else {
+                continue;
+            };
+            return Err(Rejection::Invalid {
+                index,
+                field: "unique".into(),
+                reason: reason.into(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Foresees which of these new jobs will be merged. Returns their positions in the list, and the bytes by which each makes
+    /// a payload longer.
+    pub(crate) fn foresee_merges<'job>(
+        &self,
+        jobs: impl Iterator<Item = (u32, &'job NewJob)>,
+        modes: &[Option<OnDuplicate>],
+    ) -> BTreeMap<u32, u64> {
+        let mut merges = BTreeMap::new();
+        // The payload sizes that earlier jobs of the list leave behind.
+        let mut sizes: BTreeMap<Key<'job>, u64> = BTreeMap::new();
+        for (index, job) in jobs {
+            let Some(key) = job.key() else { continue };
+            let (mode, size) =
+                (modes.get(index as usize).copied().flatten(), job.payload.bytes.len() as u64);
+            let found = mode.and_then(|mode| {
+                let stored = || self.job_with_key(job, mode).map(|it| self.job_numbered(it).size());
+                sizes.get(&key).copied().or_else(stored)
+            });
+            let brings_payload = found.is_none() || mode == Some(OnDuplicate::Replace);
+            if brings_payload {
+                sizes.insert(key, size);
+            }
+            if let Some(before) = found {
+                merges.insert(index, if brings_payload { size.saturating_sub(before) } else { 0 });
+            }
+        }
+        merges
+    }
+
+    /// The job that an add is merged into: the newest with its key, and one that hasn't started before one that has.
+    pub(crate) fn job_with_key(&self, new: &NewJob, mode: OnDuplicate) -> Option<JobNumber> {
+        let key = new.key()?;
+        let started = || (mode == OnDuplicate::Skip).then(|| self.newest_with(key, true))?;
+        self.newest_with(key, false).or_else(started)
+    }
+
+    fn newest_with(&self, key: Key<'_>, has_started: bool) -> Option<JobNumber> {
+        let hash = chain::hash_of(&key);
+        let mut last = JobNumber(u64::MAX);
+        loop {
+            let range = (hash, has_started, JobNumber(0))..=(hash, has_started, last);
+            let job = self.job_numbered(self.indexes.uniques.jobs.range(range).next_back()?.2);
+            last = if job.key() != Some(key) {
+                JobNumber(job.number.0.checked_sub(1)?)
+            } else if let Some(purge) = self.purge_over(job) {
+                // The purge covers all older jobs too, however many they are, except those that it spares.
+                *purge.spared.range(..job.number).next_back()?
+            } else {
+                return Some(job.number);
+            };
+        }
+    }
+
+    /// Merges an add into a job, and remembers it.
+    pub(crate) fn merge(
+        &mut self,
+        (new, content_hash): (NewJob, u64),
+        (into, mode): (JobNumber, OnDuplicate),
+        changes: &mut Vec<Change>,
+    ) -> Added {
+        if mode == OnDuplicate::Replace {
+            let (payload, delay) = (Some(new.payload), Some(new.delay));
+            self.edit_job(
+                into,
+                &JobChange { delay, payload, ..JobChange::default() },
+                None,
+                changes,
+            );
+        }
+        let answer = self.job_numbered(into).as_added(Once::Duplicate);
+        let until = self.clock.after(self.limits.memory_ms);
+        self.remember_merged(new.id, Merged { content_hash, answer: answer.clone(), until });
+        answer
+    }
+
+    /// Remembers a merged add. Returns whether its id is new.
+    pub(crate) fn remember_merged(&mut self, id: JobId, merged: Merged) -> bool {
+        self.indexes.uniques.merged.insert((merged.until, id.clone()));
+        self.indexes.size += (&id, &merged).weigh();
+        self.merged.insert(id, merged).is_none()
+    }
+
+    /// The time when the first merged add is forgotten.
+    pub(crate) fn next_forgotten_merged(&self) -> Option<ClockMs> {
+        self.indexes.uniques.merged.first().map(|first| first.0)
+    }
+
+    /// Forgets the first merged add whose time is over. Returns `false` if there is none.
+    pub(crate) fn forget_merged(&mut self) -> bool {
+        let is_due = self.next_forgotten_merged().is_some_and(|until| until <= self.clock);
+        let Some((_, id)) = is_due.then(|| self.indexes.uniques.merged.pop_first()).flatten()
+        else {
+            return false;
+        };
+        let forgotten = self.merged.remove(&id).expect("the add is remembered");
+        self.indexes.size -= (&id, &forgotten).weigh();
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,456 @@
+//! Jobs, as the state stores them. Their fields define the format of snapshots (`snapshot::VERSION`).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use thin_vec::ThinVec;
+
+use crate::{
+    ATTEMPTS_KEPT, Added, AttemptEnd, ClockMs, Conditional, Edit, GroupName, JobId, JobState,
+    OnDependencyFailure, PRIORITY_MAX, Payload, PayloadBytes, RequestId, Token, WallMs, WorkerId,
+    model::{attributes::SharedAttributes, lease::Lease, tags::Tags},
+};
+
+/// A job's number in add order, from 0, never reused. The state uses it as the job's key: "oldest first" and "in add
+/// order" refer to this number.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
+pub struct JobNumber(pub u64);
+
+/// A job. Its fields are private to the rules; other code sees a [`crate::JobView`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Job {
+    pub(crate) number: JobNumber,
+    pub(crate) id: JobId,
+    /// Identifies duplicates: a second add with the same id must have the same hash.
+    pub(crate) content_hash: u64,
+    /// Shared by all jobs with the same values. A snapshot stores them once, apart from the jobs.
+    #[serde(skip, default = "SharedAttributes::none")]
+    pub(crate) attributes: Arc<SharedAttributes>,
+    pub(crate) payload: PayloadBytes,
+    /// The number of grants without the released ones; at most `max_attempts`.
+    pub(crate) attempts_used: u32,
+    /// The number of used attempts that ended because the worker lost its lease.
+    pub(crate) attempts_lost: u32,
+    pub(crate) added_at: WallMs,
+    pub(crate) phase: Phase,
+    /// The last [`ATTEMPTS_KEPT`] attempts, oldest first. Never empty again after the first attempt.
+    pub(crate) attempts: ThinVec<Attempt>,
+    /// `None` for most waiting jobs.
+    pub(crate) extras: Option<Box<Extras>>,
+}
+
+/// Attributes that most waiting jobs don't have. They are stored separately to save memory, because there may be
+/// millions of jobs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Extras {
+    pub(crate) tags: Option<Tags>,
+    /// The job becomes `expired` if no worker has claimed it by then.
+    pub(crate) expires_at: Option<ClockMs>,
+    /// The job's group and dependencies.
+    pub(crate) bonds: Option<Box<Bonds>>,
+    /// The reports of the job's workers.
+    pub(crate) report: Option<Box<Report>>,
+    /// A snapshot stores the conditions next to the job.
+    #[serde(skip)]
+    pub(crate) conditional: Option<Box<Conditional>>,
+    /// The last changes of the job's attributes. A snapshot stores them after the job.
+    #[serde(skip)]
+    pub(crate) edits: ThinVec<Edit>,
+}
+
+/// The phase of a job, with the data that only matters in that phase.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Phase {
+    /// Delayed, or waiting after a failed attempt.
+    Scheduled(Wake),
+    /// Waiting for dependencies, and afterwards perhaps for a delay.
+    Blocked(Option<Wake>),
+    /// Ready to be claimed, unless the job's group makes it wait.
+    Pending,
+    /// Claimed or running.
+    Leased(Lease),
+    /// In a terminal state.
+    Ended(Ending),
+    /// Retried and waiting for dependencies. Unlike in [`Phase::Blocked`], a failed dependency keeps the job waiting.
+    PutBack,
+}
+
+/// A job's group and dependencies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Bonds {
+    pub(crate) group: Option<GroupName>,
+    /// All dependencies, as the caller named them.
+    pub(crate) depends_on: ThinVec<JobId>,
+    /// The dependencies that the job still waits for; never empty while the job is blocked. In descending order,
+    /// because the oldest usually end first.
+    #[serde(with = "descending")]
+    pub(crate) unmet: ThinVec<JobId>,
+    pub(crate) on_dependency_failure: OnDependencyFailure,
+}
+
+impl Bonds {
+    pub(crate) fn wait_for(&mut self, unmet: BTreeSet<JobId>) {
+        self.unmet = descending::of(unmet);
+    }
+}
+
+/// A list of ids in descending order, which is stored as a set. A set takes 190 bytes for its first id.
+mod descending {
+    use serde::{Deserializer, Serializer};
+
+    use super::{BTreeSet, Deserialize, JobId, ThinVec};
+
+    pub(super) fn of(set: BTreeSet<JobId>) -> ThinVec<JobId> {
+        let mut ids = ThinVec::with_capacity(set.len());
+        ids.extend(set.into_iter().rev());
+        ids
+    }
+
+    pub(super) fn serialize<S: Serializer>(ids: &[JobId], out: S) -> Result<S::Ok, S::Error> {
+        out.collect_seq(ids.iter().rev())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        source: D,
+    ) -> Result<ThinVec<JobId>, D::Error> {
+        BTreeSet::deserialize(source).map(of)
+    }
+}
+
+/// The time that a scheduled job waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Wake {
+    /// A time on the cluster clock.
+    Clock {
+        /// The time.
+        at: ClockMs,
+        /// The same time on the wall clock, shown to people.
+        run_at: WallMs,
+    },
+    /// A time on the wall clock. The job waits for an entry whose clock has reached it.
+    Wall(WallMs),
+}
+
+/// The end of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ending {
+    pub(crate) how: EndState,
+    pub(crate) at: WallMs,
+    /// The time at which a tombstone may replace the job. The bit [`OUTSTAYED`] marks a dead letter that stays after
+    /// that time.
+    pub(crate) reap_at: ClockMs,
+}
+
+/// A bit that no time uses.
+const OUTSTAYED: u64 = 1 << 63;
+
+/// The terminal states.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum EndState {
+    Completed,
+    Failed,
+    Cancelled,
+    Expired,
+}
+
+/// A grant of a job to a worker, and how it ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Attempt {
+    /// The number of the attempt, from 1. The next attempt after a release gets the same number.
+    pub(crate) number: u32,
+    pub(crate) token: Token,
+    pub(crate) worker: WorkerId,
+    /// The request id of the claim that was granted the job.
+    pub(crate) request_id: RequestId,
+    /// The hash of that claim's arguments.
+    pub(crate) arguments: u64,
+    pub(crate) claimed_at: WallMs,
+    /// Whether the worker called `start` with this token.
+    pub(crate) has_started: bool,
+    pub(crate) ended: Option<Ended>,
+}
+
+/// How an attempt ended. A repeat of the call that ended it is answered from this data.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ended {
+    pub(crate) how: AttemptEnd,
+    pub(crate) at: WallMs,
+    /// The worker's error message.
+    pub(crate) error: Option<Arc<str>>,
+    /// The time of the next attempt, if the job was retried after `fail`.
+    pub(crate) run_at: Option<WallMs>,
+}
+
+/// The reports about a job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// The progress as JSON, from the last heartbeat that contained any.
+    pub(crate) progress: Option<Bytes>,
+    /// The result as JSON, from `complete`.
+    pub(crate) result: Option<Bytes>,
+    /// The answers of `complete` about follow-up jobs, by token. There may be several, because a retried job can
+    /// complete again.
+    pub(crate) then: BTreeMap<Token, Vec<Added>>,
+    /// The reason why the job failed without an attempt, for example because of a dependency.
+    pub(crate) failure: Option<Arc<str>>,
+}
+
+/// A job's position in the order of claims; the smallest comes first. Sorts by priority, highest first, then by add
+/// order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank(pub(crate) u64);
+
+/// The number of low bits of a rank that hold the job's number. The inverted priority is stored above them.
+const NUMBER_BITS: u32 = 56;
+
+impl Job {
+    pub(crate) fn state(&self) -> JobState {
+        self.phase.state()
+    }
+
+    pub(crate) fn rank(&self) -> Rank {
+        Self::rank_of(self.attributes.priority, self.number)
+    }
+
+    /// Returns the rank of a job with this priority and number.
+    pub(crate) fn rank_of(priority: u8, number: JobNumber) -> Rank {
+        let patience = u64::from(PRIORITY_MAX.saturating_sub(priority));
+        Rank(patience << NUMBER_BITS | number.0)
+    }
+
+    /// The bytes that count towards the queue's `max_bytes`.
+    pub(crate) fn size(&self) -> u64 {
+        self.payload.len() as u64
+    }
+
+    pub(crate) fn payload(&self) -> Payload {
+        Payload { bytes: self.payload.clone(), content_type: self.attributes.content_type.clone() }
+    }
+
+    pub(crate) fn tags(&self) -> Option<&Tags> {
+        self.extras.as_ref()?.tags.as_ref()
+    }
+
+    pub(crate) fn tags_as_map(&self) -> BTreeMap<String, String> {
+        self.tags().map(Tags::to_map).unwrap_or_default()
+    }
+
+    pub(crate) fn set_tags(&mut self, tags: &BTreeMap<String, String>) {
+        self.extras.get_or_insert_default().tags = Tags::of(tags);
+    }
+
+    pub(crate) fn expires_at(&self) -> Option<ClockMs> {
+        self.extras.as_ref()?.expires_at
+    }
+
+    pub(crate) fn bonds(&self) -> Option<&Bonds> {
+        self.extras.as_ref()?.bonds.as_deref()
+    }
+
+    pub(crate) fn bonds_mut(&mut self) -> Option<&mut Bonds> {
+        self.extras.as_mut()?.bonds.as_deref_mut()
+    }
+
+    pub(crate) fn report(&self) -> Option<&Report> {
+        self.extras.as_ref()?.report.as_deref()
+    }
+
+    pub(crate) fn report_mut(&mut self) -> &mut Report {
+        self.extras.get_or_insert_default().report.get_or_insert_default()
+    }
+
+    pub(crate) fn group(&self) -> Option<&GroupName> {
+        self.bonds()?.group.as_ref()
+    }
+
+    /// The dependencies that the job still waits for.
+    pub(crate) fn unmet(&self) -> impl Iterator<Item = &JobId> {
+        self.bonds().into_iter().flat_map(|bonds| bonds.unmet.iter().rev())
+    }
+
+    /// Removes one dependency from those that the job waits for.
+    pub(crate) fn meet(&mut self, dependency: &JobId) {
+        if let Some(bonds) = self.bonds_mut()
+            && let Ok(place) = bonds.unmet.binary_search_by(|unmet| dependency.cmp(unmet))
+        {
+            bonds.unmet.remove(place);
+        }
+    }
+
+    /// Removes all dependencies that the job waits for.
+    pub(crate) fn meet_all(&mut self) {
+        if let Some(bonds) = self.bonds_mut() {
+            bonds.unmet = ThinVec::new();
+        }
+    }
+
+    pub(crate) fn lease(&self) -> Option<&Lease> {
+        self.phase.lease()
+    }
+
+    /// The job's current lease, if it has this token.
+    pub(crate) fn lease_under(&self, token: Token) -> Option<&Lease> {
+        self.lease().filter(|lease| lease.token == token)
+    }
+
+    /// The worker that holds the job.
+    pub(crate) fn holder(&self) -> Option<&WorkerId> {
+        self.lease().and(self.attempts.last()).map(|attempt| &attempt.worker)
+    }
+
+    /// The attempt with this token, unless it was forgotten.
+    pub(crate) fn attempt_under(&self, token: Token) -> Option<&Attempt> {
+        self.attempts.iter().rev().find(|attempt| attempt.token == token)
+    }
+
+    /// The token of the last grant.
+    pub(crate) fn last_token(&self) -> Option<Token> {
+        self.attempts.last().map(|attempt| attempt.token)
+    }
+
+    pub(crate) fn has_attempts_left(&self) -> bool {
+        self.attempts_used < self.attributes.max_attempts
+    }
+
+    /// Adds an attempt. Returns the oldest one if it's forgotten to make room.
+    pub(crate) fn push_attempt(&mut self, attempt: Attempt) -> Option<Attempt> {
+        let forgotten = (self.attempts.len() >= ATTEMPTS_KEPT).then(|| self.attempts.remove(0));
+        if let Some(forgotten) = &forgotten
+            && self.report().is_some()
+        {
+            self.report_mut().then.remove(&forgotten.token);
+        }
+        // Most jobs have only one attempt, and `push` would reserve memory for four.
+        self.attempts.reserve_exact(1);
+        self.attempts.push(attempt);
+        forgotten
+    }
+
+    /// Ends the current attempt.
+    pub(crate) fn end_attempt(&mut self, ended: Ended) {
+        if let Some(attempt) = self.attempts.last_mut() {
+            attempt.ended = Some(ended);
+        }
+    }
+
+    /// Drops the copies of names that reading a snapshot has made, so that a restart needs no more memory than the run before
+    /// it: the ids of unmet dependencies, and the names of claims that also got the previous job.
+    pub(crate) fn share_names(&mut self, previous: Option<&Self>) {
+        let earlier = previous.into_iter().flat_map(|previous| &previous.attempts);
+        for (attempt, earlier) in self.attempts.iter_mut().zip(earlier) {
+            if attempt.worker == earlier.worker && attempt.request_id == earlier.request_id {
+                attempt.worker = earlier.worker.clone();
+                attempt.request_id = earlier.request_id.clone();
+            }
+        }
+        let Some(Bonds { depends_on, unmet, .. }) = self.bonds_mut() else { return };
+        for id in depends_on {
+            if let Ok(place) = unmet.binary_search_by(|unmet| JobId::cmp(id, unmet)) {
+                unmet[place] = id.clone();
+            }
+        }
+    }
+
+    /// Resets the job for a retry. Earlier answers stay, because their calls may be repeated.
+    pub(crate) fn begin_anew(&mut self) {
+        self.attempts_used = 0;
+        self.attempts_lost = 0;
+        let Some(extras) = &mut self.extras else { return };
+        extras.expires_at = None;
+        let then = extras.report.take().map(|report| report.then).filter(|then| !then.is_empty());
+        extras.report = then.map(|then| Box::new(Report { then, ..Report::default() }));
+    }
+}
+
+impl Extras {
+    /// Returns the extras as a job stores them: `None` if all are empty.
+    pub(crate) fn kept(self) -> Option<Box<Self>> {
+        (self != Self::default()).then(|| Box::new(self))
+    }
+}
+
+impl Rank {
+    /// Returns a share's position in a queue: sorted by the priority of its jobs, then by its turn.
+    pub(crate) fn of_turn(patience: u8, turn: u64) -> Self {
+        Self(u64::from(patience) << NUMBER_BITS | turn)
+    }
+
+    /// The inverted priority: 0 for the highest priority.
+    pub(crate) fn patience(self) -> u8 {
+        u8::try_from(self.0 >> NUMBER_BITS).expect("priorities are at most 100")
+    }
+
+    pub(crate) fn number(self) -> JobNumber {
+        JobNumber(self.0 & ((1 << NUMBER_BITS) - 1))
+    }
+}
+
+impl Phase {
+    pub(crate) fn lease(&self) -> Option<&Lease> {
+        match self {
+            Self::Leased(lease) => Some(lease),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn state(&self) -> JobState {
+        match self {
+            Self::Scheduled(_) => JobState::Scheduled,
+            Self::Blocked(_) | Self::PutBack => JobState::Blocked,
+            Self::Pending => JobState::Pending,
+            Self::Leased(lease) if lease.is_running => JobState::Running,
+            Self::Leased(_) => JobState::Claimed,
+            Self::Ended(ending) => ending.how.state(),
+        }
+    }
+}
+
+impl Ending {
+    /// The end of the job's retention.
+    pub(crate) fn retained_until(&self) -> ClockMs {
+        ClockMs(self.reap_at.0 & !OUTSTAYED)
+    }
+
+    /// Whether the job is a dead letter that stayed after its retention.
+    pub(crate) fn has_outstayed(&self) -> bool {
+        self.how == EndState::Failed && self.reap_at.0 & OUTSTAYED != 0
+    }
+
+    /// Marks the job as a dead letter that stays after its retention.
+    pub(crate) fn outstay(&mut self) {
+        self.reap_at.0 |= OUTSTAYED;
+    }
+}
+
+impl Wake {
+    /// The time on the wall clock, shown to people.
+    pub(crate) fn run_at(&self) -> WallMs {
+        match *self {
+            Self::Clock { run_at, .. } | Self::Wall(run_at) => run_at,
+        }
+    }
+}
+
+impl EndState {
+    pub(crate) fn state(self) -> JobState {
+        match self {
+            Self::Completed => JobState::Completed,
+            Self::Failed => JobState::Failed,
+            Self::Cancelled => JobState::Cancelled,
+            Self::Expired => JobState::Expired,
+        }
+    }
+}
+
+impl Ended {
+    /// Returns an end without an error or a next attempt.
+    pub(crate) fn plainly(how: AttemptEnd, at: WallMs) -> Self {
+        Self { how, at, error: None, run_at: None }
+    }
+}

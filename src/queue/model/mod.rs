@@ -1,0 +1,19 @@
+//! The types that all rules share: names, time, commands and their answers, jobs and leases.
+
+pub(crate) mod attributes;
+pub(crate) mod backoff;
+pub(crate) mod chain;
+pub(crate) mod command;
+pub(crate) mod conditions;
+pub(crate) mod ids;
+pub(crate) mod job;
+pub(crate) mod lease;
+pub(crate) mod limits;
+pub(crate) mod outcome;
+pub(crate) mod payload;
+#[cfg(feature = "schemas")]
+mod schemas;
+pub(crate) mod tags;
+pub(crate) mod time;
+pub(crate) mod tombstone;
+pub(crate) mod worker_id;

@@ -1,0 +1,364 @@
+//! The answers to commands. A rejection is an answer too: it is deterministic, the same on every replica, and changes nothing.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    ClockMs, JobId, JobNumber, Payload, QueueName, Rev, ScheduleName, Token, TokenName, WallMs,
+    WorkType, WorkerId,
+};
+
+/// The state of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobState {
+    /// The job waits for its delay, its `run_at` or its backoff.
+    Scheduled,
+    /// The job waits for its dependencies.
+    Blocked,
+    /// Workers can claim the job.
+    Pending,
+    /// A worker has claimed the job, but hasn't reported yet that it runs it.
+    Claimed,
+    /// A worker has reported, by `start` or a heartbeat, that it runs the job.
+    Running,
+    /// A worker has completed the job.
+    Completed,
+    /// The job has failed for good, and is a dead letter: no attempts are left, its worker ruled out a retry, or a dependency
+    /// failed.
+    Failed,
+    /// The job was cancelled.
+    Cancelled,
+    /// No worker claimed the job in time.
+    Expired,
+}
+
+/// How an attempt ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AttemptEnd {
+    /// By `complete`.
+    Completed,
+    /// By `fail`.
+    Failed,
+    /// By `release`.
+    Released,
+    /// The lease expired.
+    Expired,
+    /// The worker's session was declared down, or a later session of the worker has begun.
+    WorkerDown,
+    /// The job was cancelled during the attempt.
+    Cancelled,
+}
+
+/// The answer to a command, with the revision.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Outcome {
+    /// The revision after the command. A duplicate shows the revision of *this* answer, not of the first one.
+    pub rev: Rev,
+    /// The answer.
+    pub result: Result<Answer, Rejection>,
+}
+
+/// The answer to a command that wasn't rejected.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Answer {
+    /// The answer to [`crate::Command::Add`], in the order of its jobs.
+    Added(Vec<Added>),
+    /// The answer to [`crate::Command::Claim`]. Empty if no job was ready.
+    Claimed(Vec<Claimed>),
+    /// The answer to [`crate::Command::Start`].
+    Started(Once),
+    /// The answer to [`crate::Command::Heartbeat`], in the order of its items.
+    Heartbeat {
+        /// The result for each lease.
+        items: Vec<Beaten>,
+        /// Whether the worker should stop claiming jobs.
+        drain: bool,
+    },
+    /// The answer to [`crate::Command::Complete`].
+    Completed {
+        /// Whether this call or an earlier one completed the job.
+        once: Once,
+        /// The jobs of `then`.
+        then: Vec<Added>,
+    },
+    /// The answer to [`crate::Command::Fail`] if the job gets another attempt.
+    Retrying {
+        /// Whether this call or an earlier one ended the attempt.
+        once: Once,
+        /// The start of the next attempt, by the wall clock of the entry that ended this attempt.
+        run_at: WallMs,
+    },
+    /// The answer to [`crate::Command::Fail`] if the job gets no more attempts.
+    Failed(Once),
+    /// The answer to [`crate::Command::Release`].
+    Released(Once),
+    /// The answer to [`crate::Command::Cancel`].
+    Cancelled(Once),
+    /// The answer to [`crate::Action::RetryJob`] and [`crate::Action::RetryJobs`].
+    Retried {
+        /// Whether this call or an earlier one put the jobs back.
+        once: Once,
+        /// The jobs that were put back, in the order in which they were added. Empty if no job matched.
+        jobs: Vec<JobId>,
+    },
+    /// The answer to [`crate::Action::SetQueue`] and [`crate::Action::PauseQueue`].
+    QueueSet {
+        /// Whether this call or an earlier one set the queue.
+        once: Once,
+        /// Whether the call created the queue.
+        is_new: bool,
+    },
+    /// The answer to [`crate::Action::PurgeQueue`].
+    Purged {
+        /// Whether this call or an earlier one purged the queue.
+        once: Once,
+        /// The number of cancelled jobs.
+        count: u64,
+    },
+    /// The answer to [`crate::Action::DeleteQueue`].
+    QueueDeleted(Once),
+    /// The answer to [`crate::Action::DrainWorker`].
+    DrainSet(Once),
+    /// The answer to [`crate::Command::WorkerDown`]. Also a duplicate if a later session has begun.
+    WorkerDown(Once),
+    /// The answer to [`crate::Command::Switch`]. Also a duplicate if the state already follows a later version.
+    Switched(Once),
+    /// The answer to [`crate::Command::TakeOver`].
+    TakenOver(Once),
+    /// The answer to [`crate::Action::DiscardJob`] and [`crate::Action::DiscardJobs`].
+    Discarded {
+        /// Whether this call or an earlier one deleted the dead letters.
+        once: Once,
+        /// The number of deleted dead letters.
+        count: u64,
+    },
+    /// The answer to [`crate::Action::BoundDeadLetters`].
+    DeadLettersBound(Once),
+    /// The answer to [`crate::Action::OnJobs`].
+    OnJobs {
+        /// Whether this call or an earlier one changed the jobs.
+        once: Once,
+        /// The number of changed jobs. Jobs that had changed since the node found them are left out.
+        count: u64,
+        /// The job to continue after, if there may be more jobs.
+        next: Option<JobNumber>,
+        /// The reason why the operation stopped before its last job: something is full.
+        stopped: Option<Arc<str>>,
+    },
+    /// The answer to [`crate::Action::ChangeJob`].
+    JobChanged(Once),
+    /// The answer to [`crate::Command::Fire`] and to the actions that set, pause, resume, delete or run a schedule.
+    OnSchedule {
+        /// Whether this call or an earlier one did it.
+        once: Once,
+        /// Whether the call created the schedule.
+        is_new: bool,
+        /// The added jobs.
+        jobs: Vec<JobId>,
+    },
+    /// The answer to [`crate::Command::MakeRoom`]: how many steps it took. 0 if nothing was left to remove.
+    RoomMade(u32),
+    /// The answer to the actions that create or revoke an access token, or close or open the cluster.
+    AccessChanged(Once),
+    /// The answer to [`crate::Action::Audit`] and [`crate::Action::NoteTokenUse`].
+    Audited(Once),
+    /// The answer to [`crate::Command::PauseShare`].
+    SharePaused,
+}
+
+/// Whether this call or an earlier one had the effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Once {
+    /// This call had the effect.
+    First,
+    /// An earlier call had the effect. This call changed nothing and gets the earlier call's answer.
+    Duplicate,
+}
+
+/// An added job, or the job that an add was merged into.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Added {
+    /// The job's id.
+    pub id: JobId,
+    /// The job's queue.
+    pub queue: QueueName,
+    /// The job's type.
+    pub work_type: WorkType,
+    /// The job's priority.
+    pub priority: u8,
+    /// The job's current state.
+    pub state: JobState,
+    /// Whether this call or an earlier one added the job.
+    pub once: Once,
+}
+
+/// One job of a claim's answer.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Claimed {
+    /// The worker holds this job now.
+    Granted(Grant),
+    /// Only in the answer to a repeated claim: the worker no longer holds this job under that token.
+    Lost {
+        /// The job.
+        job: JobId,
+        /// The token of the earlier grant.
+        token: Token,
+        /// The job's current state.
+        state: JobState,
+    },
+}
+
+/// A claimed job with its lease, as the worker gets it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Grant {
+    /// The job's id.
+    pub job: JobId,
+    /// The job's queue.
+    pub queue: QueueName,
+    /// The job's type.
+    pub work_type: WorkType,
+    /// The data for the worker.
+    pub payload: Payload,
+    /// The job's priority.
+    pub priority: u8,
+    /// The number of this attempt, from 1.
+    pub attempt: u32,
+    /// How many attempts the job has.
+    pub max_attempts: u32,
+    /// The fencing token. Workers pass it on to the systems that the job writes to.
+    pub token: Token,
+    /// The length of the lease, ms.
+    pub lease_ms: u64,
+    /// The remaining time of the lease, ms, at this answer's cluster clock.
+    pub lease_expires_in_ms: u64,
+    /// The end of the lease, on the cluster clock.
+    pub deadline: ClockMs,
+    /// When the job was added.
+    pub added_at: WallMs,
+    /// The job's tags.
+    pub tags: BTreeMap<String, String>,
+}
+
+/// The result of a heartbeat for one lease.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Beaten {
+    /// The job.
+    pub job: JobId,
+    /// The token that the heartbeat named.
+    pub token: Token,
+    /// The state of the lease.
+    pub status: BeatStatus,
+}
+
+/// The state of a lease after a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum BeatStatus {
+    /// The lease holds.
+    Extended {
+        /// The remaining time of the lease, ms.
+        lease_expires_in_ms: u64,
+    },
+    /// The token isn't valid, or no longer.
+    Lost,
+    /// The job was cancelled: the worker should stop.
+    CancelRequested,
+}
+
+/// The reason why a command changed nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Rejection {
+    /// The job is unknown.
+    JobNotFound {
+        /// The job.
+        job: JobId,
+    },
+    /// The job is held under another token, or isn't leased.
+    StaleToken {
+        /// The job.
+        job: JobId,
+        /// The valid token, if the job is leased.
+        current_token: Option<Token>,
+        /// The worker that holds the job.
+        holder: Option<WorkerId>,
+        /// The job's state.
+        state: JobState,
+        /// How the attempt under the named token ended, if the state remembers it.
+        ended_as: Option<AttemptEnd>,
+    },
+    /// The job's state doesn't allow the command.
+    WrongState {
+        /// The job.
+        job: JobId,
+        /// The job's state.
+        state: JobState,
+    },
+    /// Another job with this id, but with different content, exists.
+    JobIdConflict {
+        /// The job.
+        job: JobId,
+        /// The job's index in the batch, from 0.
+        index: u32,
+    },
+    /// An earlier claim of this worker, or an earlier operation, had the same request id but other arguments.
+    RequestIdConflict,
+    /// A queue is full, or there is no room for more tombstones. The rules decide this, so the refusal is certain.
+    Full {
+        /// An explanation for people.
+        reason: Arc<str>,
+        /// How long to wait before a retry, ms.
+        retry_after_ms: u64,
+    },
+    /// A field of a job to add is invalid.
+    Invalid {
+        /// The job's index in the batch, from 0.
+        index: u32,
+        /// The field's name in the API.
+        field: Arc<str>,
+        /// An explanation for people.
+        reason: Arc<str>,
+    },
+    /// A job to add would wait for itself, through its dependencies or through the order of a group.
+    DependencyCycle {
+        /// The job's index in the batch, from 0.
+        index: u32,
+        /// The job.
+        job: JobId,
+    },
+    /// The queue doesn't exist.
+    QueueNotFound {
+        /// The queue.
+        queue: QueueName,
+    },
+    /// The queue has unfinished jobs.
+    QueueNotEmpty {
+        /// The queue.
+        queue: QueueName,
+        /// The number of unfinished jobs.
+        unfinished: u64,
+    },
+    /// The session of the claim is over: the worker has a later session, or this session was declared down.
+    StaleSession {
+        /// The worker's newest session. The next session must have a higher number.
+        current: u64,
+        /// Whether the newest session was declared down.
+        is_down: bool,
+    },
+    /// The schedule doesn't exist.
+    ScheduleNotFound {
+        /// The schedule.
+        schedule: ScheduleName,
+    },
+    /// The access token doesn't exist.
+    TokenNotFound {
+        /// The token's name.
+        token: TokenName,
+    },
+    /// An access token with this name or this secret exists.
+    TokenExists {
+        /// The name of the existing token.
+        token: TokenName,
+    },
+}

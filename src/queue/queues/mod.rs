@@ -1,0 +1,8 @@
+//! The rules for whole queues: settings and limits, purges, placement, schedules, and the operations that change them.
+
+pub(crate) mod operation;
+pub(crate) mod placement;
+pub(crate) mod purge;
+pub(crate) mod queue;
+pub(crate) mod schedules;
+pub(crate) mod share_limits;

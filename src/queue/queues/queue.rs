@@ -1,0 +1,327 @@
+//! Queues: their settings and limits, and whether workers can claim their jobs now.
+
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Answer, Change, ClockMs, LEASE_MS_MAX, LEASE_MS_MIN, LIMIT_MAX, MAX_ATTEMPTS_MAX, Once, Patch,
+    Placement, QueueName, RATE_MAX, Rejection, SetPlacement, SetQueue, SetShareLimits, ShareLimits,
+    State, queues::purge::Purge, read::weight::Weighed,
+};
+
+/// The stored data of a queue. Other crates see it as [`crate::QueueView`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueRecord {
+    pub(crate) name: QueueName,
+    /// `false` if the queue was deleted. The record then stays as long as the queue has finished jobs.
+    pub(crate) exists: bool,
+    pub(crate) settings: QueueSettings,
+    /// The purges that still have jobs to clear, oldest first.
+    pub(crate) purges: Vec<Purge>,
+    /// The current second of the rate limit. `None` before the first grant.
+    pub(crate) window: Option<Window>,
+    /// Which workers get the queue's jobs. A snapshot stores it in a separate record.
+    #[serde(skip)]
+    pub(crate) placement: Placement,
+    /// The limits of each share. A snapshot stores them in a separate record.
+    #[serde(skip)]
+    pub(crate) share_limits: ShareLimits,
+}
+
+/// The settings of a queue. `None` means no limit, or the default of all queues.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct QueueSettings {
+    /// Whether the queue is paused: workers get none of its jobs.
+    pub is_paused: bool,
+    /// The maximum number of unfinished jobs. Adds beyond it are refused.
+    pub max_jobs: Option<u64>,
+    /// The maximum total payload size of unfinished jobs, bytes. Adds beyond it are refused.
+    pub max_bytes: Option<u64>,
+    /// The default lease of the queue's jobs, ms.
+    pub default_lease_ms: Option<u64>,
+    /// The default number of attempts of the queue's jobs.
+    pub max_attempts: Option<u32>,
+    /// The maximum number of leased jobs (the queue's concurrency). Claims beyond it get no jobs.
+    pub max_leased: Option<u64>,
+    /// The maximum number of grants per second. The second begins with a grant. Claims beyond the limit get no jobs.
+    pub rate_per_second: Option<u32>,
+}
+
+/// One second of a queue's rate limit. It begins with a grant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Window {
+    pub(crate) ends_at: ClockMs,
+    pub(crate) granted: u32,
+}
+
+const WINDOW_MS: u64 = 1_000;
+
+/// The room that a queue has for new jobs.
+pub(crate) struct Room<'state> {
+    queue: &'state QueueName,
+    /// `None` if the queue has no limits. Then the jobs aren't counted.
+    settings: Option<&'state QueueSettings>,
+    unfinished: u64,
+    bytes: u64,
+}
+
+impl QueueRecord {
+    /// A new queue with default settings.
+    pub(crate) fn new(name: QueueName) -> Self {
+        Self {
+            name,
+            exists: true,
+            settings: QueueSettings::default(),
+            purges: Vec::new(),
+            window: None,
+            placement: Placement::default(),
+            share_limits: ShareLimits::default(),
+        }
+    }
+
+    /// The time until which the rate limit allows no more grants. A full window stays full until an entry applies its end.
+    pub(crate) fn full_until(&self) -> Option<ClockMs> {
+        let (window, rate) = self.window.zip(self.settings.rate_per_second)?;
+        (window.granted >= rate).then_some(window.ends_at)
+    }
+
+    /// Whether workers can claim the queue's jobs while it has this many leased jobs.
+    pub(crate) fn is_open(&self, leased: u64) -> bool {
+        !self.settings.is_paused
+            && self.settings.max_leased.is_none_or(|max_leased| leased < max_leased)
+            && self.full_until().is_none()
+    }
+
+    /// Counts a grant for the rate limit.
+    pub(crate) fn count_grant(&mut self, clock: ClockMs) {
+        if self.settings.rate_per_second.is_none() {
+            return;
+        }
+        self.window = Some(match self.window {
+            Some(window) if clock < window.ends_at => {
+                Window { granted: window.granted.saturating_add(1), ..window }
+            }
+            _ => Window { ends_at: clock.after(WINDOW_MS), granted: 1 },
+        });
+    }
+
+    fn change(&mut self, set: &SetQueue) {
+        let settings = &mut self.settings;
+        let rate = settings.rate_per_second;
+        settings.is_paused = set.is_paused.unwrap_or(settings.is_paused);
+        set.max_jobs.apply(&mut settings.max_jobs);
+        set.max_bytes.apply(&mut settings.max_bytes);
+        set.default_lease_ms.apply(&mut settings.default_lease_ms);
+        set.max_attempts.apply(&mut settings.max_attempts);
+        set.max_leased.apply(&mut settings.max_leased);
+        set.rate_per_second.apply(&mut settings.rate_per_second);
+        if settings.rate_per_second != rate {
+            self.window = None;
+        }
+    }
+}
+
+impl Room<'_> {
+    /// Takes the room for one job. Returns [`Rejection::Full`] and takes nothing if there isn't enough.
+    pub(crate) fn take(&mut self, bytes: u64) -> Result<(), Rejection> {
+        self.take_all(1, bytes)
+    }
+
+    /// Takes the room for several jobs with this total payload size.
+    pub(crate) fn take_all(&mut self, jobs: u64, bytes: u64) -> Result<(), Rejection> {
+        let Some(settings) = self.settings else { return Ok(()) };
+        let unfinished = self.unfinished.saturating_add(jobs);
+        let queue = self.queue;
+        if let Some(limit) = settings.max_jobs.filter(|limit| unfinished > *limit) {
+            return Err(full(format!("queue {queue} may have {limit} unfinished jobs")));
+        }
+        self.take_bytes(bytes)?;
+        self.unfinished = unfinished;
+        Ok(())
+    }
+
+    /// Takes the room for payloads, however many jobs the queue has.
+    pub(crate) fn take_bytes(&mut self, bytes: u64) -> Result<(), Rejection> {
+        let (bytes, queue) = (self.bytes.saturating_add(bytes), self.queue);
+        let limit = self.settings.and_then(|settings| settings.max_bytes);
+        if let Some(limit) = limit.filter(|limit| bytes > *limit) {
+            let what = "payload bytes of unfinished jobs";
+            return Err(full(format!("queue {queue} may have {limit} {what}")));
+        }
+        self.bytes = bytes;
+        Ok(())
+    }
+}
+
+impl State {
+    pub(crate) fn set_queue(
+        &mut self,
+        set: &SetQueue,
+        placement: Option<&SetPlacement>,
+        shares: Option<&SetShareLimits>,
+        changes: &mut Vec<Change>,
+    ) -> Result<Answer, Rejection> {
+        check_ranges(set)?;
+        placement.map_or(Ok(()), SetPlacement::check)?;
+        shares.map_or(Ok(()), SetShareLimits::check)?;
+        let queue = &set.queue;
+        let is_new = self.make_queue(queue);
+        let before = self.existing(queue)?.clone();
+        let has_opened = self.edit_queue(queue, |record| {
+            record.change(set);
+            if let Some(placement) = placement {
+                placement.apply(&mut record.placement);
+            }
+            if let Some(shares) = shares {
+                shares.apply(&mut record.share_limits);
+            }
+        });
+        let after = self.existing(queue)?;
+        let is_other = (&before.settings, before.placement, before.share_limits)
+            != (&after.settings, after.placement, after.share_limits);
+        let is_shown = before.placement.is_private && !after.placement.is_private;
+        if is_new || is_other {
+            self.rev.0 += 1;
+        }
+        let ready = &self.indexes.ready;
+        if has_opened || is_shown && ready.is_open(queue) && ready.has_jobs(queue) {
+            changes.push(Change::Opened { queue: queue.clone() });
+        }
+        Ok(Answer::QueueSet { once: Once::First, is_new })
+    }
+
+    pub(crate) fn pause_queue(
+        &mut self,
+        queue: &QueueName,
+        is_paused: bool,
+        changes: &mut Vec<Change>,
+    ) -> Result<Answer, Rejection> {
+        if self.existing(queue)?.settings.is_paused != is_paused {
+            let has_opened = self.edit_queue(queue, |record| record.settings.is_paused = is_paused);
+            self.rev.0 += 1;
+            changes.extend(has_opened.then(|| Change::Opened { queue: queue.clone() }));
+        }
+        Ok(Answer::QueueSet { once: Once::First, is_new: false })
+    }
+
+    pub(crate) fn delete_queue(&mut self, queue: &QueueName) -> Result<Answer, Rejection> {
+        self.existing(queue)?;
+        let unfinished = self.indexes.counts.of(queue).unfinished();
+        if unfinished > 0 {
+            return Err(Rejection::QueueNotEmpty { queue: queue.clone(), unfinished });
+        }
+        self.edit_queue(queue, |record| {
+            record.exists = false;
+            record.settings = QueueSettings::default();
+            record.window = None;
+            record.placement = Placement::default();
+            record.share_limits = ShareLimits::default();
+        });
+        self.rev.0 += 1;
+        self.drop_if_gone(queue);
+        Ok(Answer::QueueDeleted(Once::First))
+    }
+
+    /// Removes the record of a deleted queue if the queue has no jobs left.
+    pub(crate) fn drop_if_gone(&mut self, queue: &QueueName) {
+        let has_jobs = self.indexes.counts.queues.contains_key(queue);
+        if !has_jobs && self.record_of(queue).is_none() {
+            let gone = self.queues.remove(queue);
+            self.indexes.size -= gone.iter().map(QueueRecord::weigh).sum();
+        }
+    }
+
+    /// Returns the record of a queue, or an error if the queue doesn't exist.
+    pub(crate) fn existing(&self, queue: &QueueName) -> Result<&QueueRecord, Rejection> {
+        self.record_of(queue).ok_or_else(|| Rejection::QueueNotFound { queue: queue.clone() })
+    }
+
+    fn record_of(&self, queue: &QueueName) -> Option<&QueueRecord> {
+        self.queues.get(queue).filter(|record| record.exists)
+    }
+
+    /// Creates a queue, also if it was deleted before. Returns `false` if the queue already exists.
+    pub(crate) fn make_queue(&mut self, queue: &QueueName) -> bool {
+        if self.record_of(queue).is_some() {
+            return false;
+        }
+        if self.queues.contains_key(queue) {
+            self.edit_queue(queue, |record| record.exists = true);
+        } else {
+            let record = QueueRecord::new(queue.clone());
+            self.indexes.size += record.weigh();
+            self.queues.insert(queue.clone(), record);
+        }
+        true
+    }
+
+    /// Edits the record of a queue and updates the indexes. All edits must go through this function. Returns whether workers
+    /// can now claim ready jobs of the queue that they couldn't claim before.
+    pub(crate) fn edit_queue(
+        &mut self,
+        queue: &QueueName,
+        edit: impl FnOnce(&mut QueueRecord),
+    ) -> bool {
+        let record = self.queues.get_mut(queue).expect("callers edit only existing records");
+        self.indexes.bounds.leave(record);
+        let (before, share_max_leased) = (record.placement, record.share_limits.max_leased);
+        edit(record);
+        self.indexes.bounds.enter(record);
+        if record.placement != before {
+            self.indexes.ready.set_private(queue, record.placement.is_private);
+            if record.placement.reserve_after_ms.is_none() {
+                self.indexes.ready.reservations.forget(queue);
+            }
+        }
+        self.indexes.timers.dead_letters.note_queue(queue, record.exists);
+        let has_opened_shares = record.share_limits.max_leased != share_max_leased
+            && self.follow_share_max_leased(queue);
+        self.open_or_close(queue) || has_opened_shares && self.indexes.ready.is_open(queue)
+    }
+
+    /// The room that a queue has for new jobs.
+    pub(crate) fn room<'state>(&'state self, queue: &'state QueueName) -> Room<'state> {
+        let mut room = Room { queue, settings: None, unfinished: 0, bytes: 0 };
+        if self.indexes.bounds.on_adds.contains(queue) {
+            room.settings = self.queues.get(queue).map(|record| &record.settings);
+            room.unfinished = self.indexes.counts.of(queue).unfinished();
+            room.bytes = self.indexes.counts.bytes_of(queue);
+        }
+        room
+    }
+}
+
+/// When to retry after a queue was full. Workers may finish jobs at any time, so the pause is short.
+const FULL_RETRY_MS: u64 = 1_000;
+
+fn full(reason: String) -> Rejection {
+    Rejection::Full { reason: reason.into(), retry_after_ms: FULL_RETRY_MS }
+}
+
+fn check_ranges(set: &SetQueue) -> Result<(), Rejection> {
+    check_range("max_jobs", set.max_jobs, 1..=LIMIT_MAX)?;
+    check_range("max_bytes", set.max_bytes, 1..=LIMIT_MAX)?;
+    check_range("default_lease_ms", set.default_lease_ms, LEASE_MS_MIN..=LEASE_MS_MAX)?;
+    check_range("max_attempts", set.max_attempts, 1..=MAX_ATTEMPTS_MAX)?;
+    check_range("max_leased", set.max_leased, 1..=LIMIT_MAX)?;
+    check_range("rate_per_second", set.rate_per_second, 1..=RATE_MAX)
+}
+
+pub(crate) fn check_range<T: Into<u64>>(
+    field: &str,
+    patch: Patch<T>,
+    range: RangeInclusive<T>,
+) -> Result<(), Rejection> {
+    let Patch::Set(value) = patch else { return Ok(()) };
+    let (min, max) = range.into_inner();
+    let (value, min, max) = (value.into(), min.into(), max.into());
+    if (min..=max).contains(&value) {
+        return Ok(());
+    }
+    let reason = format!("must be {min} to {max}").into();
+    Err(Rejection::Invalid { index: 0, field: field.into(), reason })
+}
+
+#[cfg(test)]
+mod tests;

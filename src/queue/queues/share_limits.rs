@@ -1,0 +1,340 @@
+//! The limits that a queue sets for each of its shares, and the pauses of shares (guarantees, S28).
+//!
+//! A share that must not be served is *closed*: [`crate::index::ready`] takes it out of the line, so that claims never see its jobs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Answer, Change, ClockMs, Job, JobNumber, LIMIT_MAX, Obstacle, Once, Patch, PauseShare,
+    QueueName, RATE_MAX, Rejection, ShareName, State,
+    jobs::{
+        dispatch::KINDS_TOLD_MAX,
+        idempotency::{Call, Verb},
+    },
+    queues::queue::check_range,
+    read::weight::Weighed,
+};
+
+/// The default period of a share's rate limit, ms.
+pub const SHARE_PERIOD_MS_DEFAULT: u64 = 1_000;
+/// The shortest period of a share's rate limit, ms.
+pub const SHARE_PERIOD_MS_MIN: u64 = 100;
+/// The longest period of a share's rate limit, ms (24 h).
+pub const SHARE_PERIOD_MS_MAX: u64 = 86_400_000;
+/// The longest pause that a worker may give a share, ms (24 h).
+pub const SHARE_PAUSE_MS_MAX: u64 = 86_400_000;
+/// The longest pause that an operator may give a share, ms (100 years).
+pub const SHARE_PAUSE_BY_OPERATOR_MS_MAX: u64 = 36_525 * 86_400_000;
+
+/// A share with its queue.
+pub(crate) type Share = (QueueName, ShareName);
+
+/// The limits that hold for each share of a queue separately. `None` means no limit.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ShareLimits {
+    /// The maximum number of leased jobs of a share.
+    pub max_leased: Option<u64>,
+    /// The maximum number of grants to a share in a period. The period begins with a grant.
+    pub rate: Option<u32>,
+    /// The length of that period, ms; `None`: [`SHARE_PERIOD_MS_DEFAULT`].
+    pub period_ms: Option<u64>,
+}
+
+/// A change of [`ShareLimits`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SetShareLimits {
+    /// See [`ShareLimits::max_leased`]: 1 to [`LIMIT_MAX`]. Running jobs go on if it is lowered.
+    pub max_leased: Patch<u64>,
+    /// See [`ShareLimits::rate`]: 1 to [`RATE_MAX`]. It holds from each share's next period.
+    pub rate: Patch<u32>,
+    /// See [`ShareLimits::period_ms`]: [`SHARE_PERIOD_MS_MIN`] to [`SHARE_PERIOD_MS_MAX`].
+    pub period_ms: Patch<u64>,
+}
+
+/// The period and the pause of a share. The state keeps them until both are over, also if the share has no jobs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShareTimes {
+    /// The end of the period, and the grants that are *left* in it, so that a new rate needs no visit to each share.
+    period: Option<(ClockMs, u32)>,
+    paused_until: Option<ClockMs>,
+}
+
+/// The leases and the next time of each share. Derived; rebuilt at load.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct ShareLoads {
+    /// The number of leased jobs, by queue and share. Never empty or 0.
+    leased: BTreeMap<QueueName, BTreeMap<ShareName, u64>>,
+    /// The number of shares in `leased`.
+    len: usize,
+    /// [`ShareTimes::next`] of each share.
+    pub(crate) ends: BTreeSet<(ClockMs, Share)>,
+}
+
+impl SetShareLimits {
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
+        check_range("share_max_leased", self.max_leased, 1..=LIMIT_MAX)?;
+        check_range("share_rate", self.rate, 1..=RATE_MAX)?;
+        let periods = SHARE_PERIOD_MS_MIN..=SHARE_PERIOD_MS_MAX;
+        check_range("share_rate_period_ms", self.period_ms, periods)
+    }
+
+    pub(crate) fn apply(&self, limits: &mut ShareLimits) {
+        self.max_leased.apply(&mut limits.max_leased);
+        self.rate.apply(&mut limits.rate);
+        self.period_ms.apply(&mut limits.period_ms);
+    }
+}
+
+impl ShareTimes {
+    /// The end of the period or of the pause, whichever comes first.
+    pub(crate) fn next(&self) -> Option<ClockMs> {
+        self.period.map(|period| period.0).into_iter().chain(self.paused_until).min()
+    }
+
+    /// The end of a period that has no grants left. It stays full until an entry applies its end.
+    fn full_until(&self) -> Option<ClockMs> {
+        self.period.filter(|period| period.1 == 0).map(|period| period.0)
+    }
+}
+
+impl ShareLoads {
+    /// Counts a lease that begins.
+    #[inline]
+    pub(crate) fn take(&mut self, job: &Job) {
+        let Some(share) = job.share() else { return };
+        let shares = self.leased.entry(job.attributes.queue.clone()).or_default();
+        let leased = shares.entry(share.clone()).or_default();
+        self.len += usize::from(*leased == 0);
+        *leased += 1;
+    }
+
+    /// Counts a lease that ends.
+    #[inline]
+    pub(crate) fn free(&mut self, job: &Job) {
+        let (Some(share), queue) = (job.share(), &job.attributes.queue) else { return };
+        let Some(shares) = self.leased.get_mut(queue) else { return };
+        match shares.get_mut(share) {
+            Some(leased) if *leased > 1 => *leased -= 1,
+            _ => self.len -= usize::from(shares.remove(share).is_some()),
+        }
+        if shares.is_empty() {
+            self.leased.remove(queue);
+        }
+    }
+
+    /// The numbers of queues and of shares with leased jobs.
+    pub(crate) fn lens(&self) -> (usize, usize) {
+        (self.leased.len(), self.len)
+    }
+
+    /// The shares of a queue that have leased jobs.
+    fn busy_in(&self, queue: &QueueName) -> impl Iterator<Item = Share> {
+        let shares = self.leased.get(queue).into_iter().flat_map(BTreeMap::keys);
+        shares.map(move |share| (queue.clone(), share.clone()))
+    }
+
+    /// The queue's limit of leased jobs, if the share has reached it.
+    fn reached_limit(&self, state: &State, (queue, share): &Share) -> Option<u64> {
+        let limit = state.share_limits_of(queue).max_leased?;
+        (*self.leased.get(queue)?.get(share)? >= limit).then_some(limit)
+    }
+
+    fn is_open(&self, state: &State, share: &Share) -> bool {
+        let waits = |times: &ShareTimes| times.paused_until.or(times.full_until()).is_some();
+        self.reached_limit(state, share).is_none()
+            && !state.share_times.get(share).is_some_and(waits)
+    }
+
+    /// All shares that must not be served.
+    pub(crate) fn closed(&self, state: &State) -> Vec<Share> {
+        let busy = self.leased.keys().flat_map(|queue| self.busy_in(queue));
+        let known = busy.chain(state.share_times.keys().cloned());
+        known.filter(|share| !self.is_open(state, share)).collect()
+    }
+}
+
+impl Job {
+    pub(crate) fn share_in_queue(&self) -> Option<Share> {
+        let share = self.share()?.clone();
+        Some((self.attributes.queue.clone(), share))
+    }
+}
+
+impl State {
+    /// Pauses the share of a job for the worker that holds the job.
+    pub(crate) fn pause_share_of_job(&mut self, pause: &PauseShare) -> Result<Answer, Rejection> {
+        check_range("pause_share_ms", Patch::Set(pause.ms), 1..=SHARE_PAUSE_MS_MAX)?;
+        if let Call::Due(number) = self.judge(&pause.holding, Verb::PauseShare)?
+            && let Some(share) = self.job_numbered(number).share_in_queue()
+        {
+            self.pause_for(&share, pause.ms);
+        }
+        Ok(Answer::SharePaused)
+    }
+
+    /// Pauses a share of an existing queue. With 0 ms, ends its pause and its period.
+    pub(crate) fn pause_share(
+        &mut self,
+        share: &Share,
+        ms: u64,
+        changes: &mut Vec<Change>,
+    ) -> Result<Answer, Rejection> {
+        check_range("for_ms", Patch::Set(ms), 0..=SHARE_PAUSE_BY_OPERATOR_MS_MAX)?;
+        self.existing(&share.0)?;
+        if ms > 0 {
+            self.pause_for(share, ms);
+        } else if self.share_times.contains_key(share) {
+            self.rev.0 += 1;
+            changes.extend(self.set_share_times(share, ShareTimes::default()));
+        }
+        Ok(Answer::QueueSet { once: Once::First, is_new: false })
+    }
+
+    /// Of two pauses, the later end holds. Only a later end raises the revision.
+    fn pause_for(&mut self, share: &Share, ms: u64) {
+        let (times, paused_until) = (self.times_of(share), Some(self.clock.after(ms)));
+        if paused_until > times.paused_until {
+            self.rev.0 += 1;
+            self.set_share_times(share, ShareTimes { paused_until, ..times });
+        }
+    }
+
+    /// Counts a grant in the period of the job's share. Begins a period if there is none and the queue has a rate for shares.
+    pub(crate) fn count_share_grant(&mut self, number: JobNumber) {
+        let Some(share) = self.job_numbered(number).share_in_queue() else { return };
+        let (times, limits) = (self.times_of(&share), self.share_limits_of(&share.0));
+        let end = self.clock.after(limits.period_ms.unwrap_or(SHARE_PERIOD_MS_DEFAULT));
+        let current = times.period.filter(|period| self.clock < period.0);
+        if let Some((end, left)) = current.or(limits.rate.map(|rate| (end, rate))) {
+            let period = Some((end, left.saturating_sub(1)));
+            self.set_share_times(&share, ShareTimes { period, ..times });
+        }
+    }
+
+    /// Reacts to a lease of a share that began or ended. Each freed place is announced, even if others are free too, because a
+    /// claim that was woken before may take only one job.
+    pub(crate) fn on_share_leased(
+        &mut self,
+        share: &Share,
+        is_freed: bool,
+        changes: &mut Vec<Change>,
+    ) {
+        if self.share_limits_of(&share.0).max_leased.is_none() {
+            return;
+        }
+        self.open_or_close_share(share);
+        let ready = &self.indexes.ready;
+        if !is_freed || !ready.is_share_open(share) {
+            return;
+        }
+        let heads: Vec<_> = ready.heads_of_share(share).take(KINDS_TOLD_MAX + 1).collect();
+        if heads.len() > KINDS_TOLD_MAX {
+            changes.push(Change::Opened { queue: share.0.clone() });
+        } else {
+            let jobs = heads.into_iter().map(|head| self.job_numbered(head.number()));
+            changes.extend(jobs.filter_map(|job| self.indexes.change_of(job)));
+        }
+    }
+
+    /// Opens or closes the shares of a queue whose `share_max_leased` has changed. Visits only those with leased jobs. Returns
+    /// whether ready jobs have just become available.
+    pub(crate) fn follow_share_max_leased(&mut self, queue: &QueueName) -> bool {
+        let busy: Vec<Share> = self.indexes.share_loads.busy_in(queue).collect();
+        let mut has_opened = false;
+        for share in &busy {
+            has_opened |= self.open_or_close_share(share);
+        }
+        has_opened
+    }
+
+    /// The next end of a period or a pause.
+    pub(crate) fn next_share_time(&self) -> Option<ClockMs> {
+        self.indexes.share_loads.ends.first().map(|first| first.0)
+    }
+
+    /// Ends what is over of the first share's period and pause. `false` if nothing is over.
+    pub(crate) fn end_share_time(&mut self, changes: &mut Vec<Change>) -> bool {
+        let (first, clock) = (self.indexes.share_loads.ends.first(), self.clock);
+        let Some((_, share)) = first.filter(|first| first.0 <= clock).cloned() else {
+            return false;
+        };
+        let ShareTimes { period, paused_until } = self.times_of(&share);
+        let left = ShareTimes {
+            period: period.filter(|period| clock < period.0),
+            paused_until: paused_until.filter(|until| clock < *until),
+        };
+        changes.extend(self.set_share_times(&share, left));
+        true
+    }
+
+    /// The reasons why no job of this job's share can start.
+    pub(crate) fn limits_of_share(&self, job: &Job) -> Vec<Obstacle> {
+        let Some(key) = job.share_in_queue() else { return Vec::new() };
+        let (times, share) = (self.times_of(&key), || key.1.clone());
+        let limit = self.indexes.share_loads.reached_limit(self, &key);
+        let obstacles = [
+            times.paused_until.map(|until| Obstacle::SharePaused { share: share(), until }),
+            limit.map(|limit| Obstacle::ShareLeases { share: share(), limit }),
+            times.full_until().map(|until| Obstacle::ShareRate { share: share(), until }),
+        ];
+        obstacles.into_iter().flatten().collect()
+    }
+
+    /// Stores the times of a share, without opening or closing it. Returns those that it had.
+    pub(crate) fn store_share_times(
+        &mut self,
+        share: &Share,
+        times: ShareTimes,
+    ) -> Option<ShareTimes> {
+        let before = match times.next() {
+            Some(_) => self.share_times.insert(share.clone(), times),
+            None => self.share_times.remove(share),
+        };
+        if let Some(at) = before.as_ref().and_then(ShareTimes::next) {
+            self.indexes.share_loads.ends.remove(&(at, share.clone()));
+            self.indexes.size -= share.weigh();
+        }
+        if let Some(at) = times.next() {
+            self.indexes.share_loads.ends.insert((at, share.clone()));
+            self.indexes.size += share.weigh();
+        }
+        before
+    }
+
+    /// Returns the change to report if ready jobs have just become available.
+    fn set_share_times(&mut self, share: &Share, times: ShareTimes) -> Option<Change> {
+        self.store_share_times(share, times);
+        self.open_or_close_share(share).then(|| Change::Opened { queue: share.0.clone() })
+    }
+
+    /// Opens or closes a share according to its limits and times. Returns whether its ready jobs have just become available.
+    fn open_or_close_share(&mut self, share: &Share) -> bool {
+        let is_open = self.indexes.share_loads.is_open(self, share);
+        let ready = &mut self.indexes.ready;
+        if !ready.set_share_open(share, is_open) {
+            return false;
+        }
+        if is_open {
+            return ready.heads_of_share(share).next().is_some();
+        }
+        // A reserved worker gets its job without a look at the line.
+        let reserved = ready.reservations.job_in(&share.0).and_then(|job| self.jobs.get(job));
+        if reserved.is_some_and(|job| job.share() == Some(&share.1)) {
+            ready.reservations.release_worker(&share.0);
+        }
+        false
+    }
+
+    fn times_of(&self, share: &Share) -> ShareTimes {
+        self.share_times.get(share).copied().unwrap_or_default()
+    }
+
+    fn share_limits_of(&self, queue: &QueueName) -> ShareLimits {
+        self.queues.get(queue).map(|record| record.share_limits).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests;

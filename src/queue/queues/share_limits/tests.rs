@@ -1,0 +1,73 @@
+//! The cases that random histories seldom meet. `tests/queue_model` has all others.
+
+use super::*;
+use crate::{
+    Action, AddWith, Command, Conditions, ConfigureQueue, Has, Need, Needs, NewJob, SetPlacement,
+    SetQueue,
+    model::conditions::tests::{claim_as, of},
+    state::tests::{Bench, held, job_in},
+};
+
+fn configured(shares: SetShareLimits, reserve_after_ms: Patch<u64>) -> Bench {
+    let mut bench = Bench::new();
+    let set = SetQueue::unchanged("q".parse().unwrap());
+    let placement = SetPlacement { is_private: None, reserve_after_ms };
+    bench.act(Action::ConfigureQueue(Box::new(ConfigureQueue { set, placement, shares }))).unwrap();
+    bench
+}
+
+fn add(bench: &mut Bench, job: NewJob, share: &str, needs: Needs) {
+    let conditions = vec![Conditions { share: share.parse().ok(), needs, ..Conditions::default() }];
+    let add = AddWith { jobs: vec![job], conditions, private: BTreeSet::new() };
+    bench.run(Command::AddWith(add)).unwrap();
+}
+
+fn pause(bench: &mut Bench, share: &str, ms: u64) {
+    let (queue, share) = ("q".parse().unwrap(), share.parse().unwrap());
+    bench.act(Action::PauseShare { queue, share, ms }).unwrap();
+}
+
+#[test]
+fn a_reserved_worker_is_released_when_the_share_of_its_job_closes_and_only_then() {
+    let mut bench = configured(SetShareLimits::default(), Patch::Set(0));
+    for (id, share, cores) in [("small", "a", 1), ("large", "b", 4), ("other", "c", 1)] {
+        add(&mut bench, job_in(id, "q", "t", 50), share, of("cores", Need::Amount(cores)));
+    }
+    let claim = |bench: &mut Bench| claim_as(bench, "w", &[("cores", Has::Amount(4))], 3);
+    let is_reserved = |bench: &Bench| bench.state.is_kept_free(&"w".parse().unwrap());
+    assert_eq!(claim(&mut bench), ["small"]);
+    pause(&mut bench, "a", 1_000);
+    assert!(is_reserved(&bench));
+    pause(&mut bench, "b", 1_000);
+    assert!(!is_reserved(&bench));
+    assert_eq!(claim(&mut bench), ["other"]);
+}
+
+#[test]
+fn a_freed_place_wakes_a_claim_for_each_type_or_all_claims_for_very_many_types() {
+    for (types, changes) in [(KINDS_TOLD_MAX, KINDS_TOLD_MAX), (KINDS_TOLD_MAX + 1, 1)] {
+        let limits = SetShareLimits { max_leased: Patch::Set(1), ..SetShareLimits::default() };
+        let mut bench = configured(limits, Patch::Keep);
+        for number in 0..=types {
+            let name = format!("n{number}");
+            add(&mut bench, job_in(&name, "q", &name, 50), "a", Needs::new());
+        }
+        let holding = held(&bench.claim());
+        assert_eq!(bench.claim_ids(|_| ()), [""; 0]);
+        let applied = bench.apply(Command::Release(crate::Release { holding, delay_ms: 1_000 }));
+        assert_eq!(applied.changes.len(), changes, "{:?}", applied.changes);
+    }
+}
+
+#[test]
+fn a_queue_whose_shares_are_all_closed_is_explained_by_a_job_that_waits() {
+    let limits = SetShareLimits { max_leased: Patch::Set(1), ..SetShareLimits::default() };
+    let mut bench = configured(limits, Patch::Keep);
+    for id in ["runs", "waits"] {
+        add(&mut bench, job_in(id, "q", "t", 50), "a", Needs::new());
+    }
+    assert_eq!(bench.claim_ids(|_| ()), ["runs"]);
+    let next = bench.state.next_of(&"q".parse().unwrap()).unwrap();
+    let reason = Obstacle::ShareLeases { share: "a".parse().unwrap(), limit: 1 };
+    assert_eq!(bench.state.why(&next).unwrap().obstacles, [reason]);
+}

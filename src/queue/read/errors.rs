@@ -1,0 +1,166 @@
+//! Groups errors that differ only in numbers and ids.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    AttemptEnd, Filter, JobId, JobNumber, JobView, QueueName, State, WallMs,
+    model::job::{Job, Phase},
+    read::{escapes::without_escapes, query::error_of},
+};
+
+/// The number of characters of an error that count for its group.
+const CHARACTERS_MAX: usize = 300;
+
+/// Jobs whose errors differ only in numbers and ids.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ErrorGroup {
+    /// The group's id. It depends only on the errors, so it's the same on all nodes and stays the same.
+    pub id: u64,
+    /// The common error text, with `#` in place of each word that contains a digit.
+    pub pattern: String,
+    /// The number of jobs.
+    pub count: u64,
+    /// The number of jobs in each queue.
+    pub queues: BTreeMap<QueueName, u64>,
+    /// The time when the first job ended.
+    pub first_at: WallMs,
+    /// The time when the last job ended.
+    pub last_at: WallMs,
+    /// The job that ended last.
+    pub job: JobId,
+    /// The error of that job.
+    pub error: Arc<str>,
+}
+
+/// Error groups by id.
+pub type ErrorGroups = BTreeMap<u64, ErrorGroup>;
+
+/// The result of one search step.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ErrorsPage {
+    /// The groups found in this step.
+    pub groups: ErrorGroups,
+    /// The position from which to continue; `None`: the search is complete.
+    pub next: Option<JobNumber>,
+}
+
+/// Returns an error text with `#` in place of each word that contains a digit. Leaves out escape sequences: their
+/// digits would become part of the next word.
+fn pattern_of(error: &str) -> String {
+    let is_in_word = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '-');
+    let mut pattern = String::with_capacity(error.len().min(CHARACTERS_MAX));
+    let mut word = String::new();
+    for letter in without_escapes(error).take(CHARACTERS_MAX).chain([' ']) {
+        if is_in_word(letter) {
+            word.push(letter);
+            continue;
+        }
+        let has_digit = word.chars().any(|letter| letter.is_ascii_digit());
+        pattern.push_str(if has_digit { "#" } else { &word });
+        word.clear();
+        pattern.push(letter);
+    }
+    pattern.truncate(pattern.trim_end().len());
+    pattern
+}
+
+/// Returns a failed job's error, or the reason why the last worker lost the job.
+pub(crate) fn failure_of(job: &Job) -> Option<Arc<str>> {
+    let lost = || reason_of_loss(job.attempts.last()?.ended.as_ref()?.how);
+    error_of(job).or_else(|| lost().map(Arc::from))
+}
+
+fn reason_of_loss(end: AttemptEnd) -> Option<&'static str> {
+    match end {
+        AttemptEnd::Expired => Some("the lease ran out: nothing was heard from the worker"),
+        AttemptEnd::WorkerDown => Some("the worker died, or was cut off"),
+        _ => None,
+    }
+}
+
+impl JobView {
+    /// The id of the group that the job's error belongs to. `None` without an error or a lost attempt.
+    pub fn error_group(&self) -> Option<u64> {
+        let lost = || reason_of_loss(self.attempts.last()?.end?);
+        self.error.as_deref().or_else(lost).map(group_of)
+    }
+}
+
+/// Returns the id of an error's group.
+pub(crate) fn group_of(error: &str) -> u64 {
+    xxh3_64(pattern_of(error).as_bytes())
+}
+
+impl ErrorGroup {
+    /// Adds the jobs of another part of the same group.
+    pub fn join(&mut self, other: Self) {
+        self.count += other.count;
+        for (queue, count) in other.queues {
+            *self.queues.entry(queue).or_default() += count;
+        }
+        self.first_at = self.first_at.min(other.first_at);
+        if other.last_at >= self.last_at {
+            (self.last_at, self.job, self.error) = (other.last_at, other.job, other.error);
+        }
+    }
+}
+
+impl State {
+    /// Groups the errors of finished jobs that match a filter. Starts after the job `after` and ends at the limit of
+    /// one search step.
+    pub fn errors(&self, filter: &Filter, after: Option<JobNumber>) -> ErrorsPage {
+        let mut groups = ErrorGroups::new();
+        let next = self.look_through(filter, after, usize::MAX, |job| {
+            let Phase::Ended(ending) = job.phase else { return };
+            let Some(error) = failure_of(job) else { return };
+            let pattern = pattern_of(&error);
+            let id = xxh3_64(pattern.as_bytes());
+            let at = ending.at;
+            let group = groups.entry(id).or_insert_with(|| ErrorGroup {
+                id,
+                pattern,
+                count: 0,
+                queues: BTreeMap::new(),
+                first_at: at,
+                last_at: at,
+                job: job.id.clone(),
+                error: Arc::clone(&error),
+            });
+            group.count += 1;
+            *group.queues.entry(job.attributes.queue.clone()).or_default() += 1;
+            group.first_at = group.first_at.min(at);
+            if at >= group.last_at {
+                (group.last_at, group.job, group.error) = (at, job.id.clone(), error);
+            }
+        });
+        ErrorsPage { groups, next }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_that_differ_in_numbers_and_ids_share_a_group() {
+        for (one, other) in [
+            ("timeout after 30s", "timeout after 1500ms"),
+            ("10.0.0.3:8080 refused", "10.0.0.12:90 refused"),
+            ("no user 3f2504e0-4f89-11d3 (x)", "no user ab0504e0-4f89-91d3 (x)"),
+            ("line 1\nat 2", "line 9\nat 77 "),
+        ] {
+            assert_eq!(group_of(one), group_of(other), "{one}");
+        }
+        assert_ne!(group_of("timeout"), group_of("time-out"));
+        assert_eq!(pattern_of("HTTP 503 from api-2 (retry-after)"), "HTTP # from # (retry-after)");
+    }
+
+    #[test]
+    fn colours_do_not_change_the_group() {
+        assert_ne!(group_of("\x1b[31mtimeout\x1b[0m"), group_of("\x1b[31mrefused\x1b[0m"));
+        assert_eq!(group_of("\x1b[31mtimeout\x1b[0m after 3s"), group_of("timeout after 5s"));
+        assert_eq!(pattern_of(&("\x1b[0m".repeat(CHARACTERS_MAX) + "timeout")), "timeout");
+    }
+}

@@ -1,0 +1,301 @@
+//! Filters for jobs: for lists, and for actions on many jobs.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
+
+use memchr::memchr2_iter;
+
+use crate::{
+    JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, State, StoredPayload, WallMs,
+    WorkType, WorkerId,
+    index::numbers::Numbers,
+    model::job::{Job, Phase},
+    read::errors,
+    state::Kept,
+};
+
+/// A filter. A job must match all fields that are set.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Filter {
+    /// The order in which a search goes through the jobs.
+    pub order: Order,
+    /// The allowed ids; if empty, all ids.
+    pub ids: Vec<JobId>,
+    /// The queue.
+    pub queue: Option<QueueName>,
+    /// The allowed states; if empty, all states.
+    pub states: Vec<JobState>,
+    /// The type of work.
+    pub work_type: Option<WorkType>,
+    /// Tags with their values. The job must have all of them.
+    pub tags: Vec<(String, String)>,
+    /// The worker that holds the job or held it last.
+    pub worker: Option<WorkerId>,
+    /// Text that the job's error contains, ignoring case.
+    pub error: Option<String>,
+    /// The group of the job's error ([`crate::ErrorGroup::id`]).
+    pub error_group: Option<u64>,
+    /// Text that the payload contains, ignoring case.
+    pub text: Option<String>,
+    /// Whether the stored payloads contain the text, by their revisions. The caller searches them ([`State::to_search`]), because
+    /// the state doesn't have them.
+    pub searched: BTreeMap<Rev, bool>,
+    /// The job was added before this time.
+    pub added_before: Option<WallMs>,
+    /// The job was added at this time or later.
+    pub added_since: Option<WallMs>,
+    /// The job ended at this time or later.
+    pub ended_since: Option<WallMs>,
+    /// The job ended before this time.
+    pub ended_before: Option<WallMs>,
+}
+
+/// The order of a search, by the time at which the jobs were added.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Order {
+    /// The search begins with the first job that was added.
+    #[default]
+    OldestFirst,
+    /// The search begins with the last job that was added.
+    NewestFirst,
+}
+
+/// The most jobs from an index that one search step sorts. With more, a search checks all jobs instead.
+const INDEXED_MAX: usize = 5 * SCAN_MAX;
+/// The number of jobs that one search step checks. The limit keeps a filter with few matches from blocking the queue.
+const SCAN_MAX: usize = 10_000;
+/// The size of the payloads that one search step reads, bytes.
+const SCAN_BYTES_MAX: usize = 4 << 20;
+
+impl State {
+    /// Runs one search step: calls `on_found` for each matching job after the job `after`, at most `limit` times.
+    /// Returns the position from which to continue; `None`: the search is complete.
+    pub(crate) fn look_through(
+        &self,
+        filter: &Filter,
+        after: Option<JobNumber>,
+        limit: usize,
+        mut on_found: impl FnMut(&Arc<Job>),
+    ) -> Option<JobNumber> {
+        let (mut found, mut bytes, mut next) = (0, 0, None);
+        for (looked_at, job) in self.candidates(filter, after).enumerate() {
+            if found >= limit || looked_at >= SCAN_MAX || bytes > SCAN_BYTES_MAX {
+                return next;
+            }
+            if filter.matches_attributes(job, self.state_now(job)) {
+                let has_text = match (&filter.text, &job.payload) {
+                    (None, _) => true,
+                    (Some(text), PayloadBytes::Here(payload)) => {
+                        bytes += search_cost(payload.len(), text);
+                        contains(payload, text)
+                    }
+                    (Some(_), PayloadBytes::Stored(stored)) => {
+                        match (filter.searched.get(&stored.rev), next.or(after)) {
+                            (Some(has_text), _) => *has_text,
+                            // The caller must search this payload first.
+                            (None, Some(before)) => return Some(before),
+                            // The very first job has just changed.
+                            (None, None) => false,
+                        }
+                    }
+                };
+                if has_text {
+                    found += 1;
+                    on_found(job);
+                }
+            }
+            next = Some(job.number);
+        }
+        None
+    }
+
+    /// Returns the stored payloads that the caller must search for the filter's text before the next search step after the job
+    /// `after`. Empty if the filter has no text.
+    pub fn to_search(&self, filter: &Filter, after: Option<JobNumber>) -> Vec<StoredPayload> {
+        let Some(text) = filter.text.as_ref().filter(|_| self.stored_bytes() > 0) else {
+            return Vec::new();
+        };
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        for job in self.candidates(filter, after).take(SCAN_MAX) {
+            if bytes > SCAN_BYTES_MAX {
+                break;
+            }
+            if let PayloadBytes::Stored(stored) = job.payload
+                && filter.matches_attributes(job, self.state_now(job))
+            {
+                bytes += search_cost(stored.len as usize, text);
+                found.push(stored);
+            }
+        }
+        found
+    }
+
+    /// Counts the matching jobs of one search step in `counts`, by state. Returns the position from which to continue.
+    pub fn count(
+        &self,
+        filter: &Filter,
+        after: Option<JobNumber>,
+        counts: &mut BTreeMap<JobState, u64>,
+    ) -> Option<JobNumber> {
+        self.look_through(filter, after, usize::MAX, |job| {
+            *counts.entry(self.state_now(job)).or_default() += 1;
+        })
+    }
+
+    /// The jobs that a search must check after the job `after`, in the filter's order.
+    fn candidates(
+        &self,
+        filter: &Filter,
+        after: Option<JobNumber>,
+    ) -> Box<dyn Iterator<Item = &Arc<Job>> + '_> {
+        let bound = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let Some(mut numbers) = self.indexed(filter) else {
+            return match filter.order {
+                Order::OldestFirst => Box::new(self.jobs.after(bound)),
+                Order::NewestFirst => Box::new(self.jobs.before(bound)),
+            };
+        };
+        numbers.retain(|number| match filter.order {
+            Order::OldestFirst => after.is_none_or(|after| *number > after),
+            Order::NewestFirst => after.is_none_or(|after| *number < after),
+        });
+        numbers.sort_unstable();
+        numbers.dedup();
+        if filter.order == Order::NewestFirst {
+            numbers.reverse();
+        }
+        Box::new(numbers.into_iter().map(|number| self.job_numbered(number)))
+    }
+
+    /// The jobs that may match by the filter's ids, or by its queue and states; unsorted. `None` if those are many.
+    fn indexed(&self, filter: &Filter) -> Option<Vec<JobNumber>> {
+        if !filter.ids.is_empty() {
+            let number = |id| match self.find(id)? {
+                Kept::Job(job) => Some(job.number),
+                Kept::Tombstone(..) => None,
+            };
+            return Some(filter.ids.iter().filter_map(number).collect());
+        }
+        let is_leased = |state: &JobState| matches!(state, JobState::Claimed | JobState::Running);
+        let held = || self.indexes.holders.values();
+        let is_enough = !filter.states.is_empty()
+            && filter.states.iter().all(is_leased)
+            && held().map(BTreeSet::len).sum::<usize>() <= INDEXED_MAX;
+        if is_enough {
+            return Some(held().flatten().map(|(_, number)| *number).collect());
+        }
+        let queues = &self.indexes.counts.queues;
+        let sets: Vec<&Numbers> = match &filter.queue {
+            Some(name) => queues
+                .get(name)
+                .into_iter()
+                .flat_map(|queue| queue.sets_with(&filter.states))
+                .collect(),
+            None if filter.states.is_empty() => return None,
+            None => queues.values().flat_map(|queue| queue.sets_with(&filter.states)).collect(),
+        };
+        let is_few = sets.iter().map(|set| set.len()).sum::<usize>() <= INDEXED_MAX;
+        is_few.then(|| sets.into_iter().flat_map(Numbers::iter).map(JobNumber).collect())
+    }
+}
+
+impl Filter {
+    /// Whether a payload contains the filter's text.
+    pub fn is_in(&self, payload: &[u8]) -> bool {
+        self.text.as_ref().is_none_or(|text| contains(payload, text))
+    }
+
+    /// Whether a job that is in this state matches all of the filter except the ids and the text.
+    fn matches_attributes(&self, job: &Job, state: JobState) -> bool {
+        let has_tag = |tag: &(String, String)| {
+            job.tags().and_then(|tags| tags.get(&tag.0)).is_some_and(|value| value == tag.1)
+        };
+        self.queue.as_ref().is_none_or(|queue| *queue == job.attributes.queue)
+            && (self.states.is_empty() || self.states.contains(&state))
+            && self
+                .work_type
+                .as_ref()
+                .is_none_or(|work_type| *work_type == job.attributes.work_type)
+            && self.tags.iter().all(has_tag)
+            && self.matches_times(job)
+            && self.worker.as_ref().is_none_or(|worker| {
+                job.attempts
+                    .last()
+                    .is_some_and(|attempt| attempt.worker.as_str() == worker.as_str())
+            })
+            && self.matches_error(job)
+    }
+
+    fn matches_times(&self, job: &Job) -> bool {
+        let ended_at = || match job.phase {
+            Phase::Ended(ending) => Some(ending.at),
+            _ => None,
+        };
+        self.added_before.is_none_or(|before| job.added_at < before)
+            && self.added_since.is_none_or(|since| job.added_at >= since)
+            && self.ended_since.is_none_or(|since| ended_at().is_some_and(|at| at >= since))
+            && self.ended_before.is_none_or(|before| ended_at().is_some_and(|at| at < before))
+    }
+
+    fn matches_error(&self, job: &Job) -> bool {
+        if self.error.is_none() && self.error_group.is_none() {
+            return true;
+        }
+        errors::failure_of(job).is_some_and(|error| {
+            self.error.as_ref().is_none_or(|text| contains(error.as_bytes(), text))
+                && self.error_group.is_none_or(|group| errors::group_of(&error) == group)
+        })
+    }
+}
+
+/// The cost of searching a payload of this length, compared to ASCII text, bytes.
+fn search_cost(payload_bytes: usize, text: &str) -> usize {
+    payload_bytes * if text.is_ascii() { 1 } else { 8 }
+}
+
+/// Whether a text contains another, ignoring case. ` u00e4` and `ä` are equal.
+fn contains(text: &[u8], part: &str) -> bool {
+    if !part.is_ascii() {
+        let text = unescaped(&String::from_utf8_lossy(text)).to_lowercase();
+        return text.contains(&part.to_lowercase());
+    }
+    let part = part.as_bytes();
+    let Some((first, rest)) = part.split_first() else { return true };
+    memchr2_iter(first.to_ascii_lowercase(), first.to_ascii_uppercase(), text)
+        .map(|place| &text[place + 1..])
+        .any(|after| after.get(..rest.len()).is_some_and(|after| after.eq_ignore_ascii_case(rest)))
+}
+
+/// Decodes JSON escapes such as ` u00e4`, because many programs write all characters outside ASCII like this.
+fn unescaped(text: &str) -> String {
+    let mut parts = text.split("\\u");
+    let mut units: Vec<u16> = parts.next().unwrap_or_default().encode_utf16().collect();
+    for part in parts {
+        let unit = part.get(..4).and_then(|digits| u16::from_str_radix(digits, 16).ok());
+        units.extend(unit);
+        units.extend(part.get(unit.map_or(0, |_| 4)..).unwrap_or_default().encode_utf16());
+    }
+    String::from_utf16_lossy(&units)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_found_anywhere_ignoring_case_and_escapes() {
+        for part in ["", "Time", "timeout", "OUT", "s", "Timeouts"] {
+            assert!(contains(b"Timeouts", part), "{part}");
+        }
+        for part in ["Timeoutss", "tt", "x"] {
+            assert!(!contains(b"Timeouts", part), "{part}");
+        }
+        assert!(contains("Gr\u{f6}\u{df}e".as_bytes(), "\u{d6}\u{df}"));
+        assert!(contains(br#"{"a":"\u00c4rger \ud83d\ude00 x"}"#, "\u{e4}rger \u{1f600} X"));
+        assert!(!contains(br#"{"a":"\u00c4\u"}"#, "\u{f6}"));
+        assert!(contains(b"aab", "ab"), "found after a partial match");
+    }
+}

@@ -1,0 +1,8 @@
+//! Questions about the state, which change nothing: views, filters, groups of errors, why a job waits, and the state's size.
+
+pub(crate) mod errors;
+mod escapes;
+pub(crate) mod filter;
+pub(crate) mod query;
+pub(crate) mod weight;
+pub(crate) mod why;

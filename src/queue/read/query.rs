@@ -1,0 +1,661 @@
+//! Read access to the state. No call here searches: each costs only as much as it returns.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
+
+use bytes::Bytes;
+
+use crate::{
+    AttemptEnd, ClockMs, Conditional, Conditions, Edit, Filter, GroupName, Job, JobId, JobNumber,
+    JobState, Payload, Placement, QueueName, QueueRecord, QueueSettings, RETRY_MAX, RetryJobs,
+    ShareLimits, State, Token, WallMs, WorkType, WorkerId,
+    index::counts::StateCounts,
+    model::{
+        job::{Attempt, Phase},
+        tombstone::TombstoneNumber,
+    },
+    state::Kept,
+};
+
+/// A job, or its tombstone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Found {
+    /// A job of the state.
+    Job(Box<JobView>),
+    /// A finished job that has left the state.
+    Tombstone(TombstoneView),
+}
+
+/// All data of a job, as `GET /work/get` shows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobView {
+    /// The job's number, in the order in which jobs were added. Lists continue from it.
+    pub number: JobNumber,
+    /// The job's id.
+    pub id: JobId,
+    /// The job's queue.
+    pub queue: QueueName,
+    /// The job's type.
+    pub work_type: WorkType,
+    /// The job's priority, 0–100.
+    pub priority: u8,
+    /// The job's state.
+    pub state: JobState,
+    /// The data for the worker.
+    pub payload: Payload,
+    /// The job's tags.
+    pub tags: BTreeMap<String, String>,
+    /// The length of the lease, ms, unless a claim sets another.
+    pub lease_ms: u64,
+    /// How many attempts the job has.
+    pub max_attempts: u32,
+    /// How many attempts are used: the grants, without those that were released.
+    pub attempts_used: u32,
+    /// How many of the used attempts ended because the lease was lost.
+    pub attempts_lost: u32,
+    /// The last 32 attempts, oldest first.
+    pub attempts: Vec<AttemptView>,
+    /// The jobs in `depends_on`.
+    pub depends_on: Vec<JobId>,
+    /// The job's group.
+    pub group: Option<GroupName>,
+    /// The job's result, as JSON.
+    pub result: Option<Bytes>,
+    /// Why the job failed without an attempt; otherwise the error of the last failed attempt.
+    pub error: Option<Arc<str>>,
+    /// The last progress that the worker reported, as JSON.
+    pub progress: Option<Bytes>,
+    /// When the job was added.
+    pub added_at: WallMs,
+    /// When workers can claim the job. Only for scheduled jobs, and for blocked jobs with a delay.
+    pub run_at: Option<WallMs>,
+    /// The current lease. Only for leased jobs.
+    pub lease: Option<LeaseView>,
+    /// When the job finished.
+    pub finished_at: Option<WallMs>,
+    /// The job's optional conditions, such as its needs.
+    pub conditions: Conditions,
+    /// The last edits of the job, oldest first.
+    pub edits: Vec<Edit>,
+}
+
+/// A lease, as seen at the state's cluster clock.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LeaseView {
+    /// The worker that holds the job.
+    pub holder: WorkerId,
+    /// The fencing token of the lease.
+    pub token: Token,
+    /// The remaining time of the lease, ms.
+    pub lease_expires_in_ms: u64,
+}
+
+/// An attempt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AttemptView {
+    /// The attempt's number, from 1. The number of a released attempt is used again.
+    pub attempt: u32,
+    /// The token of the grant.
+    pub token: Token,
+    /// The worker that held the job.
+    pub worker: WorkerId,
+    /// When the worker claimed the job.
+    pub claimed_at: WallMs,
+    /// When the attempt ended. `None` if it's still running.
+    pub ended_at: Option<WallMs>,
+    /// How the attempt ended. `None` if it's still running.
+    pub end: Option<AttemptEnd>,
+    /// The error that the worker reported.
+    pub error: Option<Arc<str>>,
+}
+
+/// The data that stays of a job after it has left the state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TombstoneView {
+    /// The job's id.
+    pub id: JobId,
+    /// The job's final state.
+    pub state: JobState,
+    /// The job's queue. `None` if the job left before version 6 of the log.
+    pub queue: Option<QueueName>,
+    /// The token of the job's last grant.
+    pub token: Option<Token>,
+    /// The job's result, as JSON. Only jobs that left before the end of their retention have one, and only for a limited time.
+    pub result: Option<Bytes>,
+}
+
+/// The number of jobs, without those that have only a tombstone.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// All jobs.
+    pub total: u64,
+    /// The jobs by state, without zeros.
+    pub by_status: BTreeMap<JobState, u64>,
+    /// The jobs by type, without zeros.
+    pub by_type: BTreeMap<WorkType, u64>,
+    /// Every queue that exists.
+    pub queues: BTreeMap<QueueName, QueueTotals>,
+    /// The number of tombstones: finished jobs that left the state and whose ids are still known.
+    pub tombstones: u64,
+}
+
+/// A part of the [`Totals`], in a form that is cheap to copy from the state.
+#[derive(Debug)]
+pub struct TotalsPage {
+    by_state: StateCounts,
+    tombstones: u64,
+    types: Vec<(WorkType, u64)>,
+    queues: Vec<(QueueName, CountedQueue)>,
+}
+
+#[derive(Debug)]
+struct CountedQueue {
+    by_state: StateCounts,
+    oldest_pending: Option<WallMs>,
+    is_paused: bool,
+}
+
+/// The number of jobs in a queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct QueueTotals {
+    /// The jobs by state, without zeros.
+    pub by_status: BTreeMap<JobState, u64>,
+    /// The number of unfinished jobs.
+    pub unfinished: u64,
+    /// When the oldest pending job was added.
+    pub oldest_pending: Option<WallMs>,
+    /// Whether the queue is paused.
+    pub is_paused: bool,
+}
+
+/// The jobs that a worker holds.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Held {
+    /// The number of jobs.
+    pub count: usize,
+    /// The jobs, up to the requested limit.
+    pub jobs: Vec<JobView>,
+}
+
+/// A queue that exists, as `GET /queues/{name}` shows it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueueView {
+    /// The queue's name.
+    pub name: QueueName,
+    /// The queue's settings.
+    pub settings: QueueSettings,
+    /// The number of jobs in the queue.
+    pub totals: QueueTotals,
+    /// The total payload size of the unfinished jobs, bytes.
+    pub bytes: u64,
+    /// Which workers get the queue's jobs.
+    pub placement: Placement,
+    /// The limits of each share.
+    pub share_limits: ShareLimits,
+}
+
+/// A worker that recently got jobs, or that was drained.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WorkerView {
+    /// The worker's name.
+    pub id: WorkerId,
+    /// The labels from the worker's last successful claim.
+    pub labels: BTreeMap<String, String>,
+    /// The worker's newest session, if the worker is an agent.
+    pub session: Option<u64>,
+    /// Whether the newest session was declared down.
+    pub is_down: bool,
+    /// Whether the worker is being drained, and so gets no new jobs.
+    pub is_draining: bool,
+    /// The number of jobs that the worker holds.
+    pub held: usize,
+    /// The time of the last grant, heartbeat or drain, with a precision of 10 s.
+    pub seen_at: WallMs,
+}
+
+/// A session that holds jobs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SessionView {
+    /// The worker that the session belongs to.
+    pub worker: WorkerId,
+    /// The session's number.
+    pub session: u64,
+    /// The number of jobs that the session holds, at least 1.
+    pub held: usize,
+}
+
+/// A job that another job depends on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DependencyView {
+    /// The job's id.
+    pub id: JobId,
+    /// The job's state.
+    pub state: JobState,
+    /// The job's queue, as in [`JobOutline`].
+    pub queue: Option<QueueName>,
+    /// The job's result, as JSON, as long as it is kept.
+    pub result: Option<Bytes>,
+}
+
+/// The few facts of a job that are shown beside another job or a schedule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobOutline {
+    /// The job's id.
+    pub id: JobId,
+    /// The job's state.
+    pub state: JobState,
+    /// The job's queue. `None` if the job left the state before version 6 of the log.
+    pub queue: Option<QueueName>,
+    /// When the job finished. `None` if it is unfinished or has left the state.
+    pub finished_at: Option<WallMs>,
+}
+
+/// The time in which the failed jobs of a queue ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FailureTimes {
+    /// The earliest end.
+    pub first: WallMs,
+    /// The latest end.
+    pub last: WallMs,
+}
+
+/// A page of a list.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Page {
+    /// The jobs, in the list's order. A page may have fewer jobs than requested, or none, even before the end of the list.
+    pub items: Vec<JobView>,
+    /// The job to continue after. `None` at the end of the list.
+    pub next: Option<JobNumber>,
+}
+
+/// How many finished jobs [`State::history`] searches at most.
+const HISTORY_MAX: usize = 10_000;
+/// How many of a queue's oldest and newest failed jobs [`State::failure_times`] checks, and how many of the latest failed
+/// jobs of all queues.
+const FAILURES_OF_QUEUE: usize = 16;
+const FAILURES_OF_ALL: usize = 64;
+
+impl State {
+    /// Returns a job or its tombstone. `None` if the id is unknown, or no longer known.
+    pub fn job(&self, id: &JobId) -> Option<Found> {
+        Some(match self.find(id)? {
+            Kept::Job(job) => Found::Job(Box::new(self.view(&job))),
+            Kept::Tombstone(number, tombstone) => Found::Tombstone(TombstoneView {
+                state: tombstone.state(),
+                token: tombstone.last_attempt.map(|last| last.token),
+                id: tombstone.id,
+                queue: tombstone.queue,
+                result: self.result_of(number),
+            }),
+        })
+    }
+
+    /// The jobs that a worker holds, the oldest lease first; at most `limit` of them.
+    pub fn for_worker(&self, worker: &WorkerId, limit: usize) -> Held {
+        let shown = self.leased_by(worker).take(limit);
+        Held { count: self.held_by(worker), jobs: shown.map(|job| self.view(job)).collect() }
+    }
+
+    /// Like [`State::for_worker`], for all workers of this name.
+    pub fn for_name(&self, name: &WorkerId, limit: usize) -> Held {
+        let first_of = |worker| self.leased_by(worker).take(limit);
+        let mut shown: Vec<&Job> = self.holders_named(name).flat_map(first_of).collect();
+        shown.sort_by_key(|job| job.last_token());
+        let jobs = shown.into_iter().take(limit).map(|job| self.view(job)).collect();
+        Held { count: self.holders_named(name).map(|worker| self.held_by(worker)).sum(), jobs }
+    }
+
+    /// The workers of this name that hold jobs.
+    pub fn holders_named(&self, name: &WorkerId) -> impl Iterator<Item = &WorkerId> + use<'_> {
+        self.indexes.holders.range(name.namesakes()).map(|(worker, _)| worker)
+    }
+
+    /// The number of jobs that a worker holds.
+    pub(crate) fn held_by(&self, worker: &WorkerId) -> usize {
+        self.indexes.holders.get(worker).map_or(0, |grants| self.count_leased(grants))
+    }
+
+    /// Counts the grants that are still leased. The jobs of a purge that aren't cleared yet don't count.
+    pub(crate) fn count_leased(&self, grants: &BTreeSet<(Token, JobNumber)>) -> usize {
+        if self.indexes.bounds.purging.is_empty() {
+            return grants.len();
+        }
+        let jobs = grants.iter().map(|(_, number)| self.job_numbered(*number));
+        jobs.filter(|job| self.purged_as(job).is_none()).count()
+    }
+
+    fn leased_by(&self, worker: &WorkerId) -> impl Iterator<Item = &Job> {
+        let leased = self.indexes.holders.get(worker).into_iter().flatten();
+        let leased = leased.map(|(_, number)| &**self.job_numbered(*number));
+        leased.filter(|job| self.purged_as(job).is_none())
+    }
+
+    /// The number of jobs in total, by state, by type and by queue. Costs one step per queue and type, not per job.
+    pub fn totals(&self) -> Totals {
+        let mut totals = Totals::default();
+        totals.add(self.totals_after(&totals, usize::MAX));
+        totals
+    }
+
+    /// Copies the counts of the queues and types after the last ones in `seen`, at most `limit` of each. This is the smaller
+    /// part of [`State::totals`]; [`Totals::add`] does the rest without the state.
+    pub fn totals_after(&self, seen: &Totals, limit: usize) -> TotalsPage {
+        let counts = &self.indexes.counts;
+        let types = counts.by_type.range::<WorkType, _>(after_last(&seen.by_type)).take(limit);
+        let queues = self.queues.range::<_, QueueName>(after_last(&seen.queues)).take(limit);
+        TotalsPage {
+            by_state: counts.by_state,
+            tombstones: self.tombstones.len() as u64,
+            types: types.map(|(work_type, count)| (work_type.clone(), *count)).collect(),
+            queues: queues.map(|(name, record)| (name.clone(), self.counted(record))).collect(),
+        }
+    }
+
+    /// Returns the jobs that match the filter and come after `after`, in the filter's order; at most `limit`.
+    pub fn list(&self, filter: &Filter, after: Option<JobNumber>, limit: usize) -> Page {
+        let mut items = Vec::new();
+        let next = self.look_through(filter, after, limit, |job| {
+            items.push(self.view(&self.current(job)));
+        });
+        Page { items, next }
+    }
+
+    /// Returns the numbers of the jobs that match the filter and come after `after`, in the filter's order; at
+    /// most `limit`. Also returns the job to continue after.
+    pub fn numbers(
+        &self,
+        filter: &Filter,
+        after: Option<JobNumber>,
+        limit: usize,
+    ) -> (Vec<JobNumber>, Option<JobNumber>) {
+        let mut found = Vec::new();
+        let next = self.look_through(filter, after, limit, |job| found.push(job.number));
+        (found, next)
+    }
+
+    /// The id of the job with this number. `None` if the job has left the state.
+    pub fn id_of(&self, number: JobNumber) -> Option<&JobId> {
+        self.jobs.get(number).map(|job| &job.id)
+    }
+
+    /// Returns the known jobs that a job depends on, in the order in which the job names them. `None` if the job itself is
+    /// unknown.
+    pub fn dependencies(&self, id: &JobId) -> Option<Vec<DependencyView>> {
+        let Some(Kept::Job(job)) = self.find(id) else { return None };
+        let named = job.bonds().into_iter().flat_map(|bonds| &bonds.depends_on);
+        let known = named.filter_map(|id| {
+            let kept = self.dependency_of(&job, id)?;
+            let queue = kept.queue().cloned();
+            let (state, result) = match kept {
+                Kept::Job(job) => (job.state(), job.report().and_then(|it| it.result.clone())),
+                Kept::Tombstone(number, tombstone) => (tombstone.state(), self.result_of(number)),
+            };
+            Some(DependencyView { id: id.clone(), state, queue, result })
+        });
+        Some(known.collect())
+    }
+
+    /// The number of jobs that a job depends on; 0 if the job is unknown.
+    pub fn dependency_count(&self, id: &JobId) -> usize {
+        let Some(Kept::Job(job)) = self.find(id) else { return 0 };
+        job.bonds().map_or(0, |bonds| bonds.depends_on.len())
+    }
+
+    /// Returns the outline of a job. `None` if the id is unknown, or no longer known.
+    pub fn outline(&self, id: &JobId) -> Option<JobOutline> {
+        Some(match self.find(id)? {
+            Kept::Job(job) => JobOutline::of(&job),
+            Kept::Tombstone(_, tombstone) => {
+                let state = tombstone.state();
+                JobOutline { id: tombstone.id, state, queue: tombstone.queue, finished_at: None }
+            }
+        })
+    }
+
+    /// Returns the jobs that still wait for this job. The jobs of a purge that aren't cleared yet are among them, as cancelled.
+    pub fn dependents(&self, id: &JobId) -> impl Iterator<Item = JobOutline> + use<'_> {
+        let numbers = self.indexes.dependents.of(id);
+        numbers.map(|number| JobOutline::of(&self.current(self.job_numbered(number))))
+    }
+
+    /// Returns when the failed jobs of a queue ended. `None` if it has none. Exact up to 32 jobs; beyond that, it checks only
+    /// the jobs that are most likely the first and the last.
+    pub fn failure_times(&self, queue: &QueueName) -> Option<FailureTimes> {
+        let failed = self.indexes.counts.queues.get(queue)?.failed();
+        let oldest = failed.iter().take(FAILURES_OF_QUEUE);
+        let newest = failed.descending().take(FAILURES_OF_QUEUE);
+        let latest = self.indexes.timers.failed().take(FAILURES_OF_ALL).map(|number| number.0);
+        let latest = latest.filter(|number| failed.contains(*number)).take(1);
+        let jobs = oldest.chain(newest).chain(latest).map(|it| self.job_numbered(JobNumber(it)));
+        let ends: Vec<WallMs> = jobs.filter_map(|job| finished_at(job)).collect();
+        Some(FailureTimes { first: *ends.iter().min()?, last: *ends.iter().max()? })
+    }
+
+    /// The result of a job that left before the end of its retention, as long as the result is kept.
+    fn result_of(&self, tombstone: TombstoneNumber) -> Option<Bytes> {
+        self.remains.get(&tombstone)?.result.clone()
+    }
+
+    /// Returns finished jobs that are still in the state and have one of these states, the newest first; at most `limit`.
+    /// Without states, all match. Searches only the last 10,000 finished jobs.
+    pub fn history(&self, states: &[JobState], limit: usize) -> Vec<JobView> {
+        let ended = self.indexes.timers.ended().take(HISTORY_MAX);
+        let jobs = ended.map(|number| self.job_numbered(number));
+        let fitting = jobs.filter(|job| states.is_empty() || states.contains(&job.state()));
+        fitting.take(limit).map(|job| self.view(job)).collect()
+    }
+
+    /// A queue. `None` if it doesn't exist.
+    pub fn queue(&self, name: &QueueName) -> Option<QueueView> {
+        self.queues.get(name).filter(|record| record.exists).map(|record| self.queue_view(record))
+    }
+
+    /// All queues, in the order of their names.
+    pub fn queues(&self) -> Vec<QueueView> {
+        self.queues_after(None, usize::MAX)
+    }
+
+    /// Returns the queues that come after `after`, in the order of their names; at most `limit`.
+    pub fn queues_after(&self, after: Option<&QueueName>, limit: usize) -> Vec<QueueView> {
+        let first = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let records =
+            self.queues.range::<_, QueueName>((first, Bound::Unbounded)).map(|(_, record)| record);
+        let existing = records.filter(|record| record.exists);
+        existing.take(limit).map(|record| self.queue_view(record)).collect()
+    }
+
+    /// The dry run of a bulk retry: the finished jobs that the retry would put back now.
+    pub fn retriable(&self, retry: &RetryJobs) -> Vec<JobId> {
+        if self.queues.get(&retry.queue).is_none_or(|record| !record.exists) {
+            return Vec::new();
+        }
+        let chosen = self.chosen(retry).into_iter();
+        chosen.map(|number| self.job_numbered(number).id.clone()).collect()
+    }
+
+    /// The finished jobs that a bulk retry puts back now, in the order in which they were added. The list ends before the first
+    /// job that the queue has no room for.
+    pub(crate) fn chosen(&self, retry: &RetryJobs) -> Vec<JobNumber> {
+        let counts = self.indexes.counts.queues.get(&retry.queue);
+        let finished = counts.into_iter().flat_map(|counts| counts.in_terminal_state(retry.state));
+        let mut room = self.room(&retry.queue);
+        let has_room = |number: &JobNumber| room.take(self.job_numbered(*number).size()).is_ok();
+        finished.take(retry.limit.min(RETRY_MAX) as usize).take_while(has_room).collect()
+    }
+
+    fn queue_view(&self, record: &QueueRecord) -> QueueView {
+        QueueView {
+            name: record.name.clone(),
+            settings: record.settings.clone(),
+            totals: self.counted(record).totals(),
+            bytes: self.indexes.counts.bytes_of(&record.name),
+            placement: record.placement,
+            share_limits: record.share_limits,
+        }
+    }
+
+    fn counted(&self, record: &QueueRecord) -> CountedQueue {
+        let counts = self.indexes.counts.queues.get(&record.name);
+        let oldest = counts.and_then(|counts| counts.unfinished.first_pending());
+        CountedQueue {
+            by_state: counts.map_or_else(StateCounts::default, |counts| counts.by_state),
+            oldest_pending: oldest.map(|number| self.job_numbered(number).added_at),
+            is_paused: record.settings.is_paused,
+        }
+    }
+
+    /// Shows a job as it is stored. If a purge covers the job, the caller must pass [`State::current`].
+    fn view(&self, job: &Job) -> JobView {
+        Self::view_at(self.clock, job)
+    }
+
+    /// Shows a job at this cluster clock, which affects only the lease.
+    pub(crate) fn view_at(clock: ClockMs, job: &Job) -> JobView {
+        let lease = job.lease().zip(job.holder()).map(|(lease, holder)| LeaseView {
+            holder: holder.clone(),
+            token: lease.token,
+            lease_expires_in_ms: lease.remaining_ms(clock),
+        });
+        let report = job.report();
+        JobView {
+            number: job.number,
+            id: job.id.clone(),
+            queue: job.attributes.queue.clone(),
+            work_type: job.attributes.work_type.clone(),
+            priority: job.attributes.priority,
+            state: job.state(),
+            payload: job.payload(),
+            tags: job.tags_as_map(),
+            lease_ms: job.attributes.lease_ms,
+            max_attempts: job.attributes.max_attempts,
+            attempts_used: job.attempts_used,
+            attempts_lost: job.attempts_lost,
+            attempts: job.attempts.iter().map(AttemptView::of).collect(),
+            depends_on: job.bonds().map_or_else(Vec::new, |bonds| bonds.depends_on.to_vec()),
+            group: job.group().cloned(),
+            result: report.and_then(|report| report.result.clone()),
+            error: error_of(job),
+            progress: report.and_then(|report| report.progress.clone()),
+            added_at: job.added_at,
+            run_at: match &job.phase {
+                Phase::Scheduled(wake) | Phase::Blocked(Some(wake)) => Some(wake.run_at()),
+                _ => None,
+            },
+            lease,
+            finished_at: finished_at(job),
+            conditions: job.conditional().map(Conditional::conditions).unwrap_or_default(),
+            edits: job.edits().to_vec(),
+        }
+    }
+}
+
+impl Totals {
+    /// Adds the queues and types of a page, and takes its overall counts. Returns the number of its queues or of its types,
+    /// whichever is larger.
+    pub fn add(&mut self, page: TotalsPage) -> usize {
+        let len = page.types.len().max(page.queues.len());
+        self.total = page.by_state.total();
+        self.by_status = page.by_state.present();
+        self.tombstones = page.tombstones;
+        self.by_type.extend(page.types);
+        self.queues.extend(page.queues.into_iter().map(|(name, queue)| (name, queue.totals())));
+        len
+    }
+}
+
+impl CountedQueue {
+    fn totals(self) -> QueueTotals {
+        let Self { by_state, oldest_pending, is_paused } = self;
+        QueueTotals {
+            by_status: by_state.present(),
+            unfinished: by_state.unfinished(),
+            oldest_pending,
+            is_paused,
+        }
+    }
+}
+
+/// The range of the keys after those of a map.
+fn after_last<Key: Ord, Value>(map: &BTreeMap<Key, Value>) -> (Bound<&Key>, Bound<&Key>) {
+    (map.keys().next_back().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
+}
+
+impl JobState {
+    /// All states, in the order of a job's life.
+    pub const ALL: [Self; 9] = [
+        Self::Scheduled,
+        Self::Blocked,
+        Self::Pending,
+        Self::Claimed,
+        Self::Running,
+        Self::Completed,
+        Self::Failed,
+        Self::Cancelled,
+        Self::Expired,
+    ];
+
+    /// The state's name in the API.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Scheduled => "scheduled",
+            Self::Blocked => "blocked",
+            Self::Pending => "pending",
+            Self::Claimed => "claimed",
+            Self::Running => "running",
+            Self::Completed => "completed",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+            Self::Expired => "expired",
+        }
+    }
+
+    /// Whether the job is finished. Only an explicit retry changes a finished job's state.
+    pub fn is_terminal(self) -> bool {
+        matches!(self, Self::Completed | Self::Failed | Self::Cancelled | Self::Expired)
+    }
+}
+
+impl JobOutline {
+    fn of(job: &Job) -> Self {
+        Self {
+            id: job.id.clone(),
+            state: job.state(),
+            queue: Some(job.attributes.queue.clone()),
+            finished_at: finished_at(job),
+        }
+    }
+}
+
+impl AttemptView {
+    fn of(attempt: &Attempt) -> Self {
+        let ended = attempt.ended.as_ref();
+        Self {
+            attempt: attempt.number,
+            token: attempt.token,
+            worker: attempt.worker.clone(),
+            claimed_at: attempt.claimed_at,
+            ended_at: ended.map(|ended| ended.at),
+            end: ended.map(|ended| ended.how),
+            error: ended.and_then(|ended| ended.error.clone()),
+        }
+    }
+}
+
+fn finished_at(job: &Job) -> Option<WallMs> {
+    match &job.phase {
+        Phase::Ended(ending) => Some(ending.at),
+        _ => None,
+    }
+}
+
+/// Why the job failed without an attempt; otherwise the error of its last failed attempt.
+pub(crate) fn error_of(job: &Job) -> Option<Arc<str>> {
+    if let Some(failure) = job.report().and_then(|report| report.failure.clone()) {
+        return Some(failure);
+    }
+    let mut ended = job.attempts.iter().rev().filter_map(|attempt| attempt.ended.as_ref());
+    ended.find_map(|ended| ended.error.clone())
+}

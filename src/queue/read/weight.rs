@@ -1,0 +1,425 @@
+//! The size of the state, in memory and in a snapshot. The size of the process alone doesn't show whether there is room, because
+//! the process keeps the memory that a purge has freed; and the last snapshot doesn't show the size of the next.
+//!
+//! Whatever has a size of its own is counted when it enters or leaves the state. Indexes with entries of one size are counted by
+//! their lengths. The constants for memory include the unused part of B-trees, and `tests` holds them against the allocator. A
+//! name that several records share counts for each, because each may have its own copy after a restart.
+//!
+//! The constants for snapshots follow from the format: a record begins with 8 bytes, a text, list or map with 8, a variant with
+//! 4, and an option with 1.
+
+use std::{
+    collections::BTreeMap,
+    iter::Sum,
+    ops::{Add, AddAssign, Mul, SubAssign},
+};
+
+use crate::{
+    Added, Answer, Conditional, Edit, Edited, GroupName, Job, JobId, Merged, Need, Needs,
+    QueueRecord, Remains, Remembered, Schedule, ShareName, State, Times, TokenRecord, WorkerRecord,
+    index::{indexes::Indexes, ready::ShareKey},
+    model::{
+        attributes::SharedAttributes,
+        job::{Attempt, Bonds, Extras, Report},
+    },
+    queues::{purge::Purge, share_limits::Share},
+};
+
+/// The size of a part of the state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Size {
+    /// An estimate of its memory, with its entries in the indexes, bytes.
+    pub(crate) memory: usize,
+    /// An upper bound of its records in a snapshot, bytes.
+    pub(crate) snapshot: usize,
+}
+
+const fn size(memory: usize, snapshot: usize) -> Size {
+    Size { memory, snapshot }
+}
+
+/// The header, and the other records that exist at most once.
+const SINGLE_RECORDS: Size = size(0, 512);
+
+// The parts of a job, without their texts.
+
+/// A lease is longer than other phases, but its attempt has no end yet.
+const JOB: Size = size(280, 94);
+const STORED_PAYLOAD: Size = size(0, 28);
+const ATTEMPT: Size = size(240, 76);
+const EXTRAS: Size = size(80, 20);
+const TAGS: Size = size(24, 0);
+const TAG: Size = size(3, 16);
+const BONDS: Size = size(90, 29);
+const REPORT: Size = size(150, 35);
+/// The answer about the jobs in a `then`, and each of these jobs.
+const THEN: Size = size(380, 16);
+const ADDED: Size = size(100, 33);
+const CONDITIONS: Size = size(100, 44);
+const EDITS: Size = size(16, 24);
+const EDIT: Size = size(160, 25);
+const EDITED: Size = size(0, 12);
+/// A name in a list.
+const LISTED: Size = size(36, 8);
+
+// The other records, without their texts.
+const ATTRIBUTES: Size = size(260, 69);
+const TOMBSTONE: Size = size(64, 59);
+const REMAINS: Size = size(170, 41);
+const QUEUE: Size = size(540, 150);
+const PURGE: Size = size(250, 44);
+/// A job that a purge doesn't cover.
+pub(crate) const SPARED: Size = size(16, 8);
+const TURN: Size = size(400, 34);
+/// The map that holds the turns of a queue, and the other trees that its first share allocates.
+pub(crate) const TURNS_OF_QUEUE: Size = size(1000, 0);
+/// With the longest names.
+const RESERVATION: Size = size(250, 306);
+const WORKER: Size = size(330, 51);
+const OPERATION: Size = size(280, 66);
+const MERGED: Size = size(220, 32);
+const SHARE_TIMES: Size = size(250, 46);
+const SCHEDULE: Size = size(1100, 300);
+const TOKEN: Size = size(520, 120);
+/// What a record of the audit takes beyond the bytes that the audit's limits count.
+const AUDIT_RECORD: Size = size(130, 4);
+/// An entry in a map of texts, and a node of such a map, which has room for 11 entries.
+const MAP_ENTRY: Size = size(16, 20);
+const MAP_NODE: Size = size(560, 0);
+
+// The entries of indexes, bytes.
+const WORK_TYPE_BYTES: usize = 230;
+const QUEUE_WITH_JOBS_BYTES: usize = 960;
+const QUEUE_WITH_READY_JOBS_BYTES: usize = 560;
+/// A line of a group.
+const GROUP_BYTES: usize = 150;
+const UNMET_DEPENDENCY_BYTES: usize = 40;
+const NEEDED_JOB_BYTES: usize = 44;
+const SCHEDULE_UNDER_WAY_BYTES: usize = 340;
+/// A worker or a session that holds jobs.
+const HOLDER_BYTES: usize = 280;
+/// A worker whose jobs use its capacity.
+const LOAD_BYTES: usize = 380;
+const UNIQUE_JOB_BYTES: usize = 44;
+/// A share that has leased jobs or is closed, and a queue whose shares have leased jobs.
+const SHARE_BYTES: usize = 60;
+const QUEUE_WITH_BUSY_SHARES_BYTES: usize = 360;
+const LANE_BYTES: usize = 160;
+/// With most of the tree that the first lane with needs of a queue or a share allocates.
+const LANE_WITH_NEEDS_BYTES: usize = 1000;
+
+impl State {
+    /// The approximate memory of the state, bytes, without stored payloads. The allocator hands out at most 1.3 times as much.
+    /// Costs O(1).
+    pub fn weight(&self) -> u64 {
+        (self.size_of_records().memory + self.indexes.entries_bytes()) as u64
+    }
+
+    /// An upper bound of the state's records in a snapshot, bytes: for each, 4 bytes of length and its bincode. Stored payloads
+    /// aren't included. Costs O(1).
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.size_of_records().snapshot as u64
+    }
+
+    fn size_of_records(&self) -> Size {
+        let Indexes { size: counted, ready, .. } = &*self.indexes;
+        let (audit_records, audit_bytes) = self.audit.len_and_bytes();
+        SINGLE_RECORDS
+            + *counted
+            + size(self.attributes.size().memory, self.attributes.snapshot_bytes())
+            // A snapshot has the needs with each job.
+            + size(self.needs.size().memory, 0)
+            + TOMBSTONE * self.tombstones.len()
+            + self.tombstones.texts()
+            + ready.turns().size
+            + RESERVATION * ready.reservations.by_queue().len()
+            + AUDIT_RECORD * audit_records
+            + text(audit_bytes)
+    }
+}
+
+impl Indexes {
+    /// The memory of the entries that belong to no single record, bytes.
+    fn entries_bytes(&self) -> usize {
+        let (queues_with_busy_shares, busy_shares) = self.share_loads.lens();
+        WORK_TYPE_BYTES * self.counts.by_type.len()
+            + QUEUE_WITH_JOBS_BYTES * self.counts.queues.len()
+            + QUEUE_WITH_READY_JOBS_BYTES * self.ready.queues_len()
+            + self.ready.lanes_bytes()
+            + GROUP_BYTES * self.groups.len()
+            + UNMET_DEPENDENCY_BYTES * self.dependents.len()
+            + NEEDED_JOB_BYTES * self.needed.len()
+            + SCHEDULE_UNDER_WAY_BYTES * self.under_way.len()
+            + HOLDER_BYTES * (self.holders.len() + self.sessions.len())
+            + LOAD_BYTES * self.loads.len()
+            + UNIQUE_JOB_BYTES * self.uniques.len()
+            + SHARE_BYTES * (busy_shares + self.ready.closed_shares_len())
+            + QUEUE_WITH_BUSY_SHARES_BYTES * queues_with_busy_shares
+    }
+}
+
+/// A part of the state whose size depends on its content.
+pub(crate) trait Weighed {
+    fn weigh(&self) -> Size;
+}
+
+impl Weighed for Job {
+    #[inline]
+    fn weigh(&self) -> Size {
+        let payload = self.payload.here().map_or(STORED_PAYLOAD, |bytes| text(bytes.len()));
+        let mut size = JOB + text(self.id.as_str().len()) + payload;
+        for attempt in &self.attempts {
+            size += attempt.weigh();
+        }
+        self.extras.as_ref().map_or(size, |extras| size + extras.weigh())
+    }
+}
+
+impl Job {
+    /// The length of the job's payload, bytes, if it is stored outside the state.
+    pub(crate) fn stored_bytes(&self) -> u64 {
+        self.payload.stored().map_or(0, |stored| stored.len.into())
+    }
+
+    /// The memory of the lane in which this job is ready, bytes. All jobs of a lane have the same value.
+    pub(crate) fn lane_bytes(&self) -> usize {
+        if self.needs().is_some() { LANE_WITH_NEEDS_BYTES } else { LANE_BYTES }
+    }
+}
+
+impl Weighed for Attempt {
+    #[inline]
+    fn weigh(&self) -> Size {
+        let error = self.ended.as_ref().and_then(|ended| ended.error.as_deref());
+        let names = self.worker.whole().len() + self.request_id.as_str().len();
+        ATTEMPT + text(names + error.map_or(0, str::len))
+    }
+}
+
+impl Weighed for Extras {
+    #[inline(never)]
+    fn weigh(&self) -> Size {
+        let mut size = EXTRAS;
+        if let Some(tags) = &self.tags {
+            let each = tags.iter().map(|(name, value)| TAG + text(name.len() + value.len()));
+            size += TAGS + each.sum();
+        }
+        if !self.edits.is_empty() {
+            size += EDITS + self.edits.iter().map(Edit::weigh).sum();
+        }
+        size + self.bonds.as_deref().map(Bonds::weigh).unwrap_or_default()
+            + self.report.as_deref().map(Report::weigh).unwrap_or_default()
+            + self.conditional.as_deref().map(Conditional::weigh).unwrap_or_default()
+    }
+}
+
+impl Weighed for Bonds {
+    fn weigh(&self) -> Size {
+        let (named, group) =
+            (ids(&self.depends_on), texts(self.group.as_ref().map(GroupName::as_str)));
+        // The list of unmet dependencies shares their ids, and keeps its memory until the last one is met.
+        let unmet = size(size_of_val(&self.depends_on[..]), named.snapshot);
+        BONDS + group + named + unmet * usize::from(!self.unmet.is_empty())
+    }
+}
+
+impl Weighed for Report {
+    fn weigh(&self) -> Size {
+        let reported = [&self.progress, &self.result].into_iter().flatten().map(bytes::Bytes::len);
+        let failure = self.failure.as_deref().map_or(0, str::len);
+        let then = self.then.values().map(|then| THEN + then.iter().map(Added::weigh).sum());
+        REPORT + text(reported.sum::<usize>() + failure) + then.sum()
+    }
+}
+
+impl Weighed for Added {
+    fn weigh(&self) -> Size {
+        ADDED + texts([self.id.as_str(), self.queue.as_str(), self.work_type.as_str()])
+    }
+}
+
+impl Weighed for Conditional {
+    fn weigh(&self) -> Size {
+        let share = self.share.as_ref().map_or(0, |share| share.as_str().len());
+        CONDITIONS + text(share) + size(0, self.needs.weigh().snapshot)
+    }
+}
+
+impl Weighed for Needs {
+    fn weigh(&self) -> Size {
+        map(self.iter().map(|(name, need)| match need {
+            Need::Amount(_) => name.len(),
+            Need::Kind(kind) => name.len() + kind.len(),
+        }))
+    }
+}
+
+impl Weighed for Edit {
+    fn weigh(&self) -> Size {
+        let each = self.what.iter().map(|edited| match edited {
+            Edited::Queue(queue) => EDITED + texts([queue.as_str()]),
+            _ => EDITED,
+        });
+        EDIT + texts(self.by.as_deref()) + each.sum()
+    }
+}
+
+impl Weighed for SharedAttributes {
+    fn weigh(&self) -> Size {
+        ATTRIBUTES + texts([self.queue.as_str(), self.work_type.as_str(), &self.content_type])
+    }
+}
+
+impl Weighed for Remains {
+    fn weigh(&self) -> Size {
+        let result = self.result.as_ref().map_or(0, bytes::Bytes::len);
+        REMAINS + text(result) + self.then.iter().map(Added::weigh).sum()
+    }
+}
+
+impl Weighed for QueueRecord {
+    fn weigh(&self) -> Size {
+        // The records of the queue's placement and of the limits of its shares have the name, too.
+        let name = self.name.as_str().len();
+        QUEUE + size(2 * name, 3 * name) + self.purges.iter().map(Purge::weigh).sum()
+    }
+}
+
+impl Weighed for Purge {
+    fn weigh(&self) -> Size {
+        PURGE + SPARED * self.spared.len()
+    }
+}
+
+impl Weighed for ShareKey {
+    fn weigh(&self) -> Size {
+        let (queue, _, share) = self;
+        TURN + texts([queue.as_str(), share.as_ref().map_or("", |share| share.as_str())])
+    }
+}
+
+/// The times of a share.
+impl Weighed for Share {
+    fn weigh(&self) -> Size {
+        SHARE_TIMES + texts([self.0.as_str(), self.1.as_str()])
+    }
+}
+
+impl Weighed for (&JobId, &Merged) {
+    fn weigh(&self) -> Size {
+        MERGED + texts([self.0.as_str()]) + self.1.answer.weigh()
+    }
+}
+
+impl Weighed for WorkerRecord {
+    fn weigh(&self) -> Size {
+        WORKER + texts([self.id.whole()]) + self.labels.weigh()
+    }
+}
+
+impl Weighed for Remembered {
+    fn weigh(&self) -> Size {
+        let answer = match &self.answer {
+            Answer::Retried { jobs, .. } | Answer::OnSchedule { jobs, .. } => ids(jobs),
+            Answer::OnJobs { stopped, .. } => texts(stopped.as_deref()),
+            _ => Size::default(),
+        };
+        OPERATION + texts([self.request_id.as_str()]) + answer
+    }
+}
+
+impl Weighed for Schedule {
+    fn weigh(&self) -> Size {
+        let Self { name, job, conditions, .. } = self;
+        let times = match &self.times {
+            Times::Cron { expression, time_zone } => texts([&**expression, time_zone]),
+            Times::Every(_) => Size::default(),
+        };
+        SCHEDULE
+            + times
+            + texts([name.as_str(), job.id.as_str(), job.queue.as_str(), job.work_type.as_str()])
+            + texts(self.last.as_ref().map(JobId::as_str))
+            + texts(job.group.as_ref().map(GroupName::as_str))
+            + texts(conditions.share.as_ref().map(ShareName::as_str))
+            + text(job.payload.bytes.len() + job.payload.content_type.len())
+            + job.tags.weigh()
+            + conditions.needs.weigh()
+    }
+}
+
+impl Weighed for TokenRecord {
+    fn weigh(&self) -> Size {
+        let queues = self.permission.queues.iter();
+        let queues = queues.map(|pattern| LISTED + size(16, 0) + texts([pattern.as_str()]));
+        TOKEN
+            + texts([self.name.as_str()])
+            + size(0, 4) * self.permission.scopes.len()
+            + queues.sum()
+    }
+}
+
+/// Labels, or the tags of a schedule's job.
+impl Weighed for BTreeMap<String, String> {
+    fn weigh(&self) -> Size {
+        map(self.iter().map(|(name, value)| name.len() + value.len()))
+    }
+}
+
+/// The size of a map whose entries have texts of these lengths.
+fn map(entries: impl ExactSizeIterator<Item = usize>) -> Size {
+    let nodes = match entries.len() {
+        0 => 0,
+        1..=11 => 1,
+        len => 1 + len.div_ceil(8),
+    };
+    MAP_NODE * nodes + entries.map(|bytes| MAP_ENTRY + text(bytes)).sum()
+}
+
+fn ids(ids: &[JobId]) -> Size {
+    LISTED * ids.len() + texts(ids.iter().map(JobId::as_str))
+}
+
+fn texts<'text>(texts: impl IntoIterator<Item = &'text str>) -> Size {
+    text(texts.into_iter().map(str::len).sum())
+}
+
+const fn text(bytes: usize) -> Size {
+    size(bytes, bytes)
+}
+
+impl Add for Size {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        size(self.memory + other.memory, self.snapshot + other.snapshot)
+    }
+}
+
+impl Mul<usize> for Size {
+    type Output = Self;
+
+    fn mul(self, times: usize) -> Self {
+        size(self.memory * times, self.snapshot * times)
+    }
+}
+
+impl AddAssign for Size {
+    fn add_assign(&mut self, other: Self) {
+        *self = *self + other;
+    }
+}
+
+impl SubAssign for Size {
+    fn sub_assign(&mut self, other: Self) {
+        *self = size(self.memory - other.memory, self.snapshot - other.snapshot);
+    }
+}
+
+impl Sum for Size {
+    fn sum<Sizes: Iterator<Item = Self>>(sizes: Sizes) -> Self {
+        sizes.fold(Self::default(), Add::add)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,252 @@
+//! Explains why a job waits, by the same checks that decide about claims.
+
+use std::sync::Arc;
+
+use crate::{
+    ClockMs, Job, JobId, JobNumber, JobState, Needs, QueueName, ShareName, State, WallMs, WorkType,
+    WorkerId,
+    model::job::{Phase, Rank},
+};
+
+/// How many dependencies an explanation lists.
+const DEPENDENCIES_SHOWN: usize = 10;
+
+/// A job, and the reasons why no worker can claim it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Waits {
+    /// The job's id.
+    pub job: JobId,
+    /// The job's queue.
+    pub queue: QueueName,
+    /// The job's type.
+    pub work_type: WorkType,
+    /// The job's state.
+    pub state: JobState,
+    /// The job's needs.
+    pub needs: Arc<Needs>,
+    /// Whether the queue is private, so that only claims that name it get the job.
+    pub is_private: bool,
+    /// The reasons. If there are none, the job goes to the next worker that asks for such jobs and has room.
+    pub obstacles: Vec<Obstacle>,
+}
+
+/// A reason why no worker can claim a job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The job has finished.
+    Ended,
+    /// A worker holds the job.
+    Leased {
+        /// The worker's name.
+        worker: WorkerId,
+        /// When the worker claimed the job.
+        since: WallMs,
+    },
+    /// The job's delay, backoff or `run_at` isn't over.
+    Delayed {
+        /// When the job becomes ready.
+        run_at: WallMs,
+    },
+    /// The job waits for its dependencies.
+    Dependencies {
+        /// The first unmet dependencies with their states. The state is `None` if the dependency is unknown, or no longer
+        /// known.
+        open: Vec<(JobId, Option<JobState>)>,
+        /// The number of unmet dependencies.
+        count: usize,
+        /// If the job needs only some of its dependencies: how many must complete, and how many have completed.
+        some: Option<(u32, u32)>,
+    },
+    /// The job waits for an earlier job of its group.
+    Group {
+        /// The earlier job's id.
+        job: JobId,
+        /// The earlier job's state.
+        state: JobState,
+    },
+    /// The queue is paused.
+    Paused,
+    /// The queue has reached its limit of leased jobs.
+    Leases {
+        /// The number of leased jobs.
+        leased: u64,
+    },
+    /// The queue has reached its rate limit for this second.
+    Rate {
+        /// The limit, in grants per second.
+        per_second: u32,
+        /// When the next second begins, on the cluster clock.
+        until: ClockMs,
+    },
+    /// Another job of the queue is next.
+    Turn {
+        /// The next job's id.
+        next: JobId,
+    },
+    /// A worker is reserved for the job, and still runs other jobs.
+    Reserved {
+        /// The worker's name.
+        worker: WorkerId,
+    },
+    /// The job's share has reached its limit of leased jobs.
+    ShareLeases {
+        /// The share.
+        share: ShareName,
+        /// The limit.
+        limit: u64,
+    },
+    /// The job's share has reached its rate limit for this period.
+    ShareRate {
+        /// The share.
+        share: ShareName,
+        /// When the period ends, on the cluster clock.
+        until: ClockMs,
+    },
+    /// The job's share is paused.
+    SharePaused {
+        /// The share.
+        share: ShareName,
+        /// When the pause ends, on the cluster clock.
+        until: ClockMs,
+    },
+}
+
+impl State {
+    /// Explains why a job waits. `None` if the job is unknown, or no longer known.
+    pub fn why(&self, id: &JobId) -> Option<Waits> {
+        let crate::state::Kept::Job(job) = self.find(id)? else { return None };
+        let queue = job.attributes.queue.clone();
+        Some(Waits {
+            job: job.id.clone(),
+            work_type: job.attributes.work_type.clone(),
+            state: job.state(),
+            needs: job.needs().cloned().unwrap_or_default(),
+            is_private: self.indexes.ready.is_private(&queue),
+            obstacles: self.obstacles(&job),
+            queue,
+        })
+    }
+
+    /// The next job of a queue that a worker can claim. Otherwise a ready job of a closed share, or else the oldest unfinished
+    /// job.
+    pub fn next_of(&self, queue: &QueueName) -> Option<JobId> {
+        let ready = &self.indexes.ready;
+        let next =
+            ready.head_of(queue).or_else(|| ready.head_of_any_share(queue)).map(Rank::number);
+        let oldest = || {
+            let counts = self.indexes.counts.queues.get(queue)?;
+            counts.unfinished.first()
+        };
+        next.or_else(oldest).map(|number: JobNumber| self.job_numbered(number).id.clone())
+    }
+
+    fn obstacles(&self, job: &Job) -> Vec<Obstacle> {
+        if let Some((lease, attempt)) = job.lease().zip(job.attempts.last()) {
+            debug_assert_eq!(lease.token, attempt.token);
+            let (worker, since) = (attempt.worker.clone(), attempt.claimed_at);
+            return vec![Obstacle::Leased { worker, since }];
+        }
+        let mut obstacles = Vec::new();
+        match &job.phase {
+            Phase::Ended(_) => return vec![Obstacle::Ended],
+            Phase::Scheduled(wake) => obstacles.push(Obstacle::Delayed { run_at: wake.run_at() }),
+            Phase::Blocked(wake) => {
+                obstacles.push(self.dependencies_of(job));
+                let delayed = wake.as_ref().map(|wake| Obstacle::Delayed { run_at: wake.run_at() });
+                obstacles.extend(delayed);
+            }
+            Phase::PutBack => obstacles.push(self.dependencies_of(job)),
+            _ => {}
+        }
+        obstacles.extend(self.group_of(job));
+        obstacles.extend(self.limits_of(&job.attributes.queue));
+        obstacles.extend(self.limits_of_share(job));
+        if obstacles.is_empty() {
+            obstacles.extend(self.turn_of(job));
+        }
+        obstacles
+    }
+
+    fn dependencies_of(&self, job: &Job) -> Obstacle {
+        let state_of = |id: &JobId| (id.clone(), self.find(id).map(|kept| kept.state()));
+        Obstacle::Dependencies {
+            open: job.unmet().take(DEPENDENCIES_SHOWN).map(state_of).collect(),
+            count: job.unmet().count(),
+            some: job.some_of_dependencies(),
+        }
+    }
+
+    fn group_of(&self, job: &Job) -> Option<Obstacle> {
+        let first = self.job_numbered(self.indexes.groups.ahead_of(job)?);
+        Some(Obstacle::Group { job: first.id.clone(), state: self.state_now(first) })
+    }
+
+    fn limits_of(&self, queue: &QueueName) -> Vec<Obstacle> {
+        let Some(record) = self.queues.get(queue) else { return Vec::new() };
+        let leased = self.indexes.counts.of(queue).leased();
+        let settings = &record.settings;
+        let paused = settings.is_paused.then_some(Obstacle::Paused);
+        let is_full = settings.max_leased.is_some_and(|most| leased >= most);
+        let rate = record.full_until().zip(settings.rate_per_second);
+        let rate = rate.map(|(until, per_second)| Obstacle::Rate { per_second, until });
+        let full = is_full.then_some(Obstacle::Leases { leased });
+        [paused, full, rate].into_iter().flatten().collect()
+    }
+
+    /// The reason why a ready job waits, if any.
+    fn turn_of(&self, job: &Job) -> Option<Obstacle> {
+        let (ready, queue) = (&self.indexes.ready, &job.attributes.queue);
+        if let Some(worker) = ready.reservations.worker_for(queue, job.number) {
+            return Some(Obstacle::Reserved { worker: worker.clone() });
+        }
+        let next = self.job_numbered(ready.head_of(queue)?.number());
+        (next.number != job.number).then(|| Obstacle::Turn { next: next.id.clone() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        Action, GroupName, NewJob, Patch, SetQueue,
+        state::tests::{Bench, job_in},
+    };
+
+    fn id(id: &str) -> JobId {
+        JobId::parse(id).unwrap()
+    }
+
+    fn obstacles(bench: &Bench, job: &str) -> Vec<Obstacle> {
+        bench.state.why(&id(job)).unwrap().obstacles
+    }
+
+    #[test]
+    fn each_reason_why_a_job_waits_is_reported() {
+        let mut bench = Bench::new();
+        let group = GroupName::parse("g").ok();
+        let job = |id: &str| NewJob { group: group.clone(), ..job_in(id, "q", "t", 50) };
+        bench.add(job("first")).unwrap();
+        bench.add(NewJob { depends_on: vec![id("first")], ..job("second") }).unwrap();
+        assert_eq!(obstacles(&bench, "first"), []);
+        let behind = Obstacle::Group { job: id("first"), state: JobState::Pending };
+        let open = vec![(id("first"), Some(JobState::Pending))];
+        let depends = Obstacle::Dependencies { open, count: 1, some: None };
+        assert_eq!(obstacles(&bench, "second"), [depends, behind]);
+        let queue = QueueName::parse("q").unwrap();
+        bench.add(job_in("other", "q", "t", 50)).unwrap();
+        assert_eq!(obstacles(&bench, "other"), [Obstacle::Turn { next: id("first") }]);
+        let most = SetQueue { max_leased: Patch::Set(1), ..SetQueue::unchanged(queue.clone()) };
+        bench.act(Action::SetQueue(most)).unwrap();
+        bench.act(Action::PauseQueue { queue: queue.clone(), is_paused: true }).unwrap();
+        assert_eq!(obstacles(&bench, "other"), [Obstacle::Paused]);
+        bench.act(Action::PauseQueue { queue: queue.clone(), is_paused: false }).unwrap();
+        bench.claim_ids(|_| ());
+        let Obstacle::Leased { worker, .. } = obstacles(&bench, "first").remove(0) else {
+            panic!("it is leased");
+        };
+        assert_eq!(worker.as_str(), "w1");
+        assert_eq!(obstacles(&bench, "other"), [Obstacle::Leases { leased: 1 }]);
+        assert_eq!(bench.state.next_of(&queue), Some(id("other")));
+        assert_eq!(bench.state.why(&id("unknown")), None);
+    }
+}

@@ -1,0 +1,244 @@
+//! The workers that the state remembers: their labels, when they were last seen, and whether they are being drained.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Answer, BeatStatus, Beaten, Claim, ClockMs, Heartbeat, Once, Rejection, SEEN_GRAIN_MS, State,
+    WallMs, WorkerId, WorkerView, read::weight::Weighed, state::Kept, workers::session::Session,
+};
+
+/// The stored data of a worker. Other crates see it as [`crate::WorkerView`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerRecord {
+    pub(crate) id: WorkerId,
+    /// The labels from the worker's last successful claim.
+    pub(crate) labels: BTreeMap<String, String>,
+    /// The worker's newest session. It changes when a session gets jobs, ends an earlier session or is declared down. Claims
+    /// without a session don't change it, and it never goes back to an earlier session.
+    pub(crate) session: Option<Session>,
+    /// Whether the worker is being drained, and so gets no new jobs.
+    pub(crate) is_draining: bool,
+    /// The time of the last grant, heartbeat or drain, with a precision of [`crate::SEEN_GRAIN_MS`]. Also renewed when the
+    /// worker is declared down, and when the state keeps a worker only because it holds jobs.
+    pub(crate) seen: ClockMs,
+    /// The wall clock at the last grant, heartbeat or drain.
+    pub(crate) seen_at: WallMs,
+}
+
+/// When each worker was last seen. The state forgets workers in this order. Derived; rebuilt at load.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Sightings(BTreeSet<(ClockMs, WorkerId)>);
+
+impl Sightings {
+    pub(crate) fn enter(&mut self, worker: &WorkerRecord) {
+        self.0.insert((worker.seen, worker.id.clone()));
+    }
+
+    fn leave(&mut self, worker: &WorkerRecord) {
+        self.0.remove(&(worker.seen, worker.id.clone()));
+    }
+
+    fn move_from(&mut self, seen: ClockMs, worker: &WorkerRecord) {
+        self.0.remove(&(seen, worker.id.clone()));
+        self.enter(worker);
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    fn first(&self) -> Option<&(ClockMs, WorkerId)> {
+        self.0.first()
+    }
+}
+
+impl State {
+    /// The workers of this name, as one. `None` if none is known.
+    pub fn worker(&self, name: &WorkerId) -> Option<WorkerView> {
+        let latest = self.namesakes(name).max_by_key(|record| record.seen)?;
+        Some(WorkerView {
+            id: name.plain(),
+            labels: latest.labels.clone(),
+            session: latest.session.map(|session| session.number),
+            is_down: latest.session.is_some_and(|session| session.is_down),
+            is_draining: self.namesakes(name).any(|record| record.is_draining),
+            held: self.holders_named(name).map(|worker| self.held_by(worker)).sum(),
+            seen_at: latest.seen_at,
+        })
+    }
+
+    /// The workers that come after `after`, in the order of their names; at most `limit`. Each name comes once.
+    pub fn workers(&self, after: Option<&WorkerId>, limit: usize) -> Vec<WorkerView> {
+        let next = |after: Option<&WorkerId>| {
+            let from = after.map_or(Bound::Unbounded, |it| Bound::Excluded(it.namesakes().end));
+            self.worker(self.workers.range((from, Bound::Unbounded)).next()?.0)
+        };
+        std::iter::successors(next(after), |last| next(Some(&last.id))).take(limit).collect()
+    }
+
+    fn namesakes(&self, name: &WorkerId) -> impl Iterator<Item = &WorkerRecord> + use<'_> {
+        self.workers.range(name.namesakes()).map(|(_, record)| record)
+    }
+
+    /// Whether a worker is being drained. Such a worker gets no new jobs.
+    pub fn is_draining(&self, worker: &WorkerId) -> bool {
+        let is_draining = |worker| self.workers.get(worker).is_some_and(|it| it.is_draining);
+        is_draining(worker) || worker.is_apart() && is_draining(&worker.plain())
+    }
+
+    /// Drains or resumes all workers of this name. The record of the name alone also drains those that come later.
+    pub(crate) fn drain_worker(
+        &mut self,
+        name: &WorkerId,
+        is_draining: bool,
+    ) -> Result<Answer, Rejection> {
+        if is_draining {
+            self.ensure_worker(name)?;
+        }
+        let is_change = self.namesakes(name).any(|record| record.is_draining != is_draining);
+        self.rev.0 += u64::from(is_change);
+        let workers: Vec<WorkerId> = self.namesakes(name).map(|record| record.id.clone()).collect();
+        for worker in workers {
+            self.see_worker(&worker, |record| record.is_draining = is_draining);
+        }
+        Ok(Answer::DrainSet(Once::First))
+    }
+
+    /// Records a successful claim. Adds the worker if there is room for it.
+    pub(crate) fn note_claim(&mut self, claim: &Claim) {
+        let session = claim.session.map(Session::begun);
+        let is_known = |record: &WorkerRecord| {
+            self.clock < record.seen.after(SEEN_GRAIN_MS)
+                && (session.is_none() || record.session == session)
+                && record.labels == claim.labels
+        };
+        if self.workers.get(&claim.worker).is_some_and(is_known)
+            || self.ensure_worker(&claim.worker).is_err()
+        {
+            return;
+        }
+        self.see_worker(&claim.worker, |record| {
+            record.session = session.or(record.session);
+            if record.labels != claim.labels {
+                record.labels.clone_from(&claim.labels);
+            }
+        });
+    }
+
+    /// Records a heartbeat. If the heartbeat doesn't name its worker, it counts for the holder of the first lease that it
+    /// extended. Returns whether the worker is being drained.
+    pub(crate) fn note_heartbeat(&mut self, heartbeat: &Heartbeat, items: &[Beaten]) -> bool {
+        let named = heartbeat.worker.clone();
+        let Some(worker) = named.or_else(|| self.holder_of_first_extended(items)) else {
+            return false;
+        };
+        let is_old = |record: &WorkerRecord| self.clock >= record.seen.after(SEEN_GRAIN_MS);
+        if self.workers.get(&worker).is_some_and(is_old) {
+            self.see_worker(&worker, |_| ());
+        }
+        self.is_draining(&worker)
+    }
+
+    fn holder_of_first_extended(&self, items: &[Beaten]) -> Option<WorkerId> {
+        let was_extended = |item: &&Beaten| matches!(item.status, BeatStatus::Extended { .. });
+        match self.find(&items.iter().find(was_extended)?.job)? {
+            Kept::Job(job) => job.holder().cloned(),
+            Kept::Tombstone(..) => None,
+        }
+    }
+
+    /// When the state forgets the next worker.
+    pub(crate) fn next_forgotten_worker(&self) -> Option<ClockMs> {
+        let (seen, _) = self.indexes.sightings.first()?;
+        // At least 1 ms. With 0, a worker that holds jobs would be renewed forever at the same time.
+        Some(seen.after(self.limits.worker_ms.max(1)))
+    }
+
+    /// Forgets the first worker that is due, or keeps it for another period if it holds jobs. Returns `false` if no worker is
+    /// due.
+    pub(crate) fn forget_worker(&mut self) -> bool {
+        if self.next_forgotten_worker().is_none_or(|due| due > self.clock) {
+            return false;
+        }
+        let Some((_, worker)) = self.indexes.sightings.first().cloned() else { return false };
+        if self.held_by(&worker) > 0 {
+            let clock = self.clock;
+            self.edit_worker(&worker, |record| record.seen = clock);
+        } else if let Some(forgotten) = self.workers.remove(&worker) {
+            self.indexes.sightings.leave(&forgotten);
+            self.indexes.size -= forgotten.weigh();
+            self.indexes.sessions.follow(&worker, None);
+        }
+        true
+    }
+
+    /// Stores the record of a worker. Returns the previous record, if any.
+    pub(crate) fn store_worker(&mut self, record: WorkerRecord) -> Option<WorkerRecord> {
+        self.indexes.sightings.enter(&record);
+        self.indexes.size += record.weigh();
+        self.indexes.sessions.follow(&record.id, record.session);
+        self.workers.insert(record.id.clone(), record)
+    }
+
+    /// Adds a worker if it is unknown. Refuses if the list of workers is full.
+    pub(crate) fn ensure_worker(&mut self, worker: &WorkerId) -> Result<(), Rejection> {
+        if self.workers.contains_key(worker) {
+            return Ok(());
+        }
+        if !self.has_room_for_workers() {
+            return Err(self.too_many_workers());
+        }
+        self.store_worker(WorkerRecord::new(worker.clone(), self.clock, self.wall));
+        Ok(())
+    }
+
+    /// Records that a worker was seen now, and edits its record.
+    pub(crate) fn see_worker(&mut self, worker: &WorkerId, edit: impl FnOnce(&mut WorkerRecord)) {
+        let (clock, wall) = (self.clock, self.wall);
+        self.edit_worker(worker, |record| {
+            (record.seen, record.seen_at) = (clock, wall);
+            edit(record);
+        });
+    }
+
+    pub(crate) fn edit_worker(&mut self, worker: &WorkerId, edit: impl FnOnce(&mut WorkerRecord)) {
+        let Some(record) = self.workers.get_mut(worker) else { return };
+        let (seen, session) = (record.seen, record.session);
+        self.indexes.size -= record.weigh();
+        edit(record);
+        self.indexes.size += record.weigh();
+        if record.session != session {
+            self.indexes.sessions.follow(worker, record.session);
+        }
+        if record.seen != seen {
+            self.indexes.sightings.move_from(seen, record);
+        }
+    }
+
+    fn has_room_for_workers(&self) -> bool {
+        (self.workers.len() as u64) < self.limits.workers_max
+    }
+
+    fn too_many_workers(&self) -> Rejection {
+        let room_at = self.next_forgotten_worker().unwrap_or(self.clock);
+        Rejection::Full {
+            reason: "no further worker can be listed".into(),
+            retry_after_ms: room_at.0.saturating_sub(self.clock.0).max(1),
+        }
+    }
+}
+
+impl WorkerRecord {
+    /// A new worker that was just seen.
+    fn new(id: WorkerId, seen: ClockMs, seen_at: WallMs) -> Self {
+        Self { id, labels: BTreeMap::new(), session: None, is_draining: false, seen, seen_at }
+    }
+}
+
+#[cfg(test)]
+mod tests;
