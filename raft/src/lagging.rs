@@ -125,7 +125,7 @@ pub(crate) fn watch(
                 continue;
             }
             let others = voters.iter().chain(&learners).filter(|peer| peer.id != me.id);
-            let asked = others.clone().map(|voter| end_of(voter, &callers, &dialer));
+            let asked = others.clone().map(|voter| last_index_of(voter, &callers, &dialer));
             let ends = join_all(asked).await;
             let ends = others.map(|voter| voter.id).zip(ends).collect();
             let now = Instant::now();
@@ -138,7 +138,7 @@ pub(crate) fn watch(
 }
 
 /// Asks another voter for the last index of its log.
-pub(crate) async fn end_of(
+pub(crate) async fn last_index_of(
     voter: &Peer,
     callers: &Callers,
     dialer: &Dialer,

@@ -32,7 +32,7 @@ use crate::{
     Obstacle, OpenError, Options, Peer, PeerId, ProposeError, Quorum, ReadError, Role,
     StateMachine, Status,
     bootstrap::Bootstrapper,
-    change::{Changer, Changes, Place},
+    change::{ChangePermit, Changer, Changes},
     codec,
     consensus::{
         Raft,
@@ -362,9 +362,9 @@ impl<S: StateMachine> Replica<S> {
         &self,
         change: Change,
     ) -> Result<watch::Receiver<ChangeState>, ChangeError> {
-        let (place, state) = self.inner.changes.begin(&change)?;
-        if let Some(place) = place {
-            self.inner.begin_change(change, place);
+        let (permit, state) = self.inner.changes.begin(&change)?;
+        if let Some(permit) = permit {
+            self.inner.begin_change(change, permit);
         }
         Ok(state)
     }
@@ -476,7 +476,7 @@ impl Inner {
         let peers = quorum.map(|quorum| quorum.peers).unwrap_or_default();
         let known = peers.into_iter().find(|known| known.peer.id == id);
         let acknowledged = known.map_or(0, |known| known.match_index);
-        match lagging::end_of(voter, &self.callers, &self.dialer).await {
+        match lagging::last_index_of(voter, &self.callers, &self.dialer).await {
             Ok(last) if last < acknowledged => {
                 let reason = format!(
                     "its log ends at entry {last}, although it had acknowledged entry {acknowledged}"
@@ -492,12 +492,12 @@ impl Inner {
         self.in_scope(self.keeper.snapshot(&self.raft)).boxed()
     }
 
-    fn begin_change(&self, change: Change, place: Place) {
+    fn begin_change(&self, change: Change, permit: ChangePermit) {
         let (raft, me) = (self.raft.clone(), self.me.clone());
         let (callers, dialer) = (self.callers.clone(), self.dialer.clone());
         let changer = Changer { raft, me, callers, dialer, taken: self.taken.clone() };
         let seed = self.seeds.fetch_add(1, Ordering::Relaxed);
-        tokio::spawn(seeded(seed, changer.run(change, place)));
+        tokio::spawn(seeded(seed, changer.run(change, permit)));
     }
 
     /// Runs a call to openraft within a caller's task.

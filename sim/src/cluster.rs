@@ -28,7 +28,7 @@ use crate::{
     net::{Deliveries, Reach, SimNet},
     recorder::Recorder,
     resources,
-    schedule::{self, Cuts, Fault, HOSTS, Place, Planned, Victim},
+    schedule::{self, Cuts, Fault, HOSTS, HostIndex, Planned, Victim},
     voters::{CHANGES, Order},
     workload::Rounds,
 };
@@ -151,7 +151,7 @@ pub struct Cluster<'a> {
     /// The links that are cut now.
     applied_cuts: Cuts,
     /// Whose wall clock is off, and until when.
-    jumps: Vec<(Place, Duration)>,
+    jumps: Vec<(HostIndex, Duration)>,
     /// When the leader crashes, because a follower is back then that is behind.
     leader_dies_at: Option<Duration>,
     slow_until: Option<Duration>,
@@ -162,7 +162,7 @@ pub struct Cluster<'a> {
     is_upgrade_held: Arc<AtomicBool>,
     orders: watch::Sender<Option<Order>>,
     /// A host whose disk was lost, and the replica that was on it: until another has its vote.
-    lost: Option<(Place, PeerId)>,
+    lost: Option<(HostIndex, PeerId)>,
     deliveries: Deliveries,
     weather: Weather,
     departed: Arc<Departed>,
@@ -337,7 +337,7 @@ impl Cluster<'_> {
     /// Looks at the node of a host that is up: what Raft says, and the queue's hash chain.
     pub fn glance<T>(
         &self,
-        place: Place,
+        place: HostIndex,
         view: impl FnOnce(&Status, (LogIndex, u128)) -> T,
     ) -> Option<T> {
         let handle = self.hosts[place].body.handle.lock().expect("nobody panics with a handle");
@@ -361,27 +361,27 @@ impl Cluster<'_> {
     }
 
     /// The last index that is on the disk of a host that is up.
-    pub fn synced_index(&self, place: Place) -> Option<LogIndex> {
+    pub fn synced_index(&self, place: HostIndex) -> Option<LogIndex> {
         let handle = self.hosts[place].body.handle.lock().expect("nobody panics with a handle");
         handle.as_ref().map(Handle::synced_index)
     }
 
     /// How often a host was started.
-    pub fn life(&self, place: Place) -> u64 {
+    pub fn life(&self, place: HostIndex) -> u64 {
         self.hosts[place].body.lives.load(Ordering::Relaxed)
     }
 
-    fn term(&self, place: Place) -> Option<u64> {
+    fn term(&self, place: HostIndex) -> Option<u64> {
         self.glance(place, |raft, _| raft.term)
     }
 
     /// Whether a host runs on after its power was cut.
-    pub fn is_dying(&self, place: Place) -> bool {
+    pub fn is_dying(&self, place: HostIndex) -> bool {
         self.hosts[place].dies_at.is_some()
     }
 
     /// Whoever leads the greatest term.
-    pub fn leader(&self) -> Option<Place> {
+    pub fn leader(&self) -> Option<HostIndex> {
         (0..self.size())
             .filter_map(|place| {
                 let led = |raft: &Status, _| (raft.role == Role::Leader).then_some(raft.term);
@@ -415,9 +415,9 @@ impl Cluster<'_> {
 
     /// Heals all but a minority, which stays broken in one way or another: down, cut off, or heard or
     /// hearing by nobody. The places of the others.
-    pub fn heal_a_core(&mut self) -> Vec<Place> {
+    pub fn heal_a_core(&mut self) -> Vec<HostIndex> {
         self.heal();
-        let mut places: Vec<Place> = (0..self.size()).collect();
+        let mut places: Vec<HostIndex> = (0..self.size()).collect();
         places.shuffle(&mut self.rng);
         let core = places.split_off((self.size() - 1) / 2);
         for place in places {
@@ -536,7 +536,7 @@ impl Cluster<'_> {
     }
 
     /// Has the answers to the leader arrive late, and one after the other.
-    fn delay_answers(&mut self, leader: Place, lasts: Duration) {
+    fn delay_answers(&mut self, leader: HostIndex, lasts: Duration) {
         self.note(&format!("answers to {} take {lasts:?}", HOSTS[leader]));
         self.counts.late_answers += 1;
         let mut until = self.elapsed() + lasts;
@@ -556,7 +556,7 @@ impl Cluster<'_> {
     }
 
     /// Cuts the power of a host that is up: at once, or in the middle of what it writes next.
-    fn cut_power(&mut self, place: Place, downtime: Duration) {
+    fn cut_power(&mut self, place: HostIndex, downtime: Duration) {
         let calls = self.rng.random_range(0..40);
         let now = self.elapsed();
         let host = &mut self.hosts[place];
@@ -572,7 +572,7 @@ impl Cluster<'_> {
     }
 
     /// A host is gone, with all that it had not synced.
-    pub fn crash(&mut self, place: Place, downtime: Duration) {
+    pub fn crash(&mut self, place: HostIndex, downtime: Duration) {
         self.note(&format!("{} crashes for {downtime:?}", HOSTS[place]));
         self.counts.crashes += 1;
         let seed = self.rng.random();
@@ -591,7 +591,7 @@ impl Cluster<'_> {
         host.down_until = Some(now + downtime);
     }
 
-    fn crash_or_start(&mut self, place: Place) -> Result<(), String> {
+    fn crash_or_start(&mut self, place: HostIndex) -> Result<(), String> {
         let now = self.elapsed();
         let is_due = |at: Option<Duration>| at.is_some_and(|at| at <= now);
         let host = &mut self.hosts[place];
@@ -682,7 +682,7 @@ impl Cluster<'_> {
     }
 
     /// A host crashes, and its disk is lost.
-    fn lose(&mut self, place: Place, downtime: Duration) {
+    fn lose(&mut self, place: HostIndex, downtime: Duration) {
         let Some(id) = self.glance(place, |raft, _| raft.me.id) else { return };
         self.crash(place, downtime);
         self.mend(place);
@@ -693,7 +693,7 @@ impl Cluster<'_> {
 
     /// A host crashes, and a bit of its log is another afterwards: of the half that was written first, if what follows
     /// shows that the log had promised to hold it.
-    fn flip(&mut self, place: Place, downtime: Duration) {
+    fn flip(&mut self, place: HostIndex, downtime: Duration) {
         if self.hosts[place].flipped.is_some() {
             return;
         }
@@ -721,7 +721,7 @@ impl Cluster<'_> {
     }
 
     /// What was flipped is as it was.
-    fn mend(&mut self, place: Place) {
+    fn mend(&mut self, place: HostIndex) {
         let host = &mut self.hosts[place];
         if let Some(Flip { file, offset, mask }) = host.flipped.take() {
             host.body.is_flipped.store(false, Ordering::Relaxed);

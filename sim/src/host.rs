@@ -35,7 +35,7 @@ use crate::{
     net::SimNet,
     recorder::Recorder,
     resources::{RESERVE_BYTES, SimMemory, SimSpace},
-    schedule::{HOSTS, Place},
+    schedule::{HOSTS, HostIndex},
     view::job_view,
     voters::{self, Order},
     workload::{self, Clients, HANDED_ON, Rounds},
@@ -68,15 +68,15 @@ pub enum Phase {
 
 /// Which hosts have done what a phase asked of them.
 #[derive(Debug, Clone, Default)]
-pub struct Progress(Arc<Mutex<BTreeSet<(Phase, Place)>>>);
+pub struct Progress(Arc<Mutex<BTreeSet<(Phase, HostIndex)>>>);
 
 impl Progress {
-    fn note(&self, phase: Phase, place: Place) {
+    fn note(&self, phase: Phase, place: HostIndex) {
         self.0.lock().expect("nothing panics in here").insert((phase, place));
     }
 
     /// Those of these hosts that have not.
-    pub fn missing(&self, phase: Phase, of: &[Place]) -> Vec<Place> {
+    pub fn missing(&self, phase: Phase, of: &[HostIndex]) -> Vec<HostIndex> {
         let done = self.0.lock().expect("nothing panics in here");
         of.iter().copied().filter(|place| !done.contains(&(phase, *place))).collect()
     }
@@ -86,7 +86,7 @@ impl Progress {
 #[derive(Clone)]
 pub struct Body {
     /// Its place among them.
-    pub place: Place,
+    pub place: HostIndex,
     /// The names of those that found the cluster.
     pub founders: &'static [&'static str],
     /// Raft's timers, and how it pings the others, if it does.

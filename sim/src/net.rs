@@ -27,7 +27,7 @@ use turmoil::net::{TcpListener, TcpStream};
 use crate::{
     conditions::TLS_CONNECTIONS,
     recorder::Recorder,
-    schedule::{Cuts, HOSTS, Place},
+    schedule::{Cuts, HOSTS, HostIndex},
 };
 
 /// How long a refusal is under way.
@@ -45,7 +45,7 @@ struct Links {
     cuts: Cuts,
     is_down: [bool; HOSTS.len()],
     /// Until when the answers of one host to another are under way, in simulated time.
-    late: BTreeMap<(Place, Place), Duration>,
+    late: BTreeMap<(HostIndex, HostIndex), Duration>,
 }
 
 /// What becomes of a connection that is asked for.
@@ -62,23 +62,23 @@ impl Reach {
     }
 
     /// A host goes down, or comes up.
-    pub fn set_down(&self, place: Place, is_down: bool) {
+    pub fn set_down(&self, place: HostIndex, is_down: bool) {
         self.0.lock().expect("nothing panics in here").is_down[place] = is_down;
     }
 
     /// What a host answers to another arrives at this time, and not before.
-    pub fn delay_answers(&self, from: Place, to: Place, until: Duration) {
+    pub fn delay_answers(&self, from: HostIndex, to: HostIndex, until: Duration) {
         self.0.lock().expect("nothing panics in here").late.insert((from, to), until);
     }
 
     /// How long the answers of one host to another are still under way.
-    fn answers_arrive_in(&self, from: Place, to: Place) -> Option<Duration> {
+    fn answers_arrive_in(&self, from: HostIndex, to: HostIndex) -> Option<Duration> {
         let until = *self.0.lock().expect("nothing panics in here").late.get(&(from, to))?;
         let left = until.saturating_sub(turmoil::sim_elapsed()?);
         (!left.is_zero()).then_some(left)
     }
 
-    fn fate(&self, from: Place, to: Place) -> Fate {
+    fn fate(&self, from: HostIndex, to: HostIndex) -> Fate {
         let links = self.0.lock().expect("nothing panics in here");
         if links.cuts.contains(&(from, to)) || links.cuts.contains(&(to, from)) {
             Fate::Silent
@@ -94,7 +94,7 @@ impl Reach {
 #[derive(Debug, Clone)]
 pub struct SimNet {
     /// The host.
-    pub place: Place,
+    pub place: HostIndex,
     /// Who can reach whom.
     pub reach: Reach,
     /// How often bytes came out of a connection, on any host.
@@ -172,7 +172,7 @@ fn counted(
 struct Answers {
     reach: Reach,
     /// Who answers, and whom.
-    ends: (Place, Place),
+    ends: (HostIndex, HostIndex),
     arrival: Option<Pin<Box<Sleep>>>,
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raft::{PeerId, Role, Status};
 
-use crate::schedule::{HOSTS, Place};
+use crate::schedule::{HOSTS, HostIndex};
 
 /// What has been seen of the replicas so far.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub struct Oracle {
     /// Who led each term.
     leaders: BTreeMap<u64, PeerId>,
     /// The hash chain at each applied index, and the first host that had it.
-    hashes: BTreeMap<u64, (u128, Place)>,
+    hashes: BTreeMap<u64, (u128, HostIndex)>,
     last: [Last; HOSTS.len()],
     /// The last index that was ever on each host's disk.
     held: [u64; HOSTS.len()],
@@ -63,7 +63,7 @@ impl Oracle {
     /// What is wrong, for people.
     pub fn on_status(
         &mut self,
-        place: Place,
+        place: HostIndex,
         life: u64,
         raft: &Status,
         disk: Disk,
@@ -113,7 +113,7 @@ impl Oracle {
     }
 
     /// Takes the last index that is on a host's disk.
-    pub fn on_synced(&mut self, place: Place, index: u64) {
+    pub fn on_synced(&mut self, place: HostIndex, index: u64) {
         self.held[place] = self.held[place].max(index);
     }
 
@@ -138,7 +138,7 @@ impl Oracle {
     ///
     /// # Errors
     /// Two replicas differ at one index.
-    pub fn on_hash(&mut self, place: Place, index: u64, hash: u128) -> Result<(), String> {
+    pub fn on_hash(&mut self, place: HostIndex, index: u64, hash: u128) -> Result<(), String> {
         if self.last[place].compared.replace((index, hash)) == Some((index, hash)) {
             return Ok(());
         }
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn what_no_majority_has_is_not_committed() {
         let mut oracle = Oracle::new(Some(3));
-        let mut look = |place: Place, commit_index, synced| {
+        let mut look = |place: HostIndex, commit_index, synced| {
             let id = 11 + place as PeerId;
             let me = Peer { id, ..Peer::default() };
             let raft = Status { me, commit_index, ..Status::default() };

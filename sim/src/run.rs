@@ -18,7 +18,7 @@ use crate::{
     logs::Logs,
     oracle::{Disk, Oracle},
     recorder::Recorder,
-    schedule::{self, HOSTS, Place},
+    schedule::{self, HOSTS, HostIndex},
     voters::CHANGES,
     workload::{DEATHS, HANDED_ON, OPERATIONS, PLACED, READS},
 };
@@ -208,7 +208,7 @@ impl Run<'_> {
         if self.cluster.has_changes() {
             self.make_whole()?;
         }
-        let all: Vec<Place> = (0..self.cluster.size()).collect();
+        let all: Vec<HostIndex> = (0..self.cluster.size()).collect();
         let core = self.cluster.heal_a_core();
         self.enter(Phase::Core);
         self.step_until_done(Phase::Core, &core, CORE)?;
@@ -273,7 +273,7 @@ impl Run<'_> {
     fn step_until_done(
         &mut self,
         phase: Phase,
-        hosts: &[Place],
+        hosts: &[HostIndex],
         limit: Duration,
     ) -> Result<(), String> {
         let deadline = self.cluster.elapsed() + limit;

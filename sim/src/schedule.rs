@@ -71,7 +71,7 @@ pub fn has_gossip(seed: u64) -> bool {
 }
 
 /// A host, by its place in [`HOSTS`].
-pub type Place = usize;
+pub type HostIndex = usize;
 
 /// Who is hit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +79,7 @@ pub enum Victim {
     /// Whoever leads then; the first host when nobody does.
     Leader,
     /// This host.
-    Host(Place),
+    Host(HostIndex),
 }
 
 /// What goes wrong.
@@ -98,16 +98,16 @@ pub enum Fault {
     /// No bytes pass between the hosts of one side and those of the other.
     Split(Side),
     /// The same, and one host still reaches both sides.
-    Bridge(Side, Place),
+    Bridge(Side, HostIndex),
     /// The wall clock of one host is off by so many ms.
     Jump(Victim, i64),
     /// The leader crashes, and the power of one of the others (the next, or the one after it) is cut for
     /// a moment as soon as it has come to a newer term: a vote that it gave then must be on its disk.
-    Ambush(Place),
+    Ambush(HostIndex),
     /// A follower (the next after the leader, or one after that) is isolated, and the leader crashes the moment
     /// it is back: whoever stands then, its log is behind, and it must not win. Without this fault an election that
     /// looks at no log (mutant M10) passes many seeds.
-    Stale(Place),
+    Stale(HostIndex),
     /// What the others answer the leader is under way until this is over, one host's a moment longer than the
     /// next one's. Cut off meanwhile, it gets them when another leads: they confirm nothing that it was asked since.
     LateAnswers,
@@ -125,14 +125,14 @@ pub enum Fault {
     DamagePayloads(Victim),
     /// One host crashes, and a bit of what its log had promised to hold is another afterwards: it must refuse to
     /// start, until that is mended.
-    Flip(Place),
+    Flip(HostIndex),
     /// Every link is slow.
     Slow,
     /// Whoever has no vote gets one; when all have one, this host loses its own.
     Change(Victim),
     /// The host that is so many places after the leader crashes and loses its disk, and a fresh directory
     /// takes its place.
-    Replace(Place),
+    Replace(HostIndex),
     /// Of gossip's datagrams many are lost, come twice or are overtaken.
     Weather,
 }
@@ -283,11 +283,11 @@ fn jump(rng: &mut StdRng) -> i64 {
 }
 
 /// The links that are cut at one moment: (from, to).
-pub type Cuts = BTreeSet<(Place, Place)>;
+pub type Cuts = BTreeSet<(HostIndex, HostIndex)>;
 
 /// The links of so many hosts that a fault cuts, on `victim` if it has one.
-pub fn cuts(fault: Fault, victim: Place, size: usize) -> Cuts {
-    let is_cut = |from: Place, to: Place| {
+pub fn cuts(fault: Fault, victim: HostIndex, size: usize) -> Cuts {
+    let is_cut = |from: HostIndex, to: HostIndex| {
         let is_between = |one: Side| (one >> from ^ one >> to) & 1 == 1;
         match fault {
             Fault::Isolate(_) | Fault::Stale(_) => from == victim || to == victim,

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::schedule::Place;
+use crate::schedule::HostIndex;
 
 const BEGIN: &[u8] = b"\"~";
 /// The greatest length of a text's head, bytes.
@@ -34,7 +34,7 @@ pub fn mark_of(bytes: &[u8]) -> Option<&str> {
 
 /// Finds the texts in a file that may be damaged on the host at `place`, which is one of `hosts`. Returns where each lies,
 /// without its head.
-pub fn damageable(file: &[u8], place: Place, hosts: usize) -> Vec<Range<usize>> {
+pub fn damageable(file: &[u8], place: HostIndex, hosts: usize) -> Vec<Range<usize>> {
     let (mut found, mut at) = (Vec::new(), 0);
     while at < file.len() {
         let Some((mark, len, head_len)) = head(&file[at..]) else {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate::node::{Change, ChangeState, Handle};
 use tokio::{sync::watch, time};
 
-use crate::{recorder::Recorder, schedule::Place};
+use crate::{recorder::Recorder, schedule::HostIndex};
 
 /// What is counted of changes that were made.
 pub const CHANGES: [&str; 3] = ["voters added", "voters removed", "voters replaced"];
@@ -19,14 +19,14 @@ const PAUSE: Duration = Duration::from_millis(200);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
     /// The host through whose node it is asked for.
-    pub by: Place,
+    pub by: HostIndex,
     /// What it is.
     pub change: Change,
 }
 
 /// Asks for whatever is ordered of this host until it is made, or something else is ordered.
 pub async fn obey(
-    place: Place,
+    place: HostIndex,
     handle: Handle,
     mut orders: watch::Receiver<Option<Order>>,
     recorder: Recorder,

@@ -15,7 +15,7 @@ enum Step<'output> {
 
 /// The position in an escape sequence, which may arrive in several pieces.
 #[derive(Debug, Clone, Copy, Default)]
-enum Place {
+enum EscapePosition {
     #[default]
     Text,
     Escape,
@@ -25,7 +25,7 @@ enum Place {
     Title,
 }
 
-impl Place {
+impl EscapePosition {
     /// Reads a piece of output from this position on.
     fn read<'output>(&mut self, mut piece: &'output [u8], mut on: impl FnMut(Step<'output>)) {
         while let Some(&byte) = piece.first() {
@@ -109,7 +109,7 @@ impl Line {
 #[derive(Debug)]
 pub(super) struct Screen {
     bytes_max: usize,
-    place: Place,
+    place: EscapePosition,
     lines: VecDeque<Line>,
     /// The index of the line that is being written.
     row: usize,
@@ -120,7 +120,7 @@ pub(super) struct Screen {
 impl Screen {
     pub(super) fn new(bytes_max: usize) -> Self {
         let lines = VecDeque::from([Line::default()]);
-        Self { bytes_max, place: Place::default(), lines, row: 0, bytes: 0 }
+        Self { bytes_max, place: EscapePosition::default(), lines, row: 0, bytes: 0 }
     }
 
     pub(super) fn take(&mut self, piece: &[u8]) {
@@ -189,7 +189,7 @@ pub fn as_shown(text: &str) -> String {
 /// Passes on complete lines as a terminal shows them. A line that exceeds `bytes_max` comes in parts.
 #[derive(Debug, Default)]
 pub(super) struct Lines {
-    place: Place,
+    place: EscapePosition,
     line: Line,
 }
 

@@ -9,7 +9,7 @@ import { newId } from "./ids.js";
 import { asSent, jobOf, type Job, type JobOptions, type Json, type RawJob, type State } from "./jobs.js";
 import { changeOf, resultOf } from "./json.js";
 import { amountOf, faultless, sharePauseOf } from "./names.js";
-import { Mark, markAt, newMarks, setIfOpen, type Lost, type Order, type Place } from "./orders.js";
+import { Mark, markAt, newMarks, setIfOpen, type Lost, type Order, type MarkSlot } from "./orders.js";
 import { withNote } from "./results.js";
 
 /** How long the end of a job waits for the keeper to report its last progress, ms. */
@@ -74,7 +74,7 @@ export class Claimed {
   /** Hears of a call that pauses the job's share. For `Worker`. */
   onPause: ((call: Promise<unknown>) => void) | undefined;
   readonly #client: Holder;
-  readonly #mark: Place | undefined;
+  readonly #mark: MarkSlot | undefined;
   #why: Why | undefined;
   #progress: unknown;
   #isTask = false;
@@ -82,7 +82,7 @@ export class Claimed {
   /** Made when the function asks for it: most don't, and it takes a tenth of the time that a short job costs. */
   #losing: AbortController | undefined;
 
-  constructor(client: Holder, raw: RawJob, mark?: Place) {
+  constructor(client: Holder, raw: RawJob, mark?: MarkSlot) {
     this.#client = client;
     this.#mark = mark;
     this.job = jobOf(raw);

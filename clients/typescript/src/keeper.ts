@@ -3,7 +3,7 @@
 // While a job is held, a call also waits at a server for news of it: a cancelled job is known at once. That its connection is
 // open tells the servers that this worker lives.
 
-import { Mark, markAt, replace, setIfOpen, type Lost, type Order, type Place } from "./orders.js";
+import { Mark, markAt, replace, setIfOpen, type Lost, type Order, type MarkSlot } from "./orders.js";
 import type { Answer, KeeperSettings, Platform } from "./platform/platform.js";
 import { Returns } from "./returns.js";
 
@@ -51,10 +51,10 @@ export interface Lease {
   /** When its time limit may end it. A claim doesn't name the limit, but a heartbeat extends a lease only up to it. */
   limitAt: number;
   /** Its mark, if a worker has claimed it. */
-  mark: Place | undefined;
+  mark: MarkSlot | undefined;
   /** It is extended no earlier: a call is under way that does so, or the last one failed just now. */
   notBefore: number;
-  progress?: { value: unknown; heard: Place | undefined };
+  progress?: { value: unknown; heard: MarkSlot | undefined };
 }
 
 interface Beaten {
@@ -77,7 +77,7 @@ function dueAt({ endsAt, lastsMs, notBefore, progress }: Lease): number {
 }
 
 /** Whether the function of a job runs, and isn't overdue. */
-function isRunning(mark: Place): boolean {
+function isRunning(mark: MarkSlot): boolean {
   const value = markAt(mark);
   return value === Mark.Taken || value === Mark.TakenStrictly;
 }
@@ -232,7 +232,7 @@ export class Keeper {
   }
 
   /** Marks the function of a lost job once it has run for the job's time limit. Jobs without a limit get lost, too. */
-  async #markOverdue(lease: Lease, mark: Place, guess: number): Promise<void> {
+  async #markOverdue(lease: Lease, mark: MarkSlot, guess: number): Promise<void> {
     let known: number | "forbidden" | undefined;
     while (isRunning(mark) && !this.#closing.signal.aborted) {
       known ??= await this.#limitOf(lease);

@@ -23,7 +23,7 @@ export const Mark = {
 } as const;
 
 /** One mark: that of a job, or at place 0 that of its claim. */
-export interface Place {
+export interface MarkSlot {
   marks: Marks;
   place: number;
 }
@@ -34,17 +34,17 @@ export function newMarks(jobs: number): Marks {
 }
 
 /** Sets a mark if it is open, and returns the value that it had. */
-export function setIfOpen({ marks, place }: Place, mark: number): number {
+export function setIfOpen({ marks, place }: MarkSlot, mark: number): number {
   return Atomics.compareExchange(marks, place, Mark.Open, mark);
 }
 
 /** Sets a mark if it has the value `from`, and returns whether it had. */
-export function replace({ marks, place }: Place, from: number, to: number): boolean {
+export function replace({ marks, place }: MarkSlot, from: number, to: number): boolean {
   return Atomics.compareExchange(marks, place, from, to) === from;
 }
 
 /** The value of a mark. */
-export function markAt({ marks, place }: Place): number {
+export function markAt({ marks, place }: MarkSlot): number {
   return Atomics.load(marks, place);
 }
 
@@ -61,7 +61,7 @@ export interface Order {
   /** Let these go. */
   drop?: number[];
   /** Report this with a heartbeat at once, and set the mark when a server has answered. */
-  progress?: [token: number, progress: unknown, heard?: Place];
+  progress?: [token: number, progress: unknown, heard?: MarkSlot];
 }
 
 /** A job that is no longer held, and why. */

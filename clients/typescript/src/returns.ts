@@ -2,7 +2,7 @@
 //
 // A blocked worker doesn't read the answer to its claim either. The same `request_id` brings the keeper the same jobs.
 
-import { Mark, markAt, setIfOpen, type Marks, type Place } from "./orders.js";
+import { Mark, markAt, setIfOpen, type Marks, type MarkSlot } from "./orders.js";
 import type { Answer } from "./platform/platform.js";
 
 /** A job goes back when it hasn't begun within this, ms, and a claim is repeated when the worker has been blocked that long. */
@@ -14,7 +14,7 @@ const RELEASES_MAX = 32;
 
 interface Waiting {
   id: string;
-  mark: Place;
+  mark: MarkSlot;
   since: number;
 }
 
@@ -33,7 +33,7 @@ export class Returns {
   readonly #keeper: Returning;
   /** By their tokens. */
   readonly #jobs = new Map<number, Waiting>();
-  readonly #claims = new Map<string, Place>();
+  readonly #claims = new Map<string, MarkSlot>();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #looking = Promise.resolve();
 
@@ -48,7 +48,7 @@ export class Returns {
   }
 
   /** Notes a job that a worker has got. */
-  add(id: string, token: number, mark: Place): void {
+  add(id: string, token: number, mark: MarkSlot): void {
     if (markAt(mark) !== Mark.Open) return;
     this.#jobs.set(token, { id, mark, since: performance.now() });
     this.#plan();
@@ -93,7 +93,7 @@ export class Returns {
   }
 
   /** Repeats a claim. Its jobs are to go back, unless the worker has read them meanwhile. */
-  async #takeOver(claim: string, mark: Place): Promise<void> {
+  async #takeOver(claim: string, mark: MarkSlot): Promise<void> {
     const answer = await this.#keeper.post("/work/claim_batch", claim);
     if (answer?.status !== 200) return;
     const { items } = JSON.parse(answer.body) as { items: { work_id: string; token: number }[] };

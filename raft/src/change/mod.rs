@@ -28,5 +28,5 @@ mod step;
 
 pub use error::ChangeError;
 pub use progress::{Change, ChangePhase, ChangeProgress, ChangeState, Changed};
-pub(crate) use progress::{Changes, Place};
+pub(crate) use progress::{ChangePermit, Changes};
 pub(crate) use step::{Changer, finish_interrupted};

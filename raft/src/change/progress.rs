@@ -100,20 +100,20 @@ struct Running {
 /// The right to make a change. It is released when the change ends, even if its task panics or is
 /// dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct ChangePermit {
     changes: Changes,
     state: watch::Sender<ChangeState>,
 }
 
 impl Changes {
-    /// Reserves the only place for `change`, or follows the change in progress if it is the same.
+    /// Takes the only permit for `change`, or follows the change in progress if it is the same.
     ///
     /// # Errors
     /// [`ChangeError::InProgress`] if another change is in progress.
     pub(crate) fn begin(
         &self,
         change: &Change,
-    ) -> Result<(Option<Place>, watch::Receiver<ChangeState>), ChangeError> {
+    ) -> Result<(Option<ChangePermit>, watch::Receiver<ChangeState>), ChangeError> {
         let mut running = self.running();
         match &*running {
             Some(other) if other.change == *change => Ok((None, other.state.clone())),
@@ -122,7 +122,7 @@ impl Changes {
                 let (state, follower) =
                     watch::channel(ChangeState::Underway(ChangeProgress::default()));
                 *running = Some(Running { change: change.clone(), state: follower.clone() });
-                Ok((Some(Place { changes: self.clone(), state }), follower))
+                Ok((Some(ChangePermit { changes: self.clone(), state }), follower))
             }
         }
     }
@@ -137,19 +137,19 @@ impl Changes {
     }
 }
 
-impl Place {
+impl ChangePermit {
     pub(crate) fn report(&self, progress: ChangeProgress) {
         self.state.send_replace(ChangeState::Underway(progress));
     }
 
-    /// Ends the change. The place is released before the result is published.
+    /// Ends the change. The permit is released before the result is published.
     pub(crate) fn end(self, ended: Result<Changed, ChangeError>) {
         *self.changes.running() = None;
         self.state.send_replace(ChangeState::Ended(ended));
     }
 }
 
-impl Drop for Place {
+impl Drop for ChangePermit {
     fn drop(&mut self) {
         let is_over = matches!(*self.state.borrow(), ChangeState::Ended(_));
         if !is_over {
@@ -168,19 +168,19 @@ mod tests {
         let changes = Changes::default();
         let add = Change::Add { label: "n4".into(), address: "h:1".into() };
         let remove = Change::Remove { label: "n1".into() };
-        let (place, _state) = changes.begin(&add).unwrap();
+        let (permit, _state) = changes.begin(&add).unwrap();
         assert!(changes.begin(&add).unwrap().0.is_none());
         let refused = changes.begin(&remove).unwrap_err();
         assert_eq!(refused, ChangeError::InProgress { change: "add n4 at h:1".into() });
-        place.unwrap().end(Ok(Changed { is_duplicate: false }));
+        permit.unwrap().end(Ok(Changed { is_duplicate: false }));
         assert!(changes.begin(&remove).unwrap().0.is_some());
     }
 
     #[test]
     fn a_change_whose_task_ends_early_is_unknown_and_leaves_its_place() {
         let changes = Changes::default();
-        let (place, state) = changes.begin(&Change::Remove { label: "n1".into() }).unwrap();
-        drop(place);
+        let (permit, state) = changes.begin(&Change::Remove { label: "n1".into() }).unwrap();
+        drop(permit);
         assert_eq!(*state.borrow(), ChangeState::Ended(Err(ChangeError::Unknown)));
         assert!(!changes.is_busy());
     }

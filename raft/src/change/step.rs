@@ -18,12 +18,12 @@ use tokio::{
 
 use super::{
     Change, ChangeError, ChangePhase, ChangeProgress, Changed,
-    progress::{Changes, Place},
+    progress::{ChangePermit, Changes},
 };
 use crate::{
     Peer, PeerId, Progress,
     consensus::{Raft, observe, spawn},
-    lagging::end_of,
+    lagging::last_index_of,
     options::VOTERS_MAX,
     tasks,
     transport::{
@@ -76,12 +76,12 @@ pub(crate) struct Changer {
 
 impl Changer {
     /// Makes a change and reports its result.
-    pub(crate) async fn run(self, change: Change, place: Place) {
+    pub(crate) async fn run(self, change: Change, permit: ChangePermit) {
         let made = match &change {
-            Change::Add { label, address } => self.add(label, address, &place).await,
-            Change::Remove { label } => self.remove(label, &place).await,
+            Change::Add { label, address } => self.add(label, address, &permit).await,
+            Change::Remove { label } => self.remove(label, &permit).await,
             Change::Replace { label, address } => {
-                self.replace(label, address.as_deref(), &place).await
+                self.replace(label, address.as_deref(), &permit).await
             }
         };
         match &made {
@@ -89,16 +89,21 @@ impl Changer {
             Ok(_) => tracing::info!(%change, "the voters were changed"),
             Err(error) => tracing::warn!(%change, %error, "the voters were not changed"),
         }
-        place.end(made);
+        permit.end(made);
     }
 
-    async fn add(&self, label: &str, address: &str, place: &Place) -> Result<Changed, ChangeError> {
+    async fn add(
+        &self,
+        label: &str,
+        address: &str,
+        permit: &ChangePermit,
+    ) -> Result<Changed, ChangeError> {
         self.settle().await?;
         let peers = self.peers()?;
         let voter = peers.iter().find(|known| known.is_voter && known.peer.label == label);
         let newcomer = match (self.meet(label, address).await, voter) {
             (Ok(newcomer), Some(voter)) if newcomer.id == voter.peer.id => {
-                return self.renew(&voter.peer, &newcomer, place).await;
+                return self.renew(&voter.peer, &newcomer, permit).await;
             }
             (Ok(_), Some(_)) => {
                 let (label, address) = (label.to_owned(), address.to_owned());
@@ -113,15 +118,19 @@ impl Changer {
         if voters >= VOTERS_MAX {
             return Err(ChangeError::TooMany { limit: VOTERS_MAX });
         }
-        self.take_in(&newcomer, place).await?;
-        self.promote(&newcomer, place).await
+        self.take_in(&newcomer, permit).await?;
+        self.promote(&newcomer, permit).await
     }
 
     /// Turns a learner that has caught up into a voter.
-    async fn promote(&self, newcomer: &Peer, place: &Place) -> Result<Changed, ChangeError> {
+    async fn promote(
+        &self,
+        newcomer: &Peer,
+        permit: &ChangePermit,
+    ) -> Result<Changed, ChangeError> {
         let promoted = async {
             self.must_have_quorum(|ids| ids.insert(newcomer.id)).await?;
-            place.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
+            permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
             self.commit(Members::AddVoterIds(BTreeSet::from([newcomer.id]))).await
         };
         self.or_let_go(newcomer, promoted.await).await
@@ -135,9 +144,9 @@ impl Changer {
         &self,
         known: &Peer,
         found: &Peer,
-        place: &Place,
+        permit: &ChangePermit,
     ) -> Result<Changed, ChangeError> {
-        if known.address == found.address && self.follows(known, place).await? {
+        if known.address == found.address && self.follows(known, permit).await? {
             return Ok(Changed { is_duplicate: true });
         }
         if known.id == self.me.id {
@@ -145,7 +154,7 @@ impl Changer {
             return self.tell_address(found).await.map(|()| Changed { is_duplicate: false });
         }
         self.must_have_quorum(|ids| ids.remove(&known.id)).await?;
-        place.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
+        permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
         let ids = BTreeSet::from([known.id]);
         self.commit(Members::RemoveVoters(ids.clone())).await?;
         // Removing the peer makes openraft forget its log position and its connection.
@@ -157,12 +166,12 @@ impl Changer {
             }
             other => other,
         };
-        self.take_in(found, place).await.map_err(without_vote)?;
-        self.promote(found, place).await
+        self.take_in(found, permit).await.map_err(without_vote)?;
+        self.promote(found, permit).await
     }
 
     /// Returns whether a voter has all entries committed by now, or receives them while this waits.
-    async fn follows(&self, voter: &Peer, place: &Place) -> Result<bool, ChangeError> {
+    async fn follows(&self, voter: &Peer, permit: &ChangePermit) -> Result<bool, ChangeError> {
         if voter.id == self.me.id {
             return Ok(true);
         }
@@ -172,7 +181,7 @@ impl Changer {
         loop {
             self.peers()?;
             // Ask the voter itself, because it may have lost entries that it acknowledged.
-            let matched = match end_of(voter, &self.callers, &self.dialer).await {
+            let matched = match last_index_of(voter, &self.callers, &self.dialer).await {
                 Ok(last) if last >= target => return Ok(true),
                 Ok(last) => last,
                 Err(lag) if moved.1.elapsed() > MEET_PATIENCE => {
@@ -185,7 +194,7 @@ impl Changer {
                 }
                 Err(_) => 0,
             };
-            place.report(ChangeProgress { phase: ChangePhase::CatchingUp, matched, target });
+            permit.report(ChangeProgress { phase: ChangePhase::CatchingUp, matched, target });
             let taken = (matched, self.taken.by(voter.id));
             if taken > moved.0 {
                 moved = (taken, Instant::now());
@@ -205,7 +214,7 @@ impl Changer {
         &self,
         label: &str,
         address: Option<&str>,
-        place: &Place,
+        permit: &ChangePermit,
     ) -> Result<Changed, ChangeError> {
         self.settle().await?;
         let peers = self.peers()?;
@@ -216,11 +225,11 @@ impl Changer {
         if newcomer.id == old.id {
             // If an earlier leader failed between the two commits, the old voter is still there as a learner.
             let had_one = self.let_namesakes_go(&newcomer).await?;
-            let Changed { is_duplicate } = self.renew(&old, &newcomer, place).await?;
+            let Changed { is_duplicate } = self.renew(&old, &newcomer, permit).await?;
             return Ok(Changed { is_duplicate: is_duplicate && !had_one });
         }
         self.must_not_be_heard(&old).await?;
-        self.take_in(&newcomer, place).await?;
+        self.take_in(&newcomer, permit).await?;
         let replaced = async {
             // Catching up may take minutes, and the old voter may have come back meanwhile.
             self.must_not_be_heard(&old).await?;
@@ -229,7 +238,7 @@ impl Changer {
                 ids.insert(newcomer.id)
             })
             .await?;
-            place.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
+            permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
             self.commit(Members::Batch(vec![
                 Members::AddVoterIds(BTreeSet::from([newcomer.id])),
                 Members::RemoveVoters(BTreeSet::from([old.id])),
@@ -241,7 +250,7 @@ impl Changer {
         Ok(changed)
     }
 
-    async fn remove(&self, label: &str, place: &Place) -> Result<Changed, ChangeError> {
+    async fn remove(&self, label: &str, permit: &ChangePermit) -> Result<Changed, ChangeError> {
         self.settle().await?;
         let peers = self.peers()?;
         let ids = |is_voter| {
@@ -266,7 +275,7 @@ impl Changer {
             if voters.contains(&self.me.id) {
                 return Err(self.hand_over().await);
             }
-            place.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
+            permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
             self.commit(Members::RemoveVoters(voters.clone())).await?;
             self.bid_farewell(&voters).await;
             gone.extend(voters);
@@ -321,11 +330,11 @@ impl Changer {
     }
 
     /// Adds a new node as a learner and waits until it has caught up. If it doesn't, it is removed again.
-    async fn take_in(&self, newcomer: &Peer, place: &Place) -> Result<(), ChangeError> {
+    async fn take_in(&self, newcomer: &Peer, permit: &ChangePermit) -> Result<(), ChangeError> {
         self.let_namesakes_go(newcomer).await?;
         let node = BTreeMap::from([(newcomer.id, newcomer.clone())]);
         self.commit(Members::AddNodes(node)).await?;
-        let caught_up = self.wait_until_caught_up(newcomer, place).await;
+        let caught_up = self.wait_until_caught_up(newcomer, permit).await;
         self.or_let_go(newcomer, caught_up).await.map(drop)
     }
 
@@ -348,7 +357,7 @@ impl Changer {
     async fn wait_until_caught_up(
         &self,
         newcomer: &Peer,
-        place: &Place,
+        permit: &ChangePermit,
     ) -> Result<(), ChangeError> {
         let behind = |reason: &str| ChangeError::Behind {
             label: newcomer.label.clone(),
@@ -369,7 +378,7 @@ impl Changer {
                 let known = known.ok_or(ChangeError::Unknown)?;
                 let matched = known.match_index;
                 let phase = ChangePhase::CatchingUp;
-                place.report(ChangeProgress { phase, matched, target });
+                permit.report(ChangeProgress { phase, matched, target });
                 // A snapshot that restarts from its beginning counts as progress only once it gets further than before.
                 let taken = (matched, self.taken.by(newcomer.id));
                 was_heard |= known.acknowledged_ms_ago.is_some() || taken > nothing;

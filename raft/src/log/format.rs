@@ -44,7 +44,7 @@ impl Tag {
 
 /// The position of a record's first byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct RecordPosition {
     pub(super) segment: u32,
     pub(super) offset: u64,
 }
@@ -83,19 +83,19 @@ pub(super) fn encoded_len(record: &Record) -> usize {
 }
 
 /// Appends `record` to `out`. `place` is its position in the log.
-pub(super) fn encode(record: &Record, place: Place, out: &mut Vec<u8>) {
+pub(super) fn encode(record: &Record, place: RecordPosition, out: &mut Vec<u8>) {
     let (tag, index, body) = parts(record);
     encode_parts(tag, index, body, place, out);
 }
 
 /// Appends a mark to `out` that says that the segment is durable up to `durable`.
-pub(super) fn encode_mark(durable: u64, place: Place, out: &mut Vec<u8>) {
+pub(super) fn encode_mark(durable: u64, place: RecordPosition, out: &mut Vec<u8>) {
     encode_parts(Tag::Mark, durable, &[], place, out);
 }
 
 /// Decodes the record at the start of `bytes`, which must come from `place`. Returns `None` if
 /// there is no valid record.
-pub(super) fn decode(bytes: &[u8], place: Place) -> Option<Parsed<'_>> {
+pub(super) fn decode(bytes: &[u8], place: RecordPosition) -> Option<Parsed<'_>> {
     let (prefix, rest) = bytes.split_at_checked(RECORD_PREFIX)?;
     let (length, checksum) = prefix.split_at(4);
     let length: [u8; 4] = length.try_into().expect("split at four");
@@ -128,7 +128,7 @@ fn parts(record: &Record) -> (Tag, u64, &[u8]) {
     }
 }
 
-fn encode_parts(tag: Tag, index: u64, body: &[u8], place: Place, out: &mut Vec<u8>) {
+fn encode_parts(tag: Tag, index: u64, body: &[u8], place: RecordPosition, out: &mut Vec<u8>) {
     let length = length_u32(RECORD_FIXED + body.len()).to_le_bytes();
     let start = out.len();
     out.extend_from_slice(&length);
@@ -140,7 +140,7 @@ fn encode_parts(tag: Tag, index: u64, body: &[u8], place: Place, out: &mut Vec<u
     out[start + 4..start + RECORD_PREFIX].copy_from_slice(&checksum.to_le_bytes());
 }
 
-pub(super) fn record_checksum(place: Place, length: [u8; 4], covered: &[u8]) -> u32 {
+pub(super) fn record_checksum(place: RecordPosition, length: [u8; 4], covered: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&place.segment.to_le_bytes());
     hasher.update(&place.offset.to_le_bytes());
@@ -276,7 +276,7 @@ fn length_u32(length: usize) -> u32 {
 mod tests {
     use super::*;
 
-    const PLACE: Place = Place { segment: 3, offset: 0x1234 };
+    const PLACE: RecordPosition = RecordPosition { segment: 3, offset: 0x1234 };
 
     fn entry() -> Record {
         Record::Append(StoredEntry { index: 0x0102, bytes: Bytes::from_static(b"entry") })
@@ -340,8 +340,8 @@ mod tests {
         let mut encoded = Vec::new();
         encode(&entry(), PLACE, &mut encoded);
         assert!(decode(&encoded, PLACE).is_some());
-        assert_eq!(decode(&encoded, Place { offset: 0x1235, ..PLACE }), None);
-        assert_eq!(decode(&encoded, Place { segment: 4, ..PLACE }), None);
+        assert_eq!(decode(&encoded, RecordPosition { offset: 0x1235, ..PLACE }), None);
+        assert_eq!(decode(&encoded, RecordPosition { segment: 4, ..PLACE }), None);
     }
 
     #[test]

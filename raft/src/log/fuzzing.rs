@@ -6,7 +6,9 @@ use bytes::Bytes;
 
 use super::{
     Log, LogOptions, Record, Recovered, StoredEntry,
-    format::{HEADER_PREFIX, MAGIC, Place, RECORD_PREFIX, header_checksum, record_checksum},
+    format::{
+        HEADER_PREFIX, MAGIC, RECORD_PREFIX, RecordPosition, header_checksum, record_checksum,
+    },
     recovery::segment_path,
 };
 use crate::{
@@ -78,7 +80,8 @@ fn seal(segment: u32, bytes: &mut [u8]) {
         let Some(covered) = bytes.get(start..end).filter(|covered| !covered.is_empty()) else {
             return;
         };
-        let checksum = record_checksum(Place { segment, offset: at as u64 }, length, covered);
+        let checksum =
+            record_checksum(RecordPosition { segment, offset: at as u64 }, length, covered);
         set_if_zero(&mut bytes[at + 4..], checksum);
         at = end;
     }

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, io, ops::Range};
 use bytes::Bytes;
 
 use super::{
-    format::{self, Place, RECORD_OVERHEAD, Tag},
+    format::{self, RECORD_OVERHEAD, RecordPosition, Tag},
     handle::StoredEntry,
 };
 use crate::{File, disk::read_exact_at};
@@ -28,7 +28,7 @@ impl Segment {
         let offset = u64::from(location.offset);
         let mut bytes = vec![0; RECORD_OVERHEAD + location.body_len as usize];
         read_exact_at(self.file.as_ref(), &mut bytes, offset)?;
-        let place = Place { segment: self.sequence, offset };
+        let place = RecordPosition { segment: self.sequence, offset };
         match format::decode(&bytes, place) {
             Some(parsed) if parsed.tag == Tag::Append && parsed.index == index => {
                 let body = RECORD_OVERHEAD..;
@@ -51,7 +51,7 @@ pub(super) struct Location {
 }
 
 impl Location {
-    pub(super) fn new(place: Place, body_len: usize) -> Self {
+    pub(super) fn new(place: RecordPosition, body_len: usize) -> Self {
         let fits = "a segment has at most 1 GiB and one record, a record at most RECORD_BYTES_MAX";
         Self {
             segment: place.segment,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{
-    format::{self, Header, Parsed, Place, State, Tag},
+    format::{self, Header, Parsed, RecordPosition, State, Tag},
     handle::io_error,
     placed::{Location, Move, Placed, Segment},
 };
@@ -127,8 +127,8 @@ impl SegmentFile {
         }
     }
 
-    fn place(&self, offset: usize) -> Place {
-        Place { segment: self.sequence, offset: offset as u64 }
+    fn place(&self, offset: usize) -> RecordPosition {
+        RecordPosition { segment: self.sequence, offset: offset as u64 }
     }
 }
 
@@ -164,7 +164,7 @@ impl SegmentBytes<'_> {
 /// Returns the position of a valid mark in a segment after `bad` that proves that byte `bad` had been durable.
 fn proof_of_durability(bytes: &[u8], segment: u32, bad: usize) -> Option<usize> {
     let proves = |offset: &usize| {
-        let place = Place { segment, offset: *offset as u64 };
+        let place = RecordPosition { segment, offset: *offset as u64 };
         format::looks_like_mark(&bytes[*offset..])
             && format::decode(&bytes[*offset..], place).is_some_and(|mark| mark.index > bad as u64)
     };
@@ -321,7 +321,7 @@ impl Replayed {
 }
 
 /// Returns how a record changes the table of positions.
-pub(super) fn move_of(parsed: &Parsed<'_>, place: Place) -> Option<Move> {
+pub(super) fn move_of(parsed: &Parsed<'_>, place: RecordPosition) -> Option<Move> {
     match parsed.tag {
         Tag::Append => Some(Move::Place(parsed.index, Location::new(place, parsed.body.len()))),
         Tag::TruncateFrom => Some(Move::TruncateFrom(parsed.index)),

@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    format::{self, Header, Place, State},
+    format::{self, Header, RecordPosition, State},
     handle::{LogOptions, Record},
     placed::{Location, Move, Segment},
     recovery::{Opened, create_segment, segment_path},
@@ -219,8 +219,8 @@ impl Writer {
         self.end + self.buffer.len() as u64
     }
 
-    fn next_place(&self) -> Place {
-        Place { segment: self.segment.sequence, offset: self.next_offset() }
+    fn next_place(&self) -> RecordPosition {
+        RecordPosition { segment: self.segment.sequence, offset: self.next_offset() }
     }
 
     /// Finishes this segment durably and starts the next.

@@ -53,11 +53,11 @@ pub(super) struct Stored {
     file: Arc<dyn File>,
     /// The same file, if it came from a peer.
     pieces: Option<Arc<Pieces>>,
-    place: Mutex<Place>,
+    place: Mutex<StoredPath>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Place {
+enum StoredPath {
     /// The file has its temporary name.
     Partial(PathBuf),
     /// The file has its final name.
@@ -77,14 +77,14 @@ impl Stored {
         Ok(SnapshotFile { meta, len: self.file.len()?, stored: Arc::new(self) })
     }
 
-    fn place(&self) -> MutexGuard<'_, Place> {
+    fn place(&self) -> MutexGuard<'_, StoredPath> {
         self.place.lock().expect("nothing panics while it holds this lock")
     }
 }
 
 impl Drop for Stored {
     fn drop(&mut self) {
-        if let Place::Partial(path) = &*self.place() {
+        if let StoredPath::Partial(path) = &*self.place() {
             // If the file can't be removed now, the next start removes it.
             let _ = self.disk.remove(path);
         }
@@ -95,7 +95,9 @@ impl SnapshotFile {
     /// Returns the current path of the file.
     pub fn path(&self) -> PathBuf {
         match &*self.stored.place() {
-            Place::Partial(path) | Place::Kept(path) | Place::Received(path) => path.clone(),
+            StoredPath::Partial(path) | StoredPath::Kept(path) | StoredPath::Received(path) => {
+                path.clone()
+            }
         }
     }
 
@@ -186,7 +188,7 @@ impl SnapshotStore {
         check_meta(&meta)?;
         let (disk, path) = (Arc::clone(&self.inner.disk), self.inner.next_partial());
         let pieces = Arc::new(Pieces::new(Arc::clone(&disk), path.clone(), length));
-        let (file, place) = (Arc::clone(&pieces) as _, Mutex::new(Place::Received(path)));
+        let (file, place) = (Arc::clone(&pieces) as _, Mutex::new(StoredPath::Received(path)));
         Ok(SnapshotReceiver::new(Stored { disk, file, pieces: Some(pieces), place }, meta))
     }
 
@@ -202,14 +204,14 @@ impl SnapshotStore {
         let mut state = inner.lock();
         let mut place = snapshot.stored.place();
         let partial = match &*place {
-            Place::Partial(path) => path.clone(),
-            Place::Kept(_) | Place::Received(_) => return state.check_newest(snapshot),
+            StoredPath::Partial(path) => path.clone(),
+            StoredPath::Kept(_) | StoredPath::Received(_) => return state.check_newest(snapshot),
         };
         // The final number is assigned only now, so that the snapshot kept last is also the newest
         // after a restart.
         let path = inner.dir.join(format!("{:020}.snapshot", state.take_number()));
         inner.disk.rename(&partial, &path)?;
-        *place = Place::Kept(path);
+        *place = StoredPath::Kept(path);
         inner.disk.sync_dir(&inner.dir)?;
         drop(place);
         if let Some(older) = state.latest.replace(snapshot.clone())
@@ -236,7 +238,7 @@ impl Inner {
         let file: Arc<dyn File> = Arc::from(self.disk.open(&path)?);
         // A removed file with this name may have come back after a power cut.
         file.set_len(0)?;
-        let place = Mutex::new(Place::Partial(path));
+        let place = Mutex::new(StoredPath::Partial(path));
         Ok(Stored { disk: Arc::clone(&self.disk), file, pieces: None, place })
     }
 
@@ -283,7 +285,7 @@ fn verify(disk: &Arc<dyn Disk>, path: &Path) -> Result<SnapshotFile, OpenError> 
     let opened = SnapshotReader::open(Arc::clone(&file));
     let (meta, mut reader) = opened.map_err(|error| failed(0, error))?;
     reader.verify().map_err(|error| failed(reader.offset(), error))?;
-    let place = Mutex::new(Place::Kept(path.to_owned()));
+    let place = Mutex::new(StoredPath::Kept(path.to_owned()));
     let stored = Stored { disk: Arc::clone(disk), file, pieces: None, place };
     Ok(SnapshotFile { meta, len, stored: Arc::new(stored) })
 }

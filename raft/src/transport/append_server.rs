@@ -40,14 +40,14 @@ struct Lane {
 }
 
 /// The place of a connection in its lane.
-pub(crate) struct Place {
+pub(crate) struct LanePlace {
     /// Closes when a newer connection has arrived.
     superseded: oneshot::Receiver<()>,
     /// Locked while Raft may still have a request of this connection.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Place {
+impl LanePlace {
     /// Waits until a newer connection has arrived.
     pub(crate) async fn superseded(&mut self) {
         let _ = (&mut self.superseded).await;
@@ -56,7 +56,7 @@ impl Place {
 
 impl Lanes {
     /// Gives a new connection the place of the previous one, which then ends.
-    pub(crate) fn enter(&self, from: PeerId, channel: Channel) -> Place {
+    pub(crate) fn enter(&self, from: PeerId, channel: Channel) -> LanePlace {
         let (newest, superseded) = oneshot::channel();
         let mut lanes = self.lanes.lock().expect("no holder of this lock panics");
         // Remove unused lanes, because peers may connect with any number of ids.
@@ -64,7 +64,7 @@ impl Lanes {
         let older = lanes.remove(&(from, channel));
         let turn = older.map(|lane| lane.turn).unwrap_or_default();
         lanes.insert((from, channel), Lane { newest, turn: turn.clone() });
-        Place { superseded, turn }
+        LanePlace { superseded, turn }
     }
 }
 
@@ -74,14 +74,14 @@ impl Lanes {
 pub(crate) async fn serve<F, R>(
     reader: FrameReader,
     writer: FrameWriter,
-    place: Place,
+    place: LanePlace,
     append: F,
 ) -> Result<(), FrameError>
 where
     F: FnOnce(stream::BoxStream<'static, AppendRequest>) -> R,
     R: Stream<Item = Option<AppendResult>> + Send,
 {
-    let Place { mut superseded, turn } = place;
+    let LanePlace { mut superseded, turn } = place;
     let _turn = tokio::select! { biased;
         _ = &mut superseded => return Err(FrameError::Closed),
         held = turn.lock_owned() => held,

@@ -9,13 +9,13 @@ use super::{Cluster, Host};
 use crate::{
     conditions::{DISKS_ENLARGED, PAYLOADS_DAMAGED},
     resources::RESERVE_BYTES,
-    schedule::{HOSTS, Place},
+    schedule::{HOSTS, HostIndex},
     texts,
 };
 
 impl Cluster<'_> {
     /// Lets other programs take the free space of a host's disk for a while, except for `left_bytes`.
-    pub(super) fn take_space(&mut self, place: Place, left_bytes: u64, lasts: Duration) {
+    pub(super) fn take_space(&mut self, place: HostIndex, left_bytes: u64, lasts: Duration) {
         self.note(&format!("others leave {} {left_bytes} bytes for {lasts:?}", HOSTS[place]));
         let until = self.elapsed() + lasts;
         let host = &mut self.hosts[place];
@@ -47,7 +47,7 @@ impl Cluster<'_> {
     }
 
     /// Flips a bit in about half of the payloads that may be damaged on this host, whether it runs or not.
-    pub(super) fn damage_payloads(&mut self, place: Place) {
+    pub(super) fn damage_payloads(&mut self, place: HostIndex) {
         let (disk, hosts) = (&self.hosts[place].body.disk, self.hosts.len());
         let directory = PathBuf::from("/").join(HOSTS[place]).join("payloads");
         let mut damaged = 0;

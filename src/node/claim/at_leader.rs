@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::{
     Caller, Claimant, Grants, WaitingClaims,
     grants::{Unwanted, granted, is_nothing},
-    waiting::Place,
+    waiting::PlaceInLine,
 };
 use crate::{
     node::{
@@ -133,7 +133,7 @@ impl ClaimsAtLeader {
     async fn look_for<E>(
         &self,
         claimant: &Claimant<E>,
-        place: Option<&Place>,
+        place: Option<&PlaceInLine>,
     ) -> Result<Look, Setback> {
         if !self.would_grant(&claimant.asked) {
             return Ok(Look::Nothing);
@@ -148,7 +148,7 @@ impl ClaimsAtLeader {
     /// Waits until a waiting claim should search again, at most until `until`.
     async fn wait_in<E>(
         &self,
-        place: &Place,
+        place: &PlaceInLine,
         route: &Route,
         claimant: &mut Claimant<E>,
         until: Instant,
@@ -199,7 +199,7 @@ fn would_grant(state: &State, asked: &RankedClaim) -> bool {
 }
 
 /// Leaves the line, and reports which jobs were granted.
-fn leave(place: Place, outcome: &Outcome) {
+fn leave(place: PlaceInLine, outcome: &Outcome) {
     if let Ok(Answer::Claimed(jobs)) = &outcome.result {
         place.leave_with(granted(jobs).map(|grant| (&grant.queue, &grant.work_type)));
     }

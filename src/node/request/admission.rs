@@ -194,7 +194,7 @@ impl Admission {
             return Err(Reason::Overloaded { retry_after_ms: RETRY_AFTER_MS });
         }
         load.add(commands, bytes);
-        Ok(self.permit(Place::Lane { lane, commands, bytes }))
+        Ok(self.permit(Admitted::Lane { lane, commands, bytes }))
     }
 
     /// Admits a claim until the permit is dropped, which includes the time that the claim waits.
@@ -206,7 +206,7 @@ impl Admission {
             return Err(Reason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
         }
         load.add(1, bytes);
-        Ok(self.permit(Place::Claim { bytes }))
+        Ok(self.permit(Admitted::Claim { bytes }))
     }
 
     /// Admits a linearizable read until the permit is dropped.
@@ -216,7 +216,7 @@ impl Admission {
             return Err(Reason::Overloaded { retry_after_ms: RETRY_AFTER_MS });
         }
         under_way.reads += 1;
-        Ok(self.permit(Place::Read))
+        Ok(self.permit(Admitted::Read))
     }
 
     /// The current load: the commands and bytes of each lane, the claims, the reads.
@@ -244,8 +244,8 @@ impl Admission {
         }
     }
 
-    fn permit(self: &Arc<Self>, place: Place) -> Permit {
-        Permit { admission: Arc::clone(self), place }
+    fn permit(self: &Arc<Self>, admitted: Admitted) -> Permit {
+        Permit { admission: Arc::clone(self), admitted }
     }
 
     fn lock(&self) -> MutexGuard<'_, UnderWay> {
@@ -257,11 +257,11 @@ impl Admission {
 #[derive(Debug)]
 pub(crate) struct Permit {
     admission: Arc<Admission>,
-    place: Place,
+    admitted: Admitted,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Place {
+enum Admitted {
     Lane { lane: Lane, commands: usize, bytes: usize },
     Claim { bytes: usize },
     Read,
@@ -270,12 +270,12 @@ enum Place {
 impl Drop for Permit {
     fn drop(&mut self) {
         let mut under_way = self.admission.lock();
-        match self.place {
-            Place::Lane { lane, commands, bytes } => {
+        match self.admitted {
+            Admitted::Lane { lane, commands, bytes } => {
                 under_way.lanes[lane as usize].remove(commands, bytes);
             }
-            Place::Claim { bytes } => under_way.claims.remove(1, bytes),
-            Place::Read => under_way.reads -= 1,
+            Admitted::Claim { bytes } => under_way.claims.remove(1, bytes),
+            Admitted::Read => under_way.reads -= 1,
         }
         if under_way.is_empty() {
             self.admission.emptied.notify_waiters();

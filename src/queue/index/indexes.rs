@@ -15,7 +15,7 @@ use crate::{
         garbage::Garbage,
         group::Groups,
         needed::Needed,
-        places::{Place, Places},
+        places::{IdPlace, Places},
         ready::Ready,
         runs::Runs,
         timers::{Timers, Times},
@@ -158,8 +158,8 @@ impl Indexes {
     pub(crate) fn link(&mut self, jobs: &Jobs) {
         let job_of = |id: &JobId| {
             self.places.find(id, |place| match place {
-                Place::Job(number) => jobs.get(number).filter(|job| job.id == *id),
-                Place::Tombstone(_) => None,
+                IdPlace::Job(number) => jobs.get(number).filter(|job| job.id == *id),
+                IdPlace::Tombstone(_) => None,
             })
         };
         for id in self.dependents.awaited() {
@@ -182,7 +182,7 @@ impl Indexes {
         let purge = purge.filter(|_| !job.state().is_terminal());
         self.size += job.weigh();
         self.stored_bytes += job.stored_bytes();
-        self.places.insert(&job.id, Place::Job(job.number));
+        self.places.insert(&job.id, IdPlace::Job(job.number));
         self.counts.add(job, purge);
         self.timers.enter(job);
         self.dependents.enter(job);
@@ -209,14 +209,14 @@ impl Indexes {
 
     /// Adds a tombstone that was read from a snapshot or replaces a job.
     pub(crate) fn inter(&mut self, id: &JobId, number: TombstoneNumber) {
-        self.places.insert(id, Place::Tombstone(number));
+        self.places.insert(id, IdPlace::Tombstone(number));
     }
 
     /// Removes a finished job that leaves the state.
     pub(crate) fn remove(&mut self, job: &Job) {
         self.size -= job.weigh();
         self.stored_bytes -= job.stored_bytes();
-        self.places.remove(&job.id, Place::Job(job.number));
+        self.places.remove(&job.id, IdPlace::Job(job.number));
         self.counts.remove(job);
         self.timers.leave(job);
         self.dependents.leave(job);

@@ -11,7 +11,7 @@ use crate::{
 
 /// Where the state keeps a job id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum IdPlace {
     /// The id of a job in the state.
     Job(JobNumber),
     /// The id of a job that has left the state.
@@ -32,14 +32,14 @@ struct Packed(u64);
 
 impl Places {
     /// Returns the places that may belong to this id. The caller must compare the ids there.
-    pub(crate) fn of(&self, id: &JobId) -> impl Iterator<Item = Place> {
+    pub(crate) fn of(&self, id: &JobId) -> impl Iterator<Item = IdPlace> {
         let key = key(id);
         let first = self.first.get(&key).copied();
         first.into_iter().chain(self.others_of(key)).map(Packed::place)
     }
 
     /// Returns the first result of `pick` for the places of [`Places::of`].
-    pub(crate) fn find<T>(&self, id: &JobId, pick: impl Fn(Place) -> Option<T>) -> Option<T> {
+    pub(crate) fn find<T>(&self, id: &JobId, pick: impl Fn(IdPlace) -> Option<T>) -> Option<T> {
         let key = key(id);
         let first = self.first.get(&key)?.place();
         pick(first).or_else(|| self.others_of(key).map(Packed::place).find_map(pick))
@@ -52,7 +52,7 @@ impl Places {
         others.take_while(move |other| other.0 == key).map(|other| other.1)
     }
 
-    pub(crate) fn insert(&mut self, id: &JobId, place: Place) {
+    pub(crate) fn insert(&mut self, id: &JobId, place: IdPlace) {
         let (key, place) = (key(id), Packed::of(place));
         match self.first.entry(key) {
             Entry::Vacant(entry) => _ = entry.insert(place),
@@ -64,7 +64,7 @@ impl Places {
         }
     }
 
-    pub(crate) fn remove(&mut self, id: &JobId, place: Place) {
+    pub(crate) fn remove(&mut self, id: &JobId, place: IdPlace) {
         let (key, place) = (key(id), Packed::of(place));
         if self.others.remove(&(key, place)) {
             return;
@@ -79,7 +79,7 @@ impl Places {
     }
 
     /// The places that share their key with another place: for each key, all except the lowest.
-    pub(crate) fn others(&self) -> impl Iterator<Item = Place> {
+    pub(crate) fn others(&self) -> impl Iterator<Item = IdPlace> {
         self.others.iter().map(|other| other.1.place())
     }
 
@@ -89,18 +89,18 @@ impl Places {
 }
 
 impl Packed {
-    fn of(place: Place) -> Self {
+    fn of(place: IdPlace) -> Self {
         match place {
-            Place::Job(number) => Self(number.0 << 1),
-            Place::Tombstone(number) => Self(number.0 << 1 | 1),
+            IdPlace::Job(number) => Self(number.0 << 1),
+            IdPlace::Tombstone(number) => Self(number.0 << 1 | 1),
         }
     }
 
-    fn place(self) -> Place {
+    fn place(self) -> IdPlace {
         let number = self.0 >> 1;
         match self.0 & 1 {
-            0 => Place::Job(JobNumber(number)),
-            _ => Place::Tombstone(TombstoneNumber(number)),
+            0 => IdPlace::Job(JobNumber(number)),
+            _ => IdPlace::Tombstone(TombstoneNumber(number)),
         }
     }
 }
@@ -119,9 +119,9 @@ mod tests {
         let mut places = Places::default();
         let ids = ["abcdefgh", "abcdefgh1", "abcdefgh2"].map(|id| JobId::parse(id).unwrap());
         let at = [
-            Place::Job(JobNumber(7)),
-            Place::Tombstone(TombstoneNumber(7)),
-            Place::Job(JobNumber(0)),
+            IdPlace::Job(JobNumber(7)),
+            IdPlace::Tombstone(TombstoneNumber(7)),
+            IdPlace::Job(JobNumber(0)),
         ];
         for (id, place) in ids.iter().zip(at) {
             places.insert(id, place);
@@ -140,7 +140,7 @@ mod tests {
             let id = JobId::parse(&format!("the-same-{number}")).unwrap();
             ids.insert(key(&id), id.clone()).map(|twin| [twin, id])
         });
-        let (twins, at) = (twins.unwrap(), [3, 4].map(|number| Place::Job(JobNumber(number))));
+        let (twins, at) = (twins.unwrap(), [3, 4].map(|number| IdPlace::Job(JobNumber(number))));
         for gone in [0, 1] {
             let mut places = Places::default();
             places.insert(&twins[1], at[1]);

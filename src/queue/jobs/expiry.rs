@@ -3,7 +3,7 @@
 
 use crate::{
     AttemptEnd, Change, ClockMs, JobNumber, Stamp, State, Tombstone, Version,
-    index::{places::Place, timers::Due},
+    index::{places::IdPlace, timers::Due},
     model::job::{EndState, Ended, Phase},
 };
 
@@ -210,7 +210,7 @@ impl State {
         let Some((number, gone)) = is_due.then(|| self.tombstones.pop()).flatten() else {
             return false;
         };
-        self.indexes.places.remove(&gone.id, Place::Tombstone(number));
+        self.indexes.places.remove(&gone.id, IdPlace::Tombstone(number));
         true
     }
 }

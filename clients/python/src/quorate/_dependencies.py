@@ -16,7 +16,7 @@ from .jobs import Job
 #: In a payload, `{"$result": "ID"}` stands for the result of a job that this one depends on.
 REFERENCE = "$result"
 #: Where a job stands within an argument: an index, the name of one of `**kwargs`, or `None` for the argument itself.
-Place = int | str | None
+ArgumentKey = int | str | None
 #: The pause before a job is read again that no server has shown, s.
 _PAUSE = 0.2
 
@@ -28,7 +28,7 @@ def items_of(value: Any, is_rest: bool) -> Mapping[Any, Any]:
     return dict(enumerate(value)) if isinstance(value, list | tuple) else {None: value}
 
 
-def references(sent: Any, is_rest: bool) -> dict[Place, str]:
+def references(sent: Any, is_rest: bool) -> dict[ArgumentKey, str]:
     """Return the ids of the jobs that the JSON of an argument seems to name."""
     if not isinstance(sent, list | tuple | dict):
         return {}
@@ -59,14 +59,14 @@ def send_around(values: Values, argument: Any) -> Any:
         return values.with_gaps.send(tuple(argument))
 
 
-async def dependencies(job: AsyncClaimed, named: Mapping[Place, str]) -> dict[Place, Job]:
+async def dependencies(job: AsyncClaimed, named: Mapping[ArgumentKey, str]) -> dict[ArgumentKey, Job]:
     """Return the jobs that an argument names, without those that only look like dependencies."""
     claimed = {it.id: it for it in job.dependencies}
     needs = set(claimed)
     # The claim doesn't have a dependency if this job was put back long after its end.
     if not needs.issuperset(named.values()) and (this := await _read(job, job.id)) is not None:
         needs.update(this.raw.get("depends_on", ()))
-    others: dict[Place, Job] = {}
+    others: dict[ArgumentKey, Job] = {}
     may_read = True
     for place, name in named.items():
         if name not in needs:
@@ -102,7 +102,7 @@ async def _read(job: AsyncClaimed, name: str) -> Job | None:
         await job._client._io.sleep(_PAUSE)
 
 
-def load(values: Values, sent: Any, others: Mapping[Place, Job], result_type: Callable[[str], Values | None]) -> Any:
+def load(values: Values, sent: Any, others: Mapping[ArgumentKey, Job], result_type: Callable[[str], Values | None]) -> Any:
     """Return an argument with the results of these jobs, and `None` for those that didn't complete.
 
     Raises `Refuse` if a result would arrive as something else than its function has returned.
@@ -119,7 +119,7 @@ def load(values: Values, sent: Any, others: Mapping[Place, Job], result_type: Ca
             raise _changed(whole[place], note.get("change"))
     values = values if len(whole) == len(others) else values.with_gaps
     argument = values.load(filled(sent, results))
-    changed: dict[Place, tuple[Any, str]] = {}
+    changed: dict[ArgumentKey, tuple[Any, str]] = {}
     for place, other in whole.items():
         if place is not None and not isinstance(argument, list | tuple | dict):
             continue  # A set has no places.

@@ -12,7 +12,7 @@ fn ready(queue_name: &str, kind: &str) -> Ready {
 }
 
 /// Puts a claim in line for these queues and types; empty: any.
-fn in_line(line: &Arc<WaitingClaims>, queues: &[&str], kinds: &[&str]) -> Place {
+fn in_line(line: &Arc<WaitingClaims>, queues: &[&str], kinds: &[&str]) -> PlaceInLine {
     let claim = Claim {
         queues: queues.iter().copied().map(queue).collect(),
         work_types: kinds.iter().copied().map(work_type).collect(),
@@ -23,7 +23,7 @@ fn in_line(line: &Arc<WaitingClaims>, queues: &[&str], kinds: &[&str]) -> Place 
     place
 }
 
-async fn is_woken(place: &Place) -> bool {
+async fn is_woken(place: &PlaceInLine) -> bool {
     tokio::time::timeout(Duration::ZERO, place.woken()).await.is_ok()
 }
 
@@ -206,7 +206,7 @@ async fn a_queue_that_opens_wakes_all_who_take_its_jobs() {
 }
 
 /// Puts a claim for any job in line, of this rank, for a worker with this many cores.
-fn able(line: &Arc<WaitingClaims>, worker: &str, cores: u64, rank: u8) -> Place {
+fn able(line: &Arc<WaitingClaims>, worker: &str, cores: u64, rank: u8) -> PlaceInLine {
     let capacity = [("cores".into(), Has::Amount(cores))].into();
     let with = ClaimWith { claim: samples::claim(worker, "r"), capacity };
     let mut place = line.join(&RankedClaim { with, rank }).unwrap();
