@@ -24,7 +24,7 @@ check-pure:
 chaos seconds="600":
     cargo run --release -p jepsen-like -- run --nodes 5 --time {{seconds}}
 
-# What takes hours: every planted bug, three long runs, and so many simulated hours. `just nightly 3 300` takes two.
+# What takes hours: every planted bug, three long runs, simulated hours, and the benchmarks that have a bound.
 nightly hours="50" seconds="600":
     .ci/nightly {{hours}} {{seconds}}
 
