@@ -88,7 +88,7 @@ fn row(call: &AuditedCall, now_ms: u64) -> [Cell; 7] {
 
 /// Formats a call for scripts: `AT STATUS CALLER FROM METHOD PATH KEY=VALUE…`.
 fn line(call: &AuditedCall) -> String {
-    let at = super::events::time(call.at_ms);
+    let at = moments::in_utc(call.at_ms);
     let AuditedCall { from, method, path, .. } = call;
     let (status, caller, details) = (status(call), caller(call), details(call).join(" "));
     let line = format!("{at} {status} {caller} {from} {method} {path} {details}");

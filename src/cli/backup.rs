@@ -17,8 +17,8 @@ use ulid::Ulid;
 use super::{
     Exit, Failure,
     files::is_stream,
-    report::{Report, Table},
-    session::{Session, cannot_print},
+    report::{Report, Table, cannot_print},
+    session::Session,
     signals::Signals,
 };
 use crate::{

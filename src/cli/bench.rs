@@ -12,8 +12,8 @@ use ulid::Ulid;
 use super::{
     Exit, Failure,
     local_cluster::LocalCluster,
-    report::{Look, Report, Table},
-    session::{Credentials, cannot_print},
+    report::{Look, Report, Table, cannot_print},
+    session::Credentials,
     signals::Signals,
 };
 use crate::{

@@ -9,7 +9,7 @@ use super::{
     Exit, Failure,
     filter::FilterArgs,
     pages::page_size,
-    report::{Report, Table, complain},
+    report::{Report, Table, complain, jobs},
     session::Session,
 };
 use crate::{
@@ -266,11 +266,6 @@ impl Bulk {
             table: Table { header: vec![], rows: vec![vec![said.into()]] },
         }
     }
-}
-
-/// Formats a number of jobs: `1 job`, `2 jobs`.
-pub(super) fn jobs(count: u64) -> String {
-    if count == 1 { "1 job".to_owned() } else { format!("{count} jobs") }
 }
 
 fn progress_bar(length: u64) -> ProgressBar {

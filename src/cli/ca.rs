@@ -8,9 +8,9 @@ use tls::ClusterKey;
 
 use super::{
     Exit, Failure,
-    report::{Look, print},
-    server::cluster_keys_in,
-    session::{SERVICE_SETTINGS, cannot_print},
+    key_files::cluster_keys_in,
+    report::{Look, cannot_print, print},
+    session::SERVICE_SETTINGS,
 };
 use crate::config::{ConfigFile, ProcessEnvironment, Raw, Side};
 

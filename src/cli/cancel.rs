@@ -7,7 +7,7 @@ use super::{
     bulk::{Bulk, SelectionArgs},
     filter::job_or_filter,
     session::Session,
-    settle, states,
+    settled, states,
 };
 use crate::{queue::JobState, wire::BulkDeed};
 
@@ -44,7 +44,7 @@ impl CancelArgs {
         }
         if let Some(work_id) = work_id {
             let answer = session.client.cancel(work_id).await?;
-            return session.end(&settle::report(&answer), Exit::OK);
+            return session.end(&settled::report(&answer), Exit::OK);
         }
         let deed = BulkDeed::Cancel;
         let states = if self.state.is_empty() { deed.states(None) } else { self.state };

@@ -7,7 +7,7 @@ use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
     Failure,
-    server::{read, unusable},
+    key_files::{read, unusable},
 };
 use crate::{config::Config, http::Tls};
 

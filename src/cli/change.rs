@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use clap::{ArgGroup, Args};
 
 use super::{
-    Exit, Failure, add,
+    Exit, Failure,
     bulk::{Bulk, SelectionArgs},
     filter::job_or_filter,
     input,
@@ -64,7 +64,7 @@ pub(super) struct ChangeArgs {
     #[arg(long, value_name = "QUEUE", value_parser = QueueName::parse)]
     to: Option<QueueName>,
     /// Set a tag; may be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = add::tag)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = input::tag)]
     set_tag: Vec<(String, String)>,
     /// Remove a tag; may be repeated.
     #[arg(long, value_name = "KEY")]

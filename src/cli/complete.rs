@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::{Exit, Failure, input, session::Session, settle};
+use super::{Exit, Failure, input, session::Session, settle, settled};
 use crate::wire::{CompleteRequest, RESULT_BYTES_MAX};
 
 /// Mark a claimed job as completed.
@@ -25,6 +25,6 @@ impl CompleteArgs {
             then: vec![],
         };
         let answer = session.client.complete(&request).await?;
-        session.end(&settle::report(&answer), Exit::OK)
+        session.end(&settled::report(&answer), Exit::OK)
     }
 }

@@ -33,7 +33,7 @@ use tokio::{
 
 use super::{
     Exit, Failure,
-    keygen::random_bytes,
+    random::random_bytes,
     report::{Report, Table},
     session::Session,
 };

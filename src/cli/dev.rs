@@ -19,9 +19,9 @@ use self::{
 use super::{
     Exit, Failure,
     local_cluster::{LocalCluster, Ports, ProcessState, become_voter},
-    report::{Look, Reader, Report, Table},
+    report::{Look, Reader, Report, Table, cannot_print},
     screen::{self, CTRL_C, CTRL_D, Screen},
-    session::{Credentials, cannot_print, client},
+    session::{Credentials, client},
     signals::Signals,
 };
 use crate::{

@@ -4,10 +4,10 @@ use clap::Args;
 
 use super::{
     Exit, Failure,
-    bulk::{Bulk, SelectionArgs, jobs},
+    bulk::{Bulk, SelectionArgs},
     filter::job_or_filter,
     pages::page_size,
-    report::{Report, Table},
+    report::{Report, Table, jobs},
     session::Session,
 };
 use crate::wire::{BulkDeed, DiscardRequest, DiscardResponse, Discarded, DiscardedJobs};

@@ -4,8 +4,9 @@ use clap::Args;
 
 use super::{
     Exit, Failure, audit,
-    report::{Reader, complain, print_to_reader, serde_name},
-    session::{Session, cannot_print},
+    moments::in_utc,
+    report::{Reader, cannot_print, complain, print_to_reader, serde_name},
+    session::Session,
 };
 use crate::{
     client::{EventsRequest, Told},
@@ -70,7 +71,7 @@ impl EventsArgs {
 }
 
 fn line(format: Format, event: &Event, json: String) -> String {
-    let (at, name) = (time(event.at_ms), type_name(event, &json));
+    let (at, name) = (in_utc(event.at_ms), type_name(event, &json));
     let (subject, details) = (subject(event), details(event).join(" "));
     let line = match format {
         Format::Json | Format::Jsonl => json,
@@ -87,12 +88,6 @@ fn type_name(event: &Event, json: &str) -> String {
     }
     let fields: serde_json::Value = serde_json::from_str(json).unwrap_or_default();
     fields["type"].as_str().unwrap_or("-").to_owned()
-}
-
-/// Formats a time as UTC, to the millisecond.
-pub(super) fn time(at_ms: u64) -> String {
-    let at = i64::try_from(at_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    at.map_or_else(|| at_ms.to_string(), |at| format!("{at:.3}"))
 }
 
 /// Returns the job, member, leader or caller that the event is about.

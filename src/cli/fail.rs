@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::{Exit, Failure, input, session::Session, settle};
+use super::{Exit, Failure, input, session::Session, settle, settled};
 use crate::{config, wire::FailRequest};
 
 /// Report that a claimed job failed; it is retried while it has attempts left.
@@ -37,6 +37,6 @@ impl FailArgs {
             pause_share_ms: self.pause_share.map(input::milliseconds),
         };
         let answer = session.client.fail(&request).await?;
-        session.end(&settle::report(&answer), Exit::OK)
+        session.end(&settled::report(&answer), Exit::OK)
     }
 }

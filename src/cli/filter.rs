@@ -2,7 +2,7 @@
 
 use clap::{ArgGroup, Args};
 
-use super::{add, moments::moment};
+use super::{input, moment::moment};
 use crate::{
     client::ListRequest,
     queue::{JobState, QueueName, WorkType, WorkerId},
@@ -21,7 +21,7 @@ pub(super) struct FilterArgs {
     #[arg(long = "type", value_name = "TYPE", value_parser = WorkType::parse)]
     work_type: Option<WorkType>,
     /// Only jobs with this tag; may be repeated.
-    #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = add::tag)]
+    #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = input::tag)]
     tags: Vec<(String, String)>,
     /// Only jobs that this worker holds or held last.
     #[arg(long, value_name = "WORKER", value_parser = WorkerId::parse)]

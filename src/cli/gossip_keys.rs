@@ -12,7 +12,7 @@ use tokio::{sync::watch, time::timeout};
 
 use super::{
     Failure,
-    server::{keyring, unusable},
+    key_files::{keyring, unusable},
 };
 use crate::{
     config::Config,

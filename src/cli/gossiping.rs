@@ -15,7 +15,7 @@ use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
 use clap::Args;
 
-use super::{Exit, Failure, server::keyring, worker::Teller};
+use super::{Exit, Failure, key_files::keyring, teller::Teller};
 use crate::{
     client::{Client, ClientError},
     node::{self, Gossip, Kind, MemberEnvironment, MemberOptions, OpenError},

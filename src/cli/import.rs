@@ -10,6 +10,7 @@
 mod batches;
 mod cells;
 mod fault;
+mod format;
 mod found;
 mod json;
 mod layout;
@@ -40,14 +41,13 @@ use self::{
     batches::{Batch, Batches},
     cells::Column,
     fault::LineFault,
-    found::Jobs,
+    format::Jobs,
 };
 use super::{
     Exit, Failure,
-    bulk::jobs,
     decoded::Decoded,
-    report::{Report, Table, complain, for_people, print},
-    session::{Session, cannot_print},
+    report::{Report, Table, cannot_print, complain, for_people, jobs, print},
+    session::Session,
 };
 use crate::{
     client::{Answer, ClientError},

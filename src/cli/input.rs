@@ -1,4 +1,4 @@
-//! Reads JSON from the command line: as text, as `@file`, or as `-` for stdin.
+//! Reads the values of flags: durations, tags, and JSON as text, as `@file`, or as `-` for stdin.
 
 use std::{
     io::{self, IsTerminal as _},
@@ -65,6 +65,12 @@ pub(super) fn as_typed(duration_ms: u64) -> String {
     let fitting = units.into_iter().find(|(_, unit_ms)| duration_ms.is_multiple_of(*unit_ms));
     let (unit, unit_ms) = fitting.unwrap_or(("ms", 1));
     format!("{}{unit}", duration_ms / unit_ms)
+}
+
+/// Reads `KEY=VALUE`.
+pub(super) fn tag(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("must be KEY=VALUE")?;
+    Ok((key.to_owned(), value.to_owned()))
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::{
     Exit, Failure,
-    report::{Report, Table, complain, print, readable},
-    session::{Session, cannot_print},
+    report::{Report, Table, cannot_print, complain, print, readable},
+    session::Session,
 };
 use crate::{client::is_terminal, queue::JobId, wire::Job};
 

@@ -9,8 +9,8 @@ use serde_json::json;
 use super::{
     Exit, Failure,
     args::Cli,
-    report::print,
-    session::{Session, cannot_print},
+    report::{cannot_print, print},
+    session::Session,
 };
 
 const EXAMPLES: &str = "\

@@ -1,15 +1,10 @@
-//! Reads and prints times in the time zone of this machine.
+//! Formats times for people: in a time zone, or as the distance from now.
 
 use std::time::SystemTime;
 
-use jiff::{
-    Timestamp, ToSpan as _, ZonedDateTime,
-    civil::{Date, DateTime, Time},
-    tz::TimeZone,
-};
+use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 
-use super::{input::milliseconds, report::for_people};
-use crate::config;
+use super::report::for_people;
 
 /// Returns the current time, in ms since the Unix epoch.
 pub(super) fn now_ms() -> u64 {
@@ -38,59 +33,15 @@ pub(super) fn in_zone(at_ms: u64, zone: TimeZone) -> Option<ZonedDateTime> {
     Some(at.to_zoned_datetime(zone))
 }
 
-/// Reads a time in the past: how long ago (`2h`), or `03:00`, `2026-12-21`, `2026-12-21 03:00`, with `Z` or an
-/// offset for another time zone. Returns ms since the Unix epoch.
-pub(super) fn moment(text: &str) -> Result<u64, String> {
-    let now = ZonedDateTime::now();
-    let at = match config::duration(text) {
-        Ok(ago) => return Ok(now_ms().saturating_sub(milliseconds(ago))),
-        Err(_) => time_in(text, &now),
-    };
-    let at = at.and_then(|at| u64::try_from(at.as_millisecond()).ok());
-    at.ok_or_else(|| {
-        "must be a time, such as `2026-12-21 03:00`, or how long ago, such as `2h`".into()
-    })
-}
-
-fn time_in(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
-    if let Ok(at) = text.parse::<Timestamp>() {
-        return Some(at);
-    }
-    let here = |at: DateTime| at.to_zoned_datetime(now.time_zone().clone()).ok();
-    if let Ok(date) = text.parse::<Date>() {
-        // A date with a time also parses as a date.
-        let at = text.parse::<DateTime>().unwrap_or_else(|_| date.into());
-        return here(at).map(|at| at.timestamp());
-    }
-    let today = here(now.date().to_datetime(text.parse::<Time>().ok()?))?;
-    let last = if today > *now { today.checked_sub(1.day()).ok()? } else { today };
-    Some(last.timestamp())
+/// Formats a time as UTC, to the millisecond.
+pub(super) fn in_utc(at_ms: u64) -> String {
+    let at = i64::try_from(at_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    at.map_or_else(|| at_ms.to_string(), |at| format!("{at:.3}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_moment_is_a_time_or_how_long_ago_it_was() {
-        let now: ZonedDateTime = "2026-12-21T12:00:00[Europe/Berlin]".parse().unwrap();
-        let read = |text| time_in(text, &now).map(|at| at.to_string());
-        for (text, expected) in [
-            ("2026-12-21T03:00:00Z", Some("2026-12-21T03:00:00Z")),
-            ("2026-12-21T03:00:00+05:00", Some("2026-12-20T22:00:00Z")),
-            ("2026-12-21 03:00", Some("2026-12-21T02:00:00Z")),
-            ("2026-12-21", Some("2026-12-20T23:00:00Z")),
-            ("03:00", Some("2026-12-21T02:00:00Z")),
-            ("13:00", Some("2026-12-20T12:00:00Z")),
-            ("soon", None),
-        ] {
-            assert_eq!(read(text).as_deref(), expected, "{text}");
-        }
-        let then = moment("2h").unwrap();
-        let hours_ago = now_ms() - then;
-        assert!((7_200_000..7_260_000).contains(&hours_ago), "{hours_ago}");
-        assert!(moment("soon").unwrap_err().contains("`2h`"));
-    }
 
     #[test]
     fn times_are_told_from_now() {

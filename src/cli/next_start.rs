@@ -5,7 +5,8 @@ use std::{fs, io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
-    Failure, certificate, files::is_stream, gossip_keys::KeySource, operator::Console, server,
+    Failure, certificate, credentials, files::is_stream, gossip_keys::KeySource,
+    key_files::unusable, operator::Console,
 };
 use crate::{
     config::{Config, Explained},
@@ -77,17 +78,18 @@ impl NextStart {
     /// Reads the files as a start does.
     fn check(&self, next: &Config, is_closed: bool) -> Result<(), (TroubleCode, Failure)> {
         let of_settings = |fault| (TroubleCode::SettingsUnusable, fault);
-        let keys = server::cluster_keys(next).map_err(of_settings)?;
+        let keys = credentials::cluster_keys(next).map_err(of_settings)?;
         match (&next.cluster_key_file, self.console.tls()) {
-            (None, _) if is_closed => return Err(of_settings(server::lacks_key(next))),
+            (None, _) if is_closed => return Err(of_settings(credentials::lacks_key(next))),
             (Some(file), Some(tls)) if !tls.has_any_of(&keys) => {
                 let reason = "has none of the keys that the server uses, so the other servers and the clients would refuse it";
-                return Err(of_settings(server::unusable("cluster_key_file", file, reason)));
+                return Err(of_settings(unusable("cluster_key_file", file, reason)));
             }
             _ => {}
         }
-        let certificates = server::certificates(&next.node_id, next, &keys).map_err(of_settings)?;
-        KeySource::of(next, keys).and_then(|_| server::access(next)).map_err(of_settings)?;
+        let certificates =
+            credentials::certificates(&next.node_id, next, &keys).map_err(of_settings)?;
+        KeySource::of(next, keys).and_then(|_| credentials::access(next)).map_err(of_settings)?;
         certificate::check(next, certificates.as_ref().map(|(_, tls)| tls))
             .map_err(|fault| (TroubleCode::CertificateUnusable, fault))
     }

@@ -14,10 +14,9 @@ use tls::PeerConfigs;
 use tokio::sync::Notify;
 
 use super::{
-    Failure, certificate,
+    Failure, certificate, credentials,
     gossip_keys::{KeyKeeper, KeySource},
     logging::LogControl,
-    server,
 };
 use crate::{
     config::{CHANGEABLE, Change, Config, Explained},
@@ -176,10 +175,11 @@ impl Operator for Console {
         let invalid = |failure: Failure| ApiError::new(Code::InvalidArgument, failure.message());
         // Everything that can fail comes first, so that a failure changes nothing.
         let next = (self.reread.read)().map_err(invalid)?;
-        let access = server::access(&next).map_err(invalid)?;
-        let keys = server::cluster_keys(&next).map_err(invalid)?;
+        let access = credentials::access(&next).map_err(invalid)?;
+        let keys = credentials::cluster_keys(&next).map_err(invalid)?;
         // Another name takes a restart, and peers refuse a certificate that doesn't have the current one.
-        let certificates = server::certificates(&self.node_id, &next, &keys).map_err(invalid)?;
+        let certificates =
+            credentials::certificates(&self.node_id, &next, &keys).map_err(invalid)?;
         certificate::check(&next, certificates.as_ref().map(|(_, tls)| tls)).map_err(invalid)?;
         let gossip_keys = KeySource::of(&next, keys).map_err(invalid)?;
         let mut settings = self.lock();

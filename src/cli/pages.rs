@@ -9,8 +9,7 @@ use serde_json::{Value, value::RawValue};
 
 use super::{
     Failure,
-    report::{Look, Reader, Report, print, print_to_reader},
-    session::cannot_print,
+    report::{Look, Reader, Report, cannot_print, print, print_to_reader},
 };
 use crate::{config::Format, wire::PAGE_MAX};
 

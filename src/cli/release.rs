@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::{Exit, Failure, input, session::Session, settle};
+use super::{Exit, Failure, input, session::Session, settle, settled};
 use crate::{config, wire::ReleaseRequest};
 
 /// Give a claimed job back without using up an attempt.
@@ -29,6 +29,6 @@ impl ReleaseArgs {
             pause_share_ms: self.pause_share.map(input::milliseconds),
         };
         let answer = session.client.release(&request).await?;
-        session.end(&settle::report(&answer), Exit::OK)
+        session.end(&settled::report(&answer), Exit::OK)
     }
 }

@@ -9,6 +9,7 @@ use comfy_table::{
     Table as ComfyTable, presets,
 };
 
+use super::{Exit, Failure};
 use crate::{config::Format, queue::JobState, worker::as_shown};
 
 /// The spaces around a cell.
@@ -335,6 +336,16 @@ pub(super) fn shortened(text: &str, longest: usize) -> String {
         return flat;
     }
     flat.chars().take(longest.saturating_sub(1)).chain(['…']).collect()
+}
+
+/// Formats a number of jobs: `1 job`, `2 jobs`.
+pub(super) fn jobs(count: u64) -> String {
+    if count == 1 { "1 job".to_owned() } else { format!("{count} jobs") }
+}
+
+/// Returns the failure for output that can't be written.
+pub(super) fn cannot_print(error: &std::io::Error) -> Failure {
+    Failure::new(Exit::FAILED, "output", format!("cannot write to stdout: {error}"))
 }
 
 #[cfg(test)]

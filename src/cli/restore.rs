@@ -15,11 +15,11 @@ use ulid::Ulid;
 
 use super::{
     Exit, Failure, Platform,
+    credentials::cluster_keys,
     decoded::{Source, other_compression, unpacked},
     files::{self, Heir},
-    report::{Look, Report, Table, complain},
-    server::{cluster_keys, of_open_error, raft_environment, raft_options},
-    session::cannot_print,
+    report::{Look, Report, Table, cannot_print, complain},
+    server::{of_open_error, raft_environment, raft_options},
     setting_args::ServerArgs,
 };
 use crate::{

@@ -5,10 +5,10 @@ use serde_json::json;
 
 use super::{
     Exit, Failure,
-    bulk::{AmountArgs, Bulk, jobs},
+    bulk::{AmountArgs, Bulk},
     filter::{FilterArgs, job_or_filter},
     pages::{Pages, items_of, page_size},
-    report::{Report, Table},
+    report::{Report, Table, jobs},
     session::Session,
     states,
 };

@@ -1,9 +1,8 @@
 //! Starts a node with its HTTP server, for `serve` and `run`.
 
-use std::{fs, io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
-use membership::{Keyring, Profile};
-use tls::{ClusterKey, PeerConfigs, ServerIdentity};
+use membership::Profile;
 use tokio::{
     net::{TcpListener, TcpSocket, UdpSocket},
     sync::oneshot,
@@ -14,6 +13,7 @@ use tokio::{
 use super::{
     Exit, Failure, Platform,
     certificate::CertificateFiles,
+    credentials::{access, certificates, cluster_keys, lacks_key},
     descriptors, files,
     gossip_keys::{KeyKeeper, KeySource},
     next_start::NextStart,
@@ -21,8 +21,8 @@ use super::{
 };
 use crate::{
     archive::{self, DiskArchive},
-    config::{Bootstrap, Config, Derived, GossipProfile, TimingPreset, secret_file, text_of},
-    http::{self, Access, Exposure, Hold, HttpOptions, Tls},
+    config::{Bootstrap, Config, Derived, GossipProfile, TimingPreset},
+    http::{self, Access, Exposure, Hold, HttpOptions},
     node::{
         self, Archive, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError, RaftRuntime,
         Space, TlsNet,
@@ -185,16 +185,6 @@ async fn stays_closed(handle: &Handle) -> bool {
     handle.is_closed()
 }
 
-/// The failure of a server of a closed cluster that has no cluster key.
-pub(super) fn lacks_key(config: &Config) -> Failure {
-    let message = format!(
-        "cluster_key_file: is required, because the data in {} is that of a closed cluster, and nobody could call this server: \
-         name the file with the cluster's key. Keep the data directory",
-        config.data_dir.display()
-    );
-    Failure::new(Exit::USAGE, "invalid_configuration", message)
-}
-
 /// How many connections may wait to be accepted, if the kernel allows that many.
 const BACKLOG: u32 = 1024;
 
@@ -322,62 +312,6 @@ fn gossip(config: &Config, keys: Option<&KeySource>) -> Option<GossipOptions> {
     })
 }
 
-/// Reads the configured cluster keys, and derives everything from them. Returns none if no file is set.
-pub(super) fn cluster_keys(config: &Config) -> Result<Vec<ClusterKey>, Failure> {
-    let keys = config.cluster_key_file.as_deref().map(cluster_keys_in).transpose()?;
-    Ok(keys.unwrap_or_default())
-}
-
-/// Reads a file of cluster keys, and derives everything from them.
-pub(super) fn cluster_keys_in(file: &Path) -> Result<Vec<ClusterKey>, Failure> {
-    Ok(keyring("cluster_key_file", file)?.keys().iter().map(ClusterKey::derive).collect())
-}
-
-/// Makes this server's certificates, if there is a cluster key: for its peers, and for clients.
-pub(super) fn certificates(
-    node_id: &str,
-    config: &Config,
-    keys: &[ClusterKey],
-) -> Result<Option<(PeerConfigs, Tls)>, Failure> {
-    if keys.is_empty() {
-        return Ok(None);
-    }
-    let identity = ServerIdentity::new(keys, node_id, &hosts(config));
-    let identity = identity.map_err(|error| {
-        Failure::new(Exit::USAGE, "invalid_configuration", format!("cluster_key_file: {error}"))
-    })?;
-    Ok(Some((identity.for_peers(), Tls::new(keys, &identity))))
-}
-
-/// Returns the names and addresses at which clients reach this server.
-fn hosts(config: &Config) -> Vec<String> {
-    let advertised = config.peer_advertise.rsplit_once(':').map(|(host, _)| host.to_owned());
-    let own = ["localhost".to_owned(), "127.0.0.1".to_owned(), config.listen.ip().to_string()];
-    let mut hosts: Vec<String> =
-        own.into_iter().chain(advertised).chain(config.host_names.iter().cloned()).collect();
-    hosts.sort();
-    hosts.dedup();
-    hosts
-}
-
-/// Reads a file of keys, which `setting` names.
-pub(super) fn keyring(setting: &str, file: &Path) -> Result<Keyring, Failure> {
-    let invalid = |reason: String| {
-        Failure::new(Exit::USAGE, "invalid_configuration", format!("{setting}: {reason}"))
-    };
-    // Clients and workers name such files, too, and their settings aren't checked as a server's are.
-    let name = file.to_str().map(|name| secret_file(name.trim())).transpose().map_err(invalid)?;
-    let file = name.as_ref().map_or(file, Path::new);
-    let bytes = fs::read(file).map_err(|error| {
-        invalid(format!("cannot read the keyring {}: {}", file.display(), unreadable(file, &error)))
-    })?;
-    Keyring::warn_if_open_to_others(file);
-    // Files of other systems can have a byte order mark or be UTF-16.
-    let keyring =
-        text_of(&bytes).and_then(|text| Keyring::parse(text).map_err(|it| it.to_string()));
-    keyring.map_err(|reason| unusable(setting, file, &reason))
-}
-
 /// Returns the address for clients on other machines: the one it listens at, or, if that is every address, the
 /// host that it advertises to its peers.
 fn http_address(config: &Config) -> String {
@@ -397,32 +331,6 @@ fn bootstrap(Derived { bootstrap, seeds, .. }: &Derived) -> raft::Bootstrap {
             raft::Bootstrap::Expect { voters, seeds, only }
         }
     }
-}
-
-/// Reads the file with the access tokens.
-pub(super) fn access(config: &Config) -> Result<Option<Access>, Failure> {
-    let Some(file) = &config.access_file else { return Ok(None) };
-    let access = text_of(&read("access_file", file)?).and_then(Access::parse);
-    access.map(Some).map_err(|reason| unusable("access_file", file, &reason))
-}
-
-/// Reads the file that the setting `key` names.
-pub(super) fn read(key: &str, file: &Path) -> Result<Vec<u8>, Failure> {
-    fs::read(file).map_err(|error| unusable(key, file, &unreadable(file, &error)))
-}
-
-/// Says why a file can't be read.
-fn unreadable(file: &Path, error: &io::Error) -> String {
-    match files::other_owner(file).filter(|_| error.kind() == io::ErrorKind::PermissionDenied) {
-        Some(owner) => format!("{error}: {owner}"),
-        None => error.to_string(),
-    }
-}
-
-/// The failure for the file that the setting `key` names.
-pub(super) fn unusable(key: &str, file: &Path, reason: &str) -> Failure {
-    let message = format!("{key}: {}: {reason}", file.display());
-    Failure::new(Exit::USAGE, "invalid_configuration", message)
 }
 
 fn http_options(
@@ -501,7 +409,9 @@ fn is_wrong_place(kind: io::ErrorKind) -> bool {
 mod tests {
     use std::path::PathBuf;
 
+    use membership::Keyring;
     use raft::{Lifeline, Timing};
+    use tls::ClusterKey;
 
     use super::*;
     use crate::config::{ConfigFile, ProcessEnvironment, Raw, Side};

@@ -12,8 +12,8 @@ use tokio::{task::JoinSet, time::timeout};
 use super::{
     Exit, Failure,
     decoded::read_short,
-    report::{Look, Report, complain},
-    server::{cluster_keys_in, keyring},
+    key_files::{cluster_keys_in, keyring},
+    report::{Look, Report, cannot_print, complain},
 };
 use crate::{
     client::{Answer, Client, ClientError, Dialer, Options, Trust},
@@ -256,10 +256,6 @@ pub(super) fn for_commands(
     let no_token = is_overridden.then(|| ("QUEUE_ACCESS_TOKEN", String::new()));
     let address = ("QUEUE_ADDR", config.addresses.join(","));
     [address].into_iter().chain(token_file).chain(ca_file).chain(key_file).chain(no_token).collect()
-}
-
-pub(super) fn cannot_print(error: &std::io::Error) -> Failure {
-    Failure::new(Exit::FAILED, "output", format!("cannot write to stdout: {error}"))
 }
 
 /// Returns the output format, from the configuration and the type of stdout.

@@ -11,9 +11,9 @@ use self::overview::{Overview, neediest_queues};
 use super::{
     Exit, Failure,
     moments::now_ms,
-    report::{Look, Reader, Report, print},
+    report::{Look, Reader, Report, cannot_print, print},
     screen::{self, CTRL_C, CTRL_D, Paint, Screen},
-    session::{Session, cannot_print},
+    session::Session,
     signals::Signals,
 };
 use crate::{

@@ -6,8 +6,8 @@ use super::{
     Exit, Failure,
     moments::{dated, now_ms},
     pages::{Pages, items_of},
-    report::{Cell, Reader, Report, Table, for_people, print_to_reader},
-    session::{Session, cannot_print},
+    report::{Cell, Reader, Report, Table, cannot_print, for_people, print_to_reader},
+    session::Session,
 };
 use crate::{
     client::Answer,

@@ -5,47 +5,39 @@ use std::{
     ffi::OsString,
     io,
     sync::Arc,
-    thread,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use clap::Args;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, watch},
     time::timeout,
 };
 use ulid::Ulid;
 
 use super::{
-    Exit, Failure,
-    add::tag,
-    child,
+    Exit, Failure, child,
     gossiping::{GossipArgs, Gossiping},
-    input, needs,
+    input::{self, tag},
+    needs,
     post::PostArgs,
-    report::{complain, for_people},
+    report::for_people,
     session::{self, Session},
     signals::Signals,
+    teller::Teller,
 };
 use crate::{
-    client::{Client, Lost},
+    client::Client,
     config::{self, ClientConfig, ProcessEnvironment},
     queue::{QueueName, WorkType, WorkerId},
     wire::{Has, Worker},
-    worker::{
-        Agent, AgentError, AgentOptions, Handler, Happening, Observer, Order, Orphans, Secrets,
-        find,
-    },
+    worker::{Agent, AgentError, AgentOptions, Handler, Order, Orphans, Secrets, find},
 };
 
-/// How many messages may wait to be written to stderr. Further messages are lost.
-const UNTOLD_MAX: usize = 1000;
 /// How long a server may take to say whether an earlier worker had this name.
 const PREDECESSOR_PATIENCE: Duration = Duration::from_secs(1);
 /// How much of the host's name becomes part of a worker's name.
 const HOST_BYTES_MAX: usize = 80;
-/// When to repeat the same message. In an outage, each attempt fails like the previous one.
-const SAID_AGAIN_AFTER: Duration = Duration::from_secs(30);
 /// How long to wait for the last messages to be written.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
@@ -276,101 +268,6 @@ fn take_over(earlier: &Worker) -> String {
     format!(
         "taking over as {node_id} from an earlier worker, which was last seen {seen} ago{jobs}; if it still runs, it stops\n"
     )
-}
-
-/// Reports a worker's events on stderr, because stdout belongs to the commands. A separate thread writes, so
-/// that a slow reader never delays a heartbeat.
-#[derive(Debug, Clone)]
-pub(super) struct Teller {
-    untold: mpsc::Sender<String>,
-    /// Whether the worker posts its jobs, and runs no commands.
-    is_posting: bool,
-}
-
-impl Teller {
-    /// Starts the thread. The receiver is notified when all messages are written, after the last clone is
-    /// dropped.
-    fn start(handler: &Handler) -> (Self, oneshot::Receiver<()>) {
-        let (teller, mut untold) = mpsc::channel::<String>(UNTOLD_MAX);
-        let (told, is_told) = oneshot::channel();
-        thread::spawn(move || {
-            let mut last: Option<(String, Instant)> = None;
-            while let Some(message) = untold.blocking_recv() {
-                let is_same = |(said, at): &(String, Instant)| {
-                    *said == message && at.elapsed() < SAID_AGAIN_AFTER
-                };
-                if !last.as_ref().is_some_and(is_same) {
-                    complain(&message);
-                    last = Some((message, Instant::now()));
-                }
-            }
-            drop(told);
-        });
-        (Self { untold: teller, is_posting: matches!(handler, Handler::Post(_)) }, is_told)
-    }
-
-    /// A function that queues a client's warnings. It doesn't keep the thread from ending.
-    fn warner(&self) -> impl Fn(&str) + Send + Sync + use<> {
-        let untold = self.untold.downgrade();
-        move |warning| drop(untold.upgrade().map(|it| it.try_send(format!("warning: {warning}\n"))))
-    }
-
-    /// Queues a message, unless too many are waiting.
-    pub(super) fn tell(&self, message: String) {
-        drop(self.untold.try_send(message));
-    }
-}
-
-impl Observer for Teller {
-    fn observe(&self, happening: &Happening) {
-        self.tell(match happening {
-            Happening::Started { work } => {
-                let (id, attempt, of) = (&work.work_id, work.attempt, work.max_attempts);
-                format!("job {id} started (queue {}, attempt {attempt} of {of})\n", work.queue)
-            }
-            Happening::Settled { work, how, detail } => match detail {
-                Some(detail) => format!("job {} {how}: {detail}\n", work.work_id),
-                None => format!("job {} {how}\n", work.work_id),
-            },
-            Happening::NotSettledYet { work, how, error } => {
-                let id = &work.work_id;
-                format!("job {id} has {how}, but no server has accepted that yet: {error}; trying again\n")
-            }
-            Happening::GivenUp { work, how: "released" } => {
-                format!("job {} was not given back in time\n", work.work_id)
-            }
-            Happening::GivenUp { work, how } => {
-                format!("job {} has {how}, but no server accepted that in time\n", work.work_id)
-            }
-            Happening::Hindered { why, pause } => {
-                let pause = for_people(input::milliseconds(*pause));
-                let what = if self.is_posting { "" } else { "this machine cannot run the command: " };
-                format!(
-                    "{what}{why}. The job is given back without using up an attempt; taking no new jobs for {pause}\n"
-                )
-            }
-            Happening::NotSettled { work, how, error } => {
-                format!("job {} could not be {how}: {error}\n", work.work_id)
-            }
-            Happening::Ended { work, why } => {
-                let why = match why {
-                    Lost::Cancelled => "was cancelled",
-                    Lost::Taken => "lost its lease",
-                    Lost::Expired => "could not extend its lease",
-                };
-                let what = if self.is_posting { "request was dropped" } else { "command was stopped" };
-                format!("job {} {why}; its {what}\n", work.work_id)
-            }
-            Happening::Unanswered { error } => format!("{error}; trying again\n"),
-            Happening::Missed { session } => {
-                format!("the servers considered this worker dead; continuing with session {session}\n")
-            }
-            Happening::Drained { is_drained: true } => {
-                "drained: taking no new jobs until `queue undrain`\n".to_owned()
-            }
-            Happening::Drained { is_drained: false } => "taking new jobs again\n".to_owned(),
-        });
-    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,6 @@
 //! Gathers the jobs of a file into batches, and gives each job an id.
 
-use super::{
-    fault::LineFault,
-    found::{Found, Jobs},
-};
+use super::{fault::LineFault, format::Jobs, found::Found};
 use crate::{
     queue::{JobId, OnDuplicate},
     wire::{AddRequest, BATCH_DEPENDENCIES_MAX, BATCH_ITEMS_MAX},

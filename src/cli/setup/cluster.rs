@@ -10,9 +10,11 @@ use std::{
 
 use membership::Keyring;
 
-use super::{command::FOLDER, given_key};
-use crate::cli::{Failure, keygen::random_bytes, report::complain};
+use super::given_key;
+use crate::cli::{Failure, random::random_bytes, report::complain};
 
+/// Where the service has its settings.
+pub(super) const FOLDER: &str = "/etc/quorate";
 pub(super) const PEER_PORT: u16 = 8771;
 /// The most voters that can found a cluster.
 const SERVERS_MAX: usize = 9;

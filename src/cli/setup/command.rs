@@ -12,7 +12,7 @@ use rustix::process::geteuid;
 use serde_json::json;
 
 use super::{
-    cluster::{Answer, Cluster, Key, PEER_PORT},
+    cluster::{Answer, Cluster, FOLDER, Key, PEER_PORT},
     files::{SERVICE, Settings, cannot_write, check, group, write},
     service::{Service, has_service, start_service},
 };
@@ -36,8 +36,6 @@ Examples:
   sudo queue setup --alone                         one server, for programs on this machine
   ssh 10.0.0.1 sudo cat /etc/quorate/cluster.key | sudo queue setup 10.0.0.1 10.0.0.2 10.0.0.3";
 
-/// Where the service has its settings.
-pub(super) const FOLDER: &str = "/etc/quorate";
 /// Where the service has its data.
 const DATA: &str = "/var/lib/quorate/node";
 

@@ -1,0 +1,89 @@
+//! Finds the format of a file, and reads its jobs.
+
+use std::{
+    io::{BufRead, Cursor, Read as _},
+    path::Path,
+};
+
+use super::{fault::LineFault, found::Found, json::Objects, layout::Layout, sheet::Sheet};
+
+/// How much of a table is read to find its layout.
+const BEGINNING_BYTES: u64 = 256 << 10;
+
+type Text = Box<dyn BufRead + Send>;
+
+/// The jobs of a file, in its order.
+pub(super) enum Jobs {
+    /// As JSON.
+    Json(Objects<Text>),
+    /// As a table.
+    Sheet(Sheet<Text>),
+}
+
+/// The format that a file's name suggests.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Name {
+    Json,
+    Table,
+    Neither,
+}
+
+impl Jobs {
+    /// Finds the format from the file's name, or else from the beginning of its text.
+    pub(super) fn of(mut text: Text, file: &Path) -> Result<Self, LineFault> {
+        let first = {
+            let beginning = text.fill_buf().map_err(|error| LineFault::of_io(1, error))?;
+            let beginning = String::from_utf8_lossy(beginning);
+            beginning.chars().find(|letter| !matches!(letter, '\u{feff}' | '\0'..=' '))
+        };
+        let name = name(file);
+        if name == Name::Json || matches!(first, None | Some('{' | '[')) {
+            return Ok(Self::Json(Objects::new(text)));
+        }
+        let mut beginning = Vec::new();
+        let read = (&mut text).take(BEGINNING_BYTES).read_to_end(&mut beginning);
+        let length = read.map_err(|error| LineFault::of_io(1, error))?;
+        let is_whole = (length as u64) < BEGINNING_BYTES;
+        let layout = Layout::of(&String::from_utf8_lossy(&beginning), is_whole);
+        let text: Text = Box::new(Cursor::new(beginning).chain(text));
+        match layout {
+            Ok(layout) if name == Name::Table || layout.is_evident() => {
+                Ok(Self::Sheet(Sheet::new(text, layout)))
+            }
+            Err(fault) if name == Name::Table => Err(fault),
+            Ok(layout) if is_whole && !layout.has_rows => {
+                let reason = "found no jobs: this line isn't a JSON object, and if it is the header of a table, no \
+                              rows follow";
+                Err(LineFault::Bad { line: layout.header, reason: reason.to_owned() })
+            }
+            // Neither format fits, so the JSON reader reports the error.
+            Ok(_) | Err(_) => Ok(Self::Json(Objects::new(text))),
+        }
+    }
+
+    /// The layout, if the file is a table.
+    pub(super) fn layout(&self) -> Option<&Layout> {
+        match self {
+            Self::Json(_) => None,
+            Self::Sheet(sheet) => Some(sheet.layout()),
+        }
+    }
+
+    /// Returns the next job; `None` at the end.
+    pub(super) fn next(&mut self) -> Result<Option<Found>, LineFault> {
+        match self {
+            Self::Json(objects) => objects.next(),
+            Self::Sheet(sheet) => sheet.next(),
+        }
+    }
+}
+
+fn name(file: &Path) -> Name {
+    let name = file.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+    let name = name.strip_suffix(".gz").unwrap_or(&name);
+    match name.rsplit_once('.').map(|(_, ending)| ending) {
+        Some("json" | "ndjson" | "jsonl") => Name::Json,
+        Some("csv" | "tsv" | "tab") => Name::Table,
+        _ => Name::Neither,
+    }
+}
