@@ -5,12 +5,11 @@ use std::{path::PathBuf, sync::LazyLock};
 use clap::{Args, Parser, Subcommand};
 
 use super::{
-    add, add_voter, audit, backup, bench, ca, cancel, change, claim, close, complete, completions,
-    count, dashboard, dead_letters, delete_queue, dev, discard, drain, errors, events, fail, get,
-    gossip, heartbeat, help, history, keygen, leader, list, logs, man_pages, members, pause, purge,
-    queues, release, reload, remove_voter, replace_voter, restore, resume, retry, run, schedule,
-    serve, set_queue, setting_args::ClientArgs, setup, status, token, top, transfer, undrain,
-    usage, why, worker, workers,
+    add, audit, backup, bench, ca, cancel, change, claim, close, complete, completions, count,
+    dashboard, dead_letters, dev, discard, errors, events, fail, get, gossip, heartbeat, help,
+    history, keygen, leader, list, logs, man_pages, members, operate, queues, release, reload,
+    restore, retry, run, schedule, serve, set_queue, setting_args::ClientArgs, setup, status,
+    token, top, transfer, usage, voters, why, worker, workers,
 };
 
 const EXAMPLES: &str = "\
@@ -119,11 +118,11 @@ pub(super) enum Command {
     /// Make another server the leader.
     Transfer(transfer::TransferArgs),
     /// Add a voter to the cluster.
-    AddVoter(add_voter::AddVoterArgs),
+    AddVoter(voters::AddVoterArgs),
     /// Remove a voter from the cluster.
-    RemoveVoter(remove_voter::RemoveVoterArgs),
+    RemoveVoter(voters::RemoveVoterArgs),
     /// Replace a voter whose data is lost.
-    ReplaceVoter(replace_voter::ReplaceVoterArgs),
+    ReplaceVoter(voters::ReplaceVoterArgs),
     /// Create a key that encrypts the gossip, or the connections between servers.
     Keygen(keygen::KeygenArgs),
     /// Print the certificate of the cluster's CA.
@@ -154,21 +153,21 @@ pub(super) enum Command {
     /// Set a queue's limits; creates the queue if needed.
     SetQueue(set_queue::SetQueueArgs),
     /// Delete a queue that has no unfinished jobs.
-    DeleteQueue(delete_queue::DeleteQueueArgs),
+    DeleteQueue(operate::DeleteQueueArgs),
     /// Pause a queue, or one share of it: workers get no more of its jobs.
-    Pause(pause::PauseArgs),
+    Pause(operate::PauseArgs),
     /// Resume a paused queue or share.
-    Resume(resume::ResumeArgs),
+    Resume(operate::ResumeArgs),
     /// Cancel all unfinished jobs of a queue.
-    Purge(purge::PurgeArgs),
+    Purge(operate::PurgeArgs),
     /// Show or change how many dead letters are kept.
     DeadLetters(dead_letters::DeadLettersArgs),
     /// Show all workers, or one.
     Workers(workers::WorkersArgs),
     /// Stop giving a worker new jobs.
-    Drain(drain::DrainArgs),
+    Drain(workers::DrainArgs),
     /// Give a drained worker new jobs again.
-    Undrain(undrain::UndrainArgs),
+    Undrain(workers::UndrainArgs),
     /// Print the script that completes `queue` commands in your shell.
     Completions(completions::CompletionsArgs),
     /// Gossip as a worker until stdin ends. Prints nothing.

@@ -1,4 +1,4 @@
-//! `queue workers`: shows recent workers.
+//! `queue workers`, `drain` and `undrain`: show recent workers, and decide whether one gets new jobs.
 
 use clap::Args;
 use serde_json::json;
@@ -6,13 +6,13 @@ use serde_json::json;
 use super::{
     Exit, Failure,
     pages::{Pages, items_of},
-    report::{Cell, Reader, Report, Table, for_people, shortened},
+    report::{Cell, Reader, Report, Table, for_people, serde_name, shortened},
     session::Session,
 };
 use crate::{
     client::Answer,
     queue::{QueueName, WorkerId},
-    wire::{Worker, WorkerResponse, WorkersResponse},
+    wire::{Worker, WorkerOperated, WorkerResponse, WorkersResponse},
 };
 
 const NOTES: &str = "\
@@ -131,6 +131,64 @@ fn last_seen(worker: &Worker) -> String {
 fn labels(worker: &Worker) -> String {
     let labels = worker.labels.iter().map(|(key, value)| format!("{key}={value}"));
     labels.collect::<Vec<_>>().join(", ")
+}
+
+/// The argument that names a worker.
+#[derive(Debug, Args)]
+struct WorkerArg {
+    /// Name of the worker.
+    #[arg(value_name = "WORKER", value_parser = WorkerId::parse)]
+    worker: WorkerId,
+}
+
+const DRAIN_NOTES: &str = "\
+The worker finishes the jobs that it has; `queue workers WORKER` shows how many are left.";
+
+/// Stop giving a worker new jobs; it is told at its next heartbeat.
+#[derive(Debug, Args)]
+#[command(after_help = DRAIN_NOTES)]
+pub(super) struct DrainArgs {
+    #[command(flatten)]
+    of: WorkerArg,
+}
+
+impl DrainArgs {
+    pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let answer = session.client.drain_worker(&self.of.worker).await?;
+        session.end(&operated(&answer), Exit::OK)
+    }
+}
+
+/// Give a drained worker new jobs again.
+#[derive(Debug, Args)]
+pub(super) struct UndrainArgs {
+    #[command(flatten)]
+    of: WorkerArg,
+}
+
+impl UndrainArgs {
+    pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let answer = session.client.resume_worker(&self.of.worker).await?;
+        session.end(&operated(&answer), Exit::OK)
+    }
+}
+
+/// Reports the answer of a call about a worker.
+fn operated(answer: &Answer<WorkerOperated>) -> Report {
+    let WorkerOperated { status, node_id, duplicate, rev } = &answer.value;
+    let done = serde_name(status);
+    let mut pairs: Vec<(&'static str, Cell)> =
+        vec![("worker", node_id.into()), ("status", done.as_str().into())];
+    if *duplicate {
+        pairs.push(("duplicate", "yes: it was already done".into()));
+    }
+    pairs.push(("rev", rev.0.into()));
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: vec![done],
+        table: Table::of_pairs(pairs),
+    }
 }
 
 #[cfg(test)]

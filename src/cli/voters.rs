@@ -1,4 +1,4 @@
-//! Shared by the commands that change voters: they ask until the change is done, and show the progress.
+//! `queue add-voter`, `remove-voter` and `replace-voter`: they ask until the change is done, and show the progress.
 
 use std::{
     io::{IsTerminal as _, Write as _},
@@ -21,16 +21,91 @@ use crate::{
 /// How long the server waits for the change in each call, ms: the progress is updated that often.
 const LOOK_MS: u64 = 1000;
 
+const ADD_NOTES: &str = "\
+Start the node first, with an empty data directory and `--join`. Then run this command on the
+machine of a voter. If a voter moved to another address, run it with the new address. You can
+safely repeat the command: it continues where it stopped.";
+
+/// Add a voter to the cluster and wait until it has caught up; prints `added`.
+#[derive(Debug, Args)]
+#[command(after_help = ADD_NOTES)]
+pub(super) struct AddVoterArgs {
+    /// Name of the node.
+    #[arg(value_name = "NODE")]
+    node: String,
+    /// Address at which the node listens for other nodes.
+    #[arg(long, value_name = "HOST:PORT")]
+    peer_addr: String,
+    #[command(flatten)]
+    wait: WaitArg,
+}
+
+impl AddVoterArgs {
+    pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let ask = async |client: &Client, request: &_| client.add_voter(request).await;
+        change(session, self.node, Some(self.peer_addr), &self.wait, ask).await
+    }
+}
+
+const REMOVE_NOTES: &str = "\
+If the node is the leader, another takes over first. The command fails if too few voters would
+remain. Afterwards, stop the node; it votes again only if you add it with `add-voter`. A name that
+isn't a voter causes only a note.";
+
+/// Remove a voter from the cluster; prints `removed`.
+#[derive(Debug, Args)]
+#[command(after_help = REMOVE_NOTES)]
+pub(super) struct RemoveVoterArgs {
+    /// Name of the node.
+    #[arg(value_name = "NODE")]
+    node: String,
+    #[command(flatten)]
+    wait: WaitArg,
+}
+
+impl RemoveVoterArgs {
+    pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let ask = async |client: &Client, request: &_| client.remove_voter(request).await;
+        change(session, self.node, None, &self.wait, ask).await
+    }
+}
+
+const REPLACE_NOTES: &str = "\
+First start a new node with the name of the lost one, an empty data directory and `--join`. Then
+run this command on the machine of a running voter. If the old node still runs with its data, it
+isn't replaced: the command only waits until it has caught up.";
+
+/// Replace a voter whose data is lost with a new node of the same name; prints `replaced`.
+#[derive(Debug, Args)]
+#[command(after_help = REPLACE_NOTES)]
+pub(super) struct ReplaceVoterArgs {
+    /// Name of the node.
+    #[arg(value_name = "NODE")]
+    node: String,
+    /// Address at which the new node listens for other nodes [default: that of the old node].
+    #[arg(long, value_name = "HOST:PORT")]
+    peer_addr: Option<String>,
+    #[command(flatten)]
+    wait: WaitArg,
+}
+
+impl ReplaceVoterArgs {
+    pub(super) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let ask = async |client: &Client, request: &_| client.replace_voter(request).await;
+        change(session, self.node, self.peer_addr, &self.wait, ask).await
+    }
+}
+
 /// The option `--wait`.
 #[derive(Debug, Args)]
-pub(super) struct WaitArg {
+struct WaitArg {
     /// Stop waiting after this time; the change itself continues.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
-    pub(super) wait: Duration,
+    wait: Duration,
 }
 
 /// Asks for a change until it is done.
-pub(super) async fn change(
+async fn change(
     session: &Session,
     node_id: String,
     peer_addr: Option<String>,
