@@ -4,12 +4,19 @@ use std::{path::PathBuf, sync::LazyLock};
 
 use clap::{Args, Parser, Subcommand};
 
-use super::{
-    add, audit, backup, bench, ca, cancel, change, claim, close, complete, completions, count,
-    dashboard, dead_letters, dev, discard, errors, events, fail, get, gossip, heartbeat, help,
-    history, keygen, leader, list, logs, man_pages, members, operate, queues, release, reload,
-    restore, retry, run, schedule, serve, set_queue, setting_args::ClientArgs, setup, status,
-    token, top, transfer, usage, voters, why, worker, workers,
+use super::{completions, help, man_pages};
+use crate::cli::{
+    access::{ca, close, keygen, token},
+    cluster::{
+        audit, backup, bench, dashboard, dev, events, leader, members, reload, restore, serve,
+        setup, status, top, transfer, voters,
+    },
+    input::setting_args::ClientArgs,
+    jobs::{
+        add, cancel, change, count, discard, errors, get, history, list, logs, retry, schedule, why,
+    },
+    queues::{dead_letters, operate, queues, set_queue, usage},
+    work::{claim, complete, fail, gossip, heartbeat, release, run, worker, workers},
 };
 
 const EXAMPLES: &str = "\

@@ -4,10 +4,10 @@ use clap::{Args, CommandFactory as _};
 use clap_complete::{Shell, generate};
 use serde_json::json;
 
-use super::{
-    Exit, Failure,
-    args::Cli,
-    report::{cannot_print, print},
+use super::args::Cli;
+use crate::cli::{
+    base::{Exit, Failure},
+    output::report::{cannot_print, print},
     session::Session,
 };
 

@@ -9,16 +9,18 @@ use std::{
 
 use clap::Parser as _;
 
-use super::{
-    Exit, Failure, Platform,
-    args::{Cli, Command},
-    logging,
-    report::complain,
-    session::{Session, look},
-};
-use crate::config::{
-    ClientConfig, ProcessEnvironment, Raw, Side,
-    secrets::{self, Keys},
+use super::args::{Cli, Command};
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        output::report::complain,
+        server::{Platform, logging},
+        session::{Session, look},
+    },
+    config::{
+        ClientConfig, ProcessEnvironment, Raw, Side,
+        secrets::{self, Keys},
+    },
 };
 
 /// Runs the process: reads its arguments and environment once, runs the command and returns the exit code.

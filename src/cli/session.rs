@@ -9,13 +9,15 @@ use std::{
 
 use tokio::{task::JoinSet, time::timeout};
 
-use super::{
-    Exit, Failure,
-    decoded::read_short,
-    key_files::{cluster_keys_in, keyring},
-    report::{Look, Report, cannot_print, complain},
-};
 use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input::{
+            decoded::read_short,
+            key_files::{cluster_keys_in, keyring},
+        },
+        output::report::{Look, Report, cannot_print, complain},
+    },
     client::{Answer, Client, ClientError, Dialer, Options, Trust},
     config::{ClientConfig, Color, ConfigFile, Format, ProcessEnvironment},
     wire::AccessToken,

@@ -1,0 +1,60 @@
+//! `queue close` and `queue open`: decide whether the cluster accepts calls without encryption and access tokens.
+
+use clap::Args;
+
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        output::report::{Cell, Report, Table},
+        session::Session,
+    },
+    client::Answer,
+    wire::AccessResponse,
+};
+
+const CLOSE_NOTES: &str = "\
+Every server needs the cluster key first (`cluster_key_file`), and every client a token from
+`queue token create`. This command names the servers and clients that lack them, and then changes
+nothing. It also refuses while a server has run for less than 24 hours, because a restart makes
+a server forget its callers. `queue open` opens the cluster again.";
+
+/// Close the cluster: every call then requires encryption and an access token.
+#[derive(Debug, Args)]
+#[command(after_help = CLOSE_NOTES)]
+pub(crate) struct CloseArgs {
+    /// Close the cluster even if that locks out servers or clients.
+    #[arg(long)]
+    force: bool,
+}
+
+/// Open a closed cluster again to calls without an access token.
+///
+/// The servers' settings then decide which calls need a token, as before `queue close`.
+#[derive(Debug, Args)]
+pub(crate) struct OpenArgs {}
+
+impl CloseArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let closed = session.client.close_cluster(self.force).await;
+        let closed = closed.map_err(|error| {
+            Failure::from(error).map_message(|text| text.replace("use `force`", "add --force"))
+        })?;
+        session.end(&report(&closed), Exit::OK)
+    }
+}
+
+impl OpenArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        session.end(&report(&session.client.open_cluster().await?), Exit::OK)
+    }
+}
+
+fn report(answer: &Answer<AccessResponse>) -> Report {
+    let done = if answer.value.is_closed { "closed" } else { "open" };
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: vec![done.to_owned()],
+        table: Table::of_pairs([("cluster", Cell::from(done))]),
+    }
+}

@@ -1,0 +1,241 @@
+//! `queue token`: access tokens that all servers of the cluster accept.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use serde_json::json;
+
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input,
+        output::{
+            moments::{dated, from_now, now_ms},
+            pages::items_of,
+            report::{Cell, Report, Table, complain, serde_name},
+        },
+        session::Session,
+    },
+    client::{Answer, Trust},
+    config,
+    queue::{self, QueuePattern, TokenName},
+    wire::{
+        CreateTokenRequest, CreateTokenResponse, RevokeTokenResponse, TokenInfo, TokensResponse,
+    },
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  queue token create mailer --scope work --expires 90d > token
+  QUEUE_ACCESS_TOKEN_FILE=token queue worker -- ./send
+  queue token revoke mailer
+
+Create, list and revoke tokens on a server, as a user who can read the cluster key, or with a token for `admin`.";
+
+/// Create, list and revoke access tokens.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct TokenArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Create an access token; prints its secret, which nothing shows again.
+    Create(CreateArgs),
+    /// List all access tokens, without their secrets; prints the names.
+    List,
+    /// Revoke an access token: the servers refuse it from now on.
+    Revoke(NameArg),
+    /// Print your own access token for the cluster's new key. Run it while the servers still have the old key, too.
+    Repin,
+}
+
+#[derive(Debug, Args)]
+struct NameArg {
+    /// Name of the token.
+    #[arg(value_name = "NAME", value_parser = name)]
+    name: TokenName,
+}
+
+#[derive(Debug, Args)]
+struct CreateArgs {
+    #[command(flatten)]
+    of: NameArg,
+    /// What the token allows; can be given several times, or with commas.
+    #[arg(long, required = true, value_enum, value_delimiter = ',', value_name = "SCOPE")]
+    scope: Vec<Scope>,
+    /// Limit the token to jobs of this queue, or of all that match `mail*`; can be given several times, or with commas.
+    #[arg(long, value_delimiter = ',', value_name = "QUEUE", value_parser = QueuePattern::parse)]
+    queue: Vec<QueuePattern>,
+    /// Limit the token to this many requests each second at each server. Heartbeats and the ends of jobs always pass.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    requests_per_second: Option<u32>,
+    /// Limit the token to this many bytes each second at each server.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    bytes_per_second: Option<u64>,
+    /// Let the token expire after this time, such as 90d [default: never].
+    #[arg(long, value_name = "DURATION", value_parser = config::duration)]
+    expires: Option<Duration>,
+}
+
+/// What a token allows.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Scope {
+    /// Read everything, payloads included.
+    Read,
+    /// Add jobs.
+    Add,
+    /// Claim jobs, and complete, fail or release them.
+    Claim,
+    /// Cancel, retry and change jobs, and manage queues, schedules and workers.
+    Manage,
+    /// What programs and workers usually need: read, add and claim, and change single jobs.
+    Work,
+    /// Everything, from any machine.
+    Admin,
+}
+
+impl From<Scope> for queue::Scope {
+    fn from(scope: Scope) -> Self {
+        match scope {
+            Scope::Read => Self::Read,
+            Scope::Add => Self::Add,
+            Scope::Claim => Self::Claim,
+            Scope::Manage => Self::Manage,
+            Scope::Work => Self::Work,
+            Scope::Admin => Self::Admin,
+        }
+    }
+}
+
+impl TokenArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let client = &session.client;
+        let report = match self.verb {
+            Verb::Create(args) => {
+                let is_wide = |scope: &Scope| matches!(scope, Scope::Manage | Scope::Admin);
+                if !args.queue.is_empty() && args.scope.iter().any(is_wide) {
+                    complain(
+                        "note: with --queue, a token can only add, claim, end, cancel and show single jobs, whatever its scopes\n",
+                    );
+                }
+                created(&client.create_token(args.request()).await?)
+            }
+            Verb::List => listed(&client.tokens().await?),
+            Verb::Revoke(NameArg { name }) => revoked(&client.revoke_token(&name).await?),
+            Verb::Repin => repinned(session).await?,
+        };
+        session.end(&report, Exit::OK)
+    }
+}
+
+impl CreateArgs {
+    fn request(self) -> CreateTokenRequest {
+        CreateTokenRequest {
+            name: self.of.name,
+            scopes: self.scope.into_iter().map(Into::into).collect(),
+            queues: self.queue,
+            requests_per_second: self.requests_per_second,
+            bytes_per_second: self.bytes_per_second,
+            expires_in_ms: self.expires.map(input::milliseconds),
+            secret: None,
+            request_id: None,
+        }
+    }
+}
+
+fn created(answer: &Answer<CreateTokenResponse>) -> Report {
+    let CreateTokenResponse { name, secret, .. } = &answer.value;
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: vec![secret.as_str().to_owned()],
+        table: Table::of_pairs([
+            ("token", Cell::from(name)),
+            ("secret", secret.as_str().into()),
+            (
+                "next",
+                "store the secret in a file for --access-token-file; nothing shows it again".into(),
+            ),
+        ]),
+    }
+}
+
+/// Replaces the pin in the user's token. The old pin vouches for the server that names the new one.
+async fn repinned(session: &Session) -> Result<Report, Failure> {
+    let Some(token) = session.own_token.as_ref().filter(|token| token.pin().is_some()) else {
+        return Err(Failure::usage(
+            "access_token_file: name the file of a `q1_` token, or set QUEUE_ACCESS_TOKEN",
+        ));
+    };
+    let Ok(Trust::Authorities(authorities)) = Trust::parse(&session.client.authorities().await?)
+    else {
+        return Err(Failure::new(
+            Exit::FAILED,
+            "bad_answer",
+            "`GET /ca` answered no certificate: check --addr",
+        ));
+    };
+    let repinned = token.with_pin(&tls::pin_of(&authorities[0]));
+    let is_changed = repinned != *token;
+    let next = if is_changed {
+        "store it in place of the old one, and restart its programs"
+    } else {
+        "nothing: it has the pin of the server's first key"
+    };
+    Ok(Report {
+        json: json!({ "secret": repinned, "changed": is_changed }).to_string().into(),
+        items: None,
+        plain: vec![repinned.as_str().to_owned()],
+        table: Table::of_pairs([("secret", Cell::from(repinned.as_str())), ("next", next.into())]),
+    })
+}
+
+/// Parses the name of a token. A token itself is refused, because the audit and the servers' logs show names.
+fn name(text: &str) -> Result<TokenName, String> {
+    if config::secrets::is_token(text) {
+        return Err("is a token, not its name: `queue token list` shows the names".to_owned());
+    }
+    TokenName::parse(text).map_err(|fault| fault.to_string())
+}
+
+fn listed(answer: &Answer<TokensResponse>) -> Report {
+    let (tokens, now_ms) = (&answer.value.tokens, now_ms());
+    Report {
+        json: answer.body.clone(),
+        items: Some(items_of(&answer.body, "tokens")),
+        plain: tokens.iter().map(|token| token.name.to_string()).collect(),
+        table: Table::list(
+            ["TOKEN", "SCOPES", "QUEUES", "CREATED", "EXPIRES", "LAST USED"],
+            tokens.iter().map(|token| row(token, now_ms)),
+        ),
+    }
+}
+
+fn row(token: &TokenInfo, now_ms: u64) -> [Cell; 6] {
+    let scopes: Vec<&str> = token.scopes.iter().map(|scope| scope.as_str()).collect();
+    let expires = token.expires_at_ms.map_or("never".to_owned(), |at_ms| dated(at_ms, now_ms));
+    let queues: Vec<&str> = token.queues.iter().map(QueuePattern::as_str).collect();
+    let used = token.last_used_at_ms.map_or("never".to_owned(), |at_ms| from_now(at_ms, now_ms));
+    [
+        (&token.name).into(),
+        scopes.join(", ").into(),
+        if queues.is_empty() { "all".into() } else { queues.join(", ").into() },
+        dated(token.created_at_ms, now_ms).into(),
+        expires.into(),
+        if token.exposed { Cell::bad(format!("{used}; exposed")) } else { used.into() },
+    ]
+}
+
+fn revoked(answer: &Answer<RevokeTokenResponse>) -> Report {
+    let RevokeTokenResponse { status, name, .. } = &answer.value;
+    let done = serde_name(status);
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: vec![done.clone()],
+        table: Table::of_pairs([("token", Cell::from(name)), ("status", done.into())]),
+    }
+}

@@ -1,0 +1,230 @@
+//! `queue dev`: runs a test cluster and lets you kill its servers.
+
+mod picture;
+mod work;
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::json;
+use tokio::{
+    sync::watch,
+    time::{MissedTickBehavior, interval, sleep},
+};
+
+use self::{
+    picture::{Picture, Says, Seen},
+    work::Work,
+};
+use super::local_cluster::{LocalCluster, Ports, ProcessState, become_voter};
+use crate::{
+    cli::{
+        base::{Exit, Failure, signals::Signals},
+        output::{
+            report::{Look, Reader, Report, Table, cannot_print},
+            screen::{self, CTRL_C, CTRL_D, Screen},
+        },
+        session::{Credentials, client},
+    },
+    client::Client,
+    config::{Format, ProcessEnvironment},
+    wire::TransferRequest,
+};
+
+/// How often the servers are asked and the screen is updated.
+const LOOK_EVERY: Duration = Duration::from_millis(150);
+/// How long a server may take to answer before it counts as unavailable.
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+
+const EXAMPLES: &str = "\
+Examples:
+  queue dev                            three servers: press `w` to run jobs, `l` to kill the leader
+  queue dev --nodes 5 --port 9000
+  queue dev -o json >cluster.json &    print addresses and process ids, for scripts
+
+The cluster and its jobs are deleted when the command ends.";
+
+/// Start a test cluster on this machine, and kill or restart its servers with a key.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct DevArgs {
+    /// Number of servers, 1 to 7.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
+    nodes: u8,
+    /// HTTP port of the first server; each further server uses a port 10 higher.
+    #[arg(long, value_name = "PORT", default_value_t = 8770, value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    port: u16,
+    /// The arguments of a server that `LocalCluster` starts.
+    #[arg(last = true, hide = true)]
+    voter: Vec<String>,
+}
+
+impl DevArgs {
+    pub(crate) async fn run(
+        self,
+        environment: &ProcessEnvironment,
+        look: Look,
+    ) -> Result<Exit, Failure> {
+        if !self.voter.is_empty() {
+            return Err(become_voter(&self.voter));
+        }
+        let mut signals = Signals::new()?;
+        let ports = Ports::from(self.port, self.nodes)?;
+        let cluster = tokio::select! {
+            biased;
+            cluster = LocalCluster::start_at(&ports, environment) => cluster?,
+            () = signals.next() => return Ok(Exit::INTERRUPTED),
+        };
+        if look.format == Format::Table && look.is_terminal && screen::is_ours() {
+            return Console::new(cluster).await?.run(&mut signals, look).await;
+        }
+        report(&cluster).print(look).map_err(|error| cannot_print(&error))?;
+        signals.next().await;
+        Ok(Exit::INTERRUPTED)
+    }
+}
+
+/// Returns the shell command that lets other commands find the remaining servers when one is dead.
+fn export(cluster: &LocalCluster) -> String {
+    let hosts = cluster.addresses.iter().map(|url| url.trim_start_matches("http://"));
+    format!("export QUEUE_ADDR={}", hosts.collect::<Vec<_>>().join(","))
+}
+
+fn report(cluster: &LocalCluster) -> Report {
+    let voters = cluster.voters.iter().zip(&cluster.addresses);
+    let nodes = voters.map(|(voter, address)| json!({"node_id": voter.name, "address": address, "process_id": voter.process_id()}));
+    let json = json!({"addresses": cluster.addresses, "nodes": nodes.collect::<Vec<_>>()});
+    Report {
+        json: json.to_string().into(),
+        items: None,
+        plain: vec![export(cluster)],
+        table: Table { header: vec![], rows: vec![vec![export(cluster).into()]] },
+    }
+}
+
+/// The interactive screen and its cluster.
+struct Console {
+    cluster: LocalCluster,
+    /// The last answer of each server.
+    said: Vec<watch::Receiver<Option<Says>>>,
+    work: Work,
+    is_freezing: bool,
+    /// Whether the last key asked to kill the leader while there was none.
+    awaits_leader: bool,
+}
+
+impl Console {
+    async fn new(cluster: LocalCluster) -> Result<Self, Failure> {
+        let mut said = vec![];
+        for address in &cluster.addresses {
+            said.push(listen_to(address).await?);
+        }
+        keep_the_dashboard(&cluster).await?;
+        let work = Work::new(&cluster.addresses);
+        Ok(Self { cluster, said, work, is_freezing: false, awaits_leader: false })
+    }
+
+    /// Runs until a key or a signal ends it, or the terminal is closed.
+    async fn run(mut self, signals: &mut Signals, look: Look) -> Result<Exit, Failure> {
+        let title = format!(
+            "The dashboard is at {}/ and at the other addresses.\nQuitting deletes this cluster and its jobs. To use it from another terminal:\n\n  {}\n\n",
+            self.cluster.addresses[0],
+            export(&self.cluster),
+        );
+        let failed = |error: std::io::Error| cannot_print(&error);
+        let mut screen = Screen::open(title).map_err(failed)?;
+        let mut keys = screen::keys();
+        let mut ticks = interval(LOOK_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut answered = 0;
+        loop {
+            let picture = self.look();
+            let answer = picture.voters.iter().filter(|voter| voter.answers()).count();
+            if answer > answered {
+                self.work.spread()?;
+            }
+            answered = answer;
+            if self.awaits_leader && picture.leader().is_some() {
+                self.press(b'l', &picture).await?;
+            }
+            if screen.draw(&picture.draw(look.is_colored)).map_err(failed)? == Reader::Gone {
+                return Ok(Exit::INTERRUPTED);
+            }
+            tokio::select! {
+                () = signals.next() => return Ok(Exit::INTERRUPTED),
+                key = keys.recv() => match key {
+                    None | Some(CTRL_C) => return Ok(Exit::INTERRUPTED),
+                    Some(b'q' | CTRL_D) => return Ok(Exit::OK),
+                    Some(key) => self.press(key, &picture).await?,
+                },
+                _ = ticks.tick() => {}
+            }
+        }
+    }
+
+    fn look(&mut self) -> Picture {
+        let voters = self.cluster.voters.iter_mut().zip(&self.cluster.addresses).zip(&self.said);
+        let seen = voters.map(|((voter, address), said)| Seen {
+            name: voter.name.clone(),
+            address: address.clone(),
+            state: voter.state(),
+            says: said.borrow().clone(),
+        });
+        Picture { voters: seen.collect(), work: self.work.done(), is_freezing: self.is_freezing }
+    }
+
+    async fn press(&mut self, key: u8, picture: &Picture) -> Result<(), Failure> {
+        let was_freezing = std::mem::replace(&mut self.is_freezing, key == b'f');
+        self.awaits_leader = key == b'l' && picture.leader().is_none();
+        let place = match key {
+            b'l' => picture.leader().map(|(place, _)| place),
+            b'1'..=b'9' => Some(usize::from(key - b'1')),
+            b'w' => return self.work.begin_or_end(),
+            _ => None,
+        };
+        let Some(voter) = place.and_then(|place| self.cluster.voters.get_mut(place)) else {
+            return Ok(());
+        };
+        self.work.forget_the_slowest();
+        match voter.state() {
+            ProcessState::Dead => voter.start_again()?,
+            _ if was_freezing && key != b'l' => voter.freeze_or_wake(),
+            _ => voter.kill().await,
+        }
+        Ok(())
+    }
+}
+
+/// Makes sure that the first server doesn't lead. Users open the dashboard there, and it should stay when they kill the leader.
+async fn keep_the_dashboard(cluster: &LocalCluster) -> Result<(), Failure> {
+    let [_, second, ..] = &cluster.voters[..] else { return Ok(()) };
+    let client =
+        client(&cluster.addresses[..1], ANSWER_WITHIN, Duration::ZERO, &Credentials::default())?;
+    if client.election_status().await.is_ok_and(|election| election.value.is_leader) {
+        // If this fails, the page links to the other servers.
+        drop(client.transfer(&TransferRequest { to: second.name.clone() }).await);
+    }
+    Ok(())
+}
+
+/// Asks a server for its status repeatedly, as long as the receiver exists.
+async fn listen_to(address: &String) -> Result<watch::Receiver<Option<Says>>, Failure> {
+    let client = client(
+        std::slice::from_ref(address),
+        ANSWER_WITHIN,
+        Duration::ZERO,
+        &Credentials::default(),
+    )?;
+    let (tell, said) = watch::channel(ask(&client).await);
+    tokio::spawn(async move {
+        while tell.send(ask(&client).await).is_ok() {
+            sleep(LOOK_EVERY).await;
+        }
+    });
+    Ok(said)
+}
+
+async fn ask(client: &Client) -> Option<Says> {
+    let (status, election) = tokio::try_join!(client.status(), client.election_status()).ok()?;
+    Some(Says { status: status.value, last_change: election.value.last_change })
+}

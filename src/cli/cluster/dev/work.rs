@@ -1,0 +1,217 @@
+//! The load of `queue dev`: adds, claims and completes jobs, and counts what the callers notice of failures.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::{
+    cli::{
+        base::Failure,
+        session::{Credentials, client},
+    },
+    client::{Answer, Client, ClientError, fresh_job_id, fresh_request_id},
+    queue::{QueueName, WorkerId},
+    wire::{self, AddRequest, ClaimRequest, CompleteRequest},
+};
+
+/// How many jobs run at once.
+const TASKS: usize = 6;
+/// The pause between two jobs of a task: finished jobs stay in memory for an hour, and a user may leave this
+/// on.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Time limit of a call. Within it a call waits for a majority, or for any server to answer.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The running load. Dropping it stops each task after its current job.
+pub(super) struct Work {
+    addresses: Vec<String>,
+    tally: Arc<Mutex<Tally>>,
+    running: Option<DropGuard>,
+    /// The last count of jobs: when, how many, and how many per second.
+    counted: (Instant, u64, u64),
+}
+
+/// The results so far.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Done {
+    pub(super) is_on: bool,
+    /// Completed jobs.
+    pub(super) jobs: u64,
+    pub(super) jobs_a_second: u64,
+    /// Finished calls.
+    pub(super) calls: u64,
+    /// Calls that failed.
+    pub(super) failed: u64,
+    /// The longest duration of a call since the last key, including calls that still wait.
+    pub(super) slowest: Duration,
+}
+
+#[derive(Debug, Default)]
+struct Tally {
+    done: Done,
+    /// The start times of unfinished calls, by number.
+    under_way: BTreeMap<u64, Instant>,
+    begun: u64,
+}
+
+impl Work {
+    pub(super) fn new(addresses: &[String]) -> Self {
+        let (addresses, tally) = (addresses.to_vec(), Arc::default());
+        Self { addresses, tally, running: None, counted: (Instant::now(), 0, 0) }
+    }
+
+    pub(super) fn begin_or_end(&mut self) -> Result<(), Failure> {
+        if self.running.take().is_some() {
+            return Ok(());
+        }
+        self.forget_the_slowest();
+        self.begin()
+    }
+
+    /// Spreads the calls over all servers again: after a failure, a client stays with the server that answered.
+    pub(super) fn spread(&mut self) -> Result<(), Failure> {
+        if self.running.is_some() { self.begin() } else { Ok(()) }
+    }
+
+    fn begin(&mut self) -> Result<(), Failure> {
+        let token = CancellationToken::new();
+        for number in 0..TASKS {
+            let mut addresses = self.addresses.clone();
+            addresses.rotate_left(number % self.addresses.len());
+            let client = client(&addresses, TIMEOUT, TIMEOUT, &Credentials::default())?;
+            let caller = Caller { client, tally: Arc::clone(&self.tally), stop: token.clone() };
+            tokio::spawn(caller.work());
+        }
+        self.running = Some(token.drop_guard());
+        Ok(())
+    }
+
+    /// Resets the slowest call.
+    pub(super) fn forget_the_slowest(&self) {
+        lock(&self.tally).done.slowest = Duration::ZERO;
+    }
+
+    /// Returns the results so far.
+    pub(super) fn done(&mut self) -> Done {
+        let tally = lock(&self.tally);
+        let under_way = tally.under_way.values().map(Instant::elapsed).max().unwrap_or_default();
+        let (at, before, _) = self.counted;
+        if at.elapsed() >= Duration::from_secs(1) {
+            let since = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
+            self.counted =
+                (Instant::now(), tally.done.jobs, (tally.done.jobs - before) * 1000 / since);
+        }
+        Done {
+            is_on: self.running.is_some(),
+            jobs_a_second: self.counted.2,
+            slowest: tally.done.slowest.max(under_way),
+            ..tally.done
+        }
+    }
+}
+
+/// One task that adds, claims and completes jobs.
+struct Caller {
+    client: Client,
+    tally: Arc<Mutex<Tally>>,
+    stop: CancellationToken,
+}
+
+impl Caller {
+    async fn work(self) {
+        while !self.stop.is_cancelled() {
+            if self.one_job().await.is_some() {
+                lock(&self.tally).done.jobs += 1;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    /// Adds a job, then claims and completes one: this one, or another task's older one.
+    async fn one_job(&self) -> Option<()> {
+        let queue = QueueName::parse("dev").expect("it is a name");
+        let job = AddRequest {
+            queue: Some(queue.clone()),
+            work_id: Some(fresh_job_id()),
+            ..AddRequest::default()
+        };
+        self.ask(|| self.client.add(job.clone())).await?;
+        let claim = ClaimRequest {
+            queues: vec![queue],
+            request_id: Some(fresh_request_id()),
+            ..ClaimRequest::new(WorkerId::parse("dev").expect("it is a name"))
+        };
+        let Some(wire::Work::Granted(work)) =
+            self.ask(|| self.client.claim(claim.clone())).await?.work
+        else {
+            return None;
+        };
+        let (work_id, token) = (work.work_id, work.token);
+        let complete = CompleteRequest { work_id, token, result: None, then: vec![] };
+        self.ask(|| self.client.complete(&complete)).await.map(|_| ())
+    }
+
+    /// Returns the answer to a call. Counts failed calls, and retries them unchanged, which is safe; returns
+    /// `None` if a retry can't help.
+    async fn ask<T, F: Future<Output = Result<Answer<T>, ClientError>>>(
+        &self,
+        call: impl Fn() -> F,
+    ) -> Option<T> {
+        loop {
+            let number = lock(&self.tally).begin();
+            let answer = call().await;
+            lock(&self.tally).end(number, answer.is_ok());
+            match answer {
+                Ok(answer) => return Some(answer.value),
+                Err(error) if !error.may_be_answered_yet() => return None,
+                Err(_) if self.stop.is_cancelled() => return None,
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+impl Tally {
+    fn begin(&mut self) -> u64 {
+        self.begun += 1;
+        self.under_way.insert(self.begun, Instant::now());
+        self.begun
+    }
+
+    fn end(&mut self, number: u64, is_answered: bool) {
+        let took = self.under_way.remove(&number).map_or(Duration::ZERO, |begun| begun.elapsed());
+        self.done.slowest = self.done.slowest.max(took);
+        self.done.calls += 1;
+        self.done.failed += u64::from(!is_answered);
+    }
+}
+
+fn lock(tally: &Mutex<Tally>) -> MutexGuard<'_, Tally> {
+    tally.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    // Situation: a call waits for a majority. Claim: it is the slowest before it has ended, and fails only then.
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_still_waits_is_slow_already() {
+        let mut work = Work::new(&[]);
+        let number = lock(&work.tally).begin();
+        advance(Duration::from_secs(3)).await;
+        let waits = work.done();
+        assert_eq!((waits.slowest, waits.calls), (Duration::from_secs(3), 0));
+        lock(&work.tally).end(number, false);
+        work.forget_the_slowest();
+        let ended = work.done();
+        assert_eq!((ended.slowest, ended.calls, ended.failed), (Duration::ZERO, 1, 1));
+    }
+}

@@ -1,0 +1,98 @@
+//! `queue reload`: makes running servers read their files again.
+
+use bytes::Bytes;
+use clap::Args;
+use serde_json::json;
+
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        output::report::{Report, Table, complain},
+        session::Session,
+    },
+    config::Format,
+    wire::ReloadResponse,
+};
+
+/// Make the servers read their files again.
+///
+/// Every server in `--addr` is asked. The command fails if one of them hasn't done it.
+#[derive(Debug, Args)]
+pub(crate) struct ReloadArgs {}
+
+impl ReloadArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        if session.each.is_empty() {
+            let answer = session.client.reload().await?;
+            warn_of_restart(session, "the server", &answer.value);
+            let plain = listed(&answer.value.applied);
+            let mut pairs = vec![("applied", plain.join(", ").into())];
+            if !answer.value.restart.is_empty() {
+                pairs.push(("needs a restart", answer.value.restart.join(", ").into()));
+            }
+            let table = Table::of_pairs(pairs);
+            return session.end(&Report { json: answer.body, items: None, plain, table }, Exit::OK);
+        }
+        let (mut done, mut failures) = (Vec::new(), Vec::new());
+        for (address, client) in session.addresses.iter().zip(&session.each) {
+            match client.reload().await {
+                Ok(answer) => {
+                    warn_of_restart(session, address, &answer.value);
+                    done.push((address.as_str(), answer.value));
+                }
+                Err(error) => failures.push((address, Failure::from(error))),
+            }
+        }
+        let Some((_, first)) = failures.first() else {
+            return session.end(&report(&done), Exit::OK);
+        };
+        let reloaded: Vec<&str> = done.iter().map(|(address, _)| *address).collect();
+        let lines =
+            failures.iter().map(|(address, failure)| format!("{address}: {}", failure.message()));
+        let rest = match reloaded.as_slice() {
+            [] => "no server has confirmed the reload".to_owned(),
+            some => format!("only these servers have read their files again: {}", some.join(", ")),
+        };
+        let message = lines.chain([rest]).collect::<Vec<_>>().join("\n");
+        Err(first.clone().map_message(|_| message).with("reloaded", reloaded))
+    }
+}
+
+/// Names the settings that need a restart on stderr, if the output has only those that were applied.
+fn warn_of_restart(session: &Session, server: &str, answer: &ReloadResponse) {
+    if session.look.format == Format::Plain && !answer.restart.is_empty() {
+        complain(&format!("note: {server} needs a restart for {}\n", answer.restart.join(", ")));
+    }
+}
+
+fn listed(applied: &[String]) -> Vec<String> {
+    if applied.is_empty() { vec!["nothing".to_owned()] } else { applied.to_vec() }
+}
+
+/// Reports the answers of several servers. `applied` and `restart` have the settings of any of them.
+fn report(done: &[(&str, ReloadResponse)]) -> Report {
+    let of_any = |list: fn(&ReloadResponse) -> &Vec<String>| {
+        let mut all = Vec::new();
+        for key in done.iter().flat_map(|(_, answer)| list(answer)) {
+            if !all.contains(key) {
+                all.push(key.clone());
+            }
+        }
+        all
+    };
+    let (applied, restart) = (of_any(|it| &it.applied), of_any(|it| &it.restart));
+    let servers = done.iter().map(
+        |(address, it)| json!({"addr": address, "applied": it.applied, "restart": it.restart}),
+    );
+    let json =
+        json!({"applied": applied, "restart": restart, "servers": servers.collect::<Vec<_>>()});
+    let rows = done.iter().map(|(address, it)| {
+        vec![address.into(), listed(&it.applied).join(", ").into(), it.restart.join(", ").into()]
+    });
+    Report {
+        json: Bytes::from(json.to_string()),
+        items: None,
+        plain: listed(&applied),
+        table: Table { header: vec!["SERVER", "APPLIED", "NEEDS A RESTART"], rows: rows.collect() },
+    }
+}

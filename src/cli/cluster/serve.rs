@@ -1,0 +1,229 @@
+//! `queue serve`: runs a server.
+
+use std::{path::Path, sync::Arc};
+
+use bytes::Bytes;
+use clap::Args;
+use sd_notify::NotifyState;
+use serde_json::json;
+
+use crate::{
+    cli::{
+        base::{Exit, Failure, signals::Signals},
+        input::setting_args::ServerArgs,
+        output::report::{Look, Report, Table, cannot_print, complain},
+        server::{
+            Platform, allocator,
+            credentials::lacks_key,
+            descriptors, logging, naming,
+            operator::{Console, Reread},
+            running::Server,
+        },
+    },
+    config::{Config, Explained, LogFormat, ProcessEnvironment, Raw, Side},
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  queue serve                                             start a single server, ready to use
+  queue serve --node-id n1 --data-dir /var/lib/quorate/n1
+  queue serve --config cluster.yaml --node-id n2          use one configuration file for all servers
+  queue serve --bootstrap-expect 3 --join n1:8771         create a cluster of three servers
+  queue serve --join n1:8771                              wait to be added by `queue add-voter`";
+
+/// The time that a stopping server needs besides `leave_ms` and `drain_ms`.
+const STOP_MARGIN_MS: u64 = 30_000;
+
+/// Start a server (a node of the cluster). Without options, a single one on 127.0.0.1:8770, ready to use.
+///
+/// You can also set each option with an environment variable (`--node-id`: `QUEUE_NODE_ID`) or in the file that
+/// `--config` names (`node_id`); `config/example.toml` describes all settings.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ServeArgs {
+    #[command(flatten)]
+    settings: ServerArgs,
+    /// Print all settings and where each was set, and exit.
+    #[arg(long)]
+    print_config: bool,
+}
+
+impl ServeArgs {
+    pub(crate) fn run(
+        self,
+        file: Option<&Path>,
+        environment: &ProcessEnvironment,
+        look: Look,
+        platform: Platform,
+    ) -> Result<Exit, Failure> {
+        let is_only_asked = self.print_config;
+        let huge_pages = allocator::fit(&platform);
+        let raw = Raw::load(Side::Server, &self.settings.flags, file, environment)?;
+        let raw = match naming::named(&raw, environment, platform.disk.as_ref()) {
+            Ok(raw) => raw,
+            // The user who asks may not be allowed to read the directory.
+            Err(failure) if is_only_asked => {
+                let told =
+                    failure.map_message(|reason| format!("the node's name is unknown: {reason}"));
+                complain(&told.render(look.is_json()));
+                raw
+            }
+            Err(failure) => return Err(failure),
+        };
+        let config = Config::resolve(&raw, environment)?;
+        if is_only_asked {
+            let printed = explain(&config.derived.explained).print(look);
+            return printed.map(|()| Exit::OK).map_err(|error| cannot_print(&error));
+        }
+        let reread = {
+            let (flags, file, disk) =
+                (self.settings.flags, file.map(Path::to_owned), Arc::clone(&platform.disk));
+            let environment = environment.clone();
+            move || {
+                let raw = Raw::load(Side::Server, &flags, file.as_deref(), &environment)?;
+                let raw = naming::named(&raw, &environment, disk.as_ref())?;
+                Ok(Config::resolve(&raw, &environment)?)
+            }
+        };
+        let named = file.or(environment.variable("QUEUE_CONFIG").map(Path::new));
+        let reread = Reread { read: Box::new(reread), has_file: named.is_some_and(Path::is_file) };
+        let console = Arc::new(Console::new(&config, logging::start(&config, look), reread));
+        descriptors::raise_limit();
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+        let no_threads =
+            |error: std::io::Error| Failure::new(Exit::FAILED, "threads", error.to_string());
+        let runtime = runtime.map_err(no_threads)?;
+        runtime.spawn(huge_pages);
+        let ended = runtime.block_on(serve(&config, &console, platform));
+        // A read that waits for a hanging disk must not keep the process alive.
+        runtime.shutdown_background();
+        ended
+    }
+}
+
+/// Serves until a signal, an operator or a failure of the node ends it.
+async fn serve(
+    config: &Config,
+    console: &Arc<Console>,
+    platform: Platform,
+) -> Result<Exit, Failure> {
+    let mut signals = Signals::new()?;
+    let server = tokio::select! {
+        biased;
+        server = Server::start(config, Some(console), platform) => server?,
+        () = signals.next() => return Ok(Exit::INTERRUPTED),
+    };
+    greet(config);
+    tell_systemd(NotifyState::Ready);
+    tokio::select! {
+        () = signals.next() => {}
+        () = console.stop_requested() => {}
+        () = server.locked_out() => {
+            server.stop().await;
+            return Err(lacks_key(config));
+        }
+        reason = server.failed() => {
+            let message = format!("node {} stopped after a failure: {reason}", config.node_id);
+            return Err(Failure::new(Exit::FAILED, "replica_failed", message));
+        }
+    }
+    tracing::info!("stopping; a second signal stops at once");
+    tell_systemd(NotifyState::Stopping);
+    // The unit gives every server the same time to stop. More is needed when these two are long.
+    let needed_ms = config.leave_ms + config.drain_ms + STOP_MARGIN_MS;
+    let needed = u32::try_from(needed_ms * 1000).unwrap_or(u32::MAX);
+    tell_systemd(NotifyState::ExtendTimeoutUsec(needed));
+    tokio::select! {
+        biased;
+        () = signals.next() => Ok(Exit::INTERRUPTED),
+        () = server.stop() => Ok(Exit::OK),
+    }
+}
+
+/// Reports the state of the process to systemd (`Type=notify`).
+fn tell_systemd(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        tracing::warn!(%error, "cannot report the node's state to systemd");
+    }
+}
+
+/// Prints the addresses, name and data directory of the node, and logs where its name was set.
+fn greet(config: &Config) {
+    let Config { node_id, listen, peer_listen, data_dir, derived, .. } = config;
+    tracing::info!(%node_id, by = %derived.named_by, "the node's name was set");
+    let data_dir = data_dir.display();
+    match config.log_format {
+        LogFormat::Text => logging::greet(&format!(
+            "queue {}: node {node_id} serves http://{listen}, peers {peer_listen}, data {data_dir}\n",
+            env!("CARGO_PKG_VERSION"),
+        )),
+        LogFormat::Json => {
+            tracing::info!(%node_id, %listen, %peer_listen, %data_dir, "serving");
+        }
+    }
+}
+
+/// Reports each setting with its value and where it was set.
+fn explain(explained: &[Explained]) -> Report {
+    let object = |line: &Explained| json!({"key": line.key, "value": line.value, "origin": line.origin.to_string()});
+    let row = |line: &Explained| {
+        vec![line.key.into(), line.value.as_str().into(), line.origin.to_string().into()]
+    };
+    let items: Vec<_> = explained.iter().map(object).collect();
+    Report {
+        json: Bytes::from(json!({ "settings": items }).to_string()),
+        items: Some(items.iter().map(ToString::to_string).collect()),
+        plain: explained.iter().map(|line| format!("{} {}", line.key, line.value)).collect(),
+        table: Table {
+            header: vec!["SETTING", "VALUE", "FROM"],
+            rows: explained.iter().map(row).collect(),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{CommandFactory as _, Parser as _};
+
+    use super::*;
+    use crate::{
+        cli::args::{Cli, Command},
+        config::{Kind, settings},
+    };
+
+    /// api 4.serve.flags
+    #[test]
+    fn every_server_setting_has_its_flag_and_every_flag_its_setting() {
+        let command = Cli::command();
+        let serve = command.find_subcommand("serve").unwrap();
+        for setting in settings(Side::Server) {
+            let flag = setting.key.replace('_', "-");
+            let argument = serve.get_arguments().find(|arg| arg.get_long() == Some(&flag));
+            assert!(argument.is_some(), "--{flag}");
+            let words = ["queue", "serve", &format!("--{flag}=7")];
+            let is_plain = matches!(setting.kind, Kind::Switch);
+            let words = if is_plain { ["queue", "serve", &format!("--{flag}")] } else { words };
+            let Command::Serve(args) = Cli::try_parse_from(words).unwrap().command else {
+                panic!("it is a serve")
+            };
+            assert_eq!(args.settings.flags[0].0, setting.key, "--{flag} reaches its setting");
+        }
+    }
+
+    #[test]
+    fn printed_settings_name_where_they_came_from() {
+        let environment = ProcessEnvironment {
+            variables: [("HOME".to_owned(), "/h".to_owned())].into(),
+            host_name: None,
+        };
+        let flags = [("listen", "9000".to_owned())];
+        let raw = Raw::load(Side::Server, &flags, None, &environment).unwrap();
+        let report = explain(&Config::resolve(&raw, &environment).unwrap().derived.explained);
+        assert!(report.plain.contains(&"listen 127.0.0.1:9000".to_owned()), "{:?}", report.plain);
+        let items = report.items.unwrap().join("\n");
+        assert!(
+            items.contains(r#"{"key":"listen","origin":"flag","value":"127.0.0.1:9000"}"#),
+            "{items}"
+        );
+    }
+}

@@ -1,0 +1,191 @@
+//! `queue status`: shows problems and how to fix them, the server that answers, and job counts.
+
+use clap::Args;
+
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        output::{
+            moments::{dated, now_ms},
+            report::{Cell, Report, Table, for_people, state_name},
+        },
+        session::Session,
+    },
+    client::{Answer, Client},
+    queue::JobState,
+    wire::{NodeStatus, Trouble},
+};
+
+/// Show problems and how to fix them, the state of the server that answers, and job counts.
+#[derive(Debug, Args)]
+pub(crate) struct StatusArgs {}
+
+impl StatusArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let knows = |status: &NodeStatus| status.leader_id.is_some();
+        let ask = async |client: &Client| client.status().await;
+        let answer = session.ask_one_that_knows(ask, knows).await?;
+        session.end(&report(&answer), Exit::OK)
+    }
+}
+
+fn report(answer: &Answer<NodeStatus>) -> Report {
+    let status = &answer.value;
+    let pairs = pairs(status);
+    let plain = |(name, value): &(String, String)| format!("{name} {value}");
+    let mut rows = problems(status);
+    rows.extend(status.summary.iter().map(|summary| vec!["cluster".into(), summary.into()]));
+    rows.extend(pairs.iter().map(|(name, value)| vec![name.into(), value.into()]));
+    if status.leader_id.is_none() {
+        rows.push(vec![
+            "note".into(),
+            "this node knows no leader, so its counts may be old".into(),
+        ]);
+    }
+    if let Some(archive) = status.archive.as_ref().filter(|archive| !archive.available) {
+        rows.push(vec!["archive".into(), (&archive.detail).into()]);
+    }
+    if let Some(open_to) = &status.open_to {
+        let way_out = "`queue close` closes the cluster";
+        rows.push(vec!["open to".into(), format!("{open_to}; {way_out}").into()]);
+    }
+    if let Some(waits_for) = status.log_version.as_ref().and_then(|it| it.waits_for.as_ref()) {
+        rows.push(vec!["upgrade".into(), format!("waits for {waits_for}").into()]);
+    }
+    for (queue, totals) in &status.work.queues {
+        let paused = if totals.paused { ", paused" } else { "" };
+        let oldest = totals.oldest_pending_ms.map(for_people);
+        let oldest =
+            oldest.map_or_else(String::new, |oldest| format!(", oldest has waited {oldest}"));
+        let counts = counts(&totals.by_state);
+        rows.push(vec![
+            format!("queue {queue}").into(),
+            format!("{counts}{oldest}{paused}").into(),
+        ]);
+    }
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: pairs.iter().map(plain).chain(troubles(status).iter().map(in_a_line)).collect(),
+        table: Table { header: vec![], rows },
+    }
+}
+
+fn troubles(status: &NodeStatus) -> &[Trouble] {
+    status.troubles.as_deref().unwrap_or_default()
+}
+
+/// Lists each problem, with its beginning and its fix below. Older servers don't report problems.
+fn problems(status: &NodeStatus) -> Vec<Vec<Cell>> {
+    if status.troubles.as_ref().is_some_and(Vec::is_empty) {
+        let headline = status.headline.as_deref().unwrap_or("this node knows of no problems");
+        return vec![vec![Cell::good("ok".into()), headline.into()]];
+    }
+    let now_ms = now_ms();
+    let told = troubles(status).iter().flat_map(|trouble| {
+        let severity = trouble.severity.clone();
+        let is_critical = severity == "critical";
+        let severity = if is_critical { Cell::bad(severity) } else { Cell::busy(severity) };
+        let since = trouble.since_at_ms.map(|at_ms| format!(" since {}", dated(at_ms, now_ms)));
+        let headline = trouble.headline.clone().map(|it| it + &since.unwrap_or_default());
+        let lines = headline.into_iter().chain([trouble.text.clone(), trouble.mend.clone()]);
+        let labels = std::iter::once(severity).chain(std::iter::repeat_with(|| "".into()));
+        labels.zip(lines).map(|(label, line)| vec![label, line.into()])
+    });
+    told.collect()
+}
+
+/// Formats a problem as `trouble CODE SUBJECT TEXT`, with `-` if it isn't about a single node or queue.
+fn in_a_line(trouble: &Trouble) -> String {
+    let Trouble { code, subject, text, .. } = trouble;
+    let subject = if subject.is_empty() { "-" } else { subject };
+    format!("trouble {code} {subject} {text}")
+}
+
+fn pairs(status: &NodeStatus) -> Vec<(String, String)> {
+    let mut voters = status.voters.clone();
+    voters.sort();
+    let mut pairs: Vec<(String, String)> = [
+        ("node", status.node_id.clone()),
+        ("role", status.role.clone()),
+        ("leader", status.leader_id.clone().unwrap_or_else(|| "nobody".into())),
+        ("term", status.term.to_string()),
+        ("voters", voters.join(",")),
+        ("rev", status.rev.0.to_string()),
+        ("uptime", for_people(status.uptime_ms).replace(' ', "")),
+        ("total", status.work.total_items.to_string()),
+    ]
+    .map(|(name, value)| (name.to_owned(), value))
+    .into();
+    let by_state = status.work.by_status.iter();
+    pairs.extend(by_state.map(|(state, count)| (state_name(*state), count.to_string())));
+    pairs
+}
+
+fn counts(by_state: &std::collections::BTreeMap<JobState, u64>) -> String {
+    let parts: Vec<String> = by_state
+        .iter()
+        .filter(|(_, count)| **count > 0)
+        .map(|(state, count)| format!("{count} {}", state_name(*state)))
+        .collect();
+    if parts.is_empty() { "empty".into() } else { parts.join(", ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn status_says_who_leads_and_what_waits() {
+        let body = r#"{"node_id":"n1","role":"leader","leader_id":"n1","term":2,"alive_peers":1,"voters":["n2","n1"],
+            "learners":[],"commit_index":5,"applied_index":5,"rev":3,"state_hash":"","uptime_ms":2500,
+            "version":"0","work":{"total_items":2,"by_status":{"pending":2},"by_type":{},
+            "queues":{"default":{"pending":2,"oldest_pending_ms":70000,"paused":true}},
+            "is_leader":true,"leader_id":"n1","rev":3}}"#;
+        let answer = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
+        let report = report(&answer);
+        assert!(report.plain.contains(&"leader n1".to_owned()), "{:?}", report.plain);
+        assert!(report.plain.contains(&"pending 2".to_owned()), "{:?}", report.plain);
+        assert!(report.plain.contains(&"voters n1,n2".to_owned()), "{:?}", report.plain);
+        let rows = format!("{:?}", report.table.rows);
+        assert!(rows.contains("2 pending, oldest has waited 1 min 10 s, paused"), "{rows}");
+        assert!(!rows.contains("may be old"), "{rows}");
+    }
+
+    // Claim: what is wrong comes first for people, and last for programs, which count lines.
+    #[test]
+    fn troubles_come_first_in_words() {
+        let body = |troubles: &str| {
+            format!(
+                r#"{{"node_id":"n1","role":"leader","leader_id":"n1","term":2,"alive_peers":1,"voters":["n1"],
+                "learners":[],"commit_index":5,"applied_index":5,"rev":3,"state_hash":"","uptime_ms":2500,
+                "version":"0",{troubles}"work":{{"total_items":0,"by_status":{{}},"by_type":{{}},"queues":{{}},
+                "is_leader":true,"leader_id":"n1","rev":3}}}}"#
+            )
+        };
+        let report = |troubles: &str| {
+            let body = body(troubles);
+            report(&Answer { value: serde_json::from_str(&body).unwrap(), body: body.into() })
+        };
+        let trouble = r#""troubles":[{"code":"dead_letters","severity":"warning","subject":"mail",
+            "text":"3 jobs failed.","mend":"Look at them."}],"#;
+        let told = report(trouble);
+        assert_eq!(told.plain[0], "node n1");
+        assert_eq!(told.plain.last().unwrap(), "trouble dead_letters mail 3 jobs failed.");
+        assert_eq!(told.table.rows[0], [Cell::busy("warning".into()), "3 jobs failed.".into()]);
+        assert_eq!(told.table.rows[1][1], "Look at them.".into());
+        assert_eq!(report(r#""troubles":[],"#).table.rows[0][0], Cell::good("ok".into()));
+        assert_eq!(report("").table.rows[0][0], "node".into(), "an older node does not say");
+    }
+
+    #[test]
+    fn totals_of_a_node_without_a_leader_are_called_old() {
+        let body = r#"{"node_id":"n1","role":"follower","leader_id":null,"term":2,"alive_peers":1,"voters":["n1"],
+            "learners":[],"commit_index":5,"applied_index":5,"rev":3,"state_hash":"","uptime_ms":2500,
+            "version":"0","work":{"total_items":2,"by_status":{"pending":2},"by_type":{},
+            "queues":{},"is_leader":false,"leader_id":null,"rev":3}}"#;
+        let answer = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
+        let rows = format!("{:?}", report(&answer).table.rows);
+        assert!(rows.contains("may be old"), "{rows}");
+    }
+}

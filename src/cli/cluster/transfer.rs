@@ -1,0 +1,43 @@
+//! `queue transfer`: makes another server the leader.
+
+use clap::Args;
+
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        output::report::{Cell, Report, Table},
+        session::Session,
+    },
+    client::Answer,
+    wire::{TransferRequest, TransferResponse},
+};
+
+/// Make another server the leader; prints the new leader.
+#[derive(Debug, Args)]
+pub(crate) struct TransferArgs {
+    /// Name of the voter that becomes the leader.
+    #[arg(value_name = "NODE")]
+    to: String,
+}
+
+impl TransferArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let answer = session.client.transfer(&TransferRequest { to: self.to }).await?;
+        session.end(&report(&answer), Exit::OK)
+    }
+}
+
+fn report(answer: &Answer<TransferResponse>) -> Report {
+    let TransferResponse { leader_id, term, duplicate, .. } = &answer.value;
+    let mut pairs: Vec<(&'static str, Cell)> =
+        vec![("leader", leader_id.into()), ("term", (*term).into())];
+    if *duplicate {
+        pairs.push(("duplicate", "yes: it was already the leader".into()));
+    }
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: vec![leader_id.clone()],
+        table: Table::of_pairs(pairs),
+    }
+}

@@ -1,0 +1,114 @@
+//! The options that select jobs, shared by many commands.
+
+use clap::{ArgGroup, Args};
+
+use super::{moment::moment, values};
+use crate::{
+    client::ListRequest,
+    queue::{JobState, QueueName, WorkType, WorkerId},
+    wire::{ErrorGroupId, JobFilter, Past},
+};
+
+/// Conditions on jobs; a job has to meet all of them.
+#[derive(Debug, Clone, Default, Args)]
+#[group(id = "filter", multiple = true)]
+#[command(next_help_heading = "Which jobs")]
+pub(crate) struct FilterArgs {
+    /// Only jobs in this queue.
+    #[arg(long, value_name = "QUEUE", value_parser = QueueName::parse)]
+    pub(crate) queue: Option<QueueName>,
+    /// Only jobs of this type.
+    #[arg(long = "type", value_name = "TYPE", value_parser = WorkType::parse)]
+    work_type: Option<WorkType>,
+    /// Only jobs with this tag; may be repeated.
+    #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = values::tag)]
+    tags: Vec<(String, String)>,
+    /// Only jobs that this worker holds or held last.
+    #[arg(long, value_name = "WORKER", value_parser = WorkerId::parse)]
+    worker: Option<WorkerId>,
+    /// Only jobs whose error contains this text; upper and lower case are the same.
+    #[arg(long, value_name = "TEXT")]
+    error: Option<String>,
+    /// Only jobs whose error belongs to this group; `queue errors` shows the groups.
+    #[arg(long, value_name = "ID", value_parser = group)]
+    error_group: Option<ErrorGroupId>,
+    /// Only jobs whose payload contains this text; upper and lower case are the same.
+    #[arg(long, value_name = "TEXT")]
+    text: Option<String>,
+    /// Only jobs added before this time: `2h` (ago), `03:00`, `2026-12-21 03:00`.
+    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    added_before: Option<u64>,
+    /// Only jobs added since this time.
+    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    added_since: Option<u64>,
+    /// Only jobs that ended since this time.
+    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    ended_since: Option<u64>,
+    /// Only jobs that ended before this time.
+    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    ended_before: Option<u64>,
+}
+
+/// Requires a job's id or at least one condition.
+pub(crate) fn job_or_filter() -> ArgGroup {
+    let found_by = [
+        "queue",
+        "work_type",
+        "tags",
+        "worker",
+        "error",
+        "error_group",
+        "text",
+        "added_before",
+        "added_since",
+        "ended_since",
+        "ended_before",
+    ];
+    ArgGroup::new("which").arg("work_id").args(found_by).multiple(true).required(true)
+}
+
+fn group(text: &str) -> Result<ErrorGroupId, String> {
+    ErrorGroupId::parse(text).ok_or_else(|| "must be an id that `queue errors` shows".to_owned())
+}
+
+impl FilterArgs {
+    /// Returns the queue if it is the only condition.
+    pub(crate) fn queue_alone(&self) -> Option<&QueueName> {
+        let has_more =
+            self.work_type.is_some() || !self.tags.is_empty() || self.past() != Past::default();
+        self.queue.as_ref().filter(|_| !has_more)
+    }
+
+    fn past(&self) -> Past {
+        Past {
+            node_id: self.worker.clone(),
+            error: self.error.clone(),
+            error_group: self.error_group,
+            text: self.text.clone(),
+            added_before_ms: self.added_before,
+            added_since_ms: self.added_since,
+            ended_since_ms: self.ended_since,
+            ended_before_ms: self.ended_before,
+        }
+    }
+
+    /// Returns the filter for a call that changes jobs in these states.
+    pub(crate) fn filter(self, states: Vec<JobState>) -> JobFilter {
+        let past = self.past();
+        let tags = self.tags.into_iter().collect();
+        JobFilter { queue: self.queue, states, work_type: self.work_type, tags, past }
+    }
+
+    /// Returns the request that lists jobs in these states, of `queue` if given.
+    pub(crate) fn request(self, queue: Option<QueueName>, states: Vec<JobState>) -> ListRequest {
+        ListRequest {
+            past: self.past(),
+            queue: queue.or(self.queue),
+            states,
+            work_type: self.work_type,
+            tags: self.tags,
+            limit: 0,
+            after: None,
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Reads the states of jobs on the command line.
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+
+use crate::{client::is_terminal, queue::JobState};
+
+const STATES: [JobState; 9] = [
+    JobState::Scheduled,
+    JobState::Blocked,
+    JobState::Pending,
+    JobState::Claimed,
+    JobState::Running,
+    JobState::Completed,
+    JobState::Failed,
+    JobState::Cancelled,
+    JobState::Expired,
+];
+
+/// Accepts every state.
+pub(crate) fn any() -> impl TypedValueParser<Value = JobState> {
+    one_of(|_| true)
+}
+
+/// Accepts the states of finished jobs.
+pub(crate) fn terminal() -> impl TypedValueParser<Value = JobState> {
+    one_of(is_terminal)
+}
+
+/// Accepts the states of unfinished jobs.
+pub(crate) fn unfinished() -> impl TypedValueParser<Value = JobState> {
+    one_of(|state| !is_terminal(state))
+}
+
+fn one_of(fits: fn(JobState) -> bool) -> impl TypedValueParser<Value = JobState> {
+    let names = STATES.into_iter().filter(move |state| fits(*state)).map(JobState::as_str);
+    let state = |name: String| STATES.into_iter().find(|state| state.as_str() == name);
+    PossibleValuesParser::new(names).map(move |name| state(name).expect("it is one of the names"))
+}

@@ -1,0 +1,350 @@
+//! `queue add`: adds a job, or (see `import`) a file of them.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use serde_json::value::RawValue;
+
+use super::{get, import};
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input::{self, needs},
+        output::report::{Cell, Report, Table, complain},
+        session::Session,
+    },
+    client::{Answer, fresh_job_id},
+    config,
+    queue::{GroupName, JobId, OnDuplicate, QueueName, ShareName, UNIQUE_BYTES_MAX, WorkType},
+    wire::{AddRequest, AddResponse, Need, PAYLOAD_BYTES_MAX},
+};
+
+/// Options of a new job.
+#[derive(Debug, Args)]
+pub(super) struct JobArgs {
+    /// Data for the worker: JSON, `@file`, or `-` for stdin [default: {}].
+    #[arg(long, value_name = "JSON")]
+    payload: Option<String>,
+    /// Type of the job, which workers can filter by [default: default].
+    #[arg(long = "type", value_name = "TYPE", value_parser = WorkType::parse)]
+    work_type: Option<WorkType>,
+    /// Priority from 0 to 100; higher runs first [default: 50].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=100))]
+    priority: Option<u8>,
+    /// Wait this long before a worker may claim the job.
+    #[arg(long, value_name = "DURATION", value_parser = config::duration)]
+    delay: Option<Duration>,
+    /// How long a worker holds the job without a heartbeat, unless the worker sets its own lease [default:
+    /// 30s].
+    #[arg(long, value_name = "DURATION", value_parser = config::duration)]
+    lease: Option<Duration>,
+    /// How often to try the job, 1 to 1000 [default: 3].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    max_attempts: Option<u32>,
+    /// Expire the job if no worker claims it within this time.
+    #[arg(long, value_name = "DURATION", value_parser = config::duration)]
+    expires_in: Option<Duration>,
+    /// Run at most one job of this group at a time.
+    #[arg(long, value_name = "NAME", value_parser = GroupName::parse)]
+    group: Option<GroupName>,
+    /// Add a tag, to find the job by; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = tag)]
+    tag: Vec<(String, String)>,
+    /// Require this of the worker: `cores=4`, `gpu=a100`; may be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = needs::need)]
+    need: Vec<(String, Need)>,
+    /// Time limit of each attempt, even if its worker keeps extending the lease.
+    #[arg(long, value_name = "DURATION", value_parser = config::duration)]
+    run_max: Option<Duration>,
+    /// Owner of the job, such as `alice` or `tenant:7`: owners take turns, however many jobs each has, and
+    /// the queue can limit each of them.
+    #[arg(long, value_name = "NAME", value_parser = ShareName::parse)]
+    share: Option<ShareName>,
+}
+
+/// What to do if an unfinished job has the same key.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Duplicate {
+    /// Add nothing.
+    Skip,
+    /// Add the job only if the other one has started.
+    Follow,
+    /// Debounce: like `follow`, but a job that hasn't started gets this payload and this delay.
+    Replace,
+}
+
+/// Add a job, or a file of jobs; prints the id.
+#[derive(Debug, Args)]
+pub(crate) struct AddArgs {
+    /// Queue to add the job to [default: default].
+    #[arg(value_name = "QUEUE", value_parser = QueueName::parse)]
+    queue: Option<QueueName>,
+    /// The same argument, as other commands spell it.
+    #[arg(long = "queue", value_name = "QUEUE", value_parser = QueueName::parse, hide = true,
+          conflicts_with = "queue")]
+    named_queue: Option<QueueName>,
+    #[command(flatten)]
+    job: JobArgs,
+    /// Id of the job; adding the same job again under this id changes nothing [default: a new id].
+    #[arg(long, value_name = "ID", value_parser = JobId::parse)]
+    id: Option<JobId>,
+    /// Avoid duplicates: if an unfinished job of this queue and type has this key, merge into that job and print its id.
+    #[arg(long, value_name = "KEY", value_parser = unique_key, conflicts_with = "after")]
+    unique: Option<String>,
+    /// With `--unique`: what to do if an unfinished job has the key [default: skip].
+    #[arg(long, value_enum, value_name = "MODE", requires = "unique", conflicts_with = "after")]
+    on_duplicate: Option<Duplicate>,
+    /// Start only after this job has completed; may be repeated.
+    #[arg(long, value_name = "ID", value_parser = JobId::parse)]
+    after: Vec<JobId>,
+    /// With `--after`: start after this many of those jobs have completed [default: all].
+    #[arg(long, value_name = "N", requires = "after")]
+    after_min: Option<u32>,
+    /// If this creates the queue, give its jobs only to workers that name it.
+    #[arg(long)]
+    private: bool,
+    /// Wait until the job has ended, and show it; `--wait=DURATION` limits the wait. Exit code 7 if the job
+    /// didn't complete, 5 if the time is up.
+    #[arg(long, value_name = "DURATION", value_parser = config::duration,
+          num_args = 0..=1, require_equals = true, default_missing_value = get::FOREVER)]
+    wait: Option<Duration>,
+    /// Add the jobs in this file (`-`: stdin): JSON objects with the fields of `POST /work/add`, or a table
+    /// with a header (CSV, TSV).
+    #[arg(long, value_name = "FILE", conflicts_with_all =
+          ["queue", "named_queue", "payload", "work_type", "id", "priority", "delay", "lease", "max_attempts",
+           "expires_in", "after", "group", "tag", "need", "after_min", "run_max", "share", "private",
+           "unique", "on_duplicate", "wait"])]
+    file: Option<PathBuf>,
+    /// With `--file`: give jobs without a `work_id` the id `IMPORT-LINE`. To continue an interrupted import
+    /// without duplicates, repeat its import id [default: a new id].
+    #[arg(long, value_name = "ID", requires = "file", value_parser = import::import_id)]
+    import_id: Option<String>,
+    /// With `--file`: send up to this many batches at once, 1 to 16. With 1, jobs of equal priority keep the
+    /// order of the lines.
+    #[arg(long, value_name = "N", requires = "file", default_value_t = 4,
+          value_parser = clap::value_parser!(u8).range(1..=16))]
+    in_flight: u8,
+}
+
+pub(super) fn tag(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("must be KEY=VALUE")?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
+fn unique_key(text: &str) -> Result<String, String> {
+    if (1..=UNIQUE_BYTES_MAX).contains(&text.len()) {
+        return Ok(text.to_owned());
+    }
+    Err(format!("must have 1 to {UNIQUE_BYTES_MAX} bytes"))
+}
+
+impl AddArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        if let Some(file) = self.file {
+            let import = import::Import::new(self.import_id, usize::from(self.in_flight));
+            return import.run(session, &file).await;
+        }
+        if let Some(note) = self.missing_flag_note() {
+            complain(&note);
+        }
+        let wait = self.wait;
+        let mut request = self.request()?;
+        let work_id = request.work_id.get_or_insert_with(fresh_job_id).clone();
+        let added = session.client.add(request).await.map_err(Failure::from);
+        let answer = added.map_err(|failure| with_retry_hint(failure, &work_id))?;
+        if let Some(hint) = &answer.value.hint {
+            complain(&format!("hint: {hint}\n"));
+        }
+        match wait {
+            Some(_) => get::show(session, &answer.value.work_id, wait).await,
+            None => session.end(&report(&answer, &work_id), Exit::OK),
+        }
+    }
+
+    /// Returns a note if the queue has the name of a file in this folder: `--file` may be missing.
+    fn missing_flag_note(&self) -> Option<String> {
+        let name = self.queue.as_ref().map(QueueName::as_str)?;
+        let is_file = name.contains('.') && self.job.payload.is_none() && Path::new(name).is_file();
+        is_file.then(|| {
+            format!("note: this adds one job to the queue `{name}`. To add the jobs in the file `{name}`, run: queue add --file {name}\n")
+        })
+    }
+
+    fn request(self) -> Result<AddRequest, Failure> {
+        let mut request = self.job.request(self.queue.or(self.named_queue))?;
+        request.work_id = self.id;
+        request.unique = self.unique;
+        request.on_duplicate = self.on_duplicate.map(|mode| match mode {
+            Duplicate::Skip => OnDuplicate::Skip,
+            Duplicate::Follow => OnDuplicate::Follow,
+            Duplicate::Replace => OnDuplicate::Replace,
+        });
+        request.depends_on = self.after;
+        request.depends_min = self.after_min;
+        request.private = self.private.then_some(true);
+        if request.depends_min.is_some() || self.private {
+            request.payload.get_or_insert_with(nothing);
+        }
+        Ok(request)
+    }
+}
+
+impl JobArgs {
+    /// Returns the request that adds a job with these options.
+    pub(super) fn request(self, queue: Option<QueueName>) -> Result<AddRequest, Failure> {
+        let read = |given: String| input::json("--payload", &given, PAYLOAD_BYTES_MAX);
+        let mut payload = self.payload.map(read).transpose()?;
+        let has_more = self.run_max.is_some() || self.share.is_some();
+        if payload.is_none() && (has_more || !self.need.is_empty()) {
+            // The API reads these fields only beside a `payload`.
+            payload = Some(nothing());
+        }
+        Ok(AddRequest {
+            payload,
+            queue,
+            work_type: self.work_type,
+            priority: self.priority,
+            delay_ms: self.delay.map(input::milliseconds),
+            lease_ms: self.lease.map(input::milliseconds),
+            max_attempts: self.max_attempts,
+            expires_in_ms: self.expires_in.map(input::milliseconds),
+            group: self.group,
+            tags: self.tag.into_iter().collect::<BTreeMap<_, _>>(),
+            needs: needs::needs(self.need),
+            run_max_ms: self.run_max.map(input::milliseconds),
+            share: self.share,
+            ..AddRequest::default()
+        })
+    }
+}
+
+fn nothing() -> Box<RawValue> {
+    RawValue::from_string("{}".to_owned()).expect("it is JSON")
+}
+
+/// Adds to a failure of unknown outcome how to retry: with the job's id, which only this process knows.
+fn with_retry_hint(failure: Failure, work_id: &JobId) -> Failure {
+    if !failure.is_unknown() {
+        return failure;
+    }
+    failure
+        .map_message(|why| format!("{why}. To retry without adding a duplicate, run the same command with --id {work_id}"))
+        .with("work_id", work_id.as_str())
+}
+
+/// Reports the answer to the add of the job `sent`.
+fn report(answer: &Answer<AddResponse>, sent: &JobId) -> Report {
+    let job = &answer.value;
+    let mut pairs: Vec<(&'static str, Cell)> = vec![
+        ("work_id", (&job.work_id).into()),
+        ("state", Cell::state(job.state)),
+        ("queue", (&job.queue).into()),
+        ("work_type", (&job.work_type).into()),
+        ("priority", job.priority.into()),
+    ];
+    if job.work_id != *sent {
+        pairs.push(("duplicate", "yes: merged into this job, which has the same key".into()));
+    } else if job.duplicate {
+        pairs.push(("duplicate", "yes: the job already existed".into()));
+    }
+    pairs.push(("rev", job.rev.0.into()));
+    Report {
+        json: Bytes::clone(&answer.body),
+        items: None,
+        plain: vec![job.work_id.to_string()],
+        table: Table::of_pairs(pairs),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::{
+        cli::args::{Cli, Command},
+        client::ClientError,
+    };
+
+    fn parse(words: &[&str]) -> Result<AddArgs, clap::Error> {
+        let cli = Cli::try_parse_from(["queue", "add"].iter().chain(words))?;
+        let Command::Add(args) = cli.command else { panic!("it is an add") };
+        Ok(args)
+    }
+
+    #[test]
+    fn flags_become_the_request_that_the_server_would_read() {
+        let words =
+            ["mail", "--payload", "{\"b\": 1}", "--type", "t", "--priority", "7", "--delay", "5s"];
+        let more = ["--after", "x", "--after", "y", "--tag", "k=v=w", "--max-attempts", "2"];
+        let request = parse(&[&words[..], &more[..]].concat()).unwrap().request().unwrap();
+        let json = serde_json::to_string(&request).unwrap();
+        let golden = r#"{"payload":{"b": 1},"queue":"mail","work_type":"t","priority":7,"delay_ms":5000,"max_attempts":2,"depends_on":["x","y"],"tags":{"k":"v=w"}}"#;
+        assert_eq!(json, golden);
+        assert!(AddRequest::parse(json.as_bytes()).is_ok());
+    }
+
+    #[test]
+    fn waiting_takes_no_value_or_one_after_an_equals_sign() {
+        assert_eq!(parse(&["--wait=2s", "mail"]).unwrap().wait, Some(Duration::from_secs(2)));
+        let waits_forever = parse(&["--wait", "mail"]).unwrap();
+        assert!(waits_forever.wait > Some(Duration::from_hours(1000)));
+        assert_eq!(waits_forever.queue.unwrap().as_str(), "mail");
+    }
+
+    #[test]
+    fn the_queue_may_be_named_as_other_commands_have_it() {
+        let request = parse(&["--queue", "mail"]).unwrap().request().unwrap();
+        assert_eq!(request.queue.unwrap().as_str(), "mail");
+        assert!(parse(&["letters", "--queue", "mail"]).is_err());
+    }
+
+    #[test]
+    fn what_cannot_be_right_is_refused_before_anything_is_sent() {
+        for words in [
+            &["--priority", "101"][..],
+            &["a/b"],
+            &["--delay", "5"],
+            &["--tag", "k"],
+            &["--file", "x", "--payload", "1"],
+            &["--unique", ""],
+            &["--unique", &"é".repeat(129)],
+            &["--unique", "k", "--after", "a"],
+            &["--unique", "k", "--on-duplicate", "keep"],
+            &["--on-duplicate", "skip"],
+            &["--on-duplicate", "skip", "--after", "a"],
+            &["--file", "x", "--unique", "k"],
+            &["--file", "x", "--on-duplicate", "skip"],
+            &["--import-id", "x"],
+            &["--in-flight", "0", "--file", "x"],
+        ] {
+            assert_eq!(parse(words).unwrap_err().exit_code(), 2, "{words:?}");
+        }
+    }
+
+    #[test]
+    fn an_add_of_unknown_outcome_says_how_to_repeat_it() {
+        let id = JobId::parse("a").unwrap();
+        let unknown = Failure::from(ClientError::Unknown { reason: "it is gone".into() });
+        let told = with_retry_hint(unknown, &id);
+        assert!(told.render(false).contains("with --id a"), "{told:?}");
+        assert!(told.render(true).contains(r#""work_id":"a""#), "{told:?}");
+        let certain = Failure::usage("no");
+        assert_eq!(with_retry_hint(certain.clone(), &id), certain);
+    }
+
+    #[test]
+    fn plain_is_the_bare_id() {
+        let body = r#"{"status":"added","work_id":"a","queue":"q","work_type":"t","priority":50,
+            "state":"pending","duplicate":true,"rev":3}"#;
+        let answer = Answer { value: serde_json::from_str(body).unwrap(), body: body.into() };
+        let report = report(&answer, &JobId::parse("a").unwrap());
+        assert_eq!(report.plain, ["a"]);
+        assert!(format!("{:?}", report.table).contains("already existed"));
+    }
+}

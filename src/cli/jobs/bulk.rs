@@ -1,0 +1,301 @@
+//! Applies one action to all jobs that match a filter, in batches.
+
+use std::{cell::Cell, collections::BTreeSet, io::IsTerminal as _};
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input::filter::FilterArgs,
+        output::{
+            pages::page_size,
+            report::{Report, Table, complain, jobs},
+        },
+        session::Session,
+    },
+    client::ListRequest,
+    queue::{JOBS_AT_ONCE, JobId, JobState, MADE_BYTES_MAX},
+    wire::{
+        BATCH_ITEMS_MAX, BulkAmong, BulkDeed, BulkRequest, BulkResponse, Cursor, JobChanges,
+        JobFilter,
+    },
+};
+
+/// How many of the matching jobs to process.
+#[derive(Debug, Clone, Copy, Args)]
+pub(super) struct AmountArgs {
+    /// Process at most this many jobs, oldest first.
+    #[arg(long, value_name = "N", requires = "filter", default_value_t = 100,
+          value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) limit: u64,
+    /// Process all matching jobs.
+    #[arg(long, requires = "filter", conflicts_with = "limit")]
+    pub(super) all: bool,
+}
+
+impl AmountArgs {
+    /// Returns the maximum number of jobs.
+    pub(super) fn maximum(self) -> u64 {
+        if self.all { u64::MAX } else { self.limit }
+    }
+}
+
+/// One job, several jobs, or those that match a filter. A command that flattens this needs the group
+/// [`crate::cli::input::filter::job_or_filter`].
+#[derive(Debug, Args)]
+pub(super) struct SelectionArgs {
+    /// Id of the job.
+    #[arg(value_name = "ID", value_parser = JobId::parse,
+          conflicts_with_all = ["filter", "limit", "all"])]
+    pub(super) work_id: Option<JobId>,
+    /// Ids of further jobs.
+    #[arg(value_name = "MORE", value_parser = JobId::parse)]
+    pub(super) more: Vec<JobId>,
+    #[command(flatten)]
+    pub(super) amount: AmountArgs,
+    /// Only print how many jobs match; change nothing.
+    #[arg(long, requires = "filter")]
+    pub(super) dry_run: bool,
+    #[command(flatten)]
+    pub(super) which: FilterArgs,
+}
+
+/// An action, and the jobs that it applies to.
+#[derive(Debug, Clone)]
+pub(super) struct Bulk {
+    /// The action.
+    pub(super) deed: BulkDeed,
+    /// The filter.
+    pub(super) filter: JobFilter,
+    /// The changes of [`BulkDeed::Change`].
+    pub(super) change: Option<JobChanges>,
+    /// The user who asked for it.
+    pub(super) by: Option<String>,
+}
+
+impl Bulk {
+    /// The action on jobs in any state that allows it, as for a single job.
+    pub(super) fn of_any_state(deed: BulkDeed) -> Self {
+        let states = JobState::ALL.into_iter().filter(|state| deed.is_for(*state)).collect();
+        Self { deed, filter: JobFilter { states, ..JobFilter::default() }, change: None, by: None }
+    }
+
+    /// Processes the jobs with these ids, or only counts them. Ends with a conflict if some of them are skipped.
+    pub(super) async fn run_among(
+        self,
+        session: &Session,
+        ids: impl IntoIterator<Item = JobId>,
+        is_dry: bool,
+    ) -> Result<Exit, Failure> {
+        let ids: Vec<JobId> = ids.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
+        let (mut parts, mut after, mut count) = (ids.chunks(BATCH_ITEMS_MAX).peekable(), None, 0);
+        let last = loop {
+            let work_ids = Some(parts.peek().copied().unwrap_or_default().to_vec());
+            let request = BulkRequest { after, ..self.request(is_dry) };
+            let round = session.client.bulk_among(BulkAmong { request, work_ids }).await;
+            let round = round.map_err(|error| self.after(error.into(), count))?.value;
+            count += round.count;
+            after = round.next.as_deref().and_then(Cursor::parse);
+            if after.is_none() {
+                parts.next();
+            }
+            if round.stopped.is_some() || parts.peek().is_none() {
+                break round;
+            }
+        };
+        let skipped = (ids.len() as u64).saturating_sub(count);
+        let exit = if let Some(why) = &last.stopped {
+            complain(&format!("stopped: {why}\n"));
+            Exit::UNAVAILABLE
+        } else if skipped > 0 {
+            complain(&format!(
+                "skipped {} of {}: unknown, or in a state that doesn't allow this. `queue get ID` shows a job's state\n",
+                skipped,
+                jobs(ids.len() as u64)
+            ));
+            Exit::CONFLICT
+        } else {
+            Exit::OK
+        };
+        self.end(session, &BulkResponse { count, ..last }, exit)
+    }
+
+    /// Adds to a failure that `count` jobs were processed in earlier rounds.
+    fn after(&self, failure: Failure, count: u64) -> Failure {
+        let mut so_far = self.so_far(count);
+        if failure.exit == Exit::UNAVAILABLE {
+            so_far.push_str(", and maybe some more");
+        }
+        let told = failure
+            .map_message(|why| format!("{why}\n{so_far}. To continue, run the same command again"));
+        told.with("count", count)
+    }
+
+    /// Processes at most `most` jobs, or only counts them. Ctrl-C stops between two jobs and reports the
+    /// progress.
+    pub(super) async fn run(
+        self,
+        session: &Session,
+        most: u64,
+        is_dry: bool,
+    ) -> Result<Exit, Failure> {
+        if is_dry {
+            return self.try_out(session, most).await;
+        }
+        let count = Cell::new(0);
+        let ended = tokio::select! {
+            biased;
+            ended = self.rounds(session, most, &count) => ended,
+            _ = tokio::signal::ctrl_c() => {
+                let so_far = self.so_far(count.get());
+                complain(&format!(
+                    "interrupted: {so_far}, and maybe some of the next {JOBS_AT_ONCE}. To continue, run the same command again\n"
+                ));
+                return Ok(Exit::INTERRUPTED);
+            }
+        };
+        let last = ended.map_err(|failure| self.after(failure, count.get()))?;
+        let exit = match &last.stopped {
+            Some(why) => {
+                complain(&format!("stopped: {why}\n"));
+                Exit::UNAVAILABLE
+            }
+            None => Exit::OK,
+        };
+        self.end(session, &BulkResponse { count: count.get(), ..last }, exit)
+    }
+
+    async fn rounds(
+        &self,
+        session: &Session,
+        most: u64,
+        count: &Cell<u64>,
+    ) -> Result<BulkResponse, Failure> {
+        let mut request = self.request(false);
+        let mut bar = None;
+        loop {
+            request.limit = page_size(most - count.get()).min(self.round_max());
+            let round = session.client.bulk(request.clone()).await?.value;
+            count.set(count.get() + round.count);
+            let is_over = round.next.is_none() || round.stopped.is_some() || count.get() >= most;
+            if is_over {
+                return Ok(round);
+            }
+            if bar.is_none() && std::io::stderr().is_terminal() {
+                let left = session.client.count(&self.which()).await?.value.count;
+                bar = Some(progress_bar(left.saturating_add(count.get()).min(most)));
+            }
+            if let Some(bar) = &bar {
+                bar.set_position(count.get());
+            }
+            request.after = round.next.as_deref().and_then(Cursor::parse);
+        }
+    }
+
+    async fn try_out(self, session: &Session, most: u64) -> Result<Exit, Failure> {
+        let request = BulkRequest { limit: page_size(most), ..self.request(true) };
+        let mut found = session.client.bulk(request).await?.value;
+        if found.next.is_some() && found.count < most {
+            found.count = session.client.count(&self.which()).await?.value.count.min(most);
+        }
+        self.end(session, &found, Exit::OK)
+    }
+
+    /// The most jobs in a round. With a long payload these are few, so that a round ends within the command's timeout.
+    fn round_max(&self) -> u32 {
+        let payload = self.change.as_ref().and_then(|change| change.payload.as_ref());
+        let fitting = MADE_BYTES_MAX / payload.map_or(1, |payload| payload.get().len());
+        page_size(fitting.max(1) as u64)
+    }
+
+    fn request(&self, dry_run: bool) -> BulkRequest {
+        BulkRequest {
+            deed: self.deed,
+            filter: self.filter.clone(),
+            change: self.change.clone(),
+            limit: self.round_max(),
+            after: None,
+            dry_run,
+            by: self.by.clone(),
+            request_id: None,
+        }
+    }
+
+    /// Returns the request that counts the same jobs.
+    fn which(&self) -> ListRequest {
+        let JobFilter { queue, states, work_type, tags, past } = self.filter.clone();
+        let tags = tags.into_iter().collect();
+        ListRequest { queue, states, work_type, tags, past, limit: 1, after: None }
+    }
+
+    fn so_far(&self, count: u64) -> String {
+        format!("{} {}", jobs(count), self.done())
+    }
+
+    fn done(&self) -> &'static str {
+        match self.deed {
+            BulkDeed::Retry => "queued again",
+            BulkDeed::Cancel => "cancelled",
+            BulkDeed::Discard => "discarded",
+            BulkDeed::Change => "changed",
+        }
+    }
+
+    fn end(&self, session: &Session, answer: &BulkResponse, exit: Exit) -> Result<Exit, Failure> {
+        let is_more = answer.next.is_some() && !answer.dry_run && answer.stopped.is_none();
+        if is_more && !session.look.is_json() {
+            complain("there may be more jobs: use --limit N or --all\n");
+        }
+        session.end(&self.report(answer), exit)
+    }
+
+    fn report(&self, answer: &BulkResponse) -> Report {
+        let count = answer.count;
+        let said = if answer.dry_run {
+            let ids: Vec<&str> = answer.work_ids.iter().map(JobId::as_str).collect();
+            let some =
+                if ids.is_empty() { String::new() } else { format!(", such as {}", ids.join(" ")) };
+            format!("{} would be {}{some}", jobs(count), self.done())
+        } else {
+            self.so_far(count)
+        };
+        Report {
+            json: serde_json::to_vec(answer).expect("plain data serializes").into(),
+            items: None,
+            plain: vec![count.to_string()],
+            table: Table { header: vec![], rows: vec![vec![said.into()]] },
+        }
+    }
+}
+
+fn progress_bar(length: u64) -> ProgressBar {
+    let bar = ProgressBar::new(length);
+    match ProgressStyle::with_template(
+        "{bar:32} {percent}%  {human_pos} jobs  {per_sec}  {eta} left",
+    ) {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bulk(deed: BulkDeed) -> Bulk {
+        Bulk { deed, filter: JobFilter::default(), change: None, by: None }
+    }
+
+    #[test]
+    fn what_was_done_is_a_number_for_scripts_and_a_sentence_for_people() {
+        let body = r#"{"status":"retried","count":160,"next":null,"rev":9}"#;
+        let report = bulk(BulkDeed::Retry).report(&serde_json::from_str(body).unwrap());
+        assert_eq!(report.plain, ["160"]);
+        assert!(format!("{:?}", report.table.rows).contains("160 jobs queued again"));
+        let body = r#"{"status":"cancelled","count":1,"work_ids":["a"],"dry_run":true,"next":null,"rev":9}"#;
+        let report = bulk(BulkDeed::Cancel).report(&serde_json::from_str(body).unwrap());
+        assert!(format!("{:?}", report.table.rows).contains("1 job would be cancelled, such as a"));
+    }
+}

@@ -1,0 +1,57 @@
+//! `queue cancel`: cancels jobs by their ids, or those that match a filter.
+
+use clap::Args;
+
+use super::bulk::{Bulk, SelectionArgs};
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input::{filter::job_or_filter, states},
+        output::settled,
+        session::Session,
+    },
+    queue::JobState,
+    wire::BulkDeed,
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  queue cancel 01J8ZQ4N3V6W1T0R5B7C9D2E4F
+  queue cancel --tag campaign=spring --all
+  queue cancel --queue mail --added-before 2d --dry-run
+
+Without --all or --limit, it stops after 100 jobs. To cancel all jobs of a queue, `queue purge` is
+faster.";
+
+/// Cancel jobs; workers that run them are told at their next heartbeat.
+#[derive(Debug, Args)]
+#[command(
+    override_usage = "queue cancel <ID>...\n       queue cancel --queue <QUEUE>|--error <TEXT>|… [--all]"
+)]
+#[command(after_help = EXAMPLES, group = job_or_filter())]
+pub(crate) struct CancelArgs {
+    #[command(flatten)]
+    selection: SelectionArgs,
+    /// Only jobs in this state; comma-separated or repeated [default: all unfinished].
+    #[arg(long, value_name = "STATE", requires = "filter", conflicts_with = "work_id", value_parser = states::unfinished(),
+          value_delimiter = ',')]
+    state: Vec<JobState>,
+}
+
+impl CancelArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let SelectionArgs { work_id, more, amount, dry_run, which } = self.selection;
+        if !more.is_empty() {
+            let ids = work_id.into_iter().chain(more);
+            return Bulk::of_any_state(BulkDeed::Cancel).run_among(session, ids, dry_run).await;
+        }
+        if let Some(work_id) = work_id {
+            let answer = session.client.cancel(work_id).await?;
+            return session.end(&settled::report(&answer), Exit::OK);
+        }
+        let deed = BulkDeed::Cancel;
+        let states = if self.state.is_empty() { deed.states(None) } else { self.state };
+        let bulk = Bulk { deed, filter: which.filter(states), change: None, by: None };
+        bulk.run(session, amount.maximum(), dry_run).await
+    }
+}

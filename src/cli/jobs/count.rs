@@ -1,0 +1,66 @@
+//! `queue count`: counts jobs.
+
+use clap::{Args, ValueEnum};
+
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input::{filter::FilterArgs, states},
+        output::report::{Cell, Report, Table, state_name},
+        session::Session,
+    },
+    client::Answer,
+    queue::{JobState, QueueName},
+    wire::CountResponse,
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  queue count mail --state pending
+  queue count --tag customer=7 --by state
+  queue count --error 'connection refused' --ended-since 1h";
+
+/// Count jobs.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct CountArgs {
+    /// Only jobs in this queue [default: all queues].
+    #[arg(value_name = "QUEUE", value_parser = QueueName::parse, conflicts_with = "queue")]
+    of_queue: Option<QueueName>,
+    /// Only jobs in this state; comma-separated or repeated.
+    #[arg(long = "state", value_name = "STATE", value_parser = states::any(), value_delimiter = ',')]
+    states: Vec<JobState>,
+    /// Count the jobs of each state separately; prints `state count`.
+    #[arg(long, value_name = "WHAT")]
+    by: Option<By>,
+    #[command(flatten)]
+    which: FilterArgs,
+}
+
+/// The property by which jobs are counted separately.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum By {
+    State,
+}
+
+impl CountArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let wanted = self.which.request(self.of_queue, self.states);
+        let answer = match self.by {
+            None => session.client.count(&wanted).await?,
+            Some(By::State) => session.client.count_by_state(&wanted).await?,
+        };
+        session.end(&report(answer), Exit::OK)
+    }
+}
+
+fn report(Answer { value, body: json }: Answer<CountResponse>) -> Report {
+    let total = Table::of_pairs([("jobs", value.count.into())]);
+    let Some(states) = value.states else {
+        return Report { json, items: None, plain: vec![value.count.to_string()], table: total };
+    };
+    let plain = states.iter().map(|(state, count)| format!("{} {count}", state_name(*state)));
+    let rows = states.iter().map(|(state, count)| vec![Cell::state(*state), (*count).into()]);
+    let table = Table { header: vec![], rows: rows.chain(total.rows).collect() };
+    Report { json, items: None, plain: plain.collect(), table }
+}

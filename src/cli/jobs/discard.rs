@@ -1,0 +1,98 @@
+//! `queue discard`: deletes dead letters.
+
+use clap::Args;
+
+use super::bulk::{Bulk, SelectionArgs};
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input::filter::job_or_filter,
+        output::{
+            pages::page_size,
+            report::{Report, Table, jobs},
+        },
+        session::Session,
+    },
+    wire::{BulkDeed, DiscardRequest, DiscardResponse, Discarded, DiscardedJobs},
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  queue discard 01J8ZQ4N3V6W1T0R5B7C9D2E4F
+  queue discard --queue mail --all
+  queue discard --type thumbnail --ended-before 2d --dry-run
+
+`queue get` finds a deleted dead letter for another hour; after that only `queue history` shows
+it.";
+
+/// Delete dead letters (jobs that failed for good); prints how many.
+#[derive(Debug, Args)]
+#[command(
+    override_usage = "queue discard <ID>...\n       queue discard --queue <QUEUE>|--error <TEXT>|… [--all]"
+)]
+#[command(after_help = EXAMPLES, group = job_or_filter())]
+pub(crate) struct DiscardArgs {
+    #[command(flatten)]
+    selection: SelectionArgs,
+}
+
+impl DiscardArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let SelectionArgs { work_id, more, amount, dry_run, which: found_by } = self.selection;
+        if !more.is_empty() {
+            let ids = work_id.into_iter().chain(more);
+            return Bulk::of_any_state(BulkDeed::Discard).run_among(session, ids, dry_run).await;
+        }
+        let mut left = amount.maximum();
+        let queue = found_by.queue_alone().filter(|_| !dry_run).cloned();
+        if work_id.is_none() && queue.is_none() {
+            let (deed, change, by) = (BulkDeed::Discard, None, None);
+            let filter = found_by.filter(deed.states(None));
+            return Bulk { deed, filter, change, by }.run(session, left, dry_run).await;
+        }
+        let mut count = 0;
+        loop {
+            let limit = page_size(left);
+            let which = match (&work_id, &queue) {
+                (Some(work_id), _) => Discarded::Job { work_id: work_id.clone() },
+                (None, Some(queue)) => {
+                    Discarded::Jobs(DiscardedJobs { queue: queue.clone(), limit })
+                }
+                (None, None) => unreachable!("one of them is there"),
+            };
+            let request = DiscardRequest { which, request_id: None };
+            let answer = session.client.discard(request).await;
+            let answer = answer.map_err(|error| after(Failure::from(error), count))?.value;
+            count += answer.count;
+            left = left.saturating_sub(answer.count);
+            if !answer.more || left == 0 || answer.count == 0 {
+                return session.end(&report(&DiscardResponse { count, ..answer }), Exit::OK);
+            }
+        }
+    }
+}
+
+/// Adds to a failure that `count` jobs were deleted in earlier rounds.
+fn after(failure: Failure, count: u64) -> Failure {
+    if count == 0 {
+        return failure;
+    }
+    let told =
+        failure.map_message(|message| format!("{message}\n{} deleted before that", jobs(count)));
+    told.with("count", count)
+}
+
+fn report(answer: &DiscardResponse) -> Report {
+    let pairs = vec![
+        ("status", answer.status.as_str().into()),
+        ("count", answer.count.into()),
+        ("more", if answer.more { "yes: use --limit N or --all" } else { "no" }.into()),
+        ("rev", answer.rev.0.into()),
+    ];
+    Report {
+        json: serde_json::to_vec(answer).expect("plain data serializes").into(),
+        items: None,
+        plain: vec![answer.count.to_string()],
+        table: Table::of_pairs(pairs),
+    }
+}

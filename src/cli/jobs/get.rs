@@ -1,0 +1,191 @@
+//! `queue get`: shows a job, or waits until it has ended.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::value::RawValue;
+
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        output::{
+            moments::{dated, now_ms},
+            report::{Cell, Report, Table, for_people, gist, serde_name, shortened, state_name},
+        },
+        session::Session,
+    },
+    client::Answer,
+    config,
+    queue::{JobId, JobState},
+    wire::{Attempt, GetResponse, Job, JobEdit},
+};
+
+/// The most characters shown of a payload or result, of an error, and of a value that has to fit a line or two.
+const JSON_MAX: usize = 2000;
+const ERROR_MAX: usize = 4000;
+const LINE_MAX: usize = 200;
+
+/// A year, which stands for no time limit.
+pub(super) const FOREVER: &str = "8760h";
+
+/// Show a job, or wait until it has ended.
+#[derive(Debug, Args)]
+pub(crate) struct GetArgs {
+    /// Id of the job.
+    #[arg(value_name = "ID", value_parser = JobId::parse)]
+    work_id: JobId,
+    /// Wait until the job has ended; `--wait=DURATION` limits the wait. Exit code 7 if the job didn't complete,
+    /// 5 if the time is up.
+    #[arg(long, value_name = "DURATION", value_parser = config::duration,
+          num_args = 0..=1, require_equals = true, default_missing_value = FOREVER)]
+    wait: Option<Duration>,
+}
+
+impl GetArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        show(session, &self.work_id, self.wait).await
+    }
+}
+
+/// Shows a job. With `wait`, waits until it has ended, and returns the exit code for its state.
+pub(super) async fn show(
+    session: &Session,
+    work_id: &JobId,
+    wait: Option<Duration>,
+) -> Result<Exit, Failure> {
+    let answer = session.client.get(work_id, wait.unwrap_or_default()).await?;
+    let exit = match wait {
+        Some(_) => Exit::of_waited_for(answer.value.job.state),
+        None => Exit::OK,
+    };
+    session.end(&report(&answer), exit)
+}
+
+fn report(answer: &Answer<GetResponse>) -> Report {
+    let job = &answer.value.job;
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: vec![format!("{} {}", job.work_id, state_name(job.state))],
+        table: Table::of_pairs(pairs(job)),
+    }
+}
+
+/// Lists everything known about a job, from its queue to its result.
+fn pairs(job: &Job) -> Vec<(&'static str, Cell)> {
+    let now_ms = now_ms();
+    let at = |at: Option<u64>| at.map(|at| dated(at, now_ms));
+    let text = |raw: &RawValue| cut(raw.get(), JSON_MAX);
+    let names = |names: &[JobId]| names.iter().map(JobId::as_str).collect::<Vec<_>>().join(", ");
+    let last = job.attempts.last();
+    let waits = matches!(job.state, JobState::Scheduled | JobState::Blocked | JobState::Pending);
+    let plain = |value: &dyn ToString| Some(value.to_string());
+    let pairs = [
+        ("queue", job.queue.as_ref().and_then(|queue| plain(queue))),
+        ("work_type", job.work_type.as_ref().and_then(|work_type| plain(work_type))),
+        ("priority", job.priority.map(|priority| priority.to_string())),
+        ("group", job.group.as_ref().and_then(|group| plain(group))),
+        ("share", job.share.as_ref().and_then(|share| plain(share))),
+        ("tags", some(job.tags.iter().map(|(key, value)| format!("{key}={value}")))),
+        ("needs", (!job.needs.is_empty()).then(|| json(&job.needs))),
+        ("after", (!job.depends_on.is_empty()).then(|| cut(&names(&job.depends_on), LINE_MAX))),
+        ("added", at(job.added_at_ms)),
+        ("ready", at(job.run_at_ms)),
+        ("started", at(last.filter(|_| !waits).map(|attempt| attempt.claimed_at_ms))),
+        ("ended", at(job.ended_at_ms)),
+        ("attempts", attempts(job)),
+        ("held by", job.node_id.as_ref().and_then(|holder| plain(holder))),
+        ("token", job.token.map(|token| token.0.to_string())),
+        ("lease left", job.lease_expires_in_ms.map(for_people)),
+        ("payload", job.payload.as_deref().map(text)),
+        ("progress", job.progress.as_deref().map(text)),
+        ("result", job.result.as_deref().map(text)),
+        ("error", job.error.as_deref().map(|error| cut(error.trim(), ERROR_MAX))),
+    ];
+    let pairs = pairs.into_iter().filter_map(|(name, value)| Some((name, Cell::from(value?))));
+    let attempts =
+        job.attempts.iter().map(|attempt| ("attempt", in_a_line(attempt, now_ms).into()));
+    let changes =
+        job.changes.iter().map(|change| ("changed", change_in_a_line(change, now_ms).into()));
+    let is = [("work_id", (&job.work_id).into()), ("state", Cell::state(job.state))];
+    is.into_iter().chain(pairs).chain(attempts).chain(changes).collect()
+}
+
+fn some(parts: impl Iterator<Item = String>) -> Option<String> {
+    let parts: Vec<String> = parts.collect();
+    (!parts.is_empty()).then(|| cut(&parts.join(", "), LINE_MAX))
+}
+
+fn json(value: &impl serde::Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+fn attempts(job: &Job) -> Option<String> {
+    let lost = job.attempts_lost.filter(|lost| *lost > 0);
+    let lost = lost.map_or_else(String::new, |lost| format!(", {lost} lost"));
+    Some(format!("{} of {}{lost}", job.attempt?, job.max_attempts?))
+}
+
+/// Cuts a text to `longest` characters; keeps its lines.
+fn cut(text: &str, longest: usize) -> String {
+    match text.char_indices().nth(longest) {
+        None => text.to_owned(),
+        Some((end, _)) => format!("{}…", &text[..end]),
+    }
+}
+
+/// `2: w1, 2026-12-21 03:00:05 (1 min 3 s ago), failed after 1.5 s: boom`.
+fn in_a_line(attempt: &Attempt, now_ms: u64) -> String {
+    let how = attempt.end.map_or_else(|| "running".to_owned(), |end| serde_name(&end));
+    let took = attempt.ended_at_ms.map(|end| end.saturating_sub(attempt.claimed_at_ms));
+    let took = took.map_or_else(String::new, |took| format!(" after {}", for_people(took)));
+    let error = attempt.error.as_deref().map(gist);
+    let error =
+        error.map_or_else(String::new, |error| format!(": {}", shortened(&error, LINE_MAX)));
+    let Attempt { attempt: number, node_id, .. } = attempt;
+    format!("{number}: {node_id}, {}, {how}{took}{error}", dated(attempt.claimed_at_ms, now_ms))
+}
+
+/// `2026-12-21 03:00:05 (1 min 3 s ago) by alice: queue (was mail), tags`.
+fn change_in_a_line(change: &JobEdit, now_ms: u64) -> String {
+    let was = |field: &String| match (field.as_str(), &change.queue, change.priority) {
+        ("queue", Some(queue), _) => format!("queue (was {queue})"),
+        ("priority", _, Some(priority)) => format!("priority (was {priority})"),
+        _ => field.clone(),
+    };
+    let by = change.by.as_ref().map_or_else(String::new, |by| format!(" by {by}"));
+    let fields: Vec<String> = change.fields.iter().map(was).collect();
+    format!("{}{by}: {}", dated(change.at_ms, now_ms), fields.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FAILED: &str = r#"{"work_id":"a","queue":"q","work_type":"t","state":"failed","payload":{"n":1},
+        "priority":50,"attempt":1,"max_attempts":1,"error":"boom","depends_on":["x","y"],"group":"disk","tags":{"k":"v"},"added_at_ms":1,"rev":9,
+        "attempts":[{"attempt":1,"token":4,"node_id":"w","claimed_at_ms":5,"ended_at_ms":1505,"end":"failed","error":"boom"}],
+        "changes":[{"at_ms":3,"by":"me","fields":["queue","tags"],"queue":"mail"}]}"#;
+
+    #[test]
+    fn a_job_is_shown_with_its_attempts() {
+        let answer = Answer { value: serde_json::from_str(FAILED).unwrap(), body: FAILED.into() };
+        let report = report(&answer);
+        assert_eq!(report.plain, ["a failed"]);
+        let rows = format!("{:?}", report.table.rows);
+        let change = "by me: queue (was mail), tags";
+        for claim in [
+            "1 of 1",
+            "boom",
+            "1: w, ",
+            ", failed after 1.5 s: boom",
+            change,
+            "x, y",
+            "disk",
+            "k=v",
+            "{\\\"n\\\":1}",
+        ] {
+            assert!(rows.contains(claim), "{claim} in {rows}");
+        }
+    }
+}

@@ -1,0 +1,456 @@
+//! `queue add --file`: adds a file of jobs in batches, several at once.
+//!
+//! ```text
+//!   file ─▶ text ─▶ jobs, as JSON or a table ─▶ (bounded) ─▶ batches under way, oldest first ─▶ acknowledged
+//!   └────────── a thread that reads ahead ──┘
+//! ```
+//! Ids are printed in the order of the lines, after the server acknowledged the jobs. A batch in which a job
+//! depends on another (`depends_on`) or replaces another is sent only after all earlier batches are acknowledged.
+
+mod batches;
+mod cells;
+mod fault;
+mod format;
+mod found;
+mod json;
+mod layout;
+mod rows;
+mod sheet;
+
+use std::{
+    collections::VecDeque,
+    io::{self, IsTerminal as _},
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Instant,
+};
+
+use bytes::Bytes;
+use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
+use tokio::{
+    sync::mpsc,
+    task::{JoinError, JoinHandle},
+};
+use ulid::Ulid;
+
+use self::{
+    batches::{Batch, Batches},
+    cells::Column,
+    fault::LineFault,
+    format::Jobs,
+};
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input::decoded::Decoded,
+        output::report::{Report, Table, cannot_print, complain, for_people, jobs, print},
+        session::Session,
+    },
+    client::{Answer, ClientError},
+    config::Format,
+    queue::JobId,
+    wire::{AddBatchRequest, AddBatchResponse, AddedItem, Item},
+};
+
+/// How many batches to read ahead.
+const BATCHES_READ_AHEAD: usize = 2;
+
+/// Checks an import's id. With `-` and a line number after it, it has to be a valid job id.
+pub(super) fn import_id(text: &str) -> Result<String, String> {
+    let is_short = text.len() <= 100;
+    match JobId::parse(text) {
+        Ok(_) if is_short => Ok(text.to_owned()),
+        _ => Err("must be 1 to 100 characters of A-Z a-z 0-9 . _ : -".into()),
+    }
+}
+
+/// How many lines of a file get a hint, and how many columns a note.
+const HINTS_MAX: usize = 10;
+
+/// One import.
+pub(super) struct Import {
+    id: String,
+    in_flight_max: usize,
+    started: Instant,
+    acknowledged: u64,
+    duplicates: u64,
+    /// How many of the duplicates were merged into another job because of `unique`.
+    merged: u64,
+    /// How many lines seem to have a mistake.
+    hints: usize,
+    /// How many bytes of the file have been read.
+    read: Arc<AtomicU64>,
+}
+
+/// A batch that was sent and isn't answered yet.
+struct Sent {
+    lines: Vec<u64>,
+    ids: Vec<Option<JobId>>,
+    answer: JoinHandle<Result<Answer<AddBatchResponse>, ClientError>>,
+}
+
+/// A batch with its answer.
+struct Answered {
+    lines: Vec<u64>,
+    ids: Vec<Option<JobId>>,
+    answer: Result<Result<Answer<AddBatchResponse>, ClientError>, JoinError>,
+}
+
+/// Waits for the answer to the oldest unanswered batch; returns `None` at once if there is none. Dropping the
+/// future loses nothing.
+async fn oldest_answer(under_way: &mut VecDeque<Sent>) -> Option<Answered> {
+    let answer = (&mut under_way.front_mut()?.answer).await;
+    let Sent { lines, ids, .. } = under_way.pop_front()?;
+    Some(Answered { lines, ids, answer })
+}
+
+impl Import {
+    pub(super) fn new(id: Option<String>, in_flight_max: usize) -> Self {
+        let id = id.unwrap_or_else(|| Ulid::generate().to_string());
+        Self {
+            id,
+            in_flight_max,
+            started: Instant::now(),
+            acknowledged: 0,
+            duplicates: 0,
+            merged: 0,
+            hints: 0,
+            read: Arc::default(),
+        }
+    }
+
+    pub(super) async fn run(mut self, session: &Session, file: &Path) -> Result<Exit, Failure> {
+        let (source, length) = open(file)?;
+        let progress = progress_bar(length);
+        let source = Counted { source, read: Arc::clone(&self.read) };
+        let batches = read_ahead(source, file, &self.id, progress.clone());
+        let ended = tokio::select! {
+            ended = self.send_all(session, batches, &progress) => ended,
+            _ = tokio::signal::ctrl_c() => Err(Failure::new(Exit::INTERRUPTED, "interrupted", "interrupted")),
+        };
+        progress.finish_and_clear();
+        match ended {
+            Ok(()) => session.end(&self.summary(), Exit::OK),
+            Err(failure) => Err(self.explained(failure, file)),
+        }
+    }
+
+    /// Sends all batches, and takes the answers in the same order. After an error it sends no more, but still
+    /// waits for and counts the batches already sent.
+    async fn send_all(
+        &mut self,
+        session: &Session,
+        mut batches: mpsc::Receiver<(Batch, Option<LineFault>)>,
+        progress: &ProgressBar,
+    ) -> Result<(), Failure> {
+        let mut under_way: VecDeque<Sent> = VecDeque::new();
+        let mut next: Option<Batch> = None;
+        let mut failure: Option<Failure> = None;
+        loop {
+            if failure.is_none()
+                && let Some(batch) = next.take_if(|next| self.has_place_for(next, under_way.len()))
+            {
+                self.tell_hints(&batch, progress);
+                under_way.push_back(send(session, batch));
+            }
+            tokio::select! {
+                biased;
+                Some(answer) = oldest_answer(&mut under_way) => {
+                    let taken = self.acknowledge(session, answer, progress);
+                    failure = failure.or(taken.err());
+                }
+                Some((batch, fault)) = batches.recv(), if next.is_none() && failure.is_none() => {
+                    next = Some(batch).filter(|batch| !batch.jobs.is_empty());
+                    if let Some(fault) = fault {
+                        self.send_the_last(session, next.take(), &mut under_way, progress).await?;
+                        failure = Some(Failure::new(Exit::FAILED, "bad_line", fault.to_string()));
+                    }
+                }
+                else => return failure.map_or(Ok(()), Err),
+            }
+        }
+    }
+
+    /// Sends the jobs before a bad line, after all earlier batches are acknowledged.
+    async fn send_the_last(
+        &mut self,
+        session: &Session,
+        last: Option<Batch>,
+        under_way: &mut VecDeque<Sent>,
+        progress: &ProgressBar,
+    ) -> Result<(), Failure> {
+        while let Some(answer) = oldest_answer(under_way).await {
+            self.acknowledge(session, answer, progress)?;
+        }
+        if let Some(batch) = last {
+            self.tell_hints(&batch, progress);
+            under_way.push_back(send(session, batch));
+        }
+        Ok(())
+    }
+
+    /// Prints a hint for the first lines that seem to have a mistake; the rest of a file usually repeats it.
+    fn tell_hints(&mut self, batch: &Batch, progress: &ProgressBar) {
+        for (job, line) in batch.jobs.iter().zip(&batch.lines) {
+            let Some(hint) = &job.hint else { continue };
+            self.hints += 1;
+            match self.hints {
+                ..=HINTS_MAX => {
+                    progress.suspend(|| complain(&format!("hint: line {line}: {hint}\n")));
+                }
+                hints if hints == HINTS_MAX + 1 => {
+                    progress.suspend(|| complain("hint: more lines have such mistakes\n"));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether the batch can be sent now.
+    fn has_place_for(&self, batch: &Batch, under_way: usize) -> bool {
+        under_way == 0 || (under_way < self.in_flight_max && !batch.must_keep_order())
+    }
+
+    fn acknowledge(
+        &mut self,
+        session: &Session,
+        answered: Answered,
+        progress: &ProgressBar,
+    ) -> Result<(), Failure> {
+        let answer = match answered.answer {
+            Ok(answer) => answer.map_err(|error| of_line(error, &answered.lines))?,
+            Err(error) => return Err(Failure::new(Exit::FAILED, "internal", error.to_string())),
+        };
+        let added = |item: &Item<AddedItem>| match item {
+            Item::Done(added) => Some(added.clone()),
+            Item::Refused(_) => None,
+        };
+        let added: Vec<AddedItem> = answer.value.items.iter().filter_map(added).collect();
+        self.acknowledged += added.len() as u64;
+        self.duplicates += added.iter().filter(|item| item.duplicate).count() as u64;
+        let answered_ids = added.iter().map(|item| Some(&item.work_id)).zip(&answered.ids);
+        self.merged += answered_ids.filter(|(id, sent)| *id != sent.as_ref()).count() as u64;
+        progress.set_position(self.read.load(Ordering::Relaxed));
+        progress.set_message(self.acknowledged.to_string());
+        let lines: Vec<String> = match session.look.format {
+            Format::Plain => added.iter().map(|item| item.work_id.to_string()).collect(),
+            Format::Jsonl => added.iter().map(|item| json!(item).to_string()).collect(),
+            Format::Json | Format::Table => return Ok(()),
+        };
+        print(&(lines.join("\n") + "\n")).map_err(|error| cannot_print(&error))
+    }
+
+    fn summary(&self) -> Report {
+        let took_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let summary = json!({
+            "status": "added",
+            "count": self.acknowledged,
+            "duplicates": self.duplicates,
+            "merged": self.merged,
+            "import_id": self.id,
+            "took_ms": took_ms,
+        });
+        let existed = match (self.duplicates.saturating_sub(self.merged), self.merged) {
+            (0, 0) => String::new(),
+            (repeats, 0) => format!(" ({repeats} of them already existed)"),
+            (0, merged) => format!(" ({merged} of them merged into other jobs)"),
+            (repeats, merged) => {
+                format!(" ({repeats} of them already existed, {merged} merged into other jobs)")
+            }
+        };
+        let line = format!("added {}{existed} in {}", jobs(self.acknowledged), for_people(took_ms));
+        Report {
+            json: Bytes::from(summary.to_string()),
+            items: Some(vec![]),
+            plain: vec![],
+            table: Table { header: vec![], rows: vec![vec![line.into()]] },
+        }
+    }
+
+    /// Adds to a failure how many jobs were added, and how to continue.
+    fn explained(&self, failure: Failure, file: &Path) -> Failure {
+        let acknowledged = self.acknowledged;
+        let go_on = format!("queue add --file {} --import-id {}", file.display(), self.id);
+        failure
+            .map_message(|message| {
+                let added = jobs(acknowledged);
+                format!("{message}\n{added} acknowledged. To add the rest without duplicates, run: {go_on}")
+            })
+            .with("acknowledged", acknowledged)
+            .with("import_id", self.id.as_str())
+    }
+}
+
+/// Adds the line number to an error about an item of the batch.
+fn of_line(error: ClientError, lines: &[u64]) -> Failure {
+    let index = match &error {
+        ClientError::Api(error) => error.details.get("index").and_then(serde_json::Value::as_u64),
+        _ => None,
+    };
+    let line = index.and_then(|index| lines.get(usize::try_from(index).ok()?)).copied();
+    let failure = Failure::from(error);
+    match (line, lines) {
+        (Some(line), _) => {
+            failure.map_message(|message| format!("line {line}: {message}")).with("line", line)
+        }
+        (None, [first, .., last]) => {
+            failure.map_message(|message| format!("lines {first} to {last}: {message}"))
+        }
+        (None, _) => failure,
+    }
+}
+
+fn send(session: &Session, batch: Batch) -> Sent {
+    let client = session.client.clone();
+    let ids = batch.jobs.iter().map(|job| job.work_id.clone()).collect();
+    let request = AddBatchRequest { items: batch.jobs, atomic: true, request_id: None };
+    let answer = tokio::spawn(async move { client.add_batch(request).await });
+    Sent { lines: batch.lines, ids, answer }
+}
+
+type Source = Box<dyn io::Read + Send>;
+
+/// Opens the file and returns its length; for `-` returns stdin, whose length is unknown.
+fn open(file: &Path) -> Result<(Source, Option<u64>), Failure> {
+    if file == Path::new("-") {
+        if io::stdin().is_terminal() {
+            complain("reading jobs from the terminal; end with Ctrl-D on an empty line\n");
+        }
+        return Ok((Box::new(io::stdin()), None));
+    }
+    let cannot = |error| Failure::usage(format!("cannot read {}: {error}", file.display()));
+    let opened = std::fs::File::open(file).map_err(cannot)?;
+    let metadata = opened.metadata().map_err(cannot)?;
+    if metadata.is_dir() {
+        return Err(Failure::usage(format!("cannot read {}: it is a folder", file.display())));
+    }
+    let length = Some(metadata.len()).filter(|_| metadata.is_file());
+    Ok((Box::new(opened), length))
+}
+
+/// Counts the bytes that are read from a source.
+struct Counted<R> {
+    source: R,
+    read: Arc<AtomicU64>,
+}
+
+impl<R: io::Read> io::Read for Counted<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.source.read(buffer)?;
+        self.read.fetch_add(read as u64, Ordering::Relaxed);
+        Ok(read)
+    }
+}
+
+/// Reads and parses in a separate thread, which ends with the input, at the first bad line, or when the
+/// receiver is dropped. Prints the notes about the file as a whole.
+fn read_ahead(
+    source: impl io::Read + Send + 'static,
+    file: &Path,
+    import_id: &str,
+    progress: ProgressBar,
+) -> mpsc::Receiver<(Batch, Option<LineFault>)> {
+    let (sender, receiver) = mpsc::channel(BATCHES_READ_AHEAD);
+    let (file, import_id) = (file.to_owned(), import_id.to_owned());
+    std::thread::spawn(move || {
+        let jobs = match jobs_of(source, &file) {
+            Ok(jobs) => jobs,
+            Err(fault) => {
+                // The receiver may be dropped already.
+                return drop(sender.blocking_send((Batch::default(), Some(fault))));
+            }
+        };
+        let note = |text: &str| progress.suspend(|| complain(&format!("note: {text}\n")));
+        let columns = jobs.layout().into_iter().flat_map(|layout| &layout.columns);
+        let notes: Vec<&str> = columns.filter_map(Column::note).collect();
+        notes.iter().copied().take(HINTS_MAX).for_each(note);
+        if notes.len() > HINTS_MAX {
+            note("more columns have such cells");
+        }
+        let header = jobs.layout().map(|layout| layout.header);
+        let mut batches = Batches::new(jobs, &import_id).peekable();
+        if batches.peek().is_none() {
+            note(&no_jobs(&file, header));
+        }
+        for batch in batches {
+            if sender.blocking_send(batch).is_err() {
+                return;
+            }
+        }
+    });
+    receiver
+}
+
+/// Says that a file has no jobs. `header` is the line of its header, if it is a table.
+fn no_jobs(file: &Path, header: Option<u64>) -> String {
+    let name = if file == Path::new("-") { "stdin".into() } else { file.to_string_lossy() };
+    let reason = header.map(|line| format!(": no rows follow the header in line {line}"));
+    format!("{name} has no jobs{}", reason.unwrap_or_default())
+}
+
+/// Returns the jobs of a file. A table is read twice if possible: first to find the type of each column.
+fn jobs_of(source: impl io::Read + Send + 'static, file: &Path) -> Result<Jobs, LineFault> {
+    let decoded = |source| Decoded::new(source).map_err(|error| LineFault::of_io(1, error));
+    let mut jobs = Jobs::of(Box::new(decoded(Box::new(source) as Source)?), file)?;
+    if let Jobs::Sheet(sheet) = &mut jobs
+        && file != Path::new("-")
+        && file.is_file()
+        && let Ok(again) = std::fs::File::open(file)
+    {
+        sheet.look_at_all(decoded(Box::new(again))?)?;
+    }
+    Ok(jobs)
+}
+
+/// Shows the progress on stderr, if that is a terminal.
+fn progress_bar(length: Option<u64>) -> ProgressBar {
+    let (bar, template) = match length {
+        Some(length) => (
+            ProgressBar::new(length),
+            "{bar:32} {percent}%  {msg} jobs  {bytes_per_sec}  {eta} left",
+        ),
+        None => (ProgressBar::new_spinner(), "{spinner} {msg} jobs  {bytes_per_sec}"),
+    };
+    match ProgressStyle::with_template(template) {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::{ApiError, Code};
+
+    #[test]
+    fn a_refused_item_names_its_line() {
+        let error = ApiError::new(Code::IdConflict, "Another job has this id.").with("index", 1);
+        let failure = of_line(ClientError::Api(Box::new(error)), &[4, 7, 8]);
+        assert_eq!(failure.exit, Exit::CONFLICT);
+        assert_eq!(failure.render(false), "error: line 7: Another job has this id (id_conflict)\n");
+        let lost = of_line(ClientError::Unknown { reason: "gone".into() }, &[4, 7, 8]);
+        assert!(lost.render(false).starts_with("error: lines 4 to 8: the outcome is unknown"));
+    }
+
+    #[test]
+    fn a_failed_import_says_how_far_it_came_and_how_to_go_on() {
+        let import = Import { acknowledged: 1500, ..Import::new(Some("imp".into()), 4) };
+        let failure = Failure::new(Exit::FAILED, "bad_line", "line 1501: no");
+        let failure = import.explained(failure, Path::new("jobs.ndjson"));
+        let text = failure.render(false);
+        assert!(text.starts_with("error: line 1501: no\nerror: 1500 jobs acknowledged"), "{text}");
+        assert!(text.contains("queue add --file jobs.ndjson --import-id imp"), "{text}");
+        assert!(failure.render(true).contains("\"acknowledged\":1500"));
+    }
+
+    #[test]
+    fn an_import_id_leaves_room_for_the_line() {
+        assert!(import_id("2026-11-20").is_ok());
+        assert!(import_id(&"x".repeat(101)).is_err());
+        assert!(import_id("a b").is_err());
+    }
+}

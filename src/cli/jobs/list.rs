@@ -1,0 +1,144 @@
+//! `queue list`: lists jobs, oldest or newest first.
+
+use clap::Args;
+use serde_json::json;
+
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input::{filter::FilterArgs, states},
+        output::{
+            job_table,
+            pages::{Pages, items_of, page_size},
+            report::{Reader, Report},
+        },
+        session::Session,
+    },
+    client::{Answer, ListRequest},
+    queue::{JobState, QueueName},
+    wire::{ListForm, ListResponse},
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  queue list mail --state failed               the 100 oldest dead letters of a queue
+  queue list --newest --limit 10               the 10 jobs that were added last
+  queue list --state claimed,running --all     all jobs that workers hold
+  queue list --error timeout --ended-since 1h  timeouts of the last hour
+  queue list --tag customer=7 -o jsonl --all | jq .payload
+
+JSON output is always one object. To continue a list, pass the value of `next` to --after.";
+
+/// List jobs, oldest first; prints the ids.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ListArgs {
+    /// Only jobs in this queue [default: all queues].
+    #[arg(value_name = "QUEUE", value_parser = QueueName::parse, conflicts_with = "queue")]
+    of_queue: Option<QueueName>,
+    /// Only jobs in this state; comma-separated or repeated.
+    #[arg(long = "state", value_name = "STATE", value_parser = states::any(), value_delimiter = ',')]
+    states: Vec<JobState>,
+    /// List at most this many jobs.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
+    limit: u64,
+    /// List all jobs.
+    #[arg(long, conflicts_with = "limit")]
+    all: bool,
+    /// List the newest jobs first.
+    #[arg(long)]
+    newest: bool,
+    /// Leave out payloads, results, output and earlier attempts.
+    #[arg(long)]
+    brief: bool,
+    /// Continue an earlier list: the value of its `next`.
+    #[arg(long, value_name = "CURSOR")]
+    after: Option<String>,
+    #[command(flatten)]
+    which: FilterArgs,
+}
+
+impl ListArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let mut left = if self.all { u64::MAX } else { self.limit };
+        let form = self.form();
+        let mut wanted = self.request();
+        let mut pages = Pages::new(session.look, "items");
+        loop {
+            wanted.limit = page_size(left);
+            let answer = session.client.list_as(&wanted, form).await?;
+            left = left.saturating_sub(answer.value.items.len() as u64);
+            if left == 0 || answer.value.next.is_none() {
+                let list = &answer.value;
+                let rest = json!({"next": list.next, "rev": list.rev});
+                pages.finish(&report(&answer), &rest, note(list).as_deref())?;
+                return Ok(Exit::OK);
+            }
+            if pages.print(&report(&answer))? == Reader::Gone {
+                return Ok(Exit::OK);
+            }
+            wanted.after = answer.value.next;
+        }
+    }
+
+    fn form(&self) -> ListForm {
+        let form = ListForm::default();
+        let form = if self.newest { form.newest_first() } else { form };
+        if self.brief { form.brief() } else { form }
+    }
+
+    fn request(self) -> ListRequest {
+        ListRequest { after: self.after, ..self.which.request(self.of_queue, self.states) }
+    }
+}
+
+/// Returns the note below the last page.
+fn note(list: &ListResponse) -> Option<String> {
+    match &list.next {
+        Some(next) => Some(format!(
+            "There are more jobs: use --limit N or --all, or continue with --after {next}."
+        )),
+        None if list.items.is_empty() => Some("no jobs".into()),
+        None => None,
+    }
+}
+
+fn report(answer: &Answer<ListResponse>) -> Report {
+    let jobs = &answer.value.items;
+    Report {
+        json: answer.body.clone(),
+        items: Some(items_of(&answer.body, "items")),
+        plain: jobs.iter().map(|job| job.work_id.to_string()).collect(),
+        table: job_table::of(jobs),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAGE: &str = r#"{"items":[
+        {"work_id":"a","queue":"a-queue-with-a-long-name","work_type":"t","state":"failed","priority":50,
+         "attempt":1,"max_attempts":3,"added_at_ms":1,"attempts":[]},
+        {"work_id":"b","queue":"q","work_type":"t","state":"pending","priority":9,"attempt":0,
+         "max_attempts":3,"added_at_ms":1,"attempts":[]}],"next":"c1-2","rev":9}"#;
+
+    fn answer() -> Answer<ListResponse> {
+        Answer { value: serde_json::from_str(PAGE).unwrap(), body: PAGE.into() }
+    }
+
+    #[test]
+    fn a_list_is_ids_for_scripts_and_rows_for_people() {
+        let report = report(&answer());
+        assert_eq!(report.plain, ["a", "b"]);
+        assert_eq!(report.table.rows.len(), 2);
+    }
+
+    #[test]
+    fn people_are_told_that_there_are_more() {
+        let mut list = answer().value;
+        assert!(note(&list).unwrap().contains("--after c1-2"));
+        list.next = None;
+        assert_eq!(note(&list), None);
+    }
+}

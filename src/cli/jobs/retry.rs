@@ -1,0 +1,240 @@
+//! `queue retry`: queues finished jobs again, by their ids or those that match a filter.
+
+use clap::Args;
+use serde_json::json;
+
+use super::bulk::{AmountArgs, Bulk};
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input::{
+            filter::{FilterArgs, job_or_filter},
+            states,
+        },
+        output::{
+            pages::{Pages, items_of, page_size},
+            report::{Report, Table, jobs},
+        },
+        session::Session,
+    },
+    client::{Answer, ClientError},
+    queue::{JobId, JobState, QueueName},
+    wire::{BulkDeed, PAGE_MAX, Retried, RetriedJobs, RetryRequest, RetryResponse},
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  queue retry 01J8ZQ4N3V6W1T0R5B7C9D2E4F
+  queue retry --queue mail --dry-run           show which dead letters would be retried
+  queue retry --queue mail --all
+  queue retry --error 'connection refused' --ended-since 03:00 --all
+  queue retry --queue mail --state expired --limit 10
+
+Without --all or --limit, it stops after 100 jobs. `queue errors` shows the errors of failed jobs.";
+
+/// Run failed or other finished jobs again, with all their attempts.
+///
+/// Scripts get the ids for one job or with only `--queue`, and for several ids or other conditions how many jobs. A terminal shows how many.
+#[derive(Debug, Args)]
+#[command(
+    override_usage = "queue retry <ID>...\n       queue retry --queue <QUEUE>|--error <TEXT>|… [--all]"
+)]
+#[command(after_help = EXAMPLES, group = job_or_filter())]
+pub(crate) struct RetryArgs {
+    /// Id of the job.
+    #[arg(value_name = "ID", value_parser = JobId::parse,
+          conflicts_with_all = ["filter", "state", "limit", "all"])]
+    work_id: Option<JobId>,
+    /// Ids of further jobs.
+    #[arg(value_name = "MORE", value_parser = JobId::parse)]
+    more: Vec<JobId>,
+    #[command(flatten)]
+    amount: AmountArgs,
+    /// Only print which jobs match; change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    which: FilterArgs,
+    /// Only jobs in this state.
+    #[arg(long, value_name = "STATE", requires = "filter", default_value = "failed",
+          value_parser = states::terminal())]
+    state: JobState,
+}
+
+impl RetryArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        if !self.more.is_empty() {
+            let ids = self.work_id.into_iter().chain(self.more);
+            return Bulk::of_any_state(BulkDeed::Retry).run_among(session, ids, self.dry_run).await;
+        }
+        let AmountArgs { all, limit } = self.amount;
+        match (self.work_id, self.which.queue_alone().cloned()) {
+            (Some(work_id), _) => retry_once(session, Retried::Job { work_id }, self.dry_run).await,
+            (None, Some(queue)) if self.dry_run => {
+                let limit = if all { PAGE_MAX } else { page_size(limit) };
+                let which = Retried::Jobs(RetriedJobs { queue, state: self.state, limit });
+                retry_once(session, which, true).await
+            }
+            (None, Some(queue)) => {
+                let limit = if all { None } else { Some(limit) };
+                retry_many(session, &queue, self.state, limit).await
+            }
+            (None, None) => {
+                let filter = self.which.filter(vec![self.state]);
+                let bulk = Bulk { deed: BulkDeed::Retry, filter, change: None, by: None };
+                bulk.run(session, self.amount.maximum(), self.dry_run).await
+            }
+        }
+    }
+}
+
+async fn retry_once(session: &Session, which: Retried, dry_run: bool) -> Result<Exit, Failure> {
+    let answer = session.client.retry(request(which, dry_run)).await?;
+    let note = note(answer.value.count, &answer.value);
+    // The only page is printed as it came.
+    Pages::new(session.look, "work_ids").finish(&report(&answer), &json!({}), Some(&note))?;
+    Ok(Exit::OK)
+}
+
+/// Retries jobs in rounds, and prints the ids of each when it is done, except in a table. Without a `limit` it stops after as many jobs as
+/// there were at the start, so that jobs that fail again don't keep it running forever.
+async fn retry_many(
+    session: &Session,
+    queue: &QueueName,
+    state: JobState,
+    limit: Option<u64>,
+) -> Result<Exit, Failure> {
+    let mut left = match limit {
+        Some(limit) => limit,
+        None => count_in(session, queue, state).await?.max(1),
+    };
+    let mut pages = Pages::new(session.look, "work_ids");
+    let mut count = 0;
+    loop {
+        let limit = page_size(left);
+        let which = Retried::Jobs(RetriedJobs { queue: queue.clone(), state, limit });
+        let answer = session.client.retry(request(which, false)).await;
+        let answer = answer.map_err(|error| after(Failure::from(error), count))?;
+        let round = &answer.value;
+        count += round.count;
+        left = left.saturating_sub(round.count as u64);
+        if left == 0 || round.count < limit as usize {
+            let rest = json!({"status": round.status, "count": count, "dry_run": false,
+                              "more": round.more, "rev": round.rev});
+            pages.finish(&without_table(&answer), &rest, Some(&note(count, round)))?;
+            return Ok(Exit::OK);
+        }
+        // Continue even if the reader closed the pipe: the user still wants the jobs retried.
+        pages.print(&without_table(&answer))?;
+    }
+}
+
+/// Counts the jobs of a queue in a state.
+async fn count_in(
+    session: &Session,
+    queue: &QueueName,
+    state: JobState,
+) -> Result<u64, ClientError> {
+    let answer = session.client.queue(queue).await?;
+    Ok(answer.value.queue.by_status.get(&state).copied().unwrap_or(0))
+}
+
+fn request(which: Retried, dry_run: bool) -> RetryRequest {
+    RetryRequest { which, dry_run, request_id: None }
+}
+
+/// Adds to a failure that `count` jobs were queued again in earlier rounds.
+fn after(failure: Failure, count: usize) -> Failure {
+    if count == 0 {
+        return failure;
+    }
+    failure
+        .map_message(|message| {
+            format!("{message}\n{} queued again before that", jobs(count as u64))
+        })
+        .with("count", count)
+}
+
+fn report(answer: &Answer<RetryResponse>) -> Report {
+    let ids: Vec<String> = answer.value.work_ids.iter().map(ToString::to_string).collect();
+    Report {
+        json: answer.body.clone(),
+        items: Some(items_of(&answer.body, "work_ids")),
+        table: Table::list(["WORK ID"], ids.iter().map(|id| [id.into()])),
+        plain: ids,
+    }
+}
+
+/// The report of jobs that were retried: a table of perhaps 200,000 ids would hide how many there were.
+fn without_table(answer: &Answer<RetryResponse>) -> Report {
+    Report { table: Table::default(), ..report(answer) }
+}
+
+fn note(count: usize, answer: &RetryResponse) -> String {
+    let done = if answer.dry_run { "would be queued again" } else { "queued again" };
+    let more = if answer.more { "; there are more: use --limit N or --all" } else { "" };
+    format!("{} {done}{more}", jobs(count as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::cli::Cli;
+
+    fn answer(body: &'static str) -> Answer<RetryResponse> {
+        Answer { value: serde_json::from_str(body).unwrap(), body: body.into() }
+    }
+
+    #[test]
+    fn a_retry_is_ids_for_scripts_and_a_count_for_people() {
+        let answer = answer(
+            r#"{"status":"retried","count":2,"work_ids":["a","b"],"dry_run":true,"more":true,"rev":9}"#,
+        );
+        let report = report(&answer);
+        assert_eq!(
+            (report.plain.join(" "), report.items.unwrap().join(" ")),
+            ("a b".into(), r#""a" "b""#.into())
+        );
+        let note = note(2, &answer.value);
+        assert_eq!(note, "2 jobs would be queued again; there are more: use --limit N or --all");
+    }
+
+    #[test]
+    fn a_round_that_fails_says_what_was_done_before_it() {
+        let failure = || Failure::usage("it is broken");
+        assert_eq!(after(failure(), 0), failure());
+        let told = after(failure(), 2000).render(true);
+        assert!(
+            told.contains("2000 jobs queued again") && told.contains(r#""count":2000"#),
+            "{told}"
+        );
+    }
+
+    #[test]
+    fn one_job_or_a_queue_is_named_and_not_both() {
+        let parse = |words: &[&str]| {
+            Cli::try_parse_from([&["queue", "retry"], words].concat())
+                .map_err(|error| error.to_string())
+        };
+        for good in [
+            &["a"][..],
+            &["--error", "x", "--all"],
+            &["a", "--dry-run"],
+            &["--queue", "q", "--all", "--dry-run"],
+        ] {
+            parse(good).unwrap();
+        }
+        for (bad, hint) in [
+            (&[][..], "--queue"),
+            (&["a", "--queue", "q"], "cannot be used"),
+            (&["a", "--limit", "3"], "--limit"),
+            (&["--queue", "q", "--all", "--limit", "3"], "cannot be used"),
+            (&["--queue", "q", "--state", "pending"], "expired"),
+        ] {
+            let error = parse(bad).unwrap_err();
+            assert!(error.contains(hint), "{bad:?}: {error}");
+        }
+    }
+}

@@ -1,0 +1,351 @@
+//! `queue schedule`: adds jobs regularly, like cron.
+
+use std::time::Duration;
+
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+use jiff::tz::TimeZone;
+use serde_json::json;
+
+use super::add::JobArgs;
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input,
+        output::{
+            moments::{from_now, in_zone, now_ms},
+            pages::{Pages, items_of},
+            report::{Cell, Reader, Report, Table, complain, for_people, serde_name, shortened},
+        },
+        session::Session,
+    },
+    client::Answer,
+    config,
+    queue::{QueueName, ScheduleName},
+    wire::{
+        AddRequest, MissedTimes, Overlapping, Schedule, ScheduleOperated, ScheduleResponse,
+        SchedulesResponse, SetScheduleRequest,
+    },
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  queue schedule set nightly --cron '0 3 * * *' --time-zone Europe/Berlin --payload '{\"n\": 1}'
+  queue schedule set poll feeds --every 5m --overlap skip
+  queue schedule next nightly
+
+Each run adds exactly one job, even after failures. Its id is like `nightly:2026-12-22T02:00:00Z`,
+its tag `schedule=nightly`.";
+
+/// Add jobs regularly, like cron.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ScheduleArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Create or replace a schedule.
+    Set(Box<SetArgs>),
+    /// List all schedules; prints the names.
+    List,
+    /// Show a schedule.
+    Show(NameArg),
+    /// Show the next runs of a schedule.
+    Next(NextArgs),
+    /// Pause a schedule: it adds no more jobs.
+    Pause(NameArg),
+    /// Resume a paused schedule from its next run.
+    Resume(NameArg),
+    /// Run a schedule now, in addition to its regular runs; prints the job's id.
+    Run(NameArg),
+    /// Delete a schedule, but not its jobs.
+    Delete(NameArg),
+}
+
+#[derive(Debug, Args)]
+struct NameArg {
+    /// Name of the schedule.
+    #[arg(value_name = "NAME", value_parser = ScheduleName::parse)]
+    schedule: ScheduleName,
+}
+
+#[derive(Debug, Args)]
+struct NextArgs {
+    #[command(flatten)]
+    of: NameArg,
+    /// Show this many runs, 1 to 100.
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]
+    limit: u32,
+}
+
+/// What to do about runs missed while no server was up.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Missed {
+    /// Skip them.
+    None,
+    /// Make up for the latest one.
+    Last,
+    /// Make up for all, but at most for the latest `--missed-max`.
+    All,
+}
+
+/// What to do if the previous job is still unfinished.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Overlap {
+    /// Add the job anyway.
+    Add,
+    /// Skip this run.
+    Skip,
+}
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("times").args(["cron", "every"]).required(true))]
+struct SetArgs {
+    #[command(flatten)]
+    of: NameArg,
+    /// Queue to add the jobs to [default: default].
+    #[arg(value_name = "QUEUE", value_parser = QueueName::parse)]
+    queue: Option<QueueName>,
+    /// When to run, as a cron expression, `minute hour day month weekday`, or `@daily` and the like.
+    #[arg(long, value_name = "EXPRESSION")]
+    cron: Option<String>,
+    /// Time zone of `--cron`, such as Europe/Berlin [default: UTC].
+    #[arg(long, value_name = "ZONE", conflicts_with = "every")]
+    time_zone: Option<String>,
+    /// Run at this interval; `1h` runs at each full hour.
+    #[arg(long, value_name = "DURATION", value_parser = config::duration)]
+    every: Option<Duration>,
+    /// What to do about runs missed while no server was up.
+    #[arg(long, value_enum, default_value_t = Missed::Last)]
+    missed: Missed,
+    /// With `--missed all`: make up for at most this many runs, 1 to 1000.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    missed_max: u32,
+    /// What to do if the previous job is still unfinished.
+    #[arg(long, value_enum, default_value_t = Overlap::Add)]
+    overlap: Overlap,
+    /// Create the schedule paused. A schedule that is already paused stays paused in any case.
+    #[arg(long)]
+    paused: bool,
+    #[command(flatten)]
+    job: JobArgs,
+    /// Options of `queue add` that are only here to be refused with advice.
+    #[arg(long, alias = "on-duplicate", hide = true)]
+    unique: Vec<String>,
+}
+
+impl ScheduleArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let client = &session.client;
+        let operated = match self.verb {
+            Verb::Set(args) => return args.run(session).await,
+            Verb::List => return list(session).await,
+            Verb::Show(NameArg { schedule }) => {
+                let answer = client.schedule(&schedule, 1).await?;
+                return session.end(&whole(&answer), Exit::OK);
+            }
+            Verb::Next(NextArgs { of, limit }) => {
+                let answer = client.schedule(&of.schedule, limit).await?;
+                return session.end(&times(&answer), Exit::OK);
+            }
+            Verb::Pause(NameArg { schedule }) => client.pause_schedule(&schedule).await?,
+            Verb::Resume(NameArg { schedule }) => client.resume_schedule(&schedule).await?,
+            Verb::Run(NameArg { schedule }) => client.run_schedule(&schedule).await?,
+            Verb::Delete(NameArg { schedule }) => client.delete_schedule(&schedule).await?,
+        };
+        session.end(&done(&operated), Exit::OK)
+    }
+}
+
+impl SetArgs {
+    async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let schedule = self.of.schedule.clone();
+        let answer = session.client.set_schedule(&schedule, self.request()?).await?;
+        if let Some(hint) = &answer.value.hint {
+            complain(&format!("hint: {hint}\n"));
+        }
+        session.end(&whole(&answer), Exit::OK)
+    }
+
+    fn request(self) -> Result<SetScheduleRequest, Failure> {
+        if !self.unique.is_empty() {
+            return Err(Failure::usage(
+                "a schedule takes neither --unique nor --on-duplicate: to add no job while the previous one is unfinished, \
+                 use --overlap skip",
+            ));
+        }
+        let job: AddRequest = self.job.request(self.queue)?;
+        Ok(SetScheduleRequest {
+            cron: self.cron,
+            time_zone: self.time_zone,
+            every_ms: self.every.map(input::milliseconds),
+            job,
+            missed: match self.missed {
+                Missed::None => MissedTimes::None,
+                Missed::Last => MissedTimes::Last,
+                Missed::All => MissedTimes::All,
+            },
+            missed_max: self.missed_max,
+            overlap: match self.overlap {
+                Overlap::Add => Overlapping::Add,
+                Overlap::Skip => Overlapping::Skip,
+            },
+            paused: self.paused.then_some(true),
+            request_id: None,
+        })
+    }
+}
+
+async fn list(session: &Session) -> Result<Exit, Failure> {
+    let mut pages = Pages::new(session.look, "schedules");
+    let mut count = 0;
+    let mut after: Option<ScheduleName> = None;
+    loop {
+        let answer = session.client.schedules(after.as_ref()).await?;
+        let list = &answer.value;
+        count += list.schedules.len();
+        if list.next.is_none() {
+            let rest = json!({"count": count, "next": null, "rev": list.rev});
+            let note = (count == 0).then_some("no schedules");
+            pages.finish(&report(&answer), &rest, note)?;
+            return Ok(Exit::OK);
+        }
+        if pages.print(&report(&answer))? == Reader::Gone {
+            return Ok(Exit::OK);
+        }
+        after = answer.value.next;
+    }
+}
+
+fn report(answer: &Answer<SchedulesResponse>) -> Report {
+    let (schedules, now_ms) = (&answer.value.schedules, now_ms());
+    Report {
+        json: answer.body.clone(),
+        items: Some(items_of(&answer.body, "schedules")),
+        plain: schedules.iter().map(|schedule| schedule.schedule.to_string()).collect(),
+        table: Table::list(
+            ["SCHEDULE", "TIMES", "NEXT", "LAST JOB", "ADDED", "SKIPPED"],
+            schedules.iter().map(|schedule| row(schedule, now_ms)),
+        ),
+    }
+}
+
+fn row(schedule: &Schedule, now_ms: u64) -> [Cell; 6] {
+    [
+        (&schedule.schedule).into(),
+        shortened(&describe(schedule), 60).into(),
+        next(schedule, now_ms).into(),
+        schedule.last_work_id.as_ref().map_or_else(String::new, ToString::to_string).into(),
+        schedule.added.into(),
+        schedule.skipped.into(),
+    ]
+}
+
+/// Describes when it runs: `0 3 * * * Europe/Berlin`, `every 5 min 0 s`.
+fn describe(schedule: &Schedule) -> String {
+    match (&schedule.cron, schedule.every_ms) {
+        (Some(cron), _) => format!("{cron} {}", schedule.time_zone.as_deref().unwrap_or("UTC")),
+        (None, every_ms) => format!("every {}", for_people(every_ms.unwrap_or_default())),
+    }
+}
+
+fn next(schedule: &Schedule, now_ms: u64) -> String {
+    match schedule.times_ms.first() {
+        _ if schedule.paused => "paused".to_owned(),
+        Some(next) => format!("{} ({})", in_its_zone(schedule, *next), from_now(*next, now_ms)),
+        None => "never".to_owned(),
+    }
+}
+
+/// Formats a time in the schedule's time zone: `2026-12-22T03:00:00+01:00`.
+fn in_its_zone(schedule: &Schedule, at_ms: u64) -> String {
+    let zone = schedule.time_zone.as_deref().and_then(|zone| TimeZone::get(zone).ok());
+    let at = in_zone(at_ms, zone.unwrap_or(TimeZone::UTC));
+    at.map_or_else(|| at_ms.to_string(), |at| at.strftime("%FT%T%:z").to_string())
+}
+
+fn times(answer: &Answer<ScheduleResponse>) -> Report {
+    let (schedule, now_ms) = (&answer.value.schedule, now_ms());
+    let at = |at: &u64| in_its_zone(schedule, *at);
+    let weekday = |at: &u64| {
+        let zone = schedule.time_zone.as_deref().and_then(|zone| TimeZone::get(zone).ok());
+        in_zone(*at, zone.unwrap_or(TimeZone::UTC)).map(|at| at.strftime("%a").to_string())
+    };
+    let row = |time: &u64| {
+        [at(time).into(), weekday(time).unwrap_or_default().into(), from_now(*time, now_ms).into()]
+    };
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: schedule.times_ms.iter().map(at).collect(),
+        table: Table::list(["TIME", "DAY", "FROM NOW"], schedule.times_ms.iter().map(row)),
+    }
+}
+
+fn whole(answer: &Answer<ScheduleResponse>) -> Report {
+    let (schedule, now_ms) = (&answer.value.schedule, now_ms());
+    let done = answer.value.status.as_ref().map(serde_name);
+    let missed = match schedule.missed_max {
+        Some(most) => format!("{}, at most {most}", serde_name(&schedule.missed)),
+        None => serde_name(&schedule.missed),
+    };
+    let mut pairs: Vec<(&'static str, Cell)> = vec![("schedule", (&schedule.schedule).into())];
+    pairs.extend(done.as_ref().map(|done| ("status", done.into())));
+    pairs.extend([
+        ("times", Cell::from(describe(schedule))),
+        ("next", next(schedule, now_ms).into()),
+        ("job", shortened(schedule.job.get(), 200).into()),
+        ("missed times", missed.into()),
+        ("overlap", serde_name(&schedule.overlap).into()),
+        ("jobs added", schedule.added.into()),
+        ("times skipped", schedule.skipped.into()),
+    ]);
+    pairs.extend(schedule.last_work_id.as_ref().map(|job| ("last job", job.into())));
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: vec![
+            done.unwrap_or_else(|| format!("{} {}", schedule.schedule, describe(schedule))),
+        ],
+        table: Table::of_pairs(pairs),
+    }
+}
+
+fn done(answer: &Answer<ScheduleOperated>) -> Report {
+    let ScheduleOperated { status, schedule, work_id, duplicate, rev } = &answer.value;
+    let done = serde_name(status);
+    let mut pairs: Vec<(&'static str, Cell)> =
+        vec![("schedule", schedule.into()), ("status", done.as_str().into())];
+    pairs.extend(work_id.as_ref().map(|job| ("work_id", job.into())));
+    if *duplicate {
+        pairs.push(("duplicate", "yes: it was already done".into()));
+    }
+    pairs.push(("rev", rev.0.into()));
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: vec![work_id.as_ref().map_or(done, ToString::to_string)],
+        table: Table::of_pairs(pairs),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BODY: &str = r#"{"status":"created","schedule":{"schedule":"nightly","cron":"0 3 * * *",
+        "time_zone":"Europe/Berlin","job":{"payload":{}},"missed":"last","overlap":"add","paused":false,
+        "times_ms":[1797904800000,1797991200000],"last_work_id":null,"added":3,"skipped":0},"rev":2}"#;
+
+    #[test]
+    fn coming_times_are_shown_in_the_schedules_zone() {
+        let answer = Answer { value: serde_json::from_str(BODY).unwrap(), body: BODY.into() };
+        let report = times(&answer);
+        assert_eq!(report.plain, ["2026-12-22T03:00:00+01:00", "2026-12-23T03:00:00+01:00"]);
+        assert_eq!(whole(&answer).plain, ["created"]);
+        let rows = format!("{:?}", whole(&answer).table.rows);
+        assert!(rows.contains("0 3 * * * Europe/Berlin"), "{rows}");
+    }
+}

@@ -1,0 +1,95 @@
+//! Formats jobs as a table, one per line, with their times and results.
+
+use super::{
+    moments::now_ms,
+    report::{Cell, Table, gist, shortened},
+};
+use crate::{
+    queue::{QueueName, WorkType},
+    wire::{Attempt, Job},
+};
+
+const COLUMNS: [&str; 13] = [
+    "WORK ID", "QUEUE", "TYPE", "STATE", "PRIORITY", "ATTEMPTS", "ADDED", "STARTED", "ENDED",
+    "TOOK", "WORKER", "FROM", "OUTCOME",
+];
+/// Default values. A column is left out if every job has the default.
+const USUAL: [(&str, &str); 2] = [("TYPE", "default"), ("PRIORITY", "50")];
+
+/// Returns a table with a line for each job, and only the columns that some job needs.
+pub(crate) fn of(jobs: &[Job]) -> Table {
+    let now_ms = now_ms();
+    Table::list(COLUMNS, jobs.iter().map(|job| row(job, now_ms))).without_usual(&USUAL)
+}
+
+fn row(job: &Job, now_ms: u64) -> [Cell; 13] {
+    let name = |name: Option<&str>| shortened(name.unwrap_or_default(), 16).into();
+    let number = |number: Option<u32>| number.map_or_else(String::new, |number| number.to_string());
+    let ago = |at: Option<u64>| {
+        at.map_or_else(String::new, |at| format!("{} ago", brief(now_ms.saturating_sub(at)))).into()
+    };
+    let last = job.attempts.last();
+    let attempts = match (job.attempt, job.max_attempts) {
+        (Some(attempt), Some(most)) => format!("{attempt} of {most}"),
+        (attempt, _) => number(attempt),
+    };
+    let worker = job.node_id.as_ref().or(last.map(|attempt| &attempt.node_id));
+    let outcome = job.error.as_deref().map(gist);
+    let outcome = outcome.or_else(|| job.result.as_deref().map(|result| result.get().to_owned()));
+    [
+        (&job.work_id).into(),
+        name(job.queue.as_ref().map(QueueName::as_str)),
+        name(job.work_type.as_ref().map(WorkType::as_str)),
+        Cell::state(job.state),
+        number(job.priority.map(u32::from)).into(),
+        attempts.into(),
+        ago(job.added_at_ms),
+        ago(last.map(|attempt| attempt.claimed_at_ms)),
+        ago(job.ended_at_ms),
+        last.map_or_else(String::new, |attempt| brief(took(attempt, now_ms))).into(),
+        worker.map_or_else(String::new, |worker| shortened(worker.as_str(), 24)).into(),
+        (if job.archived { "archive" } else { "" }).into(),
+        Cell::filling(outcome.unwrap_or_default()),
+    ]
+}
+
+/// Returns how long an attempt has lasted so far, ms.
+fn took(attempt: &Attempt, now_ms: u64) -> u64 {
+    attempt.ended_at_ms.unwrap_or(now_ms).saturating_sub(attempt.claimed_at_ms)
+}
+
+/// `250ms`, `1.5s`, `3m`, `2h`, `4d`.
+fn brief(duration_ms: u64) -> String {
+    let seconds = duration_ms / 1000;
+    match seconds {
+        0 => format!("{duration_ms}ms"),
+        1..=59 => format!("{seconds}.{}s", duration_ms % 1000 / 100),
+        60..=3599 => format!("{}m", seconds / 60),
+        3600..=86_399 => format!("{}h", seconds / 3600),
+        _ => format!("{}d", seconds / 86_400),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_says_when_and_where_it_failed_for_how_long_and_why() {
+        let failed = r#"{"work_id":"a","queue":"a-queue-with-a-long-name","work_type":"default","state":"failed",
+            "priority":50,"attempt":1,"max_attempts":3,"added_at_ms":1,"ended_at_ms":2501,"error":"no disk\nat all",
+            "attempts":[{"attempt":1,"token":4,"node_id":"w1","claimed_at_ms":1001,"ended_at_ms":2501,"end":"failed"}]}"#;
+        let waits = r#"{"work_id":"b","queue":"q","work_type":"default","state":"pending","priority":9,
+            "attempt":0,"max_attempts":3,"added_at_ms":1,"attempts":[]}"#;
+        let jobs = [failed, waits].map(|job| serde_json::from_str::<Job>(job).unwrap());
+        let table = of(&jobs);
+        let named =
+            ["WORK ID", "QUEUE", "STATE", "PRIORITY", "ATTEMPTS", "ADDED", "STARTED", "ENDED"];
+        assert_eq!(table.header, [&named[..], &["TOOK", "WORKER", "OUTCOME"]].concat());
+        let rows = format!("{:?}", table.rows);
+        for claim in ["a-queue-with-a-…", "1 of 3", "d ago", "1.5s", "w1", "no disk"] {
+            assert!(rows.contains(claim), "{claim} in {rows}");
+        }
+        assert!(!of(&jobs[1..]).header.contains(&"WORKER"), "nothing has happened yet");
+    }
+}

@@ -1,0 +1,27 @@
+//! Formats the answer of a call that ends a claim or cancels a job.
+
+use super::report::{Cell, Report, Table, serde_name};
+use crate::{client::Answer, wire::SettleResponse};
+
+/// Reports what became of the job.
+pub(crate) fn report(answer: &Answer<SettleResponse>) -> Report {
+    let SettleResponse { status, work_id, run_at_ms, then, duplicate, rev } = &answer.value;
+    let done = serde_name(status);
+    let mut pairs: Vec<(&'static str, Cell)> =
+        vec![("work_id", work_id.into()), ("status", done.as_str().into())];
+    if *duplicate {
+        pairs.push(("duplicate", "yes: it was already done".into()));
+    }
+    pairs.extend(run_at_ms.map(|run_at_ms| ("run_at_ms", run_at_ms.into())));
+    if !then.is_empty() {
+        let added: Vec<&str> = then.iter().map(|item| item.work_id.as_str()).collect();
+        pairs.push(("added", added.join(" ").into()));
+    }
+    pairs.push(("rev", rev.0.into()));
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: vec![done],
+        table: Table::of_pairs(pairs),
+    }
+}

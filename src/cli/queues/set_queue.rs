@@ -1,0 +1,226 @@
+//! `queue set-queue`: sets a queue's limits.
+
+use std::{fmt::Display, ops::RangeInclusive, str::FromStr};
+
+use clap::Args;
+
+use super::queues;
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input,
+        output::report::{Report, Table, serde_name},
+        session::Session,
+    },
+    client::Answer,
+    config,
+    queue::{
+        MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX, SHARE_PERIOD_MS_MAX, SHARE_PERIOD_MS_MIN,
+    },
+    wire::{SetQueueRequest, SetQueueResponse},
+};
+
+/// The largest count that the API accepts.
+const COUNT_MAX: u64 = (1 << 53) - 1;
+
+const EXAMPLES: &str = "\
+Examples:
+  queue set-queue mail --max-jobs 100000 --rate 50
+  queue set-queue mail --share-rate 100/1m         100 jobs a minute for each customer
+  queue set-queue mail --max-jobs none             remove the limit
+  queue set-queue mail                             create the queue if it doesn't exist
+
+Other settings stay unchanged.";
+
+/// Set a queue's limits; creates the queue if needed.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct SetQueueArgs {
+    /// Name of the queue.
+    #[arg(value_name = "QUEUE", value_parser = QueueName::parse)]
+    queue: QueueName,
+    /// Reject new jobs while the queue has this many unfinished ones.
+    #[arg(long, value_name = "N|none", value_parser = count)]
+    max_jobs: Option<Setting<u64>>,
+    /// Reject new jobs while the payloads of unfinished ones have this many bytes.
+    #[arg(long, value_name = "N|none", value_parser = count)]
+    max_bytes: Option<Setting<u64>>,
+    /// Concurrency: how many jobs of the queue may run at once.
+    #[arg(long, value_name = "N|none", value_parser = count)]
+    max_leased: Option<Setting<u64>>,
+    /// Rate limit: how many jobs of the queue may start per second.
+    #[arg(long, value_name = "N|none", value_parser = rate)]
+    rate: Option<Setting<u32>>,
+    /// Concurrency for each share, such as a customer: how many of its jobs may run at once.
+    #[arg(long, value_name = "N|none", value_parser = count)]
+    share_max_leased: Option<Setting<u64>>,
+    /// Rate limit for each share: how many of its jobs may start per second (`5`), or in a period of 100ms to 1d
+    /// (`100/1m`).
+    #[arg(long, value_name = "N[/DURATION]|none", value_parser = share_rate)]
+    share_rate: Option<Setting<ShareRate>>,
+    /// How long workers hold a job without a heartbeat, if the job sets no lease; `none` is 30s.
+    #[arg(long, value_name = "DURATION|none", value_parser = lease)]
+    default_lease: Option<Setting<u64>>,
+    /// Give jobs only to workers that name this queue.
+    #[arg(long, value_name = "true|false")]
+    private: Option<bool>,
+    /// How long smaller jobs may overtake one that waits for a worker with enough resources.
+    #[arg(long, value_name = "DURATION|none", value_parser = lease)]
+    reserve_after: Option<Setting<u64>>,
+    /// How often to try a job that sets no number of attempts, 1 to 1000; `none` is 3.
+    #[arg(long, value_name = "N|none", value_parser = attempts)]
+    max_attempts: Option<Setting<u32>>,
+}
+
+/// The new value of a setting; `None` clears it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Setting<T>(Option<T>);
+
+/// The value of `--share-rate`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ShareRate {
+    starts: u32,
+    /// `None` is the default, a second.
+    period_ms: Option<u64>,
+}
+
+impl SetQueueArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let share_rate = self.share_rate.map(|Setting(rate)| rate);
+        let change = SetQueueRequest {
+            max_jobs: patch(self.max_jobs),
+            max_bytes: patch(self.max_bytes),
+            max_leased: patch(self.max_leased),
+            rate_per_second: patch(self.rate),
+            default_lease_ms: patch(self.default_lease),
+            max_attempts: patch(self.max_attempts),
+            private: self.private.map_or(Patch::Keep, Patch::Set),
+            reserve_after_ms: patch(self.reserve_after),
+            share_max_leased: patch(self.share_max_leased),
+            share_rate: patch(share_rate.map(|rate| Setting(rate.map(|rate| rate.starts)))),
+            share_rate_period_ms: patch(
+                share_rate.map(|rate| Setting(rate.and_then(|rate| rate.period_ms))),
+            ),
+            ..SetQueueRequest::default()
+        };
+        let answer = session.client.set_queue(&self.queue, change).await?;
+        session.end(&report(&answer), Exit::OK)
+    }
+}
+
+fn patch<T>(setting: Option<Setting<T>>) -> Patch<T> {
+    match setting {
+        None => Patch::Keep,
+        Some(Setting(None)) => Patch::Clear,
+        Some(Setting(Some(value))) => Patch::Set(value),
+    }
+}
+
+/// Reads `none`, or a value with `read`.
+fn setting<T>(
+    text: &str,
+    read: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<Setting<T>, String> {
+    if text == "none" { Ok(Setting(None)) } else { read(text).map(|value| Setting(Some(value))) }
+}
+
+fn count(text: &str) -> Result<Setting<u64>, String> {
+    setting(text, |text| within(text, 1..=COUNT_MAX))
+}
+
+fn rate(text: &str) -> Result<Setting<u32>, String> {
+    setting(text, |text| within(text, 1..=RATE_MAX))
+}
+
+fn share_rate(text: &str) -> Result<Setting<ShareRate>, String> {
+    setting(text, |text| {
+        let (starts, period) = text.split_once('/').unzip();
+        let starts = within(starts.unwrap_or(text), 1..=RATE_MAX)?;
+        Ok(ShareRate { starts, period_ms: period.map(period_ms).transpose()? })
+    })
+}
+
+/// Reads the period of a rate. A unit alone, as in `100/h`, means one of it.
+fn period_ms(text: &str) -> Result<u64, String> {
+    let period = match text {
+        "" => return Err("needs a period after the `/`, as in `100/1m`".to_owned()),
+        "s" | "m" | "h" | "d" => format!("1{text}"),
+        _ => text.to_owned(),
+    };
+    let period = input::duration_within(&period, SHARE_PERIOD_MS_MIN..=SHARE_PERIOD_MS_MAX);
+    period.map(input::milliseconds).map_err(|fault| format!("the period {fault}"))
+}
+
+fn attempts(text: &str) -> Result<Setting<u32>, String> {
+    setting(text, |text| within(text, 1..=MAX_ATTEMPTS_MAX))
+}
+
+fn lease(text: &str) -> Result<Setting<u64>, String> {
+    setting(text, |text| config::duration(text).map(input::milliseconds))
+}
+
+fn within<T>(text: &str, range: RangeInclusive<T>) -> Result<T, String>
+where
+    T: FromStr + PartialOrd + Display,
+{
+    let number = text.parse().ok().filter(|number| range.contains(number));
+    number.ok_or_else(|| format!("must be {} to {}, or `none`", range.start(), range.end()))
+}
+
+fn report(answer: &Answer<SetQueueResponse>) -> Report {
+    let done = serde_name(&answer.value.status);
+    let mut pairs = queues::pairs(&answer.value.queue);
+    pairs.insert(1, ("status".into(), done.clone()));
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: vec![done],
+        table: Table {
+            header: vec![],
+            rows: pairs.iter().map(|(name, value)| vec![name.into(), value.into()]).collect(),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn a_setting_is_a_value_or_none_or_stays() {
+        assert_eq!(patch(Some(count("5").unwrap())), Patch::Set(5));
+        assert_eq!(patch(Some(count("none").unwrap())), Patch::Clear);
+        assert_eq!(patch(Some(lease("1m").unwrap())), Patch::Set(60_000));
+        assert_eq!(patch::<u64>(None), Patch::Keep);
+    }
+
+    #[test]
+    fn a_share_rate_is_for_a_second_or_a_period() {
+        for (text, period_ms) in [("5", None), ("5/90s", Some(90_000)), ("5/h", Some(3_600_000))] {
+            assert_eq!(share_rate(text), Ok(Setting(Some(ShareRate { starts: 5, period_ms }))));
+        }
+        assert_eq!(share_rate("none"), Ok(Setting(None)));
+    }
+
+    #[test]
+    fn a_setting_out_of_its_range_is_usage_with_the_range() {
+        for (words, hint) in [
+            (["--max-jobs", "0"], "must be 1 to 9007199254740991, or `none`"),
+            (["--rate", "1.5"], "must be 1 to 1000000, or `none`"),
+            (["--max-attempts", "1001"], "must be 1 to 1000, or `none`"),
+            (["--default-lease", "60"], "has no unit"),
+            (["--share-rate", "0/1m"], "must be 1 to 1000000, or `none`"),
+            (["--share-rate", "5/60"], "the period `60` has no unit"),
+            (["--share-rate", "5/"], "needs a period"),
+            (["--share-rate", "5/99ms"], "the period must be 100ms to 1d"),
+            (["--share-rate", "5/25h"], "the period must be 100ms to 1d"),
+        ] {
+            let error = Cli::try_parse_from([&["queue", "set-queue", "q"], &words[..]].concat());
+            let error = error.unwrap_err().to_string();
+            assert!(error.contains(hint), "{words:?}: {error}");
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Reads the files of a certificate from elsewhere, at the start and whenever they change.
+
+use std::{path::PathBuf, time::Duration};
+
+use tls::OutsideCertificate;
+use tokio::{task::spawn_blocking, time::sleep};
+
+use crate::{
+    cli::{
+        base::Failure,
+        input::key_files::{read, unusable},
+    },
+    config::Config,
+    http::Tls,
+};
+
+/// How often to read the files. Their dates say too little: Kubernetes and certbot replace links.
+const READ_EVERY: Duration = Duration::from_secs(2);
+
+/// The files of a certificate, and their last usable contents.
+pub(super) struct CertificateFiles {
+    files: Files,
+    tls: Tls,
+    served: Option<Contents>,
+}
+
+impl CertificateFiles {
+    /// Makes `tls` serve the configured certificate, if there is one.
+    pub(super) fn serve(config: &Config, tls: Option<&Tls>) -> Result<Option<Self>, Failure> {
+        let Some((files, tls)) = Files::of(config).zip(tls.cloned()) else { return Ok(None) };
+        let mut files = Self { files, tls, served: None };
+        files.read()?;
+        Ok(Some(files))
+    }
+
+    /// Serves each new certificate, until the future is dropped. While the files are unusable, the last one stays.
+    pub(super) async fn follow(mut self) {
+        let mut last_fault = None;
+        loop {
+            sleep(READ_EVERY).await;
+            let reading = spawn_blocking(move || (self.read().err(), self));
+            let Ok((failure, files)) = reading.await else { return };
+            self = files;
+            let fault = failure.map(|failure| failure.message().to_owned());
+            if let Some(fault) = fault.as_ref().filter(|_| fault != last_fault) {
+                tracing::warn!("the server keeps its last certificate: {fault}");
+            }
+            last_fault = fault;
+        }
+    }
+
+    fn read(&mut self) -> Result<(), Failure> {
+        let files = self.files.read()?;
+        if self.served.as_ref() != Some(&files) {
+            self.tls.set_outside(self.files.parse(&files, &self.tls)?);
+            self.served = Some(files);
+            let file = self.files.certificate.display();
+            tracing::info!(%file, "serves this certificate for its names");
+        }
+        Ok(())
+    }
+}
+
+/// Checks the configured certificate, if there is one, as a server with `tls` does at its start.
+pub(super) fn check(config: &Config, tls: Option<&Tls>) -> Result<(), Failure> {
+    let Some((files, tls)) = Files::of(config).zip(tls) else { return Ok(()) };
+    files.parse(&files.read()?, tls).map(drop)
+}
+
+/// The files of `tls_cert_file` and `tls_key_file`.
+struct Files {
+    certificate: PathBuf,
+    key: PathBuf,
+}
+
+/// The contents of both files.
+type Contents = (Vec<u8>, Vec<u8>);
+
+impl Files {
+    fn of(config: &Config) -> Option<Self> {
+        let (certificate, key) = config.tls_cert_file.clone().zip(config.tls_key_file.clone())?;
+        Some(Self { certificate, key })
+    }
+
+    fn read(&self) -> Result<Contents, Failure> {
+        Ok((read("tls_cert_file", &self.certificate)?, read("tls_key_file", &self.key)?))
+    }
+
+    fn parse(&self, (chain, key): &Contents, tls: &Tls) -> Result<OutsideCertificate, Failure> {
+        let parsed = OutsideCertificate::parse(chain, key);
+        let checked = parsed.and_then(|parsed| tls.check_outside(&parsed).map(|()| parsed));
+        checked.map_err(|error| {
+            if error.is_of_key() {
+                unusable("tls_key_file", &self.key, &error.to_string())
+            } else {
+                unusable("tls_cert_file", &self.certificate, &error.to_string())
+            }
+        })
+    }
+}

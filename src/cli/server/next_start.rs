@@ -1,0 +1,117 @@
+//! Notices when the settings or their files have changed so that the server's next start would fail.
+
+use std::{fs, io, path::PathBuf, sync::Arc, time::Duration};
+
+use tokio::{task::spawn_blocking, time::sleep};
+
+use super::{certificate, credentials, gossip_keys::KeySource, operator::Console};
+use crate::{
+    cli::{
+        base::{Failure, files::is_stream},
+        input::key_files::unusable,
+    },
+    config::{Config, Explained},
+    node::{Handle, Severity, Trouble, TroubleCode},
+    queue::WallMs,
+};
+
+/// How often to read the files.
+const READ_EVERY: Duration = Duration::from_secs(2);
+
+/// The settings, and the contents of their files. They are only checked when they have changed, because keys are slow to parse.
+type Reading = (Vec<Explained>, Vec<Result<Vec<u8>, io::ErrorKind>>);
+
+/// Checks the settings and files of a running server.
+pub(super) struct NextStart {
+    console: Arc<Console>,
+    /// The settings of this start.
+    config: Config,
+    /// The last reading that was checked, and whether the cluster was closed then.
+    checked: Option<(Reading, bool)>,
+    fault: Option<(TroubleCode, Failure)>,
+}
+
+impl NextStart {
+    pub(super) fn new(console: &Arc<Console>, config: &Config) -> Self {
+        Self { console: Arc::clone(console), config: config.clone(), checked: None, fault: None }
+    }
+
+    /// Tells the console about each fault and its end, until the future is dropped.
+    pub(super) async fn watch(mut self, handle: Handle) {
+        loop {
+            sleep(READ_EVERY).await;
+            let (before, is_closed) = (self.fault.clone(), handle.is_closed());
+            let looking = spawn_blocking(move || self.look(is_closed));
+            let Ok(looked) = looking.await else { return };
+            self = looked;
+            if self.fault != before {
+                let (me, now) = (&self.config.node_id, WallMs(handle.agreed_wall_ms()));
+                let trouble = self.fault.as_ref().map(|(code, fault)| trouble(me, *code, fault));
+                if let Some(trouble) = &trouble {
+                    tracing::warn!("{}", trouble.text);
+                }
+                self.console.set_trouble(trouble.map(|trouble| trouble.dated(Some(now), None)));
+            }
+        }
+    }
+
+    fn look(mut self, is_closed: bool) -> Self {
+        match self.console.reread_file().unwrap_or_else(|| Ok(self.config.clone())) {
+            Err(fault) => {
+                (self.checked, self.fault) = (None, Some((TroubleCode::SettingsUnusable, fault)));
+            }
+            // A pipe can be read only once.
+            Ok(next) if files(&next).any(|file| is_stream(file)) => {
+                (self.checked, self.fault) = (None, None);
+            }
+            Ok(next) => {
+                let contents = files(&next).map(|file| fs::read(file).map_err(|it| it.kind()));
+                let reading =
+                    Some(((next.derived.explained.clone(), contents.collect()), is_closed));
+                if self.checked != reading {
+                    (self.checked, self.fault) = (reading, self.check(&next, is_closed).err());
+                }
+            }
+        }
+        self
+    }
+
+    /// Reads the files as a start does.
+    fn check(&self, next: &Config, is_closed: bool) -> Result<(), (TroubleCode, Failure)> {
+        let of_settings = |fault| (TroubleCode::SettingsUnusable, fault);
+        let keys = credentials::cluster_keys(next).map_err(of_settings)?;
+        match (&next.cluster_key_file, self.console.tls()) {
+            (None, _) if is_closed => return Err(of_settings(credentials::lacks_key(next))),
+            (Some(file), Some(tls)) if !tls.has_any_of(&keys) => {
+                let reason = "has none of the keys that the server uses, so the other servers and the clients would refuse it";
+                return Err(of_settings(unusable("cluster_key_file", file, reason)));
+            }
+            _ => {}
+        }
+        let certificates =
+            credentials::certificates(&next.node_id, next, &keys).map_err(of_settings)?;
+        KeySource::of(next, keys).and_then(|_| credentials::access(next)).map_err(of_settings)?;
+        certificate::check(next, certificates.as_ref().map(|(_, tls)| tls))
+            .map_err(|fault| (TroubleCode::CertificateUnusable, fault))
+    }
+}
+
+fn files(config: &Config) -> impl Iterator<Item = &PathBuf> {
+    let Config {
+        cluster_key_file, gossip_key_file, access_file, tls_cert_file, tls_key_file, ..
+    } = config;
+    [cluster_key_file, gossip_key_file, access_file, tls_cert_file, tls_key_file]
+        .into_iter()
+        .flatten()
+}
+
+fn trouble(me: &str, code: TroubleCode, fault: &Failure) -> Trouble {
+    let fault = fault.message().lines().collect::<Vec<_>>().join("; ");
+    let text =
+        format!("{me} works with what it read earlier, but its next start would fail: {fault}.");
+    let mend = format!(
+        "Correct that on {me} before you restart it. The server notices it within seconds."
+    );
+    let headline = format!("The next start of {me} would fail");
+    Trouble::new(code, Severity::Warning, me, &headline, text, mend)
+}

@@ -1,0 +1,556 @@
+//! Starts a node with its HTTP server, for `serve` and `run`.
+
+use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+
+use membership::Profile;
+use tokio::{
+    net::{TcpListener, TcpSocket, UdpSocket},
+    sync::oneshot,
+    task::JoinSet,
+    time::{Instant, sleep},
+};
+
+use super::{
+    Platform,
+    certificate::CertificateFiles,
+    credentials::{access, certificates, cluster_keys, lacks_key},
+    descriptors,
+    gossip_keys::{KeyKeeper, KeySource},
+    next_start::NextStart,
+    operator::Console,
+};
+use crate::{
+    archive::{self, DiskArchive},
+    cli::base::{Exit, Failure, files},
+    config::{Bootstrap, Config, Derived, GossipProfile, TimingPreset},
+    http::{self, Access, Exposure, Hold, HttpOptions},
+    node::{
+        self, Archive, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError, RaftRuntime,
+        Space, TlsNet,
+    },
+    queue::GossipKeys,
+};
+
+/// How long to wait for the archive when stopping; it is written a little later than the log.
+const ARCHIVE_PATIENCE: Duration = Duration::from_secs(2);
+
+/// How long a server without the cluster key, whose data is closed, waits to hear that the cluster was opened since.
+const OPENING_PATIENCE: Duration = Duration::from_secs(5);
+/// How often it looks meanwhile.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// A running node that serves HTTP.
+pub(crate) struct Server {
+    handle: Handle,
+    archive: Option<Arc<DiskArchive>>,
+    http: http::Server,
+    stop_http: oneshot::Sender<()>,
+    leave: Duration,
+    has_cluster_key: bool,
+    /// Keeps the certificate and the keys of the gossip current, until it is dropped.
+    _renewals: JoinSet<()>,
+}
+
+impl Server {
+    /// Opens the node and serves it; `console` handles an operator's requests. Writes nothing before both ports
+    /// are known to be free.
+    pub(crate) async fn start(
+        config: &Config,
+        console: Option<&Arc<Console>>,
+        platform: Platform,
+    ) -> Result<Self, Failure> {
+        let keys = cluster_keys(config)?;
+        let (peer_configs, tls) = certificates(&config.node_id, config, &keys)?.unzip();
+        let certificate_files = CertificateFiles::serve(config, tls.as_ref())?;
+        let key_source = KeySource::of(config, keys)?;
+        let (gossip, access) = (gossip(config, key_source.as_ref()), access(config)?);
+        let http_port = reserve("listen", config.listen)?;
+        drop(reserve("peer_listen", config.peer_listen)?);
+        if gossip.is_some() {
+            drop(reserve_datagrams(config.peer_listen).await?);
+        }
+        let archive = archive(config, &platform.space).map(Arc::new);
+        let mut options = node_options(config, gossip, console);
+        let has_cluster_key = tls.is_some();
+        options.has_cluster_key = has_cluster_key;
+        let is_closed = Arc::clone(&options.is_closed);
+        options.limits.lane_bytes = platform.in_flight_bytes(options.limits.lane_bytes);
+        options.raft.in_flight_bytes = platform.in_flight_bytes(options.raft.in_flight_bytes);
+        let mut http_options = http_options(config, console, access.clone());
+        http_options.tls.clone_from(&tls);
+        let limits = &mut http_options.limits;
+        options.limits.open_files = descriptors::files_max(limits.connections_max as u64);
+        // A compressed body counts twice.
+        let least = limits.body_bytes_max.saturating_mul(2);
+        for bytes_max in [&mut limits.bodies_bytes_max, &mut limits.answers_bytes_max] {
+            *bytes_max = platform.in_flight_bytes(*bytes_max).max(least.min(*bytes_max));
+        }
+        let mut environment = environment(platform, archive.clone());
+        let peers = peer_configs.map(|configs| {
+            let net = Arc::clone(&environment.raft.net);
+            TlsNet::new(net, configs, is_closed)
+        });
+        if let Some(peers) = &peers {
+            environment.raft.net = Arc::new(peers.clone());
+        }
+        // The future of opening is large, so it is boxed instead of being part of every caller's future.
+        let opening = Node::open(options, environment, RaftRuntime::Own);
+        let opened = Box::pin(opening).await;
+        let handle = opened.map_err(|error| of_open_error(&error, &config.data_dir))?;
+        if !has_cluster_key && stays_closed(&handle).await {
+            handle.stop().await;
+            return Err(lacks_key(config));
+        }
+        if let Some(archive) = &archive {
+            archive.start(); // Now that the data directory is known to be this node's.
+        }
+        let keeper = handle.gossip().zip(key_source);
+        let keeper =
+            keeper.map(|(gossip, source)| KeyKeeper::new(gossip, handle.access_changes(), source));
+        let mut renewals: JoinSet<()> = keeper.clone().map(KeyKeeper::follow).into_iter().collect();
+        renewals.extend(certificate_files.map(CertificateFiles::follow));
+        if let Some(console) = console {
+            console.serve(access, keeper, peers.zip(tls));
+            renewals.spawn(NextStart::new(console, config).watch(handle.clone()));
+        }
+        let (stop_http, stopping) = oneshot::channel();
+        let shutdown = async { drop(stopping.await) };
+        let served = listen(http_port, config.listen).and_then(|listener| {
+            http::serve_on(listener, http_options, handle.clone(), shutdown)
+                .map_err(|error| Failure::new(Exit::USAGE, "listen", error.to_string()))
+        });
+        match served {
+            Ok(http) => {
+                let leave = Duration::from_millis(config.leave_ms);
+                Ok(Self {
+                    handle,
+                    archive,
+                    http,
+                    stop_http,
+                    leave,
+                    has_cluster_key,
+                    _renewals: renewals,
+                })
+            }
+            Err(failure) => {
+                handle.stop().await;
+                Err(failure)
+            }
+        }
+    }
+
+    /// Waits until the node fails, and returns the reason.
+    pub(crate) async fn failed(&self) -> String {
+        self.handle.failed().await
+    }
+
+    /// Waits until the server can answer nobody, because the cluster is closed and the server has no key.
+    pub(crate) async fn locked_out(&self) {
+        let mut access = self.handle.access_changes();
+        while !self.has_cluster_key && access.wait_for(|access| access.is_closed).await.is_ok() {
+            if stays_closed(&self.handle).await {
+                return;
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        std::future::pending::<()>().await;
+    }
+
+    /// Hands over leadership, keeps serving until load balancers have noticed, answers pending requests, and
+    /// stops. Requests are served until the last connection is closed, usually by forwarding them to the new
+    /// leader.
+    pub(crate) async fn stop(self) {
+        // From here on `/ready` answers that the node isn't ready.
+        let left = async { tokio::join!(self.handle.leave(), sleep(self.leave)) };
+        left.await;
+        let _ = self.stop_http.send(());
+        self.http.stopped().await;
+        self.handle.stop().await;
+        if let Some(archive) = self.archive {
+            let closed = tokio::task::spawn_blocking(move || archive.close(ARCHIVE_PATIENCE)).await;
+            if !matches!(closed, Ok(true)) {
+                tracing::warn!(
+                    "stopping before the archive of finished jobs was completely written"
+                );
+            }
+        }
+    }
+}
+
+/// Whether the cluster is closed. A node that is behind may have yet to apply an entry that opens it.
+async fn stays_closed(handle: &Handle) -> bool {
+    let deadline = Instant::now() + OPENING_PATIENCE;
+    while handle.is_closed() && !handle.status().is_ready && Instant::now() < deadline {
+        sleep(LOOK_EVERY).await;
+    }
+    handle.is_closed()
+}
+
+/// How many connections may wait to be accepted, if the kernel allows that many.
+const BACKLOG: u32 = 1024;
+
+/// Binds a port, to find out before anything is written whether it is free. Doesn't listen yet: clients are
+/// refused and try another server at once, where a listener would let them wait until the node is open.
+fn reserve(key: &str, address: SocketAddr) -> Result<TcpSocket, Failure> {
+    let bind = || {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        // Listeners do the same: connections of a previous process may still be closing.
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        Ok(socket)
+    };
+    bind().map_err(|error| cannot_listen(key, &address.to_string(), &error))
+}
+
+/// Listens on a reserved port. Another process that shares it may have been faster.
+fn listen(reserved: TcpSocket, address: SocketAddr) -> Result<TcpListener, Failure> {
+    let listening = reserved.listen(BACKLOG);
+    listening.map_err(|error| cannot_listen("listen", &address.to_string(), &error))
+}
+
+/// Reserves the UDP port for gossip, like [`reserve`].
+async fn reserve_datagrams(address: SocketAddr) -> Result<UdpSocket, Failure> {
+    let bound = UdpSocket::bind(address).await;
+    bound.map_err(|error| cannot_listen("peer_listen", &format!("{address} (UDP)"), &error))
+}
+
+fn cannot_listen(key: &str, address: &str, error: &io::Error) -> Failure {
+    let message = match error.kind() {
+        io::ErrorKind::AddrInUse => format!("{key}: {address} is in use by another process"),
+        _ => format!("{key}: cannot listen on {address}: {error}"),
+    };
+    Failure::new(Exit::USAGE, "address_unavailable", message)
+}
+
+/// Creates the configured archive without opening it.
+fn archive(config: &Config, space: &Arc<dyn Space>) -> Option<DiskArchive> {
+    (config.archive_max_bytes > 0).then(|| {
+        DiskArchive::new(archive::Options {
+            directory: config.data_dir.join("archive"),
+            jobs_max: config.archive_max_jobs,
+            bytes_max: config.archive_max_bytes,
+            reserve_bytes: config.disk_reserve_bytes,
+            space: Arc::clone(space),
+        })
+    })
+}
+
+fn environment(platform: Platform, archive: Option<Arc<DiskArchive>>) -> node::Environment {
+    let archive: Arc<dyn Archive> = match archive {
+        Some(archive) => archive,
+        None => Arc::new(NoArchive),
+    };
+    node::Environment {
+        raft: raft_environment(platform.disk),
+        datagrams: Arc::new(membership::OsDatagrams),
+        clock: platform.clock,
+        space: platform.space,
+        memory: platform.memory,
+        archive,
+    }
+}
+
+/// Returns the environment of the node's replica.
+pub(crate) fn raft_environment(disk: Arc<dyn raft::Disk>) -> raft::Environment {
+    raft::Environment { disk, ..node::Environment::of_machine().raft }
+}
+
+fn node_options(
+    config: &Config,
+    gossip: Option<GossipOptions>,
+    console: Option<&Arc<Console>>,
+) -> NodeOptions {
+    let hold_upgrade = || Arc::new(config.hold_upgrade.into());
+    NodeOptions {
+        raft: raft_options(config),
+        limits: node::Limits::default(),
+        disk_reserve_bytes: config.disk_reserve_bytes,
+        memory_max_bytes: config.memory_max_bytes,
+        gossip,
+        hold_upgrade: console.map_or_else(hold_upgrade, |console| console.hold_upgrade()),
+        has_cluster_key: false,
+        is_closed: Arc::default(),
+    }
+}
+
+/// Returns the options of the node's replica; `restore` creates its directory with the same ones.
+pub(crate) fn raft_options(config: &Config) -> raft::Options {
+    raft::Options {
+        cluster: config.cluster.clone(),
+        label: config.node_id.clone(),
+        data_dir: config.data_dir.clone(),
+        listen: config.peer_listen,
+        advertise: config.peer_advertise.clone(),
+        bootstrap: bootstrap(&config.derived),
+        timing: match config.timing {
+            TimingPreset::Lan if config.lifeline => raft::Timing::lan_beside_lifeline(),
+            TimingPreset::Lan => raft::Timing::lan(),
+            TimingPreset::Wide => raft::Timing::wide(),
+        },
+        lifeline: config.lifeline.then(|| match config.timing {
+            TimingPreset::Lan => raft::Lifeline::lan(),
+            TimingPreset::Wide => raft::Lifeline::wide(),
+        }),
+        segment_bytes: config.segment_bytes,
+        snapshot_log_bytes: config.snapshot_log_bytes,
+        kept_entries: config.kept_entries,
+        in_flight_bytes: raft::options::IN_FLIGHT_BYTES,
+    }
+}
+
+/// Returns the gossip options, if gossip is on.
+fn gossip(config: &Config, keys: Option<&KeySource>) -> Option<GossipOptions> {
+    config.gossip.then(|| GossipOptions {
+        profile: match config.gossip_profile {
+            GossipProfile::Local => Profile::Local,
+            GossipProfile::Lan => Profile::Lan,
+            GossipProfile::Wan => Profile::Wan,
+        },
+        keyring: keys.map(|keys| keys.keyring(GossipKeys::default())),
+        seeds: config.derived.seeds.clone(),
+        http_address: http_address(config),
+        labels: config.derived.labels.clone(),
+    })
+}
+
+/// Returns the address for clients on other machines: the one it listens at, or, if that is every address, the
+/// host that it advertises to its peers.
+fn http_address(config: &Config) -> String {
+    let host = config.peer_advertise.rsplit_once(':').map_or("", |(host, _)| host);
+    if config.listen.ip().is_unspecified() && !host.is_empty() {
+        format!("{host}:{}", config.listen.port())
+    } else {
+        config.listen.to_string()
+    }
+}
+
+fn bootstrap(Derived { bootstrap, seeds, .. }: &Derived) -> raft::Bootstrap {
+    match bootstrap.clone() {
+        Bootstrap::Alone => raft::Bootstrap::Alone,
+        Bootstrap::Join => raft::Bootstrap::Join { seeds: seeds.clone() },
+        Bootstrap::Expect { voters, seeds, only } => {
+            raft::Bootstrap::Expect { voters, seeds, only }
+        }
+    }
+}
+
+fn http_options(
+    config: &Config,
+    console: Option<&Arc<Console>>,
+    access: Option<Access>,
+) -> HttpOptions {
+    let hold = Duration::from_millis(config.hold_ms);
+    let bytes = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+    // The HTTP server checks the address again, and refuses any exposure that wasn't accepted.
+    let is_exposed = config.insecure && !config.listen.ip().is_loopback();
+    HttpOptions {
+        listen: config.listen,
+        exposure: if is_exposed { Exposure::Insecure } else { Exposure::LoopbackOnly },
+        access,
+        host_names: config.host_names.clone(),
+        tls: None,
+        limits: http::Limits {
+            body_bytes_max: bytes(config.max_body_bytes),
+            connections_max: bytes(descriptors::connections_max(config.max_connections)),
+            hold: console.map_or_else(|| Hold::new(hold), |console| console.hold()),
+            // Without a console the only clients are in this process, and have finished.
+            farewell: console.map_or(Duration::ZERO, |_| http::Limits::default().farewell),
+            idle_timeout: Duration::from_millis(config.idle_ms),
+            drain_timeout: Duration::from_millis(config.drain_ms),
+            ..http::Limits::default()
+        },
+        operator: console.map(|console| Arc::clone(console) as Arc<dyn http::Operator>),
+    }
+}
+
+/// Returns exit code 2 if other options would help, and 1 if the disk or its content is at fault.
+pub(crate) fn of_open_error(error: &OpenError, data_dir: &Path) -> Failure {
+    let (exit, code) = match error {
+        OpenError::Raft(error) => match error {
+            raft::OpenError::WrongDirectory { .. } => (Exit::USAGE, "wrong_directory"),
+            raft::OpenError::Locked { .. } => (Exit::USAGE, "directory_in_use"),
+            raft::OpenError::Listen { .. } => (Exit::USAGE, "address_unavailable"),
+            raft::OpenError::Options(_) => (Exit::USAGE, "invalid_configuration"),
+            raft::OpenError::Corrupt { .. } => (Exit::FAILED, "corrupt"),
+            raft::OpenError::Io { source, .. } if is_wrong_place(source.kind()) => {
+                (Exit::USAGE, "directory_unusable")
+            }
+            raft::OpenError::Io { .. } => (Exit::FAILED, "io"),
+        },
+        OpenError::Threads(_) => (Exit::FAILED, "threads"),
+        OpenError::Gossip(_) => (Exit::USAGE, "address_unavailable"),
+    };
+    let failure = Failure::new(exit, code, error.to_string());
+    let OpenError::Raft(raft::OpenError::Io { source, .. }) = error else { return failure };
+    // Another directory would start an empty server, so that is only advised where there is no data.
+    let advice = match source.kind() {
+        io::ErrorKind::PermissionDenied => files::advice_for_denied(data_dir),
+        io::ErrorKind::ReadOnlyFilesystem if data_dir.is_dir() => {
+            "make it writable: check how it is mounted and, under systemd, `ReadWritePaths=`"
+                .to_owned()
+        }
+        kind if is_wrong_place(kind) => "choose a writable directory with --data-dir".to_owned(),
+        _ => return failure,
+    };
+    failure.map_message(|reason| format!("{reason}: {advice}"))
+}
+
+/// Whether the directory's place or owner is at fault, and not the disk.
+fn is_wrong_place(kind: io::ErrorKind) -> bool {
+    matches!(
+        kind,
+        io::ErrorKind::PermissionDenied
+            | io::ErrorKind::NotADirectory
+            | io::ErrorKind::AlreadyExists
+            | io::ErrorKind::ReadOnlyFilesystem
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use membership::Keyring;
+    use raft::{Lifeline, Timing};
+    use tls::ClusterKey;
+
+    use super::*;
+    use crate::config::{ConfigFile, ProcessEnvironment, Raw, Side};
+
+    /// An address that other machines reach is served only if the user accepted that. Accepting it changes
+    /// nothing for loopback addresses.
+    #[test]
+    fn only_an_accepted_open_address_is_exposed() {
+        let config = |listen: &str| {
+            let flags = [
+                ("data_dir", "/d".to_owned()),
+                ("listen", listen.to_owned()),
+                ("insecure", "true".to_owned()),
+                ("gossip", "off".to_owned()),
+            ];
+            let environment = ProcessEnvironment::default();
+            let raw = Raw::layered(Side::Server, &flags, ConfigFile::default(), &environment);
+            Config::resolve(&raw, &environment).unwrap()
+        };
+        let (closed, open) = (config("127.0.0.1:9000"), config("10.1.2.3:9000"));
+        assert_eq!(http_options(&closed, None, None).exposure, Exposure::LoopbackOnly);
+        assert_eq!(http_options(&open, None, None).exposure, Exposure::Insecure);
+        let not_accepted = Config { insecure: false, ..open };
+        assert_eq!(http_options(&not_accepted, None, None).exposure, Exposure::LoopbackOnly);
+    }
+
+    // Situation: there is a cluster key and no gossip key. Claim: gossip stays in clear on loopback, where servers without the
+    // cluster key must be able to read it.
+    #[test]
+    fn the_cluster_key_seals_only_gossip_that_other_machines_reach() {
+        let key = || ClusterKey::derive(&[7; 32]);
+        let keyring = |peer_listen: &str| {
+            let flags = [
+                ("data_dir", "/d".to_owned()),
+                ("peer_listen", peer_listen.to_owned()),
+                ("insecure", "true".to_owned()),
+                ("cluster_key_file", "/k".to_owned()),
+            ];
+            let environment = ProcessEnvironment::default();
+            let raw = Raw::layered(Side::Server, &flags, ConfigFile::default(), &environment);
+            let config = Config::resolve(&raw, &environment).unwrap();
+            gossip(&config, KeySource::of(&config, vec![key()]).unwrap().as_ref()).unwrap().keyring
+        };
+        assert_eq!(keyring("127.0.0.1:9000"), None);
+        let derived = Keyring::new(vec![key().gossip_key(0)]);
+        assert_eq!(keyring("10.1.2.3:9000"), Some(derived));
+    }
+
+    #[test]
+    fn what_balancers_need_reaches_the_server() {
+        let flags = [
+            ("data_dir", "/d".to_owned()),
+            ("idle_ms", "620s".to_owned()),
+            ("host_names", "queue.example.org".to_owned()),
+        ];
+        let environment = ProcessEnvironment::default();
+        let raw = Raw::layered(Side::Server, &flags, ConfigFile::default(), &environment);
+        let options = http_options(&Config::resolve(&raw, &environment).unwrap(), None, None);
+        assert_eq!(options.limits.idle_timeout, Duration::from_secs(620));
+        assert_eq!(options.host_names, ["queue.example.org"]);
+    }
+
+    #[test]
+    fn a_directory_or_port_that_cannot_be_had_is_usage_and_corruption_is_a_failure() {
+        let dir = PathBuf::from("d");
+        let io =
+            |kind: io::ErrorKind| raft::OpenError::Io { action: "x".into(), source: kind.into() };
+        let reason = String::new();
+        for (error, exit) in [
+            (raft::OpenError::Locked { dir: dir.clone() }, Exit::USAGE),
+            (
+                raft::OpenError::WrongDirectory { dir: dir.clone(), reason: reason.clone() },
+                Exit::USAGE,
+            ),
+            (raft::OpenError::Options(reason.clone()), Exit::USAGE),
+            (io(io::ErrorKind::PermissionDenied), Exit::USAGE),
+            (io(io::ErrorKind::StorageFull), Exit::FAILED),
+            (raft::OpenError::Corrupt { file: dir, offset: 1, reason }, Exit::FAILED),
+        ] {
+            let shown = error.to_string();
+            assert_eq!(
+                of_open_error(&OpenError::Raft(error), Path::new("d")).exit,
+                exit,
+                "{shown}"
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_port_in_use_is_named_with_its_setting() {
+        let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = taken.local_addr().unwrap();
+        let failure = reserve("listen", address).unwrap_err();
+        assert_eq!(
+            failure.render(false),
+            format!("error: listen: {address} is in use by another process\n")
+        );
+        assert_eq!(failure.exit, Exit::USAGE);
+    }
+
+    // Situation: two servers are given one port, and both are still opening. Claim: clients are refused
+    // meanwhile, one of the two listens, and the other says what is in its way.
+    #[tokio::test]
+    async fn a_port_is_refused_to_clients_until_its_node_is_open_and_has_one_owner() {
+        let first = reserve("listen", "127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = first.local_addr().unwrap();
+        let refused = tokio::net::TcpStream::connect(address).await.unwrap_err();
+        assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+        let second = reserve("listen", address).unwrap();
+        let listener = listen(first, address).unwrap();
+        tokio::net::TcpStream::connect(address).await.unwrap();
+        let failure = listen(second, address).unwrap_err();
+        assert_eq!(
+            failure.render(false),
+            format!("error: listen: {address} is in use by another process\n")
+        );
+        drop(listener);
+    }
+
+    // The numbers stand in `raft::Timing`. Claim: each choice gets those that are meant for it.
+    #[test]
+    fn the_timers_follow_from_the_preset_and_the_lifeline() {
+        let options = |timing: &str, has_lifeline: bool| {
+            let flags = [
+                ("data_dir", "/d".to_owned()),
+                ("timing", timing.to_owned()),
+                ("lifeline", has_lifeline.to_string()),
+            ];
+            let environment = ProcessEnvironment::default();
+            let raw = Raw::layered(Side::Server, &flags, ConfigFile::default(), &environment);
+            let config = Config::resolve(&raw, &environment).unwrap();
+            let raft::Options { timing, lifeline, .. } = node_options(&config, None, None).raft;
+            (timing, lifeline)
+        };
+        assert_eq!(options("lan", false), (Timing::lan(), None));
+        let beside = (Timing::lan_beside_lifeline(), Some(Lifeline::lan()));
+        assert_eq!(options("lan", true), beside);
+        assert_eq!(options("wide", false), (Timing::wide(), None));
+        assert_eq!(options("wide", true), (Timing::wide(), Some(Lifeline::wide())));
+    }
+}

@@ -1,0 +1,38 @@
+//! `queue complete`: marks a claimed job as completed.
+
+use clap::Args;
+
+use super::settle;
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input,
+        output::settled,
+        session::Session,
+    },
+    wire::{CompleteRequest, RESULT_BYTES_MAX},
+};
+
+/// Mark a claimed job as completed.
+#[derive(Debug, Args)]
+pub(crate) struct CompleteArgs {
+    #[command(flatten)]
+    holding: settle::HoldingArgs,
+    /// Result of the job: JSON, `@file`, or `-` for stdin.
+    #[arg(long, value_name = "JSON")]
+    result: Option<String>,
+}
+
+impl CompleteArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let read = |given: String| input::json("--result", &given, RESULT_BYTES_MAX);
+        let request = CompleteRequest {
+            work_id: self.holding.work_id,
+            token: self.holding.token,
+            result: self.result.map(read).transpose()?,
+            then: vec![],
+        };
+        let answer = session.client.complete(&request).await?;
+        session.end(&settled::report(&answer), Exit::OK)
+    }
+}

@@ -1,0 +1,17 @@
+//! The commands that run jobs, and those about workers.
+
+mod child;
+pub(crate) mod claim;
+pub(crate) mod complete;
+pub(crate) mod fail;
+pub(crate) mod gossip;
+mod gossiping;
+pub(crate) mod heartbeat;
+mod lease;
+mod post;
+pub(crate) mod release;
+pub(crate) mod run;
+mod settle;
+mod teller;
+pub(crate) mod worker;
+pub(crate) mod workers;

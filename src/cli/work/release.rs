@@ -1,0 +1,43 @@
+//! `queue release`: gives a claimed job back.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::settle;
+use crate::{
+    cli::{
+        base::{Exit, Failure},
+        input,
+        output::settled,
+        session::Session,
+    },
+    config,
+    wire::ReleaseRequest,
+};
+
+/// Give a claimed job back without using up an attempt.
+#[derive(Debug, Args)]
+pub(crate) struct ReleaseArgs {
+    #[command(flatten)]
+    holding: settle::HoldingArgs,
+    /// Snooze the job: wait this long before a worker may claim the job again.
+    #[arg(long, value_name = "DURATION", value_parser = config::duration)]
+    delay: Option<Duration>,
+    /// Also pause the job's share: none of its jobs in this queue start for that long, at most 1d.
+    #[arg(long, value_name = "DURATION", value_parser = settle::share_pause)]
+    pause_share: Option<Duration>,
+}
+
+impl ReleaseArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<Exit, Failure> {
+        let request = ReleaseRequest {
+            work_id: self.holding.work_id,
+            token: self.holding.token,
+            delay_ms: self.delay.map(input::milliseconds),
+            pause_share_ms: self.pause_share.map(input::milliseconds),
+        };
+        let answer = session.client.release(&request).await?;
+        session.end(&settled::report(&answer), Exit::OK)
+    }
+}

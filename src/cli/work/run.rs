@@ -1,0 +1,423 @@
+//! `queue run`: runs a command as a job.
+//!
+//! ```text
+//!   a server? ── no ──▶ embed one
+//!       │ yes                │
+//!       └──────┬─────────────┘
+//!            add ─▶ claim ─▶ start ─▶ command ∥ heartbeats ∥ signals ─▶ complete / fail ─▶ its status
+//! ```
+
+use std::{ffi::OsString, io, path::PathBuf, process::ExitStatus, time::Duration};
+
+use clap::Args;
+use serde_json::{json, value::to_raw_value};
+use tokio::time::{Instant, sleep, timeout};
+use ulid::Ulid;
+
+use super::{
+    child::{self, exit_of},
+    lease::{self, Ended, Term},
+};
+use crate::{
+    cli::{
+        base::{Exit, Failure, signals::Signals},
+        input,
+        output::report::{complain, for_people},
+        server::embedded::Embedded,
+        session::{self, Credentials},
+    },
+    client::{Answer, Client, ClientError, Options, fresh_job_id},
+    config::{self, ClientConfig, ProcessEnvironment},
+    queue::{JobId, QueueName, WorkType, WorkerId},
+    wire::{
+        AddRequest, ClaimRequest, CompleteRequest, ERROR_BYTES_MAX, FailRequest, GrantedWork,
+        SettleResponse, Work,
+    },
+    worker::{Orphans, find},
+};
+
+/// How quickly a server has to answer to be used: at the default address, and at one that the user named.
+const PROBE: Duration = Duration::from_millis(500);
+const PROBE_OF_NAMED: Duration = Duration::from_secs(3);
+/// How long claiming the new job may take, including an election.
+const CLAIM_WAIT: Duration = Duration::from_secs(10);
+/// How long a command may take to end after SIGTERM, before it is killed.
+const GRACE: Duration = Duration::from_secs(5);
+/// The pause between two attempts to report the result; within each, the client has tried every server.
+const SETTLE_PAUSE: Duration = Duration::from_millis(500);
+/// Time limit for cancelling the job, and for deleting its queue, at the end.
+const CLEARING: Duration = Duration::from_secs(1);
+
+const EXAMPLES: &str = "\
+Examples:
+  queue run -- make test
+  queue run --addr http://n1:8770 -- ./nightly.sh
+
+The command gets QUEUE_ADDR, QUEUE_WORK_ID, QUEUE_TOKEN and QUEUE_ATTEMPT in its
+environment. The exit code is the command's (128 plus the signal's number if a signal
+ended it, 127 if it wasn't found), 4 if the job was cancelled or its lease lost,
+130 after Ctrl-C.";
+
+/// Run a command as a job and exit with its status.
+///
+/// Uses the server at `--addr`; if none answers, starts a temporary one.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct RunArgs {
+    /// Type of the job.
+    #[arg(long = "type", value_name = "TYPE", default_value = "run", value_parser = WorkType::parse)]
+    work_type: WorkType,
+    /// Keep the command running this long if no server answers.
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = config::duration)]
+    lease: Duration,
+    /// Always start an own server, and keep its data in this directory [default: a folder that is removed at
+    /// the end].
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// The command and its arguments.
+    #[arg(last = true, required = true, value_name = "CMD")]
+    command: Vec<OsString>,
+}
+
+impl RunArgs {
+    pub(crate) fn run(
+        self,
+        config: &ClientConfig,
+        access: &Credentials,
+        environment: &ProcessEnvironment,
+    ) -> Result<Exit, Failure> {
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+        let no_threads =
+            |error: io::Error| Failure::new(Exit::FAILED, "threads", error.to_string());
+        runtime.map_err(no_threads)?.block_on(self.find_server_and_run(config, access, environment))
+    }
+
+    async fn find_server_and_run(
+        self,
+        config: &ClientConfig,
+        access: &Credentials,
+        environment: &ProcessEnvironment,
+    ) -> Result<Exit, Failure> {
+        let mut signals = Signals::new()?;
+        // Check this before adding a job that can't run.
+        if let Some(program) = self.command.first() {
+            find(program).map_err(|error| child::cannot_start(&error))?;
+        }
+        let orphans = Orphans::new()
+            .map_err(|error| Failure::new(Exit::FAILED, "signals", error.to_string()))?;
+        tokio::spawn(orphans.collect());
+        let without_token = Credentials { access_token: None, ..access.clone() };
+        let within = if config.is_addressed { PROBE_OF_NAMED } else { PROBE };
+        let probe =
+            |credentials| session::client(&config.addresses, within, Duration::ZERO, credentials);
+        let (plain, pinned) = (probe(&without_token)?, probe(access)?);
+        // At an `https://` address, only the token's pin may vouch for the server.
+        let has_pin = access.access_token.as_ref().is_some_and(|token| token.pin().is_some());
+        if self.data_dir.is_none()
+            && (plain.health().await.is_ok() || (has_pin && pinned.health().await.is_ok()))
+        {
+            let client = session::client(
+                &config.addresses,
+                config.timeout,
+                Options::DEFAULT_PATIENCE,
+                access,
+            )?;
+            return self
+                .run_as_job(&client, session::for_commands(config, access), &mut signals)
+                .await;
+        }
+        if config.is_addressed && self.data_dir.is_none() {
+            let addresses = config.addresses.join(", ");
+            complain(&format!("no server answers at {addresses}: starting a temporary one\n"));
+        }
+        let embedded = Embedded::start(self.data_dir.as_deref(), environment).await?;
+        let address = embedded.address.clone();
+        let client = session::client(
+            std::slice::from_ref(&address),
+            config.timeout,
+            Options::DEFAULT_PATIENCE,
+            &Credentials::default(),
+        )?;
+        let ended = tokio::select! {
+            biased;
+            ended = self.run_as_job(&client, vec![("QUEUE_ADDR", address)], &mut signals) => ended,
+            reason = embedded.failed() => {
+                Err(Failure::new(Exit::FAILED, "replica_failed", format!("the temporary server failed: {reason}")))
+            }
+        };
+        embedded.stop().await;
+        ended
+    }
+
+    /// Runs the command as a job in a queue that no other worker knows, then deletes the queue.
+    async fn run_as_job(
+        self,
+        client: &Client,
+        servers: Vec<(&'static str, String)>,
+        signals: &mut Signals,
+    ) -> Result<Exit, Failure> {
+        let queue = format!("run.{}", Ulid::generate());
+        let queue = QueueName::parse(&queue).expect("a ULID is 26 letters and digits");
+        let ended = self.run_in(&queue, client, servers, signals).await;
+        // The job itself is kept as long as any other. A leftover queue does no harm.
+        drop(timeout(CLEARING, client.delete_queue(&queue)).await);
+        ended
+    }
+
+    async fn run_in(
+        self,
+        queue: &QueueName,
+        client: &Client,
+        servers: Vec<(&'static str, String)>,
+        signals: &mut Signals,
+    ) -> Result<Exit, Failure> {
+        let worker = worker_of_this_process();
+        let id = fresh_job_id();
+        let claimed = tokio::select! {
+            biased;
+            claimed = self.add_and_claim(&id, queue, client, &worker) => claimed,
+            () = signals.next() => Err(interrupted("interrupted")),
+        };
+        let (work, mut term) = match claimed {
+            Ok(claimed) => claimed,
+            Err(failure) => {
+                // No other process should run it, and this one may have claimed it after all.
+                drop(timeout(CLEARING, client.cancel(id)).await);
+                return Err(failure);
+            }
+        };
+        let started = Instant::now();
+        let mut variables = servers;
+        variables.extend([
+            ("QUEUE_WORK_ID", work.work_id.to_string()),
+            ("QUEUE_TOKEN", work.token.0.to_string()),
+            ("QUEUE_ATTEMPT", work.attempt.to_string()),
+        ]);
+        let job = Job { client, work: &work, started, settle_until: started };
+        let mut running = match child::start(&self.command, &variables) {
+            Ok(running) => running,
+            Err(failure) => {
+                job.fail(&failure.render(false)).await?;
+                return Err(failure);
+            }
+        };
+        let ended = tokio::select! {
+            biased;
+            status = running.ended() => End::Command(status),
+            ended = hold(client, &worker, &work, &mut term) => End::Lease(ended),
+            () = signals.next() => End::Signal,
+        };
+        match ended {
+            End::Command(status) => {
+                let job = Job { settle_until: term.until(), ..job };
+                tokio::select! {
+                    biased;
+                    ended = job.settle(status) => ended,
+                    () = signals.next() => {
+                        let id = &work.work_id;
+                        Err(interrupted(&format!("interrupted while reporting the result of job {id}")))
+                    }
+                }
+            }
+            End::Lease(ended) => {
+                running.end(GRACE).await;
+                let message =
+                    format!("job {} {}; its command was stopped", work.work_id, ended.reason());
+                Err(Failure::new(Exit::CONFLICT, "lost_lease", message))
+            }
+            End::Signal => {
+                // The command may clean up for longer than its lease.
+                let keep = async {
+                    lease::keep(client, &worker, &work, &mut term).await;
+                    std::future::pending::<()>().await;
+                };
+                tokio::select! {
+                    () = running.end(GRACE) => {}
+                    () = keep => {}
+                }
+                job.fail("interrupted").await?;
+                job.say("failed", "interrupted");
+                Ok(Exit::INTERRUPTED)
+            }
+        }
+    }
+
+    /// Adds the job and claims it.
+    async fn add_and_claim(
+        &self,
+        id: &JobId,
+        queue: &QueueName,
+        client: &Client,
+        worker: &WorkerId,
+    ) -> Result<(GrantedWork, Term), Failure> {
+        let words: Vec<_> = self.command.iter().map(|word| word.to_string_lossy()).collect();
+        let payload = to_raw_value(&json!({ "command": words }));
+        client
+            .add(AddRequest {
+                work_id: Some(id.clone()),
+                payload: payload.ok(),
+                queue: Some(queue.clone()),
+                work_type: Some(self.work_type.clone()),
+                lease_ms: Some(input::milliseconds(self.lease)),
+                // It runs only here, so no other worker could retry it.
+                max_attempts: Some(1),
+                ..AddRequest::default()
+            })
+            .await?;
+        let asked = Instant::now();
+        let claim = ClaimRequest {
+            queues: vec![queue.clone()],
+            wait_ms: Some(input::milliseconds(CLAIM_WAIT)),
+            ..ClaimRequest::new(worker.clone())
+        };
+        match client.claim(claim).await?.value.work {
+            Some(Work::Granted(work)) => {
+                let term = Term::from(asked, work.lease_expires_in_ms);
+                Ok((*work, term))
+            }
+            Some(Work::Lost(_)) | None => {
+                let message = format!("job {id} could not be claimed");
+                Err(Failure::new(Exit::CONFLICT, "not_claimed", message))
+            }
+        }
+    }
+}
+
+/// The reason why the command stopped running.
+enum End {
+    Command(io::Result<ExitStatus>),
+    Lease(Ended),
+    Signal,
+}
+
+/// Reports that the job runs, and extends its lease until it ends.
+async fn hold(client: &Client, worker: &WorkerId, work: &GrantedWork, term: &mut Term) -> Ended {
+    let say_so = async {
+        // A heartbeat reports the same, so a lost `start` does no harm.
+        drop(client.start(work.work_id.clone(), work.token).await);
+        std::future::pending().await
+    };
+    tokio::select! {
+        ended = lease::keep(client, worker, work, term) => ended,
+        never = say_so => never,
+    }
+}
+
+fn interrupted(message: &str) -> Failure {
+    Failure::new(Exit::INTERRUPTED, "interrupted", message)
+}
+
+fn worker_of_this_process() -> WorkerId {
+    let name = format!("run-{}-{}", std::process::id(), Ulid::generate());
+    WorkerId::parse(&name).expect("digits, a ULID and dashes are a worker's name")
+}
+
+/// The job while its command runs.
+struct Job<'a> {
+    client: &'a Client,
+    work: &'a GrantedWork,
+    started: Instant,
+    /// When to stop trying to report the result.
+    settle_until: Instant,
+}
+
+impl Job<'_> {
+    /// Reports how the command ended, and returns its exit code.
+    async fn settle(&self, status: io::Result<ExitStatus>) -> Result<Exit, Failure> {
+        let status = match status {
+            Ok(status) => status,
+            Err(error) => {
+                let message = format!("cannot wait for the command: {error}");
+                self.fail(&message).await?;
+                return Err(Failure::new(Exit::FAILED, "command", message));
+            }
+        };
+        let exit = exit_of(status);
+        if !status.success() {
+            self.fail(&format!("the command ended with {status}")).await?;
+            self.say("failed", &format!("exit {}", exit.0));
+            return Ok(exit);
+        }
+        let request = CompleteRequest {
+            work_id: self.work.work_id.clone(),
+            token: self.work.token,
+            result: to_raw_value(&json!({ "exit_code": exit.0 })).ok(),
+            then: vec![],
+        };
+        self.tell(async || self.client.complete(&request).await).await?;
+        self.say("completed", &format!("exit {}", exit.0));
+        Ok(exit)
+    }
+
+    async fn fail(&self, error: &str) -> Result<(), Failure> {
+        let error: String = error.trim_end().chars().take(ERROR_BYTES_MAX / 4).collect();
+        let request = FailRequest {
+            work_id: self.work.work_id.clone(),
+            token: self.work.token,
+            error: Some(error),
+            retry: Some(false),
+            retry_in_ms: None,
+            pause_share_ms: None,
+        };
+        self.tell(async || self.client.fail(&request).await).await
+    }
+
+    /// Reports the result to the server; retries while that may help and the lease may still be valid.
+    async fn tell(
+        &self,
+        call: impl AsyncFn() -> Result<Answer<SettleResponse>, ClientError>,
+    ) -> Result<(), Failure> {
+        let id = &self.work.work_id;
+        let mut failure: Option<Failure> = None;
+        loop {
+            let error = match call().await {
+                Ok(_) => return Ok(()),
+                Err(error) if error.may_be_answered_yet() => error,
+                Err(error) => return Err(error.into()),
+            };
+            let is_first = failure.is_none();
+            // If an earlier attempt may have been applied, the outcome stays unknown, even if later ones reach
+            // no server.
+            let unknown = failure.take().filter(Failure::is_unknown);
+            let latest = unknown.unwrap_or_else(|| {
+                Failure::from(error)
+                    .map_message(|error| format!("can't report the result of job {id}: {error}"))
+            });
+            if Instant::now() >= self.settle_until {
+                return Err(latest);
+            }
+            if is_first {
+                let error = latest.render(false);
+                complain(&format!("{error}trying again until its lease ends\n"));
+            }
+            failure = Some(latest);
+            sleep(SETTLE_PAUSE).await;
+        }
+    }
+
+    /// Prints a line to stderr, because stdout belongs to the command.
+    fn say(&self, how: &str, detail: &str) {
+        let took_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let GrantedWork { work_id, attempt, .. } = self.work;
+        let took = for_people(took_ms);
+        complain(&format!("job {work_id} {how} in {took} (attempt {attempt}, {detail})\n"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use crate::cli::args::{Cli, Command};
+
+    #[test]
+    fn everything_after_the_dashes_is_the_command() {
+        let words = ["queue", "run", "--lease", "5s", "--", "make", "-o", "x", "--addr", "y"];
+        let cli = Cli::try_parse_from(words).unwrap();
+        let Command::Run(args) = cli.command else { panic!("it is a run") };
+        assert_eq!(args.command, ["make", "-o", "x", "--addr", "y"]);
+        assert!(cli.global.settings.flags.is_empty());
+        assert!(Cli::try_parse_from(["queue", "run"]).is_err());
+        assert!(Cli::try_parse_from(["queue", "run", "make"]).is_err(), "the dashes are needed");
+    }
+}

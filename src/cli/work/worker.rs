@@ -1,0 +1,288 @@
+//! `queue worker`: runs a command for each job, or posts each job to a URL.
+
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    io,
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use clap::Args;
+use tokio::{
+    sync::{mpsc, watch},
+    time::timeout,
+};
+use ulid::Ulid;
+
+use super::{
+    child,
+    gossiping::{GossipArgs, Gossiping},
+    post::PostArgs,
+    teller::Teller,
+};
+use crate::{
+    cli::{
+        base::{Exit, Failure, signals::Signals},
+        input::{self, needs, tag},
+        output::report::for_people,
+        session::{self, Session},
+    },
+    client::Client,
+    config::{self, ClientConfig, ProcessEnvironment},
+    queue::{QueueName, WorkType, WorkerId},
+    wire::{Has, Worker},
+    worker::{Agent, AgentError, AgentOptions, Handler, Order, Orphans, Secrets, find},
+};
+
+/// How long a server may take to say whether an earlier worker had this name.
+const PREDECESSOR_PATIENCE: Duration = Duration::from_secs(1);
+/// How much of the host's name becomes part of a worker's name.
+const HOST_BYTES_MAX: usize = 80;
+/// How long to wait for the last messages to be written.
+const LAST_WORDS: Duration = Duration::from_secs(1);
+
+const EXAMPLES: &str = "\
+Examples:
+  queue worker -- ./convert.sh
+  queue worker urgent default --slots 4 --worker gpu-7 -- python3 train.py
+  queue worker mail --slots 16 --post https://example.org/jobs --post-secret-file webhook.key
+
+The command gets the payload on stdin, and QUEUE_ADDR, QUEUE_WORK_ID, QUEUE_TOKEN, QUEUE_ATTEMPT,
+QUEUE_NAME (the queue), QUEUE_WORK_TYPE and QUEUE_WORKER in its environment. The job's result is
+the command's stdout if that is JSON, or else its last line that is JSON. An exit status other
+than 0 fails the attempt, with the end of stderr as the error. If the job is cancelled or its
+lease lost, the command and its child processes are stopped. If this machine can't run a job,
+another worker gets it, and the attempt isn't counted.
+
+With --post, the URL gets each job as JSON. A status of 2xx completes the job, with a JSON body as
+its result. 429 or 503 with Retry-After give it back for that long and pause its share. 410 and
+422 fail it for good, and any other reply fails the attempt. While the URL can't be reached, jobs
+are given back, and their attempts aren't counted.
+
+After SIGTERM or Ctrl-C, the worker takes no new jobs and finishes the running ones; a second
+signal gives them back. Exit codes: 0 after a signal, 4 if a newer worker took over the name, 6
+if its access token is refused, 127 if the command doesn't exist, 126 if it can't be executed.";
+
+/// Run a command or call a URL for each job, until stopped.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct WorkerArgs {
+    /// Queues to take jobs from: all of the first before any of the second [default: all queues, highest
+    /// priority first].
+    #[arg(value_name = "QUEUE", value_parser = QueueName::parse)]
+    queues: Vec<QueueName>,
+    /// The same argument, as other commands spell it.
+    #[arg(long = "queue", value_name = "QUEUE", value_parser = QueueName::parse, hide = true,
+          conflicts_with = "queues")]
+    named_queues: Vec<QueueName>,
+    /// Name of the worker. A newer worker of the same name takes over [default: the host's name, the process id
+    /// and a random part].
+    #[arg(long, value_name = "NAME", env = "QUEUE_WORKER", value_parser = WorkerId::parse)]
+    worker: Option<WorkerId>,
+    /// Concurrency: how many jobs to run at once, 1 to 1000.
+    #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    slots: u16,
+    /// Take only jobs of this type; may be repeated.
+    #[arg(long = "type", value_name = "TYPE", value_parser = WorkType::parse)]
+    work_types: Vec<WorkType>,
+    /// How long to hold a job without a heartbeat; heartbeats are sent while the command runs [default: each
+    /// job's own lease; 2 minutes while the servers would notice this worker's death at once].
+    #[arg(long, value_name = "DURATION", value_parser = config::duration)]
+    lease: Option<Duration>,
+    /// How long running jobs may take to finish after SIGTERM.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = config::duration)]
+    drain: Duration,
+    /// Add a label, shown by `queue workers`; may be repeated.
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = tag)]
+    labels: Vec<(String, String)>,
+    /// Total resources for its jobs, such as `cores=8,gpu=a100`. `cores` and `memory_mb` are measured if you
+    /// give no value.
+    #[arg(long, value_name = "NAME=VALUE,…", value_delimiter = ',', value_parser = needs::has)]
+    capacity: Vec<(String, Has)>,
+    /// Rank from 0 to 100; when several workers wait, the highest rank gets a job first [default: 0].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=100))]
+    rank: Option<u8>,
+    #[command(flatten)]
+    post: PostArgs,
+    #[command(flatten)]
+    gossip: GossipArgs,
+    /// The command and its arguments.
+    #[arg(last = true, required_unless_present = "post", value_name = "CMD")]
+    command: Vec<OsString>,
+}
+
+impl WorkerArgs {
+    pub(crate) fn run(
+        self,
+        config: &ClientConfig,
+        session: &Session,
+        environment: &ProcessEnvironment,
+    ) -> Result<Exit, Failure> {
+        let no_threads =
+            |error: io::Error| Failure::new(Exit::FAILED, "threads", error.to_string());
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+        let runtime = runtime.map_err(no_threads)?;
+        let ended = runtime.block_on(self.work(config, session, environment));
+        // A child process may keep a stream open; reading it must not keep this process alive.
+        runtime.shutdown_background();
+        ended
+    }
+
+    async fn work(
+        self,
+        config: &ClientConfig,
+        session: &Session,
+        environment: &ProcessEnvironment,
+    ) -> Result<Exit, Failure> {
+        let mut signals = Signals::new()?;
+        if let Some(program) = self.command.first() {
+            find(program).map_err(|error| child::cannot_start(&error))?;
+        }
+        let orphans = Orphans::new()
+            .map_err(|error| Failure::new(Exit::FAILED, "signals", error.to_string()))?;
+        tokio::spawn(orphans.collect());
+        let (gossip, is_named) = (self.gossip.clone(), self.worker.is_some());
+        let mut options = self.options(config, session, environment)?;
+        let (teller, is_told) = Teller::start(&options.handler);
+        let client = session.client.clone().on_warning(teller.warner());
+        if is_named && let Some(earlier) = predecessor(&client, &options.worker).await {
+            // This worker is the newer one, even if the clocks of two machines disagree.
+            options.session = options.session.max(earlier.session.unwrap_or(0).saturating_add(1));
+            teller.tell(take_over(&earlier));
+        }
+        let (worker, session) = (options.worker.clone(), options.session);
+        let (labels, addresses) = (options.labels.clone(), config.addresses.join(","));
+        let (watching, is_watched) = watch::channel(false);
+        let agent = Agent::new(client.clone(), options, Arc::new(teller.clone()), is_watched);
+        let sessions = agent.session();
+        let gossiping =
+            Gossiping::start(&gossip, client, &worker, sessions, labels, watching, teller.clone())?;
+        teller.tell(format!("worker {worker} (session {session}) of {addresses}\n"));
+        let (order, orders) = mpsc::channel(2);
+        let mut is_draining = false;
+        let mut agent = std::pin::pin!(agent.run(orders));
+        let ended = loop {
+            tokio::select! {
+                biased;
+                ended = &mut agent => break ended,
+                () = signals.next() => {
+                    let (said, what) = if is_draining {
+                        (Order::Stop, "giving back the running jobs\n")
+                    } else {
+                        (Order::Drain, "taking no new jobs; a second signal gives back the running ones\n")
+                    };
+                    is_draining = true;
+                    // A third signal has no further effect.
+                    if order.try_send(said).is_ok() {
+                        teller.tell(what.to_owned());
+                    }
+                }
+            }
+        };
+        if let Some(gossiping) = gossiping {
+            gossiping.end().await;
+        }
+        drop(teller);
+        drop(timeout(LAST_WORDS, is_told).await);
+        match ended {
+            Ok(()) => Ok(Exit::OK),
+            Err(AgentError::Superseded(error)) => Err(Failure::from(error).map_message(|error| {
+                format!("another worker has taken over as {worker}: {error}")
+            })),
+            Err(AgentError::Refused(error)) if error.is_unauthorized() => Err(Failure::from(error)
+                .map_message(|error| {
+                    format!("{error}. This worker ends: start it again with a valid access token")
+                })),
+            Err(AgentError::Refused(error)) => Err(error.into()),
+            Err(AgentError::Hindered(why)) => {
+                let message = format!("this machine cannot run the command: {why}");
+                Err(Failure::new(child::exit_of_missing(why.is_not_found()), "command", message))
+            }
+        }
+    }
+
+    fn options(
+        self,
+        config: &ClientConfig,
+        session: &Session,
+        environment: &ProcessEnvironment,
+    ) -> Result<AgentOptions, Failure> {
+        let secrets = session.secrets(environment);
+        let handler = self.handler(&secrets)?;
+        let name = || generated_name(environment.host_name.as_deref(), std::process::id());
+        // Larger with every start of a worker, unless the machine's clock was set back.
+        let number = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        Ok(AgentOptions {
+            worker: self.worker.unwrap_or_else(name),
+            session: u64::try_from(number).unwrap_or(u64::MAX),
+            queues: [self.queues, self.named_queues].concat(),
+            work_types: self.work_types,
+            lease_ms: self.lease.map(input::milliseconds),
+            slots: self.slots.into(),
+            labels: self.labels.into_iter().collect::<BTreeMap<_, _>>(),
+            capacity: needs::capacity(self.capacity),
+            rank: self.rank,
+            drain: self.drain,
+            servers: session::for_commands(config, &session.credentials),
+            secrets,
+            handler,
+        })
+    }
+
+    fn handler(&self, secrets: &Secrets) -> Result<Handler, Failure> {
+        if let Some(endpoint) = self.post.endpoint(secrets)? {
+            return Ok(Handler::Post(Box::new(endpoint)));
+        }
+        let missing = || Failure::usage("name a command to run after `--`, or a URL with --post");
+        let (program, arguments) = self.command.split_first().ok_or_else(missing)?;
+        Ok(Handler::Command { program: program.clone(), arguments: arguments.to_vec() })
+    }
+}
+
+/// Returns a unique name: containers may share the names of their hosts and their process ids.
+fn generated_name(host: Option<&str>, process: u32) -> WorkerId {
+    let host: String = host.unwrap_or("worker").chars().take(HOST_BYTES_MAX).collect();
+    let is_allowed = |sign: char| sign.is_ascii_alphanumeric() || matches!(sign, '.' | '_' | '-');
+    let host = host.replace(|sign| !is_allowed(sign), "-");
+    let random = Ulid::generate().random() & 0xffff_ffff;
+    let name = format!("{host}-{process}-{random:08x}");
+    WorkerId::parse(&name).expect("it is short, of letters, digits and dashes")
+}
+
+/// Returns the earlier worker with this name, if a server knows one and answers soon.
+async fn predecessor(client: &Client, name: &WorkerId) -> Option<Worker> {
+    let asked = timeout(PREDECESSOR_PATIENCE, client.worker(name)).await;
+    let worker = asked.ok()?.ok()?.value.worker;
+    worker.session.is_some().then_some(worker)
+}
+
+fn take_over(earlier: &Worker) -> String {
+    let Worker { node_id, held, last_seen_ms_ago, .. } = earlier;
+    let seen = for_people(*last_seen_ms_ago);
+    let jobs = match held {
+        0 => String::new(),
+        1 => ", and held a job, which another worker gets".to_owned(),
+        held => format!(", and held {held} jobs, which other workers get"),
+    };
+    format!(
+        "taking over as {node_id} from an earlier worker, which was last seen {seen} ago{jobs}; if it still runs, it stops\n"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Two containers: the same host name, and each worker is process 1.
+    #[test]
+    fn names_that_are_made_up_differ_and_any_host_has_one() {
+        let name = || generated_name(Some("HOST"), 1);
+        assert!(name().as_str().starts_with("HOST-1-"));
+        assert_ne!(name(), name());
+        for host in ["büro 3", &"h".repeat(300), ""] {
+            assert!(generated_name(Some(host), u32::MAX).as_str().len() <= 128);
+        }
+    }
+}
