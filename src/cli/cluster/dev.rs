@@ -119,7 +119,7 @@ impl Console {
         for address in &cluster.addresses {
             said.push(listen_to(address).await?);
         }
-        keep_the_dashboard(&cluster).await?;
+        move_leader_off_first(&cluster).await?;
         let work = Work::new(&cluster.addresses);
         Ok(Self { cluster, said, work, is_freezing: false, awaits_leader: false })
     }
@@ -196,7 +196,7 @@ impl Console {
 }
 
 /// Makes sure that the first server doesn't lead. Users open the dashboard there, and it should stay when they kill the leader.
-async fn keep_the_dashboard(cluster: &LocalCluster) -> Result<(), Failure> {
+async fn move_leader_off_first(cluster: &LocalCluster) -> Result<(), Failure> {
     let [_, second, ..] = &cluster.voters[..] else { return Ok(()) };
     let client =
         client(&cluster.addresses[..1], ANSWER_WITHIN, Duration::ZERO, &Credentials::default())?;

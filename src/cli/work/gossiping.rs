@@ -76,7 +76,7 @@ fn gossip_port(text: &str) -> Result<GossipPort, String> {
 
 /// The addresses and keys for gossip.
 #[derive(Debug, Clone, Default)]
-struct Place {
+struct GossipSettings {
     port: Option<u16>,
     advertise: Option<String>,
     keyring: Option<Keyring>,
@@ -84,7 +84,7 @@ struct Place {
 
 impl GossipArgs {
     /// Checks the options before any server is asked. Returns `None` if gossip is off.
-    fn place(&self) -> Result<Option<Place>, Failure> {
+    fn settings(&self) -> Result<Option<GossipSettings>, Failure> {
         if self.no_gossip {
             return Ok(None);
         }
@@ -98,7 +98,7 @@ impl GossipArgs {
         }
         let file = self.gossip_key_file.as_deref();
         let keyring = file.map(|file| keyring("gossip_key_file", file)).transpose()?;
-        Ok(Some(Place { port, advertise: self.gossip_advertise.clone(), keyring }))
+        Ok(Some(GossipSettings { port, advertise: self.gossip_advertise.clone(), keyring }))
     }
 }
 
@@ -120,11 +120,11 @@ impl Gossiping {
         is_watched: watch::Sender<bool>,
         teller: Teller,
     ) -> Result<Option<Self>, Failure> {
-        let Some(place) = args.place()? else { return Ok(None) };
+        let Some(settings) = args.settings()? else { return Ok(None) };
         let (found, gossip) = watch::channel(None);
         let name = worker.to_string();
         let task = tokio::spawn(async move {
-            match begin(&client, &name, session, labels, &place).await {
+            match begin(&client, &name, session, labels, &settings).await {
                 Ok(gossip) => {
                     drop(found.send(Some(gossip.clone())));
                     let look = async {
@@ -133,7 +133,7 @@ impl Gossiping {
                             sleep(LOOK_EVERY).await;
                         }
                     };
-                    tokio::join!(look, renew_keys(&client, &gossip, &place));
+                    tokio::join!(look, renew_keys(&client, &gossip, &settings));
                 }
                 Err(reason) => teller.tell(format!(
                     "this worker doesn't gossip: {}. If its machine dies, its jobs are retried only when their \
@@ -165,16 +165,16 @@ pub(super) async fn gossip_until(
     end: impl Future<Output = ()>,
 ) -> Result<bool, Failure> {
     let mut end = pin!(end);
-    let Some(place) = args.place()? else { return Ok(false) };
+    let Some(settings) = args.settings()? else { return Ok(false) };
     let (_session, sessions) = watch::channel(0);
     let gossip = tokio::select! {
         () = &mut end => return Ok(true),
-        begun = begin(client, worker.as_str(), sessions, BTreeMap::new(), &place) => begun,
+        begun = begin(client, worker.as_str(), sessions, BTreeMap::new(), &settings) => begun,
     };
     let Ok(gossip) = gossip else { return Ok(false) };
     tokio::select! {
         () = end => {}
-        never = renew_keys(client, &gossip, &place) => match never {},
+        never = renew_keys(client, &gossip, &settings) => match never {},
     }
     gossip.leave().await;
     gossip.stop().await;
@@ -196,7 +196,7 @@ async fn begin(
     name: &str,
     session: watch::Receiver<u64>,
     labels: BTreeMap<String, String>,
-    place: &Place,
+    settings: &GossipSettings,
 ) -> Result<Gossip, String> {
     let peers = loop {
         match client.peers().await {
@@ -212,14 +212,14 @@ async fn begin(
             Err(error) => return Err(error.to_string()),
         }
     };
-    let mut place = place.clone();
-    if place.keyring.is_none() {
+    let mut settings = settings.clone();
+    if settings.keyring.is_none() {
         // Without keys, only gossip on this machine is possible.
-        place.keyring = keys_of_servers(client).await;
+        settings.keyring = keys_of_servers(client).await;
     }
     let mut tries = 1;
     loop {
-        let options = member(name, &peers, &place)?;
+        let options = member(name, &peers, &settings)?;
         let environment = MemberEnvironment::of_machine();
         match Gossip::of_worker(options, session.clone(), labels.clone(), environment).await {
             Ok(gossip) => return Ok(gossip),
@@ -245,8 +245,8 @@ async fn keys_of_servers(client: &Client) -> Option<Keyring> {
 }
 
 /// Follows the servers' keys. A worker with a key file keeps the keys of that file.
-async fn renew_keys(client: &Client, gossip: &Gossip, place: &Place) -> Infallible {
-    if place.keyring.is_some() || gossip.keyring().is_none() {
+async fn renew_keys(client: &Client, gossip: &Gossip, settings: &GossipSettings) -> Infallible {
+    if settings.keyring.is_some() || gossip.keyring().is_none() {
         return pending().await;
     }
     loop {
@@ -260,27 +260,31 @@ async fn renew_keys(client: &Client, gossip: &Gossip, place: &Place) -> Infallib
 }
 
 /// Returns the options for this worker as a member, from a server's list of members.
-fn member(name: &str, peers: &PeersResponse, place: &Place) -> Result<MemberOptions, String> {
+fn member(
+    name: &str,
+    peers: &PeersResponse,
+    settings: &GossipSettings,
+) -> Result<MemberOptions, String> {
     let nodes = peers.peers.iter().filter(|peer| {
         peer.state != MemberState::Down && peer.kind.is_some_and(|kind| kind != MemberKind::Worker)
     });
     let seeds: Vec<SocketAddr> = nodes.filter_map(|peer| peer.gossip_addr.parse().ok()).collect();
     let first = seeds.first().ok_or("the servers know no members")?;
-    if place.keyring.is_none() && !first.ip().is_loopback() {
+    if settings.keyring.is_none() && !first.ip().is_loopback() {
         return Err("it would not be encrypted; use an access token that may claim from all queues, or name the \
                     cluster's key file with --gossip-key-file"
             .to_owned());
     }
-    let address = own_address(*first, place.port).map_err(|error| {
+    let address = own_address(*first, settings.port).map_err(|error| {
         format!("this machine has no address that reaches the servers: {error}")
     })?;
     Ok(MemberOptions {
         name: name.to_owned(),
         cluster: peers.cluster.clone().unwrap_or_default(),
         listen: address,
-        advertise: advertised(place.advertise.as_deref(), address),
+        advertise: advertised(settings.advertise.as_deref(), address),
         profile: peers.profile.as_deref().and_then(Profile::parse).unwrap_or(Profile::Lan),
-        keyring: place.keyring.clone(),
+        keyring: settings.keyring.clone(),
         seeds: seeds.iter().map(ToString::to_string).collect(),
     })
 }
@@ -340,9 +344,12 @@ mod tests {
 
     #[test]
     fn an_agent_gossips_as_the_cluster_does_and_through_its_live_nodes() {
-        let member =
-            member("w2", &peers(&MEMBERS.replace("ADDRESS", "127.0.0.1:8771")), &Place::default())
-                .unwrap();
+        let member = member(
+            "w2",
+            &peers(&MEMBERS.replace("ADDRESS", "127.0.0.1:8771")),
+            &GossipSettings::default(),
+        )
+        .unwrap();
         assert_eq!((member.cluster.as_str(), member.profile), ("c", Profile::Local));
         assert_eq!(member.seeds, ["127.0.0.1:8771"]);
         assert!(member.listen.ip().is_loopback());
@@ -353,7 +360,7 @@ mod tests {
     #[test]
     fn beyond_this_machine_nothing_is_said_unsealed() {
         let members = peers(&MEMBERS.replace("ADDRESS", "192.0.2.1:8771"));
-        let refused = member("w2", &members, &Place::default());
+        let refused = member("w2", &members, &GossipSettings::default());
         assert!(refused.unwrap_err().contains("--gossip-key-file"));
     }
 
@@ -367,7 +374,7 @@ mod tests {
 
     #[test]
     fn its_port_and_what_the_others_are_told_can_be_chosen() {
-        let place = |advertise: Option<&str>| Place {
+        let settings = |advertise: Option<&str>| GossipSettings {
             port: Some(21_234),
             advertise: advertise.map(str::to_owned),
             keyring: None,
@@ -381,7 +388,7 @@ mod tests {
             (Some("2001:db8::1"), "[2001:db8::1]:21234"),
             (Some("[2001:db8::1]:7"), "[2001:db8::1]:7"),
         ] {
-            let member = member("w2", &members, &place(named)).unwrap();
+            let member = member("w2", &members, &settings(named)).unwrap();
             assert_eq!((member.listen.port(), member.advertise.as_str()), (21_234, told));
         }
     }

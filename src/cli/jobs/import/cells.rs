@@ -86,13 +86,14 @@ impl Kind {
 pub(super) struct Column {
     /// The name in the header; a job's field in the spelling of the API.
     name: String,
-    place: Place,
+    destination: Destination,
     /// The note about cells that make the column text, although at least half of its cells have another type.
     note: Option<String>,
 }
 
+/// Where the cells of a column go.
 #[derive(Debug, PartialEq, Eq)]
-enum Place {
+enum Destination {
     /// It has no name and no content.
     Nowhere,
     Job,
@@ -176,16 +177,16 @@ impl Column {
     pub(super) fn new(header: &str, cells: &Cells) -> Self {
         let header = header.trim_matches(['\u{feff}', ' ']);
         let spelled = as_field(header);
-        let (name, place) = if header.is_empty() {
-            ("", Place::Nowhere)
+        let (name, destination) = if header.is_empty() {
+            ("", Destination::Nowhere)
         } else if FIELDS.contains(&&*spelled) {
-            (&*spelled, Place::Job)
+            (&*spelled, Destination::Job)
         } else if let Some(tag) = header.strip_prefix("tags.") {
-            (tag, Place::Tag)
+            (tag, Destination::Tag)
         } else {
-            (header, Place::Payload(Kind::Text))
+            (header, Destination::Payload(Kind::Text))
         };
-        let mut column = Self { name: name.to_owned(), place, note: None };
+        let mut column = Self { name: name.to_owned(), destination, note: None };
         column.set_kind(cells);
         column
     }
@@ -201,13 +202,13 @@ impl Column {
 
     /// Sets the type that all of its cells have.
     pub(super) fn set_kind(&mut self, cells: &Cells) {
-        if let Place::Payload(kind) = &mut self.place {
+        if let Destination::Payload(kind) = &mut self.destination {
             (*kind, self.note) = (cells.kind(), cells.note(&self.name));
         }
     }
 
     fn is_whole_payload(&self) -> bool {
-        self.place == Place::Job && WHOLE_PAYLOAD.contains(&self.name.as_str())
+        self.destination == Destination::Job && WHOLE_PAYLOAD.contains(&self.name.as_str())
     }
 
     /// Makes the columns of [`BESIDE_PAYLOAD`] fields of the job, if another column has the whole payload.
@@ -215,28 +216,31 @@ impl Column {
         if !columns.iter().any(Self::is_whole_payload) {
             return;
         }
-        for column in columns.iter_mut().filter(|column| matches!(column.place, Place::Payload(_)))
+        for column in columns
+            .iter_mut()
+            .filter(|column| matches!(column.destination, Destination::Payload(_)))
         {
             let name = as_field(&column.name);
             if BESIDE_PAYLOAD.contains(&name.as_str()) {
-                *column = Self { name, place: Place::Job, note: None };
+                *column = Self { name, destination: Destination::Job, note: None };
             }
         }
     }
 
     /// Returns the reason if these columns conflict.
     pub(super) fn conflict(columns: &[Self]) -> Option<String> {
-        let named = || columns.iter().filter(|column| column.place != Place::Nowhere);
+        let named = || columns.iter().filter(|column| column.destination != Destination::Nowhere);
         for (count, column) in named().enumerate() {
-            let is_tag = column.place == Place::Tag;
-            let is_same =
-                |other: &&Self| other.name == column.name && (other.place == Place::Tag) == is_tag;
+            let is_tag = column.destination == Destination::Tag;
+            let is_same = |other: &&Self| {
+                other.name == column.name && (other.destination == Destination::Tag) == is_tag
+            };
             if named().take(count).any(|other| is_same(&other)) {
                 return Some(format!("two columns are named `{}`: rename one", column.name));
             }
         }
         let whole = &named().find(|column| column.is_whole_payload())?.name;
-        let part = named().find(|column| matches!(column.place, Place::Payload(_)))?;
+        let part = named().find(|column| matches!(column.destination, Destination::Payload(_)))?;
         Some(format!(
             "`{}` can't be used with `{whole}`, which sets the whole payload: remove one of the columns",
             part.name
@@ -253,19 +257,19 @@ pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result
     let (mut job, mut tags) = (Object::default(), BTreeMap::new());
     let filled = || columns.iter().zip(cells).filter(|(_, cell)| !cell.is_empty());
     for (column, cell) in filled() {
-        match (&column.place, &*column.name) {
-            (Place::Nowhere, _) => {}
-            (Place::Tag, name) => _ = tags.insert(name.to_owned(), cell.clone()),
-            (Place::Job, "tags") if !cell.starts_with('{') => tags.extend(pairs(cell)?),
-            (Place::Job, "tags") => {
+        match (&column.destination, &*column.name) {
+            (Destination::Nowhere, _) => {}
+            (Destination::Tag, name) => _ = tags.insert(name.to_owned(), cell.clone()),
+            (Destination::Job, "tags") if !cell.starts_with('{') => tags.extend(pairs(cell)?),
+            (Destination::Job, "tags") => {
                 let given: BTreeMap<String, String> = serde_json::from_str(cell)
                     .map_err(|_| format!("`tags` must be KEY=VALUE or JSON, but is `{cell}`"))?;
                 tags.extend(given);
             }
             // A key is text, even if it looks like JSON.
-            (Place::Job, "unique") => job.add("unique", &quoted(cell)),
-            (Place::Job, name) => job.add(name, &field(name, cell)?),
-            (Place::Payload(kind), name) => {
+            (Destination::Job, "unique") => job.add("unique", &quoted(cell)),
+            (Destination::Job, name) => job.add(name, &field(name, cell)?),
+            (Destination::Payload(kind), name) => {
                 let json = match kind {
                     Kind::Number => is_number(cell, delimiter).then(|| cell.clone()),
                     Kind::CommaNumber => with_point(cell, delimiter),
@@ -280,8 +284,9 @@ pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result
         job.add("tags", &serde_json::json!(tags).to_string());
     }
     // Without `payload`, these fields would become the payload.
-    let needs_payload =
-        |column: &Column| column.place == Place::Job && BESIDE_PAYLOAD.contains(&column.name());
+    let needs_payload = |column: &Column| {
+        column.destination == Destination::Job && BESIDE_PAYLOAD.contains(&column.name())
+    };
     if filled().any(|(column, _)| needs_payload(column))
         && !filled().any(|(column, _)| column.is_whole_payload())
     {
