@@ -4,38 +4,19 @@
 /// may be wrong, missing, extra or swapped with its neighbor. The beginning of a word is similar, too.
 pub(super) fn nearest<'a>(given: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let given = bare(given);
+    let letters = given.chars().count();
     let rated = known.filter_map(|word| {
         let known = bare(word);
-        let distance = distance(&given, &known);
-        let is_beginning = given.len() >= 4 && known.starts_with(&given);
-        let most = (given.len().max(known.len()) / 3).min(3);
+        let distance = strsim::osa_distance(&given, &known);
+        let is_beginning = letters >= 4 && known.starts_with(&given);
+        let most = (letters.max(known.chars().count()) / 3).min(3);
         (distance <= most || is_beginning).then_some((distance, word))
     });
     rated.min_by_key(|(distance, _)| *distance).map(|(_, word)| word)
 }
 
-fn bare(text: &str) -> Vec<char> {
+fn bare(text: &str) -> String {
     text.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
-}
-
-/// Returns how many letters must be inserted, deleted, replaced or swapped with their neighbors to turn one
-/// word into the other (optimal string alignment).
-fn distance(one: &[char], other: &[char]) -> usize {
-    let mut before_last = vec![];
-    let mut last: Vec<usize> = (0..=other.len()).collect();
-    for (i, a) in one.iter().enumerate() {
-        let mut row = vec![i + 1];
-        for (j, b) in other.iter().enumerate() {
-            let replaced = last[j] + usize::from(a != b);
-            let mut cost = replaced.min(last[j + 1] + 1).min(row[j] + 1);
-            if i > 0 && j > 0 && *a == other[j - 1] && one[i - 1] == *b {
-                cost = cost.min(before_last[j - 1] + 1);
-            }
-            row.push(cost);
-        }
-        before_last = std::mem::replace(&mut last, row);
-    }
-    last[other.len()]
 }
 
 #[cfg(test)]

@@ -227,7 +227,9 @@ fn is_misspelt(word: &str, known: &str) -> bool {
     if word.starts_with(known) || word.len().abs_diff(known.len()) > 2 {
         return false;
     }
-    let (slips, has_same_start) = (slips(word, known), word.as_bytes()[0] == known.as_bytes()[0]);
+    // Missing, extra, wrong and swapped letters.
+    let slips = strsim::osa_distance(word, known);
+    let has_same_start = word.as_bytes()[0] == known.as_bytes()[0];
     match known.len() {
         _ if slips == 1 && has_same_letters(word, known) => true,
         0..=4 => false,
@@ -244,26 +246,6 @@ fn has_same_letters(one: &str, other: &str) -> bool {
         letters
     };
     sorted(one) == sorted(other)
-}
-
-/// The number of missing, extra, wrong and swapped letters (the restricted Damerau–Levenshtein distance).
-fn slips(one: &str, other: &str) -> usize {
-    let (one, other) = (one.as_bytes(), other.as_bytes());
-    let mut rows: Vec<Vec<usize>> = vec![(0..=other.len()).collect()];
-    for i in 1..=one.len() {
-        let mut row = vec![i];
-        for j in 1..=other.len() {
-            let is_other = usize::from(one[i - 1] != other[j - 1]);
-            let mut least =
-                (rows[i - 1][j] + 1).min(row[j - 1] + 1).min(rows[i - 1][j - 1] + is_other);
-            if i > 1 && j > 1 && one[i - 1] == other[j - 2] && one[i - 2] == other[j - 1] {
-                least = least.min(rows[i - 2][j - 2] + 1);
-            }
-            row.push(least);
-        }
-        rows.push(row);
-    }
-    rows[one.len()][other.len()]
 }
 
 /// Hints for a job in the short form. `names` are all fields of the request, and `rest` are those that became the
