@@ -13,7 +13,10 @@ use std::{
 
 use schemars::JsonSchema;
 
-use super::ApiError;
+use super::{
+    ApiError,
+    job_fields::{Allowed, JOB_FIELDS, JobField, Wanted},
+};
 
 /// The most mistakes in the hint of one job.
 const SLIPS_MAX: usize = 3;
@@ -24,70 +27,12 @@ const LISTED_MAX: usize = 16;
 /// The longest name that is compared with the known names.
 const NAME_BYTES_MAX: usize = 32;
 
-/// The kind of value that a field expects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wanted {
-    /// A number, or a text that begins with one: `"30s"`.
-    Number,
-    Text,
-    /// A text or a list of texts.
-    Names,
-    Object,
-    Anything,
-}
-
-/// All fields of a job. A test compares them with the schema.
-const KNOWN: [(&str, Wanted); 24] = [
-    ("payload", Wanted::Anything),
-    ("config", Wanted::Anything),
-    ("work_id", Wanted::Text),
-    ("queue", Wanted::Text),
-    ("work_type", Wanted::Text),
-    ("priority", Wanted::Number),
-    ("delay_ms", Wanted::Number),
-    ("run_at_ms", Wanted::Number),
-    ("lease_ms", Wanted::Number),
-    ("timeout_seconds", Wanted::Number),
-    ("max_attempts", Wanted::Number),
-    ("backoff", Wanted::Object),
-    ("expires_in_ms", Wanted::Number),
-    ("depends_on", Wanted::Names),
-    ("on_dependency_failure", Wanted::Text),
-    ("group", Wanted::Text),
-    ("tags", Wanted::Object),
-    ("needs", Wanted::Object),
-    ("depends_min", Wanted::Number),
-    ("run_max_ms", Wanted::Number),
-    ("share", Wanted::Text),
-    ("private", Wanted::Anything),
-    ("unique", Wanted::Text),
-    ("on_duplicate", Wanted::Text),
-];
-/// The fields that only exist next to `payload`. In the short form they are part of the payload.
-const BESIDE_PAYLOAD: [&str; 7] =
-    ["needs", "depends_min", "run_max_ms", "share", "private", "unique", "on_duplicate"];
-
 /// Common short names that the rules below don't recognize.
 const SHORT_FOR: [(&str, &str); 2] = [("prio", "priority"), ("tag", "tags")];
 /// Fields that people write without `_ms` or with another unit. Excludes `timeout`, a common field of payloads.
 const IN_MS: [&str; 4] = ["delay_ms", "run_at_ms", "lease_ms", "expires_in_ms"];
 const UNITS: [&str; 10] =
     ["", "s", "sec", "secs", "second", "seconds", "min", "minutes", "millis", "milliseconds"];
-
-impl Wanted {
-    fn fits(self, json: &str) -> bool {
-        let mut bytes = json.bytes();
-        match (self, bytes.next()) {
-            (Self::Anything, _)
-            | (Self::Number, Some(b'0'..=b'9'))
-            | (Self::Text | Self::Names, Some(b'"'))
-            | (Self::Names, Some(b'['))
-            | (Self::Object, Some(b'{')) => true,
-            (Self::Number, Some(b'"')) => bytes.next().is_some_and(|byte| byte.is_ascii_digit()),
-            _ => false,
-        }
-    }
-}
 
 /// The fields of `cron`, and the number of values of each.
 const CRON: [(&str, u32); 6] =
@@ -170,9 +115,9 @@ fn fields_of<T: JsonSchema + 'static>() -> Arc<[String]> {
     Arc::clone(fields)
 }
 
-fn known(name: &str) -> Option<(&'static str, Wanted)> {
+fn known(name: &str) -> Option<JobField> {
     let is_nearly = nearly(name);
-    KNOWN.into_iter().find(|(known, _)| is_nearly(known))
+    JOB_FIELDS.iter().find(|field| is_nearly(field.name)).copied()
 }
 
 /// Returns a function that says whether a field's name is similar to `name`, but not equal.
@@ -255,16 +200,16 @@ pub(super) fn of_short_form<'job>(
     rest: impl Iterator<Item = (&'job str, &'job str)>,
 ) -> Vec<String> {
     let slips = rest.take(FIELDS_MAX).filter_map(|(name, value)| {
-        if let Some((_, wanted)) = KNOWN.iter().find(|(known, _)| *known == name) {
+        if let Some(JobField { wanted, allowed, .. }) = JobField::named(name) {
             // Skips `private`, which is common in payloads.
-            let is_meant = *wanted != Wanted::Anything && wanted.fits(value);
-            return (is_meant && BESIDE_PAYLOAD.contains(&name)).then(|| {
+            let is_meant = wanted != Wanted::Anything && wanted.fits(value);
+            return (is_meant && allowed != Allowed::Always).then(|| {
                 format!(
                     "`{name}` went into the payload. To use it as a field of the job, send the payload as `payload`."
                 )
             });
         }
-        let (known, wanted) = known(name)?;
+        let JobField { name: known, wanted, .. } = known(name)?;
         // If the request also has the right field, this one isn't a typo.
         let is_slip = wanted.fits(value) && !names.contains(&known);
         is_slip.then(|| {

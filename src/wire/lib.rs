@@ -24,6 +24,8 @@ mod filter;
 pub mod fuzzing;
 mod hint;
 mod history;
+#[doc(hidden)]
+pub mod job_fields;
 mod jobs;
 mod list;
 mod needs;

@@ -154,7 +154,7 @@ fn every_field_of_a_job_is_known_here() {
     let mut fields: BTreeSet<&str> =
         schema.get("properties").unwrap().as_object().unwrap().keys().map(String::as_str).collect();
     fields.extend(["config", "timeout_seconds"]);
-    assert_eq!(KNOWN.iter().map(|(name, _)| *name).collect::<BTreeSet<_>>(), fields);
+    assert_eq!(JOB_FIELDS.iter().map(|field| field.name).collect::<BTreeSet<_>>(), fields);
 }
 
 #[test]

@@ -4,42 +4,13 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, value::RawValue};
 
-use crate::cli::output::report::shortened;
+use crate::{
+    cli::output::report::shortened,
+    wire::job_fields::{Allowed, JobField, Wanted},
+};
 
-/// The fields of a job that a column can set; every other column becomes a field of the payload.
-const FIELDS: &[&str] = &[
-    "work_id",
-    "queue",
-    "work_type",
-    "priority",
-    "delay_ms",
-    "run_at_ms",
-    "lease_ms",
-    "timeout_seconds",
-    "max_attempts",
-    "expires_in_ms",
-    "depends_on",
-    "on_dependency_failure",
-    "group",
-    "backoff",
-    "tags",
-    "payload",
-    "config",
-];
-/// The fields that a column sets only beside a column with the whole payload. Other tables have data of these names.
-const BESIDE_PAYLOAD: &[&str] = &["unique", "on_duplicate", "share"];
 /// The names of the column with the whole payload.
 const WHOLE_PAYLOAD: [&str; 2] = ["payload", "config"];
-/// The fields whose values are numbers.
-const NUMBERS: &[&str] = &[
-    "priority",
-    "delay_ms",
-    "run_at_ms",
-    "lease_ms",
-    "timeout_seconds",
-    "max_attempts",
-    "expires_in_ms",
-];
 /// A whole number with more digits is treated as text: a phone, card or article number.
 const WHOLE_DIGITS_MAX: usize = 9;
 /// A number with more digits loses precision in some programs.
@@ -173,13 +144,18 @@ fn as_field(header: &str) -> String {
     header.to_ascii_lowercase().replace([' ', '-'], "_")
 }
 
+/// Whether a job has a field of this name that is allowed there.
+fn is_field(name: &str, allowed: Allowed) -> bool {
+    JobField::named(name).is_some_and(|field| field.allowed == allowed)
+}
+
 impl Column {
     pub(super) fn new(header: &str, cells: &Cells) -> Self {
         let header = header.trim_matches(['\u{feff}', ' ']);
         let spelled = as_field(header);
         let (name, destination) = if header.is_empty() {
             ("", Destination::Nowhere)
-        } else if FIELDS.contains(&&*spelled) {
+        } else if is_field(&spelled, Allowed::Always) {
             (&*spelled, Destination::Job)
         } else if let Some(tag) = header.strip_prefix("tags.") {
             (tag, Destination::Tag)
@@ -211,7 +187,8 @@ impl Column {
         self.destination == Destination::Job && WHOLE_PAYLOAD.contains(&self.name.as_str())
     }
 
-    /// Makes the columns of [`BESIDE_PAYLOAD`] fields of the job, if another column has the whole payload.
+    /// Makes columns such as `unique` fields of the job, if another column has the whole payload. Other tables have data of
+    /// these names.
     pub(super) fn find_fields_beside_payload(columns: &mut [Self]) {
         if !columns.iter().any(Self::is_whole_payload) {
             return;
@@ -221,7 +198,7 @@ impl Column {
             .filter(|column| matches!(column.destination, Destination::Payload(_)))
         {
             let name = as_field(&column.name);
-            if BESIDE_PAYLOAD.contains(&name.as_str()) {
+            if is_field(&name, Allowed::BesidePayload) {
                 *column = Self { name, destination: Destination::Job, note: None };
             }
         }
@@ -285,7 +262,7 @@ pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result
     }
     // Without `payload`, these fields would become the payload.
     let needs_payload = |column: &Column| {
-        column.destination == Destination::Job && BESIDE_PAYLOAD.contains(&column.name())
+        column.destination == Destination::Job && is_field(column.name(), Allowed::BesidePayload)
     };
     if filled().any(|(column, _)| needs_payload(column))
         && !filled().any(|(column, _)| column.is_whole_payload())
@@ -308,6 +285,7 @@ fn unlike(name: &str, cell: &str, kind: Kind) -> String {
 /// Converts a cell that sets a field of the job.
 fn field(name: &str, cell: &str) -> Result<String, String> {
     let is_json = || serde_json::from_str::<&RawValue>(cell).is_ok();
+    let wants_number = JobField::named(name).is_some_and(|field| field.wanted == Wanted::Number);
     let is_structure = cell.starts_with(['{', '[']);
     if is_structure && !is_json() {
         return Err(format!("`{name}` is not JSON: `{cell}`; write quotes in a cell twice"));
@@ -320,9 +298,7 @@ fn field(name: &str, cell: &str) -> Result<String, String> {
             Value::from(ids.collect::<Vec<_>>()).to_string()
         }
         // Some programs add `.0` to the whole numbers of a column with empty cells.
-        name if NUMBERS.contains(&name) && is_whole(cell.strip_suffix(".0").unwrap_or(cell)) => {
-            cell.to_owned()
-        }
+        _ if wants_number && is_whole(cell.strip_suffix(".0").unwrap_or(cell)) => cell.to_owned(),
         _ => quoted(cell),
     })
 }
@@ -434,7 +410,7 @@ mod tests {
         let of_payload = ["needs", "depends_min", "run_max_ms", "private"];
         for field in fields.keys() {
             let is_job_s =
-                FIELDS.contains(&field.as_str()) || BESIDE_PAYLOAD.contains(&field.as_str());
+                is_field(field, Allowed::Always) || is_field(field, Allowed::BesidePayload);
             assert_ne!(is_job_s, of_payload.contains(&field.as_str()), "{field}");
         }
     }
