@@ -200,14 +200,10 @@ pub(super) fn of_short_form<'job>(
     rest: impl Iterator<Item = (&'job str, &'job str)>,
 ) -> Vec<String> {
     let slips = rest.take(FIELDS_MAX).filter_map(|(name, value)| {
-        if let Some(JobField { wanted, allowed, .. }) = JobField::named(name) {
+        if let Some(field) = JobField::named(name) {
             // Skips `private`, which is common in payloads.
-            let is_meant = wanted != Wanted::Anything && wanted.fits(value);
-            return (is_meant && allowed != Allowed::Always).then(|| {
-                format!(
-                    "`{name}` went into the payload. To use it as a field of the job, send the payload as `payload`."
-                )
-            });
+            let is_meant = field.wanted != Wanted::Anything && field.wanted.fits(value);
+            return (is_meant && field.allowed != Allowed::Always).then(|| field.hint());
         }
         let JobField { name: known, wanted, .. } = known(name)?;
         // If the request also has the right field, this one isn't a typo.

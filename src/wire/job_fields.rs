@@ -76,6 +76,14 @@ impl JobField {
     pub fn named(name: &str) -> Option<Self> {
         JOB_FIELDS.iter().find(|field| field.name == name).copied()
     }
+
+    /// The hint for a request in which this field went into the payload.
+    pub fn hint(self) -> String {
+        let name = self.name;
+        format!(
+            "`{name}` went into the payload. To use it as a field of the job, send the payload as `payload`."
+        )
+    }
 }
 
 impl Wanted {

@@ -6,11 +6,14 @@ use serde_json::{Value, value::RawValue};
 
 use crate::{
     cli::output::report::shortened,
-    wire::job_fields::{Allowed, JobField, Wanted},
+    wire::job_fields::{Allowed, JOB_FIELDS, JobField, Wanted},
 };
 
 /// The names of the column with the whole payload.
 const WHOLE_PAYLOAD: [&str; 2] = ["payload", "config"];
+/// The advice for a field that no column can set.
+const USE_JSON: &str =
+    "A table can't set this field of a job: use a file of JSON, with the payload in `payload`";
 /// A whole number with more digits is treated as text: a phone, card or article number.
 const WHOLE_DIGITS_MAX: usize = 9;
 /// A number with more digits loses precision in some programs.
@@ -218,6 +221,9 @@ impl Column {
         }
         let whole = &named().find(|column| column.is_whole_payload())?.name;
         let part = named().find(|column| matches!(column.destination, Destination::Payload(_)))?;
+        if is_field(&as_field(&part.name), Allowed::JsonBesidePayload) {
+            return Some(format!("`{}` can't be used with `{whole}`. {USE_JSON}", part.name));
+        }
         Some(format!(
             "`{}` can't be used with `{whole}`, which sets the whole payload: remove one of the columns",
             part.name
@@ -270,6 +276,14 @@ pub(super) fn job(columns: &[Column], cells: &[String], delimiter: u8) -> Result
         job.add("payload", "{}");
     }
     Ok(job.end())
+}
+
+/// Corrects the hint of a row: a column `payload` doesn't help a field that only JSON can set.
+pub(super) fn hint_for_table(hint: String) -> String {
+    let of_json = JOB_FIELDS.iter().filter(|field| field.allowed == Allowed::JsonBesidePayload);
+    of_json.fold(hint, |hint, field| {
+        hint.replace(&field.hint(), &format!("`{}` went into the payload. {USE_JSON}.", field.name))
+    })
 }
 
 /// Returns the error for a cell whose type differs from the first cells of its column. That happens only with

@@ -52,7 +52,8 @@ impl<R: BufRead> Sheet<R> {
             return Err(unnamed(place, cell, *header));
         }
         let job = cells::job(columns, &row.cells, *delimiter)?;
-        AddRequest::parse(job.as_bytes()).map_err(|fault| self.explained(&fault, row))
+        let job = AddRequest::parse(job.as_bytes()).map_err(|fault| self.explained(&fault, row))?;
+        Ok(AddRequest { hint: job.hint.map(cells::hint_for_table), ..job })
     }
 
     /// Describes the error and quotes the cell.
@@ -63,5 +64,26 @@ impl<R: BufRead> Sheet<R> {
             Some(cell) => format!("{} The cell contains `{cell}`.", fault.error),
             None => fault.error.clone(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hint(table: &str) -> String {
+        let mut sheet = Sheet::new(table.as_bytes(), Layout::of(table, true).unwrap());
+        sheet.next().unwrap().unwrap().job.hint.unwrap()
+    }
+
+    #[test]
+    fn a_field_that_no_column_can_set_is_referred_to_json() {
+        let told = hint("to,run_max_ms\na,5000\n");
+        assert!(told.starts_with("`run_max_ms` went into the payload"), "{told}");
+        assert!(told.contains("use a file of JSON") && !told.contains("send"), "{told}");
+        let refused = Layout::of("payload,run_max_ms\n1,5000\n", true).unwrap_err().to_string();
+        assert!(refused.contains("use a file of JSON"), "{refused}");
+        // A column `payload` does make this one a field.
+        assert!(hint("to,share\na,b\n").contains("send the payload as `payload`"));
     }
 }
