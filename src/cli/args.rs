@@ -23,7 +23,6 @@ const EXAMPLES: &str = "\
 Examples:
   queue add --payload '{\"n\": 1}'                add a job and print its id
   queue run -- make test                        run a command as a job and exit with its status
-
 Exit codes: 0 ok, 1 failed, 2 wrong usage, 3 not found, 4 conflict or lost lease, 5 unavailable or
 timed out, 6 denied, 7 the awaited job didn't complete, 8 nothing to claim, 130 interrupted.";
 
@@ -52,7 +51,7 @@ pub struct Cli {
 pub(super) struct Global {
     #[command(flatten)]
     pub(super) settings: ClientArgs,
-    /// Configuration file, .toml or .yaml [env: `QUEUE_CONFIG`].
+    #[arg(help = "Configuration file, .toml or .yaml [env: QUEUE_CONFIG]")]
     #[arg(long, global = true, value_name = "FILE", hide_short_help = true)]
     pub(super) config: Option<PathBuf>,
 }
@@ -72,7 +71,7 @@ pub(super) enum Command {
     Add(add::AddArgs),
     /// Run a command or call a URL for each job, until stopped.
     Worker(Box<worker::WorkerArgs>),
-    /// Claim jobs; prints `id token`.
+    /// Claim jobs; prints the id and the token of each.
     Claim(claim::ClaimArgs),
     /// Mark a claimed job as completed.
     Complete(complete::CompleteArgs),
@@ -100,7 +99,7 @@ pub(super) enum Command {
     Errors(errors::ErrorsArgs),
     /// Show the latest output of a job's command.
     Logs(logs::LogsArgs),
-    /// Add jobs regularly, like cron: `set`, `list`, `next`, `pause`, `run`, …
+    /// Add jobs regularly, like cron: set, list, next, pause, run, …
     Schedule(schedule::ScheduleArgs),
     /// Run failed or other finished jobs again.
     Retry(retry::RetryArgs),
@@ -175,7 +174,7 @@ pub(super) enum Command {
     Drain(workers::DrainArgs),
     /// Give a drained worker new jobs again.
     Undrain(workers::UndrainArgs),
-    /// Print the script that completes `queue` commands in your shell.
+    /// Print the script that completes these commands in your shell.
     Completions(completions::CompletionsArgs),
     /// Gossip as a worker until stdin ends. Prints nothing.
     #[command(hide = true)]

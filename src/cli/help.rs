@@ -70,8 +70,8 @@ pub(super) fn template() -> StyledStr {
         format!("\n{header}{title}:{header:#}\n{lines}")
     });
     let groups: String = groups.collect();
-    let text = "{about-with-newline}{usage-heading} {usage}\n".to_owned();
-    (text + &groups + "\n{options}{after-help}").into()
+    let text = "{about-with-newline}{usage-heading} {usage}\n";
+    format!("{text}{groups}\n{header}Options:{header:#}\n{{options}}{{after-help}}").into()
 }
 
 fn line(verbs: &clap::Command, name: &str) -> Option<String> {
@@ -81,7 +81,18 @@ fn line(verbs: &clap::Command, name: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory as _;
+
     use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn the_options_have_a_heading_and_no_markup_is_shown() {
+        for help in [Cli::command().render_help(), Cli::command().render_long_help()] {
+            let help = help.to_string();
+            assert!(help.contains("\n\nOptions:\n  ") && !help.contains('`'), "{help}");
+        }
+    }
 
     #[test]
     fn every_verb_is_in_one_group() {

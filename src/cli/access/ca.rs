@@ -28,7 +28,8 @@ Example:
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub(crate) struct CaArgs {
-    /// File with the cluster key [env: `QUEUE_CLUSTER_KEY_FILE`] [default: `cluster_key_file` in --config, or of the service].
+    #[arg(help = "File with the cluster key [env: QUEUE_CLUSTER_KEY_FILE] \
+                  [default: cluster_key_file in --config, or of the service]")]
     #[arg(long, value_name = "FILE")]
     cluster_key_file: Option<PathBuf>,
 }

@@ -67,18 +67,20 @@ impl<const IS_CLIENT: bool> FromArgMatches for SettingArgs<IS_CLIENT> {
 
 fn option(setting: &Setting, is_client: bool) -> Arg {
     let variable = setting.variables().next().filter(|_| is_client);
-    let variable = variable.map_or_else(String::new, |variable| format!(" [env: `{variable}`]"));
-    let limits = match setting.limits() {
+    let variable = variable.map_or_else(String::new, |variable| format!(" [env: {variable}]"));
+    let limits = match setting.limits().replace('`', "") {
         limits if limits.is_empty() => variable,
         limits => format!("{variable} {limits}"),
     };
-    let first = setting.text.trim().split_inclusive(". ").next().unwrap_or_default();
+    // The texts are Markdown. Every page of help has the client's, and they quote as the parser does.
+    let text = if is_client { setting.text.replace('`', "'") } else { setting.text.to_owned() };
+    let first = text.trim().split_inclusive(". ").next().unwrap_or_default();
     // The parser requires a static name. There are few, and they are needed until the process ends.
     let flag: &'static str = setting.key.replace('_', "-").leak();
     let option = Arg::new(setting.key)
         .long(flag)
         .help(format!("{}{limits}", first.trim_end_matches(['.', ' '])))
-        .long_help(format!("{}{limits}", setting.text.trim().trim_end_matches('.')))
+        .long_help(format!("{}{limits}", text.trim().trim_end_matches('.')))
         .hide_short_help(!COMMON.contains(&setting.key))
         .global(is_client);
     let option = if setting.key == "output" { option.short('o') } else { option };
