@@ -5,7 +5,7 @@ use quorate::wire::Code;
 /// The tests that cause each error code.
 const SOURCES: [&str; 6] = [
     include_str!("calls.rs"),
-    include_str!("contract_claim.rs"),
+    include_str!("claim.rs"),
     include_str!("errors.rs"),
     include_str!("hostile.rs"),
     include_str!("queues.rs"),
