@@ -12,8 +12,6 @@ mod clients;
 mod closed;
 mod config;
 mod containers;
-mod contract_history;
-mod contract_queues;
 mod dashboard;
 mod dev;
 mod events;

@@ -40,6 +40,7 @@ fn import(user: &User, queue: &str, count: u32) {
     user.queue(&["add", "--file", &file, "--import-id", "j", "--in-flight", "1"]).with_code(0);
 }
 
+/// api 4.list
 #[test]
 fn jobs_are_listed_in_the_order_of_adding_and_filtered() {
     let (user, _server) = user_and_server();
@@ -66,6 +67,11 @@ fn jobs_are_listed_in_the_order_of_adding_and_filtered() {
     assert!(table.lines().all(|line| line.chars().count() <= 100), "{table}");
     let first = user.queue(&["list", "-o", "jsonl", "--limit", "1"]).with_code(0);
     assert_eq!(serde_json::from_str::<Value>(&first).unwrap()["error"], "boom");
+    let listed = json(&user, &["list"]);
+    assert_eq!([&listed["items"][0]["work_id"], &listed["items"][1]["work_id"]], ["b", "a"]);
+    let lines = user.queue(&["list", "-o", "jsonl"]).with_code(0);
+    let id = |line| serde_json::from_str::<Value>(line).unwrap()["work_id"].clone();
+    assert_eq!(lines.lines().map(id).collect::<Vec<_>>(), ["b", "a", "c"]);
 }
 
 // Situation: 2500 jobs, so three pages. Claim: `--all` shows each once, in each format, and JSON is one
@@ -92,6 +98,7 @@ fn a_long_list_takes_many_requests_and_is_one_answer() {
     assert!(complaint.contains("after"), "{complaint}");
 }
 
+/// api 4.retry
 #[test]
 fn a_dead_letter_is_retried_by_its_id() {
     let (user, _server) = user_and_server();
@@ -103,6 +110,9 @@ fn a_dead_letter_is_retried_by_its_id() {
     assert_eq!(user.queue(&["retry", "a"]).with_code(0), "a");
     assert_eq!(user.queue(&["get", "a"]).with_code(0), "a pending");
     assert!(user.queue(&["retry", "nowhere"]).complaint(3).contains("not_found"));
+    user.queue(&["cancel", "a"]).with_code(0);
+    assert_eq!(json(&user, &["retry", "a"])["work_ids"], serde_json::json!(["a"]));
+    assert_eq!(user.queue(&["get", "a"]).with_code(0), "a pending");
 }
 
 #[test]
@@ -141,6 +151,7 @@ fn more_jobs_than_a_round_takes_are_retried_in_rounds() {
     assert_eq!(pending["by_status"]["pending"], 1500);
 }
 
+/// api 4.pause, 4.resume
 #[test]
 fn a_paused_queue_is_passed_over_until_it_is_resumed() {
     let (user, _server) = user_and_server();
@@ -155,8 +166,14 @@ fn a_paused_queue_is_passed_over_until_it_is_resumed() {
     assert_eq!(user.queue(&["resume", "mail"]).with_code(0), "resumed");
     assert!(crate::harness::finish(waiting).with_code(0).starts_with("a "));
     user.queue(&["resume", "nowhere"]).complaint(3);
+    add(&user, "mail", &["b"]);
+    assert_eq!(json(&user, &["pause", "mail"])["status"], "paused");
+    user.queue(&["claim", "mail", "--worker", "w"]).with_code(8);
+    assert_eq!(json(&user, &["resume", "mail"])["status"], "resumed");
+    user.queue(&["claim", "mail", "--worker", "w"]).with_code(0);
 }
 
+/// api 4.purge
 #[test]
 fn a_purge_cancels_what_is_unfinished_and_kills_its_tokens() {
     let (user, _server) = user_and_server();
@@ -167,6 +184,7 @@ fn a_purge_cancels_what_is_unfinished_and_kills_its_tokens() {
     assert_eq!(user.queue(&["get", "b"]).with_code(0), "b pending", "nothing was changed");
     let purged = json(&user, &["purge", "mail"]);
     assert_eq!((&purged["status"], &purged["count"]), (&"purged".into(), &3.into()));
+    assert_eq!(user.queue(&["get", "b"]).with_code(0), "b cancelled");
     assert_eq!(user.queue(&["purge", "mail"]).with_code(0), "0");
     assert_eq!(user.queue(&["list", "--state", "cancelled"]).with_code(0), "a\nb\nc");
     user.queue(&["complete", "a", "--token", token]).complaint(4);

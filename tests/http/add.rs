@@ -146,6 +146,21 @@ async fn an_id_is_the_jobs_as_long_as_it_is_kept_whatever_has_become_of_it() {
     assert_eq!(site.get("/work/status").await.json()["total_items"], 1);
 }
 
+/// api 1.error.409.id-conflict, 2.add.status
+#[tokio::test(flavor = "multi_thread")]
+async fn adding_again_answers_200_and_duplicate() {
+    let site = Site::start().await;
+    let body = r#"{"work_id":"j1","payload":{ "a" : 1.50 }}"#;
+    assert_eq!(site.post("/work/add", body).await.status, 201);
+    let again = site.post("/work/add", body).await;
+    assert_eq!((again.status, &again.json()["duplicate"]), (200, &json!(true)));
+    let other = site.post("/work/add", r#"{"work_id":"j1","payload":{"a":2}}"#).await;
+    assert_eq!(other.failed(409, "id_conflict")["work_id"], "j1");
+    let kept = site.get("/work/get/j1").await;
+    let text = String::from_utf8(kept.body).unwrap();
+    assert!(text.contains(r#""payload":{ "a" : 1.50 }"#), "{text}");
+}
+
 /// api 2.add.priority.range
 #[tokio::test(flavor = "multi_thread")]
 async fn a_priority_is_an_integer_from_0_to_100() {
@@ -372,6 +387,19 @@ async fn a_job_is_blocked_until_all_it_depends_on_is_completed() {
     assert_eq!(site.claim().await["work_id"], "c");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_waits_for_another_and_shows_for_which() {
+    let site = Site::start().await;
+    site.done("/work/add", r#"{"work_id":"first"}"#).await;
+    let body = r#"{"work_id":"second","depends_on":["first"],"group":"g","expires_in_ms":"1h"}"#;
+    assert_eq!(site.done("/work/add", body).await["state"], "blocked");
+    let job = site.get("/work/get/second").await.json();
+    assert_eq!((&job["depends_on"], &job["group"]), (&json!(["first"]), &json!("g")));
+    let token = site.done("/work/claim", r#"{"node_id":"w"}"#).await["work"]["token"].clone();
+    site.done("/work/complete", &format!(r#"{{"work_id":"first","token":{token}}}"#)).await;
+    assert_eq!(site.state_of("second").await, "pending");
+}
+
 /// api 2.add.depends-on.unknown, 2.add.depends-on.itself
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dependency_that_nobody_knows_is_invalid_and_itself_a_circle() {
@@ -510,6 +538,9 @@ async fn one_bad_item_rejects_a_whole_batch_and_is_named() {
         let items = json!({"items": [{"work_id": "good"}, bad]}).to_string();
         let details = site.post("/work/add_batch", &items).await.failed(status, code);
         assert_eq!(details["index"], 1);
+        if bad["priority"] == 101 {
+            assert_eq!(details["field"], "items[1].priority");
+        }
         site.get("/work/get/good").await.failed(404, "not_found");
     }
 }
@@ -520,11 +551,12 @@ async fn each_item_of_a_batch_that_is_not_atomic_answers_for_itself() {
     let site = Site::start().await;
     site.add(json!({"work_id": "known"})).await;
     let items = json!([{"work_id": "a"}, {"queue": "/"}, {"work_id": "known", "payload": 2},
-        {"work_id": "known"}]);
+        {"work_id": "known"}, {"work_id": "c"}]);
     let added = site.call("/work/add_batch", json!({"items": items, "atomic": false})).await;
-    assert_eq!((&added["count"], &added["work_ids"]), (&json!(2), &json!(["a", "known"])));
+    assert_eq!((&added["count"], &added["work_ids"]), (&json!(3), &json!(["a", "known", "c"])));
     let code = |index: usize| added["items"][index]["code"].clone();
     assert_eq!((code(1), code(2)), (json!("invalid_argument"), json!("id_conflict")));
     assert!(added["items"][1]["error"].is_string(), "{added}");
     assert_eq!(added["items"][3], json!({"work_id": "known", "duplicate": true}));
+    assert_eq!(added["items"][4], json!({"work_id": "c", "duplicate": false}));
 }

@@ -159,6 +159,23 @@ async fn query_parameters_say_what_the_body_would() {
     assert_eq!(both.failed(400, "invalid_argument")["field"], "node_id");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_may_be_a_query_and_is_repeated_under_its_id() {
+    let site = Site::start().await;
+    site.done("/work/add", r#"{"work_id":"j1","work_type":"t"}"#).await;
+    let path = "/work/claim?node_id=w1&capabilities=t,u&lease_ms=30s&request_id=r1";
+    let first = site.done(path, "").await;
+    assert_eq!(first["work"]["lease_ms"], 30_000);
+    let again = site.done(path, "").await;
+    assert_eq!(again["work"]["token"], first["work"]["token"]);
+    let other = site.post("/work/claim?node_id=w1&request_id=r1", "").await;
+    assert_eq!(other.failed(409, "id_conflict")["field"], "request_id");
+    site.settle("complete", &first["work"], json!({})).await;
+    let token = &first["work"]["token"];
+    let lost = site.done(path, "").await["work"].clone();
+    assert_eq!(lost, json!({"work_id": "j1", "token": token, "lost": true, "state": "completed"}));
+}
+
 /// api 2.claim.answer, 1.token.is-rev
 #[tokio::test(flavor = "multi_thread")]
 async fn the_answer_to_a_claim_has_the_contracts_fields() {
@@ -220,6 +237,7 @@ async fn each_grant_of_a_batch_has_a_token_of_its_own_in_the_order_of_the_items(
     let ids: Vec<_> = items.iter().map(|work| work["work_id"].clone()).collect();
     assert_eq!(json!(ids), added["work_ids"]);
     assert_eq!(claim["rev"], 6);
+    assert_eq!((&claim["status"], &claim["count"]), (&json!("claimed"), &json!(3)));
 }
 
 /// api 1.repeat.claim, 1.repeat.claim.lost

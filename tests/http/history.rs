@@ -15,7 +15,7 @@ use quorate::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{PATIENCE, Setup, Site, pause};
+use crate::support::{self, PATIENCE, Setup, Site, pause};
 
 /// The time after which a finished job is in the archive, ms: the queue's retention and a little more.
 const RETENTION_MS: u64 = 3_600_000 + 1_000;
@@ -242,4 +242,33 @@ async fn a_history_of_large_jobs_is_cut_to_what_one_answer_holds() {
     let jobs = bench.history("").await;
     let expected = ["new-2", "new-1", "new-0", "old-9", "old-8", "old-7", "old-6", "old-5"];
     assert_eq!(named(&jobs), expected);
+}
+
+/// api 2.history
+#[tokio::test(flavor = "multi_thread")]
+async fn the_history_has_the_finished_jobs_the_newest_first() {
+    let site = Site::start().await;
+    for (work_id, state) in [
+        ("a", "completed"),
+        ("b", "failed"),
+        ("c", "cancelled"),
+        ("d", "expired"),
+        ("e", "completed"),
+    ] {
+        site.end(work_id, state).await;
+    }
+    site.add(json!({"work_id": "unfinished"})).await;
+    let history = async |query: &str| site.get(&format!("/work/history{query}")).await.json();
+    let all = history("").await;
+    assert_eq!(
+        (support::ids(&all["history"]), &all["count"]),
+        (vec!["e", "d", "c", "b", "a"], &json!(5))
+    );
+    assert_eq!(support::ids(&history("?limit=2").await["history"]), ["e", "d"]);
+    assert_eq!(support::ids(&history("?status=completed").await["history"]), ["e", "a"]);
+    assert_eq!(history("?status=completed&limit=1").await["count"], 1);
+    for (query, field) in [("?limit=0", "limit"), ("?status=odd", "status")] {
+        let refused = site.get(&format!("/work/history{query}")).await;
+        assert_eq!(refused.failed(400, "invalid_argument")["field"], field, "{query}");
+    }
 }

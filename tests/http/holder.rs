@@ -49,7 +49,9 @@ async fn start_makes_a_claimed_job_running() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_heartbeat_makes_a_claimed_job_running() {
     let (site, work) = held(json!({})).await;
-    beat(&site, json!([lease(&work)])).await;
+    let beaten = beat(&site, json!([lease(&work), {"work_id": "j", "token": 1}])).await;
+    assert!(beaten["items"][0]["lease_expires_in_ms"].as_u64().unwrap() > 29_000, "{beaten}");
+    assert_eq!(beaten["items"][1], json!({"work_id": "j", "token": 1, "status": "lost"}));
     assert_eq!(site.job("j").await["state"], "running");
 }
 
@@ -100,6 +102,8 @@ async fn a_heartbeat_tells_of_progress() {
     item["progress"] = json!({"done": [1, 2]});
     beat(&site, json!([item])).await;
     assert_eq!(site.job("j").await["progress"], json!({"done": [1, 2]}));
+    site.settle("complete", &work, json!({})).await;
+    assert_eq!(site.job("j").await["progress"], json!({"done": [1, 2]}), "it stays after the end");
 }
 
 /// api 2.heartbeat.max
@@ -180,7 +184,8 @@ async fn complete_batch_answers_200_and_in_order_with_an_error_where_one_failed(
     let claim = site.call("/work/claim_batch", json!({"node_id": "w1"})).await;
     let (a, b) = (lease(&claim["items"][0]), lease(&claim["items"][1]));
     let stale = json!({"work_id": "a", "token": 1});
-    let body = json!({"items": [b, stale, {"work_id": "a"}, a]});
+    let unknown = json!({"work_id": "no", "token": 1});
+    let body = json!({"items": [b, stale, {"work_id": "a"}, a, unknown, {"token": 1}]});
     let reply = site.post("/work/complete_batch", &body.to_string()).await;
     assert_eq!(reply.status, 200);
     let items = reply.json()["items"].clone();
@@ -195,6 +200,8 @@ async fn complete_batch_answers_200_and_in_order_with_an_error_where_one_failed(
     );
     assert_eq!(items[1]["details"]["current_token"], a["token"]);
     assert!(items[1]["error"].is_string());
+    assert_eq!(items[4]["code"], "not_found");
+    assert_eq!(items[5]["details"]["field"], "items[5].work_id");
     let many = vec![b; 1001];
     site.refuses("/work/complete_batch", json!({"items": many}), "items").await;
 }
@@ -210,6 +217,23 @@ async fn fail_says_when_the_job_comes_back() {
     let ended_at = job["attempts"][0]["ended_at_ms"].as_u64().unwrap();
     assert_eq!(retrying["run_at_ms"], ended_at + 3_600_000);
     assert_eq!((&job["error"], &job["attempts"][0]["error"]), (&json!("boom"), &json!("boom")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_job_backs_off_and_then_is_failed() {
+    let (site, work) = held(json!({"max_attempts": 2})).await;
+    let token = &work["token"];
+    let body = format!(r#"{{"work_id":"j","token":{token},"error":"boom","retry_in_ms":0}}"#);
+    let retrying = site.done("/work/fail", &body).await;
+    assert_eq!(retrying["status"], "retrying");
+    assert!(retrying["run_at_ms"].is_u64());
+    assert_eq!(site.done("/work/fail", &body).await["duplicate"], true);
+    let claim = site.done("/work/claim", r#"{"node_id":"w2","wait_ms":"10s"}"#).await;
+    assert_eq!(claim["work"]["attempt"], 2);
+    let last = format!(r#"{{"work_id":"j","token":{}}}"#, claim["work"]["token"]);
+    assert_eq!(site.done("/work/fail", &last).await["status"], "failed");
+    let job = site.get("/work/get/j").await.json();
+    assert_eq!((&job["state"], &job["error"]), (&json!("failed"), &json!("boom")));
 }
 
 /// api 2.fail.failed, 2.state.failed.exhausted, 2.state.failed.no-retry
@@ -328,6 +352,11 @@ async fn cancelling_a_cancelled_job_is_a_duplicate() {
     let again = site.call("/work/cancel", json!({"work_id": "j"})).await;
     assert_eq!((first.get("duplicate"), &again["duplicate"]), (None, &json!(true)));
     assert_eq!(first["rev"], again["rev"]);
+    // The same for a job that a worker held.
+    site.add(json!({"work_id": "k"})).await;
+    site.claim().await;
+    site.call("/work/cancel", json!({"work_id": "k"})).await;
+    assert_eq!(site.call("/work/cancel", json!({"work_id": "k"})).await["duplicate"], true);
 }
 
 /// api 2.state.terminal

@@ -15,19 +15,51 @@ async fn list(site: &Site, query: &str) -> Value {
     reply.json()
 }
 
+/// api 2.list.answer, 2.list.order, 2.list.items
 #[tokio::test(flavor = "multi_thread")]
-async fn a_list_is_in_add_order_and_goes_on_where_it_ended() {
+async fn the_list_has_every_job_in_the_order_of_their_adds_as_get_shows_them() {
+    let site = Site::start().await;
+    site.end("z", "completed").await;
+    for (work_id, priority) in [("b", 1), ("a", 99)] {
+        site.add(json!({"work_id": work_id, "priority": priority, "payload": {"n": 1}})).await;
+    }
+    let listed = list(&site, "").await;
+    assert_eq!((ids(&listed), &listed["next"]), (vec!["z", "b", "a"], &Value::Null));
+    let mut job = site.job("b").await;
+    assert_eq!(listed["rev"], job["rev"]);
+    job.as_object_mut().unwrap().remove("rev");
+    assert_eq!(listed["items"][1], job);
+}
+
+/// api 2.list.limit, 2.list.after
+#[tokio::test(flavor = "multi_thread")]
+async fn the_list_comes_in_pages() {
+    let site = Site::start().await;
+    let items: Vec<_> = (0..250).map(|n| json!({"work_id": format!("j{n:03}")})).collect();
+    site.call("/work/add_batch", json!({"items": items})).await;
+    let expected: Vec<_> = (0..250).map(|n| format!("j{n:03}")).collect();
+    for (limit, first_page) in [("", 100), ("limit=125&", 125), ("limit=1000&", 250)] {
+        let mut found = Vec::new();
+        let mut query = limit.to_owned();
+        loop {
+            let listed = list(&site, &query).await;
+            let of_page = ids(&listed);
+            assert!(!found.is_empty() || of_page.len() == first_page, "{query}");
+            found.extend(of_page.into_iter().map(str::to_owned));
+            let Some(next) = listed["next"].as_str() else { break };
+            query = format!("{limit}after={next}");
+        }
+        assert_eq!(found, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_between_two_pages_move_no_other_job() {
     let site = Site::start().await;
     let items: Vec<_> = (0..5).map(|n| format!(r#"{{"work_id":"j{n}","priority":{n}}}"#)).collect();
     site.done("/work/add_batch", &format!(r#"{{"items":[{}]}}"#, items.join(","))).await;
-    let all = list(&site, "").await;
-    assert_eq!((ids(&all), &all["next"]), (vec!["j0", "j1", "j2", "j3", "j4"], &Value::Null));
-    let one = site.get("/work/get/j3").await.json();
-    assert_eq!((&all["items"][3]["payload"], &all["rev"]), (&one["payload"], &one["rev"]));
-    assert_eq!(all["items"][3]["added_at_ms"], one["added_at_ms"]);
     let first = list(&site, "limit=2").await;
     assert_eq!(ids(&first), ["j0", "j1"]);
-    // Changes between two pages don't move other jobs.
     site.done("/work/cancel", r#"{"work_id":"j1"}"#).await;
     site.done("/work/add", r#"{"work_id":"j5","priority":100}"#).await;
     let next = first["next"].as_str().unwrap();
@@ -38,11 +70,12 @@ async fn a_list_is_in_add_order_and_goes_on_where_it_ended() {
     assert_eq!((ids(&last), &last["next"]), (vec!["j5"], &Value::Null));
 }
 
+/// api 2.list.filters, 2.list.states
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_shows_only_what_agrees_with_everything_named() {
     let site = Site::start().await;
     for job in [
-        r#"{"work_id":"a","queue":"q","work_type":"t","tags":{"env":"prod","team":"x"}}"#,
+        r#"{"work_id":"a","queue":"q","work_type":"t","tags":{"env":"prod","team":"x","at":"1"}}"#,
         r#"{"work_id":"b","queue":"q","work_type":"u","tags":{"env":"prod","at":"1:2, 3"}}"#,
         r#"{"work_id":"c","queue":"r","work_type":"t","tags":{"env":"test"}}"#,
         r#"{"work_id":"d","queue":"r","work_type":"t","delay_ms":"1h"}"#,
@@ -50,31 +83,42 @@ async fn a_list_shows_only_what_agrees_with_everything_named() {
         site.done("/work/add", job).await;
     }
     site.done("/work/cancel", r#"{"work_id":"c"}"#).await;
+    site.end("done", "completed").await;
+    site.end("lost", "failed").await;
     for (query, expected) in [
         ("queue=q", vec!["a", "b"]),
         ("work_type=t", vec!["a", "c", "d"]),
         ("queue=r&work_type=t&state=scheduled", vec!["d"]),
         ("state=cancelled,scheduled", vec!["c", "d"]),
         ("state=cancelled&state=pending", vec!["a", "b", "c"]),
+        ("state=pending", vec!["a", "b"]),
+        ("state=completed,failed", vec!["done", "lost"]),
+        ("queue=q&work_type=u&state=pending", vec!["b"]),
+        ("tag=at:1", vec!["a"]),
         ("tag=env:prod", vec!["a", "b"]),
         ("tag=env:prod&tag=team:x", vec!["a"]),
         ("tag=at:1:2,%203", vec!["b"]),
         ("tag=env:prod&queue=r", vec![]),
         ("queue=none", vec![]),
-        ("consistency=stale&limit=1000", vec!["a", "b", "c", "d"]),
+        ("consistency=stale&limit=1000", vec!["a", "b", "c", "d", "done", "lost"]),
     ] {
         let page = list(&site, query).await;
         assert_eq!((ids(&page), &page["next"]), (expected, &Value::Null), "{query}");
     }
 }
 
+/// api 2.list.filters, 2.list.limit, 2.list.after
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bad_parameter_of_a_list_is_named() {
     let site = Site::start().await;
     for (query, field) in [
+        ("queue=%2F", "queue"),
+        ("work_type=%2F", "work_type"),
         ("state=dead", "state"),
         ("tag=plain", "tag"),
+        ("limit=0", "limit"),
         ("limit=1001", "limit"),
+        ("after=!", "after"),
         ("after=7", "after"),
         ("after=c1-%2B7", "after"),
         ("order=desc", "order"),

@@ -138,6 +138,7 @@ async fn for_node_shows_what_a_worker_holds() {
     let ids: Vec<_> =
         held["work_items"].as_array().unwrap().iter().map(|it| &it["work_id"]).collect();
     assert_eq!(ids, ["a", "b"]);
+    assert_eq!(held["work_items"][0]["state"], "claimed");
     let nobody = site.get("/work/for-node/w2").await.json();
     assert_eq!((&nobody["count"], &nobody["work_items"]), (&json!(0), &json!([])));
 }
@@ -154,4 +155,22 @@ async fn a_stale_read_says_that_it_is_one_on_every_read() {
         assert_eq!(stale.headers["x-queue-consistency"], "stale", "{path}");
         assert_eq!((fresh.status, stale.status), (200, 200));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_shows_its_standing() {
+    let site = Site::start().await;
+    let health = site.get("/health").await.json();
+    assert_eq!((&health["status"], &health["node_id"]), (&json!("ok"), &json!("n1")));
+    let ready = site.get("/ready").await.json();
+    assert_eq!(ready["status"], "ready");
+    assert!(ready["checks"].as_array().unwrap().iter().all(|check| check["ok"] == true));
+    let status = site.get("/status").await.json();
+    assert_eq!((&status["role"], &status["leader_id"]), (&json!("leader"), &json!("n1")));
+    assert_eq!((&status["alive_peers"], &status["voters"]), (&json!(1), &json!(["n1"])));
+    assert_eq!(status["state_hash"].as_str().unwrap().len(), 32);
+    assert_eq!(status["work"]["total_items"], 0);
+    let election = site.get("/election/status").await.json();
+    assert_eq!((&election["is_leader"], &election["leader_id"]), (&json!(true), &json!("n1")));
+    assert!(election["term"].as_u64().unwrap() >= 1);
 }

@@ -126,6 +126,7 @@ async fn every_answer_carries_its_revision_and_who_gave_it() {
         assert_eq!(reply.headers["x-queue-node"], "n1", "{path}");
         assert_eq!(reply.headers["x-queue-leader"], "n1", "{path}");
     }
+    assert!(site.get("/nowhere").await.headers.contains_key("x-queue-rev"));
 }
 
 /// api 1.header.request-id
@@ -139,6 +140,11 @@ async fn a_request_id_is_echoed_or_made() {
         let id = site.get(path).await.headers["x-request-id"].clone();
         assert!(!id.is_empty() && made.insert(id), "{path}");
     }
+    let odd = site.send("GET", "/work/status", &[("X-Request-Id", "a b")], b"").await;
+    assert_eq!(odd.headers["x-request-id"].len(), 26, "an id with a space is replaced");
+    let headers = [("X-Request-Id", "mine-1"), ("X-Queue-Hold-Ms", "20000")];
+    let added = site.send("POST", "/work/add", &headers, b"{}").await;
+    assert_eq!((added.status, &*added.headers["x-request-id"]), (201, "mine-1"));
 }
 
 /// api 1.header.leader-unknown
@@ -236,12 +242,30 @@ async fn adds_without_ids_are_safe_to_repeat_under_a_key() {
     let again = site.call("/work/add_batch", batch).await;
     assert_eq!(first["work_ids"], again["work_ids"]);
     assert_eq!(again["items"][0]["duplicate"], true);
+    assert_eq!((&first["count"], &first["items"][0]["duplicate"]), (&json!(2), &json!(false)));
+    assert_eq!(again["items"][1]["duplicate"], true);
+    let items = br#"{"items":[{"a":1},{"a":2}]}"#;
+    let by_header = site.send("POST", "/work/add_batch", &[("Idempotency-Key", "r")], items).await;
+    assert_eq!(by_header.json()["work_ids"], first["work_ids"]);
     let headers = [("Idempotency-Key", "k")];
     let added = site.send("POST", "/work/add", &headers, b"{}").await;
     let repeated = site.send("POST", "/work/add", &headers, b"{}").await;
     assert_eq!((added.status, repeated.status), (201, 200));
     assert_eq!(added.json()["work_id"], repeated.json()["work_id"]);
     assert_eq!(site.get("/work/status").await.json()["total_items"], 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_batch_does_nothing_and_says_at_which_revision() {
+    let site = Site::start().await;
+    let rev = site.done("/work/add", r#"{"work_id":"j"}"#).await["rev"].clone();
+    let added = site.done("/work/add_batch", r#"{"items":[]}"#).await;
+    let nothing = json!({"status": "added", "count": 0, "work_ids": [], "items": [], "rev": rev});
+    assert_eq!(added, nothing);
+    let completed = site.done("/work/complete_batch", r#"{"items":[]}"#).await;
+    assert_eq!(completed, json!({"items": [], "rev": rev}));
+    let beaten = site.done("/work/heartbeat", r#"{"node_id":"w","items":[]}"#).await;
+    assert_eq!(beaten, json!({"items": [], "drain": false, "rev": rev}));
 }
 
 // Situation: three voters. Claim: each call works at a follower as at the leader. The answer isn't a redirect, names
@@ -270,4 +294,32 @@ async fn a_follower_takes_every_call_and_neither_redirects_nor_refuses() {
     for site in &sites {
         assert_eq!(site.job("a").await["state"], "completed", "each node shows it");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_seeds_commands_add_show_and_claim() {
+    let site = Site::start().await;
+    let added = site
+        .post(
+            "/work/add",
+            r#"{"work_type": "selfplay", "board_type": "hex8", "num_players": 2, "num_games": 1000}"#,
+        )
+        .await;
+    assert_eq!(added.status, 201);
+    let added = added.json();
+    assert_eq!((&added["status"], &added["state"]), (&json!("added"), &json!("pending")));
+    assert_eq!(added["duplicate"], false);
+    let status = site.get("/work/status").await.json();
+    assert_eq!(status["by_status"], json!({"pending": 1}));
+    assert_eq!(status["by_type"], json!({"selfplay": 1}));
+    assert_eq!((&status["is_leader"], &status["leader_id"]), (&json!(true), &json!("n1")));
+    let claim = site.done("/work/claim", r#"{"node_id": "my-node"}"#).await;
+    let payload = json!({"board_type": "hex8", "num_players": 2, "num_games": 1000});
+    assert_eq!(claim["work"]["payload"], payload);
+    assert_eq!(claim["work"]["token"], claim["rev"]);
+    assert_eq!(claim["work"]["attempt"], 1);
+    let nothing = site.done("/work/claim", r#"{"node_id": "my-node"}"#).await;
+    assert_eq!(nothing["status"], "no_work_available");
+    assert_eq!(nothing["work"], Value::Null);
+    assert_eq!(nothing["rev"], claim["rev"], "an empty claim raises no revision");
 }

@@ -4,7 +4,7 @@ use quorate::wire::Code;
 
 /// The tests that cause each error code.
 const SOURCES: [&str; 6] = [
-    include_str!("calls.rs"),
+    include_str!("add.rs"),
     include_str!("claim.rs"),
     include_str!("errors.rs"),
     include_str!("hostile.rs"),
@@ -35,8 +35,8 @@ fn row(code: Code) -> Row {
         Code::WrongState => Met("a_completed_job_cannot_be_cancelled"),
         Code::IdConflict => Met("adding_again_answers_200_and_duplicate"),
         Code::DependencyCycle => Met("a_circle_of_dependencies_is_refused"),
-        Code::PayloadTooLarge => Met("what_is_too_large_says_how_large_it_may_be"),
-        Code::QueueFull => Met("an_add_to_a_full_queue_is_refused_until_there_is_room"),
+        Code::PayloadTooLarge => Met("a_payload_and_a_result_have_their_bounds"),
+        Code::QueueFull => Met("max_jobs_counts_the_unfinished_and_lets_repeats_pass"),
         Code::RateLimited | Code::OutcomeUnknown => {
             Met("an_add_whose_disk_hangs_has_an_unknown_outcome_and_may_be_repeated")
         }

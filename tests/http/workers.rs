@@ -1,4 +1,4 @@
-//! Workers: listing and draining them.
+//! Workers: showing, listing and draining them.
 
 use std::time::{Duration, Instant};
 
@@ -11,22 +11,44 @@ async fn claim(site: &Site, worker: &str) -> Value {
     site.done("/work/claim", &format!(r#"{{"node_id":"{worker}"}}"#)).await
 }
 
+/// Sends a heartbeat of `w1` without jobs. Returns whether the worker should drain.
+async fn is_to_drain(site: &Site) -> Value {
+    site.call("/work/heartbeat", json!({"node_id": "w1", "items": []})).await["drain"].clone()
+}
+
+/// api 2.workers.list, 2.workers.get, 2.workers.labels
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_is_known_by_its_claims() {
+async fn a_worker_is_shown_once_it_was_granted_a_job() {
     let site = Site::start().await;
-    assert_eq!(claim(&site, "w1").await["status"], "no_work_available");
-    let unknown = site.get("/workers/w1").await;
-    assert_eq!(unknown.failed(404, "not_found")["node_id"], "w1");
-    site.done("/work/add", r#"{"work_id":"j"}"#).await;
-    let claim = r#"{"node_id":"w1","labels":{"gpu":"a100"},"session":7}"#;
-    let claimed = site.done("/work/claim", claim).await;
-    let worker = site.get("/workers/w1").await.json();
-    assert_eq!((&worker["node_id"], &worker["session"]), (&json!("w1"), &json!(7)));
-    assert_eq!((&worker["labels"], &worker["held"]), (&json!({"gpu": "a100"}), &json!(1)));
-    assert_eq!((&worker["draining"], &worker["rev"]), (&json!(false), &claimed["rev"]));
-    assert!(worker["last_seen_at_ms"].is_u64() && worker["last_seen_ms_ago"].is_u64());
+    assert_eq!(claim(&site, "idle").await["status"], "no_work_available");
+    assert_eq!(site.get("/workers/idle").await.failed(404, "not_found")["node_id"], "idle");
+    site.call("/work/add_batch", json!({"items": [{}, {}]})).await;
+    let ask = json!({"node_id": "w1", "labels": {"zone": "a"}, "session": 7, "max": 2});
+    let claimed = site.call("/work/claim_batch", ask).await;
+    let listed = site.get("/workers").await.json();
+    assert_eq!(listed["count"], 1, "{listed}");
+    assert!(listed["rev"].is_u64(), "{listed}");
+    let shown = site.get("/workers/w1").await.json();
+    for worker in [&listed["workers"][0], &shown] {
+        assert_eq!((&worker["node_id"], &worker["held"]), (&json!("w1"), &json!(2)));
+        assert_eq!((&worker["labels"], &worker["session"]), (&json!({"zone": "a"}), &json!(7)));
+        assert_eq!(
+            (&worker["draining"], worker["last_seen_ms_ago"].is_u64()),
+            (&json!(false), true)
+        );
+    }
+    assert_eq!((&shown["rev"], shown["last_seen_at_ms"].is_u64()), (&claimed["rev"], true));
     let stale = site.get("/workers/w1?consistency=stale").await;
     assert_eq!((stale.status, &*stale.headers["x-queue-consistency"]), (200, "stale"));
+}
+
+/// api 2.workers.unknown, 1.error.404.node
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_worker_is_not_found() {
+    let site = Site::start().await;
+    site.get("/workers/nobody").await.failed(404, "not_found");
+    let odd = site.get("/workers/a%20b").await;
+    assert_eq!(odd.failed(400, "invalid_argument")["field"], "node_id");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,24 +72,48 @@ async fn workers_are_listed_by_name_page_by_page() {
     assert_eq!(bad.failed(400, "invalid_argument")["field"], "after");
 }
 
+/// api 2.workers.drain, 2.workers.drain.told
 #[tokio::test(flavor = "multi_thread")]
-async fn a_draining_worker_is_told_and_granted_nothing_until_it_is_resumed() {
+async fn a_draining_worker_is_told_at_its_next_heartbeat_and_gets_no_more_work() {
     let site = Site::start().await;
-    site.done("/work/add", r#"{"work_id":"a"}"#).await;
-    site.done("/work/add", r#"{"work_id":"b"}"#).await;
-    let token = claim(&site, "w").await["work"]["token"].clone();
-    let drained = site.done("/workers/w/drain", "").await;
-    assert_eq!((&drained["status"], &drained["node_id"]), (&json!("draining"), &json!("w")));
-    assert!(drained["rev"].as_u64() > token.as_u64(), "it is a change");
-    let beat = format!(r#"{{"node_id":"w","items":[{{"work_id":"a","token":{token}}}]}}"#);
-    let told = site.done("/work/heartbeat", &beat).await;
+    site.call("/work/add_batch", json!({"items": [{"work_id": "a"}, {"work_id": "b"}]})).await;
+    let held = site.claim().await;
+    assert_eq!(is_to_drain(&site).await, false);
+    let rev = held["token"].as_u64().unwrap();
+    let draining = site.done("/workers/w1/drain", "").await;
+    assert_eq!(draining, json!({"status": "draining", "node_id": "w1", "rev": rev + 1}));
+    assert_eq!(is_to_drain(&site).await, true);
+    assert_eq!(site.claim().await, Value::Null);
+    let beat = json!({"node_id": "w1", "items": [{"work_id": "a", "token": held["token"]}]});
+    let told = site.call("/work/heartbeat", beat.clone()).await;
     assert_eq!((&told["drain"], &told["items"][0]["status"]), (&json!(true), &json!("extended")));
-    assert_eq!(claim(&site, "w").await["status"], "no_work_available");
-    let worker = site.get("/workers/w").await.json();
+    let worker = site.get("/workers/w1").await.json();
     assert_eq!((&worker["draining"], &worker["held"]), (&json!(true), &json!(1)));
-    assert_eq!(site.done("/workers/w/resume", "").await["status"], "resumed");
-    assert_eq!(site.done("/work/heartbeat", &beat).await["drain"], false);
-    assert_eq!(claim(&site, "w").await["work"]["work_id"], "b");
+    let other = site.call("/work/claim", json!({"node_id": "w2"})).await;
+    assert_eq!(other["work"]["work_id"], "b", "others go on");
+    site.add(json!({"work_id": "c"})).await;
+    site.done("/workers/w1/resume", "").await;
+    assert_eq!(site.call("/work/heartbeat", beat).await["drain"], false);
+    assert_eq!(site.claim().await["work_id"], "c");
+    site.done("/workers/w1/drain", "").await;
+    let completed = site.settle("complete", &held, json!({})).await;
+    assert_eq!(completed["status"], "completed", "what it holds it finishes");
+}
+
+/// api 2.workers.resume
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_that_is_resumed_gets_work_again() {
+    let site = Site::start().await;
+    site.add(json!({"work_id": "a"})).await;
+    let draining = site.done("/workers/w1/drain", "").await;
+    let again = site.done("/workers/w1/drain", "").await;
+    assert_eq!(again["rev"], draining["rev"], "the second changes nothing");
+    assert_eq!(site.get("/workers").await.json()["workers"][0]["node_id"], "w1");
+    assert_eq!(site.claim().await, Value::Null);
+    let resumed = site.done("/workers/w1/resume", "").await;
+    assert_eq!((&resumed["status"], &resumed["node_id"]), (&json!("resumed"), &json!("w1")));
+    assert_eq!(is_to_drain(&site).await, false);
+    assert_eq!(site.claim().await["work_id"], "a");
 }
 
 #[tokio::test(flavor = "multi_thread")]
