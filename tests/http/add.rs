@@ -187,14 +187,15 @@ async fn higher_priorities_go_first_and_equal_ones_in_the_order_of_their_adds() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_delayed_job_is_scheduled_and_handed_out_no_earlier() {
     let site = Site::start().await;
-    let start = Instant::now();
-    site.add(json!({"work_id": "j", "delay_ms": 2000})).await;
-    let job = site.job("j").await;
+    site.add(json!({"work_id": "later", "delay_ms": "1h"})).await;
+    let job = site.job("later").await;
     assert_eq!(job["state"], "scheduled");
-    assert_eq!(job["run_at_ms"].as_u64(), job["added_at_ms"].as_u64().map(|at| at + 2000));
+    assert_eq!(job["run_at_ms"].as_u64(), job["added_at_ms"].as_u64().map(|at| at + 3_600_000));
     assert_eq!(site.claim().await, Value::Null);
+    let start = Instant::now();
+    site.add(json!({"work_id": "j", "delay_ms": 1000})).await;
     assert_eq!(site.claim_soon().await["work_id"], "j");
-    assert!(start.elapsed() >= Duration::from_millis(1990), "{:?}", start.elapsed());
+    assert!(start.elapsed() >= Duration::from_millis(990), "{:?}", start.elapsed());
 }
 
 /// api 2.add.run-at

@@ -123,7 +123,7 @@ async fn a_claim_waits_as_long_as_it_says_and_at_most_a_minute() {
 async fn each_of_three_jobs_ends_one_of_three_long_polls() {
     let site = Site::start().await;
     let poll = async |worker: &str| {
-        let body = json!({"node_id": worker, "wait_ms": "30s"});
+        let body = json!({"node_id": worker, "wait_ms": "60s"});
         site.call("/work/claim", body).await["work"]["work_id"].clone()
     };
     let adds = async {

@@ -134,7 +134,7 @@ async fn get_waits_for_the_end_of_a_job() {
     site.done("/work/add", r#"{"work_id":"j"}"#).await;
     let early = site.get("/work/get/j?wait_ms=100").await.json();
     assert_eq!(early["state"], "pending");
-    let waiting = site.get("/work/get/j?wait_ms=30s");
+    let waiting = site.get("/work/get/j?wait_ms=60s");
     let (waited, _) = tokio::join!(waiting, site.done("/work/cancel", r#"{"work_id":"j"}"#));
     assert_eq!(waited.json()["state"], "cancelled");
 }

@@ -49,7 +49,7 @@ async fn a_retried_job_has_a_fresh_count_of_attempts_and_its_history() {
 async fn a_retry_wakes_a_waiting_claim() {
     let site = Site::start().await;
     failed(&site, "j", "q").await;
-    let waiting = site.done("/work/claim", r#"{"node_id":"v","queues":["q"],"wait_ms":30000}"#);
+    let waiting = site.done("/work/claim", r#"{"node_id":"v","queues":["q"],"wait_ms":60000}"#);
     let (claim, _) = tokio::join!(waiting, site.done("/work/retry", r#"{"queue":"q"}"#));
     assert_eq!(claim["work"]["work_id"], "j");
 }

@@ -483,9 +483,9 @@ async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: &[u8])
     read_reply(&mut stream).await
 }
 
-/// Starts a long poll for jobs of this queue.
+/// Starts a long poll for jobs of this queue. It outlasts [`PATIENCE`], so a test fails if only its end brings a job.
 pub(crate) async fn poll(site: &Site, worker: &str, queue: &str) -> TcpStream {
-    let body = format!(r#"{{"node_id":"{worker}","queues":["{queue}"],"wait_ms":30000}}"#);
+    let body = format!(r#"{{"node_id":"{worker}","queues":["{queue}"],"wait_ms":60000}}"#);
     let head = format!(
         "POST /work/claim HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
         body.len()

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::{
     disks::{CROWDED, Gauge, RESERVE, ROOMY},
     overview::fail,
-    support::{PATIENCE, Setup, Site, cluster, pause, poll},
+    support::{PATIENCE, Reply, Setup, Site, cluster, pause, poll},
     unavailable::eventually,
 };
 
@@ -96,21 +96,50 @@ async fn leader_of(sites: &[Site]) -> usize {
     eventually("there is a leader", async || leader()).await
 }
 
+/// Adds jobs at every node until all know another leader. Fails with the first refusal, and the longest time that an answer
+/// took until then.
+async fn add_until_another_leads(sites: &[Site], label: &str) -> Result<(), (Reply, Duration)> {
+    let knows_another = |site: &Site| site.handle.leader().is_some_and(|leader| leader != label);
+    let (mut answered_at, mut longest) = (Instant::now(), Duration::ZERO);
+    let adding = async {
+        while !sites.iter().all(knows_another) {
+            for site in sites {
+                let reply = site.post("/work/add", "{}").await;
+                longest = longest.max(answered_at.elapsed());
+                answered_at = Instant::now();
+                if reply.status >= 300 {
+                    return Err((reply, longest));
+                }
+            }
+            pause().await;
+        }
+        Ok(())
+    };
+    timeout(PATIENCE, adding).await.expect("another leads")
+}
+
 // Situation: the leader's disk fills up, and the others have space. Claim: another voter takes over, no add fails
 // meanwhile at any node, and every node names the disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_is_short_of_disk_hands_over_and_no_add_is_refused() {
-    let (sites, gauges) = with_disks(ROOMY).await;
-    let short = leader_of(&sites).await;
-    let label = sites[short].handle.status().raft.me.label;
-    gauges[short].set(CROWDED);
-    until("another leads", async || {
+    let mut tries = 5;
+    let (sites, label) = loop {
+        let (sites, gauges) = with_disks(ROOMY).await;
+        let short = leader_of(&sites).await;
+        let label = sites[short].handle.status().raft.me.label;
+        gauges[short].set(CROWDED);
+        let Err((refusal, longest)) = add_until_another_leads(&sites, &label).await else {
+            break (sites, label);
+        };
+        // A hand-over is given up after 700 ms, and then adds are rightly refused. Nothing is written meanwhile, so only
+        // a long pause between two answers excuses a refusal.
+        tries -= 1;
+        assert!(longest > Duration::from_millis(500) && tries > 0, "{longest:?}: {refusal:?}");
+        refusal.failed(503, "disk_full");
         for site in &sites {
-            site.done("/work/add", "{}").await;
+            site.handle.stop().await;
         }
-        sites.iter().all(|site| site.handle.leader().is_some_and(|leader| leader != label))
-    })
-    .await;
+    };
     for site in &sites {
         site.done("/work/add", "{}").await;
         until("each node names it", async || subjects(site, "disk_short").await == [&*label]).await;

@@ -335,7 +335,6 @@ async fn a_removed_voter_refuses_requests_at_once() {
         (add_held(removed, "j", "0").await.json()["code"] == "not_ready").then_some(())
     })
     .await;
-    let asked_at = Instant::now();
-    assert_refused(&add_held(removed, "j", "20000").await, 503, "not_ready");
-    assert!(asked_at.elapsed() < Duration::from_secs(10), "{:?}", asked_at.elapsed());
+    // A node that held the request would outlast the test's patience.
+    assert_refused(&add_held(removed, "j", "60000").await, 503, "not_ready");
 }

@@ -11,10 +11,8 @@ use tokio::{
 
 use crate::support::{PATIENCE, Setup, Site, cluster, pause, read_reply};
 
-/// Much longer than news takes to arrive.
-const WAIT_MS: u64 = 25_000;
-/// The deadline for news. It takes milliseconds, but the machine may be busy.
-const SOON: Duration = Duration::from_secs(5);
+/// Longer than [`PATIENCE`], so no answer that a test gets is due to the end of a wait.
+const WAIT_MS: u64 = 60_000;
 
 /// Sends a waiting heartbeat of `w1` for these jobs.
 async fn attend(site: &Site, held: &[&Value]) -> TcpStream {
@@ -41,7 +39,7 @@ async fn until_it_waits(site: &Site, stream: &mut TcpStream, work: &Value) {
 }
 
 async fn news(stream: &mut TcpStream) -> Value {
-    let reply = timeout(SOON, read_reply(stream)).await.expect("at once").unwrap();
+    let reply = read_reply(stream).await.unwrap();
     assert_eq!(reply.status, 200, "{reply:?}");
     reply.json()
 }
@@ -154,20 +152,34 @@ async fn a_workers_jobs_are_handed_on_soon_after_its_connection_ended() {
 /// api 2.heartbeat.wait.back
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_that_is_heard_at_any_node_keeps_its_jobs() {
-    let sites = cluster(Setup::three()).await;
-    let [held, other] = [claimed(&sites[0], "held").await, claimed(&sites[0], "other").await];
-    let mut waiting = attend(&sites[0], &[&held]).await;
-    until_it_waits(&sites[0], &mut waiting, &held).await;
-    // A node answers the worker's waiting calls when it begins to listen for the worker.
-    let mut elsewhere = attend(&sites[1], &[&other]).await;
-    until_it_waits(&sites[1], &mut elsewhere, &other).await;
-    drop(waiting);
-    news(&mut elsewhere).await;
-    sites[1].settle("complete", &other, json!({})).await;
-    let mut waiting = attend(&sites[2], &[&held]).await;
-    drop(read_reply_within(&mut waiting, Duration::from_secs(2)).await);
-    assert_eq!(sites[0].job("held").await["attempt"], 1);
-    assert_eq!(sites[0].state_of("held").await, "running");
+    /// A worker that stays silent for that long is rightly missed.
+    const SILENCE: Duration = Duration::from_millis(450);
+    for _ in 0..5 {
+        let sites = cluster(Setup::three()).await;
+        let [held, other] = [claimed(&sites[0], "held").await, claimed(&sites[0], "other").await];
+        let mut waiting = attend(&sites[0], &[&held]).await;
+        until_it_waits(&sites[0], &mut waiting, &held).await;
+        // A node answers the worker's waiting calls when it begins to listen for the worker.
+        let mut elsewhere = attend(&sites[1], &[&other]).await;
+        until_it_waits(&sites[1], &mut elsewhere, &other).await;
+        let ended_at = Instant::now();
+        drop(waiting);
+        news(&mut elsewhere).await;
+        let complete = json!({"work_id": "other", "token": other["token"]}).to_string();
+        let completed = sites[1].post("/work/complete", &complete).await;
+        let silent = ended_at.elapsed();
+        let mut waiting = attend(&sites[2], &[&held]).await;
+        drop(read_reply_within(&mut waiting, Duration::from_secs(2)).await);
+        let job = sites[0].job("held").await;
+        if completed.status == 200 && job["attempt"] == 1 && job["state"] == "running" {
+            return;
+        }
+        assert!(silent >= SILENCE, "it called after {silent:?}: {completed:?} {job}");
+        for site in &sites {
+            site.handle.stop().await;
+        }
+    }
+    panic!("the worker never called in time, or never kept its job");
 }
 
 async fn read_reply_within(stream: &mut TcpStream, wait: Duration) -> Option<Value> {

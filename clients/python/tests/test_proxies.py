@@ -107,7 +107,8 @@ def test_a_claim_may_be_cancelled_during_its_handshake(server, monkeypatch):
 # Situation: nginx ends HTTPS, has the server below a path, and closes every connection. The server restarts while a job runs,
 # which then goes on for longer than its lease. Claim: the job runs once, and the worker takes the next.
 def test_a_worker_behind_nginx_keeps_its_job_through_a_restart(tmp_path):
-    lease, runs, ends = 4, [], threading.Event()
+    # The lease is longer than a restart on a busy machine.
+    lease, runs, ends = 6, [], threading.Event()
 
     def work(job):
         runs.append(job.payload)

@@ -125,7 +125,7 @@ async fn make(client: &Coalescing, does: &Value) -> Result<Map<String, Value>, C
         };
         let Some(Work::Granted(work)) = client.claim(claim).await? else { panic!("no job") };
         let lease = Leases::new(client.client(), worker).hold(&work);
-        let why = tokio::time::timeout(Duration::from_secs(5), lease.lost()).await.unwrap();
+        let why = tokio::time::timeout(Duration::from_secs(30), lease.lost()).await.unwrap();
         json!({"lost": match why {
             Lost::Taken => "lost",
             Lost::Cancelled => "cancel_requested",

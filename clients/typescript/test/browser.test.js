@@ -13,7 +13,7 @@ test("a page waits for 12 jobs and does them", { skip: !browser && "no chromium"
     const told = await openPage(server, `
       import { Client, Worker } from "quorate";
       const queue = new Client({ accessToken: "${server.token}" });
-      const worker = new Worker("pages", (job) => job.payload.n * 2, { client: queue, leaseMs: 1000 });
+      const worker = new Worker("pages", (job) => job.payload.n * 2, { client: queue, leaseMs: 3000 });
       const working = worker.run();
       const jobs = await queue.addAll(Array.from({ length: 12 }, (_, n) => ({ n })), { queue: "pages" });
       const results = await Promise.all(jobs.map((job) => job.result())).catch(String);

@@ -5,7 +5,7 @@ import { after, before, test } from "node:test";
 
 import { App, Client, currentJob, JobEnded, Refuse, Worker } from "quorate";
 
-import { startClosedServer } from "./server.js";
+import { startClosedServer, until } from "./server.js";
 
 let [server, worker, working] = [];
 const app = new App();
@@ -59,9 +59,7 @@ test("a job of another type is left to others", async () => {
 
 test("a task with `cron` has a schedule", async () => {
   const running = app.run({ queues: ["none"] });
-  const until = performance.now() + 10_000;
-  let schedule;
-  while (!(schedule = await app.client.schedule("report")) && performance.now() < until);
+  const schedule = await until("it has a schedule", () => app.client.schedule("report"));
   assert.deepEqual([schedule.cron, schedule.timeZone, schedule.job.queue, schedule.job.type], ["0 3 * * *", "Europe/Berlin", "reports", "report"]);
   process.emit("SIGTERM", "SIGTERM");
   await running;

@@ -6,18 +6,17 @@ use bytes::Bytes;
 use raft::{CallError, Peer};
 use tokio::time::{Instant, timeout};
 
-use crate::cluster::{eventually, free_port, steady_three};
+use crate::cluster::{PATIENCE, eventually, free_port, steady_three};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_is_answered_and_names_its_caller() {
     let nodes = steady_three().await;
     let (caller, peer) = (nodes[0].replica(), nodes[1].peer());
-    let patience = Duration::from_secs(10);
     for size in [0, 1, 100_000, 4 << 20] {
         let request = Bytes::from(vec![7; size]);
-        assert_eq!(caller.call(&peer, request.clone(), patience).await, Ok(request));
+        assert_eq!(caller.call(&peer, request.clone(), PATIENCE).await, Ok(request));
     }
-    let who = caller.call(&peer, Bytes::from_static(b"who am I"), patience).await.unwrap();
+    let who = caller.call(&peer, Bytes::from_static(b"who am I"), PATIENCE).await.unwrap();
     assert_eq!(who, nodes[0].peer().id.to_le_bytes().as_slice());
 }
 
@@ -25,21 +24,24 @@ async fn a_call_is_answered_and_names_its_caller() {
 async fn many_calls_share_a_connection_and_none_waits_for_a_slow_one() {
     let nodes = steady_three().await;
     let peer = nodes[1].peer();
-    let slow = {
+    let never = |patience| {
         let (replica, peer) = (nodes[0].replica().clone(), peer.clone());
-        tokio::spawn(async move {
-            replica.call(&peer, Bytes::from_static(b"never"), Duration::from_secs(3)).await
-        })
+        tokio::spawn(
+            async move { replica.call(&peer, Bytes::from_static(b"never"), patience).await },
+        )
     };
+    // This call outlasts the patience of the quick calls.
+    let slowest = never(2 * PATIENCE);
+    eventually("it is in hand", || nodes[1].calls.load(Ordering::SeqCst) == 1).await;
+    let slow = never(Duration::from_secs(3));
     let quick = (0..200_u64).map(|number| {
         let request = Bytes::copy_from_slice(&number.to_le_bytes());
-        nodes[0].replica().call(&peer, request, Duration::from_secs(10))
+        nodes[0].replica().call(&peer, request, PATIENCE)
     });
-    let began = Instant::now();
     for (number, answer) in (0_u64..).zip(futures_util::future::join_all(quick).await) {
         assert_eq!(answer.unwrap(), number.to_le_bytes().as_slice());
     }
-    assert!(began.elapsed() < Duration::from_secs(3));
+    assert!(!slowest.is_finished());
     assert_eq!(slow.await.unwrap(), Err(CallError::Lost));
 }
 

@@ -8,7 +8,6 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -202,7 +201,7 @@ async fn an_entry_that_the_machine_does_not_understand_stops_the_replica() {
     assert_eq!(poisoned, Err(ProposeError::Unknown));
     eventually("a failure", || nodes[0].status().failure.is_some()).await;
     assert!(nodes[0].status().failure.unwrap().contains("poison"));
-    let refused = tokio::time::timeout(Duration::from_secs(5), replica.propose("x".into())).await;
+    let refused = tokio::time::timeout(PATIENCE, replica.propose("x".into())).await;
     assert_eq!(refused.unwrap(), Err(ProposeError::Stopped));
 }
 

@@ -55,16 +55,30 @@ async fn a_leader_that_is_cut_off_is_replaced_and_what_it_took_alone_is_unknown(
     });
     refused.await.unwrap();
     assert_ne!(nodes[new].peer(), old.peer());
-    let healed = Instant::now();
     cables[at].set_cut(false);
     nodes.push(old);
     let later = write(&nodes, "healed").await;
-    let took = healed.elapsed();
-    assert!(took < Duration::from_secs(5), "writes flow only {took:?} after the heal");
     assert!(later.index > after.index);
     converged(&nodes, later.index).await;
     let alone = timeout(PATIENCE, alone).await.unwrap().unwrap();
     assert_eq!(alone, Err(ProposeError::Unknown), "its place in the log was taken by another's");
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_flow_soon_after_a_replaced_leader_is_back() {
+    let wired = Wired::start(3, |_| {}).await;
+    let at = wired.leader().await;
+    wired.set_all(at, Link::Cut);
+    // Its log ends with an entry that the others will replace.
+    let old = wired.nodes[at].replica().clone();
+    tokio::spawn(async move { old.propose("alone".into()).await });
+    wired.successor(&[(at + 1) % 3, (at + 2) % 3]).await;
+    eventually("its lease is over", || wired.nodes[at].status().leader.is_none()).await;
+    let healed = Instant::now();
+    wired.set_all(at, Link::Up);
+    write(&wired.nodes, "healed").await;
+    let took = healed.elapsed();
+    assert!(took < Duration::from_secs(5), "writes flow only {took:?} after the heal");
 }
 
 #[tokio::test(start_paused = true)]

@@ -83,7 +83,7 @@ async fn a_failed_sync_stops_the_replica_and_the_others_go_on() {
         "{failed:?}"
     );
     eventually("a failure", || nodes[at].status().failure.is_some()).await;
-    let refused = timeout(Duration::from_secs(5), replica.propose("x".into())).await.unwrap();
+    let refused = timeout(PATIENCE, replica.propose("x".into())).await.unwrap();
     assert_eq!(refused, Err(ProposeError::Stopped));
     let others: Vec<Node> =
         nodes.into_iter().filter(|node| node.status().failure.is_none()).collect();

@@ -288,7 +288,7 @@ async fn leadership_is_handed_to_the_voter_that_is_named() {
         nodes[wanted].status().applied_index >= nodes[old].status().commit_index
     })
     .await;
-    replica.hand_over_to(&label, Duration::from_secs(5)).await.unwrap();
+    replica.hand_over_to(&label, PATIENCE).await.unwrap();
     assert_eq!(leader(&nodes).await, wanted);
     let refused = nodes[wanted].replica().hand_over_to("nobody", Duration::ZERO).await;
     assert_eq!(refused, Err(ChangeError::NoSuchVoter { label: "nobody".to_owned() }));

@@ -145,25 +145,37 @@ async fn nobody_there_is_certainly_not_carried_out() {
     assert!(reason.to_lowercase().contains("refused"), "{reason}");
 }
 
-#[tokio::test]
+/// Adds a job at a server that hangs. The paused clock stands still until the server has the request.
+async fn add_in_vain(client: &Client, server: &Server) -> ClientError {
+    let (client, calls) = (client.clone(), server.calls().len());
+    let adding = tokio::spawn(async move { client.add(AddRequest::default()).await });
+    let began = std::time::Instant::now();
+    while server.calls().len() == calls && !adding.is_finished() {
+        assert!(began.elapsed() < Duration::from_secs(30), "no request arrives");
+        tokio::task::yield_now().await;
+    }
+    adding.await.unwrap().unwrap_err()
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_server_that_hangs_ends_at_the_deadline_and_leaves_the_outcome_unknown() {
     let server = Server::start(vec![Reply::Hang]).await;
     let client = client_of(&[&server.address], 100);
     let before = Instant::now();
-    let error = client.add(AddRequest::default()).await.unwrap_err();
+    let error = add_in_vain(&client, &server).await;
     assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
     assert!(before.elapsed() < Duration::from_secs(2), "{:?}", before.elapsed());
 }
 
 // Situation: a call ends because it has less time (100 ms) than any server may take (150 ms). Claim: the client
 // doesn't blame the server: the next call goes there too, and not to the other server.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_server_is_not_blamed_for_a_call_whose_own_time_was_short() {
     let slow = Server::start(vec![Reply::Hang]).await;
     let other = Server::start(vec![added()]).await;
     let client = client_of(&[&slow.address, &other.address], 100);
     for calls in 1..=3 {
-        let error = client.add(AddRequest::default()).await.unwrap_err();
+        let error = add_in_vain(&client, &slow).await;
         assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
         assert!(slow.asked().len() <= calls && other.asked().is_empty());
     }
