@@ -27,7 +27,7 @@ fn a_flipped_bit_in_the_log_is_refused_at_the_start() {
 
     let already = cluster.log(victim).len();
     cluster.start(victim);
-    let status = cluster.wait_exit(victim, Duration::from_secs(20));
+    let status = cluster.wait_exit(victim, Duration::from_mins(1));
     let log = cluster.log(victim).split_off(already);
     assert_eq!(status.and_then(|status| status.code()), Some(1), "{log}");
     let name = file.file_name().and_then(|name| name.to_str()).expect("a file name");

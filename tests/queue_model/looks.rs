@@ -102,9 +102,8 @@ pub(crate) fn compare_at_random(
     let retriable = (&retry, state.retriable(&retry));
     same("what a retry would put back", &retriable, &(&retry, model.retriable(&retry)))?;
     let ended = [None, Some(STATES[5 + below(4)])][below(2)];
-    let (limit, mut history) = (below(6), model.history(ended));
-    history.truncate(limit);
-    same("the history", &state.history(ended.as_slice(), limit), &history)?;
+    let limit = below(6);
+    same("the history", &state.history(ended.as_slice(), limit), &model.history(ended, limit))?;
     let filter = Filter {
         queue: [None, Some(queue(QUEUES[below(4)]))][below(2)].clone(),
         states: (0..below(3)).map(|_| STATES[below(9)]).collect(),
@@ -123,19 +122,14 @@ pub(crate) fn compare_at_random(
     let searched = searched.map(|payload| Ok((payload.rev, filter.is_in(stored.of(&payload)?))));
     let filter = Filter { searched: searched.collect::<Result<_, String>>()?, ..filter };
     let (numbers, next) = state.numbers(&filter, None, 1_000);
-    let expected = model.list(&filter, None).iter().map(|job| job.number).collect();
+    let mut views = model.list(&filter, None);
+    let expected = views.iter().map(|job| job.number).collect();
     same("the numbers of a list", &(&filter, numbers, next), &(&filter, expected, None))?;
     let limit = 1 + below(4);
-    let listed = (&filter, listed(state, &filter, limit)?);
-    same("a list", &listed, &(&filter, model.list(&filter, None)))?;
-    let mut reversed = model.list(&filter, None);
-    reversed.reverse();
+    same("a list", &(&filter, &listed(state, &filter, limit)?), &(&filter, &views))?;
+    views.reverse();
     let newest = Filter { order: Order::NewestFirst, ..filter };
-    same(
-        "a list, newest first",
-        &(&newest, self::listed(state, &newest, limit)?),
-        &(&newest, reversed),
-    )
+    same("a list, newest first", &(&newest, listed(state, &newest, limit)?), &(&newest, views))
 }
 
 /// Why a job waits: one of all jobs, and one that is pending.

@@ -27,9 +27,14 @@ use std::{
 
 use bytes::Bytes;
 use commands::{Generator, Profile};
+use mimalloc::MiMalloc;
 use model::Model;
 use queue::{Applied, Capacity, Command, Entry, Rev, State, StoredPayload, invariants};
 use tally::Tally;
+
+/// The server's allocator: every comparison builds views and drops them.
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// One step of a run.
 #[derive(Debug, Clone)]

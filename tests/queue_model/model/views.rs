@@ -193,7 +193,8 @@ impl Model {
                 && (states.is_empty() || states.contains(&job.state_seen()))
                 && work_type.as_ref().is_none_or(|work_type| job.new.work_type == *work_type)
                 && tags.iter().all(|(key, value)| job.new.tags.get(key) == Some(value))
-                && has(std::str::from_utf8(job.new.payload.bytes.here().unwrap()).unwrap(), text)
+                && (text.is_none()
+                    || has(str::from_utf8(job.new.payload.bytes.here().unwrap()).unwrap(), text))
                 && (error.is_none()
                     || self.view(job).error.is_some_and(|of_job| has(&of_job, error)))
                 && worker.as_ref().is_none_or(|worker| {
@@ -214,12 +215,12 @@ impl Model {
     }
 
     /// What has ended, and is cleared if it was purged, the last one first.
-    pub(crate) fn history(&self, state: Option<JobState>) -> Vec<JobView> {
+    pub(crate) fn history(&self, state: Option<JobState>, limit: usize) -> Vec<JobView> {
         let fits =
             |job: &&Job| job.phase.is_terminal() && state.is_none_or(|state| job.phase == state);
         let mut ended: Vec<_> = self.jobs.iter().filter(fits).collect();
         ended.sort_by_key(|job| std::cmp::Reverse((job.buried_from, job.number)));
-        ended.into_iter().map(|job| self.view(job)).collect()
+        ended.into_iter().take(limit).map(|job| self.view(job)).collect()
     }
 }
 
