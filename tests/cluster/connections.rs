@@ -45,10 +45,10 @@ struct Worker(Child);
 impl Worker {
     fn holding(cluster: &Cluster, name: &str) -> Self {
         let body = heartbeat_of(cluster, name, 30_000).to_string();
-        let script = format!(
-            "while :; do curl -sS -o /dev/null -d '{body}' http://{}/work/heartbeat; done",
-            cluster.voters[1].http
-        );
+        // One curl sends call after call. A worker has half a second to call again, and a busy machine takes longer to start
+        // a process.
+        let urls = format!(" http://{}/work/heartbeat", cluster.voters[1].http).repeat(50);
+        let script = format!("while :; do curl -sS -d '{body}'{urls}; done");
         let mut command = Command::new("sh");
         command.args(["-c", &script]).stdin(Stdio::null()).stdout(Stdio::null()).process_group(0);
         let worker = Self(command.spawn().expect("a shell starts"));

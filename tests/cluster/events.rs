@@ -50,13 +50,18 @@ fn await_event(events: &Receiver<Value>, claim: &str, wanted: impl Fn(&Value) ->
 fn who_listens_to_a_survivor_is_told_of_the_new_leader_and_of_the_dead_voter() {
     // With the default timers, survivors on a busy machine take the leader for silent before they find it dead.
     let mut cluster = Cluster::of_three_with(Timers::Wide, &[]);
-    // A killed process keeps its sockets until its write to a busy disk has ended. The survivors then see silence, and say so.
-    let has_crashed = (0..5).any(|round| {
-        let cause = kill_the_leader_and_listen(&mut cluster, &format!("job-{round}"));
-        assert!(cause == "crash" || cause == "hang", "{cause}");
-        cause == "crash"
-    });
-    assert!(has_crashed, "five leaders were killed, and none was said to have crashed");
+    // A killed process keeps its sockets until a busy machine has ended it. The survivors then see silence, and say so.
+    let (deadline, mut quick_deaths) = (Instant::now() + Duration::from_mins(3), 0);
+    for round in 0.. {
+        let (cause, dying) = kill_the_leader_and_listen(&mut cluster, &format!("job-{round}"));
+        if cause == "crash" {
+            return;
+        }
+        assert_eq!(cause, "hang");
+        quick_deaths += u32::from(dying < Duration::from_millis(200));
+        assert!(quick_deaths < 5, "five leaders were killed, and none was said to have crashed");
+        assert!(Instant::now() < deadline, "this machine takes {dying:?} to end a process");
+    }
 }
 
 /// Returns the leader, its term, and the next voter's events about leaders, hosts and jobs. Returns `None` if that voter misses
@@ -79,13 +84,16 @@ fn listen_to_a_follower(cluster: &Cluster) -> Option<(usize, u64, [Receiver<Valu
         .then_some((leader, term, events))
 }
 
-/// Checks the events of a leader's death and return, and of a job with this id. Returns the cause of the election.
-fn kill_the_leader_and_listen(cluster: &mut Cluster, id: &str) -> Value {
+/// Checks the events of a leader's death and return, and of a job with this id. Returns the cause of the election, and how
+/// long the leader's process took to end.
+fn kill_the_leader_and_listen(cluster: &mut Cluster, id: &str) -> (Value, Duration) {
     let (leader, term, [leaders, hosts, jobs]) =
         cluster.eventually("a follower knows three voters alive", || listen_to_a_follower(cluster));
     let label = cluster.voters[leader].label.clone();
     let mut caller = Caller::to(&[cluster.voters[(leader + 1) % 3].http.clone()]);
+    let killed_at = Instant::now();
     cluster.kill(leader);
+    let dying = killed_at.elapsed();
     let is_next =
         |event: &Value| event["leader_id"] != label && event["term"].as_u64() > Some(term);
     let elected = await_event(&leaders, "another leader", is_next);
@@ -103,5 +111,5 @@ fn kill_the_leader_and_listen(cluster: &mut Cluster, id: &str) -> Value {
     let added = caller.add_new(&json!({"work_id": id}));
     let event = await_event(&jobs, "the job", |event| event["work_id"] == id);
     assert_eq!((&event["type"], &event["rev"]), (&json!("job_added"), &added["rev"]));
-    elected["cause"].clone()
+    (elected["cause"].clone(), dying)
 }

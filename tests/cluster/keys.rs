@@ -192,7 +192,8 @@ fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
     assert_eq!(
         (&job["state"], job["attempts"].as_array().unwrap().len()),
         (&json!("running"), 1),
-        "{job}"
+        "{job}\n{}",
+        fs::read_to_string(cluster.directory.path().join("honest.log")).unwrap()
     );
 }
 
