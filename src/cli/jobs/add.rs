@@ -53,7 +53,7 @@ pub(super) struct JobArgs {
     #[arg(long, value_name = "NAME", value_parser = GroupName::parse)]
     group: Option<GroupName>,
     /// Add a tag, to find the job by; may be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = tag)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = input::tag)]
     tag: Vec<(String, String)>,
     /// Require this of the worker: `cores=4`, `gpu=a100`; may be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = needs::need)]
@@ -129,11 +129,6 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "N", requires = "file", default_value_t = 4,
           value_parser = clap::value_parser!(u8).range(1..=16))]
     in_flight: u8,
-}
-
-pub(super) fn tag(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("must be KEY=VALUE")?;
-    Ok((key.to_owned(), value.to_owned()))
 }
 
 fn unique_key(text: &str) -> Result<String, String> {
