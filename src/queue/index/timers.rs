@@ -132,7 +132,7 @@ impl Timers {
     fn next(&self, made_up_ms: u64) -> Option<(ClockMs, JobNumber, Due)> {
         let lease =
             self.leases.first().map(|lease| (lease.0.after(made_up_ms), lease.1, Due::Lease));
-        lease.into_iter().chain(self.promises.first().copied()).min()
+        earlier(lease, self.promises.first().copied())
     }
 
     /// The first such deadline, if it has come.
@@ -157,7 +157,7 @@ impl Timers {
     }
 
     fn first_reap(&self) -> Option<(ClockMs, JobNumber)> {
-        [self.reaps.first(), self.failed.first().copied()].into_iter().flatten().min()
+        earlier(self.reaps.first(), self.failed.first().copied())
     }
 
     /// The first deadline of a lease, delay, backoff or expiry, on the cluster clock.
@@ -186,5 +186,14 @@ impl Timers {
             if others.peek() > failed.peek() { others.next() } else { failed.next() }
         });
         reaps.map(|reap| reap.1).chain(self.dead_letters.latest())
+    }
+}
+
+/// The earlier of two deadlines. Every entry asks for several, and an iterator's `min` takes far more instructions.
+#[inline]
+fn earlier<T: Ord>(one: Option<T>, other: Option<T>) -> Option<T> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        (one, other) => one.or(other),
     }
 }

@@ -94,11 +94,13 @@ impl State {
     }
 
     /// The oldest purge that covers a job.
+    #[inline]
     pub(crate) fn purge_over(&self, job: &Job) -> Option<&Purge> {
         self.purge_of(job).map(|place| &self.queues[&job.attributes.queue].purges[place])
     }
 
     /// The index of the oldest purge that covers the job, among the purges of the job's queue.
+    #[inline]
     fn purge_of(&self, job: &Job) -> Option<usize> {
         let purging = &self.indexes.bounds.purging;
         if purging.is_empty()
