@@ -1,4 +1,4 @@
-"""A web application that does the jobs of `queue worker --post`."""
+"""A web application that does the jobs of `queue worker --post`. Start it with `uvicorn receiver:app`."""
 
 import os
 from pathlib import Path

@@ -1,5 +1,6 @@
 """The programs under `examples/`, against a real server."""
 
+import ast
 import importlib
 import statistics
 import sys
@@ -159,9 +160,10 @@ def test_a_great_job_starts_while_small_ones_keep_coming(client, example):
 
 def test_each_example_says_how_it_is_used(example):
     for folder in sorted(path for path in EXAMPLES.iterdir() if path.is_dir()):
-        page = (folder / "README.md").read_text()
-        program = example(folder.name)
-        assert program.__doc__
-        assert f"python {folder.name}.py" in page
-        assert f"python {folder.name}.py" in program.__doc__
+        if folder.name == "webhook":  # A web server loads it, and it needs its secret for that.
+            command, said = "uvicorn receiver:app", ast.get_docstring(ast.parse((folder / "receiver.py").read_text()))
+        else:
+            command, said = f"python {folder.name}.py", example(folder.name).__doc__
+        assert command in (folder / "README.md").read_text()
+        assert command in said
     assert sys.modules["grid"].PRICE

@@ -32,7 +32,7 @@ impl Client {
                     self.drain(worker).await;
                 }
                 8 | 9 if self.handle.log_version().in_force >= Version::SIXTH.0 => {
-                    self.serve_tenants().await
+                    self.serve_tenants().await;
                 }
                 _ => self.work_again().await,
             }
