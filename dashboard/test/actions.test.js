@@ -165,7 +165,7 @@ test("the limits of shares are edited, and a job says why its share waits", asyn
   await see(page, "7 per 2h");
   assert.deepEqual(await limits(), [1, 7, 7_200_000]);
 
-  await cluster.post("/work/claim", { node_id: "worker-1", queues: ["hosts"] });
+  const { work } = await cluster.post("/work/claim", { node_id: "worker-1", queues: ["hosts"] });
   await page.goto(`${cluster.page}#/jobs/hosts-2`);
   await see(page, "Share example.org already runs as many jobs as the limit share_max_leased allows: 1.");
   await cluster.post("/queues/hosts/pause", { share: "example.org", for_ms: "1h" });
@@ -180,6 +180,8 @@ test("the limits of shares are edited, and a job says why its share waits", asyn
   await press(page, "Save");
   await page.getByText("7 per 2h").waitFor({ state: "detached" });
   assert.deepEqual(await limits(), [1, undefined, undefined]);
+  // A later test drains this worker.
+  await cluster.post("/work/complete", { work_id: work.work_id, token: work.token });
 });
 
 test("a job is run now, cancelled and retried", async (t) => {
