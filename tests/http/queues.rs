@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tokio::{net::TcpStream, task::JoinSet, time::timeout};
 
-use crate::support::{PATIENCE, Reply, Setup, Site, cluster, poll, read_reply};
+use crate::support::{PATIENCE, Reply, Setup, Site, cluster, poll, poll_with, read_reply};
 
 /// Sends a PUT for a queue. Returns the whole answer.
 async fn put(site: &Site, queue: &str, body: Value) -> Reply {
@@ -255,8 +255,10 @@ async fn a_paused_queue_takes_jobs_and_grants_none_until_it_is_resumed() {
     // A waiting claim that names no queue is woken too.
     site.done("/queues/q/pause", "").await;
     add_to(&site, "q", "c").await;
-    let (work, _) = tokio::join!(site.claim_soon(), site.done("/queues/q/resume", ""));
-    assert_eq!(work["work_id"], "c");
+    let mut waiting = poll_with(&site, json!({"node_id": "any"})).await;
+    assert!(stays(&mut waiting).await, "its queue is paused");
+    site.done("/queues/q/resume", "").await;
+    assert_eq!(answer(&mut waiting).await["work"]["work_id"], "c");
 }
 
 /// api 2.queues.purge, 2.queues.purge.tokens, 2.queues.purge.answer

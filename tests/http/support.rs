@@ -483,9 +483,30 @@ async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: &[u8])
     read_reply(&mut stream).await
 }
 
+/// Runs the work, and says whether the machine stalled meanwhile: a timer beside the work lost a tenth of a second in all. So
+/// a server that is slow by its own fault is no stall.
+pub(crate) async fn with_stall<T>(work: impl Future<Output = T>) -> (T, bool) {
+    const TICK: Duration = Duration::from_millis(10);
+    let (mut work, mut lost) = (std::pin::pin!(work), Duration::ZERO);
+    loop {
+        let began = std::time::Instant::now();
+        let done = timeout(TICK, &mut work).await;
+        lost += began.elapsed().saturating_sub(2 * TICK);
+        if let Ok(done) = done {
+            return (done, lost >= Duration::from_millis(100));
+        }
+    }
+}
+
 /// Starts a long poll for jobs of this queue. It outlasts [`PATIENCE`], so a test fails if only its end brings a job.
 pub(crate) async fn poll(site: &Site, worker: &str, queue: &str) -> TcpStream {
-    let body = format!(r#"{{"node_id":"{worker}","queues":["{queue}"],"wait_ms":60000}}"#);
+    poll_with(site, json!({"node_id": worker, "queues": [queue]})).await
+}
+
+/// Like [`poll`], with these fields of a claim.
+pub(crate) async fn poll_with(site: &Site, mut claim: Value) -> TcpStream {
+    claim["wait_ms"] = json!(60_000);
+    let body = claim.to_string();
     let head = format!(
         "POST /work/claim HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
         body.len()

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::{
     disks::{CROWDED, Gauge, RESERVE, ROOMY},
     overview::fail,
-    support::{PATIENCE, Reply, Setup, Site, cluster, pause, poll},
+    support::{PATIENCE, Reply, Setup, Site, cluster, pause, poll, with_stall},
     unavailable::eventually,
 };
 
@@ -96,19 +96,15 @@ async fn leader_of(sites: &[Site]) -> usize {
     eventually("there is a leader", async || leader()).await
 }
 
-/// Adds jobs at every node until all know another leader. Fails with the first refusal, and the longest time that an answer
-/// took until then.
-async fn add_until_another_leads(sites: &[Site], label: &str) -> Result<(), (Reply, Duration)> {
+/// Adds jobs at every node until all know another leader. Fails with the first refusal.
+async fn add_until_another_leads(sites: &[Site], label: &str) -> Result<(), Reply> {
     let knows_another = |site: &Site| site.handle.leader().is_some_and(|leader| leader != label);
-    let (mut answered_at, mut longest) = (Instant::now(), Duration::ZERO);
     let adding = async {
         while !sites.iter().all(knows_another) {
             for site in sites {
                 let reply = site.post("/work/add", "{}").await;
-                longest = longest.max(answered_at.elapsed());
-                answered_at = Instant::now();
                 if reply.status >= 300 {
-                    return Err((reply, longest));
+                    return Err(reply);
                 }
             }
             pause().await;
@@ -128,13 +124,11 @@ async fn a_leader_that_is_short_of_disk_hands_over_and_no_add_is_refused() {
         let short = leader_of(&sites).await;
         let label = sites[short].handle.status().raft.me.label;
         gauges[short].set(CROWDED);
-        let Err((refusal, longest)) = add_until_another_leads(&sites, &label).await else {
-            break (sites, label);
-        };
-        // A hand-over is given up after 700 ms, and then adds are rightly refused. Nothing is written meanwhile, so only
-        // a long pause between two answers excuses a refusal.
+        let (added, has_stalled) = with_stall(add_until_another_leads(&sites, &label)).await;
+        let Err(refusal) = added else { break (sites, label) };
+        // A hand-over is given up after 700 ms, and then adds are rightly refused. Only a stalled machine excuses that.
         tries -= 1;
-        assert!(longest > Duration::from_millis(500) && tries > 0, "{longest:?}: {refusal:?}");
+        assert!(has_stalled && tries > 0, "{refusal:?}");
         refusal.failed(503, "disk_full");
         for site in &sites {
             site.handle.stop().await;

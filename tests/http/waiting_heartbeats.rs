@@ -9,7 +9,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::support::{PATIENCE, Setup, Site, cluster, pause, read_reply};
+use crate::support::{PATIENCE, Setup, Site, cluster, pause, read_reply, with_stall};
 
 /// Longer than [`PATIENCE`], so no answer that a test gets is due to the end of a wait.
 const WAIT_MS: u64 = 60_000;
@@ -162,11 +162,14 @@ async fn a_worker_that_is_heard_at_any_node_keeps_its_jobs() {
         // A node answers the worker's waiting calls when it begins to listen for the worker.
         let mut elsewhere = attend(&sites[1], &[&other]).await;
         until_it_waits(&sites[1], &mut elsewhere, &other).await;
+        let complete = json!({"work_id": "other", "token": other["token"]}).to_string();
         let ended_at = Instant::now();
         drop(waiting);
-        news(&mut elsewhere).await;
-        let complete = json!({"work_id": "other", "token": other["token"]}).to_string();
-        let completed = sites[1].post("/work/complete", &complete).await;
+        let (completed, has_stalled) = with_stall(async {
+            news(&mut elsewhere).await;
+            sites[1].post("/work/complete", &complete).await
+        })
+        .await;
         let silent = ended_at.elapsed();
         let mut waiting = attend(&sites[2], &[&held]).await;
         drop(read_reply_within(&mut waiting, Duration::from_secs(2)).await);
@@ -174,7 +177,10 @@ async fn a_worker_that_is_heard_at_any_node_keeps_its_jobs() {
         if completed.status == 200 && job["attempt"] == 1 && job["state"] == "running" {
             return;
         }
-        assert!(silent >= SILENCE, "it called after {silent:?}: {completed:?} {job}");
+        assert!(
+            has_stalled && silent >= SILENCE,
+            "it called after {silent:?}: {completed:?} {job}"
+        );
         for site in &sites {
             site.handle.stop().await;
         }
