@@ -1,6 +1,9 @@
 //! A cluster whose own jobs fill its disks.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 use serde_json::{Value, json};
 
@@ -31,9 +34,15 @@ async fn small_cluster() -> (Vec<Site>, [Arc<Small>; 3]) {
 
 /// Adds jobs until they are refused, and returns their number.
 async fn fill(site: &Site) -> u64 {
-    let job = json!({"payload": "x".repeat(PAYLOAD_BYTES)}).to_string();
+    static NEXT: AtomicU64 = AtomicU64::new(0);
     for added in 0..1000 {
-        let answer = site.post("/work/add", &job).await;
+        let id = format!("fill-{}", NEXT.fetch_add(1, Ordering::Relaxed));
+        let job = json!({"work_id": id, "payload": "x".repeat(PAYLOAD_BYTES)}).to_string();
+        let mut answer = site.post("/work/add", &job).await;
+        // The leader may change while an add is under way. Like a client, ask again with the same id.
+        if answer.json()["code"] == "outcome_unknown" {
+            answer = site.post("/work/add", &job).await;
+        }
         if answer.status >= 300 {
             assert_eq!(answer.json()["code"], "disk_full", "{answer:?}");
             return added;
