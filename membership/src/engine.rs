@@ -4,6 +4,7 @@ use std::{
     net::SocketAddr,
     num::NonZeroU64,
     sync::{Arc, PoisonError, RwLock, RwLockWriteGuard},
+    time::Duration,
 };
 
 use bytes::{BufMut as _, Bytes};
@@ -86,6 +87,10 @@ pub(crate) struct Engine {
     /// Whether this member has concluded a death without hearing anybody. Then the fault may be its own, so it spreads
     /// nothing until it hears somebody.
     is_deaf: bool,
+    /// When a datagram last came that none of this member's keys opens, µs.
+    unopened_us: Option<u64>,
+    /// A bit for each of the last probes that found a member alive, set if only other members heard it.
+    unanswered: u8,
     /// Set once this member has begun to leave. From then on it only listens for acknowledgements of its goodbye.
     goodbye: Option<Goodbye>,
     figures: Figures,
@@ -127,6 +132,8 @@ impl Engine {
             renewal: (0, 0),
             heard_us: now.us,
             is_deaf: false,
+            unopened_us: None,
+            unanswered: 0,
             goodbye: None,
             figures: Figures::default(),
         }
@@ -251,7 +258,7 @@ impl Engine {
         let mark = self.envelope.mark();
         let gossip = match self.envelope.open(datagram, now.wall_ms) {
             Ok(gossip) => gossip,
-            Err(refusal) => return self.on_refusal(refusal),
+            Err(refusal) => return self.on_refusal(refusal, now),
         };
         if let Some(goodbye) = &mut self.goodbye {
             return goodbye.on_gossip(gossip);
@@ -280,6 +287,11 @@ impl Engine {
                 if self.foca.iter_members().all(|it| it.id().address() != forgotten.address()) {
                     self.effects.distances.forget(forgotten.address());
                 }
+            }
+            if matches!(timer, Timer::ChangeSuspectToDown { .. }) && self.has_old_key(now) {
+                let period = Duration::from_millis(self.profile.timers().period_ms);
+                self.effects.submit_after(timer, period);
+                continue;
             }
             if let Err(error) = self.foca.handle_timer(timer, &mut self.effects) {
                 tracing::debug!(%error, "a timer failed");
@@ -478,6 +490,9 @@ impl Engine {
                 let probe = Probe { of, number, sent_us: now.us, is_answered: false };
                 if let Some(ended) = self.probe.replace(probe) {
                     self.copies.on_probe_ended(ended.is_answered);
+                    if self.state_of(&ended.of) == Some(State::Alive) {
+                        self.unanswered = self.unanswered << 1 | u8::from(!ended.is_answered);
+                    }
                 }
                 for suspect in std::mem::take(&mut self.suspects) {
                     self.look_at(suspect, now);
@@ -632,7 +647,18 @@ impl Engine {
         }
     }
 
-    fn on_refusal(&mut self, refusal: Refusal) {
+    /// Whether the others seem to be changing to a key that this member lacks. They still open its datagrams then, and would
+    /// believe its deaths, but it misses their refutations.
+    fn has_old_key(&self, now: Now) -> bool {
+        let suspicion_us = 1_000 * self.profile.timers().suspicion_ms;
+        self.unopened_us.is_some_and(|at_us| now.us - at_us < suspicion_us)
+            && self.unanswered.count_ones() >= 2
+    }
+
+    fn on_refusal(&mut self, refusal: Refusal, now: Now) {
+        if matches!(refusal, Refusal::Unopened) {
+            self.unopened_us = Some(now.us);
+        }
         let count = match refusal {
             Refusal::Malformed => &mut self.figures.dropped_malformed,
             Refusal::Unopened => &mut self.figures.dropped_unopened,

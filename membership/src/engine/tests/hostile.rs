@@ -6,7 +6,7 @@ use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::world::World;
 use crate::{
-    Figures, Identity, Keyring, Profile,
+    Event, Figures, Identity, Keyring, MemberState, Profile,
     envelope::{Envelope, SEAL_BYTES},
 };
 
@@ -116,6 +116,31 @@ fn a_recorded_datagram_is_dropped_however_much_later_it_comes() {
         assert_eq!(replayed + figures.dropped_stale - before.dropped_stale, 200, "{pause_ms}");
     }
     assert_eq!(figures.dropped_refused, 0);
+}
+
+// Situation: the key changes, and the last member keeps the old one. The others still open its datagrams, but one after the
+// other seals with the new key. Claim: none of the deaths that it assumes meanwhile reaches them.
+#[test]
+fn a_member_that_keeps_the_old_key_has_nobody_declared_down() {
+    let both = Keyring::new(vec![[2; 32], [1; 32]]);
+    for seed in 0..50 {
+        let mut world = World::of(6, Profile::Lan, seed);
+        let rekey = |world: &mut World, place, keyring: &Keyring| {
+            world.turn(place, |engine, _| engine.rekey("main", keyring));
+        };
+        (0..5).for_each(|place| rekey(&mut world, place, &Keyring::new(vec![[1; 32], [2; 32]])));
+        rekey(&mut world, 5, &keyring(1));
+        world.run_ms(1_000 + seed);
+        // The three servers change at once, and each worker when it next asks for the keys.
+        for changed in [0..3, 3..4, 4..5] {
+            changed.for_each(|place| rekey(&mut world, place, &both));
+            world.run_ms(2_000 + 7 * seed);
+        }
+        assert_eq!(world.state(0, 5), Some(MemberState::Down), "seed {seed}");
+        let is_false = |(_, event): &&(u64, Event)| matches!(event, Event::Down(it) if it.identity.name() != "n5");
+        let mut events = world.nodes[..5].iter().flat_map(|node| &node.events);
+        assert_eq!(events.find(is_false), None, "seed {seed}");
+    }
 }
 
 #[test]
