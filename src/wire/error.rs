@@ -69,9 +69,9 @@ codes! {
     InvalidArgument "invalid_argument" 400 Never No
         "A field is missing, unknown, sent twice, out of range, or has the wrong type. `details.field` names it. With status 415, the server doesn't support the body's `Content-Encoding`.";
     Unauthorized "unauthorized" 401 Never No
-        "The node requires an [access token](cluster.md#access-tokens), and the request has none. Or the request's token is unknown, expired or revoked.";
+        "The node requires an [access token](security.md#access-tokens), and the request has none. Or the request's token is unknown, expired or revoked.";
     Forbidden "forbidden" 403 Never No
-        "The access token doesn't allow this call (`details.scope` names the required scope). Or the call is only accepted from the node's own machine, or with a token for `admin` from `queue token create`: `/admin/*`, `/cluster/*`, `/tokens` and `POST /election/*`. Or a web page of another site sent the request.";
+        "The access token doesn't allow this call (`details.scope` names the required scope). Or the call is only accepted from the node's own machine, or with a token for `admin` from `queue token create`: `/admin/*`, `/cluster/*`, `/tokens` and `POST /election/*`. Or the cluster is closed, and the request came without HTTPS, as from `queue` without a token. Or a web page of another site sent the request.";
     NotFound "not_found" 404 Never No
         "The job, queue, schedule, worker, voter, access token or path doesn't exist.";
     MethodNotAllowed "method_not_allowed" 405 Never No
