@@ -1,6 +1,6 @@
 //! The options of a member, and the environment that it runs in.
 
-use std::{fmt, net::SocketAddr, sync::Arc};
+use std::{fmt, net::SocketAddr, num::NonZeroU64, sync::Arc};
 
 use crate::{Datagrams, Keyring, Profile};
 
@@ -15,6 +15,8 @@ pub struct Options {
     /// The cluster's name. Members of different clusters ignore each other. It must have 1 to
     /// [`CLUSTER_BYTES_MAX`] bytes.
     pub cluster: String,
+    /// The cluster that the member belongs to from its first datagram on, if that is known. See [`crate::Membership::belong_to`].
+    pub cluster_id: Option<NonZeroU64>,
     /// The address to receive datagrams on. Port 0 takes any free port.
     pub listen: SocketAddr,
     /// The address that the others send to. It must belong to one host. Port 0 takes the port of

@@ -91,12 +91,15 @@ pub(crate) fn start(
         orders: Mutex::default(),
         is_ordered: Notify::new(),
     });
-    let Options { cluster, profile, keyring, seeds, .. } = options;
+    let Options { cluster, cluster_id, profile, keyring, seeds, .. } = options;
     let now = Now { us: 0, wall_ms: environment.clock.wall_ms() };
     let (name, address) = (identity.shared_name(), identity.address());
     let setup =
         Setup { identity, cluster: cluster.clone(), keyring, profile, seed: environment.seed };
-    let engine = Engine::new(setup, roster, now);
+    let mut engine = Engine::new(setup, roster, now);
+    if let Some(cluster_id) = cluster_id {
+        engine.belong_to(cluster_id, now);
+    }
     tracing::info!(%name, %address, ?profile, key_id = engine.key_id(), "gossip begins");
     let task = Task {
         cluster,

@@ -32,6 +32,7 @@ fn options(name: &str, listen: SocketAddr, seeds: &[SocketAddr]) -> Options {
     Options {
         name: name.into(),
         cluster: "udp".into(),
+        cluster_id: None,
         listen,
         advertise: listen,
         profile: Profile::Lan,
@@ -293,4 +294,18 @@ async fn keys_change_while_the_members_run() {
     for member in [n1, n2, late] {
         member.stop().await;
     }
+}
+
+#[tokio::test]
+async fn a_copy_stays_apart_from_its_first_datagram_on() {
+    let open = async |name, listen, cluster_id: u64, seeds: &[SocketAddr]| {
+        let options =
+            Options { cluster_id: cluster_id.try_into().ok(), ..options(name, listen, seeds) };
+        Membership::open(options, environment()).await.unwrap()
+    };
+    let seed = free();
+    let original = open("original", seed, 7, &[]).await;
+    let copy = open("copy", free(), 8, &[seed]).await;
+    until("the original refuses the copy", || original.figures().dropped_refused > 0).await;
+    assert!(original.member("copy").is_none() && copy.member("original").is_none());
 }

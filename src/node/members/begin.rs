@@ -3,6 +3,7 @@
 use std::{
     io,
     net::SocketAddr,
+    num::NonZeroU64,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -93,6 +94,7 @@ impl Start {
         let options = Options {
             name: options.name,
             cluster: options.cluster,
+            cluster_id: NonZeroU64::new(inner.subject.card().cluster_id),
             listen: options.listen,
             advertise: address,
             profile: options.profile,
