@@ -33,6 +33,8 @@ const NOT_FOUND: u16 = 404;
 
 /// A schedule at work.
 pub(crate) struct Timetable {
+    /// When it was first asked for, and its next time in the answer. It may have had times between the two.
+    asked_at: u64,
     first_ms: u64,
     /// The longest time by which a job was early, ms.
     ahead_ms: Background<u64>,
@@ -48,6 +50,7 @@ impl Timetable {
         };
         let set = json!({"every_ms": PERIOD_MS, "missed": "all", "missed_max": 1000,
             "job": {"queue": QUEUE, "work_type": QUEUE, "payload": {}}});
+        let asked_at = now_ms();
         let answer = cluster.eventually("a schedule is set", || {
             put(&format!("/queues/{QUEUE}"), &json!({"private": true}))
                 .filter(|answer| answer.status < 300)?;
@@ -69,7 +72,7 @@ impl Timetable {
             }
             ahead_ms
         })?;
-        Ok(Some(Self { first_ms, ahead_ms }))
+        Ok(Some(Self { asked_at, first_ms, ahead_ms }))
     }
 
     /// Pauses the schedule once it has caught up, and writes down which times have a job.
@@ -91,8 +94,10 @@ impl Timetable {
         let jobs =
             cluster.eventually("the jobs of the schedule are listed", || jobs(control, node))?;
         let ahead_ms = self.ahead_ms.finish().unwrap_or(0);
+        let first_ms =
+            jobs.iter().copied().filter(|at| *at >= self.asked_at).fold(self.first_ms, u64::min);
         recorder.watch(|t| {
-            let (schedule, period_ms, first_ms) = ("tick".to_owned(), PERIOD_MS, self.first_ms);
+            let (schedule, period_ms) = ("tick".to_owned(), PERIOD_MS);
             Some(Record::Times(Times {
                 t,
                 schedule,
