@@ -4,10 +4,13 @@ use std::path::Path;
 
 use membership::Keyring;
 
-pub use crate::node::fuzzing::{calls, entries, snapshots};
 use crate::{
     config::{Config, ConfigFile, ProcessEnvironment, Raw, Side, text_of},
     http::Access,
+};
+pub use crate::{
+    http::sqs::fuzzing::sqs,
+    node::fuzzing::{calls, entries, snapshots},
 };
 
 /// Reads `bytes` as each file that an operator writes: the configuration (YAML and TOML), access tokens and keys. A server
@@ -53,5 +56,6 @@ mod tests {
         replay("entries", entries);
         replay("settings", settings);
         replay("snapshots", snapshots);
+        replay("sqs", sqs);
     }
 }

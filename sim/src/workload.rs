@@ -476,7 +476,8 @@ fn answered(rev: u64, answer: Answer) -> Ending {
         | Answer::Audited(first)
         | Answer::WorkerDown(first) => once(first),
         Answer::RoomMade(steps) => ok(json!({"steps": steps})),
-        Answer::SharePaused => ok(json!({})),
+        Answer::AddedTo { once: first, .. } => once(first),
+        Answer::SharePaused | Answer::LeaseSet => ok(json!({})),
     }
 }
 

@@ -8,7 +8,7 @@
 //! One table (`api/routes.rs`) lists all routes. The router and `GET /openapi.json` are built from it. `DESIGN.md` says which
 //! part may use which.
 //!
-//! **Invariant:** every error is answered with the JSON of [`crate::wire::ApiError`].
+//! **Invariant:** every error is answered with the JSON of [`crate::wire::ApiError`], except to calls of the SQS protocol (`sqs`).
 
 mod answer;
 mod api;
@@ -17,6 +17,7 @@ mod connection;
 mod convert;
 mod server;
 mod shared;
+pub(crate) mod sqs;
 
 pub use connection::{Exposure, Hold, Limits};
 pub use convert::command;

@@ -6,14 +6,15 @@ use bytes::Bytes;
 
 use super::Asker;
 use crate::queue::{
-    Action, Add, AddUnique, AddWith, AuditRecord, Beat, BoundDeadLetters, BulkAction, Cancel,
-    ChangeJob, Claim, ClaimWith, ClockMs, Command, Complete, CompleteUnique, CompleteWith,
-    Conditions, ConfigureQueue, CreateToken, Delay, DiscardJobs, Entry, Fail, Fire, GroupName, Has,
-    Heartbeat, Holding, JobChange, JobId, JobNumber, JobState, MakeRoom, Missed, Need, NewJob,
-    OnDependencyFailure, OnDuplicate, OnJobs, Operation, Overlap, Patch, PauseShare, Payload,
-    Permission, QueueName, QueuePattern, Release, RequestId, Retry, RetryJobs, Rev, ScheduleName,
-    Scope, SecretHash, SetPlacement, SetQueue, SetSchedule, SetShareLimits, ShareName, Stamp,
-    TakeOver, Times, Token, TokenName, UNIQUE_TAG, Version, WallMs, WorkType, WorkerDown, WorkerId,
+    Action, Add, AddTo, AddUnique, AddWith, AuditRecord, Beat, BoundDeadLetters, BulkAction,
+    Cancel, CancelLate, ChangeJob, Claim, ClaimWith, ClockMs, Command, Complete, CompleteUnique,
+    CompleteWith, Conditions, ConfigureQueue, CreateToken, Delay, DiscardJobs, Entry, Existence,
+    Fail, Fire, GroupName, Has, Heartbeat, Holding, JobChange, JobId, JobNumber, JobState,
+    MakeRoom, Missed, Need, NewJob, OnDependencyFailure, OnDuplicate, OnJobs, Operation, Overlap,
+    Patch, PauseShare, Payload, Permission, QueueName, QueuePattern, Release, RequestId, Retry,
+    RetryJobs, Rev, ScheduleName, Scope, SecretHash, SetLease, SetPlacement, SetQueue,
+    SetRetryPolicy, SetSchedule, SetShareLimits, ShareName, Stamp, TakeOver, Times, Token,
+    TokenName, UNIQUE_TAG, Version, WallMs, WorkType, WorkerDown, WorkerId,
 };
 
 pub(super) const SOON: Duration = Duration::from_secs(10);
@@ -119,6 +120,9 @@ fn name(command: &Command) -> &'static str {
         Command::AddUnique(_) => "add_unique",
         Command::CompleteUnique(_) => "complete_unique",
         Command::PauseShare(_) => "pause_share",
+        Command::AddTo(_) => "add_to",
+        Command::SetLease(_) => "set_lease",
+        Command::CancelLate(_) => "cancel_late",
         Command::Operate(operation) => match operation.action {
             Action::RetryJob(_) => "retry_job",
             Action::RetryJobs(_) => "retry_jobs",
@@ -267,7 +271,7 @@ fn actions_since_5() -> [Action; 5] {
 }
 
 /// The commands that version 6 of the log added.
-fn commands_since_6() -> [Command; 4] {
+fn commands_since_6() -> [Command; 7] {
     let keyed =
         |name| NewJob { tags: [(UNIQUE_TAG.to_owned(), "k".to_owned())].into(), ..new_job(name) };
     let conditions = vec![Conditions { share: Some(share()), ..Conditions::default() }];
@@ -279,6 +283,7 @@ fn commands_since_6() -> [Command; 4] {
     let modes = [OnDuplicate::Skip, OnDuplicate::Follow, OnDuplicate::Replace].map(Some);
     let modes = modes.into_iter().chain([None]).collect();
     let complete = Complete { holding: holding("j", 4), result: None, then: vec![keyed("next")] };
+    let add_to = AddTo { job: new_job("j"), conditions: conditions[0].clone(), key: Some(7) };
     let with = CompleteWith { complete, conditions };
     [
         reach().limit(Command::Cancel(Cancel { job: id("j") })),
@@ -288,6 +293,9 @@ fn commands_since_6() -> [Command; 4] {
             modes: vec![Some(OnDuplicate::Follow)],
         })),
         Command::PauseShare(PauseShare { holding: holding("j", 4), ms: 60_000 }),
+        Command::AddTo(Box::new(add_to)),
+        Command::SetLease(SetLease { holding: holding("j", 4), lease_ms: 500 }),
+        Command::CancelLate(CancelLate { holding: holding("j", 4), queue: queue("q") }),
     ]
 }
 
@@ -301,6 +309,13 @@ fn actions_since_6() -> [Action; 2] {
             rate: Patch::Set(100),
             period_ms: Patch::Set(60_000),
         },
+        retries: SetRetryPolicy {
+            max_age_ms: Patch::Set(5_000),
+            dead_letters_to: Patch::Set(queue("dead")),
+            dead_letters_after: Patch::Set(2),
+        },
+        notes: [("new".to_owned(), Some("text".to_owned())), ("old".to_owned(), None)].into(),
+        only_if: Some(Existence::Exists),
     };
     [
         Action::ConfigureQueue(Box::new(configure)),

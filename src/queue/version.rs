@@ -23,7 +23,8 @@ impl Version {
     /// There are access tokens, and an audit.
     pub(crate) const FIFTH: Self = Self(5);
     /// Commands may be limited to some queues. Tombstones know their queue. A schedule's job gets another id if a job of
-    /// another queue has taken its own. There are unique jobs, and limits and pauses for shares.
+    /// another queue has taken its own. There are unique jobs, limits and pauses for shares, and queues that give up on
+    /// jobs by their age or move them as dead letters.
     pub const SIXTH: Self = Self(6);
 
     /// Checks that this build can follow this version.
@@ -106,7 +107,8 @@ impl Command {
             | Self::CompleteWith(_)
             | Self::Fire(_) => 4,
             Self::MakeRoom(_) => 5,
-            Self::Within(_) | Self::AddUnique(_) | Self::CompleteUnique(_) | Self::PauseShare(_) => 6,
+            Self::Within(_) | Self::AddUnique(_) | Self::CompleteUnique(_) | Self::PauseShare(_)
+| Self::AddTo(_) | Self::SetLease(_) | Self::CancelLate(_) => 6,
         }
     }
 }

@@ -6,7 +6,10 @@ use hkdf::Hkdf;
 use p256::ecdsa::SigningKey;
 use sha2::Sha256;
 
-use crate::authority::{Authority, base32};
+use crate::{
+    AwsSecrets,
+    authority::{Authority, base32},
+};
 
 /// The length of a cluster key, bytes.
 pub const KEY_BYTES: usize = 32;
@@ -56,13 +59,18 @@ impl ClusterKey {
         expand(&self.hkdf, format!("gossip {number}").as_bytes())
     }
 
+    /// Returns what makes the secrets of AWS access keys.
+    pub fn aws_secrets(&self) -> AwsSecrets {
+        AwsSecrets(self.hkdf.clone())
+    }
+
     /// Returns the access token of the cluster's operator: `q1_PIN_SECRET`.
     pub fn operator_token(&self) -> &str {
         &self.operator_token
     }
 }
 
-fn expand(hkdf: &Hkdf<Sha256>, label: &[u8]) -> [u8; KEY_BYTES] {
+pub(crate) fn expand(hkdf: &Hkdf<Sha256>, label: &[u8]) -> [u8; KEY_BYTES] {
     let mut bytes = [0; KEY_BYTES];
     hkdf.expand(label, &mut bytes).expect("HKDF-SHA-256 gives up to 8160 bytes");
     bytes

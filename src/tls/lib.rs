@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!                  ┌──▶ gossip keys     seal the gossip of servers and workers
+//!                  ├──▶ AWS secrets     sign the calls of SQS clients
 //!  cluster key ────┼──▶ operator token  for `queue` on a server
 //!   (32 bytes)     └──▶ CA ──┬────────▶ pin             tells clients which CA to trust
 //!                            └────────▶ ServerIdentity  a server's certificate, made at its start
@@ -13,12 +14,14 @@
 //! Nothing here reads a file or opens a connection.
 
 mod authority;
+mod aws;
 mod cluster_key;
 mod outside;
 mod peer;
 mod server;
 
 pub use authority::pin_of;
+pub use aws::{AWS_SCHEME, AwsKeyId, AwsRequest, AwsSecrets, AwsSignature};
 pub use cluster_key::{ClusterKey, KEY_BYTES};
 pub use outside::{OutsideCertificate, OutsideError};
 pub use peer::node_of;

@@ -11,8 +11,8 @@ use super::{
     schema::{DurationMs, Setting},
 };
 use crate::queue::{
-    MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX, RequestId, Rev, SHARE_PAUSE_BY_OPERATOR_MS_MAX,
-    SHARE_PERIOD_MS_MAX, SHARE_PERIOD_MS_MIN, ShareName,
+    MAX_AGE_MS_MAX, MAX_AGE_MS_MIN, MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX, RequestId, Rev,
+    SHARE_PAUSE_BY_OPERATOR_MS_MAX, SHARE_PERIOD_MS_MAX, SHARE_PERIOD_MS_MIN, ShareName,
 };
 
 /// The highest limit of a queue: the largest integer that all JSON parsers read exactly.
@@ -70,6 +70,20 @@ pub struct SetQueueRequest {
     #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
     #[schemars(with = "Setting<DurationMs>", extend("minimum" = SHARE_PERIOD_MS_MIN, "maximum" = SHARE_PERIOD_MS_MAX))]
     pub share_rate_period_ms: Patch<u64>,
+    /// Jobs without `max_attempts` and `expires_in_ms` get attempts until they are this old, counted from the end of their
+    /// delay. Then they expire. A queue can't have both this and `max_attempts`.
+    #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
+    #[schemars(with = "Setting<DurationMs>", extend("minimum" = MAX_AGE_MS_MIN, "maximum" = MAX_AGE_MS_MAX))]
+    pub max_age_ms: Patch<u64>,
+    /// A private queue to which jobs move instead of failing. They are `pending` there, with new attempts. The queue is created
+    /// if needed.
+    #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
+    #[schemars(with = "Setting<QueueName>")]
+    pub dead_letters_to: Patch<QueueName>,
+    /// Jobs also move there after this many attempts, even if they have more. Requires `dead_letters_to`.
+    #[serde(skip_serializing_if = "is_kept", serialize_with = "patch")]
+    #[schemars(with = "Setting<u32>", extend("minimum" = 1, "maximum" = MAX_ATTEMPTS_MAX))]
+    pub dead_letters_after: Patch<u32>,
     /// Makes the call safe to retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<RequestId>,
@@ -98,6 +112,13 @@ impl SetQueueRequest {
                 fields
                     .duration_ms("share_rate_period_ms", SHARE_PERIOD_MS_MIN..=SHARE_PERIOD_MS_MAX)
             })?,
+            max_age_ms: fields.patch("max_age_ms", |fields| {
+                fields.duration_ms("max_age_ms", MAX_AGE_MS_MIN..=MAX_AGE_MS_MAX)
+            })?,
+            dead_letters_to: fields.patch("dead_letters_to", |fields| {
+                fields.name("dead_letters_to", QueueName::parse)
+            })?,
+            dead_letters_after: number(&mut fields, "dead_letters_after", MAX_ATTEMPTS_MAX)?,
             request_id: fields.request_id()?,
         };
         fields.finish_of::<Self>().map(|()| request)
@@ -284,6 +305,15 @@ pub struct Queue {
     /// The period of `share_rate`, in ms; absent: 1 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub share_rate_period_ms: Option<u64>,
+    /// The age at which jobs expire, in ms, if that limits their attempts instead of `max_attempts`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_age_ms: Option<u64>,
+    /// The queue to which jobs move instead of failing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letters_to: Option<QueueName>,
+    /// After how many attempts jobs move there, even if they have more.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letters_after: Option<u32>,
     /// How many unfinished jobs the queue has.
     pub jobs: u64,
     /// The bytes of their payloads.

@@ -208,6 +208,21 @@ pub struct RevokeTokenResponse {
     pub rev: Rev,
 }
 
+/// The answer to `GET /aws-key`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AwsKeyResponse {
+    /// The value for `AWS_ACCESS_KEY_ID`.
+    pub access_key_id: String,
+    /// The value for `AWS_SECRET_ACCESS_KEY`. It changes with the cluster key.
+    pub secret_access_key: String,
+}
+
+impl std::fmt::Debug for AwsKeyResponse {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "AwsKeyResponse({})", self.access_key_id)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

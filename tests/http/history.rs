@@ -1,41 +1,18 @@
 //! Finished jobs, in the queue's state and in the archive.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use quorate::{
     archive::{DiskArchive, Options},
-    node::{Archive, Clock, FileSystem, MachineClock},
+    node::{Archive, FileSystem},
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{self, PATIENCE, Setup, Site, pause};
+use crate::support::{self, Ahead, PATIENCE, Setup, Site, pause};
 
 /// The time after which a finished job is in the archive, ms: the queue's retention and a little more.
 const RETENTION_MS: u64 = 3_600_000 + 1_000;
-
-/// The machine's clock, plus the time that the test has skipped.
-#[derive(Debug)]
-struct Ahead {
-    machine: MachineClock,
-    ahead_ms: AtomicU64,
-}
-
-impl Clock for Ahead {
-    fn monotonic_ms(&self) -> u64 {
-        self.machine.monotonic_ms() + self.ahead_ms.load(Ordering::Relaxed)
-    }
-
-    fn wall_ms(&self) -> u64 {
-        self.machine.wall_ms() + self.ahead_ms.load(Ordering::Relaxed)
-    }
-}
 
 /// A node with an archive, whose time the test can skip.
 struct Bench {
@@ -56,8 +33,7 @@ impl Bench {
             space: Arc::new(FileSystem),
         }));
         archive.start();
-        let ahead_ms = AtomicU64::new(0);
-        let clock = Arc::new(Ahead { machine: MachineClock::start(), ahead_ms });
+        let clock = Ahead::start();
         // With the first version of the log, failed jobs move to the archive with the others.
         let setup = Setup {
             archive: archive.clone(),
@@ -83,7 +59,7 @@ impl Bench {
 
     /// Skips the retention of finished jobs, until the archive has this many jobs.
     async fn archive_all(&self, jobs: u64) {
-        self.clock.ahead_ms.fetch_add(RETENTION_MS, Ordering::Relaxed);
+        self.clock.skip(RETENTION_MS);
         let archived = async {
             while self.archive.status().jobs < jobs {
                 // An entry without other effects, which updates the clock of the state.
@@ -192,7 +168,7 @@ async fn an_earlier_job_of_the_same_id_does_not_stand_for_a_tombstone() {
     assert!(bench.archive.close(PATIENCE));
     let second = bench.site.get("/work/get/same").await.json();
     assert_eq!((&second["state"], second.get("archived")), (&json!("completed"), None));
-    bench.clock.ahead_ms.fetch_add(RETENTION_MS, Ordering::Relaxed);
+    bench.clock.skip(RETENTION_MS);
     let buried = async {
         while bench.site.get("/work/get/same").await.json().get("tombstone").is_none() {
             pause().await;

@@ -41,6 +41,7 @@ mod rust_client;
 mod schedules;
 mod schemas;
 mod share_limits;
+mod sqs;
 mod statistics;
 mod steps;
 mod support;

@@ -64,6 +64,7 @@ const ROUTES: &[&str] = &[
     "GET /peers",
     "GET /gossip/peers",
     "GET /gossip/keys",
+    "GET /aws-key",
     "GET /events",
     "GET /metrics",
     "GET /openapi.json",
@@ -237,6 +238,12 @@ async fn the_schemas_of_requests_are_what_the_server_reads() {
             }
             let mut body = least.clone();
             body[name] = least_of(schema, &document);
+            // These settings of a queue depend on others.
+            match (path.as_str(), name.as_str()) {
+                ("/queues/name", "dead_letters_after") => body["dead_letters_to"] = json!("dead"),
+                ("/queues/name", "max_attempts") => body["max_age_ms"] = Value::Null,
+                _ => {}
+            }
             let reply = site.send(verb, path, &[], body.to_string().as_bytes()).await;
             assert_ne!(reply.status, 400, "{call} {body}: {reply:?}");
         }

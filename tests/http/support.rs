@@ -5,7 +5,7 @@ use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU16, Ordering},
+        atomic::{AtomicU16, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -47,6 +47,33 @@ const LIFELINE: raft::Lifeline = raft::Lifeline { ping_ms: 100, silence_ms: 3_00
 /// The pause between two checks of a condition. Without it, the checks take the processor from the nodes.
 pub(crate) async fn pause() {
     sleep(Duration::from_millis(5)).await;
+}
+
+/// The machine's clock, plus the time that a test has skipped.
+#[derive(Debug)]
+pub(crate) struct Ahead {
+    machine: MachineClock,
+    ahead_ms: AtomicU64,
+}
+
+impl Ahead {
+    pub(crate) fn start() -> Arc<Self> {
+        Arc::new(Self { machine: MachineClock::start(), ahead_ms: AtomicU64::new(0) })
+    }
+
+    pub(crate) fn skip(&self, ms: u64) {
+        self.ahead_ms.fetch_add(ms, Ordering::Relaxed);
+    }
+}
+
+impl Clock for Ahead {
+    fn monotonic_ms(&self) -> u64 {
+        self.machine.monotonic_ms() + self.ahead_ms.load(Ordering::Relaxed)
+    }
+
+    fn wall_ms(&self) -> u64 {
+        self.machine.wall_ms() + self.ahead_ms.load(Ordering::Relaxed)
+    }
 }
 
 /// The options of a node.

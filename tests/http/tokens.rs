@@ -27,6 +27,7 @@ const WHO: &[(&str, &str)] = &[
          GET /workers/{node_id}, GET /status, GET /election/status, GET /lease/status, GET /gossip/peers, \
          GET /events, GET /metrics, GET /openapi.json",
     ),
+    ("read add claim manage work admin", "GET /aws-key"),
     ("read claim work admin", "GET /peers"),
     ("add work admin", "POST /work/add, POST /work/add_batch"),
     (

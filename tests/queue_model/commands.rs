@@ -3,6 +3,7 @@
 
 mod audit;
 mod conditions;
+mod giving_up;
 mod many;
 mod operations;
 mod schedules;
@@ -45,6 +46,8 @@ pub(crate) struct Profile {
     pub(crate) teams_from: u32,
     /// Whether there are unique jobs and limits of shares, once the log has version 6.
     pub(crate) has_keys: bool,
+    /// Whether queues give up on jobs, once the log has version 6.
+    pub(crate) gives_up: bool,
 }
 
 impl Profile {
@@ -82,6 +85,7 @@ impl Profile {
             has_tokens: false,
             teams_from,
             has_keys: seed % 13 < 5,
+            gives_up: (4..9).contains(&(seed % 13)),
         }
     }
 }
@@ -169,6 +173,9 @@ impl Generator {
         if self.has_teams() && self.profile.has_keys {
             self.add_unique(&mut commands);
             self.add_share_limits(&mut commands);
+        }
+        if self.has_teams() && self.profile.gives_up {
+            self.add_giving_up(&mut commands);
         }
         if self.has_teams() {
             self.add_teams(&mut commands);

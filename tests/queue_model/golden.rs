@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, sync::Arc};
 use bincode::Options;
 use bytes::Bytes;
 use queue::{
-    Action, Add, AddUnique, AddWith, AuditRecord, Beat, Cancel, Capacity, ChangeJob, Claim,
+    Action, Add, AddTo, AddUnique, AddWith, AuditRecord, Beat, Cancel, Capacity, ChangeJob, Claim,
     ClaimWith, ClockMs, Command, Complete, Conditions, ConfigureQueue, CreateToken, Delay, Entry,
     Fail, GroupName, Has, Heartbeat, Holding, JobChange, JobId, Limits, Missed, Need, NewJob,
     OnDuplicate, Operation, Overlap, Patch, PauseShare, Permission, QueueName, QueuePattern, Reach,
     Record, RequestId, Retry, Rev, ScheduleName, Scope, SecretHash, SetPlacement, SetQueue,
-    SetSchedule, SetShareLimits, ShareName, Stamp, State, Times, Token, TokenName, UNIQUE_TAG,
-    Version, WallMs, WorkType, WorkerDown, WorkerId,
+    SetRetryPolicy, SetSchedule, SetShareLimits, ShareName, Stamp, State, Times, Token, TokenName,
+    UNIQUE_TAG, Version, WallMs, WorkType, WorkerDown, WorkerId,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -348,17 +348,23 @@ fn bytes_of_local_jobs_are_those_of_version_6() {
     assert_eq!((all.len(), xxh3_64(&all)), (728, 8_634_697_263_986_679_969), "{FORMAT}");
 }
 
-/// A job that a merged add has delayed, a queue with limits for its shares, and a share with a period and a pause.
+/// A job that a merged add has delayed, an add with a key, a queue with all settings of this version, and a share with a period
+/// and a pause.
 #[test]
 fn bytes_of_merged_adds_and_share_limits_are_those_of_version_6() {
     let configure = ConfigureQueue {
-        set: SetQueue::unchanged(job("one").queue),
-        placement: SetPlacement { is_private: None, reserve_after_ms: Patch::Keep },
         shares: SetShareLimits {
             max_leased: Patch::Set(3),
             rate: Patch::Set(100),
             period_ms: Patch::Set(60_000),
         },
+        retries: SetRetryPolicy {
+            max_age_ms: Patch::Set(5_000),
+            dead_letters_to: Patch::Set(QueueName::parse("dead").unwrap()),
+            dead_letters_after: Patch::Set(2),
+        },
+        notes: [("key".to_owned(), Some("text".to_owned()))].into(),
+        ..SetQueue::unchanged(job("one").queue).into()
     };
     let keyed = |name| NewJob { tags: [(UNIQUE_TAG.into(), "key".into())].into(), ..job(name) };
     let add = AddWith {
@@ -374,6 +380,11 @@ fn bytes_of_merged_adds_and_share_limits_are_those_of_version_6() {
         Command::AddUnique(Box::new(AddUnique { add, modes })),
         claim(1),
         Command::PauseShare(PauseShare { holding, ms: 500 }),
+        Command::AddTo(Box::new(AddTo {
+            job: job("sent"),
+            conditions: Conditions::default(),
+            key: Some(7),
+        })),
     ];
     let mut state = State::default();
     let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1_000_000) };
@@ -384,12 +395,13 @@ fn bytes_of_merged_adds_and_share_limits_are_those_of_version_6() {
     assert!(records.iter().any(|record| matches!(record, Record::Merged { .. })));
     assert!(records.iter().any(|record| matches!(record, Record::ShareLimits { .. })));
     assert!(records.iter().any(|record| matches!(record, Record::ShareTimes { .. })));
+    assert!(records.iter().any(|record| matches!(record, Record::RetryPolicy { .. })));
     let encoded: Vec<Vec<u8>> =
         records.iter().map(|record| options().serialize(record).unwrap()).collect();
     let all = encoded.concat();
     let decoded = encoded.iter().map(|bytes| options().deserialize::<Record>(bytes));
     assert_eq!(State::restore(decoded).unwrap(), state);
-    assert_eq!((all.len(), xxh3_64(&all)), (1035, 3_112_235_400_795_922_914), "{FORMAT}");
+    assert_eq!((all.len(), xxh3_64(&all)), (1506, 12_179_498_980_867_150_104), "{FORMAT}");
 }
 
 /// What the rules make of a long history that follows one version of them.
@@ -442,7 +454,7 @@ fn rules_make_of_a_history_what_each_version_made() {
     );
     assert_eq!(
         made_of_a_history(6, true),
-        (121_781, 14_610_863_959_111_171_795),
+        (129_666, 16_970_965_472_830_854_254),
         "version 6: {CHANGED}"
     );
     assert_eq!(

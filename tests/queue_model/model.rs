@@ -2,12 +2,14 @@
 //! cleverness. It shares the vocabulary of commands and answers with the rules, and nothing else.
 
 mod add;
+mod add_to;
 mod audit;
 mod bulk;
 mod changes;
 mod claim;
 mod conditions;
 mod encounters;
+mod giving_up;
 mod groups;
 mod holder;
 mod letters;
@@ -61,6 +63,10 @@ pub(crate) struct Model {
     pub(crate) memories: Vec<Memory>,
     /// The adds that created no job, for as long as they are remembered.
     pub(crate) merged: Vec<unique::Merged>,
+    /// The keys of adds, likewise.
+    keys: Vec<add_to::Key>,
+    /// Whether the jobs of the current command are local, whoever calls.
+    adds_local_jobs: bool,
     /// The periods of shares, and the ends of their pauses. Both outlive the share's jobs and its queue.
     periods: BTreeMap<share_limits::Share, share_limits::Period>,
     pauses: BTreeMap<share_limits::Share, u64>,
@@ -240,6 +246,8 @@ impl Model {
             workers: Vec::new(),
             memories: Vec::new(),
             merged: Vec::new(),
+            keys: Vec::new(),
+            adds_local_jobs: false,
             periods: BTreeMap::new(),
             pauses: BTreeMap::new(),
             schedules: Vec::new(),
@@ -309,6 +317,9 @@ impl Model {
                 self.complete(&it.with.complete, &it.with.conditions, &it.modes)
             }
             Command::PauseShare(pause) => self.pause_share_of_job(pause),
+            Command::AddTo(add) => self.add_to(add),
+            Command::SetLease(set) => self.set_lease(set),
+            Command::CancelLate(cancel) => self.cancel_late(cancel),
             Command::Fail(fail) => self.fail(fail),
             Command::Release(release) => self.release(release),
             Command::Cancel(cancel) => self.cancel(&cancel.job),

@@ -50,6 +50,18 @@ pub(crate) enum Rule {
     ShareLeases,
     PeriodOutlivesJobs,
     PauseNeedsToken,
+    AgeAfterAttempts,
+    AgeAfterDelay,
+    RaisedAgeSaves,
+    OnlyPrivateTargets,
+    AwaitedLettersFail,
+    LettersBeginAnew,
+    LettersLeaveGroups,
+    KeysApart,
+    DeletedQueuesStayAway,
+    AddedToIsLocal,
+    LeasesShorten,
+    LateCancelsStayInTheirQueue,
 }
 
 const RULES: [Rule; 37] = [
@@ -102,12 +114,28 @@ const RULES_WITH_KEYS: [Rule; 6] = [
     Rule::PauseNeedsToken,
 ];
 
+/// The rules that only runs with queues that give up can notice.
+const RULES_OF_GIVING_UP: [Rule; 12] = [
+    Rule::AgeAfterAttempts,
+    Rule::AgeAfterDelay,
+    Rule::RaisedAgeSaves,
+    Rule::OnlyPrivateTargets,
+    Rule::AwaitedLettersFail,
+    Rule::LettersBeginAnew,
+    Rule::LettersLeaveGroups,
+    Rule::KeysApart,
+    Rule::DeletedQueuesStayAway,
+    Rule::AddedToIsLocal,
+    Rule::LeasesShorten,
+    Rule::LateCancelsStayInTheirQueue,
+];
+
 /// Within so many seeds each has to be noticed.
 const SEEDS: u64 = 100;
 
 #[test]
 fn a_rule_that_is_ignored_is_noticed() {
-    for rule in RULES.into_iter().chain(RULES_WITH_KEYS) {
+    for rule in RULES.into_iter().chain(RULES_WITH_KEYS).chain(RULES_OF_GIVING_UP) {
         let noticed = (5_000..5_000 + SEEDS).find(|seed| is_noticed(*seed, rule));
         assert!(noticed.is_some(), "nothing shows that {rule:?} is ignored");
     }
@@ -115,8 +143,14 @@ fn a_rule_that_is_ignored_is_noticed() {
 
 fn is_noticed(seed: u64, rule: Rule) -> bool {
     let has_keys = RULES_WITH_KEYS.contains(&rule);
-    let profile =
-        Profile { version: queue::VERSION, has_tokens: true, has_keys, ..Profile::of(seed) };
+    let gives_up = RULES_OF_GIVING_UP.contains(&rule);
+    let profile = Profile {
+        version: queue::VERSION,
+        has_tokens: true,
+        has_keys,
+        gives_up,
+        ..Profile::of(seed)
+    };
     let run = || {
         let mut generator = Generator::new(seed, profile);
         let mut pair = Pair::new(profile);

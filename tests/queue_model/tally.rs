@@ -349,6 +349,42 @@ const SHARE_LIMITS: &[&str] = &[
     "worker stays reserved beside a closed share",
 ];
 
+/// The cases of ages, moved dead letters, keys of adds and moved leases, likewise.
+const GIVING_UP: &[&str] = &[
+    "too old without an attempt",
+    "too old after attempts",
+    "saved by a higher age",
+    "saved by no age",
+    "age anew after a retry",
+    "both age and attempts refused",
+    "moved instead of failing",
+    "moved with attempts left",
+    "moved into a full queue",
+    "moved by a token for some queues",
+    "dead letter keeps a local group",
+    "dead letter leaves its group",
+    "dead letter with a share",
+    "awaited job fails instead of moving",
+    "no move without a private target",
+    "public target refused",
+    "circle of dead letters refused",
+    "operation: invalid dead_letters_after",
+    "operation: invalid notes",
+    "queue that exists left alone",
+    "added to a queue First",
+    "added to a queue Duplicate",
+    "queue not found",
+    "other job under a known key",
+    "key forgotten",
+    "lease ended at once",
+    "lease shortened",
+    "lease lengthened",
+    "foreign job met by a new lease",
+    "cancelled late",
+    "late cancel of a job in another queue",
+    "foreign job met by a late cancel",
+];
+
 /// What only happens while a number bounds the tombstones.
 const BEFORE_5: &[&str] = &["full"];
 
@@ -357,7 +393,7 @@ const BEFORE_5: &[&str] = &["full"];
 /// than 20 times. The runs of version 6 are fewer, and leave the earlier cases to those of version 5.
 pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
     if version == 6 {
-        for name in [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS].concat() {
+        for name in [SINCE_6, UNIQUE_JOBS, SHARE_LIMITS, GIVING_UP].concat() {
             assert_has_seen(tally, name, 20);
         }
         return;
@@ -423,6 +459,8 @@ fn names_of(answer: &Answer) -> Vec<String> {
         Answer::AccessChanged(once) => named("access changed", once),
         Answer::Audited(once) => named("audited", once),
         Answer::SharePaused => vec!["pause of a share accepted".into()],
+        Answer::AddedTo { once, .. } => named("added to a queue", once),
+        Answer::LeaseSet => vec!["lease set".into()],
         Answer::RoomMade(0) => vec!["no room to make".into()],
         Answer::RoomMade(_) => vec!["room made".into()],
     }

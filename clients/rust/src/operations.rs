@@ -15,15 +15,15 @@ use super::{
 use crate::{
     queue::{JobId, QueueName, ScheduleName, ShareName, TokenName, WorkerId},
     wire::{
-        AccessResponse, AccessToken, AuditResponse, BulkAmong, BulkRequest, BulkResponse,
-        ChangeRequest, ChangeResponse, CloseRequest, CountResponse, CreateTokenRequest,
-        CreateTokenResponse, DeadLettersResponse, DiscardRequest, DiscardResponse, ErrorsResponse,
-        GossipKeysResponse, ListForm, ListOrder, ListResponse, OperationRequest, PauseQueueRequest,
-        QueueOperated, QueueResponse, QueuesResponse, ReloadResponse, ResumeQueueRequest,
-        RetryRequest, RetryResponse, RevokeTokenResponse, ScheduleOperated, ScheduleResponse,
-        SchedulesResponse, SetDeadLettersRequest, SetQueueRequest, SetQueueResponse,
-        SetScheduleRequest, TokensResponse, WhyResponse, WorkerOperated, WorkerResponse,
-        WorkersResponse,
+        AccessResponse, AccessToken, AuditResponse, AwsKeyResponse, BulkAmong, BulkRequest,
+        BulkResponse, ChangeRequest, ChangeResponse, CloseRequest, CountResponse,
+        CreateTokenRequest, CreateTokenResponse, DeadLettersResponse, DiscardRequest,
+        DiscardResponse, ErrorsResponse, GossipKeysResponse, ListForm, ListOrder, ListResponse,
+        OperationRequest, PauseQueueRequest, QueueOperated, QueueResponse, QueuesResponse,
+        ReloadResponse, ResumeQueueRequest, RetryRequest, RetryResponse, RevokeTokenResponse,
+        ScheduleOperated, ScheduleResponse, SchedulesResponse, SetDeadLettersRequest,
+        SetQueueRequest, SetQueueResponse, SetScheduleRequest, TokensResponse, WhyResponse,
+        WorkerOperated, WorkerResponse, WorkersResponse,
     },
 };
 
@@ -358,6 +358,11 @@ impl Client {
             render: &render,
         };
         Ok(self.transport.call(&call).await?.body)
+    }
+
+    /// The AWS access key of this client's token, for programs that use SQS. Requires TLS and a token that the cluster keeps.
+    pub async fn aws_key(&self) -> Result<Answer<AwsKeyResponse>, ClientError> {
+        self.read("/aws-key", Persistence::OneRound).await
     }
 
     /// The keys of the cluster's gossip. Requires a token that may claim jobs of all queues.

@@ -15,9 +15,18 @@ export const LIMITS = {
   max_attempts: { label: "Attempts per job", flag: "max-attempts", unset: "3" },
   share_max_leased: { label: "Concurrency per share", flag: "share-max-leased", unset: "no limit" },
   share_rate: { label: "Rate per share", flag: "share-rate", unset: "no limit" },
+  max_age_ms: { label: "Give up at the age of", flag: "max-age", unset: "no limit" },
+  dead_letters_to: { label: "Dead letters move to", flag: "dead-letters-to", unset: "no queue" },
+  dead_letters_after: { label: "Attempts before they move", flag: "dead-letters-after", unset: "all" },
 };
 type Limit = keyof typeof LIMITS;
 export const LIMIT_NAMES = Object.keys(LIMITS) as Limit[];
+/** The placeholders of the limits that aren't plain numbers. */
+const TEXTS: Partial<Record<Limit, string>> = {
+  share_rate: "no limit, or 100/1m",
+  max_age_ms: "no limit, or 4d",
+  dead_letters_to: "no queue",
+};
 
 /** The period of `share_rate` if the queue sets none, ms. */
 const SHARE_PERIOD_MS = 1_000;
@@ -26,12 +35,16 @@ const sharePeriodOf = (queue: Queue) => exactDuration(queue.share_rate_period_ms
 /** `1,000`, `100 per 1m` or `no limit`. */
 export function describeLimit(queue: Queue, limit: Limit): string {
   const value = queue[limit];
+  if (typeof value === "string") return value;
+  if (limit === "max_attempts" && queue.max_age_ms) return "no limit";
   if (typeof value !== "number") return LIMITS[limit].unset;
+  if (limit === "max_age_ms") return exactDuration(value);
   return limit === "share_rate" ? `${number(value)} per ${sharePeriodOf(queue)}` : number(value);
 }
 
 /** A limit as its flag takes it, or an empty text. `share_rate` has its period: `100/1m`. */
 function formatLimit(queue: Queue, limit: Limit): string {
+  if (limit === "max_age_ms" && queue.max_age_ms) return exactDuration(queue.max_age_ms);
   const text = String(queue[limit] ?? "");
   return text && limit === "share_rate" ? `${text}/${sharePeriodOf(queue)}` : text;
 }
@@ -39,6 +52,12 @@ function formatLimit(queue: Queue, limit: Limit): string {
 /** Reads a field of the form. An empty one removes the limit. */
 function parseLimit(limit: Limit, text: string): SetQueueRequest {
   const { label } = LIMITS[limit];
+  if (limit === "dead_letters_to") return { dead_letters_to: text || null };
+  if (limit === "max_age_ms" && text) {
+    const ms = parseDuration(text);
+    if (ms === undefined) throw new Error(`${label} must be a duration, such as 12h or 4d.`);
+    return { max_age_ms: ms };
+  }
   if (limit !== "share_rate") return { [limit]: text ? parseWholeNumber(label, text) : null };
   if (!text) return { share_rate: null, share_rate_period_ms: null };
   if (/^\d+$/.test(text)) return { share_rate: parseWholeNumber(label, text), share_rate_period_ms: null };
@@ -79,7 +98,7 @@ export function editLimits(queue: Queue): Form<Limit> {
   const fieldOf = (limit: Limit): Field => ({
     label: LIMITS[limit].label,
     value: formatLimit(queue, limit),
-    ...(limit === "share_rate" ? { placeholder: "no limit, or 100/1m" } : { kind: "number", placeholder: LIMITS[limit].unset }),
+    ...(TEXTS[limit] ? { placeholder: TEXTS[limit] } : { kind: "number", placeholder: LIMITS[limit].unset }),
   });
   return {
     label: "Edit limits…",

@@ -504,9 +504,12 @@ export type Queue = {
   scheduled?: number;
 };
   bytes: number;
+  dead_letters_after?: number;
+  dead_letters_to?: QueueName;
   default_lease_ms: number | null;
   jobs: number;
   leased: number;
+  max_age_ms?: number;
   max_attempts: number | null;
   max_bytes: number | null;
   max_jobs: number | null;
@@ -546,9 +549,12 @@ export type QueueResponse = {
   scheduled?: number;
 };
   bytes: number;
+  dead_letters_after?: number;
+  dead_letters_to?: QueueName;
   default_lease_ms: number | null;
   jobs: number;
   leased: number;
+  max_age_ms?: number;
   max_attempts: number | null;
   max_bytes: number | null;
   max_jobs: number | null;
@@ -691,7 +697,10 @@ export type SchedulesResponse = {
 export type Scope = "read" | "add" | "claim" | "manage" | "work" | "admin";
 
 export type SetQueueRequest = {
+  dead_letters_after?: (number | null);
+  dead_letters_to?: (QueueName | null);
   default_lease_ms?: (DurationMs | null);
+  max_age_ms?: (DurationMs | null);
   max_attempts?: (number | null);
   max_bytes?: (number | null);
   max_jobs?: (number | null);
@@ -719,10 +728,13 @@ export type SetQueueResponse = {
   scheduled?: number;
 };
   bytes: number;
+  dead_letters_after?: number;
+  dead_letters_to?: QueueName;
   default_lease_ms: number | null;
   duplicate?: boolean;
   jobs: number;
   leased: number;
+  max_age_ms?: number;
   max_attempts: number | null;
   max_bytes: number | null;
   max_jobs: number | null;

@@ -17,6 +17,9 @@ import { StateIcon, StateLabel } from "../ui/state";
 import { Command, CopyButton, Reasons, Time } from "../ui/text";
 import { Value } from "../ui/value";
 
+/** The `max_attempts` of a job that only its age limits. */
+const ATTEMPTS_UNLIMITED = 2 ** 32 - 1;
+
 export function JobPage({ name: id }: { name: string }) {
   const { data: job, error } = useLive("GET /work/get/{work_id}", { work_id: id, related: true, ...STALE }, { changesWith: "time" });
   const isWaiting = job !== undefined && WAITING.includes(job.state);
@@ -267,7 +270,7 @@ function Details({ job }: { job: Job }) {
           </a>
         )}
       </Fact>
-      <Fact name="Max. attempts">{job.max_attempts}</Fact>
+      <Fact name="Max. attempts">{job.max_attempts === ATTEMPTS_UNLIMITED ? "no limit" : job.max_attempts}</Fact>
       <Fact name="Lease">{lease_ms && duration(lease_ms)}</Fact>
       <Fact name="Needs">
         {Object.entries(needs)

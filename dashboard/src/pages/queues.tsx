@@ -24,7 +24,11 @@ function limitsOf(queue: Queue): string {
   const ofShares = [share_max_leased && `${number(share_max_leased)} at a time`, share_rate && describeLimit(queue, "share_rate")].filter(
     Boolean,
   );
-  return [limits.length && `At most ${limits.join(", ")}`, ofShares.length && `Each share: at most ${ofShares.join(", ")}`]
+  return [
+    limits.length && `At most ${limits.join(", ")}`,
+    ofShares.length && `Each share: at most ${ofShares.join(", ")}`,
+    queue.dead_letters_to && `Dead letters move to ${queue.dead_letters_to}`,
+  ]
     .filter(Boolean)
     .join(". ");
 }

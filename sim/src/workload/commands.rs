@@ -16,7 +16,7 @@ use crate::conditions::{DISK_FULL, MEMORY_FULL};
 pub(super) const SHORT_RESULT_BYTES: usize = 256;
 
 /// The kinds of commands that clients submit, as [`kind`] names them. Claims go another way, and have their own checkers.
-pub const COMMANDS: [&str; 40] = [
+pub const COMMANDS: [&str; 43] = [
     "`add`",
     "`add` with conditions",
     "`start`",
@@ -57,6 +57,9 @@ pub const COMMANDS: [&str; 40] = [
     "a worker's pause of a share",
     "`set-queue` with limits of shares",
     "`pause` of a share",
+    "an add to a queue that must exist",
+    "a new end of a lease",
+    "a late cancel",
 ];
 
 /// The answer to one attempt.
@@ -111,6 +114,8 @@ fn may_be_limited(command: &Command) -> bool {
         | Command::Fail(_)
         | Command::Release(_)
         | Command::PauseShare(_)
+        | Command::SetLease(_)
+        | Command::CancelLate(_)
         | Command::Cancel(_) => true,
         _ => false,
     }
@@ -126,6 +131,8 @@ fn must_pass(command: &Command) -> bool {
         | Command::Fail(_)
         | Command::Release(_)
         | Command::PauseShare(_)
+        | Command::SetLease(_)
+        | Command::CancelLate(_)
         | Command::Cancel(_) => true,
         Command::Operate(operation) => match &operation.action {
             Action::PurgeQueue(_)
@@ -152,6 +159,9 @@ fn kind(command: &Command) -> &'static str {
         Command::AddUnique(_) => "`add` with `unique`",
         Command::CompleteUnique(_) => "`complete` with `unique`",
         Command::PauseShare(_) => "a worker's pause of a share",
+        Command::AddTo(_) => "an add to a queue that must exist",
+        Command::SetLease(_) => "a new end of a lease",
+        Command::CancelLate(_) => "a late cancel",
         Command::Fail(_) => "`fail`",
         Command::Release(_) => "`release`",
         Command::Cancel(_) => "`cancel`",

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use quorate::queue::{
-    Action, AddUnique, AddWith, Answer, Command, Complete, CompleteUnique, CompleteWith,
+    Action, AddTo, AddUnique, AddWith, Answer, CancelLate, Command, Complete, CompleteUnique, CompleteWith,
     Conditions, ConfigureQueue, JobId, NewJob, OnDuplicate, Patch, PauseShare, QueueName,
-    SetPlacement, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG,
+    SetLease, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG,
 };
 use rand::RngExt;
 
@@ -19,13 +19,12 @@ impl Client {
     pub(super) async fn serve_tenants(&mut self) {
         let queue = name(AGAIN, QueueName::parse);
         let configure = ConfigureQueue {
-            set: SetQueue::unchanged(queue.clone()),
-            placement: SetPlacement { is_private: None, reserve_after_ms: Patch::Keep },
             shares: SetShareLimits {
                 max_leased: self.patch(1, 3),
                 rate: Patch::Set(self.rng.random_range(1..4)),
                 period_ms: self.patch(100, 2_000),
             },
+            ..SetQueue::unchanged(queue.clone()).into()
         };
         self.act("limits", Action::ConfigureQueue(Box::new(configure))).await;
         let (jobs, conditions, modes) = self.unique_jobs(3);
@@ -50,6 +49,21 @@ impl Client {
         }
         let (share, ms) = (self.tenant(), self.rng.random_range(0..2) * 500);
         self.act("pauses", Action::PauseShare { queue, share, ms }).await;
+        self.serve_messages().await;
+    }
+
+    /// Does what the SQS door does: adds with a key, moves the ends of leases, and cancels late.
+    async fn serve_messages(&mut self) {
+        let queue = name(AGAIN, QueueName::parse);
+        self.made += 1;
+        let job = new_job(AGAIN, name(&format!("{}.message.{}", self.name, self.made), JobId::parse));
+        let add = AddTo { job, conditions: Conditions::default(), key: Some(self.rng.random_range(0..1_000)) };
+        _ = self.answer(Command::AddTo(Box::new(add))).await;
+        for holding in self.claim_again().await {
+            let lease_ms = self.rng.random_range(0..2) * 200;
+            _ = self.answer(Command::SetLease(SetLease { holding: holding.clone(), lease_ms })).await;
+            _ = self.answer(Command::CancelLate(CancelLate { holding, queue: queue.clone() })).await;
+        }
     }
 
     fn unique_jobs(

@@ -20,7 +20,8 @@ use crate::{
     config,
     queue::{self, QueuePattern, TokenName},
     wire::{
-        CreateTokenRequest, CreateTokenResponse, RevokeTokenResponse, TokenInfo, TokensResponse,
+        AwsKeyResponse, CreateTokenRequest, CreateTokenResponse, RevokeTokenResponse, TokenInfo,
+        TokensResponse,
     },
 };
 
@@ -28,6 +29,7 @@ const EXAMPLES: &str = "\
 Examples:
   queue token create mailer --scope work --expires 90d > token
   QUEUE_ACCESS_TOKEN_FILE=token queue worker -- ./send
+  QUEUE_ACCESS_TOKEN_FILE=token queue token aws > sqs.env
   queue token revoke mailer
 
 Create, list and revoke tokens on a server, as a user who can read the cluster key, or with a token for `admin`.";
@@ -50,6 +52,8 @@ enum Verb {
     Revoke(NameArg),
     /// Print your own access token for the cluster's new key. Run it while the servers still have the old key, too.
     Repin,
+    /// Print your own access token as an AWS access key, for programs that use SQS.
+    Aws,
 }
 
 #[derive(Debug, Args)]
@@ -118,7 +122,7 @@ impl TokenArgs {
                 let is_wide = |scope: &Scope| matches!(scope, Scope::Manage | Scope::Admin);
                 if !args.queue.is_empty() && args.scope.iter().any(is_wide) {
                     complain(
-                        "note: with --queue, a token can only add, claim, end, cancel and show single jobs, whatever its scopes\n",
+                        "note: with --queue, a token can only add, claim, end, cancel and show single jobs, whatever its scopes; only SQS calls can manage its queues\n",
                     );
                 }
                 created(&client.create_token(args.request()).await?)
@@ -126,6 +130,7 @@ impl TokenArgs {
             Verb::List => listed(&client.tokens().await?),
             Verb::Revoke(NameArg { name }) => revoked(&client.revoke_token(&name).await?),
             Verb::Repin => repinned(session).await?,
+            Verb::Aws => aws_key(&client.aws_key().await?),
         };
         session.end(&report, Exit::OK)
     }
@@ -160,6 +165,18 @@ fn created(answer: &Answer<CreateTokenResponse>) -> Report {
                 "store the secret in a file for --access-token-file; nothing shows it again".into(),
             ),
         ]),
+    }
+}
+
+fn aws_key(answer: &Answer<AwsKeyResponse>) -> Report {
+    let AwsKeyResponse { access_key_id, secret_access_key } = &answer.value;
+    let variables =
+        [("AWS_ACCESS_KEY_ID", access_key_id), ("AWS_SECRET_ACCESS_KEY", secret_access_key)];
+    Report {
+        json: answer.body.clone(),
+        items: None,
+        plain: variables.iter().map(|(name, value)| format!("{name}={value}")).collect(),
+        table: Table::of_pairs(variables.map(|(name, value)| (name, Cell::from(value.as_str())))),
     }
 }
 

@@ -6,6 +6,7 @@ use clap::Args;
 use serde_json::value::RawValue;
 
 use crate::{
+    cli::output::report::attempt_of,
     cli::{
         base::{Exit, Failure},
         output::{
@@ -123,7 +124,7 @@ fn json(value: &impl serde::Serialize) -> String {
 fn attempts(job: &Job) -> Option<String> {
     let lost = job.attempts_lost.filter(|lost| *lost > 0);
     let lost = lost.map_or_else(String::new, |lost| format!(", {lost} lost"));
-    Some(format!("{} of {}{lost}", job.attempt?, job.max_attempts?))
+    Some(attempt_of(job.attempt?, job.max_attempts?) + &lost)
 }
 
 /// Cuts a text to `longest` characters; keeps its lines.

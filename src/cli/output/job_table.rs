@@ -30,7 +30,7 @@ fn row(job: &Job, now_ms: u64) -> [Cell; 13] {
     };
     let last = job.attempts.last();
     let attempts = match (job.attempt, job.max_attempts) {
-        (Some(attempt), Some(most)) => format!("{attempt} of {most}"),
+        (Some(attempt), Some(most)) => super::report::attempt_of(attempt, most),
         (attempt, _) => number(attempt),
     };
     let worker = job.node_id.as_ref().or(last.map(|attempt| &attempt.node_id));

@@ -352,6 +352,15 @@ pub(crate) fn cannot_print(error: &io::Error) -> Failure {
     Failure::new(Exit::FAILED, "output", format!("cannot write to stdout: {error}"))
 }
 
+/// `2 of 3`, or `2 (no limit)` for a job that only its age limits.
+pub(crate) fn attempt_of(attempt: u32, most: u32) -> String {
+    if most == queue::ATTEMPTS_UNLIMITED {
+        format!("{attempt} (no limit)")
+    } else {
+        format!("{attempt} of {most}")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -108,6 +108,8 @@ fn limits(queue: &Queue) -> String {
         queue.rate_per_second.map(|rate| format!("{rate}/s")),
         queue.share_max_leased.map(|limit| format!("{limit} leased per share")),
         queue.share_rate.map(|rate| format!("{rate}/{period} per share")),
+        queue.max_age_ms.map(|ms| format!("max. age {}", input::as_typed(ms))),
+        queue.dead_letters_to.as_ref().map(|target| format!("dead letters to {target}")),
     ];
     limits.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
@@ -153,9 +155,14 @@ pub(super) fn pairs(queue: &Queue) -> Vec<(String, String)> {
         ("share_max_leased", queue.share_max_leased),
         ("share_rate", queue.share_rate.map(u64::from)),
         ("share_rate_period_ms", queue.share_rate_period_ms),
+        ("max_age_ms", queue.max_age_ms),
+        ("dead_letters_after", queue.dead_letters_after.map(u64::from)),
     ] {
         pairs.extend(value.map(|value| (name.to_owned(), value.to_string())));
     }
+    pairs.extend(
+        queue.dead_letters_to.iter().map(|it| ("dead_letters_to".to_owned(), it.to_string())),
+    );
     let by_status = queue.by_status.iter();
     pairs.extend(by_status.map(|(state, count)| (state_name(*state), count.to_string())));
     pairs

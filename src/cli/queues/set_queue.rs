@@ -15,7 +15,8 @@ use crate::{
     client::Answer,
     config,
     queue::{
-        MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX, SHARE_PERIOD_MS_MAX, SHARE_PERIOD_MS_MIN,
+        MAX_AGE_MS_MAX, MAX_AGE_MS_MIN, MAX_ATTEMPTS_MAX, Patch, QueueName, RATE_MAX,
+        SHARE_PERIOD_MS_MAX, SHARE_PERIOD_MS_MIN,
     },
     wire::{SetQueueRequest, SetQueueResponse},
 };
@@ -27,6 +28,7 @@ const EXAMPLES: &str = "\
 Examples:
   queue set-queue mail --max-jobs 100000 --rate 50
   queue set-queue mail --share-rate 100/1m         100 jobs a minute for each customer
+  queue set-queue mail --max-age 4d --dead-letters-to mail-dead --dead-letters-after 10
   queue set-queue mail --max-jobs none             remove the limit
   queue set-queue mail                             create the queue if it doesn't exist
 
@@ -70,6 +72,15 @@ pub(crate) struct SetQueueArgs {
     /// How often to try a job that sets no number of attempts, 1 to 1000; `none` is 3.
     #[arg(long, value_name = "N|none", value_parser = attempts)]
     max_attempts: Option<Setting<u32>>,
+    /// Instead of counting attempts, try jobs until they are this old; then they expire.
+    #[arg(long, value_name = "DURATION|none", value_parser = age)]
+    max_age: Option<Setting<u64>>,
+    /// Move jobs to this private queue instead of letting them fail; creates it if needed.
+    #[arg(long, value_name = "QUEUE|none", value_parser = target)]
+    dead_letters_to: Option<Setting<QueueName>>,
+    /// Move jobs there after this many attempts, even if they have more.
+    #[arg(long, value_name = "N|none", value_parser = attempts)]
+    dead_letters_after: Option<Setting<u32>>,
 }
 
 /// The new value of a setting; `None` clears it.
@@ -101,6 +112,9 @@ impl SetQueueArgs {
             share_rate_period_ms: patch(
                 share_rate.map(|rate| Setting(rate.and_then(|rate| rate.period_ms))),
             ),
+            max_age_ms: patch(self.max_age),
+            dead_letters_to: patch(self.dead_letters_to),
+            dead_letters_after: patch(self.dead_letters_after),
             ..SetQueueRequest::default()
         };
         let answer = session.client.set_queue(&self.queue, change).await?;
@@ -153,6 +167,16 @@ fn period_ms(text: &str) -> Result<u64, String> {
 
 fn attempts(text: &str) -> Result<Setting<u32>, String> {
     setting(text, |text| within(text, 1..=MAX_ATTEMPTS_MAX))
+}
+
+fn age(text: &str) -> Result<Setting<u64>, String> {
+    setting(text, |text| {
+        input::duration_within(text, MAX_AGE_MS_MIN..=MAX_AGE_MS_MAX).map(input::milliseconds)
+    })
+}
+
+fn target(text: &str) -> Result<Setting<QueueName>, String> {
+    setting(text, |text| QueueName::parse(text).map_err(|fault| fault.to_string()))
 }
 
 fn lease(text: &str) -> Result<Setting<u64>, String> {

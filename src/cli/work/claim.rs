@@ -9,7 +9,7 @@ use crate::{
     cli::{
         base::{Exit, Failure},
         input::{self, needs},
-        output::report::{Cell, Report, Table, for_people, shortened, state_name},
+        output::report::{Cell, Report, Table, attempt_of, for_people, shortened, state_name},
         session::Session,
     },
     config,
@@ -99,7 +99,7 @@ fn table(items: &[Work]) -> Table {
             work.token.0.into(),
             (&work.queue).into(),
             (&work.work_type).into(),
-            format!("{} of {}", work.attempt, work.max_attempts).into(),
+            attempt_of(work.attempt, work.max_attempts).into(),
             for_people(work.lease_expires_in_ms).into(),
             shortened(work.payload.get(), 60).into(),
         ],

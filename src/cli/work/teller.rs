@@ -68,8 +68,8 @@ impl Observer for Teller {
     fn observe(&self, happening: &Happening) {
         self.tell(match happening {
             Happening::Started { work } => {
-                let (id, attempt, of) = (&work.work_id, work.attempt, work.max_attempts);
-                format!("job {id} started (queue {}, attempt {attempt} of {of})\n", work.queue)
+                let (id, attempt) = (&work.work_id, crate::cli::output::report::attempt_of(work.attempt, work.max_attempts));
+                format!("job {id} started (queue {}, attempt {attempt})\n", work.queue)
             }
             Happening::Settled { work, how, detail } => match detail {
                 Some(detail) => format!("job {} {how}: {detail}\n", work.work_id),

@@ -18,20 +18,20 @@ use crate::{
         answer::{Failure, Response},
         call::{
             Audited, Route,
-            scopes::{ADD, ADMIN, CHANGE, CLAIM, EVERYONE, MANAGE, READ},
+            scopes::{ADD, ADMIN, ANY, CHANGE, CLAIM, EVERYONE, MANAGE, READ},
         },
     },
     queue::{JobId, QueueName, ScheduleName, Scope, TokenName, WorkerId},
     wire::{
         AccessResponse, AddBatchRequest, AddBatchResponse, AddRequest, AddResponse,
-        AddVoterRequest, ApiError, AuditQuery, AuditResponse, BulkRequest, BulkResponse,
-        CancelRequest, ChangeRequest, ChangeResponse, ClaimBatchResponse, ClaimRequest,
-        ClaimResponse, CloseRequest, Code, CompleteBatchRequest, CompleteBatchResponse,
-        CompleteRequest, ConfigChange, ConfigResponse, CountQuery, CountResponse,
-        CreateTokenRequest, CreateTokenResponse, DeadLettersResponse, DiscardRequest,
-        DiscardResponse, ElectionStatus, ErrorsResponse, Event, EventsQuery, FailRequest,
-        ForNodeResponse, GetQuery, GetResponse, GetScheduleQuery, GossipKeysResponse, Health,
-        HeartbeatRequest, HeartbeatResponse, HistoryQuery, HistoryResponse, LeaseQuery,
+        AddVoterRequest, ApiError, AuditQuery, AuditResponse, AwsKeyResponse, BulkRequest,
+        BulkResponse, CancelRequest, ChangeRequest, ChangeResponse, ClaimBatchResponse,
+        ClaimRequest, ClaimResponse, CloseRequest, Code, CompleteBatchRequest,
+        CompleteBatchResponse, CompleteRequest, ConfigChange, ConfigResponse, CountQuery,
+        CountResponse, CreateTokenRequest, CreateTokenResponse, DeadLettersResponse,
+        DiscardRequest, DiscardResponse, ElectionStatus, ErrorsResponse, Event, EventsQuery,
+        FailRequest, ForNodeResponse, GetQuery, GetResponse, GetScheduleQuery, GossipKeysResponse,
+        Health, HeartbeatRequest, HeartbeatResponse, HistoryQuery, HistoryResponse, LeaseQuery,
         LeaseStatus, ListQuery, ListResponse, NamesQuery, NodeStatus, OperationRequest, PageQuery,
         PauseQueueRequest, PeersResponse, QueueOperated, QueueResponse, QueuesResponse, RatesQuery,
         RatesResponse, ReadQuery, Ready, ReleaseRequest, ReloadResponse, RemoveVoterRequest,
@@ -119,6 +119,9 @@ const QUEUE_AUDIT: &[&str] = &[
     "share_max_leased",
     "share_rate",
     "share_rate_period_ms",
+    "max_age_ms",
+    "dead_letters_to",
+    "dead_letters_after",
 ];
 const SCHEDULE_AUDIT: &[&str] = &[
     "cron",
@@ -501,6 +504,10 @@ fn node() -> Vec<Route> {
             .fails(&[Code::Forbidden])
             .says("Answers the keys of the gossip to workers that take part in it.")
             .answers::<GossipKeysResponse>(),
+        Route::new(Method::GET, "/aws-key", ANY, tokens::aws_key)
+            .fails(&[Code::Forbidden])
+            .says("Answers the AWS access key of the caller's own token, for programs that use SQS.")
+            .answers::<AwsKeyResponse>(),
         Route::new(Method::GET, "/events", READ, events::events)
             .fails(&[Code::TooManyWaiters])
             .says("Streams events of jobs, nodes and workers as server-sent events.")

@@ -1,17 +1,17 @@
-//! `GET|POST /tokens`, `DELETE /tokens/{name}`.
+//! `GET|POST /tokens`, `DELETE /tokens/{name}`, `GET /aws-key`.
 
 use hyper::StatusCode;
 
 use crate::{
     http::{
         answer::{Answer, Failure},
-        call::{LocalCall, consistency},
+        call::{Call, LocalCall, consistency},
         shared::hash,
     },
     queue::{Action, CreateToken, Permission, State, TokenName, TokenRecord},
     wire::{
-        AccessToken, CreateTokenRequest, CreateTokenResponse, Done, Freshness, OperationRequest,
-        RevokeTokenResponse, TokenInfo, TokensResponse,
+        AccessToken, ApiError, AwsKeyResponse, Code, CreateTokenRequest, CreateTokenResponse, Done,
+        Freshness, OperationRequest, RevokeTokenResponse, TokenInfo, TokensResponse,
     },
 };
 
@@ -57,6 +57,19 @@ pub(super) async fn revoke(LocalCall(mut call): LocalCall) -> Result<Answer, Fai
     let (done, rev) = call.operate(request.request_id, Action::RevokeToken(name.clone())).await?;
     let (status, duplicate) = (Done::Deleted, done.duplicate);
     Ok(Answer::ok(&RevokeTokenResponse { status, name, duplicate, rev }).at(rev))
+}
+
+pub(super) async fn aws_key(call: Call) -> Result<Answer, Failure> {
+    call.no_query()?;
+    let tls = call.server.tls.as_ref().filter(|_| call.caller.peer.is_encrypted);
+    let Some((tls, token)) = tls.zip(call.caller.secret()) else {
+        let error = "An AWS access key belongs to a token from `queue token create`. Call with such a token, over `https://`. The \
+                     operator's token and those of an access file have none. A cluster without a cluster key takes any AWS key.";
+        return Err(ApiError::new(Code::Forbidden, error).into());
+    };
+    let access_key_id = tls::AwsKeyId::of(&token.0).to_string();
+    let key = AwsKeyResponse { access_key_id, secret_access_key: tls.aws_secret(token) };
+    Ok(Answer::ok(&key).seen(Freshness::Stale))
 }
 
 fn shown(token: &TokenRecord) -> TokenInfo {

@@ -1,6 +1,6 @@
 //! The calls of a route that enter the audit, and the fields of their bodies that it shows.
 
-use std::sync::OnceLock;
+use std::sync::{OnceLock, atomic::AtomicBool};
 
 use super::audit_text;
 
@@ -13,6 +13,8 @@ pub(crate) enum Audited {
     All(&'static [&'static str]),
     /// Calls whose body names a queue, with these fields. They are about many jobs.
     OfQueues(&'static [&'static str]),
+    /// Calls whose handler says that they change something, with these fields. Otherwise any token could push other records out.
+    Changes(&'static [&'static str]),
 }
 
 /// The fields of a request that the audit shows.
@@ -20,6 +22,8 @@ pub(crate) enum Audited {
 pub(crate) struct Details {
     names: &'static [&'static str],
     found: OnceLock<Option<String>>,
+    /// Set by the handler of a call with [`Audited::Changes`].
+    pub(crate) is_change: AtomicBool,
 }
 
 impl Details {
@@ -27,9 +31,9 @@ impl Details {
     pub(crate) fn new(audited: Audited) -> Self {
         let names = match audited {
             Audited::Refusals => &[],
-            Audited::All(names) | Audited::OfQueues(names) => names,
+            Audited::All(names) | Audited::OfQueues(names) | Audited::Changes(names) => names,
         };
-        Self { names, found: OnceLock::new() }
+        Self { names, found: OnceLock::new(), is_change: AtomicBool::new(false) }
     }
 
     /// The fields that were read, as JSON.

@@ -9,7 +9,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::{
-    HeaderMap, StatusCode, Version,
+    HeaderMap, Request, StatusCode, Version,
     body::{Body as _, Frame, Incoming},
     header::CONTENT_LENGTH,
 };
@@ -22,7 +22,7 @@ use crate::{
     http::{
         answer::{Encoding, Failure},
         connection::Limits,
-        shared::{Budget, BudgetPart},
+        shared::{Budget, BudgetPart, ServerState},
     },
     wire::{ApiError, Code},
 };
@@ -31,16 +31,30 @@ use crate::{
 /// be reset, its further frames would count as errors, and some refused calls would end all calls of the connection.
 #[derive(Debug)]
 pub(crate) struct RequestBody {
-    /// `None` only while this is dropped.
+    /// `None` once it was read ahead, and while this is dropped.
     incoming: Option<Incoming>,
     /// How long to discard the rest; `None` over HTTP/1, where the connection is closed instead.
     discard_for: Option<Duration>,
+    /// The whole body, if it was read before its handler began.
+    ahead: Option<Bytes>,
 }
 
 impl RequestBody {
     pub(crate) fn new(incoming: Incoming, version: Version, limits: &Limits) -> Self {
         let discard_for = (version == Version::HTTP_2).then_some(limits.body_idle_timeout);
-        Self { incoming: Some(incoming), discard_for }
+        Self { incoming: Some(incoming), discard_for, ahead: None }
+    }
+
+    /// Reads a request's body as it was sent, and leaves it in the request.
+    pub(crate) async fn read_ahead(
+        request: &mut Request<Self>,
+        server: &ServerState,
+    ) -> Result<Bytes, Failure> {
+        let nothing = Self { incoming: None, discard_for: None, ahead: None };
+        let body = std::mem::replace(request.body_mut(), nothing);
+        let body = read(request.headers(), None, body, &server.limits, &server.budget).await?;
+        request.body_mut().ahead = Some(body.clone());
+        Ok(body)
     }
 }
 
@@ -101,6 +115,9 @@ async fn read_as_it_comes(
     budget: &Budget,
     part: &mut BudgetPart,
 ) -> Result<Bytes, Failure> {
+    if let Some(whole) = body.ahead.take() {
+        return Ok(whole);
+    }
     let bytes_max = limits.body_bytes_max;
     let declared =
         headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());

@@ -16,4 +16,4 @@ pub(crate) use body::RequestBody;
 pub(crate) use local::{LocalCall, check_local};
 pub(crate) use request::{Arrival, Call, FromRequest, HOLD_MS_MAX, consistency};
 pub(crate) use route::{Content, Route, SchemaOf};
-pub(crate) use within::{all_queues_needed, is_about_single_jobs, no_job};
+pub(crate) use within::{all_queues_needed, foreign_queue, is_about_single_jobs, no_job};

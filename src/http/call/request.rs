@@ -72,6 +72,13 @@ pub(crate) struct Call {
     pub(crate) caller: Caller,
 }
 
+/// For handlers that answer failures in their own form.
+impl FromRequest for Arrival {
+    async fn of(arrival: Arrival) -> Result<Self, Failure> {
+        Ok(arrival)
+    }
+}
+
 impl FromRequest for Call {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         let Arrival { request, parameter, server, activity, caller, details, .. } = arrival;

@@ -195,6 +195,11 @@ impl Route {
         Self { audited: Some(Audited::All(fields)), ..self }
     }
 
+    /// Brings the calls to the audit that change something.
+    pub(crate) fn audits_changes(self, fields: &'static [&'static str]) -> Self {
+        Self { audited: Some(Audited::Changes(fields)), ..self }
+    }
+
     /// Brings the calls to the audit whose body names a queue.
     pub(crate) fn audits_those_of_queues(self, fields: &'static [&'static str]) -> Self {
         Self { audited: Some(Audited::OfQueues(fields)), ..self }

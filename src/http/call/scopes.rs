@@ -13,3 +13,6 @@ pub(crate) const CLAIM: &[Scope] = &[Scope::Work, Scope::Claim];
 pub(crate) const CHANGE: &[Scope] = &[Scope::Work, Scope::Manage];
 pub(crate) const MANAGE: &[Scope] = &[Scope::Admin, Scope::Manage];
 pub(crate) const ADMIN: &[Scope] = &[Scope::Admin];
+/// Any token will do.
+pub(crate) const ANY: &[Scope] =
+    &[Scope::Read, Scope::Add, Scope::Claim, Scope::Manage, Scope::Work];

@@ -18,22 +18,25 @@ use crate::{
 
 /// Whether a token for some queues allows this route at all. All other routes concern jobs of all queues.
 pub(crate) fn is_about_single_jobs(path: &str) -> bool {
-    [
-        "/openapi.json",
-        "/work/add",
-        "/work/add_batch",
-        "/work/cancel",
-        "/work/claim",
-        "/work/claim_batch",
-        "/work/complete",
-        "/work/complete_batch",
-        "/work/fail",
-        "/work/get/{work_id}",
-        "/work/heartbeat",
-        "/work/release",
-        "/work/start",
-    ]
-    .contains(&path)
+    // The door checks the queues of its calls itself.
+    path.starts_with("/sqs/")
+        || [
+            "/aws-key",
+            "/openapi.json",
+            "/work/add",
+            "/work/add_batch",
+            "/work/cancel",
+            "/work/claim",
+            "/work/claim_batch",
+            "/work/complete",
+            "/work/complete_batch",
+            "/work/fail",
+            "/work/get/{work_id}",
+            "/work/heartbeat",
+            "/work/release",
+            "/work/start",
+        ]
+        .contains(&path)
 }
 
 /// The jobs that a command concerns.
@@ -57,6 +60,9 @@ impl<'command> Concerned<'command> {
             Command::Add(add) => Self { new: add.jobs.iter().collect(), known: vec![] },
             Command::AddWith(add) => Self { new: add.jobs.iter().collect(), known: vec![] },
             Command::AddUnique(it) => Self { new: it.add.jobs.iter().collect(), known: vec![] },
+            Command::AddTo(it) => Self { new: vec![&it.job], known: vec![] },
+            Command::SetLease(it) => held(&it.holding),
+            Command::CancelLate(it) => held(&it.holding),
             Command::Complete(it) => complete(it),
             Command::CompleteWith(it) => complete(&it.complete),
             Command::CompleteUnique(it) => complete(&it.with.complete),
@@ -107,8 +113,7 @@ impl Call {
         if let Some(job) =
             all.iter().flat_map(|one| &one.new).find(|job| !self.sees(Some(&job.queue)))
         {
-            let error = format!("queue: `{}` isn't a queue of your access token.", job.queue);
-            return Err(ApiError::new(Code::Forbidden, error).with("field", "queue").into());
+            return Err(foreign_queue(job.queue.as_str()).into());
         }
         if let Some(reach) = self.reach() {
             return Ok(commands.into_iter().map(|command| reach.limit(command)).collect());
@@ -166,6 +171,11 @@ impl Call {
         // This node may not have applied the job yet.
         Ok(handle.read(Consistency::Linearizable, self.hold, looked).await?.value)
     }
+}
+
+pub(crate) fn foreign_queue(name: &str) -> ApiError {
+    let error = format!("queue: `{name}` isn't a queue of your access token.");
+    ApiError::new(Code::Forbidden, error).with("field", "queue")
 }
 
 pub(crate) fn no_job(id: &JobId) -> ApiError {

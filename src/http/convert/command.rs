@@ -16,8 +16,8 @@ use crate::{
         CompleteUnique, CompleteWith, Conditions, ConfigureQueue, Delay, Fail, Filter, Has,
         Heartbeat, Holding, JobChange, JobId, Missed, NAME_DEFAULT, Need, NewJob, OnDuplicate,
         Overlap, PRIORITY_DEFAULT, Patch, PauseShare, Payload, QueueName, RankedClaim, Release,
-        RequestId, Retry, RetryJobs, ScheduleName, SetPlacement, SetQueue, SetSchedule,
-        SetShareLimits, Times, UNIQUE_TAG, WallMs, WorkType,
+        RequestId, Retry, RetryJobs, ScheduleName, SetPlacement, SetQueue, SetRetryPolicy,
+        SetSchedule, SetShareLimits, Times, UNIQUE_TAG, WallMs, WorkType,
     },
     wire,
 };
@@ -269,6 +269,11 @@ pub(crate) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action
             (_, period_ms) => period_ms,
         },
     };
+    let retries = SetRetryPolicy {
+        max_age_ms: set.max_age_ms,
+        dead_letters_to: set.dead_letters_to.clone(),
+        dead_letters_after: set.dead_letters_after,
+    };
     let set = SetQueue {
         queue,
         is_paused: match set.paused {
@@ -283,8 +288,13 @@ pub(crate) fn set_queue(queue: QueueName, set: &wire::SetQueueRequest) -> Action
         max_leased: set.max_leased,
         rate_per_second: set.rate_per_second,
     };
-    if shares != SetShareLimits::default() {
-        Action::ConfigureQueue(Box::new(ConfigureQueue { set, placement, shares }))
+    if shares != SetShareLimits::default() || retries != SetRetryPolicy::default() {
+        Action::ConfigureQueue(Box::new(ConfigureQueue {
+            placement,
+            shares,
+            retries,
+            ..set.into()
+        }))
     } else if places {
         Action::PlaceQueue { set, placement }
     } else {

@@ -16,16 +16,17 @@ use crate::{
         shared::{Caller, Reach, ServerState, hash},
     },
     node::Consistency,
-    queue::{AccessControl, Permission, SecretHash, State, TokenRecord},
+    queue::{AccessControl, Permission, State, TokenRecord},
     wire::{AccessToken, ApiError, Code},
 };
 
-/// Checks that a request may make a call of this route.
+/// Checks that a request may make a call of this route. `signer` is the token whose AWS key signed the request.
 pub(super) async fn check(
     server: &ServerState,
     peer: Peer,
-    Route { path, scopes: wanted, .. }: &Route,
+    route @ Route { path, scopes: wanted, .. }: &Route,
     headers: &HeaderMap,
+    signer: Option<Arc<TokenRecord>>,
 ) -> Result<Caller, Failure> {
     let given = headers.get(AUTHORIZATION).and_then(|given| given.to_str().ok());
     let is_exposed = !peer.is_encrypted && given.and_then(pin_in).is_some();
@@ -38,13 +39,11 @@ pub(super) async fn check(
         return Ok(Caller::unnamed(peer, Reach::Machine));
     }
     let is_closed = server.is_closed_to(peer);
-    let in_clear = || match (is_passed_on(headers), is_exposed) {
-        (true, _) => unencrypted_by_proxy(is_exposed),
-        (false, true) => exposed(),
-        (false, false) => unencrypted(),
-    };
     if is_closed && !peer.is_encrypted {
-        return Err(in_clear().into());
+        return Err(in_clear(headers, is_exposed).into());
+    }
+    if let Some(token) = signer {
+        return with_token(server, peer, route, token).await;
     }
     let file = server.access.as_ref();
     if let Some(scope) = file.zip(given).and_then(|(file, given)| file.scope_of(given)) {
@@ -53,31 +52,17 @@ pub(super) async fn check(
     }
     if let Some(token) = given.and_then(AccessToken::of_cluster) {
         if is_exposed {
-            return Err(in_clear().into());
+            return Err(in_clear(headers, is_exposed).into());
         }
         let secret = hash(&token);
         if server.tls.as_ref().is_some_and(|tls| tls.is_operator(&secret)) {
             return Ok(Caller::unnamed(peer, Reach::Everywhere));
         }
-        let token = token_in_cluster(server, secret).await?;
-        if server.has_expired(&token) {
-            // Workers end after a 401, and a server that has just started may not know yet that its clock is wrong.
-            server.handle.compare_wall_clock().await;
-            if server.has_expired(&token) {
-                return Err(unknown().into());
-            }
-        }
-        server.token_use.note_use(&server.handle, &token);
+        let token = token_in_cluster(server, |access| access.token_of(&secret).cloned()).await?;
         if let Some(tls) = &server.tls {
             tls.note_pin(&token.name, || given.and_then(pin_in));
         }
-        let caller = Caller::with_token(peer, token);
-        caller.must_have(wanted)?;
-        let sees_all = caller.permission().is_none_or(Permission::has_all_queues);
-        if !sees_all && !is_about_single_jobs(path) {
-            return Err(all_queues_needed().into());
-        }
-        return Ok(caller);
+        return with_token(server, peer, route, token).await;
     }
     // Other credentials may be for a proxy in front of the server.
     let needs_token = is_closed || file.is_some() || (server.tls.is_some() && decides_access(path));
@@ -87,6 +72,30 @@ pub(super) async fn check(
     Err(if given.is_some() { unknown() } else { missing() }.into())
 }
 
+/// Checks that a token of the cluster allows a call of this route.
+async fn with_token(
+    server: &ServerState,
+    peer: Peer,
+    route: &Route,
+    token: Arc<TokenRecord>,
+) -> Result<Caller, Failure> {
+    if server.has_expired(&token) {
+        // Workers end after a 401, and a server that has just started may not know yet that its clock is wrong.
+        server.handle.compare_wall_clock().await;
+        if server.has_expired(&token) {
+            return Err(unknown().into());
+        }
+    }
+    server.token_use.note_use(&server.handle, &token);
+    let caller = Caller::with_token(peer, token);
+    caller.must_have(route.scopes)?;
+    let sees_all = caller.permission().is_none_or(Permission::has_all_queues);
+    if !sees_all && !is_about_single_jobs(route.path) {
+        return Err(all_queues_needed().into());
+    }
+    Ok(caller)
+}
+
 /// Whether a call decides who has access. As soon as there is an operator's token, such calls require a token: otherwise
 /// everybody who reaches the server through a proxy on its machine could make one.
 fn decides_access(path: &str) -> bool {
@@ -94,11 +103,10 @@ fn decides_access(path: &str) -> bool {
 }
 
 /// A token that the cluster keeps.
-async fn token_in_cluster(
+pub(super) async fn token_in_cluster(
     server: &ServerState,
-    secret: SecretHash,
+    token: impl Fn(&AccessControl) -> Option<Arc<TokenRecord>> + Send + Sync,
 ) -> Result<Arc<TokenRecord>, Failure> {
-    let token = |access: &AccessControl| access.token_of(&secret).cloned();
     if let Some(token) = token(&server.handle.access()) {
         return Ok(token);
     }
@@ -126,6 +134,15 @@ pub(super) fn name_in_audit(server: &ServerState, headers: &HeaderMap) -> Option
         return Some("operator".to_owned());
     }
     server.handle.access().token_of(&secret).map(|token| token.name.to_string())
+}
+
+/// The refusal of a request without TLS.
+pub(super) fn in_clear(headers: &HeaderMap, is_exposed: bool) -> ApiError {
+    match (is_passed_on(headers), is_exposed) {
+        (true, _) => unencrypted_by_proxy(is_exposed),
+        (false, true) => exposed(),
+        (false, false) => unencrypted(),
+    }
 }
 
 fn unencrypted() -> ApiError {

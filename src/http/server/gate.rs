@@ -15,7 +15,7 @@ use hyper::{
 };
 use tokio::time::Instant;
 
-use super::{check::check, trace::Trace};
+use super::{check::check, signature::signer, trace::Trace};
 use crate::{
     http::{
         answer::{self, Failure, Response, X_QUEUE_REV},
@@ -23,14 +23,16 @@ use crate::{
         call::{Arrival, Audited, RequestBody, Route},
         connection::{Activity, Peer, Tracked, host, is_passed_on, without_port},
         shared::{Caller, ServerState},
+        sqs::{self, Door},
     },
     node::Handle,
-    queue::Rev,
+    queue::{Rev, TokenRecord},
     wire::{ApiError, Code, percent_decoded},
 };
 
 const X_QUEUE_NODE: HeaderName = HeaderName::from_static("x-queue-node");
 const X_QUEUE_LEADER: HeaderName = HeaderName::from_static("x-queue-leader");
+const X_AMZN_REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// Checks each request, routes it to its handler, and adds the common headers to the answer.
@@ -40,6 +42,7 @@ pub(super) struct Gate {
     /// This node's name.
     node: HeaderValue,
     router: Router,
+    door: Door,
     is_closing: AtomicBool,
 }
 
@@ -50,6 +53,7 @@ impl Gate {
             server: Arc::new(server),
             node,
             router: Router::new(),
+            door: Door::new(),
             is_closing: AtomicBool::new(false),
         }
     }
@@ -74,21 +78,33 @@ impl Gate {
         let (method, came_at) = (request.method().clone(), Instant::now());
         let version = request.version();
         let request_bytes = request.body().size_hint().lower();
-        let request = request.map(|body| RequestBody::new(body, version, &self.server.limits));
+        let mut request = request.map(|body| RequestBody::new(body, version, &self.server.limits));
         let in_flight = activity.begin(version);
         let id = request_id(request.headers(), &self.server.handle);
         let (from, peer) = (peer.from, caller(peer, request.headers()));
-        let found = admitted(&request, &self.server)
-            .map_err(|refusal| Box::new(Failure::from(refusal).into()))
-            .and_then(|()| self.router.find(&method, request.uri().path()));
+        let of_door = self.door.find(&method, request.headers());
+        let refuse = |failure: Failure| {
+            Box::new(if of_door.is_some() { sqs::refusal(failure) } else { failure.into() })
+        };
+        let mut admitted = admitted(&request, &self.server).map(|()| None).map_err(Failure::from);
+        if admitted.is_ok() && of_door.is_some_and(|route| !route.scopes.is_empty()) {
+            // Boxed, so that other calls don't carry its state.
+            admitted = Box::pin(signer(&self.server, peer, &mut request)).await;
+        }
+        let signer = admitted.as_ref().ok().and_then(Clone::clone);
+        let found = admitted.map_err(refuse).and_then(|_| match of_door {
+            Some(route) => Ok(Found { route, parameter: None }),
+            None => self.router.find(&method, request.uri().path()),
+        });
         let found = match found {
             Ok(found) => self
-                .welcome(peer, found.route, request.headers(), request_bytes)
+                .welcome(peer, found.route, request.headers(), request_bytes, signer.clone())
                 .await
                 .map(|caller| (found, caller))
-                .map_err(|refusal| Box::new(refusal.into())),
+                .map_err(refuse),
             Err(refusal) => Err(refusal),
         };
+        let origin = (from, of_door.map(|route| route.path), signer.as_deref());
         let own_caller = found.as_ref().ok().map(|(_, caller)| caller.clone());
         if let Ok((found, caller)) = &found
             && let Some(credentials) = caller.credentials
@@ -100,7 +116,7 @@ impl Gate {
             Ok((Found { route, parameter }, caller)) => {
                 let (server, activity) = (Arc::clone(&self.server), Arc::clone(&activity));
                 let trace =
-                    route.audited.map(|audited| Trace::begin(&server, &request, from, audited));
+                    route.audited.map(|audited| Trace::begin(&server, &request, origin, audited));
                 let details = trace.as_ref().map(Trace::details);
                 let arrival =
                     Arrival { request, parameter, server, activity, peer, caller, details };
@@ -111,7 +127,7 @@ impl Gate {
                 (route.path, response)
             }
             Err(mut refusal) => {
-                Trace::begin(&self.server, &request, from, Audited::Refusals).end(&refusal);
+                Trace::begin(&self.server, &request, origin, Audited::Refusals).end(&refusal);
                 // A body that nobody reads makes hyper close the connection, so the answer must say so.
                 if version < Version::HTTP_2 && !request.body().is_end_stream() {
                     refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -141,6 +157,9 @@ impl Gate {
         if version < Version::HTTP_2 && self.is_closing.load(Ordering::Relaxed) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
+        if of_door.is_some() {
+            response.headers_mut().insert(X_AMZN_REQUEST_ID, id.clone());
+        }
         self.stamp(response.headers_mut(), id);
         response.map(|body| Tracked::new(body, in_flight))
     }
@@ -152,13 +171,18 @@ impl Gate {
         route: &Route,
         headers: &HeaderMap,
         request_bytes: u64,
+        signer: Option<Arc<TokenRecord>>,
     ) -> Result<Caller, Failure> {
         let server = &self.server;
-        let caller = check(server, peer, route, headers).await?;
+        let caller = check(server, peer, route, headers, signer).await?;
         server.rate_limits.take(&caller, route.path, request_bytes)?;
         // Only a server with the cluster key can take part in closing the cluster.
         if server.tls.is_some() && !route.scopes.is_empty() {
-            let has_token = headers.contains_key(AUTHORIZATION);
+            // SDKs for SQS sign with a dummy key, too.
+            let is_token =
+                |given: &HeaderValue| !given.as_bytes().starts_with(tls::AWS_SCHEME.as_bytes());
+            let has_token =
+                caller.name().is_some() || headers.get(AUTHORIZATION).is_some_and(is_token);
             server.handle.note_caller(peer.from, has_token, peer.is_encrypted);
         }
         Ok(caller)

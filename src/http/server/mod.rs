@@ -4,6 +4,7 @@ mod accept;
 mod check;
 mod gate;
 mod options;
+mod signature;
 mod socket;
 mod stream;
 mod trace;

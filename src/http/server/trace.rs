@@ -6,7 +6,10 @@
 //! ```
 //! The table of routes says which calls are audited.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::IpAddr,
+    sync::{Arc, atomic::Ordering},
+};
 
 use hyper::{HeaderMap, Request, header::HeaderName};
 
@@ -17,7 +20,7 @@ use crate::{
         call::{Audited, Details, audit_text},
         shared::ServerState,
     },
-    queue::{AuditRecord, Rev, WallMs},
+    queue::{AuditRecord, Rev, TokenRecord, WallMs},
     wire::Code,
 };
 
@@ -35,19 +38,22 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    /// Begins with a call that came from this address.
+    /// Begins with a call that came from this address. `path` and `signer` differ from what its head says only for SQS calls.
     pub(super) fn begin<B>(
         server: &Arc<ServerState>,
         request: &Request<B>,
-        from: IpAddr,
+        (from, path, signer): (IpAddr, Option<&str>, Option<&TokenRecord>),
         audited: Audited,
     ) -> Self {
-        let (headers, path) = (request.headers(), request.uri().path());
+        let (headers, path) = (request.headers(), path.unwrap_or(request.uri().path()));
         let record = AuditRecord {
             at: WallMs(0),
             // The recorder fills it in, because it is costly to find, and most refused calls get no record.
             node: "".into(),
-            caller: name_in_audit(server, headers).map(Into::into),
+            caller: signer
+                .map(|token| token.name.to_string())
+                .or_else(|| name_in_audit(server, headers))
+                .map(Into::into),
             from: from.to_canonical().to_string().into(),
             forwarded_for: forwarded_for(headers).map(Into::into),
             call: audit_text::shown(&format!("{} {path}", request.method())).into(),
@@ -84,6 +90,7 @@ impl Drop for Trace {
         let is_audited = match self.audited {
             Audited::Refusals => false,
             Audited::All(_) => !record.call.starts_with(OF_RUN),
+            Audited::Changes(_) => self.details.is_change.load(Ordering::Relaxed),
             Audited::OfQueues(_) => details.as_ref().is_some_and(|it| it.contains("\"queue\":")),
         };
         if is_audited || record.is_refusal() {

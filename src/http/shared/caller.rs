@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     http::connection::{Credentials, Peer},
-    queue::{AccessControl, Permission, Scope, TokenName, TokenRecord},
+    queue::{AccessControl, Permission, Scope, SecretHash, TokenName, TokenRecord},
     wire::{ApiError, Code},
 };
 
@@ -66,6 +66,11 @@ impl Caller {
         self.token.as_ref().map(|token| &token.permission)
     }
 
+    /// The hash of the caller's token. `None` without a token of the cluster.
+    pub(crate) fn secret(&self) -> Option<&SecretHash> {
+        self.token.as_ref().map(|token| &token.secret)
+    }
+
     /// The name of the caller's token. `None` without a token of the cluster.
     pub(crate) fn name(&self) -> Option<&TokenName> {
         self.token.as_ref().map(|token| &token.name)
@@ -93,7 +98,7 @@ impl Caller {
 
     #[cfg(test)]
     pub(crate) fn with_permission(permission: Permission) -> Self {
-        use crate::queue::{SecretHash, WallMs};
+        use crate::queue::WallMs;
 
         let token = TokenRecord {
             name: TokenName::parse("t").expect("it is a name"),

@@ -187,7 +187,11 @@ fn passes(path: &str) -> Passes {
         | "/work/complete"
         | "/work/complete_batch"
         | "/work/fail"
-        | "/work/release" => Passes::Always,
+        | "/work/release"
+        | "/sqs/DeleteMessage"
+        | "/sqs/DeleteMessageBatch"
+        | "/sqs/ChangeMessageVisibility"
+        | "/sqs/ChangeMessageVisibilityBatch" => Passes::Always,
         _ => Passes::WithinLimit,
     }
 }

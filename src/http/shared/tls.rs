@@ -7,14 +7,14 @@ use std::{
     time::Duration,
 };
 
-use tls::{ClusterKey, OutsideCertificate, OutsideError, ServerIdentity};
+use tls::{AwsSecrets, ClusterKey, OutsideCertificate, OutsideError, ServerIdentity};
 use tokio::time::Instant;
 use tokio_rustls::rustls::ServerConfig;
 
 use super::access_file::hash;
 use crate::{
     node::{Handle, Severity, Trouble, TroubleCode},
-    queue::{ACCESS_TOKENS_MAX, SecretHash, TokenName, WallMs},
+    queue::{ACCESS_TOKENS_MAX, SecretHash, TokenName, TokenRecord, WallMs},
     wire::{AccessToken, for_people},
 };
 
@@ -36,6 +36,8 @@ struct Certificates {
     pin: String,
     /// The hashes of the operator's token, for each key.
     operators: Vec<SecretHash>,
+    /// The pin of each key, and its secrets of AWS access keys.
+    aws: Vec<(String, AwsSecrets)>,
     /// When the server began to use these keys.
     since: Instant,
     /// The last use of each token with another pin than the first, since then.
@@ -57,6 +59,7 @@ impl Tls {
             authorities: keys.iter().map(ClusterKey::authority_pem).collect(),
             pin: keys[0].pin().to_owned(),
             operators: keys.iter().filter_map(operator).collect(),
+            aws: keys.iter().map(|key| (key.pin().to_owned(), key.aws_secrets())).collect(),
         })))
     }
 
@@ -112,6 +115,26 @@ impl Tls {
 
     pub(in crate::http) fn pin(&self) -> String {
         self.now().pin.clone()
+    }
+
+    /// The secret of a token's AWS access key.
+    pub(in crate::http) fn aws_secret(&self, token: &SecretHash) -> String {
+        self.now().aws[0].1.of(&token.0)
+    }
+
+    /// Whether a request is signed with the token's secret under one of the cluster keys. Notes the use of an old key.
+    pub(in crate::http) fn is_signed_by(
+        &self,
+        token: &TokenRecord,
+        is_by: impl Fn(&str) -> bool,
+    ) -> bool {
+        let pin = {
+            let now = self.now();
+            let key = now.aws.iter().find(|(_, secrets)| is_by(&secrets.of(&token.secret.0)));
+            key.map(|(pin, _)| pin.clone())
+        };
+        self.note_pin(&token.name, || pin.clone());
+        pin.is_some()
     }
 
     /// Notes the pin with which a token came, while there are several cluster keys.
@@ -174,7 +197,7 @@ impl Certificates {
             )
         };
         let text = format!("{me} has {} cluster keys. {finding}.", self.operators.len());
-        let mend = "Make the new key the first on all servers, and run `queue token repin` for each client. Remove the old key when no \
+        let mend = "Make the new key the first on all servers, and run `queue token repin` or `queue token aws` for each client. Remove the old key when no \
                     server sees its pin any more.";
         let headline = "The change of the cluster key isn't finished";
         let since = WallMs(now_ms.saturating_sub(self.since.elapsed().as_secs() * 1000));

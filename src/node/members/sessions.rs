@@ -101,6 +101,7 @@ fn holdings(command: &Command) -> impl Iterator<Item = &Holding> {
             (command.completion().map(|complete| &complete.holding), &[][..])
         }
         Command::PauseShare(pause) => (Some(&pause.holding), &[][..]),
+        Command::SetLease(set) => (Some(&set.holding), &[][..]),
         Command::Fail(fail) => (Some(&fail.holding), &[][..]),
         Command::Release(release) => (Some(&release.holding), &[][..]),
         Command::Add(_)
@@ -108,7 +109,9 @@ fn holdings(command: &Command) -> impl Iterator<Item = &Holding> {
         | Command::AddUnique(_)
         | Command::Claim(_)
         | Command::ClaimWith(_)
+        | Command::AddTo(_)
         | Command::Cancel(_)
+        | Command::CancelLate(_)
         | Command::Operate(_)
         | Command::WorkerDown(_)
         | Command::Switch(_)

@@ -86,7 +86,7 @@ impl Lane {
     pub(crate) fn of(command: &Command) -> Self {
         match command {
             Command::Within(within) => Self::of(&within.command),
-            Command::Add(_) | Command::AddWith(_) | Command::AddUnique(_) | Command::Fire(_) => Self::Add,
+            Command::Add(_) | Command::AddWith(_) | Command::AddUnique(_) | Command::AddTo(_) | Command::Fire(_) => Self::Add,
             Command::Claim(_) | Command::ClaimWith(_) | Command::Cancel(_) | Command::Operate(_) => Self::Claim,
             Command::Start(_)
             | Command::Heartbeat(_)
@@ -94,6 +94,8 @@ impl Lane {
             | Command::CompleteWith(_)
             | Command::CompleteUnique(_)
             | Command::PauseShare(_)
+            | Command::SetLease(_)
+            | Command::CancelLate(_)
             | Command::Fail(_)
             | Command::Release(_)
             // The command is rare, and the jobs of a dead worker can't run elsewhere before it is

@@ -3,7 +3,7 @@
 use super::work::Work;
 use crate::{
     node::health::Step,
-    queue::{Action, BulkAction, Command, Complete, JobChange, ScheduleName, State},
+    queue::{Action, BulkAction, Command, Complete, Existence, JobChange, ScheduleName, State},
 };
 
 /// A result or an error of up to this many bytes is always accepted.
@@ -14,9 +14,11 @@ const JOB_BYTES: usize = 200;
 /// The step of a shortage from which a command is refused.
 pub(super) fn refused_from(command: &Command) -> Step {
     match command {
-        Command::Add(_) | Command::AddWith(_) | Command::AddUnique(_) | Command::Fire(_) => {
-            Step::Short
-        }
+        Command::Add(_)
+        | Command::AddWith(_)
+        | Command::AddUnique(_)
+        | Command::AddTo(_)
+        | Command::Fire(_) => Step::Short,
         Command::Complete(complete) => completion_refused_from(complete),
         Command::CompleteWith(with) => completion_refused_from(&with.complete),
         Command::CompleteUnique(unique) => completion_refused_from(&unique.with.complete),
@@ -28,7 +30,9 @@ pub(super) fn refused_from(command: &Command) -> Step {
         | Command::Fail(_)
         | Command::Release(_)
         | Command::PauseShare(_)
+        | Command::SetLease(_)
         | Command::Cancel(_)
+        | Command::CancelLate(_)
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_)
@@ -45,6 +49,8 @@ fn action_refused_from(action: &Action) -> Step {
     let of_change = |change| if added_bytes(change) > 0 { Step::Short } else { Step::Tight };
     match action {
         Action::SetSchedule(_) | Action::RunSchedule { .. } => Step::Short,
+        // A token for `add` may create queues through the SQS door.
+        Action::ConfigureQueue(it) if it.only_if == Some(Existence::IsNew) => Step::Short,
         Action::ChangeJob(one) => of_change(&one.change),
         Action::OnJobs(on) => match &on.action {
             BulkAction::Change(change) => of_change(change),

@@ -154,6 +154,7 @@ fn steps(command: &Command) -> usize {
         Command::Add(add) => steps_to_add(&add.jobs),
         Command::AddWith(add) => steps_to_add(&add.jobs),
         Command::AddUnique(unique) => steps_to_add(&unique.add.jobs) + unique.modes.len(),
+        Command::AddTo(add) => steps_to_add(std::slice::from_ref(&add.job)),
         Command::Claim(claim) => steps_to_claim(claim),
         Command::ClaimWith(with) => steps_to_claim(&with.claim),
         Command::Heartbeat(heartbeat) => heartbeat.items.len(),
@@ -172,7 +173,9 @@ fn steps(command: &Command) -> usize {
         | Command::Fail(_)
         | Command::Release(_)
         | Command::PauseShare(_)
+        | Command::SetLease(_)
         | Command::Cancel(_)
+        | Command::CancelLate(_)
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_) => 1,

@@ -221,6 +221,8 @@ mod tests {
         };
         QueueView {
             share_limits: queue::ShareLimits::default(),
+            retry_policy: queue::RetryPolicy::default(),
+            notes: queue::Notes::default(),
             name: queue("q"),
             settings: QueueSettings::default(),
             totals,

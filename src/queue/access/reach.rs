@@ -7,9 +7,9 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
-    Add, AddUnique, AddWith, Answer, Cancel, Change, Command, Complete, CompleteUnique,
-    CompleteWith, Fail, Heartbeat, Holding, NewJob, PauseShare, QueueName, QueuePattern, Rejection,
-    Release, State, WorkerId, model::chain, state::Kept,
+    Add, AddTo, AddUnique, AddWith, Answer, Cancel, CancelLate, Change, Command, Complete,
+    CompleteUnique, CompleteWith, Fail, Heartbeat, Holding, NewJob, PauseShare, QueueName,
+    QueuePattern, Rejection, Release, SetLease, State, WorkerId, model::chain, state::Kept,
 };
 
 /// The queues that a token is limited to.
@@ -118,6 +118,9 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         AddUnique(Box<AddUnique>),
         CompleteUnique(Box<CompleteUnique>),
         PauseShare(PauseShare),
+        AddTo(Box<AddTo>),
+        SetLease(SetLease),
+        CancelLate(CancelLate),
     }
 
     Ok(match Read::deserialize(source)? {
@@ -133,5 +136,8 @@ fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D:
         Read::AddUnique(it) => Command::AddUnique(it),
         Read::CompleteUnique(it) => Command::CompleteUnique(it),
         Read::PauseShare(it) => Command::PauseShare(it),
+        Read::AddTo(it) => Command::AddTo(it),
+        Read::SetLease(it) => Command::SetLease(it),
+        Read::CancelLate(it) => Command::CancelLate(it),
     })
 }

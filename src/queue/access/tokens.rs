@@ -71,7 +71,12 @@ impl AccessControl {
     /// The token whose secret has this hash. Always compares all tokens completely, so that the time taken reveals nothing
     /// about them.
     pub fn token_of(&self, secret: &SecretHash) -> Option<&Arc<TokenRecord>> {
-        let found = self.tokens.values().filter(|token| secret.is_same(&token.secret));
+        self.token_where(|other| secret.is_same(other))
+    }
+
+    /// Like [`AccessControl::token_of`], for another test of the hash.
+    pub fn token_where(&self, is_it: impl Fn(&SecretHash) -> bool) -> Option<&Arc<TokenRecord>> {
+        let found = self.tokens.values().filter(|token| is_it(&token.secret));
         found.fold(None, |_, token| Some(token))
     }
 

@@ -14,6 +14,8 @@ pub(crate) struct Bounds {
     pub(crate) on_grants: BTreeSet<QueueName>,
     /// The queues with `reserve_after_ms`.
     pub(crate) reserving: BTreeSet<QueueName>,
+    /// The queues with `dead_letters_to`.
+    pub(crate) moving: BTreeSet<QueueName>,
     /// The queues that have used up their rate for the current second, and the end of that second.
     windows: BTreeSet<(ClockMs, QueueName)>,
     /// The queues with purged jobs that aren't cleared yet.
@@ -33,6 +35,9 @@ impl Bounds {
         if record.placement.reserve_after_ms.is_some() {
             self.reserving.insert(name.clone());
         }
+        if record.retry_policy.dead_letters_to.is_some() {
+            self.moving.insert(name.clone());
+        }
         if let Some(ends_at) = record.full_until() {
             self.windows.insert((ends_at, name.clone()));
         }
@@ -48,6 +53,7 @@ impl Bounds {
         self.on_grants.remove(name);
         self.purging.remove(name);
         self.reserving.remove(name);
+        self.moving.remove(name);
         if let Some(ends_at) = record.full_until() {
             self.windows.remove(&(ends_at, name.clone()));
         }

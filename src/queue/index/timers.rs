@@ -27,7 +27,7 @@ pub(crate) struct Timers {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Due {
-    /// The job expires, because no worker has claimed it in time.
+    /// The job expires, because no worker has claimed it in time, or because it is too old.
     Expiry,
     /// The job's lease ends.
     Lease,
@@ -74,7 +74,8 @@ impl Times {
         // A job that was put back doesn't expire.
         let is_waiting =
             matches!(job.phase, Phase::Scheduled(_) | Phase::Blocked(_) | Phase::Pending);
-        let expiry = job.expires_at().filter(|_| is_waiting && job.attempts.is_empty());
+        let expiry =
+            job.expires_at().filter(|_| is_waiting && (job.attempts.is_empty() || job.ages()));
         Self { next, expiry }
     }
 }

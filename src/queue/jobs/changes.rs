@@ -71,11 +71,23 @@ impl State {
         by: Option<&Arc<str>>,
         changes: &mut Vec<Change>,
     ) {
+        self.edit_job_and(number, change, by, changes, |_| {});
+    }
+
+    /// Like [`State::edit_job`]. `more` may change the job's expiry and, if the job moves, its group.
+    pub(crate) fn edit_job_and(
+        &mut self,
+        number: JobNumber,
+        change: &JobChange,
+        by: Option<&Arc<str>>,
+        changes: &mut Vec<Change>,
+        more: impl FnOnce(&mut Job),
+    ) {
         let what = changed_attributes(self.job_numbered(number), change);
         // A purged job has ended. After it's cleared, it can be changed like any job that has ended.
         self.clear(number, changes);
         if !what.is_empty() {
-            self.apply_change(number, change, changes);
+            self.apply_change(number, change, changes, more);
             let edit = Edit { at: self.wall, by: by.cloned(), what };
             self.resize(number, |job| job.add_edit(edit));
             self.rev.0 += 1;
@@ -121,7 +133,7 @@ impl State {
     }
 
     /// Checks that a queue takes the job's `needs` although its jobs already have many different ones.
-    fn check_needs(&self, job: &Job, queue: &QueueName) -> Result<(), Rejection> {
+    pub(crate) fn check_needs(&self, job: &Job, queue: &QueueName) -> Result<(), Rejection> {
         let variety = &self.indexes.variety;
         let is_new = job.needs().is_some_and(|needs| !variety.has(queue, needs));
         if is_new && variety.of(queue) >= NEEDS_A_QUEUE_MAX {
@@ -132,7 +144,13 @@ impl State {
         Ok(())
     }
 
-    fn apply_change(&mut self, number: JobNumber, change: &JobChange, changes: &mut Vec<Change>) {
+    fn apply_change(
+        &mut self,
+        number: JobNumber,
+        change: &JobChange,
+        changes: &mut Vec<Change>,
+        more: impl FnOnce(&mut Job),
+    ) {
         let job = self.job_numbered(number);
         let before = job.attributes.queue.clone();
         let queue = change.queue.clone().unwrap_or_else(|| before.clone());
@@ -165,6 +183,7 @@ impl State {
             if let Some(tags) = tags {
                 job.set_tags(&tags);
             }
+            more(job);
         });
         // A dead letter is deleted if its queue no longer exists.
         let exists = self.existing(&queue).is_ok();

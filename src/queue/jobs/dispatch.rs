@@ -2,7 +2,7 @@
 
 use crate::{
     Answer, CLAIM_MAX, Capacity, Change, Claim, Claimed, ClockMs, Grant, JobNumber, QueueName,
-    QueueRecord, Rejection, State, Token,
+    QueueRecord, Rejection, State, Token, Version,
     index::indexes::Indexes,
     model::{
         chain,
@@ -14,6 +14,10 @@ use crate::{
 /// When a limited queue has room for another leased job, each type of its ready jobs wakes one waiting claim. If the
 /// queue has more types than this, a single change wakes all claims of the queue instead.
 pub(crate) const KINDS_TOLD_MAX: usize = 100;
+
+/// A claim gets no further job once the tags of its jobs have this many bytes, because every replica copies them. Only
+/// [`crate::AddTo`] brings jobs whose tags are long enough for that.
+const TAG_BYTES_MAX: usize = 8 << 20;
 
 impl State {
     pub(crate) fn claim(
@@ -31,13 +35,21 @@ impl State {
             return Ok(Answer::Claimed(Vec::new()));
         }
         let arguments = chain::claim_hash(claim);
-        let (mut granted, mut passed) = (Vec::new(), 0);
+        let (mut granted, mut passed, mut tag_bytes) = (Vec::new(), 0, 0);
         for _ in 0..claim.max.min(CLAIM_MAX) {
             let Some(next) = self.next_for(claim, capacity, &mut passed) else { break };
             if self.reserves(claim, capacity, next) {
                 break;
             }
-            granted.push(Claimed::Granted(self.grant(next.number(), claim, arguments, changes)));
+            let grant = self.grant(next.number(), claim, arguments, changes);
+            if !grant.tags.is_empty() && self.version >= Version::SIXTH {
+                tag_bytes +=
+                    grant.tags.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+            }
+            granted.push(Claimed::Granted(grant));
+            if tag_bytes >= TAG_BYTES_MAX {
+                break;
+            }
         }
         if !granted.is_empty() {
             self.note_claim(claim);

@@ -8,8 +8,8 @@ use std::{
 use thin_vec::ThinVec;
 
 use crate::{
-    Added, Answer, Change, Command, Conditional, Conditions, Delay, JobId, JobState,
-    LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX,
+    ATTEMPTS_UNLIMITED, Added, Answer, Change, Command, Conditional, Conditions, Delay, JobId,
+    JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX,
     NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate, Once, PRIORITY_MAX, QueueName, Rejection, State,
     TAGS_MAX, Transition,
     index::places,
@@ -30,6 +30,8 @@ pub(crate) struct Checked {
     conditions: Vec<Conditions>,
     /// The content hash of each job; `None` for duplicates.
     new: Vec<Option<u64>>,
+    /// See [`SharedAttributes::is_local`].
+    are_local: bool,
 }
 
 impl State {
@@ -42,6 +44,18 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<Answer, Rejection> {
         let checked = self.check(jobs, conditions, modes)?;
+        self.add_checked(checked, modes, private, changes).map(Answer::Added)
+    }
+
+    /// Adds jobs if their queues have room for them.
+    #[inline]
+    pub(crate) fn add_checked(
+        &mut self,
+        checked: Checked,
+        modes: &[Option<OnDuplicate>],
+        private: &BTreeSet<QueueName>,
+        changes: &mut Vec<Change>,
+    ) -> Result<Vec<Added>, Rejection> {
         // Checked after idempotency, so that repeats get their answer even when the queue accepts no new jobs.
         if checked.has_new() && !self.has_room_for_tombstones() {
             return Err(self.full());
@@ -55,14 +69,14 @@ impl State {
             self.check_room(&checked, &merges)?;
             self.check_distinct_needs(&checked, &merges)?;
         }
-        Ok(Answer::Added(self.enqueue(checked, modes, private, changes)))
+        Ok(self.enqueue(checked, modes, private, changes))
     }
 
     /// The answer to a command that adds only jobs which exist already; `None` for all other commands. Such a repeat changes
     /// nothing, so it can be answered while the log has no room for it.
     pub fn repeated_add(&self, command: &Command) -> Option<Answer> {
         let is_in_reach = |id| match command {
-            Command::Within(within) => match self.merged.get(id) {
+            Command::Within(within) => match self.merged_add(id) {
                 Some(merged) => within.reach.has(&merged.answer.queue),
                 None => self.find(id).is_some_and(|kept| within.reach.has_job(&kept)),
             },
@@ -72,6 +86,16 @@ impl State {
             Command::Add(add) => (&add.jobs, &[][..]),
             Command::AddWith(add) => (&add.jobs, &add.conditions[..]),
             Command::AddUnique(unique) => (&unique.add.jobs, &unique.add.conditions[..]),
+            Command::AddTo(add) => {
+                let is_own =
+                    !matches!(command, Command::Within(it) if !it.reach.has(&add.job.queue));
+                let conditions = Some(&add.conditions).filter(|it| !it.is_empty());
+                let hash = chain::content_hash(&add.job, conditions);
+                let is_known =
+                    self.content_hash_of(&add.job.id) == Some(hash) && is_in_reach(&add.job.id);
+                let by_id = || is_known.then(|| self.added_to(&add.job.id, Once::Duplicate));
+                return self.added_with_key(add).filter(|_| is_own).or_else(by_id);
+            }
             _ => return None,
         };
         let repeated = jobs.iter().enumerate().map(|(index, job)| {
@@ -83,7 +107,7 @@ impl State {
     }
 
     fn duplicate_of(&self, new: &NewJob) -> Added {
-        if let Some(merged) = self.merged.get(&new.id) {
+        if let Some(merged) = self.merged_add(&new.id) {
             return merged.answer.clone();
         }
         Added {
@@ -142,8 +166,8 @@ impl State {
         if has_names || !modes.is_empty() {
             self.check_keys(&jobs, modes)?;
         }
-        let checked = Checked { jobs, conditions, new };
-        if has_names { checked.without_cycles(self.reach.is_some()) } else { Ok(checked) }
+        let checked = Checked { jobs, conditions, new, are_local: self.reach.is_some() };
+        if has_names { checked.without_cycles() } else { Ok(checked) }
     }
 
     /// Checks that all dependencies of a job exist, in the state or in the same list.
@@ -230,11 +254,11 @@ impl State {
                         }
                         self.remove_dead_letter(&new.id);
                     }
-                    let is_private = !private.is_empty() && private.contains(&new.queue);
-                    if is_private && self.make_queue(&new.queue) {
-                        self.edit_queue(&new.queue, |queue| queue.placement.is_private = true);
+                    if !private.is_empty() && private.contains(&new.queue) {
+                        self.make_private_queue(&new.queue);
                     }
-                    self.insert(new, job_conditions, content_hash, changes)
+                    let job = self.job_of(new, job_conditions, content_hash, checked.are_local);
+                    self.insert(job, changes)
                 }
                 None => self.duplicate_of(&new),
             };
@@ -243,14 +267,8 @@ impl State {
         added
     }
 
-    fn insert(
-        &mut self,
-        new: NewJob,
-        conditions: Option<Conditions>,
-        content_hash: u64,
-        changes: &mut Vec<Change>,
-    ) -> Added {
-        let job = self.job_of(new, conditions, content_hash);
+    #[inline]
+    fn insert(&mut self, job: Job, changes: &mut Vec<Change>) -> Added {
         let added = job.as_added(Once::First);
         self.make_queue(&job.attributes.queue);
         self.indexes.add(&job, None);
@@ -264,12 +282,27 @@ impl State {
         added
     }
 
-    fn job_of(&mut self, new: NewJob, conditions: Option<Conditions>, content_hash: u64) -> Job {
+    fn job_of(
+        &mut self,
+        new: NewJob,
+        conditions: Option<Conditions>,
+        content_hash: u64,
+        is_local: bool,
+    ) -> Job {
         let mut conditional = conditions.and_then(|conditions| self.conditional_of(conditions));
         let (phase, bonds, report) = self.initial_phase(&new, &mut conditional);
-        let defaults = self.queues.get(&new.queue).map(|record| &record.settings);
+        let queue = self.queues.get(&new.queue);
+        let defaults = queue.map(|record| &record.settings);
         let lease_ms = new.lease_ms.or(defaults.and_then(|defaults| defaults.default_lease_ms));
-        let max_attempts = new.max_attempts.or(defaults.and_then(|it| it.max_attempts));
+        let (max_attempts, expires_at) = match self.too_old_at(queue, new.delay) {
+            Some(at) if new.max_attempts.is_none() && new.expires_in_ms.is_none() => {
+                (Some(ATTEMPTS_UNLIMITED), Some(at))
+            }
+            _ => (
+                new.max_attempts.or(defaults.and_then(|it| it.max_attempts)),
+                new.expires_in_ms.map(|ms| self.promised_clock().after(ms)),
+            ),
+        };
         let attributes = self.attributes.share(SharedAttributes {
             queue: new.queue,
             work_type: new.work_type,
@@ -278,11 +311,11 @@ impl State {
             lease_ms: lease_ms.unwrap_or(LEASE_MS_DEFAULT),
             max_attempts: max_attempts.unwrap_or(MAX_ATTEMPTS_DEFAULT),
             backoff: new.backoff,
-            is_local: self.reach.is_some(),
+            is_local,
         });
         let extras = Extras {
             tags: Tags::of(&new.tags),
-            expires_at: new.expires_in_ms.map(|ms| self.promised_clock().after(ms)),
+            expires_at,
             bonds,
             report,
             conditional,
@@ -371,9 +404,7 @@ impl State {
     }
 
     fn content_hash_of(&self, id: &JobId) -> Option<u64> {
-        if !self.merged.is_empty()
-            && let Some(merged) = self.merged.get(id)
-        {
+        if let Some(merged) = self.merged_add(id) {
             return Some(merged.content_hash);
         }
         Some(match self.find(id)? {
@@ -431,6 +462,11 @@ impl Job {
 }
 
 impl Checked {
+    /// Makes the jobs local.
+    pub(crate) fn local(self) -> Self {
+        Self { are_local: true, ..self }
+    }
+
     fn has_new(&self) -> bool {
         self.new.iter().any(Option::is_some)
     }
@@ -453,9 +489,9 @@ impl Checked {
         jobs.filter(|(_, content_hash)| content_hash.is_some()).map(|(job, _)| job)
     }
 
-    fn without_cycles(self, are_local: bool) -> Result<Self, Rejection> {
+    fn without_cycles(self) -> Result<Self, Rejection> {
         let (places, jobs): (Vec<u32>, Vec<&NewJob>) = self.new_jobs().unzip();
-        match dependency::find_cycle(&jobs, are_local) {
+        match dependency::find_cycle(&jobs, self.are_local) {
             None => Ok(self),
             Some(place) => Err(Rejection::DependencyCycle {
                 index: places[place],

@@ -107,6 +107,7 @@ impl State {
         match due {
             Due::Lease => self.lose_lease(number, AttemptEnd::Expired, changes),
             Due::Wake => self.wake(number, changes),
+            Due::Expiry if self.outlives(number) => {}
             Due::Expiry => self.expire(number, changes),
         }
         true
@@ -121,12 +122,8 @@ impl State {
         changes: &mut Vec<Change>,
     ) {
         let ended = Ended::plainly(how, self.wall);
-        let failed = self.ending(EndState::Failed);
-        self.transition(number, changes, |job| {
-            job.end_attempt(ended);
-            job.attempts_lost += 1;
-            job.phase = if job.has_attempts_left() { Phase::Pending } else { failed };
-        });
+        let fate = self.fate_of(self.job_numbered(number), true);
+        self.end_without_success(number, ended, (fate, 0), changes);
     }
 
     fn wake(&mut self, number: JobNumber, changes: &mut Vec<Change>) {

@@ -19,8 +19,8 @@ pub(crate) enum Verb {
     Complete(usize),
     Fail,
     Release,
-    /// Never a repeat: the call that it belongs to ends the lease.
-    PauseShare,
+    /// A call that is never answered as a repeat.
+    Other,
 }
 
 /// How to handle a call of a worker that holds or held the job.

@@ -1,5 +1,6 @@
 //! The rules of a job's life: from its add, through claims and retries, until it leaves the state.
 
+mod add_to;
 pub(crate) mod bulk;
 pub(crate) mod changes;
 pub(crate) mod dead_letters;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    Answer, Change, Job, JobId, JobNumber, JobState, OnDependencyFailure, Once, RETRY_MAX,
+    Answer, Change, Delay, Job, JobId, JobNumber, JobState, OnDependencyFailure, Once, RETRY_MAX,
     Rejection, RetryJobs, State, Version,
     model::job::{Bonds, Phase},
     state::Kept,
@@ -95,8 +95,10 @@ impl State {
         let are_enough = met.is_some_and(|(least, met)| met >= least);
         let unmet = if are_enough { BTreeSet::new() } else { unmet };
         let blocked = if waits { Phase::PutBack } else { Phase::Blocked(None) };
+        let too_old_at = self.too_old_at(self.queues.get(&job.attributes.queue), Delay::None);
         self.transition(number, changes, |job| {
             job.begin_anew();
+            job.expire_at(too_old_at);
             job.phase = if unmet.is_empty() { Phase::Pending } else { blocked };
             if let Some(bonds) = job.bonds_mut() {
                 bonds.wait_for(unmet);

@@ -1,16 +1,18 @@
-//! The calls of lease holders (start, heartbeat, complete, fail, release), and cancelling jobs.
+//! The calls of lease holders (start, heartbeat, a new end of the lease, complete, fail, release), and cancelling jobs.
 
 use std::collections::BTreeSet;
 
 use crate::{
-    Answer, AttemptEnd, Beat, BeatStatus, Beaten, Cancel, Change, Complete, Conditions, Delay,
-    Fail, Heartbeat, Holding, JobNumber, JobState, OnDuplicate, Once, Rejection, Release, Retry,
-    State,
+    Answer, AttemptEnd, Beat, BeatStatus, Beaten, Cancel, CancelLate, Change, Complete, Conditions,
+    Delay, Fail, Heartbeat, Holding, JobNumber, JobState, OnDuplicate, Once, Rejection, Release,
+    Retry, SetLease, State,
     jobs::idempotency::{Call, Verb},
     model::{
         backoff,
         job::{EndState, Ended, Job, Phase},
+        lease,
     },
+    queues::retry_policy::Fate,
     state::Kept,
 };
 
@@ -81,6 +83,29 @@ impl State {
         BeatStatus::Extended { lease_expires_in_ms }
     }
 
+    pub(crate) fn set_lease(
+        &mut self,
+        set: &SetLease,
+        changes: &mut Vec<Change>,
+    ) -> Result<Answer, Rejection> {
+        let number = match self.judge(&set.holding, Verb::Other)? {
+            Call::Due(number) => number,
+            Call::Repeated(answer) => return Ok(answer),
+        };
+        if set.lease_ms == 0 {
+            self.lose_lease(number, AttemptEnd::Expired, changes);
+            return Ok(Answer::LeaseSet);
+        }
+        let deadline = self.clock.after(lease::in_range(set.lease_ms));
+        self.adjust(number, |job| {
+            let ends_by = job.conditional().and_then(|conditional| conditional.ends_by);
+            if let Phase::Leased(lease) = &mut job.phase {
+                lease.deadline = ends_by.map_or(deadline, |by| deadline.min(by));
+            }
+        });
+        Ok(Answer::LeaseSet)
+    }
+
     pub(crate) fn complete(
         &mut self,
         complete: Complete,
@@ -121,22 +146,49 @@ impl State {
             Call::Due(number) => number,
             Call::Repeated(answer) => return Ok(answer),
         };
-        let wait_ms = wait_after(self.job_numbered(number), fail.retry);
-        let run_at = wait_ms.map(|wait_ms| self.wall.after(wait_ms));
-        let phase = match wait_ms {
-            Some(wait_ms) => self.phase_after(Delay::For(wait_ms)),
-            None => self.ending(EndState::Failed),
+        let job = self.job_numbered(number);
+        let fate = self.fate_of(job, fail.retry != Retry::Never);
+        let wait_ms = match (&fate, fail.retry) {
+            (Fate::Fails, _) => None,
+            (Fate::Moves(_), _) => Some(0),
+            (Fate::Retries, Retry::After(ms)) => Some(ms),
+            (Fate::Retries, _) => {
+                Some(backoff::wait_ms(&job.attributes.backoff, &job.id, job.attempts_used))
+            }
         };
-        let at = self.wall;
-        self.transition(number, changes, |job| {
-            let error = fail.error.clone();
-            job.end_attempt(Ended { how: AttemptEnd::Failed, at, error, run_at });
-            job.phase = phase;
-        });
+        let run_at = wait_ms.map(|wait_ms| self.wall.after(wait_ms));
+        let ended =
+            Ended { how: AttemptEnd::Failed, at: self.wall, error: fail.error.clone(), run_at };
+        self.end_without_success(number, ended, (fate, wait_ms.unwrap_or(0)), changes);
         Ok(match run_at {
             Some(run_at) => Answer::Retrying { once: Once::First, run_at },
             None => Answer::Failed(Once::First),
         })
+    }
+
+    /// Ends an attempt that failed or lost its lease. If the job gets another one, it waits for `wait_ms` first.
+    pub(crate) fn end_without_success(
+        &mut self,
+        number: JobNumber,
+        ended: Ended,
+        (fate, wait_ms): (Fate, u64),
+        changes: &mut Vec<Change>,
+    ) {
+        let phase = match fate {
+            Fate::Fails => self.ending(EndState::Failed),
+            Fate::Retries | Fate::Moves(_) => self.phase_after(Delay::For(wait_ms)),
+        };
+        self.transition(number, changes, |job| {
+            job.attempts_lost += u32::from(ended.how != AttemptEnd::Failed);
+            job.end_attempt(ended);
+            job.phase = phase;
+            if matches!(fate, Fate::Moves(_)) {
+                job.begin_anew();
+            }
+        });
+        if let Fate::Moves(target) = fate {
+            self.move_dead_letter(number, target, changes);
+        }
     }
 
     pub(crate) fn release(
@@ -178,6 +230,20 @@ impl State {
         }
     }
 
+    /// A job in another queue is as unknown here as one that is gone.
+    pub(crate) fn cancel_late(
+        &mut self,
+        cancel: &CancelLate,
+        changes: &mut Vec<Change>,
+    ) -> Result<Answer, Rejection> {
+        let Holding { job: id, token } = &cancel.holding;
+        match self.find(id).filter(|kept| kept.queue() == Some(&cancel.queue)) {
+            Some(Kept::Job(job)) if job.attempt_under(*token).is_some() => {}
+            _ => return Err(Rejection::JobNotFound { job: id.clone() }),
+        }
+        self.cancel(&Cancel { job: id.clone() }, changes)
+    }
+
     fn cancel_job(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
         let ended = Ended::plainly(AttemptEnd::Cancelled, self.wall);
         let phase = self.ending(EndState::Cancelled);
@@ -193,19 +259,5 @@ impl State {
 fn start_running(job: &mut Job) {
     if let Phase::Leased(lease) = &mut job.phase {
         lease.is_running = true;
-    }
-}
-
-/// How long a failed job waits for its next attempt, ms. `None` if it gets no more attempts.
-fn wait_after(job: &Job, retry: Retry) -> Option<u64> {
-    if !job.has_attempts_left() {
-        return None;
-    }
-    match retry {
-        Retry::Never => None,
-        Retry::After(ms) => Some(ms),
-        Retry::Backoff => {
-            Some(backoff::wait_ms(&job.attributes.backoff, &job.id, job.attempts_used))
-        }
     }
 }

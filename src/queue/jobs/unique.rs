@@ -29,13 +29,24 @@ pub enum OnDuplicate {
     Replace,
 }
 
-/// A merged add. The state remembers it by its own id for [`crate::Limits::memory_ms`], so that a repeat changes nothing.
+/// The name under which the state remembers an add.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum MergedId {
+    /// The add's own id.
+    Job(JobId),
+    /// The queue and [`crate::AddTo::key`].
+    Key(QueueName, u128),
+}
+
+/// A merged add, or an add with a key. The state remembers it for [`crate::Limits::memory_ms`], so that a repeat changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Merged {
-    /// Another add with the same id must have the same hash.
+    /// Another add with the same id must have the same hash. Unused with a key.
     pub(crate) content_hash: u64,
     /// The job that the add was merged into, as it was then.
     pub(crate) answer: Added,
+    /// The number of that job.
+    pub(crate) number: JobNumber,
     /// The cluster clock at which the state forgets the add.
     pub(crate) until: ClockMs,
 }
@@ -49,7 +60,7 @@ pub(crate) struct Uniques {
     /// The hash of each job's [`Key`], and whether the job has started.
     jobs: BTreeSet<(u64, bool, JobNumber)>,
     /// The merged adds, in the order in which the state forgets them.
-    pub(crate) merged: BTreeSet<(ClockMs, JobId)>,
+    pub(crate) merged: BTreeSet<(ClockMs, MergedId)>,
 }
 
 /// Whether a job has started; `None` if it has ended.
@@ -112,7 +123,7 @@ impl State {
                 format!("must be 1 to {UNIQUE_BYTES_MAX} bytes")
             } else if has_mode && !job.depends_on.is_empty() {
                 "can't be used with `depends_on`".to_owned()
-            } else if needed.contains(&job.id) && (has_mode || self.merged.contains_key(&job.id)) {
+            } else if needed.contains(&job.id) && (has_mode || self.merged_add(&job.id).is_some()) {
                 "can't be used on a job that another job of the same call depends on".to_owned()
             } else {
                 continue;
@@ -197,12 +208,19 @@ impl State {
         }
         let answer = self.job_numbered(into).as_added(Once::Duplicate);
         let until = self.clock.after(self.limits.memory_ms);
-        self.remember_merged(new.id, Merged { content_hash, answer: answer.clone(), until });
+        let merged = Merged { content_hash, answer: answer.clone(), number: into, until };
+        self.remember_merged(MergedId::Job(new.id), merged);
         answer
     }
 
+    /// The merged add with this id, as long as the state remembers it.
+    #[inline]
+    pub(crate) fn merged_add(&self, id: &JobId) -> Option<&Merged> {
+        if self.merged.is_empty() { None } else { self.merged.get(&MergedId::Job(id.clone())) }
+    }
+
     /// Remembers a merged add. Returns whether its id is new.
-    pub(crate) fn remember_merged(&mut self, id: JobId, merged: Merged) -> bool {
+    pub(crate) fn remember_merged(&mut self, id: MergedId, merged: Merged) -> bool {
         self.indexes.uniques.merged.insert((merged.until, id.clone()));
         self.indexes.size += (&id, &merged).weigh();
         self.merged.insert(id, merged).is_none()

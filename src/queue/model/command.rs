@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     AuditRecord, Capacity, Conditions, CreateToken, GroupName, JobId, JobNumber, JobState, Missed,
     NAME_DEFAULT, OnDuplicate, Overlap, PRIORITY_DEFAULT, Payload, QueueName, RequestId,
-    ScheduleName, SecretHash, SetPlacement, SetShareLimits, ShareName, Stamp, Times, Token,
-    TokenName, Version, WallMs, Within, WorkType, WorkerId,
+    ScheduleName, SecretHash, SetNotes, SetPlacement, SetRetryPolicy, SetShareLimits, ShareName,
+    Stamp, Times, Token, TokenName, Version, WallMs, Within, WorkType, WorkerId,
 };
 
 /// One entry of the log: the commands that waited when the leader proposed it, and the leader's clocks. An entry
@@ -72,6 +72,12 @@ pub enum Command {
     CompleteUnique(Box<CompleteUnique>),
     /// The worker pauses the share of its job, before it fails or releases the job.
     PauseShare(PauseShare),
+    /// Adds a job to a queue that exists.
+    AddTo(Box<AddTo>),
+    /// The worker moves the end of its lease.
+    SetLease(SetLease),
+    /// A worker whose lease has ended cancels the job.
+    CancelLate(CancelLate),
 }
 
 impl Command {
@@ -121,6 +127,17 @@ pub struct AddUnique {
     pub add: AddWith,
     /// What each add does if a job has its key; `None`: it isn't unique. If the list is shorter, the remaining jobs aren't.
     pub modes: Vec<Option<OnDuplicate>>,
+}
+
+/// A job for a queue that must exist. The job is *local*, like those of [`Within`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct AddTo {
+    /// The job.
+    pub job: NewJob,
+    /// The job's conditions.
+    pub conditions: Conditions,
+    /// For [`crate::Limits::memory_ms`], further adds to the queue with this key add nothing, whatever their jobs are.
+    pub key: Option<u128>,
 }
 
 /// A claim and the worker's capacity, for jobs with `needs`.
@@ -386,6 +403,24 @@ pub struct PauseShare {
     pub ms: u64,
 }
 
+/// A new end of a lease. Unlike with a heartbeat, it may be earlier than before.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SetLease {
+    /// The job and its token.
+    pub holding: Holding,
+    /// The lease ends this long from now, ms. With 0 it expires at once, and the attempt counts.
+    pub lease_ms: u64,
+}
+
+/// A job to cancel if it is unfinished, is in this queue, and remembers an attempt with this token.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CancelLate {
+    /// The job and the token.
+    pub holding: Holding,
+    /// The queue.
+    pub queue: QueueName,
+}
+
 /// A job to cancel.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Cancel {
@@ -505,7 +540,7 @@ pub enum Action {
         /// Whether the token was sent unencrypted, although it is meant for TLS.
         is_exposed: bool,
     },
-    /// Like [`Action::PlaceQueue`], and also sets the limits of each share.
+    /// Like [`Action::PlaceQueue`], with the settings of later versions.
     ConfigureQueue(Box<ConfigureQueue>),
     /// Pauses or resumes a share of an existing queue.
     PauseShare {
@@ -528,6 +563,35 @@ pub struct ConfigureQueue {
     pub placement: SetPlacement,
     /// The limits of each share.
     pub shares: SetShareLimits,
+    /// When the queue gives up on a job.
+    pub retries: SetRetryPolicy,
+    /// The texts that the queue keeps for others.
+    pub notes: SetNotes,
+    /// Whether the queue must exist, or must not.
+    pub only_if: Option<Existence>,
+}
+
+impl From<SetQueue> for ConfigureQueue {
+    /// Changes only these limits.
+    fn from(set: SetQueue) -> Self {
+        Self {
+            set,
+            placement: SetPlacement { is_private: None, reserve_after_ms: Patch::Keep },
+            shares: SetShareLimits::default(),
+            retries: SetRetryPolicy::default(),
+            notes: SetNotes::new(),
+            only_if: None,
+        }
+    }
+}
+
+/// What a change of a queue demands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Existence {
+    /// A queue that exists stays as it is.
+    IsNew,
+    /// The change is rejected unless the queue exists.
+    Exists,
 }
 
 /// A change of one job.

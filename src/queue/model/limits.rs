@@ -13,6 +13,8 @@ pub const LEASE_MS_MAX: u64 = 43_200_000;
 pub const MAX_ATTEMPTS_DEFAULT: u32 = 3;
 /// The highest number of attempts that a job may have.
 pub const MAX_ATTEMPTS_MAX: u32 = 1000;
+/// The number of attempts of a job that only its age limits.
+pub const ATTEMPTS_UNLIMITED: u32 = u32::MAX;
 /// The default queue and the default type of a job.
 pub const NAME_DEFAULT: &str = "default";
 /// The default priority of a job.

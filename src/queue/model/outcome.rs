@@ -95,7 +95,7 @@ pub enum Answer {
     Failed(Once),
     /// The answer to [`crate::Command::Release`].
     Released(Once),
-    /// The answer to [`crate::Command::Cancel`].
+    /// The answer to [`crate::Command::Cancel`] and [`crate::Command::CancelLate`].
     Cancelled(Once),
     /// The answer to [`crate::Action::RetryJob`] and [`crate::Action::RetryJobs`].
     Retried {
@@ -167,6 +167,17 @@ pub enum Answer {
     Audited(Once),
     /// The answer to [`crate::Command::PauseShare`].
     SharePaused,
+    /// The answer to [`crate::Command::AddTo`].
+    AddedTo {
+        /// The job; with a key that the state remembers, the job of the first add.
+        job: JobId,
+        /// The job's number. `None` for a repeat without a key, if the job has left the state.
+        number: Option<JobNumber>,
+        /// Whether this call or an earlier one added the job.
+        once: Once,
+    },
+    /// The answer to [`crate::Command::SetLease`].
+    LeaseSet,
 }
 
 /// Whether this call or an earlier one had the effect.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Action, Answer, Change, ClockMs, Once, Operation, Rejection, RequestId, SetSchedule, State,
-    Version, model::chain, read::weight::Weighed,
+    Action, Answer, Change, ClockMs, ConfigureQueue, Once, Operation, Rejection, RequestId,
+    SetSchedule, State, Version, model::chain, read::weight::Weighed,
 };
 
 /// An operation that was executed.
@@ -128,7 +128,7 @@ impl State {
         match action {
             Action::RetryJob(job) => self.retry_job(job, changes),
             Action::RetryJobs(retry) => self.retry_jobs(retry, changes),
-            Action::SetQueue(set) => self.set_queue(set, None, None, changes),
+            Action::SetQueue(set) => self.set_queue(&set.clone().into(), changes),
             Action::PauseQueue { queue, is_paused } => self.pause_queue(queue, *is_paused, changes),
             Action::PurgeQueue(queue) => self.purge_queue(queue, changes),
             Action::DeleteQueue(queue) => self.delete_queue(queue),
@@ -137,11 +137,10 @@ impl State {
             Action::DiscardJobs(discard) => self.discard_jobs(discard),
             Action::BoundDeadLetters(bound) => self.bound_dead_letters(bound),
             Action::PlaceQueue { set, placement } => {
-                self.set_queue(set, Some(placement), None, changes)
+                let configure = ConfigureQueue { placement: *placement, ..set.clone().into() };
+                self.set_queue(&configure, changes)
             }
-            Action::ConfigureQueue(it) => {
-                self.set_queue(&it.set, Some(&it.placement), Some(&it.shares), changes)
-            }
+            Action::ConfigureQueue(it) => self.set_queue(it, changes),
             Action::PauseShare { queue, share, ms } => {
                 self.pause_share(&(queue.clone(), share.clone()), *ms, changes)
             }
@@ -165,13 +164,15 @@ impl State {
 
     /// Checks that the state can remember an operation with this action, however many jobs it puts back.
     fn check_memory(&self, action: &Action) -> Result<(), Rejection> {
-        let jobs_max = match action {
+        let kept_free = match action {
             Action::RetryJob(_) => 1,
             Action::RetryJobs(retry) => u64::from(retry.limit),
+            // Tokens that only add jobs may create queues. They must leave room for their own revocation.
+            Action::ConfigureQueue(_) => self.limits.memory_max / 10,
             _ => 0,
         };
         let memories = &self.indexes.memories;
-        if memories.weight() + 1 + jobs_max <= self.limits.memory_max {
+        if memories.weight() + 1 + kept_free <= self.limits.memory_max {
             return Ok(());
         }
         let room_at = memories.next_until().unwrap_or(self.clock);
@@ -225,12 +226,14 @@ impl Answer {
             | Self::JobChanged(once)
             | Self::AccessChanged(once)
             | Self::Audited(once)
+            | Self::AddedTo { once, .. }
             | Self::OnSchedule { once, .. } => *once = Once::Duplicate,
             Self::Added(_)
             | Self::Claimed(_)
             | Self::Heartbeat { .. }
             | Self::RoomMade(_)
-            | Self::SharePaused => {}
+            | Self::SharePaused
+            | Self::LeaseSet => {}
         }
         repeated
     }

@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Answer, Change, ClockMs, LEASE_MS_MAX, LEASE_MS_MIN, LIMIT_MAX, MAX_ATTEMPTS_MAX, Once, Patch,
-    Placement, QueueName, RATE_MAX, Rejection, SetPlacement, SetQueue, SetShareLimits, ShareLimits,
-    State, queues::purge::Purge, read::weight::Weighed,
+    Answer, Change, ClockMs, ConfigureQueue, Existence, LEASE_MS_MAX, LEASE_MS_MIN, LIMIT_MAX,
+    MAX_ATTEMPTS_MAX, Notes, Once, Patch, Placement, QueueName, RATE_MAX, Rejection, RetryPolicy,
+    SetQueue, ShareLimits, State, queues::purge::Purge, read::weight::Weighed,
 };
 
 /// The stored data of a queue. Other crates see it as [`crate::QueueView`].
@@ -27,6 +27,11 @@ pub struct QueueRecord {
     /// The limits of each share. A snapshot stores them in a separate record.
     #[serde(skip)]
     pub(crate) share_limits: ShareLimits,
+    /// When the queue gives up on a job. A snapshot stores it and the notes in a separate record.
+    #[serde(skip)]
+    pub(crate) retry_policy: RetryPolicy,
+    #[serde(skip)]
+    pub(crate) notes: Notes,
 }
 
 /// The settings of a queue. `None` means no limit, or the default of all queues.
@@ -77,6 +82,8 @@ impl QueueRecord {
             window: None,
             placement: Placement::default(),
             share_limits: ShareLimits::default(),
+            retry_policy: RetryPolicy::default(),
+            notes: Notes::default(),
         }
     }
 
@@ -157,29 +164,38 @@ impl Room<'_> {
 impl State {
     pub(crate) fn set_queue(
         &mut self,
-        set: &SetQueue,
-        placement: Option<&SetPlacement>,
-        shares: Option<&SetShareLimits>,
+        configure: &ConfigureQueue,
         changes: &mut Vec<Change>,
     ) -> Result<Answer, Rejection> {
-        check_ranges(set)?;
-        placement.map_or(Ok(()), SetPlacement::check)?;
-        shares.map_or(Ok(()), SetShareLimits::check)?;
+        let ConfigureQueue { set, placement, shares, retries, notes, only_if } = configure;
         let queue = &set.queue;
+        match (only_if, self.existing(queue)) {
+            (Some(Existence::IsNew), Ok(_)) => {
+                return Ok(Answer::QueueSet { once: Once::First, is_new: false });
+            }
+            (Some(Existence::Exists), Err(missing)) => return Err(missing),
+            _ => {}
+        }
+        check_ranges(set)?;
+        placement.check()?;
+        shares.check()?;
+        let retry_policy = self.policy_after(set, retries)?;
+        let notes =
+            self.queues.get(queue).map_or(&Notes::default(), |it| &it.notes).after(notes)?;
+        let mut has_made_target = false;
+        if let Patch::Set(target) = &retries.dead_letters_to {
+            has_made_target = self.make_private_queue(target);
+        }
         let is_new = self.make_queue(queue);
         let before = self.existing(queue)?.clone();
-        let has_opened = self.edit_queue(queue, |record| {
+        let has_opened = self.resize_queue(queue, |record| {
             record.change(set);
-            if let Some(placement) = placement {
-                placement.apply(&mut record.placement);
-            }
-            if let Some(shares) = shares {
-                shares.apply(&mut record.share_limits);
-            }
+            placement.apply(&mut record.placement);
+            shares.apply(&mut record.share_limits);
+            (record.retry_policy, record.notes) = (retry_policy, notes);
         });
         let after = self.existing(queue)?;
-        let is_other = (&before.settings, before.placement, before.share_limits)
-            != (&after.settings, after.placement, after.share_limits);
+        let is_other = has_made_target || before != *after;
         let is_shown = before.placement.is_private && !after.placement.is_private;
         if is_new || is_other {
             self.rev.0 += 1;
@@ -211,12 +227,9 @@ impl State {
         if unfinished > 0 {
             return Err(Rejection::QueueNotEmpty { queue: queue.clone(), unfinished });
         }
-        self.edit_queue(queue, |record| {
-            record.exists = false;
-            record.settings = QueueSettings::default();
-            record.window = None;
-            record.placement = Placement::default();
-            record.share_limits = ShareLimits::default();
+        self.resize_queue(queue, |record| {
+            let purges = std::mem::take(&mut record.purges);
+            *record = QueueRecord { exists: false, purges, ..QueueRecord::new(queue.clone()) };
         });
         self.rev.0 += 1;
         self.drop_if_gone(queue);
@@ -254,6 +267,23 @@ impl State {
             self.queues.insert(queue.clone(), record);
         }
         true
+    }
+
+    /// Like [`State::make_queue`]; a new queue is private.
+    pub(crate) fn make_private_queue(&mut self, queue: &QueueName) -> bool {
+        let is_new = self.make_queue(queue);
+        if is_new {
+            self.edit_queue(queue, |record| record.placement.is_private = true);
+        }
+        is_new
+    }
+
+    /// Like [`State::edit_queue`], for an edit that may change the record's size.
+    fn resize_queue(&mut self, queue: &QueueName, edit: impl FnOnce(&mut QueueRecord)) -> bool {
+        self.indexes.size -= self.queues[queue].weigh();
+        let has_opened = self.edit_queue(queue, edit);
+        self.indexes.size += self.queues[queue].weigh();
+        has_opened
     }
 
     /// Edits the record of a queue and updates the indexes. All edits must go through this function. Returns whether workers

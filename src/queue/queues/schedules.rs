@@ -20,7 +20,7 @@ use crate::{
 /// The maximum number of schedules.
 pub const SCHEDULES_MAX: usize = 10_000;
 /// The tag that names the schedule of a job.
-const TAG: &str = "schedule";
+pub(crate) const TAG: &str = "schedule";
 
 /// The times of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -332,7 +332,8 @@ impl State {
         let is_elsewhere =
             |kept: Kept<'_>| kept.queue().is_some_and(|it| *it != schedule.job.queue);
         // A merged add has taken the id without a job.
-        let is_taken = || self.merged.contains_key(&id) || self.find(&id).is_some_and(is_elsewhere);
+        let is_taken =
+            || self.merged_add(&id).is_some() || self.find(&id).is_some_and(is_elsewhere);
         match added {
             Ok(Answer::Added(added)) if added.iter().any(|job| job.id != id) => {
                 return Err(Rejection::JobIdConflict { job: id, index: 0 });

@@ -166,7 +166,7 @@ impl State {
     /// Pauses the share of a job for the worker that holds the job.
     pub(crate) fn pause_share_of_job(&mut self, pause: &PauseShare) -> Result<Answer, Rejection> {
         check_range("pause_share_ms", Patch::Set(pause.ms), 1..=SHARE_PAUSE_MS_MAX)?;
-        if let Call::Due(number) = self.judge(&pause.holding, Verb::PauseShare)?
+        if let Call::Due(number) = self.judge(&pause.holding, Verb::Other)?
             && let Some(share) = self.job_numbered(number).share_in_queue()
         {
             self.pause_for(&share, pause.ms);

@@ -10,8 +10,8 @@ use bytes::Bytes;
 
 use crate::{
     AttemptEnd, ClockMs, Conditional, Conditions, Edit, Filter, GroupName, Job, JobId, JobNumber,
-    JobState, Payload, Placement, QueueName, QueueRecord, QueueSettings, RETRY_MAX, RetryJobs,
-    ShareLimits, State, Token, WallMs, WorkType, WorkerId,
+    JobState, Notes, Payload, Placement, QueueName, QueueRecord, QueueSettings, RETRY_MAX,
+    RetryJobs, RetryPolicy, ShareLimits, State, Token, WallMs, WorkType, WorkerId,
     index::counts::StateCounts,
     model::{
         job::{Attempt, Phase},
@@ -195,6 +195,10 @@ pub struct QueueView {
     pub placement: Placement,
     /// The limits of each share.
     pub share_limits: ShareLimits,
+    /// When the queue gives up on a job.
+    pub retry_policy: RetryPolicy,
+    /// The texts that the queue keeps for others.
+    pub notes: Notes,
 }
 
 /// A worker that recently got jobs, or that was drained.
@@ -494,6 +498,8 @@ impl State {
             bytes: self.indexes.counts.bytes_of(&record.name),
             placement: record.placement,
             share_limits: record.share_limits,
+            retry_policy: record.retry_policy.clone(),
+            notes: record.notes.clone(),
         }
     }
 

@@ -15,8 +15,9 @@ use std::{
 };
 
 use crate::{
-    Added, Answer, Conditional, Edit, Edited, GroupName, Job, JobId, Merged, Need, Needs,
-    QueueRecord, Remains, Remembered, Schedule, ShareName, State, Times, TokenRecord, WorkerRecord,
+    Added, Answer, Conditional, Edit, Edited, GroupName, Job, JobId, Merged, MergedId, Need, Needs,
+    Notes, QueueName, QueueRecord, Remains, Remembered, RetryPolicy, Schedule, ShareName, State,
+    Times, TokenRecord, WorkerRecord,
     index::{indexes::Indexes, ready::ShareKey},
     model::{
         attributes::SharedAttributes,
@@ -66,7 +67,8 @@ const LISTED: Size = size(36, 8);
 const ATTRIBUTES: Size = size(260, 69);
 const TOMBSTONE: Size = size(64, 59);
 const REMAINS: Size = size(170, 41);
-const QUEUE: Size = size(540, 150);
+const QUEUE: Size = size(630, 150);
+const RETRY_POLICY: Size = size(150, 48);
 const PURGE: Size = size(250, 44);
 /// A job that a purge doesn't cover.
 pub(crate) const SPARED: Size = size(16, 8);
@@ -77,7 +79,7 @@ pub(crate) const TURNS_OF_QUEUE: Size = size(1000, 0);
 const RESERVATION: Size = size(250, 306);
 const WORKER: Size = size(330, 51);
 const OPERATION: Size = size(280, 66);
-const MERGED: Size = size(220, 32);
+const MERGED: Size = size(290, 60);
 const SHARE_TIMES: Size = size(250, 46);
 const SCHEDULE: Size = size(1100, 300);
 const TOKEN: Size = size(520, 120);
@@ -281,7 +283,15 @@ impl Weighed for QueueRecord {
     fn weigh(&self) -> Size {
         // The records of the queue's placement and of the limits of its shares have the name, too.
         let name = self.name.as_str().len();
-        QUEUE + size(2 * name, 3 * name) + self.purges.iter().map(Purge::weigh).sum()
+        let has_policy =
+            self.retry_policy != RetryPolicy::default() || self.notes != Notes::default();
+        let target = self.retry_policy.dead_letters_to.as_ref().map(QueueName::as_str);
+        let notes = self.notes.0.as_deref().map(BTreeMap::weigh).unwrap_or_default();
+        let policy = RETRY_POLICY + text(name) + texts(target) + notes;
+        QUEUE
+            + size(2 * name, 3 * name)
+            + policy * usize::from(has_policy)
+            + self.purges.iter().map(Purge::weigh).sum()
     }
 }
 
@@ -305,9 +315,13 @@ impl Weighed for Share {
     }
 }
 
-impl Weighed for (&JobId, &Merged) {
+impl Weighed for (&MergedId, &Merged) {
     fn weigh(&self) -> Size {
-        MERGED + texts([self.0.as_str()]) + self.1.answer.weigh()
+        let name = match self.0 {
+            MergedId::Job(id) => id.as_str(),
+            MergedId::Key(queue, _) => queue.as_str(),
+        };
+        MERGED + texts([name]) + self.1.answer.weigh()
     }
 }
 
@@ -358,7 +372,7 @@ impl Weighed for TokenRecord {
     }
 }
 
-/// Labels, or the tags of a schedule's job.
+/// Labels, notes, or the tags of a schedule's job.
 impl Weighed for BTreeMap<String, String> {
     fn weigh(&self) -> Size {
         map(self.iter().map(|(name, value)| name.len() + value.len()))

@@ -26,6 +26,10 @@ pub struct Waits {
     pub needs: Arc<Needs>,
     /// Whether the queue is private, so that only claims that name it get the job.
     pub is_private: bool,
+    /// Whether the job's age limits its attempts, instead of their number.
+    pub ages: bool,
+    /// The queue that gave up on the job and moved it here.
+    pub dead_letter_of: Option<QueueName>,
     /// The reasons. If there are none, the job goes to the next worker that asks for such jobs and has room.
     pub obstacles: Vec<Obstacle>,
 }
@@ -122,6 +126,8 @@ impl State {
             state: job.state(),
             needs: job.needs().cloned().unwrap_or_default(),
             is_private: self.indexes.ready.is_private(&queue),
+            ages: job.ages(),
+            dead_letter_of: crate::dead_letter_of(job.edits()).cloned(),
             obstacles: self.obstacles(&job),
             queue,
         })

@@ -75,10 +75,10 @@ impl Generator {
             rate: self.share_patch([1, 2, 3, 5], [0, 1_000_001]),
             period_ms: self.share_patch([100, 300, 800, 2_000], [99, DAY_MS + 1]),
         };
-        ConfigureQueue { set, placement: KEEP, shares }
+        ConfigureQueue { shares, ..set.into() }
     }
 
-    fn share_patch<T: Copy>(&mut self, valid: [T; 4], invalid: [T; 2]) -> Patch<T> {
+    pub(super) fn share_patch<T: Copy>(&mut self, valid: [T; 4], invalid: [T; 2]) -> Patch<T> {
         match self.below(30) {
             0 => Patch::Set(invalid[self.below(2) as usize]),
             1..=13 => Patch::Set(valid[self.below(4) as usize]),
@@ -137,13 +137,13 @@ impl Generator {
             (job, Conditions { needs, ..conditions })
         });
         let configure = ConfigureQueue {
-            set: SetQueue::unchanged(queue.clone()),
             placement: SetPlacement { reserve_after_ms: Patch::Set(0), ..KEEP },
             shares: SetShareLimits {
                 max_leased: Patch::Clear,
                 rate: Patch::Clear,
                 period_ms: Patch::Keep,
             },
+            ..SetQueue::unchanged(queue.clone()).into()
         };
         self.operate(commands, Action::ConfigureQueue(Box::new(configure)));
         commands.push(add(jobs.into()));

@@ -79,7 +79,10 @@ impl Generator {
             Command::CompleteWith(with) => &mut with.complete.then,
             Command::AddUnique(unique) => &mut unique.add.jobs,
             Command::CompleteUnique(unique) => &mut unique.with.complete.then,
+            Command::AddTo(add) => std::slice::from_mut(&mut add.job),
             Command::Complete(_)
+            | Command::SetLease(_)
+            | Command::CancelLate(_)
             | Command::PauseShare(_)
             | Command::Start(_)
             | Command::Heartbeat(_)

@@ -10,6 +10,7 @@ use queue::{
 use super::{
     Job, Model, Rule, Wake,
     conditions::{Fate, fate, unfit},
+    giving_up::NO_LIMIT,
     invalid,
     time::doom,
     unique::{Modes, has_key_twice, mode_at},
@@ -308,17 +309,29 @@ impl Model {
     /// Its place. It is in no state yet.
     fn push(&mut self, new: &NewJob) -> usize {
         let settings = self.settings(&new.queue);
+        let is_plain = new.max_attempts.is_none() && new.expires_in_ms.is_none();
+        let delay = match new.delay {
+            Delay::For(ms) if !self.ignores(Rule::AgeAfterDelay) => ms,
+            Delay::Until(run_at) => run_at.0.saturating_sub(self.wall),
+            _ => 0,
+        };
+        let too_old_in =
+            self.policy(&new.queue).max_age_ms.filter(|_| is_plain).map(|ms| delay + ms);
         self.jobs.push(Job {
             number: self.added,
             new: new.clone(),
             payload_rev: self.stored_as(new),
             asked: new.clone(),
-            is_local: self.reach.is_some(),
+            is_local: self.reach.is_some() || self.adds_local_jobs,
             edits: Vec::new(),
             lease_default_ms: new.lease_ms.or(settings.default_lease_ms).unwrap_or(30_000),
-            max_attempts: new.max_attempts.or(settings.max_attempts).unwrap_or(3),
+            max_attempts: too_old_in
+                .map(|_| NO_LIMIT)
+                .or(new.max_attempts)
+                .or(settings.max_attempts)
+                .unwrap_or(3),
             added_at: self.wall,
-            expires_at: new.expires_in_ms.map(|ms| self.promised() + ms),
+            expires_at: new.expires_in_ms.or(too_old_in).map(|ms| self.promised() + ms),
             phase: JobState::Scheduled,
             purge: None,
             wake: match new.delay {

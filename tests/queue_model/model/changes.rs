@@ -41,8 +41,20 @@ impl Model {
 
     /// Makes a change that is allowed.
     pub(super) fn make_change(&mut self, at: usize, change: &JobChange, by: Option<&Arc<str>>) {
+        self.make_change_and(at, change, by, false);
+    }
+
+    pub(super) fn make_change_and(
+        &mut self,
+        at: usize,
+        change: &JobChange,
+        by: Option<&Arc<str>>,
+        leaves_group: bool,
+    ) {
         let job = &self.jobs[at];
-        let new = changed(&job.new, change);
+        let left = leaves_group.then(|| job.new.clone());
+        let mut new = changed(&job.new, change);
+        new.group = new.group.filter(|_| !leaves_group);
         let (moves, has_other_priority) =
             (new.queue != job.new.queue, new.priority != job.new.priority);
         let mut what = Vec::new();
@@ -82,7 +94,8 @@ impl Model {
         } else if has_other_priority {
             self.note_if_held_back(at, "priority changed in a closed share");
         }
-        for freed in self.follow_group_of(at, &were_ready) {
+        let ready = self.ready_in_group(at, left.as_ref().unwrap_or(&self.jobs[at].new));
+        for freed in self.follow_group(ready, &were_ready) {
             self.say_ready(freed);
         }
         self.review_reservations();

@@ -56,6 +56,9 @@ impl Model {
                 (is_purged(&it.with.complete.holding.job), "purged met by complete")
             }
             Command::PauseShare(it) => (is_purged(&it.holding.job), "purged met by a pause"),
+            Command::AddTo(it) => (is_purged(&it.job.id), "purged met by add"),
+            Command::SetLease(it) => (is_purged(&it.holding.job), "purged met by a new lease"),
+            Command::CancelLate(it) => (is_purged(&it.holding.job), "purged met by cancel"),
             Command::Within(within) => return self.note_purged_jobs_met_by(&within.command),
             Command::Claim(claim) => {
                 let asked = |job: &&Job| job.attempts.iter().any(|attempt| attempt.claim == *claim);

@@ -1,5 +1,7 @@
 //! Which jobs of a group wait for each other (docs/jobs.md, "One after the other").
 
+use queue::NewJob;
+
 use super::{Job, Model, Rule, leased};
 
 impl Job {
@@ -25,17 +27,29 @@ impl Model {
 
     /// The ready jobs of a job's group, without that job; those of other queues first.
     pub(super) fn ready_in_group_of(&self, at: usize) -> Vec<usize> {
-        let job = &self.jobs[at];
+        self.ready_in_group(at, &self.jobs[at].new)
+    }
+
+    /// The same for the group and the queue that the job has or had.
+    pub(super) fn ready_in_group(&self, at: usize, of: &NewJob) -> Vec<usize> {
         let others = (0..self.jobs.len()).filter(|other| *other != at);
-        let others = others.filter(|other| job.is_of_group_of(&self.jobs[*other]));
+        let others =
+            others.filter(|other| of.group.is_some() && of.group == self.jobs[*other].new.group);
         let mut ready: Vec<usize> = others.filter(|other| self.is_ready(*other)).collect();
-        ready.sort_by_key(|other| self.jobs[*other].new.queue == job.new.queue);
+        ready.sort_by_key(|other| self.jobs[*other].new.queue == of.queue);
         ready
     }
 
     /// After a change of a job, other jobs of its group may have to wait, or no longer. Returns those that are ready now.
     pub(super) fn follow_group_of(&mut self, at: usize, were_ready: &[usize]) -> Vec<usize> {
-        let mut ready = self.ready_in_group_of(at);
+        self.follow_group(self.ready_in_group_of(at), were_ready)
+    }
+
+    pub(super) fn follow_group(
+        &mut self,
+        mut ready: Vec<usize>,
+        were_ready: &[usize],
+    ) -> Vec<usize> {
         for other in were_ready.iter().filter(|other| !ready.contains(other)) {
             self.leave_line(*other);
         }

@@ -3,8 +3,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use queue::{
-    Answer, AttemptEnd, Backoff, Beat, BeatStatus, Beaten, Complete, Conditions, Fail, Heartbeat,
-    Holding, JobId, JobState, Once, Rejection, Release, Retry, Token, WallMs, WorkerId,
+    Answer, AttemptEnd, Backoff, Beat, BeatStatus, Beaten, CancelLate, Complete, Conditions, Fail,
+    Heartbeat, Holding, JobId, JobState, Once, Rejection, Release, Retry, SetLease, Token, WallMs,
+    WorkerId,
 };
 
 use super::{
@@ -18,7 +19,7 @@ enum Verb {
     Complete,
     Fail,
     Release,
-    PauseShare,
+    Other,
 }
 
 impl Model {
@@ -52,7 +53,7 @@ impl Model {
 
     /// The same for a call that has no repeat.
     pub(super) fn held_now(&self, holding: &Holding) -> Result<usize, Rejection> {
-        self.held(holding, Verb::PauseShare).map_err(Result::unwrap_err)
+        self.held(holding, Verb::Other).map_err(Result::unwrap_err)
     }
 
     /// The remembered attempt under a token that is not the valid one.
@@ -165,13 +166,22 @@ impl Model {
             Err(otherwise) => return otherwise,
         };
         self.end_attempt(at, AttemptEnd::Failed, fail.error.clone());
+        let most = self.attempts_of(at);
         let job = &self.jobs[at];
         let wait = match fail.retry {
-            _ if job.used >= job.max_attempts => None,
+            _ if job.used >= most => None,
             Retry::Never => None,
             Retry::After(ms) => Some(ms),
             Retry::Backoff => Some(backoff(&job.new.backoff, &job.new.id, job.used)),
         };
+        if self.gives_up(at, wait.is_none()) {
+            if self.jobs[at].phase == JobState::Failed {
+                return Ok(Answer::Failed(Once::First));
+            }
+            self.jobs[at].attempts.last_mut().unwrap().end.as_mut().unwrap().run_at =
+                Some(self.wall);
+            return Ok(Answer::Retrying { once: Once::First, run_at: WallMs(self.wall) });
+        }
         let Some(wait) = wait else {
             self.finish(at, JobState::Failed);
             return Ok(Answer::Failed(Once::First));
@@ -191,6 +201,37 @@ impl Model {
         self.jobs[at].used -= 1;
         self.schedule(at, release.delay_ms);
         Ok(Answer::Released(Once::First))
+    }
+
+    pub(super) fn set_lease(&mut self, set: &SetLease) -> Result<Answer, Rejection> {
+        let at = self.held_now(&set.holding)?;
+        if set.lease_ms == 0 {
+            self.encounter("lease ended at once");
+            self.lose(at, AttemptEnd::Expired);
+            return Ok(Answer::LeaseSet);
+        }
+        let asked = self.clock + set.lease_ms.clamp(100, 43_200_000);
+        let job = &self.jobs[at];
+        let (before, deadline) = (job.deadline, job.ends_by.map_or(asked, |by| by.min(asked)));
+        self.encounter(if deadline < before { "lease shortened" } else { "lease lengthened" });
+        self.jobs[at].deadline =
+            if self.ignores(Rule::LeasesShorten) { deadline.max(before) } else { deadline };
+        Ok(Answer::LeaseSet)
+    }
+
+    pub(super) fn cancel_late(&mut self, cancel: &CancelLate) -> Result<Answer, Rejection> {
+        let Holding { job: id, token } = &cancel.holding;
+        let job = self.place_of(id).filter(|_| !self.is_hidden(id)).map(|at| &self.jobs[at]);
+        let had_token = job.is_some_and(|job| job.attempts.iter().any(|it| it.token == token.0));
+        let is_there = job.is_some_and(|job| job.new.queue == cancel.queue);
+        self.encounter_all(&[
+            (had_token && !is_there, "late cancel of a job in another queue"),
+            (had_token && is_there && job.unwrap().is_unfinished(), "cancelled late"),
+        ]);
+        if !had_token || !is_there && !self.ignores(Rule::LateCancelsStayInTheirQueue) {
+            return Err(Rejection::JobNotFound { job: id.clone() });
+        }
+        self.cancel(id)
     }
 
     pub(super) fn cancel(&mut self, id: &JobId) -> Result<Answer, Rejection> {

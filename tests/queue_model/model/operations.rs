@@ -1,6 +1,6 @@
 //! What is known again by its request id.
 
-use queue::{Action, Answer, Once, Operation, Rejection, SetSchedule, SetShareLimits};
+use queue::{Action, Answer, ConfigureQueue, Once, Operation, Rejection, SetSchedule};
 
 use super::{Memory, Model};
 
@@ -17,6 +17,7 @@ impl Model {
         let needed = match action {
             Action::RetryJobs(retry) => 1 + u64::from(retry.limit),
             Action::RetryJob(_) => 2,
+            Action::ConfigureQueue(_) => 1 + self.limits.memory_max / 10,
             _ => 1,
         };
         let held: u64 = self.memories.iter().map(|memory| weight(&memory.answer)).sum();
@@ -31,7 +32,7 @@ impl Model {
         let answer = match action {
             Action::RetryJob(job) => self.retry_job(job),
             Action::RetryJobs(retry) => self.retry_jobs(retry),
-            Action::SetQueue(set) => self.set_queue(set, None, SetShareLimits::default()),
+            Action::SetQueue(set) => self.set_queue(&set.clone().into()),
             Action::PauseQueue { queue, is_paused } => self.pause(queue, *is_paused),
             Action::PurgeQueue(queue) => self.purge(queue),
             Action::DeleteQueue(queue) => self.delete(queue),
@@ -40,9 +41,9 @@ impl Model {
             Action::DiscardJobs(discard) => self.discard_some(discard),
             Action::BoundDeadLetters(bound) => self.bound_letters(bound),
             Action::PlaceQueue { set, placement } => {
-                self.set_queue(set, Some(placement), SetShareLimits::default())
+                self.set_queue(&ConfigureQueue { placement: *placement, ..set.clone().into() })
             }
-            Action::ConfigureQueue(it) => self.set_queue(&it.set, Some(&it.placement), it.shares),
+            Action::ConfigureQueue(it) => self.set_queue(it),
             Action::PauseShare { queue, share, ms } => {
                 self.pause_share((queue.clone(), share.clone()), *ms)
             }

@@ -1,10 +1,10 @@
 //! What queues are held to.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use queue::{
-    Answer, Change, Once, Patch, Placement, QueueName, QueueSettings, Rejection, SetPlacement,
-    SetQueue, SetShareLimits, ShareLimits, WorkType,
+    Answer, Change, ConfigureQueue, Existence, Once, Patch, Placement, QueueName, QueueSettings,
+    Rejection, RetryPolicy, ShareLimits, WorkType,
 };
 
 use super::{Job, Model, invalid};
@@ -18,6 +18,8 @@ pub(crate) struct Queue {
     pub(crate) window: Option<(u64, u32)>,
     pub(crate) placement: Placement,
     pub(crate) share_limits: ShareLimits,
+    pub(crate) retry_policy: RetryPolicy,
+    pub(crate) notes: BTreeMap<String, String>,
 }
 
 const COUNT_MAX: u64 = (1 << 53) - 1;
@@ -63,6 +65,8 @@ impl Model {
             window: None,
             placement: Placement::default(),
             share_limits: ShareLimits::default(),
+            retry_policy: RetryPolicy::default(),
+            notes: BTreeMap::new(),
         });
         true
     }
@@ -162,24 +166,42 @@ impl Model {
         self.review_reservations();
     }
 
-    pub(super) fn set_queue(
-        &mut self,
-        set: &SetQueue,
-        set_placement: Option<&SetPlacement>,
-        shares: SetShareLimits,
-    ) -> Result<Answer, Rejection> {
+    pub(super) fn set_queue(&mut self, configure: &ConfigureQueue) -> Result<Answer, Rejection> {
+        let ConfigureQueue { set, placement: set_placement, shares, only_if, .. } = configure;
+        if *only_if == Some(Existence::Exists) {
+            self.existing(&set.queue)?;
+        } else if only_if.is_some() && self.existing(&set.queue).is_ok() {
+            self.encounter("queue that exists left alone");
+            return Ok(Answer::QueueSet { once: Once::First, is_new: false });
+        }
         in_range("max_jobs", set.max_jobs, 1, COUNT_MAX)?;
         in_range("max_bytes", set.max_bytes, 1, COUNT_MAX)?;
         in_range("default_lease_ms", set.default_lease_ms, 100, 43_200_000)?;
         in_range("max_attempts", set.max_attempts, 1, 1000)?;
         in_range("max_leased", set.max_leased, 1, COUNT_MAX)?;
         in_range("rate_per_second", set.rate_per_second, 1, 1_000_000)?;
-        let keep = SetPlacement { is_private: None, reserve_after_ms: Patch::Keep };
-        let set_placement = set_placement.copied().unwrap_or(keep);
         in_range("reserve_after_ms", set_placement.reserve_after_ms, 0, 43_200_000)?;
         in_range("share_max_leased", shares.max_leased, 1, COUNT_MAX)?;
         in_range("share_rate", shares.rate, 1, 1_000_000)?;
         in_range("share_rate_period_ms", shares.period_ms, 100, 86_400_000)?;
+        let policy = self.policy_after(set, &configure.retries)?;
+        let had_notes =
+            self.record(&set.queue).map(|queue| queue.notes.clone()).unwrap_or_default();
+        let mut notes = had_notes.clone();
+        for (key, text) in &configure.notes {
+            notes.remove(key);
+            notes.extend(text.clone().map(|text| (key.clone(), text)));
+        }
+        if notes.iter().map(|(key, text)| key.len() + text.len()).sum::<usize>() > 32_768 {
+            return Err(invalid(0, "notes", "must be at most 100, with 32768 bytes in all"));
+        }
+        let mut is_other = policy != self.policy(&set.queue) || notes != had_notes;
+        if let Patch::Set(target) = &configure.retries.dead_letters_to
+            && self.ensure(target)
+        {
+            self.make_private(target);
+            is_other = true;
+        }
         let is_new = self.ensure(&set.queue);
         let before = self.settings(&set.queue);
         let after = QueueSettings {
@@ -202,7 +224,12 @@ impl Model {
             rate: patched(shares.rate, had_limits.rate),
             period_ms: patched(shares.period_ms, had_limits.period_ms),
         };
-        if is_new || after != before || placement != was_placed || share_limits != had_limits {
+        if is_new
+            || is_other
+            || after != before
+            || placement != was_placed
+            || share_limits != had_limits
+        {
             self.rev += 1;
         }
         let changes_before = self.changes.len();
@@ -213,6 +240,7 @@ impl Model {
             queue.settings = after;
             queue.placement = placement;
             queue.share_limits = share_limits;
+            (queue.retry_policy, queue.notes) = (policy, notes);
         });
         self.note_share_limits_of(&set.queue, had_limits);
         let is_shown = was_placed.is_private && !placement.is_private && self.is_open(&set.queue);
@@ -252,6 +280,8 @@ impl Model {
         queue.window = None;
         queue.placement = Placement::default();
         queue.share_limits = ShareLimits::default();
+        queue.retry_policy = RetryPolicy::default();
+        queue.notes.clear();
         self.note_share_times_in(name, "period or pause outlives its queue");
         self.drop_deleted_queues_without_jobs();
         Ok(Answer::QueueDeleted(Once::First))
@@ -269,7 +299,7 @@ fn full(name: &QueueName, limit: u64, of: &str) -> Rejection {
     Rejection::Full { reason, retry_after_ms: 1000 }
 }
 
-fn patched<T>(patch: Patch<T>, before: Option<T>) -> Option<T> {
+pub(super) fn patched<T>(patch: Patch<T>, before: Option<T>) -> Option<T> {
     match patch {
         Patch::Keep => before,
         Patch::Clear => None,

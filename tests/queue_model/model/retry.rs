@@ -102,13 +102,15 @@ impl Model {
                 unmet.clear();
             }
         }
+        let expires_at = self.too_old_anew(at, &self.jobs[at].new.queue);
+        self.encounter_if(expires_at.is_some(), "age anew after a retry");
         self.transition(at, |job| {
             job.is_patient = is_patient;
             job.stays = false;
             job.phase = if unmet.is_empty() { JobState::Pending } else { JobState::Blocked };
             job.unmet = unmet;
             job.wake = None;
-            job.expires_at = None;
+            job.expires_at = expires_at;
             job.used = 0;
             job.lost = 0;
             job.result = None;

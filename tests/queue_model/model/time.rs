@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     End, Job, Model, Rule, Wake,
     conditions::{Fate, fate},
+    giving_up::NO_LIMIT,
     leased,
 };
 
@@ -77,7 +78,9 @@ impl Model {
             let waits = [Blocked, Pending, Scheduled].contains(&job.phase);
             if let Some(expires_at) = job.expires_at
                 && waits
-                && job.attempts.is_empty()
+                && !(job.phase == Blocked && job.is_patient)
+                && (job.attempts.is_empty()
+                    || job.max_attempts == NO_LIMIT && !self.ignores(Rule::AgeAfterAttempts))
             {
                 due.push((expires_at, at, Due::Expires));
             }
@@ -122,7 +125,7 @@ impl Model {
             return true;
         }
         match due {
-            Due::Expires => self.finish(at, JobState::Expired),
+            Due::Expires => self.expire(at),
             Due::LosesLease => self.lose(at, AttemptEnd::Expired),
             Due::Wakes => self.make_ready(at),
         }
@@ -143,11 +146,15 @@ impl Model {
     }
 
     pub(super) fn lose(&mut self, at: usize, how: AttemptEnd) {
+        let most = self.attempts_of(at);
         let job = &mut self.jobs[at];
         job.lost += 1;
-        let is_last = job.used >= job.max_attempts;
+        let is_last = job.used >= most;
         let end = End::plain(how, self.wall);
         job.attempts.last_mut().unwrap().end = Some(end);
+        if self.gives_up(at, is_last) {
+            return;
+        }
         if is_last {
             self.finish(at, JobState::Failed);
         } else {
@@ -279,7 +286,11 @@ impl Model {
         let of_windows =
             self.next_window_over().map(|due| due.0).into_iter().chain(of_shares).min();
         let of_reservations = self.next_reservation_over().map(|due| due.0);
-        let of_merged = self.merged.iter().map(|merged| merged.until);
+        let of_merged = self
+            .merged
+            .iter()
+            .map(|merged| merged.until)
+            .chain(self.keys.iter().map(|key| key.until));
         let of_memories = self.memories.iter().map(|memory| memory.until).chain(of_merged).min();
         let of_workers = self.next_worker_gone().map(|due| due.0);
         let of_results = self.next_result_gone().map(|due| due.0);

@@ -166,6 +166,9 @@ impl Model {
     pub(super) fn one_merged_add_gone(&mut self) -> bool {
         let due = self.merged.iter().filter(|merged| merged.until <= self.clock);
         let first = due.map(|merged| (merged.until, merged.new.id.clone())).min();
+        if self.one_key_gone(first.as_ref().map_or(u64::MAX, |first| first.0)) {
+            return true;
+        }
         let Some((_, id)) = first else { return false };
         self.merged.retain(|merged| merged.new.id != id);
         self.encounter("merged add forgotten");

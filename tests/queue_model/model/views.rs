@@ -151,6 +151,8 @@ impl Model {
             bytes: self.bytes_in(name),
             placement: queue.placement,
             share_limits: queue.share_limits,
+            retry_policy: queue.retry_policy.clone(),
+            notes: queue.notes.clone().into(),
         })
     }
 

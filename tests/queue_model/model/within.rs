@@ -81,6 +81,9 @@ impl Model {
                 ("foreign job met by complete", vec![&it.with.complete.holding.job])
             }
             Command::PauseShare(it) => ("foreign job met by a pause", vec![&it.holding.job]),
+            Command::AddTo(it) => ("foreign dependency", it.job.depends_on.iter().collect()),
+            Command::SetLease(it) => ("foreign job met by a new lease", vec![&it.holding.job]),
+            Command::CancelLate(it) => ("foreign job met by a late cancel", vec![&it.holding.job]),
             Command::Start(holding) => ("foreign job met by start", vec![&holding.job]),
             Command::Heartbeat(heartbeat) => {
                 let ids = heartbeat.items.iter().map(|beat| &beat.holding.job);

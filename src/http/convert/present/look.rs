@@ -177,7 +177,20 @@ pub(crate) fn queue(state: &State, name: &QueueName, ages: &Ages) -> Option<Queu
 pub(crate) fn no_queue(name: QueueName) -> Queue {
     let (settings, totals) = (QueueSettings::default(), QueueTotals::default());
     let (placement, share_limits) = (Placement::default(), ShareLimits::default());
-    queue_shown(QueueView { name, settings, totals, bytes: 0, placement, share_limits }, None)
+    let (retry_policy, notes) = Default::default();
+    queue_shown(
+        QueueView {
+            name,
+            settings,
+            totals,
+            bytes: 0,
+            placement,
+            share_limits,
+            retry_policy,
+            notes,
+        },
+        None,
+    )
 }
 
 /// At most `limit` queues after `after`, and the name to continue after.
@@ -215,6 +228,9 @@ fn queue_shown(view: QueueView, oldest_pending_ms: Option<u64>) -> Queue {
         share_max_leased: view.share_limits.max_leased,
         share_rate: view.share_limits.rate,
         share_rate_period_ms: view.share_limits.period_ms,
+        max_age_ms: view.retry_policy.max_age_ms,
+        dead_letters_to: view.retry_policy.dead_letters_to,
+        dead_letters_after: view.retry_policy.dead_letters_after,
         jobs: totals.unfinished,
         bytes: view.bytes,
         leased: in_state(JobState::Claimed) + in_state(JobState::Running),

@@ -51,6 +51,13 @@ pub(crate) fn reasons(
     } else if reasons.is_empty() {
         reasons.push(of_workers(waits, &able));
     }
+    reasons.extend(waits.dead_letter_of.iter().map(|from| {
+        let text = format!(
+            "it is a dead letter of queue {from}; move it back with `queue move --to {from} {}`",
+            waits.job
+        );
+        other("dead_letter", text)
+    }));
     reasons
 }
 
@@ -80,6 +87,12 @@ fn other(subcode: &str, text: String) -> Reason {
 fn explain(obstacle: &Obstacle, waits: &Waits, error: Option<&str>, now: Now) -> Reason {
     let queue = &waits.queue;
     match obstacle {
+        Obstacle::Ended if waits.ages && waits.state == JobState::Expired => {
+            let text = format!(
+                "it has already ended as expired: it reached the `max_age_ms` of queue {queue}"
+            );
+            reason(WhyCode::Ended, text)
+        }
         Obstacle::Ended => ended(waits.state, error),
         Obstacle::Leased { worker, since } => {
             let held = for_people(now.wall_ms.saturating_sub(since.0));

@@ -178,7 +178,9 @@ fn outcome(result: Result<Answer, Rejection>) -> Outcome {
             | Answer::RoomMade(_)
             | Answer::AccessChanged(_)
             | Answer::Audited(_)
-            | Answer::SharePaused,
+            | Answer::SharePaused
+            | Answer::AddedTo { .. }
+            | Answer::LeaseSet,
         )
         | Err(
             Rejection::JobNotFound { .. }
@@ -381,6 +383,15 @@ fn responses_keep_the_bytes_of_their_format() {
             },
         ),
         ("share_paused", Response::Submitted(vec![Ok(vec![outcome(Ok(Answer::SharePaused))])])),
+        (
+            "added_to",
+            Response::Submitted(vec![Ok(vec![outcome(Ok(Answer::AddedTo {
+                job: id("j"),
+                number: Some(JobNumber(3)),
+                once: Once::First,
+            }))])]),
+        ),
+        ("lease_set", Response::Submitted(vec![Ok(vec![outcome(Ok(Answer::LeaseSet))])])),
     ];
 
     let responses = responses.into_iter().chain(causes).chain(ended).chain(since_2);

@@ -12,7 +12,9 @@ fn configured(shares: SetShareLimits, reserve_after_ms: Patch<u64>) -> Bench {
     let mut bench = Bench::new();
     let set = SetQueue::unchanged("q".parse().unwrap());
     let placement = SetPlacement { is_private: None, reserve_after_ms };
-    bench.act(Action::ConfigureQueue(Box::new(ConfigureQueue { set, placement, shares }))).unwrap();
+    bench
+        .act(Action::ConfigureQueue(Box::new(ConfigureQueue { placement, shares, ..set.into() })))
+        .unwrap();
     bench
 }
 

@@ -172,7 +172,11 @@ const SHARE_LIMITS: SetShareLimits = SetShareLimits {
 fn limit_shares(queue: QueueName) -> Action {
     let placement = SetPlacement { is_private: None, reserve_after_ms: Patch::Keep };
     let set = SetQueue::unchanged(queue);
-    Action::ConfigureQueue(Box::new(ConfigureQueue { set, placement, shares: SHARE_LIMITS }))
+    Action::ConfigureQueue(Box::new(ConfigureQueue {
+        placement,
+        shares: SHARE_LIMITS,
+        ..set.into()
+    }))
 }
 
 fn token(number: usize, queues: usize) -> Action {
@@ -362,9 +366,14 @@ const WITHOUT_JOBS: &[Shape] = &[
             let set = SetQueue::unchanged(named(n, 128));
             let set = SetQueue { is_paused: Some(true), max_jobs, max_leased, ..set };
             Action::ConfigureQueue(Box::new(ConfigureQueue {
-                set,
                 placement,
                 shares: SHARE_LIMITS,
+                retries: SetRetryPolicy {
+                    dead_letters_to: Patch::Set(named(MANY, 128)),
+                    ..Default::default()
+                },
+                notes: [("key".to_owned(), Some("text".to_owned()))].into(),
+                ..set.into()
             }))
         });
         fed.pass(FORGOTTEN_MS);

@@ -1,0 +1,161 @@
+//! Receipt handles, and the calls with them: `DeleteMessage`, `ChangeMessageVisibility` and their batches.
+//!
+//! A handle is a queue, a job and its fencing token. Anybody can write one, so the rules decide what it may do.
+
+use data_encoding::BASE64URL_NOPAD;
+
+use super::{
+    call::Sqs,
+    errors::{error, invalid, missing},
+    fields::{Fields, Nothing, batch_answer},
+    settings::Settings as _,
+};
+use crate::{
+    http::answer::{Answer, Failure, refused},
+    node::Consistency,
+    queue::{
+        CancelLate, Command, Complete, Holding, JobId, LEASE_MS_MAX, Outcome, QueueName, QueueView,
+        Rejection, SetLease, State, Token,
+    },
+};
+
+/// The longest visibility timeout, s.
+pub(super) const VISIBILITY_SECONDS_MAX: u64 = LEASE_MS_MAX / 1000;
+/// The longest handle, bytes.
+const HANDLE_BYTES_MAX: usize = 1024;
+
+/// What a call does with each of its handles.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Verb {
+    Delete,
+    Change,
+}
+
+/// Why a handle doesn't hold its message.
+#[derive(Debug, Clone, Copy)]
+enum Stale {
+    /// The job has ended, has moved or is gone.
+    Gone,
+    /// The handle's attempt has ended, and the job is still unfinished in this queue.
+    Late,
+    /// The job is unfinished in this queue, and doesn't remember the token.
+    Unknown,
+}
+
+pub(super) fn encode(queue: &QueueName, holding: &Holding) -> String {
+    BASE64URL_NOPAD.encode(format!("{queue} {} {}", holding.job, holding.token.0).as_bytes())
+}
+
+/// Reads a handle. `None` if it is malformed, or of another queue.
+pub(super) fn decode(queue: &QueueName, handle: &str) -> Option<Holding> {
+    (handle.len() <= HANDLE_BYTES_MAX).then_some(())?;
+    let text = String::from_utf8(BASE64URL_NOPAD.decode(handle.as_bytes()).ok()?).ok()?;
+    let (job, token) = text.strip_prefix(queue.as_str())?.strip_prefix(' ')?.split_once(' ')?;
+    Some(Holding { job: JobId::parse(job).ok()?, token: Token(token.parse().ok()?) })
+}
+
+pub(super) async fn delete(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+    single(sqs, request, Verb::Delete).await
+}
+
+pub(super) async fn change(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+    single(sqs, request, Verb::Change).await
+}
+
+pub(super) async fn delete_batch(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+    batch(sqs, request, Verb::Delete).await
+}
+
+pub(super) async fn change_batch(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
+    batch(sqs, request, Verb::Change).await
+}
+
+async fn single(sqs: &Sqs, request: Fields, verb: Verb) -> Result<Answer, Failure> {
+    let queue = sqs.queue(&request, Consistency::Stale).await?;
+    let done = act(sqs, &queue, vec![request], verb).await?.pop().expect("one result an entry");
+    Ok(Answer::ok(&done?))
+}
+
+async fn batch(sqs: &Sqs, request: Fields, verb: Verb) -> Result<Answer, Failure> {
+    let queue = sqs.queue(&request, Consistency::Stale).await?;
+    let (ids, entries) = request.entries()?;
+    drop(request);
+    Ok(batch_answer(&ids, act(sqs, &queue, entries, verb).await?))
+}
+
+async fn act(
+    sqs: &Sqs,
+    queue: &QueueView,
+    entries: Vec<Fields>,
+    verb: Verb,
+) -> Result<Vec<Result<Nothing, Failure>>, Failure> {
+    let commands = entries.into_iter().map(|entry| command(&queue.name, &entry, verb)).collect();
+    let (mut results, mut late) = (Vec::new(), Vec::new());
+    for done in sqs.submit_each(commands).await? {
+        let (outcome, (holding, is_zero)) = match done {
+            Ok(done) => done,
+            Err(failure) => {
+                results.push(Err(failure));
+                continue;
+            }
+        };
+        let stale = if is_zero { None } else { stale(sqs, &queue.name, outcome).await? };
+        results.push(match (stale, verb, queue.is_fifo()) {
+            (None, ..) | (Some(Stale::Gone), Verb::Delete, _) | (Some(Stale::Late), Verb::Change, false) => Ok(Nothing {}),
+            // Otherwise a handler that is slower than the timeout would run again and again.
+            (Some(Stale::Late), Verb::Delete, false) => {
+                late.push(Command::CancelLate(CancelLate { holding, queue: queue.name.clone() }));
+                Ok(Nothing {})
+            }
+            (Some(Stale::Unknown), Verb::Delete, false) => Err(no_handle()),
+            _ => Err(invalid("The ReceiptHandle has expired: its visibility timeout has ended, or its message was deleted.")),
+        });
+    }
+    // If the rules reject one, its job has ended or moved meanwhile.
+    sqs.call.submit(late).await?;
+    Ok(results)
+}
+
+/// The command for an entry, its handle, and whether it only asks that the message is visible now, which always succeeds.
+fn command(
+    queue: &QueueName,
+    entry: &Fields,
+    verb: Verb,
+) -> Result<(Command, (Holding, bool)), Failure> {
+    let holding =
+        decode(queue, &entry.text("ReceiptHandle")?.unwrap_or_default()).ok_or_else(no_handle)?;
+    if verb == Verb::Delete {
+        let complete = Complete { holding: holding.clone(), result: None, then: Vec::new() };
+        return Ok((Command::Complete(complete), (holding, false)));
+    }
+    let seconds = entry
+        .number("VisibilityTimeout", 0..=VISIBILITY_SECONDS_MAX)?
+        .ok_or_else(|| missing("VisibilityTimeout"))?;
+    let set = SetLease { holding: holding.clone(), lease_ms: seconds * 1000 };
+    Ok((Command::SetLease(set), (holding, seconds == 0)))
+}
+
+/// `None` if the command was accepted.
+async fn stale(sqs: &Sqs, queue: &QueueName, outcome: Outcome) -> Result<Option<Stale>, Failure> {
+    let (job, ended_as) = match outcome.result {
+        Ok(_) => return Ok(None),
+        Err(Rejection::StaleToken { job, state, ended_as, .. }) if !state.is_terminal() => {
+            (job, ended_as)
+        }
+        Err(Rejection::StaleToken { .. } | Rejection::JobNotFound { .. }) => {
+            return Ok(Some(Stale::Gone));
+        }
+        Err(rejection) => return Err(refused(rejection, outcome.rev)),
+    };
+    let is_here =
+        |state: &State| state.outline(&job).is_some_and(|job| job.queue.as_ref() == Some(queue));
+    Ok(Some(match (sqs.read_since(outcome.rev, is_here).await?, ended_as) {
+        (false, _) => Stale::Gone,
+        (true, Some(_)) => Stale::Late,
+        (true, None) => Stale::Unknown,
+    }))
+}
+
+fn no_handle() -> Failure {
+    error("ReceiptHandleIsInvalid", "The ReceiptHandle is no handle of a message in this queue.")
+}

@@ -1,0 +1,19 @@
+//! The SQS door: Amazon SQS's JSON protocol on the server's port (docs/sqs.md). A message is a job.
+//!
+//! Error codes are those of AWS; the texts are ours. The rules know nothing of SQS, and its JSON isn't in `wire`.
+
+mod attributes;
+mod call;
+mod errors;
+mod fields;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzzing;
+mod handles;
+mod queues;
+mod receive;
+mod routes;
+mod send;
+mod settings;
+
+pub(crate) use errors::{named, refusal};
+pub(crate) use routes::{Door, X_AMZ_TARGET};

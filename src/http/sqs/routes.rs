@@ -1,0 +1,138 @@
+//! The table of SQS calls. They are routes named `/sqs/ACTION`, so scopes, limits, metrics and the audit work as for any call.
+
+use hyper::{
+    HeaderMap, Method, StatusCode,
+    header::{AUTHORIZATION, CONTENT_TYPE, HeaderName},
+};
+use tls::AwsSignature;
+
+use super::{
+    call::Sqs,
+    errors::{JSON, error, refusal},
+    fields::Fields,
+    handles, queues, receive, send,
+};
+use crate::{
+    http::{
+        answer::{self, Answer, Failure, Response},
+        call::{
+            Arrival, Call, FromRequest, Route,
+            scopes::{ADD, ANY, CLAIM, EVERYONE, MANAGE},
+        },
+    },
+    queue::Version,
+};
+
+/// The header that names the action.
+pub(crate) const X_AMZ_TARGET: HeaderName = HeaderName::from_static("x-amz-target");
+/// The fields that the audit shows of a change of a queue.
+const AUDITED: &[&str] = &[
+    "QueueName",
+    "QueueUrl",
+    "Attributes.VisibilityTimeout",
+    "Attributes.MessageRetentionPeriod",
+    "Attributes.RedrivePolicy",
+    "Attributes.DelaySeconds",
+];
+const NO_XML: &str = "<ErrorResponse><Error><Type>Sender</Type><Code>InvalidAction</Code><Message>This server speaks only the \
+    JSON protocol of SQS, not the XML protocol. Use an AWS SDK from 2024 or later.</Message></Error></ErrorResponse>";
+
+/// Finds the routes of SQS calls.
+#[derive(Debug)]
+pub(crate) struct Door {
+    actions: Vec<Route>,
+    unsupported: Route,
+    xml: Route,
+}
+
+/// A route whose handler gets the call and the fields of its body.
+macro_rules! action {
+    ($name:literal, $scopes:expr, $handler:path) => {{
+        async fn handle(arrival: Arrival) -> Result<Response, Failure> {
+            let answer = async {
+                let (sqs, body) = open(arrival).await?;
+                $handler(&sqs, body).await
+            };
+            Ok(answer.await.map_or_else(refusal, respond))
+        }
+        Route::new(Method::POST, concat!("/sqs/", $name), $scopes, handle)
+    }};
+}
+
+impl Door {
+    pub(crate) fn new() -> Self {
+        let actions = vec![
+            action!("SendMessage", ADD, send::send),
+            action!("SendMessageBatch", ADD, send::send_batch),
+            action!("ReceiveMessage", CLAIM, receive::receive),
+            action!("DeleteMessage", CLAIM, handles::delete),
+            action!("DeleteMessageBatch", CLAIM, handles::delete_batch),
+            action!("ChangeMessageVisibility", CLAIM, handles::change),
+            action!("ChangeMessageVisibilityBatch", CLAIM, handles::change_batch),
+            action!("GetQueueUrl", ANY, queues::url),
+            action!("GetQueueAttributes", ANY, queues::attributes),
+            action!("ListQueues", ANY, queues::list),
+            action!("ListQueueTags", ANY, queues::tags),
+            action!("ListDeadLetterSourceQueues", ANY, queues::sources),
+            // Workers call it at their start. The handler demands more if the queue doesn't exist.
+            action!("CreateQueue", ANY, queues::create).audits_changes(AUDITED),
+            action!("SetQueueAttributes", MANAGE, queues::set).audits(AUDITED),
+            action!("TagQueue", MANAGE, queues::tag).audits(AUDITED),
+            action!("UntagQueue", MANAGE, queues::untag).audits(AUDITED),
+            action!("PurgeQueue", MANAGE, queues::purge).audits(AUDITED),
+            action!("DeleteQueue", MANAGE, queues::delete).audits(AUDITED),
+        ];
+        Self {
+            actions,
+            unsupported: Route::new(Method::POST, "/sqs/unsupported", ANY, unsupported),
+            xml: Route::new(Method::POST, "/sqs/xml", EVERYONE, xml),
+        }
+    }
+
+    /// The route of an SQS call, on any path. `None` for all other requests.
+    pub(crate) fn find(&self, method: &Method, headers: &HeaderMap) -> Option<&Route> {
+        if let Some(action) = action_in(headers).filter(|_| method == Method::POST) {
+            let route = self.actions.iter().find(|route| route.path["/sqs/".len()..] == *action);
+            return Some(route.unwrap_or(&self.unsupported));
+        }
+        // `Content-Type` doesn't show the XML protocol, because `curl -d` sends the same.
+        let given = headers
+            .get(AUTHORIZATION)
+            .filter(|it| it.as_bytes().starts_with(tls::AWS_SCHEME.as_bytes()))?;
+        let signature = AwsSignature::parse(given.to_str().ok()?)?;
+        (signature.service == "sqs").then_some(&self.xml)
+    }
+}
+
+fn action_in(headers: &HeaderMap) -> Option<&str> {
+    headers.get(X_AMZ_TARGET)?.to_str().ok()?.strip_prefix("AmazonSQS.")
+}
+
+async fn open(arrival: Arrival) -> Result<(Sqs, Fields), Failure> {
+    let mut sqs = Sqs::of(arrival).await?;
+    sqs.call.must_follow(Version::SIXTH.0).await?;
+    let body = Fields::of_body(&sqs.call.take_body())?;
+    Ok((sqs, body))
+}
+
+fn respond(answer: Answer) -> Response {
+    let mut response = Response::from(answer);
+    response.headers_mut().insert(CONTENT_TYPE, JSON);
+    response
+}
+
+async fn unsupported(arrival: Arrival) -> Result<Response, Failure> {
+    let text = match action_in(arrival.request.headers()).unwrap_or_default() {
+        "AddPermission" | "RemovePermission" => "This server has no permissions of SQS. Give each program its own access token: `queue token create`.".to_owned(),
+        action if action.contains("MessageMoveTask") => "This server has no move tasks. Move messages with `queue move --to QUEUE --queue DEAD_LETTER_QUEUE --all`.".to_owned(),
+        action => format!("This server doesn't support the action {action:.80}."),
+    };
+    let failure = Call::of(arrival).await.err();
+    Ok(refusal(failure.unwrap_or_else(|| error("UnsupportedOperation", text))))
+}
+
+async fn xml(_: Call) -> Result<Response, Failure> {
+    let mut response = answer::text("text/xml", NO_XML);
+    *response.status_mut() = StatusCode::BAD_REQUEST;
+    Ok(response)
+}

@@ -1,0 +1,246 @@
+//! The attributes of a queue. Three are settings that the rules know. The others, and the tags, are notes of the queue.
+
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
+use bytes::Bytes;
+
+use super::{
+    call::Sqs,
+    errors::{error, invalid},
+    fields::Fields,
+};
+use crate::{
+    http::answer::Failure,
+    queue::{
+        ConfigureQueue, JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN,
+        MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, Patch, QueueName, QueueView, SetQueue,
+    },
+};
+
+/// The most bytes of a message, and of a batch.
+pub(super) const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// The start of the notes with attributes, and of those with tags.
+pub(super) const ATTRIBUTE: &str = "sqs:";
+pub(super) const TAG: &str = "tag:";
+/// The note that changes with each purge. It is a part of each key, so that earlier deduplication ids no longer count.
+pub(super) const SINCE: &str = "since";
+/// The longest retention, s. Queues without one show it.
+const RETENTION_SECONDS_MAX: u64 = 1_209_600;
+
+/// The values that an attribute takes.
+enum Kind {
+    Number(RangeInclusive<u64>),
+    OneOf(&'static [&'static str]),
+    Text,
+}
+
+const FLAG: Kind = Kind::OneOf(&["true", "false"]);
+/// The attributes that can be set, with the values that they show by default.
+const SETTABLE: [(&str, Kind, &str); 15] = [
+    ("VisibilityTimeout", Kind::Number(0..=LEASE_MS_MAX / 1000), ""),
+    ("MessageRetentionPeriod", Kind::Number(1..=RETENTION_SECONDS_MAX), ""),
+    ("RedrivePolicy", Kind::Text, ""),
+    ("DelaySeconds", Kind::Number(0..=900), "0"),
+    ("MaximumMessageSize", Kind::Number(1024..=MESSAGE_BYTES_MAX as u64), "1048576"),
+    ("ReceiveMessageWaitTimeSeconds", Kind::Number(0..=20), "0"),
+    ("FifoQueue", Kind::Text, "true"),
+    ("ContentBasedDeduplication", FLAG, "false"),
+    ("DeduplicationScope", Kind::OneOf(&["queue", "messageGroup"]), "queue"),
+    ("FifoThroughputLimit", Kind::OneOf(&["perQueue", "perMessageGroupId"]), "perQueue"),
+    ("Policy", Kind::Text, ""),
+    ("RedriveAllowPolicy", Kind::Text, ""),
+    ("KmsMasterKeyId", Kind::Text, ""),
+    ("KmsDataKeyReusePeriodSeconds", Kind::Number(60..=86_400), ""),
+    ("SqsManagedSseEnabled", FLAG, "false"),
+];
+const OF_FIFO: [&str; 4] =
+    ["FifoQueue", "ContentBasedDeduplication", "DeduplicationScope", "FifoThroughputLimit"];
+/// The attributes that protect messages on AWS, and do nothing here.
+const WITHOUT_EFFECT: [&str; 4] =
+    ["Policy", "RedriveAllowPolicy", "KmsMasterKeyId", "SqsManagedSseEnabled"];
+
+/// A queue as SQS sees it.
+pub(super) trait Settings {
+    fn is_fifo(&self) -> bool;
+    /// An attribute that is a note, or its default.
+    fn text(&self, name: &str) -> &str;
+    fn number(&self, name: &str) -> u64;
+    /// The visibility timeout, ms. The shortest lease stands for none.
+    fn lease_ms(&self) -> u64;
+}
+
+impl Settings for QueueView {
+    fn is_fifo(&self) -> bool {
+        is_fifo(&self.name)
+    }
+
+    fn text(&self, name: &str) -> &str {
+        let set = self.notes.iter().find(|(key, _)| key.strip_prefix(ATTRIBUTE) == Some(name));
+        let default = || SETTABLE.iter().find(|it| it.0 == name).map_or("", |it| it.2);
+        set.map_or_else(default, |note| note.1)
+    }
+
+    fn number(&self, name: &str) -> u64 {
+        self.text(name).parse().unwrap_or_default()
+    }
+
+    fn lease_ms(&self) -> u64 {
+        self.settings.default_lease_ms.unwrap_or(LEASE_MS_DEFAULT)
+    }
+}
+
+fn is_fifo(queue: &QueueName) -> bool {
+    queue.as_str().strip_suffix(".fifo").is_some()
+}
+
+/// Whether `GetQueueAttributes` knows this name, even if the queue has no value for it.
+pub(super) fn is_settable(name: &str) -> bool {
+    SETTABLE.iter().any(|it| it.0 == name)
+}
+
+/// All attributes that a queue has.
+pub(super) fn shown(sqs: &Sqs, queue: &QueueView) -> BTreeMap<&'static str, String> {
+    let count = |states: &[JobState]| {
+        states.iter().filter_map(|it| queue.totals.by_status.get(it)).sum::<u64>()
+    };
+    let policy = &queue.retry_policy;
+    let numbers = [
+        ("VisibilityTimeout", queue.lease_ms() / 1000),
+        (
+            "MessageRetentionPeriod",
+            policy.max_age_ms.map_or(RETENTION_SECONDS_MAX, |ms| ms.div_ceil(1000)),
+        ),
+        ("CreatedTimestamp", queue.number("CreatedTimestamp")),
+        ("LastModifiedTimestamp", queue.number("LastModifiedTimestamp")),
+        ("ApproximateNumberOfMessages", count(&[JobState::Pending])),
+        ("ApproximateNumberOfMessagesNotVisible", count(&[JobState::Claimed, JobState::Running])),
+        ("ApproximateNumberOfMessagesDelayed", count(&[JobState::Scheduled, JobState::Blocked])),
+    ];
+    let names =
+        SETTABLE.iter().map(|it| it.0).filter(|name| queue.is_fifo() || !OF_FIFO.contains(name));
+    let texts = names.map(|name| (name, queue.text(name).to_owned())).filter(|it| !it.1.is_empty());
+    let target = policy.dead_letters_to.as_ref().filter(|target| sqs.call.sees(Some(target)));
+    let attempts = policy.dead_letters_after.or(queue.settings.max_attempts);
+    let attempts = attempts.unwrap_or(if policy.max_age_ms.is_some() {
+        MAX_ATTEMPTS_MAX
+    } else {
+        MAX_ATTEMPTS_DEFAULT
+    });
+    let redrive = target.map(|target| ("RedrivePolicy", redrive_text(sqs, target, attempts)));
+    let numbers = numbers.into_iter().map(|(name, number)| (name, number.to_string()));
+    texts.chain(numbers).chain([("QueueArn", sqs.arn(&queue.name))]).chain(redrive).collect()
+}
+
+fn redrive_text(sqs: &Sqs, target: &QueueName, attempts: u32) -> String {
+    serde_json::json!({"deadLetterTargetArn": sqs.arn(target), "maxReceiveCount": attempts})
+        .to_string()
+}
+
+/// Attributes that have passed their checks.
+pub(super) struct Change {
+    pub(super) configure: ConfigureQueue,
+    /// Their values as [`shown`] will have them. Those that are removed are empty.
+    pub(super) values: BTreeMap<&'static str, String>,
+}
+
+impl Change {
+    /// Reads the field `Attributes`. An empty text removes an attribute.
+    pub(super) fn of(sqs: &Sqs, queue: &QueueName, request: &Fields) -> Result<Self, Failure> {
+        let mut change =
+            Self { configure: SetQueue::unchanged(queue.clone()).into(), values: BTreeMap::new() };
+        for (given, text) in request.texts("Attributes")? {
+            let unknown = || {
+                error(
+                    "InvalidAttributeName",
+                    format!("This queue has no attribute {given:.80} that can be set."),
+                )
+            };
+            let (name, kind, _) = SETTABLE.iter().find(|it| it.0 == given).ok_or_else(unknown)?;
+            let is = |word| text.eq_ignore_ascii_case(word);
+            match *name {
+                "FifoQueue" if is("true") == is_fifo(queue) => {}
+                "FifoQueue" => {
+                    return Err(invalid(
+                        "The name of a FIFO queue ends with .fifo, and no other name does.",
+                    ));
+                }
+                // Terraform sends these for all queues.
+                _ if OF_FIFO.contains(name) && !is_fifo(queue) && (is("false") || is("")) => {}
+                _ if OF_FIFO.contains(name) && !is_fifo(queue) => return Err(unknown()),
+                _ => change.set(sqs, name, checked(name, kind, text)?)?,
+            }
+        }
+        Ok(change)
+    }
+
+    fn set(&mut self, sqs: &Sqs, name: &'static str, mut text: String) -> Result<(), Failure> {
+        let ConfigureQueue { set, retries, notes, .. } = &mut self.configure;
+        let ms = || text.parse().map_or(0, |seconds: u64| seconds * 1000);
+        match name {
+            "VisibilityTimeout" => set.default_lease_ms = Patch::Set(ms().max(LEASE_MS_MIN)),
+            "MessageRetentionPeriod" => retries.max_age_ms = Patch::Set(ms()),
+            "RedrivePolicy" if text.is_empty() || text == "{}" => {
+                retries.dead_letters_to = Patch::Clear;
+                text.clear();
+            }
+            "RedrivePolicy" => {
+                let (target, attempts) = redrive(sqs, &set.queue, &text).ok_or_else(no_target)?;
+                text = redrive_text(sqs, &target, attempts);
+                (retries.dead_letters_to, retries.dead_letters_after) =
+                    (Patch::Set(target), Patch::Set(attempts));
+            }
+            _ => {
+                _ = notes
+                    .insert(format!("{ATTRIBUTE}{name}"), (!text.is_empty()).then(|| text.clone()));
+            }
+        }
+        self.values.insert(name, text);
+        Ok(())
+    }
+
+    /// Tells the operator of attributes that seem to protect the queue's messages.
+    pub(super) fn warn(&self) {
+        let is_set = |name: &&str| {
+            self.values.get(name).is_some_and(|text| !["", "false"].contains(&text.as_str()))
+        };
+        let attributes: Vec<&str> = WITHOUT_EFFECT.into_iter().filter(is_set).collect();
+        if !attributes.is_empty() {
+            let (queue, attributes) = (&self.configure.set.queue, attributes.join(", "));
+            tracing::warn!(%queue, attributes, "these SQS attributes are stored but do nothing: use access tokens, and encrypt the disks");
+        }
+    }
+}
+
+/// Returns a value as SQS shows it.
+fn checked(name: &str, kind: &Kind, text: String) -> Result<String, Failure> {
+    let wrong =
+        |wanted: String| error("InvalidAttributeValue", format!("{name} must be {wanted}."));
+    match kind {
+        Kind::Number(range) => {
+            let number = text.parse().ok().filter(|number| range.contains(number));
+            number
+                .map(|it| it.to_string())
+                .ok_or_else(|| wrong(format!("{} to {}", range.start(), range.end())))
+        }
+        Kind::OneOf(words) => {
+            let word = words.iter().find(|word| word.eq_ignore_ascii_case(&text));
+            word.map(|word| (*word).to_owned()).ok_or_else(|| wrong(words.join(" or ")))
+        }
+        Kind::Text => Ok(text),
+    }
+}
+
+fn redrive(sqs: &Sqs, queue: &QueueName, policy: &str) -> Option<(QueueName, u32)> {
+    let policy = Fields::of("RedrivePolicy", &Bytes::copy_from_slice(policy.as_bytes())).ok()?;
+    let target = sqs.name_in(&policy.text("deadLetterTargetArn").ok()??).ok()?;
+    let attempts = policy.number("maxReceiveCount", 1..=MAX_ATTEMPTS_MAX.into()).ok()??;
+    (target != *queue && is_fifo(&target) == is_fifo(queue))
+        .then_some((target, attempts.try_into().ok()?))
+}
+
+pub(super) fn no_target() -> Failure {
+    invalid(format!(
+        "RedrivePolicy needs the deadLetterTargetArn of another queue that exists and is of the same kind, and a \
+         maxReceiveCount of 1 to {MAX_ATTEMPTS_MAX}."
+    ))
+}

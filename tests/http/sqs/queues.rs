@@ -1,0 +1,215 @@
+//! Queues, their attributes and their addresses, and what the door refuses.
+
+use serde_json::json;
+
+use super::{Door, code, redrive, succeeded};
+use crate::support::Setup;
+
+// elasticmq#18, localstack#708, kumo#393
+#[tokio::test(flavor = "multi_thread")]
+async fn urls_have_the_host_that_the_client_called() {
+    let door = Door::with("q", json!({})).await;
+    let url = async |headers| {
+        let reply = door.call_with("GetQueueUrl", "", json!({"QueueName": "q"}), headers).await;
+        succeeded(&reply)["QueueUrl"].take()
+    };
+    assert_eq!(url(&[("Host", "127.0.0.1:9324")]).await, "http://127.0.0.1:9324/123456789012/q");
+    assert_eq!(url(&[("X-Forwarded-Proto", "https")]).await, "https://localhost/123456789012/q");
+    let foreign = door.call_with("ListQueues", "", json!({}), &[("Host", "other.invalid")]).await;
+    assert_eq!(code(&foreign, 403), "AccessDenied");
+}
+
+// localstack#5197, moto#7274
+#[tokio::test(flavor = "multi_thread")]
+async fn attributes_come_back_as_they_were_set_and_an_empty_text_removes_one() {
+    let door = Door::with("dead", json!({})).await;
+    let set = json!({
+        "VisibilityTimeout": "0", "MessageRetentionPeriod": "1209600", "DelaySeconds": "900", "MaximumMessageSize": "1024",
+        "ReceiveMessageWaitTimeSeconds": "20", "RedrivePolicy": redrive("dead", 5), "Policy": "{\"Version\": \"2012-10-17\"}",
+        "KmsMasterKeyId": "alias/key", "KmsDataKeyReusePeriodSeconds": "300", "SqsManagedSseEnabled": "true",
+    });
+    door.create("q", set.clone()).await;
+    door.create("q", set.clone()).await;
+    let shown = door.attributes("q").await;
+    for (name, value) in set.as_object().unwrap() {
+        assert_eq!(&shown[name], value, "{name}");
+    }
+    let other = json!({"QueueName": "q", "Attributes": {"DelaySeconds": "1"}});
+    assert_eq!(door.refused("CreateQueue", "", other).await, "QueueAlreadyExists");
+    let native = door.site.get("/queues/q").await.json();
+    assert_eq!(
+        json!([
+            native["private"],
+            native["max_age_ms"],
+            native["dead_letters_to"],
+            native["dead_letters_after"]
+        ]),
+        json!([true, 1_209_600_000, "dead", 5])
+    );
+
+    door.ok("SetQueueAttributes", "q", json!({"Attributes": {"Policy": "", "RedrivePolicy": ""}}))
+        .await;
+    let shown = door.attributes("q").await;
+    assert!(shown.get("Policy").is_none() && shown.get("RedrivePolicy").is_none(), "{shown}");
+    door.ok(
+        "SetQueueAttributes",
+        "dead",
+        json!({"Attributes": {"RedrivePolicy": redrive("q", 1)}}),
+    )
+    .await;
+    for (attributes, expected) in [
+        (json!({"Visibility": "1"}), "InvalidAttributeName"),
+        (json!({"VisibilityTimeout": "43201"}), "InvalidAttributeValue"),
+        (json!({"RedrivePolicy": redrive("none", 1)}), "InvalidParameterValue"),
+        (json!({"RedrivePolicy": redrive("dead", 1)}), "InvalidParameterValue"),
+        (json!({"Policy": "x".repeat(33 << 10)}), "InvalidParameterValue"),
+    ] {
+        assert_eq!(
+            door.refused("SetQueueAttributes", "q", json!({"Attributes": attributes})).await,
+            expected
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queues_are_tagged_listed_and_deleted_for_good() {
+    let door = Door::start().await;
+    for name in ["a1", "a2", "a3", "b"] {
+        door.ok("CreateQueue", "", json!({"QueueName": name, "tags": {"team": name, "old": ""}}))
+            .await;
+    }
+    for name in ["", "a.b", &"a".repeat(81)] {
+        assert_eq!(
+            door.refused("CreateQueue", "", json!({"QueueName": name})).await,
+            "InvalidParameterValue"
+        );
+    }
+    door.ok("TagQueue", "b", json!({"Tags": {"new": "é"}})).await;
+    door.ok("UntagQueue", "b", json!({"TagKeys": ["old"]})).await;
+    assert_eq!(
+        door.ok("ListQueueTags", "b", json!({})).await,
+        json!({"Tags": {"team": "b", "new": "é"}})
+    );
+    let first = door.ok("ListQueues", "", json!({"QueueNamePrefix": "a", "MaxResults": 2})).await;
+    assert_eq!(first["QueueUrls"].as_array().unwrap().len(), 2);
+    let rest = json!({"QueueNamePrefix": "a", "MaxResults": 2, "NextToken": first["NextToken"]});
+    assert_eq!(
+        door.ok("ListQueues", "", rest).await,
+        json!({"QueueUrls": ["http://localhost/123456789012/a3"]})
+    );
+
+    door.send("b", "a", json!({})).await;
+    door.ok("DeleteQueue", "b", json!({})).await;
+    for action in ["SendMessage", "ReceiveMessage", "TagQueue", "PurgeQueue", "DeleteQueue"] {
+        let fields = json!({"MessageBody": "a", "Tags": {"a": "b"}});
+        assert_eq!(door.refused(action, "b", fields).await, "NonExistentQueue", "{action}");
+    }
+    door.create("b", json!({})).await;
+    assert!(door.bodies("b").await.is_empty());
+    assert_eq!(door.ok("ListQueueTags", "b", json!({})).await, json!({}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_the_door_does_not_do_is_refused_with_the_way_out() {
+    let door = Door::with("q", json!({})).await;
+    for (action, way_out) in [
+        ("AddPermission", "queue token create"),
+        ("StartMessageMoveTask", "queue move"),
+        ("Nap", "Nap"),
+    ] {
+        let reply = door.call_with(action, "q", json!({}), &[]).await;
+        assert_eq!(code(&reply, 400), "UnsupportedOperation");
+        assert!(reply.json()["message"].as_str().unwrap().contains(way_out), "{action}");
+    }
+    let signed = "AWS4-HMAC-SHA256 Credential=a/20261120/us-east-1/sqs/aws4_request, SignedHeaders=host, Signature=00";
+    let xml = door.site.send("POST", "/", &[("Authorization", signed)], b"Action=ListQueues").await;
+    let text = String::from_utf8(xml.body).unwrap();
+    assert!(
+        xml.status == 400 && text.contains("<Code>InvalidAction</Code>") && text.contains("SDK"),
+        "{text}"
+    );
+
+    let site = Setup { hold_upgrade: true, ..Setup::default() }.start().await;
+    site.until_ready().await;
+    let early = site.send("POST", "/", &[("X-Amz-Target", "AmazonSQS.ListQueues")], b"{}").await;
+    assert_eq!(code(&early, 400), "UnsupportedOperation");
+}
+
+/// api 2.queues.giving-up
+#[tokio::test(flavor = "multi_thread")]
+async fn native_jobs_give_up_by_age_and_move_as_dead_letters() {
+    let Door { site, clock } = Door::start().await;
+    assert_eq!(site.put("/queues/open", "{}").await.status, 201);
+    for (settings, field) in [
+        (json!({"max_age_ms": "1h", "max_attempts": 3}), "max_age_ms"),
+        (json!({"dead_letters_after": 2}), "dead_letters_after"),
+        (json!({"dead_letters_to": "q"}), "dead_letters_to"),
+        (json!({"dead_letters_to": "open"}), "dead_letters_to"),
+    ] {
+        let details =
+            site.put("/queues/q", &settings.to_string()).await.failed(400, "invalid_argument");
+        assert_eq!(details["field"], field, "{settings}");
+    }
+    let settings = json!({"max_age_ms": "1h", "dead_letters_to": "dead", "dead_letters_after": 5});
+    assert_eq!(site.put("/queues/q", &settings.to_string()).await.status, 201);
+    site.add(json!({"queue": "q", "work_id": "fails"})).await;
+    for _ in 0..5 {
+        let answer = site.settle("fail", &site.claim().await, json!({"retry_in_ms": 0})).await;
+        assert_eq!(answer["status"], "retrying", "{answer}");
+    }
+    let moved = site.job("fails").await;
+    assert_eq!((&moved["queue"], &moved["state"]), (&json!("dead"), &json!("pending")));
+    assert!(site.claim().await.is_null(), "the queue for dead letters is private");
+    assert_eq!(site.get("/work/why/fails").await.json()["reasons"][1]["subcode"], "dead_letter");
+
+    site.add(json!({"queue": "q", "work_id": "old"})).await;
+    site.settle("fail", &site.claim().await, json!({"retry_in_ms": 0})).await;
+    clock.skip(3_601_000);
+    assert!(site.claim().await.is_null());
+    assert_eq!(site.ended("old").await["state"], "expired");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_letter_frees_its_schedule_and_comes_back_with_a_limit() {
+    let Door { site, .. } = Door::start().await;
+    site.put("/queues/dead", r#"{"private": true, "max_age_ms": "4d"}"#).await;
+    site.put("/queues/q", r#"{"dead_letters_to": "dead"}"#).await;
+    site.add(json!({"queue": "q", "work_id": "j", "tags": {"schedule": "poll", "own": "stays"}}))
+        .await;
+    for _ in 0..2 {
+        for _ in 0..3 {
+            site.settle("fail", &site.claim().await, json!({"retry_in_ms": 0})).await;
+        }
+        let job = site.job("j").await;
+        assert_eq!((&job["queue"], &job["tags"]), (&json!("dead"), &json!({"own": "stays"})));
+        site.call("/work/change", json!({"work_id": "j", "queue": "q"})).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_ends_before_its_tags_get_too_long() {
+    let door = Door::with("q", json!({})).await;
+    let long = json!({"long": {"DataType": "String", "StringValue": "x".repeat(65_000)}});
+    let mut ids = Vec::new();
+    for _ in 0..131 {
+        ids.push(door.send("q", "a", json!({"MessageAttributes": long})).await["MessageId"].take());
+    }
+    door.site
+        .call("/work/claim_batch", json!({"node_id": "w", "queues": ["q"], "max": 1000}))
+        .await;
+    // The tags of 130 jobs are the first to exceed 8 MiB.
+    for (place, attempts) in [(129, 1), (130, 0)] {
+        let job = door.site.job(ids[place].as_str().unwrap()).await;
+        assert_eq!(job["attempts"].as_array().unwrap().len(), attempts, "{place}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_pass_at_most_ten_queues() {
+    let Door { site, .. } = Door::start().await;
+    for number in 1..=11 {
+        let settings = json!({"private": true, "dead_letters_to": format!("q{}", number - 1)});
+        let reply = site.put(&format!("/queues/q{number}"), &settings.to_string()).await;
+        assert_eq!(reply.status, if number <= 10 { 201 } else { 400 }, "{number}");
+    }
+}
