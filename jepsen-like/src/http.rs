@@ -18,6 +18,9 @@ use crate::encryption::encryption;
 /// An address that takes no connection within this is not reachable.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
+/// The method, the path and the further headers of a request.
+pub(crate) type Head<'a> = (Method, &'a str, &'a [(&'a str, &'a str)]);
+
 /// One connection. It is unusable after a call without an answer.
 pub(crate) struct Connection {
     sender: http1::SendRequest<Full<Bytes>>,
@@ -86,11 +89,24 @@ impl Connection {
         body: Bytes,
         limit: Duration,
     ) -> Result<Answer, NoAnswer> {
+        self.call_with((method, path, &[]), body, limit).await
+    }
+
+    /// Like [`Connection::call`], with more headers.
+    pub(crate) async fn call_with(
+        &mut self,
+        (method, path, headers): Head<'_>,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Answer, NoAnswer> {
         let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::HOST, &self.host)
             .header(header::CONTENT_TYPE, "application/json");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }

@@ -61,6 +61,8 @@ pub enum Promise {
     S27,
     /// No grant exceeds the limits of its share, or falls into its pause.
     S28,
+    /// A message of the SQS door arrives until it is deleted, and those of a group in order.
+    S31,
     /// A leader that crashed is replaced.
     L1,
     /// A leader that hangs, or is cut off, is replaced.
@@ -118,6 +120,7 @@ impl Promise {
             Self::S25 => "no accepted request stops a server, and a full cluster recovers",
             Self::S27 => "an add with a unique key creates a job only if its mode finds none",
             Self::S28 => "no grant exceeds the limits of its share or falls into its pause",
+            Self::S31 => "a message of SQS arrives until it is deleted, and a group in order",
             Self::L1 => "a leader that crashed is replaced: the time without a write",
             Self::L2 => "a leader that hangs or is cut off is replaced: the time without a write",
             Self::L3 => "the loss of another node stops nothing: the time without a write",

@@ -10,7 +10,7 @@ use tokio::{net::TcpStream, runtime::Runtime};
 use crate::{
     background::runtime,
     exit::Failure,
-    http::{Answer, Connection, NoAnswer},
+    http::{Answer, Connection, Head, NoAnswer},
 };
 
 /// A node that does not answer within this is taken for one that cannot.
@@ -104,7 +104,6 @@ impl Control {
         })
     }
 
-    /// A kept connection that turns out to have been closed meanwhile is replaced once.
     pub(crate) fn call(
         &self,
         address: SocketAddr,
@@ -113,16 +112,27 @@ impl Control {
         body: Bytes,
         limit: Duration,
     ) -> Result<Answer, NoAnswer> {
+        self.call_with(address, (method, path, &[]), body, limit)
+    }
+
+    /// A kept connection that turns out to have been closed meanwhile is replaced once.
+    pub(crate) fn call_with(
+        &self,
+        address: SocketAddr,
+        head: Head<'_>,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Answer, NoAnswer> {
         self.runtime.block_on(async {
             let kept = self.connections.borrow_mut().remove(&address);
             if let Some(mut connection) = kept {
-                match connection.call(method.clone(), path, body.clone(), limit).await {
+                match connection.call_with(head.clone(), body.clone(), limit).await {
                     Err(NoAnswer::Lost) => {}
                     result => return self.keep(address, connection, result),
                 }
             }
             let mut connection = Connection::open(address).await?.with_token(self.token.clone());
-            let result = connection.call(method, path, body, limit).await;
+            let result = connection.call_with(head, body, limit).await;
             self.keep(address, connection, result)
         })
     }

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use hyper::Method;
 use serde_json::Value;
 
 use crate::cluster::Control;
@@ -28,8 +29,20 @@ impl Asker {
 
     /// Asks the nodes in turn until one answers. Returns whether it accepted, and the answer.
     pub(super) fn ask(&mut self, path: &str, body: &Value) -> Option<(bool, Value)> {
+        self.ask_with(path, &[], body)
+    }
+
+    /// Like [`Asker::ask`], with more headers.
+    pub(super) fn ask_with(
+        &mut self,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &Value,
+    ) -> Option<(bool, Value)> {
         for _ in 0..2 * self.nodes.len() {
-            match self.control.post_within(self.nodes[self.at], path, body, LIMIT) {
+            let head = (Method::POST, path, headers);
+            match self.control.call_with(self.nodes[self.at], head, body.to_string().into(), LIMIT)
+            {
                 Ok(answer) if answer.status < 500 => return Some((answer.is_ok(), answer.json())),
                 _ => self.at = (self.at + 1) % self.nodes.len(),
             }

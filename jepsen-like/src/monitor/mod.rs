@@ -8,11 +8,13 @@
 //!   access tokens that are revoked ─▶ the history (S23)
 //!   the audit of the harness's own calls ─▶ the history (S24)
 //!   pressure on unique keys and on the limits of shares ─▶ the history (S27, S28)
+//!   clients of the SQS door ─▶ the history (S31)
 //!   processes and logs ─▶ the history (S18)          metrics, memory: single figures of a node
 //! ```
 
 mod asker;
 pub(crate) mod audited;
+mod door;
 mod elections;
 mod members;
 pub(crate) mod metrics;
@@ -24,6 +26,7 @@ mod room;
 mod sampler;
 mod times;
 
+pub(crate) use door::Door;
 pub(crate) use pressure::{Orders, Pressure};
 pub(crate) use processes::Processes;
 pub(crate) use room::Tenant;
@@ -31,4 +34,12 @@ pub(crate) use sampler::{Sampler, Seen, record_last_samples};
 pub(crate) use times::Timetable;
 
 /// Queues that no client of a run uses. The history doesn't have their jobs.
-pub(crate) const QUEUES: [&str; 4] = [room::QUEUE, times::QUEUE, pressure::KEYS, pressure::SHARES];
+pub(crate) const QUEUES: [&str; 7] = [
+    room::QUEUE,
+    times::QUEUE,
+    pressure::KEYS,
+    pressure::SHARES,
+    door::STANDARD,
+    door::FIFO,
+    door::DEAD,
+];

@@ -23,8 +23,8 @@ use crate::{
     cluster::{Cluster, Process, Victim},
     exit::Failure,
     monitor::{
-        Orders, Pressure, Processes, Sampler, Tenant, Timetable, audited, record_last_samples,
-        revoked,
+        Door, Orders, Pressure, Processes, Sampler, Tenant, Timetable, audited,
+        record_last_samples, revoked,
     },
     nemesis::{self, Choice, Class, Nemesis, Site, damage_payloads},
     network::{self, Way},
@@ -141,6 +141,10 @@ impl Run<'_> {
         // Releases without schedules can't reserve a worker.
         let tenant = timetable.as_ref().map(|_| Tenant::start(cluster)).transpose()?;
         let mut pressure = self.press(cluster, scene.work_token.clone())?;
+        let mut door = Door::start(cluster, recorder, scene.work_token.as_ref(), self.seed)?;
+        if door.is_none() {
+            tell("left out: S31: this `queue` refuses the calls of SQS");
+        }
         let has_tokens = revoked::begin(cluster)?;
         let audit = has_tokens.then(|| audited::begin(cluster, revoked::NAMES[0])).transpose()?;
         let first_term = cluster.greatest_term();
@@ -163,6 +167,7 @@ impl Run<'_> {
         if let Some(pressure) = &mut pressure {
             pressure.stop();
         }
+        door.iter_mut().for_each(Door::stop);
         drain(cluster, recorder, asked, None)?;
         self.results.terms_begun = cluster.greatest_term().saturating_sub(first_term);
         tell(
@@ -175,6 +180,7 @@ impl Run<'_> {
         if let Some(pressure) = pressure {
             pressure.finish(cluster, recorder)?;
         }
+        door.into_iter().for_each(Door::finish);
         if has_tokens {
             revoked::finish(cluster, recorder)?;
         }

@@ -13,6 +13,7 @@
 //!   a client that fills the cluster ─▶ expected, ends ──▶ S25 the servers stay up
 //!   callers that add the same keys ─▶ keys ──▶ S27 an add merges when it must
 //!   workers that press against limits ─▶ shares ──▶ S28 no grant exceeds them
+//!   clients of the SQS door ────▶ messages ──▶ S31 each arrives until it is deleted, groups in order
 //!   what was there before an upgrade ─▶ stock, heirs ──▶ U1 it stands, U2 it can be used
 //! ```
 //! All of it stands in the history as lines of its own, so that `check` judges it again. A history
@@ -32,6 +33,7 @@ mod s24_audit_stays;
 mod s25_stays_up;
 mod s27_one_for_each_key;
 mod s28_within_share_limits;
+mod s31_messages_arrive;
 mod u1_stock_stands;
 mod u2_heirs_serve;
 mod u3_none_fails;
@@ -44,4 +46,5 @@ pub use record::{
 };
 pub use s27_one_for_each_key::{Key, KeyAdd, KeyJob, Mode};
 pub use s28_within_share_limits::{Share, ShareGrant};
+pub use s31_messages_arrive::{Message, MessageCall, Messages};
 pub(crate) use watched::Watched;

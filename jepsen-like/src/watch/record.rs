@@ -9,7 +9,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Key, Share};
+use super::{Key, Messages, Share};
 
 /// A record of the history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +43,8 @@ pub enum Record {
     Key(Key),
     /// The grants of one share with limits.
     Share(Share),
+    /// The messages of one sender to the SQS door.
+    Messages(Messages),
 }
 
 impl Record {
@@ -63,6 +65,7 @@ impl Record {
             "expected",
             "key",
             "share",
+            "messages",
         ];
         watched.contains(&name)
     }

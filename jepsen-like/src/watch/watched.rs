@@ -5,8 +5,8 @@ use super::{
     s16_replicas_agree::ReplicasAgree, s17_one_leader::OneLeader, s18_no_panic::NoPanic,
     s21_each_time_once::EachTimeOnce, s22_waits_end::WaitsEnd, s23_revoked_ends::RevokedEnds,
     s24_audit_stays::AuditStays, s25_stays_up::StaysUp, s27_one_for_each_key::OneForEachKey,
-    s28_within_share_limits::WithinShareLimits, u1_stock_stands::StockStands,
-    u2_heirs_serve::HeirsServe, u3_none_fails::NoneFails,
+    s28_within_share_limits::WithinShareLimits, s31_messages_arrive::MessagesArrive,
+    u1_stock_stands::StockStands, u2_heirs_serve::HeirsServe, u3_none_fails::NoneFails,
 };
 use crate::{
     checker::Finding,
@@ -32,6 +32,7 @@ pub(crate) struct Watched {
     up: StaysUp,
     keys: OneForEachKey,
     shares: WithinShareLimits,
+    messages: MessagesArrive,
 }
 
 impl Watched {
@@ -59,6 +60,7 @@ impl Watched {
             Record::Expected(expected) => self.up.on_expected(expected),
             Record::Key(key) => self.keys.on_key(&key),
             Record::Share(share) => self.shares.on_share(&share),
+            Record::Messages(sent) => self.messages.on_messages(&sent),
         }
     }
 
@@ -105,6 +107,7 @@ impl Watched {
             .chain(self.up.finish())
             .chain(self.keys.finish())
             .chain(self.shares.finish())
+            .chain(self.messages.finish())
             .chain(liveness)
             .chain(upgrade.into_iter().flatten())
             .collect()

@@ -1,0 +1,120 @@
+//! S31: a message that was sent through the SQS door arrives once for each visibility timeout, until it is deleted. The messages of
+//! a FIFO group arrive in order.
+//!
+//! Times are ns on the clock of the events.
+
+use serde::{Deserialize, Serialize};
+
+use crate::checker::{Finding, Ledger, Promise};
+
+const AGAIN: &str = "received again";
+const IN_TURN: &str = "waited for their turn";
+
+/// The messages of one sender, after receivers have deleted all that they could get.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Messages {
+    /// When the queues were empty.
+    pub t: u64,
+    /// Whether they are one group of a FIFO queue.
+    pub is_group: bool,
+    /// In the order of their sends. Each began after the one before was acknowledged.
+    pub messages: Vec<Message>,
+}
+
+/// One message, and the calls about it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message {
+    /// Its body, which no other has.
+    pub body: String,
+    /// The id in the answer to its send; `None` if there was no answer.
+    pub id: Option<String>,
+    /// The receives that got it.
+    #[serde(default)]
+    pub receives: Vec<MessageCall>,
+    /// The deletes that were sent.
+    #[serde(default)]
+    pub deletes: Vec<MessageCall>,
+}
+
+/// A receive or a delete, with its retries.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MessageCall {
+    /// The queue that it named.
+    pub queue: String,
+    /// The id of the message, as it was received.
+    pub id: String,
+    /// When it was first sent.
+    pub asked: u64,
+    /// When it succeeded; `None`: never.
+    pub answered: Option<u64>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct MessagesArrive {
+    ledger: Ledger,
+    is_shown: bool,
+}
+
+impl MessagesArrive {
+    pub(super) fn on_messages(&mut self, sent: &Messages) {
+        self.is_shown = true;
+        sent.messages.iter().for_each(|message| self.judge(message));
+        for pair in sent.messages.windows(2).filter(|_| sent.is_group) {
+            self.judge_order(&pair[0], &pair[1]);
+        }
+    }
+
+    fn judge(&mut self, message: &Message) {
+        let Message { id, receives, deletes, .. } = message;
+        self.ledger.counts.add("messages");
+        let Some(first) = receives.first() else {
+            if id.is_some() {
+                self.violate(message, "its send was acknowledged, but nobody received it");
+            }
+            return;
+        };
+        if receives.iter().any(|receive| receive.id != *id.as_ref().unwrap_or(&first.id)) {
+            self.violate(message, "it has two ids, so a retry added it again");
+        }
+        let is_deleted = |receive: &MessageCall| {
+            let is_before =
+                |delete: &MessageCall| delete.answered.is_some_and(|at| at < receive.asked);
+            deletes.iter().any(|delete| delete.queue == receive.queue && is_before(delete))
+        };
+        if receives.iter().any(is_deleted) {
+            self.violate(message, "it was received after its delete was acknowledged");
+        }
+        if deletes.is_empty() {
+            self.violate(message, "nobody deleted it, but it didn't come again");
+        }
+        if receives.iter().any(|receive| receive.queue != first.queue) {
+            self.ledger.counts.add("dead letters");
+        }
+        receives[1..].iter().for_each(|_| self.ledger.counts.add(AGAIN));
+    }
+
+    fn judge_order(&mut self, earlier: &Message, later: &Message) {
+        let Some(got) = later.receives.iter().filter_map(|receive| receive.answered).min() else {
+            return;
+        };
+        let is_ended = earlier.deletes.iter().any(|delete| delete.asked < got);
+        if !is_ended || earlier.receives.iter().any(|receive| receive.asked > got) {
+            self.violate(later, &format!("it was received before {} was deleted", earlier.body));
+        } else if earlier.receives.len() > 1 {
+            self.ledger.counts.add(IN_TURN);
+        }
+    }
+
+    fn violate(&mut self, message: &Message, sentence: &str) {
+        self.ledger.violate(&[], format!("message {}: {sentence}", message.body));
+    }
+
+    /// Returns `None` for a history without messages.
+    pub(super) fn finish(self) -> Option<Finding> {
+        let untested =
+            [AGAIN, IN_TURN].into_iter().find(|count| self.ledger.counts.get(count) == 0);
+        let untested = untested.map(|count| format!("0 {count}"));
+        self.is_shown.then(|| self.ledger.close(Promise::S31, untested))
+    }
+}
