@@ -9,6 +9,7 @@ import json
 import os
 import queue
 import signal
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -82,16 +83,30 @@ def wait_until(condition: Callable[[], Any], what: str, seconds: float = 60) -> 
 class Cluster:
     """Three voters with an empty queue. They end with the `with` block, and their data goes."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_closed: bool = False) -> None:
         self._program = built("--bin", "queue", variable="QUEUE_BIN")
         self._home = tempfile.TemporaryDirectory(prefix="queue-bench-")
         self._voters: dict[int, subprocess.Popen[bytes]] = {}
         self.address = ",".join(f"http://127.0.0.1:{PORT + voter}" for voter in VOTERS)
+        self.folder = Path(self._home.name)
+        #: Of a closed cluster: the file with its CA, and a token for `admin`.
+        self.authority, self.token = self.folder / "ca.pem", ""
+        self._environment = dict(os.environ, QUEUE_ADDR=self.address)
+        self._is_closed = is_closed
+
+    def _operate(self, *words: str) -> str:
+        return subprocess.check_output([self._program, *words], env=self._environment, text=True, timeout=60)
 
     def __enter__(self) -> Self:
         try:
+            if self._is_closed:
+                self._operate("keygen", "--cluster", str(self.folder / "key"))
+                self._environment["QUEUE_CLUSTER_KEY_FILE"] = str(self.folder / "key")
             for voter in VOTERS:
                 self.start(voter)
+            if self._is_closed:
+                self.authority.write_text(self._operate("ca"))
+                self.token = self._operate("token", "create", "bench", "--scope", "admin").strip()
             wait_until(self.leader, "no leader")
         except BaseException:
             self._end()
@@ -108,7 +123,7 @@ class Cluster:
 
     def start(self, voter: int) -> None:
         """Start a voter, and wait until it is ready to serve."""
-        home = Path(self._home.name)
+        home = self.folder
         peers = ",".join(f"127.0.0.1:{PORT + 100 + peer}" for peer in VOTERS)
         with (home / f"n{voter}.log").open("ab") as log:
             self._voters[voter] = subprocess.Popen(
@@ -117,6 +132,7 @@ class Cluster:
                     *("--listen", f"127.0.0.1:{PORT + voter}", "--peer-listen", f"127.0.0.1:{PORT + 100 + voter}"),
                     *("--bootstrap-expect", "3", "--join", peers),
                 ],
+                env=self._environment,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -129,6 +145,22 @@ class Cluster:
         killed = self._voters.pop(voter)
         killed.kill()
         killed.wait()
+
+    def kill_leaders(self, kills: int) -> None:
+        """Kill the leader and start it again, this many times."""
+        for kill in range(kills):
+            leader = wait_until(self.leader, "no leader")
+            self.kill(leader)
+            time.sleep(1)
+            self.start(leader)
+            print(f"\r{kill + 1} leaders killed", end="", file=sys.stderr, flush=True)
+            time.sleep(1)
+        print(file=sys.stderr)
+
+    def processor_seconds(self) -> float:
+        """Return the processor time that the running voters have used."""
+        fields = (Path(f"/proc/{voter.pid}/stat").read_text().split() for voter in self._voters.values())
+        return sum(int(it[13]) + int(it[14]) for it in fields) / os.sysconf("SC_CLK_TCK")
 
     def leader(self) -> int | None:
         """Return the voter that leads, if one does."""
@@ -154,8 +186,12 @@ class Cluster:
 
     def _get(self, voter: int, path: str, method: str = "GET", body: Any = None) -> dict[str, Any] | None:
         connection = http.client.HTTPConnection("127.0.0.1", PORT + voter, timeout=10)
+        if self.token:
+            trust = ssl.create_default_context(cafile=self.authority)
+            connection = http.client.HTTPSConnection("127.0.0.1", PORT + voter, timeout=10, context=trust)
         try:
-            connection.request(method, path, None if body is None else json.dumps(body))
+            headers = {"Authorization": f"Bearer {self.token}"} if self.token else {}
+            connection.request(method, path, None if body is None else json.dumps(body), headers)
             answer = connection.getresponse()
             said = answer.read()
             return (json.loads(said) if said.startswith(b"{") else {"said": said}) if answer.status < 300 else None

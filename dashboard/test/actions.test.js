@@ -146,6 +146,23 @@ test("a queue is paused, resumed by Undo, limited and purged", async (t) => {
   assert.deepEqual(await counts("mail"), { cancelled: 3 });
 });
 
+test("a queue gets a maximum age and a queue for dead letters", async (t) => {
+  await addJobs(cluster, "ageing", 1);
+  const page = await open(t, "queues/ageing");
+  await press(page, "Edit limits…");
+  await fill(page, { "Give up at the age of": "4d", "Dead letters move to": "ageing-dead", "Attempts before they move": "5" });
+  await runShownCommand(page);
+  const { max_age_ms, dead_letters_to, dead_letters_after } = await cluster.get("/queues/ageing");
+  assert.deepEqual([max_age_ms, dead_letters_to, dead_letters_after], [345_600_000, "ageing-dead", 5]);
+  await fill(page, { "Give up at the age of": "36h" });
+  await press(page, "Save");
+  await see(page, "Limits of ageing saved");
+  assert.equal((await cluster.get("/queues/ageing")).max_age_ms, 129_600_000);
+  await cluster.post("/work/add", { queue: "ageing", work_id: "ages" });
+  await page.goto(`${cluster.page}#/jobs/ages`);
+  await see(page, "no limit");
+});
+
 test("the limits of shares are edited, and a job says why its share waits", async (t) => {
   await addJobs(cluster, "hosts", 2, { share: "example.org", lease_ms: "1h" });
   const limits = async () => {

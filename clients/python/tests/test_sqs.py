@@ -1,0 +1,85 @@
+"""Stock SDKs for SQS against a closed server, with the programs of `docs/sqs.md`."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import boto3
+import pytest
+from botocore.exceptions import ClientError
+from servers import program, until
+
+PAGE = (Path(__file__).parents[3] / "docs/sqs.md").read_text()
+
+
+@pytest.fixture(autouse=True)
+def settings(own_server, tmp_path, monkeypatch):
+    """The variables of the page, and its files. No SDK may look for Amazon, or for other keys."""
+    for name in [it for it in os.environ if it.startswith("AWS_") or it.lower().endswith("_proxy")]:
+        monkeypatch.delenv(name)
+    printed = subprocess.run([program(), "token", "aws", "-o", "plain"], capture_output=True, text=True, check=True, timeout=60)
+    endpoint = own_server.address.replace("http:", "https:")
+    variables = dict(line.split("=") for line in printed.stdout.split()) | {
+        "AWS_ENDPOINT_URL": endpoint,
+        "AWS_ENDPOINT_URL_SQS": endpoint,
+        "AWS_DEFAULT_REGION": "us-east-1",
+        "AWS_CA_BUNDLE": str(own_server.authority()),
+        "AWS_EC2_METADATA_DISABLED": "true",
+        "AWS_CONFIG_FILE": os.devnull,
+        "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
+        # An SDK that ignores the endpoint ends at a closed port of this machine.
+        "https_proxy": "http://127.0.0.1:9",
+        "http_proxy": "http://127.0.0.1:9",
+        "no_proxy": "127.0.0.1",
+        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+    }
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    for name, source in re.findall(r"```python\n# (\S+)\n(.*?)```", PAGE, re.DOTALL):
+        (tmp_path / name).write_text(source)
+    monkeypatch.chdir(tmp_path)
+
+
+def run(*command):
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=120)
+    assert ended.returncode == 0, ended.stderr
+    return ended.stdout
+
+
+def test_boto3(own_server):
+    assert run(sys.executable, "shop.py") == "hello\n"
+    assert own_server.operate("list", "--queue", "orders", "--state", "completed")
+
+
+def test_the_aws_cli():
+    assert '"Body": "hello"' in run("bash", "-ec", PAGE.split("<!-- aws cli -->\n```sh\n")[1].split("```")[0])
+
+
+def test_boto3_raises_its_own_errors(own_server):
+    sqs = boto3.Session().client("sqs")
+    with pytest.raises(sqs.exceptions.QueueDoesNotExist):
+        sqs.get_queue_url(QueueName="none")
+    with pytest.raises(ClientError, match="SignatureDoesNotMatch"):
+        boto3.Session(os.environ["AWS_ACCESS_KEY_ID"], "wrong").client("sqs").list_queues()
+    sqs.create_queue(QueueName="secret", Attributes={"KmsMasterKeyId": "alias/key"})
+    until(lambda: "stored but do nothing" in (own_server.folder / "log").read_text())
+    own_server.revoke("tests")
+    with pytest.raises(ClientError, match="InvalidClientTokenId"):
+        sqs.list_queues()
+
+
+# smoothmq#32
+def test_a_celery_worker_gets_tasks_over_https(own_server, tmp_path):
+    with (tmp_path / "worker.log").open("w") as log:
+        command = [sys.executable, "-m", "celery", "-A", "tasks", "worker", "--concurrency", "1"]
+        worker = subprocess.Popen(command, stdout=log, stderr=log)
+    try:
+        run(sys.executable, "-c", "import tasks; tasks.greet.delay('Ann')")
+        until(lambda: "hello, Ann" in (tmp_path / "worker.log").read_text(), 90)
+        until(lambda: own_server.operate("list", "--queue", "celery", "--state", "completed"))
+    finally:
+        print((tmp_path / "worker.log").read_text())
+        worker.terminate()
+        worker.wait(60)
