@@ -474,9 +474,9 @@ fn answered(rev: u64, answer: Answer) -> Ending {
         | Answer::OnSchedule { once: first, .. }
         | Answer::AccessChanged(first)
         | Answer::Audited(first)
+        | Answer::AddedTo { once: first, .. }
         | Answer::WorkerDown(first) => once(first),
         Answer::RoomMade(steps) => ok(json!({"steps": steps})),
-        Answer::AddedTo { once: first, .. } => once(first),
         Answer::SharePaused | Answer::LeaseSet => ok(json!({})),
     }
 }

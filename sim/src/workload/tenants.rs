@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use quorate::queue::{
-    Action, AddTo, AddUnique, AddWith, Answer, CancelLate, Command, Complete, CompleteUnique, CompleteWith,
-    Conditions, ConfigureQueue, JobId, NewJob, OnDuplicate, Patch, PauseShare, QueueName,
-    SetLease, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG,
+    Action, AddTo, AddUnique, AddWith, Answer, CancelLate, Command, Complete, CompleteUnique,
+    CompleteWith, Conditions, ConfigureQueue, JobId, NewJob, OnDuplicate, Patch, PauseShare,
+    QueueName, SetLease, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG,
 };
 use rand::RngExt;
 
@@ -56,13 +56,22 @@ impl Client {
     async fn serve_messages(&mut self) {
         let queue = name(AGAIN, QueueName::parse);
         self.made += 1;
-        let job = new_job(AGAIN, name(&format!("{}.message.{}", self.name, self.made), JobId::parse));
-        let add = AddTo { job, conditions: Conditions::default(), key: Some(self.rng.random_range(0..1_000)) };
+        let job =
+            new_job(AGAIN, name(&format!("{}.message.{}", self.name, self.made), JobId::parse));
+        let add = AddTo {
+            job,
+            conditions: Conditions::default(),
+            key: Some(self.rng.random_range(0..1_000)),
+        };
         _ = self.answer(Command::AddTo(Box::new(add))).await;
         for holding in self.claim_again().await {
             let lease_ms = self.rng.random_range(0..2) * 200;
-            _ = self.answer(Command::SetLease(SetLease { holding: holding.clone(), lease_ms })).await;
-            _ = self.answer(Command::CancelLate(CancelLate { holding, queue: queue.clone() })).await;
+            _ = self
+                .answer(Command::SetLease(SetLease { holding: holding.clone(), lease_ms }))
+                .await;
+            _ = self
+                .answer(Command::CancelLate(CancelLate { holding, queue: queue.clone() }))
+                .await;
         }
     }
 
