@@ -8,19 +8,17 @@ use super::{
     call::Sqs,
     errors::{error, invalid, missing},
     fields::{Fields, Nothing, batch_answer},
-    settings::Settings as _,
+    settings::{Settings as _, VISIBILITY_SECONDS_MAX},
 };
 use crate::{
     http::answer::{Answer, Failure, refused},
     node::Consistency,
     queue::{
-        CancelLate, Command, Complete, Holding, JobId, LEASE_MS_MAX, Outcome, QueueName, QueueView,
-        Rejection, SetLease, State, Token,
+        CancelLate, Command, Complete, Holding, JobId, Outcome, QueueName, QueueView, Rejection,
+        SetLease, State, Token,
     },
 };
 
-/// The longest visibility timeout, s.
-pub(super) const VISIBILITY_SECONDS_MAX: u64 = LEASE_MS_MAX / 1000;
 /// The longest handle, bytes.
 const HANDLE_BYTES_MAX: usize = 1024;
 

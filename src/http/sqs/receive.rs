@@ -8,9 +8,9 @@ use super::{
     attributes::{self, Attributes, SYSTEM},
     call::{ACCOUNT, Sqs, request_id, uuid},
     fields::Fields,
-    handles::{self, VISIBILITY_SECONDS_MAX},
+    handles,
     send::sequence_number,
-    settings::Settings as _,
+    settings::{Settings as _, VISIBILITY_SECONDS_MAX, WAIT_SECONDS_MAX},
 };
 use crate::{
     http::{
@@ -25,8 +25,6 @@ use crate::{
     },
 };
 
-/// The longest wait of a receive, s.
-pub(super) const WAIT_SECONDS_MAX: u64 = 20;
 /// The most messages of a receive.
 const MESSAGES_MAX: u64 = 10;
 /// The attributes of the system that a grant doesn't have.

@@ -14,7 +14,7 @@ use super::{
     call::{Sqs, hash, uuid},
     errors::{error, invalid, missing},
     fields::{Fields, batch_answer},
-    settings::{MESSAGE_BYTES_MAX, SINCE, Settings as _},
+    settings::{DELAY_SECONDS_MAX, MESSAGE_BYTES_MAX, SINCE, Settings as _},
 };
 use crate::{
     http::answer::{Answer, Failure, refused},
@@ -25,8 +25,6 @@ use crate::{
     },
 };
 
-/// The longest delay of a message, s.
-pub(super) const DELAY_SECONDS_MAX: u64 = 900;
 /// The job that every message starts from.
 static PLAIN: LazyLock<(NewJob, Arc<str>)> = LazyLock::new(|| {
     let work_type = WorkType::parse("sqs").expect("it is a name");

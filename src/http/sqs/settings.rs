@@ -19,6 +19,12 @@ use crate::{
 
 /// The most bytes of a message, and of a batch.
 pub(super) const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// The longest visibility timeout, s.
+pub(super) const VISIBILITY_SECONDS_MAX: u64 = LEASE_MS_MAX / 1000;
+/// The longest wait of a receive, s.
+pub(super) const WAIT_SECONDS_MAX: u64 = 20;
+/// The longest delay of a message, s.
+pub(super) const DELAY_SECONDS_MAX: u64 = 900;
 /// The start of the notes with attributes, and of those with tags.
 pub(super) const ATTRIBUTE: &str = "sqs:";
 pub(super) const TAG: &str = "tag:";
@@ -37,12 +43,12 @@ enum Kind {
 const FLAG: Kind = Kind::OneOf(&["true", "false"]);
 /// The attributes that can be set, with the values that they show by default.
 const SETTABLE: [(&str, Kind, &str); 15] = [
-    ("VisibilityTimeout", Kind::Number(0..=LEASE_MS_MAX / 1000), ""),
+    ("VisibilityTimeout", Kind::Number(0..=VISIBILITY_SECONDS_MAX), ""),
     ("MessageRetentionPeriod", Kind::Number(1..=RETENTION_SECONDS_MAX), ""),
     ("RedrivePolicy", Kind::Text, ""),
-    ("DelaySeconds", Kind::Number(0..=900), "0"),
+    ("DelaySeconds", Kind::Number(0..=DELAY_SECONDS_MAX), "0"),
     ("MaximumMessageSize", Kind::Number(1024..=MESSAGE_BYTES_MAX as u64), "1048576"),
-    ("ReceiveMessageWaitTimeSeconds", Kind::Number(0..=20), "0"),
+    ("ReceiveMessageWaitTimeSeconds", Kind::Number(0..=WAIT_SECONDS_MAX), "0"),
     ("FifoQueue", Kind::Text, "true"),
     ("ContentBasedDeduplication", FLAG, "false"),
     ("DeduplicationScope", Kind::OneOf(&["queue", "messageGroup"]), "queue"),
