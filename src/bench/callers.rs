@@ -28,7 +28,7 @@ use crate::{client::Dialer, wire::ApiError};
 
 /// How long a caller pauses after a refused or unanswered request, unless the answer names a time.
 pub(super) const REST: Duration = Duration::from_millis(20);
-/// A run gives up its remaining jobs after this long without progress.
+/// A run gives up the jobs that it waits for after this long without progress.
 pub(super) const STALLED: Duration = Duration::from_secs(10);
 /// How long a claim waits at its server for jobs, ms.
 pub(super) const WAIT_MS: u64 = 20_000;
@@ -124,6 +124,12 @@ impl Scene {
         (count > 0).then_some(count)
     }
 
+    /// Whether to give up a request that was first sent at `begun`. A busy cluster may refuse the same caller for long,
+    /// so the progress of other callers counts, too.
+    fn has_stalled(&self, begun: Instant) -> bool {
+        begun.max(self.last.get()).elapsed() > STALLED
+    }
+
     /// Converts a time to µs since the Unix epoch.
     fn wall_us(&self, time: Instant) -> u128 {
         (self.begun_wall + time.saturating_duration_since(self.begun)).as_micros()
@@ -204,7 +210,7 @@ pub(super) async fn produce(scene: Rc<Scene>, number: usize) {
         };
         let begun = Instant::now();
         while scene.ask(&mut connection, path, body.clone()).await.is_none() {
-            if plan.jobs.is_none() || begun.elapsed() > STALLED || scene.stop.is_cancelled() {
+            if plan.jobs.is_none() || scene.has_stalled(begun) || scene.stop.is_cancelled() {
                 continue 'requests;
             }
         }
@@ -327,7 +333,35 @@ pub(super) fn refusal(status: StatusCode, body: &[u8]) -> (String, Duration) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Code;
+    use crate::{bench::Work, client::Trust, queue::QueueName, wire::Code};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_request_is_repeated_while_other_callers_add_jobs() {
+        let plan = Plan {
+            servers: vec![hyper::Uri::from_static("http://127.0.0.1:9")],
+            access_token: None,
+            trust: Trust::default(),
+            work: Work::Add,
+            queue: QueueName::parse("fill").unwrap(),
+            producers: 2,
+            consumers: 0,
+            payload_bytes: 128,
+            batch: 1,
+            coalesces: false,
+            claims_apart: false,
+            duration: Duration::MAX,
+            jobs: Some(3),
+            rate: None,
+        };
+        let (scene, refused_since) = (Scene::new(plan, CancellationToken::new()), Instant::now());
+        sleep(STALLED).await;
+        scene.note_added(Instant::now(), 1);
+        sleep(STALLED).await;
+        assert!(!scene.has_stalled(refused_since));
+        sleep(REST).await;
+        assert!(scene.has_stalled(refused_since));
+        assert!(!scene.has_stalled(Instant::now()), "a new request has its own time");
+    }
 
     #[test]
     fn grants_are_read_from_either_kind_of_claim() {
