@@ -136,6 +136,28 @@ struct Known {
     use_now: Option<MemoryUse>,
     lack: Option<MemoryLack>,
     is_spent: bool,
+    kept: Kept,
+}
+
+/// Follows the memory that jobs have left and that the process still has. New jobs fill it without making the process grow.
+#[derive(Debug, Clone, Copy, Default)]
+struct Kept {
+    /// The weight of the state that the process has memory for, bytes.
+    weight: u64,
+    /// The least size of the process since the state filled that memory, bytes.
+    process_bytes: u64,
+}
+
+impl Kept {
+    /// Returns that memory at this weight of the state and this size of the process, bytes.
+    fn follow(&mut self, weight: u64, process_bytes: u64) -> u64 {
+        let returned_bytes = self.process_bytes.saturating_sub(process_bytes);
+        let kept_bytes = self.weight.saturating_sub(weight + returned_bytes);
+        let process_bytes =
+            if kept_bytes == 0 { process_bytes } else { process_bytes.min(self.process_bytes) };
+        *self = Self { weight: weight + kept_bytes, process_bytes };
+        kept_bytes
+    }
 }
 
 /// The memory that a node uses, and how much it may use before new jobs are refused.
@@ -200,18 +222,22 @@ impl Memory {
         let mut known = self.lock();
         let limit_bytes = known.limit_bytes.unwrap_or(u64::MAX).min(now.machine_bytes);
         let max_bytes = self.set_max_bytes.unwrap_or(limit_bytes / 100 * PART);
-        // The process keeps the memory that a purge frees, and fills it again without growing. So its size alone doesn't
-        // tell whether there is room. Without jobs there always is.
+        let spent_bytes = limit_bytes.saturating_sub(SPENT_BYTES.max(limit_bytes / 16));
+        // The process keeps the memory that a purge frees, so its size alone doesn't tell whether there is room. Requests can't
+        // count on that memory, because it lies in small pieces: close to the limit, it is no room.
+        let kept_bytes = known.kept.follow(weight, now.process_bytes);
+        let room_bytes = if now.process_bytes < spent_bytes { kept_bytes } else { 0 };
+        // Without jobs there is always room.
         let beside_jobs = BESIDE_JOBS_BYTES.min(max_bytes - max_bytes / 16);
-        let used_bytes = now.process_bytes.min(weight + weight / 10 * 3 + beside_jobs);
+        let most_bytes = weight + weight / 10 * 3 + beside_jobs;
+        let used_bytes = now.process_bytes.saturating_sub(room_bytes).min(most_bytes);
         known.use_now = Some(MemoryUse { used_bytes, max_bytes });
         let was_short = known.lack.is_some_and(|lack| lack.degree >= MemoryDegree::Short);
         let severe_bytes =
             limit_bytes.saturating_sub(IN_FLIGHT_BYTES).min(max_bytes / 100 * SEVERE);
         let is_severe = used_bytes >= severe_bytes;
         known.lack = lack(used_bytes, max_bytes, &now, was_short, is_severe);
-        known.is_spent =
-            used_bytes >= limit_bytes.saturating_sub(SPENT_BYTES.max(limit_bytes / 16));
+        known.is_spent = used_bytes >= spent_bytes;
         Ok(())
     }
 
@@ -361,7 +387,27 @@ mod tests {
 
     #[test]
     fn memory_that_a_purge_freed_counts_as_room() {
-        let full = memory(900, 4000, None);
+        let small = memory(221, 4000, Some(210 * MB));
+        assert_eq!(degree(&small, 130), Some(Short));
+        assert_eq!(degree(&small, 35), None, "only the tombstones are left");
+        assert_eq!(degree(&small, 110), Some(Nearly));
+        assert_eq!(degree(&small, 120), Some(Short));
+    }
+
+    #[test]
+    fn memory_that_the_system_got_back_is_not_counted_twice() {
+        let mut kept = Kept::default();
+        let mut follow = |(weight, process_bytes)| kept.follow(weight, process_bytes);
+        assert_eq!([(130, 220), (30, 220), (30, 180)].map(&mut follow), [0, 100, 60]);
+        let requests_come_and_go = [(30, 250), (30, 180), (30, 250), (30, 180)];
+        assert_eq!(requests_come_and_go.map(&mut follow), [60; 4]);
+        let a_smaller_backlog_later = [(0, 40), (100, 210), (25, 210)];
+        assert_eq!(a_smaller_backlog_later.map(&mut follow), [0, 0, 75]);
+    }
+
+    #[test]
+    fn close_to_the_limit_only_a_light_state_has_room() {
+        let full = memory(950, 4000, None);
         assert_eq!(degree(&full, 700), Some(Severe));
         assert_eq!(degree(&full, 380), Some(Short), "694 MB are too near to the limit");
         assert_eq!(degree(&full, 300), None);
