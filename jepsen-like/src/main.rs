@@ -13,6 +13,7 @@ mod background;
 mod check;
 mod client;
 mod cluster;
+mod deadline;
 mod doctor;
 mod encryption;
 mod exit;

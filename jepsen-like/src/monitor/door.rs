@@ -17,7 +17,7 @@ use jepsen_like::{
 };
 use serde_json::{Value, json};
 
-use super::asker::Asker;
+use super::{asker::Asker, leftovers::Leftovers};
 use crate::{
     background::Background,
     cluster::{Cluster, Control},
@@ -39,8 +39,6 @@ const RECEIVE_PAUSE: Duration = Duration::from_millis(40);
 const LATE: Duration = Duration::from_millis(1_200);
 /// How long a new cluster may take to switch to its latest log version.
 const SWITCH: Duration = Duration::from_secs(10);
-/// At the end, messages that no receive gets for this long are stuck.
-const STUCK: Duration = Duration::from_secs(30);
 
 /// The running clients.
 pub(crate) struct Door {
@@ -197,8 +195,8 @@ impl Client {
             "ApproximateNumberOfMessagesNotVisible",
             "ApproximateNumberOfMessagesDelayed",
         ];
-        let mut served = Instant::now();
-        while served.elapsed() < STUCK {
+        let mut leftovers = Leftovers::new(Instant::now());
+        while !leftovers.are_stuck(Instant::now()) {
             let messages = self.receive(queue);
             if messages.is_empty() {
                 let count = json!({"QueueUrl": queue, "AttributeNames": counts});
@@ -210,7 +208,7 @@ impl Client {
             }
             for message in messages {
                 self.delete(queue, &message);
-                served = Instant::now();
+                leftovers.on_job(message["Body"].to_string(), Instant::now());
             }
         }
     }

@@ -16,6 +16,7 @@ mod asker;
 pub(crate) mod audited;
 mod door;
 mod elections;
+mod leftovers;
 mod members;
 pub(crate) mod metrics;
 mod presence;

@@ -21,7 +21,8 @@ use super::{
 use crate::{
     client::{Crowd, Questions, Scene},
     cluster::{Cluster, Process, Victim},
-    exit::Failure,
+    deadline::Deadline,
+    exit::{self, Failure},
     monitor::{
         Door, Orders, Pressure, Processes, Sampler, Tenant, Timetable, audited,
         record_last_samples, revoked,
@@ -39,6 +40,8 @@ pub(super) const BASELINE: Duration = Duration::from_secs(3);
 const DRAINING: Duration = Duration::from_secs(30);
 /// How long a node that has stopped by itself is watched after its next start.
 const SECOND_START: Duration = Duration::from_secs(5);
+/// A run may take three times its `--time`, and this much more.
+const OVERTIME: Duration = Duration::from_mins(20);
 
 /// The exit code.
 pub(crate) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
@@ -61,6 +64,7 @@ pub(crate) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
         site.choose_named(&arguments.faults)?
     };
     let results = play(&setup, &setup.folder, |cluster, recorder| {
+        let _deadline = deadline(arguments.time, &setup, cluster, recorder)?;
         let run = Run {
             arguments,
             choice: &choice,
@@ -74,6 +78,28 @@ pub(crate) fn run(arguments: &RunArgs) -> Result<u8, Failure> {
         run.judge(cluster)
     })?;
     Ok(conclude(&results, arguments.cluster.output))
+}
+
+/// Ends the process if a broken server keeps the run going. The sweeper then ends the nodes. The history and the logs stay.
+fn deadline(
+    time: Duration,
+    setup: &Setup,
+    cluster: &Cluster,
+    recorder: &Arc<Recorder>,
+) -> Result<Deadline, Failure> {
+    let limit = time.saturating_mul(3).saturating_add(OVERTIME);
+    let (sweeper, recorder) = (Arc::clone(&setup.sweeper), Arc::clone(recorder));
+    let (logs, history) = (cluster.directory().to_owned(), setup.folder.clone());
+    Deadline::start(limit, move || {
+        sweeper.keep(&logs);
+        tell(&format!("the run didn't end within {} s", limit.as_secs()));
+        tell(&format!("kept: {} and {}", logs.display(), history.display()));
+        let code = if recorder.is_violated() { exit::VIOLATED } else { exit::HARNESS_ERROR };
+        if let Err(failure) = recorder.finish() {
+            tell(&failure.to_string());
+        }
+        std::process::exit(code.into());
+    })
 }
 
 /// One run, and what it has found so far.

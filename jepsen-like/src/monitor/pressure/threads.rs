@@ -24,7 +24,10 @@ use crate::{
     cluster::{Cluster, Control},
     exit::Failure,
     http::Answer,
-    monitor::asker::{Asker, LIMIT},
+    monitor::{
+        asker::{Asker, LIMIT},
+        leftovers::Leftovers,
+    },
     recorder::Recorder,
 };
 
@@ -35,8 +38,6 @@ const MANY: usize = 200;
 const IDLE: Duration = Duration::from_millis(20);
 /// How long a new cluster may take to switch to its latest log version. Until then it refuses limits with 409.
 const SWITCH: Duration = Duration::from_secs(10);
-/// At the end, jobs that no claim gets for this long are stuck.
-const STUCK: Duration = Duration::from_secs(30);
 
 /// The size of the traffic.
 #[derive(Debug, Clone, Copy)]
@@ -157,10 +158,10 @@ impl Pressure {
         let mut worker = self.shared.worker(orders.key_workers + orders.share_workers)?;
         for queue in [KEYS, SHARES] {
             let waiting = format!("/work/count?queue={queue}&state=pending,scheduled");
-            let mut served = Instant::now();
-            while get(cluster, &waiting)?["count"] != 0 && served.elapsed() < STUCK {
-                if worker.round(queue, MANY) > 0 {
-                    served = Instant::now();
+            let mut leftovers = Leftovers::new(Instant::now());
+            while get(cluster, &waiting)?["count"] != 0 && !leftovers.are_stuck(Instant::now()) {
+                for id in worker.round(queue, MANY) {
+                    leftovers.on_job(id, Instant::now());
                 }
             }
         }

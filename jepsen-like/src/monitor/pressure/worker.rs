@@ -42,8 +42,8 @@ impl Worker {
         Self { asker, grants: Grants::new(), name: format!("presser-{number}"), chance, claims: 0 }
     }
 
-    /// Claims up to `max` jobs, holds them for a moment, and ends them. Returns how many it got.
-    pub(super) fn round(&mut self, queue: &str, max: usize) -> usize {
+    /// Claims up to `max` jobs, holds them for a moment, and ends them. Returns their ids.
+    pub(super) fn round(&mut self, queue: &str, max: usize) -> Vec<String> {
         self.claims += 1;
         let claim = json!({"node_id": self.name, "queues": [queue], "max": max, "lease_ms": LEASE_MS,
             "request_id": format!("{}-{}", self.name, self.claims)});
@@ -71,7 +71,7 @@ impl Worker {
         for (token, holding) in pausing {
             self.pause(token, holding);
         }
-        jobs.len()
+        jobs.iter().filter_map(|job| job["work_id"].as_str().map(str::to_owned)).collect()
     }
 
     /// Fails or releases a job, and pauses its share.
