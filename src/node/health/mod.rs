@@ -3,6 +3,7 @@
 
 mod budget;
 mod disk;
+mod freed;
 mod gossip;
 mod lagging;
 mod memory;
