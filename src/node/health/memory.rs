@@ -18,10 +18,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{
-    Health,
-    freed::{Kept, Lightest},
-};
+use super::Health;
 use crate::node::{
     peers::{MemoryDegree, MemoryLack},
     state::Machine,
@@ -43,6 +40,8 @@ const SEVERE: u64 = 121;
 const IN_FLIGHT_BYTES: u64 = 128 << 20;
 /// Claims are refused when less than this is left up to the limit, or a 16th of the limit if that is more.
 const SPENT_BYTES: u64 = 40 << 20;
+/// Memory that jobs have left counts as room up to this many times the distance to the point where claims are refused.
+const ROOM_PER_DISTANCE: u64 = 4;
 /// A process uses about this much more than its jobs weigh.
 const BESIDE_JOBS_BYTES: u64 = 200 << 20;
 /// The machine should have this much available memory, or a twentieth of its memory if that is less.
@@ -140,7 +139,27 @@ struct Known {
     lack: Option<MemoryLack>,
     is_spent: bool,
     kept: Kept,
-    lightest: Lightest,
+}
+
+/// Follows the memory that jobs have left and that the process still has. New jobs fill it without making the process grow.
+#[derive(Debug, Clone, Copy, Default)]
+struct Kept {
+    /// The weight of the state that the process has memory for, bytes.
+    weight: u64,
+    /// The least size of the process since the state filled that memory, bytes.
+    process_bytes: u64,
+}
+
+impl Kept {
+    /// Returns that memory at this weight of the state and this size of the process, bytes.
+    fn follow(&mut self, weight: u64, process_bytes: u64) -> u64 {
+        let returned_bytes = self.process_bytes.saturating_sub(process_bytes);
+        let kept_bytes = self.weight.saturating_sub(weight + returned_bytes);
+        let process_bytes =
+            if kept_bytes == 0 { process_bytes } else { process_bytes.min(self.process_bytes) };
+        *self = Self { weight: weight + kept_bytes, process_bytes };
+        kept_bytes
+    }
 }
 
 /// The memory that a node uses, and how much it may use before new jobs are refused.
@@ -206,20 +225,16 @@ impl Memory {
         let limit_bytes = known.limit_bytes.unwrap_or(u64::MAX).min(now.machine_bytes);
         let max_bytes = self.set_max_bytes.unwrap_or(limit_bytes / 100 * PART);
         let spent_bytes = limit_bytes.saturating_sub(SPENT_BYTES.max(limit_bytes / 16));
-        // The process keeps the memory that a purge frees, so its size alone doesn't tell whether there is room. Requests can't
-        // count on that memory, because it lies in small pieces: close to the limit, it is no room.
+        // The process keeps the memory that a purge frees, so its size alone doesn't tell whether there is room. That memory lies
+        // in small pieces, which requests and larger jobs can't use. So less and less of it counts towards the limit, and new jobs
+        // are refused before claims are.
         let kept_bytes = known.kept.follow(weight, now.process_bytes);
-        let room_bytes = if now.process_bytes < spent_bytes { kept_bytes } else { 0 };
+        let distance_bytes = spent_bytes.saturating_sub(now.process_bytes);
+        let room_bytes = kept_bytes.min(distance_bytes.saturating_mul(ROOM_PER_DISTANCE));
         // Without jobs there is always room.
         let beside_jobs = BESIDE_JOBS_BYTES.min(max_bytes - max_bytes / 16);
         let most_bytes = weight + weight / 10 * 3 + beside_jobs;
-        let is_outgrown =
-            known.lightest.is_outgrown(weight, now.process_bytes, kept_bytes == 0, spent_bytes);
-        let used_bytes = if is_outgrown {
-            now.process_bytes
-        } else {
-            now.process_bytes.saturating_sub(room_bytes).min(most_bytes)
-        };
+        let used_bytes = now.process_bytes.saturating_sub(room_bytes).min(most_bytes);
         known.use_now = Some(MemoryUse { used_bytes, max_bytes });
         let was_short = known.lack.is_some_and(|lack| lack.degree >= MemoryDegree::Short);
         let severe_bytes =
@@ -384,22 +399,35 @@ mod tests {
     }
 
     #[test]
-    fn jobs_that_dont_fit_into_freed_memory_meet_each_step() {
+    fn a_process_that_grows_at_the_same_weight_meets_each_step() {
         let mut memory = memory(0, 4000, None);
         let mut step = |(weight_mb, process_mb)| {
             memory.meter = Arc::new(Fixed { process_mb, available_mb: 4000 });
             (degree(&memory, weight_mb), memory.is_spent())
         };
-        let full_and_purged = [(530, 701), (160, 728)];
+        let full_and_purged = [(900, 701), (600, 728)];
         assert_eq!(full_and_purged.map(&mut step), [(Some(Short), false), (None, false)]);
-        let a_burst_of_requests = [(165, 840), (165, 728)];
-        assert_eq!(a_burst_of_requests.map(&mut step), [(None, false); 2]);
-        let other_jobs = [(250, 820), (270, 840), (290, 860), (370, 940)];
+        let larger_jobs_replace_the_purged = [(600, 880), (600, 900), (600, 925), (600, 940)];
         assert_eq!(
-            other_jobs.map(&mut step),
-            [(None, false), (Some(Short), false), (Some(Severe), false), (Some(Severe), true)]
+            larger_jobs_replace_the_purged.map(&mut step),
+            [
+                (Some(Nearly), false),
+                (Some(Short), false),
+                (Some(Severe), false),
+                (Some(Severe), true)
+            ]
         );
-        assert_eq!(step((162, 940)), (None, false), "a second purge makes room again");
+    }
+
+    #[test]
+    fn memory_that_the_system_got_back_is_not_counted_twice() {
+        let mut kept = Kept::default();
+        let mut follow = |(weight, process_bytes)| kept.follow(weight, process_bytes);
+        assert_eq!([(130, 220), (30, 220), (30, 180)].map(&mut follow), [0, 100, 60]);
+        let requests_come_and_go = [(30, 250), (30, 180), (30, 250), (30, 180)];
+        assert_eq!(requests_come_and_go.map(&mut follow), [60; 4]);
+        let a_smaller_backlog_later = [(0, 40), (100, 210), (25, 210)];
+        assert_eq!(a_smaller_backlog_later.map(&mut follow), [0, 0, 75]);
     }
 
     #[test]

@@ -3,7 +3,6 @@
 
 mod budget;
 mod disk;
-mod freed;
 mod gossip;
 mod lagging;
 mod memory;
