@@ -40,8 +40,6 @@ const SEVERE: u64 = 121;
 const IN_FLIGHT_BYTES: u64 = 128 << 20;
 /// Claims are refused when less than this is left up to the limit, or a 16th of the limit if that is more.
 const SPENT_BYTES: u64 = 40 << 20;
-/// Memory that jobs have left counts as room up to this many times the distance to the point where claims are refused.
-const ROOM_PER_DISTANCE: u64 = 4;
 /// A process uses about this much more than its jobs weigh.
 const BESIDE_JOBS_BYTES: u64 = 200 << 20;
 /// The machine should have this much available memory, or a twentieth of its memory if that is less.
@@ -225,12 +223,10 @@ impl Memory {
         let limit_bytes = known.limit_bytes.unwrap_or(u64::MAX).min(now.machine_bytes);
         let max_bytes = self.set_max_bytes.unwrap_or(limit_bytes / 100 * PART);
         let spent_bytes = limit_bytes.saturating_sub(SPENT_BYTES.max(limit_bytes / 16));
-        // The process keeps the memory that a purge frees, so its size alone doesn't tell whether there is room. That memory lies
-        // in small pieces, which requests and larger jobs can't use. So less and less of it counts towards the limit, and new jobs
-        // are refused before claims are.
+        // The process keeps the memory that a purge frees, so its size alone doesn't tell whether there is room. Requests can't
+        // count on that memory, because it lies in small pieces: close to the limit, it is no room.
         let kept_bytes = known.kept.follow(weight, now.process_bytes);
-        let distance_bytes = spent_bytes.saturating_sub(now.process_bytes);
-        let room_bytes = kept_bytes.min(distance_bytes.saturating_mul(ROOM_PER_DISTANCE));
+        let room_bytes = if now.process_bytes < spent_bytes { kept_bytes } else { 0 };
         // Without jobs there is always room.
         let beside_jobs = BESIDE_JOBS_BYTES.min(max_bytes - max_bytes / 16);
         let most_bytes = weight + weight / 10 * 3 + beside_jobs;
@@ -396,27 +392,6 @@ mod tests {
         assert_eq!(degree(&small, 35), None, "only the tombstones are left");
         assert_eq!(degree(&small, 110), Some(Nearly));
         assert_eq!(degree(&small, 120), Some(Short));
-    }
-
-    #[test]
-    fn a_process_that_grows_at_the_same_weight_meets_each_step() {
-        let mut memory = memory(0, 4000, None);
-        let mut step = |(weight_mb, process_mb)| {
-            memory.meter = Arc::new(Fixed { process_mb, available_mb: 4000 });
-            (degree(&memory, weight_mb), memory.is_spent())
-        };
-        let full_and_purged = [(900, 701), (600, 728)];
-        assert_eq!(full_and_purged.map(&mut step), [(Some(Short), false), (None, false)]);
-        let larger_jobs_replace_the_purged = [(600, 880), (600, 900), (600, 925), (600, 940)];
-        assert_eq!(
-            larger_jobs_replace_the_purged.map(&mut step),
-            [
-                (Some(Nearly), false),
-                (Some(Short), false),
-                (Some(Severe), false),
-                (Some(Severe), true)
-            ]
-        );
     }
 
     #[test]
