@@ -57,6 +57,8 @@ pub enum Deed {
     CompleteThen,
     /// Repeats its claim, and completes what it still holds.
     ClaimAgain,
+    /// Claims a second job, and completes both. The first completion shows that the worker held both at once.
+    ClaimAnother,
     /// Fails, and says when the next may try.
     Fail,
     /// Fails, and leaves that to the job.

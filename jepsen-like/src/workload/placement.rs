@@ -4,7 +4,10 @@
 
 use serde_json::{Value, json};
 
-use super::habits::{DEEDS, Habits, STEPS, short_lease};
+use super::{
+    habits::{Deed, Habits, STEPS, short_lease},
+    shares::Shares,
+};
 use crate::chance::Chance;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
@@ -16,7 +19,18 @@ pub(super) const HABITS: Habits = Habits {
     open_max: 60,
     memory: 50,
     steps: STEPS,
-    deeds: DEEDS,
+    deeds: Shares(&[
+        (6, Deed::Complete),
+        (1, Deed::CompleteTwice),
+        (1, Deed::CompleteThen),
+        (1, Deed::ClaimAgain),
+        (8, Deed::ClaimAnother),
+        (2, Deed::Fail),
+        (1, Deed::Postpone),
+        (1, Deed::Renew),
+        (2, Deed::Oversleep),
+        (1, Deed::Vanish),
+    ]),
     job: |chance, older, _| {
         let mut job = json!({"priority": chance.one_of(&[50, 50, 50, 90]), "max_attempts": 4});
         match chance.below(4) {

@@ -103,6 +103,13 @@ async fn act(client: &mut impl Client, habits: &'static Habits, deed: Deed, held
                 complete(client, &held, None).await;
             }
         }
+        Deed::ClaimAnother => {
+            let another = claim(client, habits, None).await;
+            complete(client, held, None).await;
+            if let Some(another) = another {
+                complete(client, &another, None).await;
+            }
+        }
         Deed::Fail => {
             let retry_in_ms = client.chance().below(600);
             call(client, Function::Fail, json!({"retry_in_ms": retry_in_ms})).await;
