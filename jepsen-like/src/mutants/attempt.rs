@@ -9,7 +9,7 @@ use std::{
 use serde_json::Value;
 
 use super::list::{Host, Mutant};
-use crate::exit::Failure;
+use crate::{exit::Failure, setup::tell};
 
 /// The variable that names the planted bug of the servers, and the one that names the harness's.
 const SERVER_VARIABLE: &str = "MUTANT";
@@ -26,7 +26,7 @@ pub(super) struct Ended {
     pub(super) why: String,
 }
 
-/// Runs a seed, with the bug or without it.
+/// Runs a seed, with the bug or without it. Keeps the files of a run that fails without it.
 pub(super) fn attempt(
     mutant: &Mutant,
     is_planted: bool,
@@ -67,6 +67,9 @@ pub(super) fn attempt(
     let complaints = String::from_utf8_lossy(&output.stderr);
     let panic = panic_in(store.path());
     let why = panic.or_else(|| accusers(&report)).unwrap_or_else(|| complaint(&complaints));
+    if !is_planted && !output.status.success() {
+        tell(&format!("without {}: {why}; kept: {}", mutant.name, store.keep().display()));
+    }
     Ok(Ended { code: output.status.code(), why })
 }
 
