@@ -105,7 +105,10 @@ async fn begin(
     let config = Arc::new(Config { allow_log_reversion, ..(*config(&options)?).clone() });
     let raft = Raft::new(identity.me.id, config, network, log_store.clone(), machine.clone());
     let raft = stretch::following(dialer.distance.clone(), Box::pin(raft)).await;
-    let raft = raft.map_err(|fatal| cannot("recover", std::io::Error::other(fatal.to_string())))?;
+    let stopped = |fatal| cannot("recover", std::io::Error::other(format!("{fatal}")));
+    let raft = raft.map_err(stopped)?;
+    // Until openraft's task has run, its metrics have term 0 and no voters. It answers without waiting for the disk.
+    raft.with_raft_state(|_| ()).await.map_err(stopped)?;
     // Store the version only after recovery. If this build can't read the data, the directory must stay open
     // to the build that can.
     let mut version = machine.version();

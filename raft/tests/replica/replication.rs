@@ -113,6 +113,22 @@ async fn all_voters_restart_from_their_disks() {
     assert_eq!(next.writes, written.writes + 1);
 }
 
+// On one thread, so that openraft runs only while the opening waits for it.
+#[tokio::test]
+async fn the_first_status_after_a_restart_has_the_stored_term_and_voters() {
+    let mut nodes = three().await;
+    let written = write(&nodes, "x").await;
+    converged(&nodes, written.index).await;
+    for node in &mut nodes {
+        let before = node.status();
+        node.stop().await;
+        node.start().await;
+        let after = node.status();
+        assert!(after.term >= before.term, "term {}, then {}", before.term, after.term);
+        assert_eq!(after.voters, before.voters);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_to_a_caught_up_voter() {
     let nodes = steady_three().await;
