@@ -241,7 +241,8 @@ impl JobNotes {
             does_expire: self.content.does_expire,
             unleased: States::NONE,
         };
-        let mut marks = with_purges(&self.marks, purges.told);
+        let earlier = purges.told.partition_point(|purge| *purge <= self.asked_after);
+        let mut marks = with_purges(&self.marks, &purges.told[earlier..], untold);
         let last = States::named(&log.state).unwrap_or(States::THERE);
         marks.push(Mark { rev: u64::MAX, what: What::Seen(last) });
         // A cancel that is missing from the history still appears in the log.
@@ -272,18 +273,24 @@ pub(super) enum Life {
     Impossible,
 }
 
-/// The marks, and after each the next purge, where it may have found something to cancel.
-fn with_purges(marks: &[Mark], purges: &[u64]) -> Vec<Mark> {
-    let mut all = Vec::with_capacity(marks.len() + 2);
-    for (place, mark) in marks.iter().enumerate() {
-        all.push(*mark);
-        let has_ended = matches!(mark.what, What::Went { to, .. } if to.is(States::ENDED));
-        let next = marks.get(place + 1).map_or(u64::MAX, |next| next.rev);
-        let purge = purges.get(purges.partition_point(|purge| *purge <= mark.rev));
+/// The marks, and between them the purges that may have found the job unfinished. `purges` are those since it was first asked for.
+fn with_purges(marks: &[Mark], mut purges: &[u64], untold: Untold) -> Vec<Mark> {
+    let mut all: Vec<Mark> = Vec::with_capacity(marks.len() + 2);
+    for next in marks.iter().map(Some).chain([None]) {
         // An observation at the revision of a purge was made after it, because a revision belongs to one change.
-        if let Some(rev) = purge.copied().filter(|purge| !has_ended && *purge <= next) {
-            all.push(Mark { rev, what: What::Purged });
-        }
+        let until = next.map_or(u64::MAX, |next| next.rev);
+        let (between, later) = purges.split_at(purges.partition_point(|purge| *purge <= until));
+        purges = later;
+        // After an add or a retry at an unknown revision, each of them may be the one that finds the job.
+        let count = match all.last().map(|mark| mark.what) {
+            None if untold.made == States::NONE => 0,
+            None => usize::MAX,
+            Some(_) if untold.put_back != States::NONE => usize::MAX,
+            Some(What::Went { to, .. }) if to.is(States::ENDED) => 0,
+            Some(_) => 1,
+        };
+        all.extend(between.iter().take(count).map(|rev| Mark { rev: *rev, what: What::Purged }));
+        all.extend(next);
     }
     all
 }
@@ -321,7 +328,7 @@ mod tests {
     fn what_is_seen_at_the_revision_of_a_purge_comes_after_it() {
         let added = Mark { rev: 2, what: What::Went { from: States::ABSENT, to: States::PENDING } };
         let seen = Mark { rev: 5, what: What::Seen(States::THERE) };
-        let all = with_purges(&[added, seen], &[5]);
+        let all = with_purges(&[added, seen], &[5], Untold::NOTHING);
         let order: Vec<bool> = all.iter().map(|mark| matches!(mark.what, What::Purged)).collect();
         assert_eq!(order, [false, true, false]);
     }
