@@ -21,8 +21,9 @@ use crate::{
 const QUEUE: &str = "no-room";
 /// The other program's file on each disk.
 const FILE: &str = "taken";
-/// The room that it leaves at first, bytes: less than any reserve of the harness's nodes.
-const LEFT_BYTES: u64 = 16 << 20;
+/// The room that it leaves at first, bytes: with the harness's small reserve, and with the default one. Both are less than the
+/// reserve, and more than the sixteenth of it at which a node takes no entries.
+const LEFT_BYTES: (u64, u64) = (16 << 20, 32 << 20);
 /// How long the nodes may take to notice that.
 const NOTICE_LIMIT: Duration = Duration::from_secs(20);
 /// Longer than a node holds a request.
@@ -50,9 +51,11 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
 /// Fills all disks, and checks that an add is refused and that the completion passes.
 fn try_calls(cluster: &Cluster, completion: &Value) -> Result<Evidence, Failure> {
     let (begun, add) = (Instant::now(), json!({"queue": QUEUE, "payload": 1}));
+    let is_small = cluster.variables.contains_key("QUEUE_DISK_RESERVE_BYTES");
+    let left_bytes = if is_small { LEFT_BYTES.0 } else { LEFT_BYTES.1 };
     loop {
         // The nodes reclaim room, and the other program takes that, too.
-        (0..cluster.nodes.len()).try_for_each(|node| take(cluster, node, LEFT_BYTES))?;
+        (0..cluster.nodes.len()).try_for_each(|node| take(cluster, node, left_bytes))?;
         if post(cluster, "/work/add", &add).is_some_and(|answer| answer["code"] == "disk_full") {
             break;
         }
