@@ -52,7 +52,7 @@ services:
     volumes: ["n3:/var/lib/quorate", "key:/etc/quorate:ro"]
 
   # Makes the workers' access token at the first start, so that they never see the key. A new name for each try, because the
-  # secret of an interrupted one is lost.
+  # secret of an interrupted one is lost. It tries for two minutes, because a server that has started may not listen yet.
   token:
     <<: *image
     entrypoint: [bash, -ec]
@@ -60,7 +60,10 @@ services:
       - |
         cd /var/lib/quorate
         test -s worker.token && exit
-        queue token create "worker-$$EPOCHSECONDS" --scope work --timeout 2m > new.token
+        until queue token create "worker-$$EPOCHSECONDS" --scope work --timeout 2m > new.token; do
+          test $$SECONDS -lt 120
+          sleep 1
+        done
         mv new.token worker.token
     environment:
       QUEUE_ADDR: n1:8770,n2:8770,n3:8770

@@ -102,8 +102,11 @@ fn the_services_of_compose_do_a_job() {
     };
     let (servers, helper, client) = (site.servers(), site.machine(4), site.client());
     helper.run(&service("key", &helper));
+    // Compose doesn't wait until the servers listen.
+    let token = helper.start(&service("token", &helper));
+    token.await_output("no server answers");
     let _running = servers.each_ref().map(|it| it.start(&service(&format!("n{}", it.number), it)));
-    helper.run(&service("token", &helper));
+    token.finish().with_code(0);
     let secrets =
         || ["/etc/quorate/cluster.key", "/var/lib/quorate/worker.token"].map(|it| helper.read(it));
     let first = secrets();

@@ -364,7 +364,7 @@ impl Running {
     }
 
     #[track_caller]
-    fn finish(mut self) -> Said {
+    pub(crate) fn finish(mut self) -> Said {
         let has_ended = until(PATIENCE, || self.child.try_wait().unwrap().is_some());
         assert!(has_ended, "it did not end: {}", self.output());
         let [stdout, stderr] = self.printed();
