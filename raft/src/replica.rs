@@ -232,7 +232,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Calls `view` with this replica's machine like [`Replica::look`], and also returns the index of the last
-    /// entry that the machine has applied.
+    /// entry that the machine has applied. With a [`StateMachine::stand_in`], that is the index of the machine it stands in for.
     pub fn look_at_index<T>(&self, view: impl FnOnce(&S) -> T) -> (LogIndex, T) {
         self.inner.machine.look_at_index(view)
     }

@@ -134,7 +134,8 @@ impl MachineStore {
     pub(crate) fn look_at_index<S: Any, T>(&self, view: impl FnOnce(&S) -> T) -> (LogIndex, T) {
         let applied = self.read();
         let machine = applied.machine.as_any().downcast_ref().expect("a machine keeps its type");
-        (applied.last.map_or(0, |id| id.index), view(machine))
+        // A stand-in has applied nothing, but the replica's index must not go back.
+        (applied.last.map_or_else(|| *self.index.borrow(), |id| id.index), view(machine))
     }
 
     /// Drops the machine's state, and leaves a stand-in. Takes long for a large state.

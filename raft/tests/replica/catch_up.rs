@@ -105,7 +105,7 @@ fn snapshots(node: &Node) -> BTreeSet<PathBuf> {
 }
 
 // Situation: a follower gets a snapshot that it can't read, after it has dropped its own state. Claims: it stops and keeps its
-// own snapshot, from which it starts again. The next snapshot brings it up to date.
+// own snapshot, from which it starts again. Its applied index doesn't go back. The next snapshot brings it up to date.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_cannot_read_a_snapshot_stops_and_keeps_its_own() {
     let mut nodes = three_with(|options| {
@@ -128,6 +128,9 @@ async fn a_follower_that_cannot_read_a_snapshot_stops_and_keeps_its_own() {
     assert!(nodes[first].replica().hand_over(PATIENCE).await);
     nodes[late].start().await;
     eventually("it has stopped", || nodes[late].status().failure.is_some()).await;
+    let (applied, writes) = nodes[late].replica().look_at_index(|register| register.writes);
+    assert_eq!(writes, 0, "this is the stand-in");
+    assert!((old.index..unreadable.index).contains(&applied), "{applied}, after {}", old.index);
     nodes[late].stop().await;
     assert_eq!(snapshots(&nodes[late]), own);
 

@@ -96,7 +96,7 @@ impl Upgrade {
 
     /// The version that the state uses.
     pub(crate) fn in_force(&self) -> u32 {
-        self.replica.look(|machine| machine.state().version())
+        self.replica.look(raft::StateMachine::version)
     }
 
     /// The version to switch to; `None` if there is no later version, or if a replica isn't known to support it.

@@ -61,9 +61,8 @@ impl Status {
     pub(in crate::node) fn of(node: &Node) -> Self {
         let replica = &node.shared.replica;
         let mut raft = replica.status_now();
-        let (applied_index, (rev, state_hash)) =
-            replica.look_at_index(|machine| (machine.rev(), machine.state().hash()));
-        let is_whole = replica.look(|machine| machine.whole().is_some());
+        let (applied_index, (rev, state_hash, is_whole)) = replica
+            .look_at_index(|machine| (machine.rev(), machine.hash(), machine.whole().is_some()));
         // Raft updates its status a moment after it acts, but the hash must belong to the index that is
         // shown.
         raft.applied_index = applied_index;

@@ -26,8 +26,16 @@ pub(crate) struct Machine {
     statistics: Statistics,
     payloads: Arc<PayloadStore>,
     observers: Arc<Observers>,
-    /// The revision of the state that a snapshot is about to replace. Until then, `state` is empty.
-    replaced: Option<Rev>,
+    /// How far the state had come that a snapshot is about to replace. Until then, `state` is empty.
+    replaced: Option<Position>,
+}
+
+/// How far a state has come. A node goes on reporting it while it reads a snapshot.
+#[derive(Debug, Clone, Copy)]
+struct Position {
+    rev: Rev,
+    hash: u128,
+    version: u32,
 }
 
 impl Machine {
@@ -59,7 +67,12 @@ impl Machine {
 
     /// The last revision that this node has applied.
     pub(crate) fn rev(&self) -> Rev {
-        self.replaced.unwrap_or(self.state.rev())
+        self.replaced.map_or(self.state.rev(), |old| old.rev)
+    }
+
+    /// The hash chain of all entries that this node has applied.
+    pub(crate) fn hash(&self) -> u128 {
+        self.replaced.map_or_else(|| self.state.hash(), |old| old.hash)
     }
 
     /// Whether the job is in a terminal state or has left the state.
@@ -123,7 +136,7 @@ impl StateMachine for Machine {
     }
 
     fn version(&self) -> u32 {
-        self.state.version()
+        self.replaced.map_or(self.state.version(), |old| old.version)
     }
 
     fn apply(&mut self, entry: Entry) -> Vec<Outcome> {
@@ -208,7 +221,8 @@ impl StateMachine for Machine {
 
     fn stand_in(&self) -> Self {
         let empty = Self::new(Arc::clone(&self.observers), self.payloads.another());
-        Self { replaced: Some(self.rev()), ..empty }
+        let old = Position { rev: self.rev(), hash: self.hash(), version: self.version() };
+        Self { replaced: Some(old), ..empty }
     }
 
     fn restore(&self, source: &mut dyn io::Read) -> Result<Self, MachineError> {

@@ -134,6 +134,17 @@ fn statistics_come_with_a_snapshot() {
     assert_eq!(usage.sum_of(Some("default"), day).jobs, 2);
 }
 
+#[test]
+fn a_stand_in_reports_how_far_the_old_state_had_come() {
+    let mut machine = machine(observed(Arc::new(NoArchive)).0);
+    apply(&mut machine, 1, vec![Command::Switch(queue::Version(queue::VERSION))]);
+    apply(&mut machine, 2, vec![samples::add("a")]);
+    let (stand_in, old) = (machine.stand_in(), machine.state());
+    assert!(stand_in.whole().is_none());
+    let reported = (stand_in.rev(), stand_in.hash(), stand_in.version());
+    assert_eq!(reported, (old.rev(), old.hash(), queue::VERSION));
+}
+
 /// Stores the offered jobs in memory.
 #[derive(Debug, Default)]
 struct Shelf(Mutex<Vec<String>>);
