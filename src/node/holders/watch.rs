@@ -82,7 +82,8 @@ impl LeaseWatch {
     pub fn seen(&self) -> LeaseNews {
         let (drain, rev) = self.shared.replica.look(|machine| {
             let state = machine.state();
-            (state.is_draining(self.place.worker()), machine.rev())
+            // While a snapshot is read, this is revision 0, so the leader's answer counts.
+            (state.is_draining(self.place.worker()), state.rev())
         });
         LeaseNews { lost: self.place.take_lost(), drain, rev }
     }
