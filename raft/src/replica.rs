@@ -277,6 +277,14 @@ impl<S: StateMachine> Replica<S> {
         status
     }
 
+    /// Returns [`Replica::status_now`] with the term that is on the disk, which no restart takes back. A later term waits while a
+    /// snapshot is installed. Until it is stored, the status names no leader.
+    pub fn stored_status(&self) -> Status {
+        let status = self.status_now();
+        let term = self.inner.raft.metrics().borrow_watched().vote.leader_id.term;
+        if term < status.term { Status { term, leader: None, ..status } } else { status }
+    }
+
     /// Returns the leader's current view of the other replicas, or `None` if this replica doesn't lead.
     pub fn quorum(&self) -> Option<Quorum> {
         observe::quorum(&self.inner.raft.metrics().borrow_watched(), &self.inner.me)

@@ -16,7 +16,7 @@ use raft::ProposeError;
 use crate::{
     cluster::{Node, PATIENCE, STEADY, converged, eventually, leader, three_with, write},
     cut_net::CutNet,
-    register::{BOMB, POISON, UNREADABLE},
+    register::{BOMB, POISON, SLOW, SLOW_GATE, UNREADABLE},
 };
 
 /// Makes every running node write a snapshot and purge its log, so that any later leader needs a snapshot to bring a
@@ -139,6 +139,46 @@ async fn a_follower_that_cannot_read_a_snapshot_stops_and_keeps_its_own() {
     assert!(purged(&nodes).await >= last.index);
     nodes[late].start().await;
     converged(&nodes, last.index).await;
+}
+
+// Situation: the leader changes while a follower reads a snapshot, so the new term waits for the disk. Claim: the follower shows
+// only what a restart would keep.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_term_is_not_shown_before_it_is_stored() {
+    let mut nodes = three_with(|options| {
+        options.timing = STEADY;
+        options.kept_entries = 1;
+    })
+    .await;
+    let old = write(&nodes, "old").await;
+    converged(&nodes, old.index).await;
+    let first = leader(&nodes).await;
+    let (late, next) = ((first + 1) % 3, (first + 2) % 3);
+    nodes[late].replica().snapshot().await.unwrap();
+    nodes[late].stop().await;
+    write(&nodes, "new").await;
+    let slow = write(&nodes, SLOW).await;
+    converged(&nodes, slow.index).await;
+    purged(&nodes).await;
+    assert!(nodes[first].replica().hand_over(PATIENCE).await);
+    let gate = SLOW_GATE.lock().await;
+    nodes[late].start().await;
+    let follower = nodes[late].replica();
+    eventually("it reads the snapshot", || follower.look(|register| register.writes == 0)).await;
+
+    let term = nodes[next].status().term;
+    eventually("it shows the leader's term", || follower.stored_status().term == term).await;
+    assert!(nodes[next].replica().hand_over(PATIENCE).await);
+    eventually("it hears of the next term", || follower.status_now().term > term).await;
+    let shown = follower.stored_status();
+    assert_eq!((shown.term, shown.leader), (term, None));
+
+    drop(gate);
+    eventually("it shows the next term and its leader", || {
+        let shown = follower.stored_status();
+        shown.term > term && shown.leader.is_some()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -27,6 +27,9 @@ pub(crate) const POISON: &[u8] = b"\xffpoison";
 
 /// A value that no register can read from a snapshot.
 pub(crate) const UNREADABLE: &str = "unreadable";
+/// A snapshot with this value is only read while nobody holds [`SLOW_GATE`].
+pub(crate) const SLOW: &str = "slow to read";
+pub(crate) static SLOW_GATE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// An entry that makes the register panic.
 pub(crate) const BOMB: &[u8] = b"\xffbomb";
@@ -75,6 +78,9 @@ impl StateMachine for Register {
         let (chain, value) = split(rest)?;
         if value == UNREADABLE.as_bytes() {
             return Err(MachineError("unreadable".to_owned()));
+        }
+        if value == SLOW.as_bytes() {
+            drop(SLOW_GATE.blocking_lock());
         }
         Ok(Self { value: Bytes::copy_from_slice(value), writes, chain })
     }

@@ -60,7 +60,7 @@ pub struct Check {
 impl Status {
     pub(in crate::node) fn of(node: &Node) -> Self {
         let replica = &node.shared.replica;
-        let mut raft = replica.status_now();
+        let mut raft = replica.stored_status();
         let (applied_index, (rev, state_hash, is_whole)) = replica
             .look_at_index(|machine| (machine.rev(), machine.hash(), machine.whole().is_some()));
         // Raft updates its status a moment after it acts, but the hash must belong to the index that is
