@@ -103,8 +103,7 @@ async fn work(job: Claimed) -> Result<Value, Failure> {
     Ok(json!({"attempt": job.attempt}))
 }
 
-// One thread computes and another may print a panic's backtrace, so the server in this process needs more.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
     let (closed, client) = Closed::start().await;
     for does in ["computes", "stumbles", "refuses", "chains", "panics", "overflows"] {
@@ -112,8 +111,11 @@ async fn a_worker_keeps_its_leases_and_tells_what_came_of_each_job() {
     }
     let worker = Worker::new(&client, ClaimRequest::new("w".parse().unwrap())).concurrency(2);
     let (stop, stopped) = oneshot::channel::<()>();
-    let running =
-        tokio::spawn(async move { worker.run_until(work, async { _ = stopped.await }).await });
+    // One blocked thread can stall all timers and sockets of its runtime, so the server must not share it.
+    let running = tokio::task::spawn_blocking(move || {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        runtime.block_on(worker.run_until(work, async { _ = stopped.await }))
+    });
     let ended = |id| timeout(PATIENCE, end(&client, id));
     let computed = ("completed".to_owned(), json!({"attempt": 1}), String::new());
     assert_eq!(ended("computes").await.unwrap(), computed, "its lease was kept");
