@@ -50,12 +50,13 @@ pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
 
 /// Fills all disks, and checks that an add is refused and that the completion passes.
 fn try_calls(cluster: &Cluster, completion: &Value) -> Result<Evidence, Failure> {
-    let (begun, add) = (Instant::now(), json!({"queue": QUEUE, "payload": 1}));
     let is_small = cluster.variables.contains_key("QUEUE_DISK_RESERVE_BYTES");
     let left_bytes = if is_small { LEFT_BYTES.0 } else { LEFT_BYTES.1 };
+    let take_all = || (0..cluster.nodes.len()).try_for_each(|node| take(cluster, node, left_bytes));
+    // On a slow disk this takes long, and the nodes have nothing to notice yet.
+    take_all()?;
+    let (begun, add) = (Instant::now(), json!({"queue": QUEUE, "payload": 1}));
     loop {
-        // The nodes reclaim room, and the other program takes that, too.
-        (0..cluster.nodes.len()).try_for_each(|node| take(cluster, node, left_bytes))?;
         if post(cluster, "/work/add", &add).is_some_and(|answer| answer["code"] == "disk_full") {
             break;
         }
@@ -63,6 +64,8 @@ fn try_calls(cluster: &Cluster, completion: &Value) -> Result<Evidence, Failure>
             return Ok(Evidence::Misbehaved("no add was refused on full disks".to_owned()));
         }
         std::thread::sleep(Duration::from_millis(50));
+        // The nodes reclaim room, and the other program takes that, too.
+        take_all()?;
     }
     let answer = cluster.eventually("a completion is answered on full disks", || {
         let answer = post(cluster, "/work/complete", completion)?;
