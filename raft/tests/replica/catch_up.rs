@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeSet,
+    ops::Range,
     path::PathBuf,
     sync::{
         Arc,
@@ -104,10 +105,9 @@ fn snapshots(node: &Node) -> BTreeSet<PathBuf> {
     files.filter(|file| file.extension() != Some("partial".as_ref())).collect()
 }
 
-// Situation: a follower gets a snapshot that it can't read, after it has dropped its own state. Claims: it stops and keeps its
-// own snapshot, from which it starts again. Its applied index doesn't go back. The next snapshot brings it up to date.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_cannot_read_a_snapshot_stops_and_keeps_its_own() {
+/// Returns three nodes, and the place of a stopped one that needs the leader's snapshot with this value. The range goes from the
+/// last write in that node's own snapshot to the write of the value.
+async fn one_needs_a_snapshot_of(value: &str) -> (Vec<Node>, usize, Range<u64>) {
     let mut nodes = three_with(|options| {
         options.timing = STEADY;
         options.kept_entries = 1;
@@ -119,18 +119,26 @@ async fn a_follower_that_cannot_read_a_snapshot_stops_and_keeps_its_own() {
     let late = (first + 1) % 3;
     nodes[late].replica().snapshot().await.unwrap();
     nodes[late].stop().await;
-    let own = snapshots(&nodes[late]);
     write(&nodes, "new").await;
-    let unreadable = write(&nodes, UNREADABLE).await;
-    converged(&nodes, unreadable.index).await;
+    let last = write(&nodes, value).await;
+    converged(&nodes, last.index).await;
     purged(&nodes).await;
     // A leader keeps the entries that it tries to send to a silent follower. The next leader has purged them.
     assert!(nodes[first].replica().hand_over(PATIENCE).await);
+    (nodes, late, old.index..last.index)
+}
+
+// Situation: a follower gets a snapshot that it can't read, after it has dropped its own state. Claims: it stops and keeps its
+// own snapshot, from which it starts again. Its applied index doesn't go back. The next snapshot brings it up to date.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_cannot_read_a_snapshot_stops_and_keeps_its_own() {
+    let (mut nodes, late, missed) = one_needs_a_snapshot_of(UNREADABLE).await;
+    let own = snapshots(&nodes[late]);
     nodes[late].start().await;
     eventually("it has stopped", || nodes[late].status().failure.is_some()).await;
     let (applied, writes) = nodes[late].replica().look_at_index(|register| register.writes);
     assert_eq!(writes, 0, "this is the stand-in");
-    assert!((old.index..unreadable.index).contains(&applied), "{applied}, after {}", old.index);
+    assert!(missed.contains(&applied), "{applied} is not in {missed:?}");
     nodes[late].stop().await;
     assert_eq!(snapshots(&nodes[late]), own);
 
@@ -145,22 +153,8 @@ async fn a_follower_that_cannot_read_a_snapshot_stops_and_keeps_its_own() {
 // only what a restart would keep.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_term_is_not_shown_before_it_is_stored() {
-    let mut nodes = three_with(|options| {
-        options.timing = STEADY;
-        options.kept_entries = 1;
-    })
-    .await;
-    let old = write(&nodes, "old").await;
-    converged(&nodes, old.index).await;
-    let first = leader(&nodes).await;
-    let (late, next) = ((first + 1) % 3, (first + 2) % 3);
-    nodes[late].replica().snapshot().await.unwrap();
-    nodes[late].stop().await;
-    write(&nodes, "new").await;
-    let slow = write(&nodes, SLOW).await;
-    converged(&nodes, slow.index).await;
-    purged(&nodes).await;
-    assert!(nodes[first].replica().hand_over(PATIENCE).await);
+    let (mut nodes, late, _) = one_needs_a_snapshot_of(SLOW).await;
+    let next = leader(&nodes).await;
     let gate = SLOW_GATE.lock().await;
     nodes[late].start().await;
     let follower = nodes[late].replica();
