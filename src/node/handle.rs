@@ -341,6 +341,11 @@ impl Handle {
         view.leader.as_ref().map(|leader| leader.label.clone())
     }
 
+    /// The term of [`Handle::leader`]. Unlike the term in [`Handle::status`], it may not be on this node's disk yet.
+    pub fn leader_term(&self) -> u64 {
+        self.node().routing.view().borrow().term
+    }
+
     /// The revision that this replica has applied. Cheaper than [`Handle::status`].
     pub fn rev(&self) -> Rev {
         self.shared().replica.look(Machine::rev)

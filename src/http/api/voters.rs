@@ -154,7 +154,7 @@ fn transferred_to(
     transferred: Result<bool, ChangeError>,
 ) -> Result<Answer, Failure> {
     let duplicate = transferred.map_err(|refused| refusal(&refused))?;
-    let term = call.0.server.handle.status().raft.term;
+    let term = call.0.server.handle.leader_term();
     let status = "transferred".to_owned();
     Ok(Answer::ok(&TransferResponse { status, leader_id, term, duplicate }).seen(Freshness::Stale))
 }
