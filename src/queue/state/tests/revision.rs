@@ -122,3 +122,18 @@ fn incomplete_or_contradictory_records_are_refused() {
     header.next_job = JobNumber(1);
     assert!(matches!(refused(contradicting), RestoreError::Contradiction(_)));
 }
+
+#[test]
+fn counters_that_could_overflow_are_refused() {
+    let found = (1 << 63) - 1;
+    let empty = records(&Bench::new().state);
+    let Ok(Record::Header(header)) = &empty[0] else { panic!("the header is first") };
+    let mut headers = [header.clone(), header.clone(), header.clone()];
+    (headers[0].rev.0, headers[1].next_job.0, headers[2].next_tombstone) = (found, found, found);
+
+    let of_headers = headers.map(|header| vec![Ok(Record::Header(header))]);
+    let of_turns = [&empty[..], &[Ok(Record::NextTurn(found))]].concat();
+    for records in of_headers.into_iter().chain([of_turns]) {
+        assert_eq!(State::restore(records).unwrap_err(), RestoreError::CountedTooFar { found });
+    }
+}
