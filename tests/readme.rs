@@ -3,12 +3,9 @@
 // These tests need the `timeout` of GNU.
 #![cfg(target_os = "linux")]
 
-use std::{
-    fs,
-    path::Path,
-    process::Command,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{fs, path::Path, process::Command};
+
+use test_support::lock_default_ports;
 
 /// What the first command begins with. The tests put the binary that they were built with in its place, for cargo would
 /// build everything once more, with the features that only tests want left out.
@@ -18,7 +15,8 @@ const CARGO_RUN: &str = "cargo run -- ";
 // the screen.
 #[test]
 fn the_main_job_runs_as_written() {
-    let _alone = alone();
+    // It would use any server that it finds on port 8770.
+    let _ports = lock_default_ports();
     assert!(include_str!("../Cargo.toml").contains("default-run = \"queue\""));
     let script = block("main job");
     let arguments = script.strip_prefix(CARGO_RUN).expect("it begins as it always has");
@@ -42,7 +40,7 @@ fn the_main_job_runs_as_written() {
 /// api 4.serve.cluster
 #[test]
 fn the_walk_through_loses_no_job_when_the_leader_is_killed() {
-    let _alone = alone();
+    let _ports = lock_default_ports();
     let script = format!(
         "trap 'kill -9 $(cat \"$DIR\"/n*.pid) 2>/dev/null || true' EXIT\n{}\n{}\nqueue status -o json >\"$DIR/after.json\"\n{}\ncat \"$DIR/after.json\"",
         block("walk-through: start"),
@@ -61,12 +59,6 @@ fn the_walk_through_loses_no_job_when_the_leader_is_killed() {
     let status: serde_json::Value =
         serde_json::from_str(out.lines().last().unwrap_or_default()).expect("JSON on one line");
     assert_eq!(status["work"]["by_status"]["completed"], 22, "{out}\n{err}");
-}
-
-/// One at a time: the first command would find the walk-through's first voter on port 8770 and use it.
-fn alone() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The shell block that follows a `<!-- name -->` mark in README.md.

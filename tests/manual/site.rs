@@ -8,8 +8,7 @@ use std::{
     net::TcpListener,
     os::unix::{fs::symlink, process::CommandExt as _},
     path::PathBuf,
-    process::{self, Child, Command, Stdio},
-    sync::atomic::{AtomicU32, Ordering},
+    process::{Child, Command, Stdio},
     thread,
     time::Duration,
 };
@@ -17,6 +16,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};
+use test_support::free_port;
 
 use crate::{
     foreign,
@@ -149,12 +149,12 @@ fn show_after_failure(title: &str, output: &str) {
 
 /// A network of loopback addresses that no other site has, in this process or in another.
 fn free_network() -> String {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let (own, next) = (process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-    let network = format!("127.{}.{}.", 1 + own % 250, (own / 250 * 32 + next) % 256);
-    let is_free = TcpListener::bind(format!("{network}1:8770")).is_ok();
-    assert!(is_free, "{network}1:8770 isn't free: does a server listen on all addresses here?");
-    network
+    // A reserved port is a number that no other test has. A killed test may have left its servers behind, so try a few.
+    let networks = (0..5).map(|_| free_port().to_be_bytes());
+    networks
+        .map(|[high, low]| format!("127.{high}.{low}."))
+        .find(|network| TcpListener::bind(format!("{network}1:8770")).is_ok())
+        .expect("port 8770 isn't free: does a server listen on all addresses here?")
 }
 
 /// Where a program is, if it is installed.
