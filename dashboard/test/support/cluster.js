@@ -42,7 +42,7 @@ function occupy(port) {
 /** Returns a free port below those that the system gives to outgoing connections. */
 export async function freePort() {
   for (;;) {
-    const port = 26_000 + Math.floor(Math.random() * 500);
+    const port = 9_000 + Math.floor(Math.random() * 500);
     // This process holds a second port until it ends, so that no other test chooses the same before a node listens.
     const reservation = await occupy(port + 500);
     if (!reservation) continue;
