@@ -14,8 +14,8 @@ const common = { bundle: true, write: true, logLevel: "warning" };
 const node = { ...common, platform: "node", format: "cjs", target: "node20", alias: { "#platform": "./src/platform/node.ts" } };
 
 // The thread that keeps leases comes along as a text.
-const [thread] = buildSync({ ...node, entryPoints: ["src/platform/keeper-thread.ts"], minify: true, write: false }).outputFiles;
-const define = { KEEPER_THREAD: JSON.stringify(thread.text) };
+const [thread] = buildSync({ ...node, entryPoints: ["src/platform/heartbeat-thread.ts"], minify: true, write: false }).outputFiles;
+const define = { HEARTBEAT_THREAD: JSON.stringify(thread.text) };
 buildSync({ ...node, define, entryPoints: ["src/index.ts"], outfile: "dist/cjs/index.js" });
 buildSync({ ...node, define, entryPoints: ["src/index.ts"], format: "esm", outfile: "dist/module.js" });
 buildSync({ ...node, entryPoints: ["src/testing.ts"], outfile: "dist/cjs/testing.js" });

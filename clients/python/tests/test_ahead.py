@@ -109,7 +109,7 @@ def test_a_job_that_went_back_does_not_begin_as_well(server, client, queue):
     assert sorted(begun) == sorted(job.id for job in jobs)
 
 
-def test_a_claim_that_the_keeper_may_have_taken_stays_late():
+def test_a_claim_that_the_heartbeat_process_may_have_taken_stays_late():
     claim, now = Board.create().claims[0], time.monotonic()
     claim.open(b"{}", now - 1)
     assert (claim.abandoned(0, now), claim.abandoned(0, now - 2)) == (b"{}", None)

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import trustme
 from servers import AUTHORITY, Scripted, ScriptedHandler, Server, until
-from test_queue import running, wait_for_the_keeper
+from test_queue import running, wait_for_heartbeats
 
 import quorate
 
@@ -33,7 +33,8 @@ def authority(server):
     return server.authority()
 
 
-# Situation: clients hold jobs for longer than their leases. Claim: their keepers reach the server in every way to trust it.
+# Situation: clients hold jobs for longer than their leases. Claim: their heartbeat processes reach the server in every way to
+# trust it.
 def test_leases_are_kept_over_tls(closed, authority, client):
     address, token = closed
     https = address.replace("http:", "https:")
@@ -50,7 +51,7 @@ def test_leases_are_kept_over_tls(closed, authority, client):
         holder._leases.get().prepare()
     holders = [quorate.Client._of(holder) for holder in holders]
     for holder in holders:
-        wait_for_the_keeper(holder, client)
+        wait_for_heartbeats(holder, client)
     jobs = client.add_all(range(len(ways)), queue="closed-leases", lease=3, max_attempts=1)
     held = [holder.claim("closed-leases")[0] for holder in holders]
     # The leases end twice.

@@ -93,7 +93,7 @@ class Handler(ScriptedHandler):
 def serve(monkeypatch):
     """Start a queue with jobs."""
     monkeypatch.setenv("QUEUE_ACCESS_TOKEN", AUTHORITY.token)
-    # Otherwise a stall makes the keeper give a job back or repeat a claim, and the tests count the calls.
+    # Otherwise a stall makes the heartbeat process give a job back or repeat a claim, and the tests count the calls.
     monkeypatch.setattr(sys.modules["quorate.worker"], "_BEGINS_WITHIN", 60)
     with ExitStack() as servers:
         yield lambda jobs, **options: servers.enter_context(Queue(jobs, **options))

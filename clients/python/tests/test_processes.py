@@ -178,7 +178,7 @@ def test_ctrl_c_lets_jobs_finish_and_a_second_one_does_not(start, program, tmp_p
     time.sleep(0.3)
     os.killpg(worker.pid, signal.SIGINT)
     assert worker.wait(20) != 0
-    # The keeper gives it back, and outlives its worker.
+    # The heartbeat process gives it back, and outlives its worker.
     until(lambda: client.get(job.id).state == "pending")
     assert client.get(job.id).attempt == 0
 

@@ -36,10 +36,10 @@ def running(worker):
     return Running()
 
 
-def wait_for_the_keeper(holder, client):
-    """Wait until the keeper of a client sends heartbeats: on a busy machine, its start takes longer than a short lease."""
-    job = client.add(queue="keeper", lease=60)
-    [held] = holder.claim("keeper")
+def wait_for_heartbeats(holder, client):
+    """Wait until a client's heartbeat process works: on a busy machine, its start takes longer than a short lease."""
+    job = client.add(queue="heartbeat", lease=60)
+    [held] = holder.claim("heartbeat")
     held.progress("kept")
     until(lambda: client.get(job.id).progress)
     held.complete()
@@ -106,7 +106,7 @@ def test_a_lease_is_kept_while_a_function_computes(server, client):
         return job.attempt
 
     with running(compute):
-        wait_for_the_keeper(compute._adder, client)
+        wait_for_heartbeats(compute._adder, client)
         assert compute.add(4.5, lease=3).result(20) == 1
 
 

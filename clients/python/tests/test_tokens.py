@@ -76,7 +76,7 @@ def secret_of(token):
 def busy_workers(server, client, folder, prefix, **environment):
     """Start each of `WORKERS` with a job that runs until the file `end` exists. Yields each process with its job's id."""
     (folder / "tasks.py").write_text(TASKS)
-    # The keeper finds `queue` there, and has it gossip for the worker.
+    # The heartbeat process finds `queue` there, and has it gossip for the worker.
     (folder / "queue").symlink_to(Path(program()).absolute())
     environment = os.environ | {"QUEUE_ADDR": server.address, "PATH": f"{folder}:{os.environ['PATH']}"} | environment
     started = {}
@@ -93,7 +93,8 @@ def busy_workers(server, client, folder, prefix, **environment):
         for process, _ in started.values():
             process.kill()
             process.wait()
-    # A keeper outlives its worker to give jobs back, and tries for seconds if the server is gone. Its gossip ends after it.
+    # A heartbeat process outlives its worker to give jobs back, and tries for seconds if the server is gone. Its gossip ends
+    # after it.
     until(lambda: not any(line.startswith(f"{folder}/queue\0gossip\0") for line in command_lines()), within=60)
 
 
@@ -197,7 +198,7 @@ def test_calls_go_on_with_the_new_token(server, client, tmp_path, monkeypatch):
 
 
 # Situation: an open cluster is closed, and then its key is changed. Each time, the file gets a token with the new pin.
-# Claim: a client and its keeper follow, and send no token with a pin over the connections that they had in clear.
+# Claim: a client and its heartbeat process follow, and send no token with a pin over the connections that they had in clear.
 def test_a_new_token_may_have_another_pin(tmp_path):
     with Server(tmp_path, is_closed=False) as server:
         (file := tmp_path / "token").write_text(server.token)

@@ -390,7 +390,7 @@ def test_a_worker_that_may_not_read_jobs_asks_once(server, monkeypatch):
     assert len(asked) == 1
 
 
-# Situation: the keeper's heartbeat with a job's own progress is slow. Claim: it can't overwrite the note on the result.
+# Situation: the heartbeat with a job's own progress is slow. Claim: it can't overwrite the note on the result.
 def test_the_note_on_a_result_comes_after_earlier_progress(server, monkeypatch):
     app, is_sending, has_noted, has_sent = quorate.App(server.address), Event(), Event(), Event()
     call = quorate._line.Line.call
@@ -400,7 +400,7 @@ def test_the_note_on_a_result_comes_after_earlier_progress(server, monkeypatch):
         if progress is None:
             return call(line, path, body, waits)
         if progress != "early":
-            return None  # The job may end before the keeper's next heartbeat.
+            return None  # The job may end before the next heartbeat.
         is_sending.set()
         has_noted.wait(0.3)  # A note that doesn't wait for this call comes sooner.
         answer = call(line, path, body)

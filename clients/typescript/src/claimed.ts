@@ -12,7 +12,7 @@ import { amountOf, faultless, sharePauseOf } from "./names.js";
 import { Mark, markAt, newMarks, setIfOpen, type Lost, type Order, type MarkSlot } from "./orders.js";
 import { withNote } from "./results.js";
 
-/** How long the end of a job waits for the keeper to report its last progress, ms. */
+/** How long the end of a job waits for the heartbeater to report its last progress, ms. */
 const HEARD_WITHIN = 30_000;
 
 /** The clients that have warned that their cluster can't pause shares. */
@@ -117,7 +117,7 @@ export class Claimed {
     this.#losing?.abort(new DOMException(`job ${this.id} is no longer held: ${this.#why}`, "AbortError"));
   }
 
-  /** Marks the job as begun. Returns false if it is lost, or its keeper gives it back. For `Worker`. */
+  /** Marks the job as begun. Returns false if it is lost, or its heartbeater gives it back. For `Worker`. */
   begin(mark: typeof Mark.Taken | typeof Mark.TakenStrictly): boolean {
     return this.#why === undefined && (this.#mark === undefined || setIfOpen(this.#mark, mark) === Mark.Open);
   }
@@ -225,7 +225,7 @@ export class Claimed {
     await send(this.#progress).catch(() => send(undefined)).catch(() => undefined);
   }
 
-  /** Has the keeper report a progress, and waits for that: an earlier one that is still under way would overwrite it. */
+  /** Has the heartbeater report a progress, and waits for that: an earlier one that is still under way would overwrite it. */
   async #overtake(progress: unknown): Promise<void> {
     const heard = { marks: newMarks(0), place: 0 };
     this.#client.keep({ progress: [this.token, progress, heard] });

@@ -13,7 +13,7 @@ import { newId } from "./ids.js";
 import { asSent, hasEnded, jobOf, type Job, type JobOptions, type RawJob } from "./jobs.js";
 import { amountOf, partOf, renamed } from "./names.js";
 import { Mark, newMarks, setIfOpen, type Held, type Lost, type Marks, type Order } from "./orders.js";
-import type { Keeping } from "./platform/platform.js";
+import type { HeartbeaterHandle } from "./platform/platform.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
 import { masked } from "./secrets.js";
 import { Servers, type Patience } from "./servers.js";
@@ -21,7 +21,7 @@ import { Turns } from "./turns.js";
 
 /** How long one request waits for a job, or for the end of one, ms: the servers' longest. */
 const WAIT_MAX = 60_000;
-/** How long ends of jobs are gathered before the keeper is told, ms. */
+/** How long ends of jobs are gathered before the heartbeater is told, ms. */
 const GATHERS_FOR = 50;
 /** How many jobs `waitAll` asks for at a time. */
 const WAITING_MAX = 64;
@@ -75,9 +75,9 @@ export class Client {
   readonly #adds: Batches<Record<string, unknown>>;
   readonly #completes: Batches<Record<string, unknown>>;
   readonly #held = new Map<number, Claimed>();
-  /** What has ended, and the keeper is not told of yet. */
+  /** What has ended, and the heartbeater is not told of yet. */
   readonly #gone: number[] = [];
-  #keeper: Keeping | undefined;
+  #heartbeater: HeartbeaterHandle | undefined;
 
   constructor(options: ClientOptions = {}) {
     const { addresses, accessToken, caFile, timeoutMs = 30_000, patienceMs = 3000, nodeId, onWarning } = options;
@@ -91,9 +91,9 @@ export class Client {
   /** Ends what it keeps running. Jobs that it still holds go to others when their leases end. */
   async close(): Promise<void> {
     this.#held.clear();
-    const keeper = this.#keeper;
-    this.#keeper = undefined;
-    await keeper?.close();
+    const heartbeater = this.#heartbeater;
+    this.#heartbeater = undefined;
+    await heartbeater?.close();
   }
 
   /** Makes any call of the HTTP API. A call that changes something needs its identity in the body. */
@@ -262,8 +262,8 @@ export class Client {
     this.#checkInline();
     const which = asClaim({ most: 1, ...options });
     const until = performance.now() + amountOf("waitMs", waitMs);
-    // The keeper is there when the first job is.
-    if (this.#keeper === undefined) this.keep({});
+    // The heartbeater is there when the first job is.
+    if (this.#heartbeater === undefined) this.keep({});
     for (;;) {
       const body = { node_id: this.nodeId, request_id: newId(), ...which };
       const longest = Math.min(WAIT_MAX, Math.max(until - performance.now(), 0));
@@ -330,7 +330,7 @@ export class Client {
     return this.#servers.access.tokenFile !== undefined;
   }
 
-  /** Tells the keeper of the leases. For `Claimed`. */
+  /** Tells the heartbeater. For `Claimed`. */
   keep(order: Order): void {
     const { urls, access } = this.#target;
     const onLost = (lost: Lost): void => {
@@ -338,13 +338,13 @@ export class Client {
       this.#held.delete(lost.token);
     };
     const settings = { servers: urls, access, nodeId: this.nodeId };
-    this.#keeper ??= platform.keepLeases(settings, onLost, () => Array.from(this.#held.values(), (job) => leaseOf(job)));
-    this.#keeper.tell(order);
+    this.#heartbeater ??= platform.startHeartbeater(settings, onLost, () => Array.from(this.#held.values(), (job) => leaseOf(job)));
+    this.#heartbeater.tell(order);
   }
 
   /** Gives back the jobs that its workers haven't begun, and blocks meanwhile. For `Worker`. */
   leave(): void {
-    this.#keeper?.leave?.();
+    this.#heartbeater?.leave?.();
   }
 
   /** Lets a job go that has ended. For `Claimed`. */
@@ -352,7 +352,7 @@ export class Client {
     if (!this.#held.delete(token) || this.#gone.push(token) > 1) return;
     // A heartbeat that comes too late finds nothing, and nobody minds.
     setTimeout(() => {
-      this.#keeper?.tell({ drop: this.#gone.splice(0) });
+      this.#heartbeater?.tell({ drop: this.#gone.splice(0) });
     }, GATHERS_FOR);
   }
 
@@ -370,7 +370,7 @@ export class Client {
     throw new TypeError("`inline` reaches no server: use `app.client` of an app that is inline, or `startServer` of quorate/testing");
   }
 
-  /** Holds the jobs that a call claims. The keeper learns of a worker's claim first: it gives back what the worker doesn't begin. */
+  /** Holds the jobs that a call claims. The heartbeater learns of a worker's claim first: it gives back what the worker doesn't begin. */
   async #claimBy(
     ofWorker: Record<string, unknown> | undefined, { most = 1, dependencies }: ClaimOptions, ask: () => Promise<Record<string, unknown>>,
   ): Promise<Claimed[]> {

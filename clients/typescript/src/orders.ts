@@ -1,8 +1,8 @@
-// What a client and the keeper of its leases tell each other. The keeper may have another thread.
+// What a client and the heartbeater tell each other. The heartbeater may have another thread.
 
 /**
  * The marks of a worker's claim, in memory that both threads share: first the claim's, then one for each of its jobs. A mark
- * leaves `Open` by one atomic step. So either the worker begins a job or the keeper gives it back, never both.
+ * leaves `Open` by one atomic step. So either the worker begins a job or the heartbeater gives it back, never both.
  */
 export type Marks = Int32Array;
 
@@ -14,7 +14,7 @@ export const Mark = {
   Taken: 1,
   /** As `Taken`, and the process ends if the function blocks it beyond the job's time limit. */
   TakenStrictly: 2,
-  /** The keeper gives the job back, or all jobs of the claim. */
+  /** The heartbeater gives the job back, or all jobs of the claim. */
   Returned: 3,
   /** The claim has brought the worker no job, or the job's function has ended. */
   Over: 4,
@@ -51,7 +51,7 @@ export function markAt({ marks, place }: MarkSlot): number {
 /** A lease to keep: a job, its token, how long the lease is, ms, and the place of the job's mark. */
 export type Held = [id: string, token: number, leaseMs: number, place?: number];
 
-/** What a keeper is told. */
+/** What a heartbeater is told. */
 export interface Order {
   /** Keep these. With `marks`, give back those that don't begin soon. */
   hold?: Held[];

@@ -1,6 +1,6 @@
-// Gives back the jobs that a worker has claimed and doesn't begin. The keeper does it, because a function may block the worker.
+// Gives back the jobs that a worker has claimed and doesn't begin. The heartbeater does it, because a function may block the worker.
 //
-// A blocked worker doesn't read the answer to its claim either. The same `request_id` brings the keeper the same jobs.
+// A blocked worker doesn't read the answer to its claim either. The same `request_id` brings the heartbeater the same jobs.
 
 import { Mark, markAt, setIfOpen, type Marks, type MarkSlot } from "./orders.js";
 import type { Answer } from "./platform/platform.js";
@@ -18,7 +18,7 @@ interface Waiting {
   since: number;
 }
 
-/** What `Returns` needs of its keeper. */
+/** What `Returns` needs of its heartbeater. */
 export interface Returning {
   /** Makes a call; `undefined` when no server answers. */
   post: (path: string, body: string) => Promise<Answer | undefined>;
@@ -30,15 +30,15 @@ export interface Returning {
 
 /** The claims and jobs of a client's workers, until they are answered and have begun. */
 export class Returns {
-  readonly #keeper: Returning;
+  readonly #heartbeater: Returning;
   /** By their tokens. */
   readonly #jobs = new Map<number, Waiting>();
   readonly #claims = new Map<string, MarkSlot>();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #looking = Promise.resolve();
 
-  constructor(keeper: Returning) {
-    this.#keeper = keeper;
+  constructor(heartbeater: Returning) {
+    this.#heartbeater = heartbeater;
   }
 
   /** Notes a claim that a worker sends. */
@@ -87,14 +87,14 @@ export class Returns {
     // The claims come second, because they may have got the jobs that just went back.
     for (const [claim, mark] of this.#claims) {
       if (markAt(mark) !== Mark.Open) this.#claims.delete(claim);
-      else if (this.#keeper.blockedMs() >= patienceMs) await this.#takeOver(claim, mark);
+      else if (this.#heartbeater.blockedMs() >= patienceMs) await this.#takeOver(claim, mark);
     }
     await this.#releaseOlderThan(patienceMs);
   }
 
   /** Repeats a claim. Its jobs are to go back, unless the worker has read them meanwhile. */
   async #takeOver(claim: string, mark: MarkSlot): Promise<void> {
-    const answer = await this.#keeper.post("/work/claim_batch", claim);
+    const answer = await this.#heartbeater.post("/work/claim_batch", claim);
     if (answer?.status !== 200) return;
     const { items } = JSON.parse(answer.body) as { items: { work_id: string; token: number }[] };
     if (items.length === 0 || setIfOpen(mark, Mark.Returned) === Mark.Taken) return;
@@ -115,9 +115,9 @@ export class Returns {
     const next = due.values();
     const release = async (): Promise<void> => {
       for (const [token, { id }] of next) {
-        if ((await this.#keeper.post("/work/release", JSON.stringify({ work_id: id, token }))) === undefined) return;
+        if ((await this.#heartbeater.post("/work/release", JSON.stringify({ work_id: id, token }))) === undefined) return;
         this.#jobs.delete(token);
-        this.#keeper.onReturned(token);
+        this.#heartbeater.onReturned(token);
       }
     };
     await Promise.all(due.slice(0, RELEASES_MAX).map(release));

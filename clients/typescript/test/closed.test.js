@@ -8,7 +8,7 @@ import { after, before, test } from "node:test";
 
 import { Client, Worker } from "quorate";
 
-import { startClosedServer, startKeeper } from "./server.js";
+import { startClosedServer, startHeartbeater } from "./server.js";
 
 let [server, token, folder, caFile] = [];
 const withoutPin = () => ({ addresses: server.url.replace("http:", "https:"), accessToken: token.replace(/^q1_[^_]+_/, "q0_") });
@@ -47,7 +47,7 @@ for (const hasPin of [false, true]) {
     // A token with a pin has the client use TLS all the same.
     const options = hasPin ? { addresses: server.url, accessToken: token } : withoutPin();
     const client = new Client({ ...options, caFile });
-    await startKeeper(client);
+    await startHeartbeater(client);
     await client.add(1, { queue: "authority", leaseMs: 3000 });
     const [job] = await client.claim({ queues: ["authority"] });
     // The thread that keeps the lease trusts the same CA.

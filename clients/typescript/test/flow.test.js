@@ -191,7 +191,7 @@ for (const [status, refusal] of [[400, OLD_SERVER], [409, OLD_LOG]]) {
       if ("pause_share_ms" in body) return [status, refusal];
       if (path === "/work/fail") return failed.push([body.error, body.retry, body.retry_in_ms]) && [200, {}];
       if (path !== "/work/claim_batch") return undefined;
-      // The keeper's claims, and the last one of a worker that stops, don't wait.
+      // The heartbeater's claims, and the last one of a worker that stops, don't wait.
       if (body.wait_ms === undefined) return [200, { items: [] }];
       return claimed < 2 ? [200, { items: [{ work_id: `job${++claimed}`, token: claimed, lease_expires_in_ms: HOUR }] }] : undefined;
     });

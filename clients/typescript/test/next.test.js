@@ -24,11 +24,11 @@ async function run({ count, work = () => pause(LONG), answers = () => undefined,
     let text = "";
     for await (const part of request) text += part;
     const [path, body] = [request.url.replace("/work/", ""), JSON.parse(text)];
-    // The keeper of the leases waits for news.
+    // The heartbeater waits for news.
     if (path === "heartbeat") return;
-    // After a stall, the keeper repeats the worker's claim without waiting. If it gets no job, it gives none back.
-    const isOfKeeper = path === "claim_batch" && body.wait_ms === undefined && stop.mock.callCount() === 0;
-    if (isOfKeeper) return response.end(JSON.stringify({ items: [] }));
+    // After a stall, the heartbeater repeats the worker's claim without waiting. If it gets no job, it gives none back.
+    const isOfHeartbeater = path === "claim_batch" && body.wait_ms === undefined && stop.mock.callCount() === 0;
+    if (isOfHeartbeater) return response.end(JSON.stringify({ items: [] }));
     const call = { path, body, at: Date.now() };
     calls.push(call);
     const first = await answers(call, calls);

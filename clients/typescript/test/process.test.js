@@ -150,8 +150,8 @@ test("a job hears of its cancellation at once, and is elsewhere soon after its w
   // Without a call that waits for news, both would take minutes.
   const job = await client.add(1, { queue: "dies", leaseMs: 600_000 });
   const first = await start(work);
-  await until("the keeper has reached the server", async () => (await client.get(job.id)).raw.progress);
-  // No call of the API shows that the keeper's next heartbeat has begun to wait.
+  await until("the heartbeater has reached the server", async () => (await client.get(job.id)).raw.progress);
+  // No call of the API shows that the next heartbeat has begun to wait.
   await pause(2000);
   first.running.kill("SIGKILL");
   await until("the job is free, long before its lease ends", async () => (await state(job))[0] === "pending", 15_000);

@@ -13,7 +13,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Client, Worker } from "quorate";
 
 import { authority, forLoopback } from "./certificates.js";
-import { freePort, listen, startClosedServer, startKeeper, until } from "./server.js";
+import { freePort, listen, startClosedServer, startHeartbeater, until } from "./server.js";
 
 const nginx = ["/usr/sbin/nginx", "/usr/bin/nginx"].find(existsSync);
 const LEASE = 3000;
@@ -30,7 +30,7 @@ async function doLongJob(client, queue, leaseMs, meanwhile) {
     await pause(leaseMs * 1.25);
     return "done";
   };
-  await startKeeper(client);
+  await startHeartbeater(client);
   const worker = new Worker(queue, work, { client, leaseMs });
   const running = worker.run();
   try {

@@ -5,7 +5,7 @@ import { after, before, test } from "node:test";
 
 import { ApiError, Client, JobEnded, Refuse, Retry, Worker } from "quorate";
 
-import { startClosedServer, startKeeper, until } from "./server.js";
+import { startClosedServer, startHeartbeater, until } from "./server.js";
 
 let [server, client] = [];
 
@@ -102,13 +102,13 @@ test("a lease is kept while a function computes", async () => {
     while (performance.now() < endsAt);
     return job.attempt;
   };
-  await startKeeper(client);
+  await startHeartbeater(client);
   await working("computes", compute, {}, async () => {
     assert.equal(await (await client.add(1, { queue: "computes", leaseMs: 3000 })).result(), 1);
   });
 });
 
-// Situation: a progress is due when the keeper begins to wait for news. Claim: it doesn't wait with that call.
+// Situation: a progress is due when the heartbeater begins to wait for news. Claim: it doesn't wait with that call.
 test("a progress isn't held up by the call that waits", async (context) => {
   const web = await import("../dist/index.js");
   const beats = [];

@@ -102,11 +102,11 @@ export async function startClosedServer() {
 }
 
 /** Waits until the thread that keeps a client's leases has reached the server. On a busy machine, its start outlasts a short lease. */
-export async function startKeeper(client) {
+export async function startHeartbeater(client) {
   await client.add(1, { queue: client.nodeId, leaseMs: 600_000 });
   const [job] = await client.claim({ queues: [client.nodeId] });
   job.progress("begun");
-  await until("the keeper has reached the server", async () => (await client.get(job.id)).raw.progress);
+  await until("the heartbeater has reached the server", async () => (await client.get(job.id)).raw.progress);
   await job.complete();
 }
 

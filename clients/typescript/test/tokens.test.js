@@ -11,7 +11,7 @@ import { inspect } from "node:util";
 
 import { App, Client, Worker } from "quorate";
 
-import { listen, startClosedServer, startKeeper, until, withEnvironment } from "./server.js";
+import { listen, startClosedServer, startHeartbeater, until, withEnvironment } from "./server.js";
 
 let [server, client] = [];
 
@@ -46,12 +46,12 @@ test("whitespace around a token is ignored", async () => {
 test("replacing a token costs no job and no worker", async () => {
   const [old, fresh] = await Promise.all([server.createToken("old"), server.createToken("fresh")]);
   const own = clientOf(write("replaced", `${old}\n`));
-  await startKeeper(own);
+  await startHeartbeater(own);
   const [leaseMs, runs] = [3000, []];
   const work = async (job) => {
     if (runs.push(job.payload) > 1) return;
     job.progress("begun");
-    await until("the keeper has this job", async () => (await client.get(job.id)).raw.progress);
+    await until("the heartbeater has this job", async () => (await client.get(job.id)).raw.progress);
     write("replaced", `${fresh}\n`);
     await server.queue("token", "revoke", "old");
     await pause(leaseMs * 1.25);

@@ -1,14 +1,15 @@
-"""Memory that a worker shares with its keeper: which jobs have begun, and which claim is on its way.
+"""Memory that a worker shares with its heartbeat process: which jobs have begun, and which claim is on its way.
 
-The keeper reads it when the worker is blocked or dead. Writing costs the worker no system call, and wakes nobody.
+The heartbeat process reads it when the worker is blocked or dead. Writing needs no system call, and wakes nobody.
 
 A job must never be both begun and given back, and the two processes share no lock. So the clock decides: the worker first
-writes its mark, then checks that the deadline hasn't passed. The keeper first checks that it has passed, then reads the mark.
+writes its mark, then checks that the deadline hasn't passed. The heartbeat process first checks that it has passed,
+then reads the mark.
 
     for each job:  8 bytes, its token while it waits, the negative token while its function runs, else anything
     for each run:  8 bytes, the deadline of its claim (0 for no claim) | 8 bytes, the length of the request | the request
 
-The keeper's process runs this file, too: it imports nothing of the package.
+The heartbeat process runs this file, too: it imports nothing of the package.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _JOBS_MAX, _RUNS_MAX = 1 << 16, 64
 #: The bytes of each run. A claim has at most 100 queues and 100 types, of 100 characters each.
 _RUN_BYTES = 64 << 10
 _BYTES = 8 * _JOBS_MAX + _RUNS_MAX * _RUN_BYTES
-#: How long after a deadline the keeper acts, s: by then, a mark has reached every processor.
+#: How long after a deadline the heartbeat process acts, s: by then, a mark has reached every processor.
 MARGIN = 0.02
 
 
@@ -31,7 +32,7 @@ class Board:
     """The shared memory. Only the pages that are written take up room."""
 
     def __init__(self, source: int | str) -> None:
-        #: How the keeper finds it: by a file descriptor, or on Windows by a name.
+        #: How the heartbeat process finds it: by a file descriptor, or on Windows by a name.
         self.source = source
         memory = mmap.mmap(source, _BYTES) if isinstance(source, int) else mmap.mmap(-1, _BYTES, source)  # type: ignore[arg-type]
         view = memoryview(memory)
@@ -76,7 +77,7 @@ class OpenClaim:
         self._is_late = False
 
     def open(self, request: bytes, deadline: float) -> None:
-        """Note a claim before it is sent. After the deadline, by the monotonic clock, the keeper gives back its jobs."""
+        """Record a claim before it is sent. After the deadline (monotonic clock), the heartbeat process requeues its jobs."""
         self._is_late = False
         if len(request) <= len(self._request):
             self._request[: len(request)], self._length[0] = request, len(request)
@@ -89,12 +90,12 @@ class OpenClaim:
             self._is_late |= time.monotonic() > before
 
     def close(self) -> bool:
-        """Note that the answer was read. Returns whether its jobs may begin: if not, the keeper may have given them back."""
+        """Record that the answer was read. Returns whether its jobs may begin: if not, they may have been requeued."""
         self.renew(0.0)
         return not self._is_late
 
     def abandoned(self, since: float, until: float) -> bytes | None:
-        """Return the request if its deadline lies between these times. Only the keeper calls this."""
+        """Return the request if its deadline lies between these times. Only the heartbeat process calls this."""
         if not since < (deadline := self._deadline[0]) <= until or not deadline:
             return None
         request = bytes(self._request[: self._length[0]])

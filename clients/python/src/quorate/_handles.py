@@ -22,7 +22,7 @@ from .jobs import Dependency, Job, Seconds, as_pause, as_sent, milliseconds
 
 #: The most bytes of a progress.
 _PROGRESS_MAX = 256 << 10
-#: How long a job waits for an answer of the keeper, and how often it looks for that, s.
+#: How long a job waits for an answer of the heartbeat process, and how often it looks for that, s.
 _ECHO_WITHIN, _LOOKS_EVERY = 15.0, 0.002
 
 
@@ -167,7 +167,7 @@ class AsyncClaimed:
         for before in (self._progress, None):
             with suppress(QuorateError, TypeError, ValueError):
                 self.progress(progress := with_note(before, self.attempt, note))
-                # An earlier progress that the keeper is sending would overwrite the note.
+                # An earlier progress that the heartbeat process is sending would overwrite the note.
                 with self._leases.echo(self.token) as heard:
                     until = time.monotonic() + _ECHO_WITHIN
                     while not heard.is_set() and time.monotonic() < until:
@@ -189,7 +189,7 @@ class AsyncClaimed:
         return "/work/complete", body | ({} if result is None else {"result": result})
 
     def _begin(self) -> bool:
-        """Mark the job as begun. Returns `False` if that is too late, and gives it back: the keeper may have done so."""
+        """Mark the job as begun. If it is too late, requeue it and return `False`: the heartbeat process may have done so."""
         self._leases.board.marks[self._slot] = -self.token
         if time.monotonic() <= self._begins_by:
             return True

@@ -1,4 +1,4 @@
-"""The jobs that a client holds, kept by a process beside it (`_keeper.py`)."""
+"""The jobs that a client holds, whose leases the heartbeat process extends (`_heartbeat.py`)."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from importlib import resources
 from pathlib import Path
 from typing import IO, Any
 
-from . import _keeper
+from . import _heartbeat
 from ._board import Board, OpenClaim
 from ._ids import new_id
 from ._io import has_loop
@@ -28,20 +28,21 @@ log = logging.getLogger("quorate")
 
 #: What is called when a job is lost, with the reason: `lost`, `cancel_requested` or `expired`. It runs in a thread of its own.
 OnLost = Callable[[str], None]
-#: What the keeper knows of a job: the first fields of its `_Lease`, which begin with the job's id and its token.
+#: What the heartbeat process knows of a job: the first fields of its `_Lease`, which begin with the job's id and its token.
 Fields = tuple[Any, ...]
 
 #: How long an event loop gathers ended jobs before it names them, s. A heartbeat that comes too late does no harm.
 _GATHERS_FOR = 0.05
-#: A keeper that ends sooner never began, s.
+#: A heartbeat process that ends sooner never began, s.
 _STARTS_WITHIN = 2.0
-#: The keeper's modules by their names in its process, with their files, in the order of their imports.
-_MODULES = {f"keeper.{it}": f"{it}.py" for it in ("_token", "_pins", "_line", "_board")} | {"__main__": "_keeper.py"}
-#: Reads their sources from the keeper's first line, so that it starts from a zip file, too.
+#: The modules of the heartbeat process by their names there, with their files, in the order of their imports.
+_MODULES = {f"heartbeat.{it}": f"{it}.py" for it in ("_token", "_pins", "_line", "_board")} | {"__main__": "_heartbeat.py"}
+#: Reads their sources from the first line of its input, so that it starts from a zip file, too.
 _START = """import sys,json
-sys.modules['keeper']=type(sys)('keeper')
+sys.modules['heartbeat']=type(sys)('heartbeat')
 for name,source in json.loads(sys.stdin.buffer.readline()).items():
- sys.modules[name]=it=type(sys)(name);it.__package__='keeper';exec(compile(source,'quorate-keeper '+name,'exec'),vars(it))"""
+ sys.modules[name]=it=type(sys)(name);it.__package__='heartbeat'
+ exec(compile(source,'quorate-heartbeat '+name,'exec'),vars(it))"""
 
 
 class Leases:
@@ -57,10 +58,10 @@ class Leases:
         self._orders: IO[bytes] | None = None
         #: By token.
         self._held: dict[int, tuple[Fields, OnLost]] = {}
-        # Jobs that have ended, which the keeper doesn't know yet.
+        # Jobs that have ended, which the heartbeat process doesn't know yet.
         self._gone: list[int] = []
         self._started_at, self._uses_thread = 0.0, False
-        #: Each is called when a server refuses the keeper's access token, in a thread of its own.
+        #: Each is called when a server refuses the heartbeat process's access token, in a thread of its own.
         self.on_refusal: set[Callable[[ApiError], object]] = set()
         #: Each is called with the token of a job whose function outlasts its time limit, in a thread of its own.
         self.on_overdue: set[Callable[[int], object]] = set()
@@ -70,7 +71,7 @@ class Leases:
         self._echoes: dict[int, threading.Event] = {}
 
     def prepare(self, *, may_kill: bool = False) -> None:
-        """Start the keeper, which takes a moment, before there is a job to hold.
+        """Start the heartbeat process, which takes a moment, before there is a job to hold.
 
         With `may_kill` it ends this process when a job blocks it beyond its time limit.
         """
@@ -84,7 +85,7 @@ class Leases:
         try:
             area = self._free_claims.pop()
         except IndexError:
-            area = Board.create().claims[0]  # The keeper doesn't see this one, and leaves its claims alone.
+            area = Board.create().claims[0]  # The heartbeat process doesn't see this one.
         try:
             yield area
         finally:
@@ -127,7 +128,7 @@ class Leases:
 
     @contextmanager
     def echo(self, token: int) -> Iterator[threading.Event]:
-        """Return an event that is set once the keeper sends no other progress of a job than the latest."""
+        """Return an event that is set once the heartbeat process sends no other progress of a job than the latest."""
         try:
             with self._lock:
                 heard = self._echoes[token] = threading.Event()
@@ -139,7 +140,7 @@ class Leases:
     def give_back(self, token: int, why: str | None) -> None:
         """Give a job back without waiting for a server: as a failed attempt, or as none if there is no reason.
 
-        The keeper does it, also while this process ends.
+        The heartbeat process does it, also while this process ends.
         """
         with self._lock:
             if (held := self._held.pop(token, None)) is not None:
@@ -163,7 +164,7 @@ class Leases:
 
     def _write(self, line: Any) -> None:
         assert self._orders is not None
-        # If the keeper was killed, `_hear` notices and starts another one.
+        # If the heartbeat process was killed, `_hear` notices and starts another one.
         with suppress(OSError):
             rest = memoryview(json.dumps(line).encode() + b"\n")
             while rest:
@@ -185,7 +186,7 @@ class Leases:
             assert process.stdout is not None
             self._orders, news = process.stdin, process.stdout
             self._write(sources)
-            threading.Thread(target=process.wait, name="quorate-keeper", daemon=True).start()
+            threading.Thread(target=process.wait, name="quorate-heartbeat", daemon=True).start()
         urls, token, trust = self._settings.urls, self._settings.token, self._settings.trust
         access = {"servers": urls, "token": [token.current, token.file], "trust": [trust.ca_file, trust.authorities.copy()]}
         self._write({"access": access, "node_id": self.node_id, "parent": os.getpid(), "board": self.board.source})
@@ -241,8 +242,8 @@ def _program() -> tuple[str, dict[str, str]] | None:
 
 
 def _start_thread(board: Board) -> tuple[IO[bytes], IO[bytes]]:
-    """Start the keeper in this process, where there is no other way: a function that holds the interpreter may lose its job."""
+    """Send heartbeats from a thread if no process can start. A function that holds the GIL may then lose its job."""
     (orders, orders_in), (news, news_in) = os.pipe(), os.pipe()
     ends = (os.fdopen(orders, "rb"), os.fdopen(news_in, "wb", buffering=0))
-    threading.Thread(target=_keeper.main, args=(*ends, board), name="quorate-keeper", daemon=True).start()
+    threading.Thread(target=_heartbeat.main, args=(*ends, board), name="quorate-heartbeat", daemon=True).start()
     return os.fdopen(news, "rb"), os.fdopen(orders_in, "wb", buffering=0)

@@ -1,4 +1,4 @@
-"""The keeper's connections to the servers. Its process runs this file, which imports only `_token` and `_pins`."""
+"""The heartbeat process's connections to the servers. It runs this file, which imports only `_token` and `_pins`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Access:
     """The servers, and how the client reaches them."""
 
     servers: list[str]
-    #: The keeper reads the token's file and fetches a CA by itself, because its client may be computing.
+    #: The heartbeat process reads the token's file and fetches a CA by itself, because its client may be computing.
     token: AccessToken
     trust: Trust
 

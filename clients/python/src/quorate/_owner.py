@@ -1,7 +1,7 @@
 """Says which process and which event loop a thing belongs to.
 
-Connections, batches and lease keepers don't survive a `fork`, and those of asyncio don't survive their event loop. They are
-never kept in a client itself, but in an `Owner`, which makes them anew for each process and each loop,
+Connections, batches and heartbeat processes don't survive a `fork`, and those of asyncio don't survive their event loop.
+They are never kept in a client itself, but in an `Owner`, which makes them anew for each process and each loop,
 and for the server of a test.
 """
 

@@ -7,7 +7,7 @@ and sends the token only over TLS and only to servers of its cluster.
 
 Where a proxy ends TLS, `ca_file` names a file with other CAs, or is `system` for those of the operating system.
 
-The keeper's process runs this file, too: it imports nothing of the package but `_token`.
+The heartbeat process runs this file, too: it imports nothing of the package but `_token`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """A client's access token: where it comes from, how it is replaced, and how it stays out of texts.
 
-The keeper's process runs this file, too: it imports nothing of the package.
+The heartbeat process runs this file, too: it imports nothing of the package.
 """
 
 from __future__ import annotations

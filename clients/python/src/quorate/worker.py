@@ -207,13 +207,13 @@ class _Run:
                 self._loop.call_soon_threadsafe(task.cancel)
 
     def _hear_refusal(self, refusal: ApiError) -> None:
-        """Pass on what the keeper says, from its thread."""
+        """Pass on what the heartbeat process says, from its thread."""
         assert self._loop is not None
         with suppress(RuntimeError):  # The loop has just ended.
             self._loop.call_soon_threadsafe(self._on_refusal, refusal)
 
     def _hear_overdue(self, token: int) -> None:
-        """Pass on what the keeper says, from its thread."""
+        """Pass on what the heartbeat process says, from its thread."""
         assert self._loop is not None
         with suppress(RuntimeError):  # The loop has just ended.
             self._loop.call_soon_threadsafe(self._on_overdue, token)
@@ -340,7 +340,7 @@ class _Run:
             self._keep_claim()
 
     def _keep_claim(self) -> None:
-        """Show the keeper that the event loop runs, for as long as there are jobs that could block it."""
+        """Show the heartbeat process that the event loop runs, for as long as there are jobs that could block it."""
         self._open_claim.renew(self._claim_deadline())
         self._pulse = asyncio.get_running_loop().call_later(_BEGINS_WITHIN / 4, self._keep_claim) if self._under_way else None
 
@@ -348,7 +348,7 @@ class _Run:
         return time.monotonic() + _BEGINS_WITHIN if self._under_way else float("inf")
 
     async def _take(self, claim: dict[str, Any], answer: Callable[[], Awaitable[list[dict[str, Any]]]]) -> None:
-        """Make a claim that the keeper knows of. Its jobs become ready, unless they can't wait for a place."""
+        """Make a claim that the heartbeat process knows of. Its jobs become ready, unless they can't wait for a place."""
         self._open_claim.open(encoded(claim), self._claim_deadline())
         try:
             jobs = self._hold(claim, await answer())
@@ -369,7 +369,7 @@ class _Run:
             self._ready.extend(kept)
 
     def _hold(self, claim: dict[str, Any], items: list[dict[str, Any]]) -> list[AsyncClaimed]:
-        """Return the jobs of a claim, and have the keeper watch them."""
+        """Return the jobs of a claim, and have the heartbeat process watch them."""
         if not (jobs := self._client._handles(claim, items, self._leases)):
             return jobs
         # If something else than jobs keeps the event loop busy, no job would ever begin in time.
@@ -559,7 +559,7 @@ class _Run:
 
 
 async def _release(jobs: list[AsyncClaimed]) -> None:
-    """Give back jobs that haven't begun. If that fails or is interrupted, the keeper does it."""
+    """Give back jobs that haven't begun. If that fails or is interrupted, the heartbeat process does it."""
     try:
         await asyncio.gather(*(job.release() for job in jobs if job.lost is None), return_exceptions=True)
     finally:

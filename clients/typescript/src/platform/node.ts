@@ -6,7 +6,7 @@ import { hostname } from "node:os";
 import { inspect } from "node:util";
 import { Worker } from "node:worker_threads";
 
-import { Keeper } from "../keeper.js";
+import { Heartbeater } from "../heartbeat.js";
 import type { Lost, Order } from "../orders.js";
 import { authoritiesIn } from "./authorities.js";
 import { ask } from "./http.js";
@@ -15,8 +15,8 @@ import type { Platform } from "./platform.js";
 import { attend, currentJob, runFor } from "./process.js";
 import { isForeign, tokenOfEnvironment } from "./token.js";
 
-/** `keeper-thread.ts` as one script: it comes along into bundles, and is found wherever this file is. */
-declare const KEEPER_THREAD: string;
+/** `heartbeat-thread.ts` as one script: it comes along into bundles, and is found wherever this file is. */
+declare const HEARTBEAT_THREAD: string;
 
 /** How long a process that ends waits until its jobs have gone back, ms. */
 const LEAVES_WITHIN = 5000;
@@ -61,7 +61,7 @@ export const platform: Platform = {
 
   waits: { ends: 1000, jobs: 1000, longestMs: 60_000 },
 
-  keepLeases(settings, onLost, held) {
+  startHeartbeater(settings, onLost, held) {
     let tell = (order: Order): void => { thread?.postMessage(order); };
     const leave = (): void => {
       if (thread === undefined) return;
@@ -70,29 +70,29 @@ export const platform: Platform = {
       Atomics.wait(left, 0, 0, LEAVES_WITHIN);
     };
     let close = async (): Promise<void> => { await thread?.terminate(); };
-    const keepHere = (error: unknown): void => {
+    const useMainThread = (error: unknown): void => {
       // A function that computes for longer than its lease loses its job then.
       process.emitWarning(`no thread for the leases of jobs: ${String(error)}. They are kept between other work.`);
-      const keeper = new Keeper(settings, ask, { onLost });
+      const heartbeater = new Heartbeater(settings, ask, { onLost });
       thread = undefined;
-      tell = (order) => { keeper.tell(order); };
-      close = () => { keeper.close(); return Promise.resolve(); };
+      tell = (order) => { heartbeater.tell(order); };
+      close = () => { heartbeater.close(); return Promise.resolve(); };
       tell({ hold: held() });
     };
     let thread: Worker | undefined;
     try {
-      // The keeper sets this and sends a message. Until it is cleared here, this thread counts as blocked.
+      // The heartbeater sets this and sends a message. Until it is cleared here, this thread counts as blocked.
       const asked = new Int32Array(new SharedArrayBuffer(4));
       // Without `execArgv` it would inherit `--input-type=module`, and whatever else is meant for the program.
-      thread = new Worker(KEEPER_THREAD, { eval: true, execArgv: [], workerData: { settings, asked } });
+      thread = new Worker(HEARTBEAT_THREAD, { eval: true, execArgv: [], workerData: { settings, asked } });
       thread.on("message", (lost: Lost | null) => {
         if (lost === null) Atomics.store(asked, 0, 0);
         else onLost(lost);
       });
-      thread.on("error", keepHere);
+      thread.on("error", useMainThread);
       thread.unref();
     } catch (error) {
-      keepHere(error);
+      useMainThread(error);
     }
     return { tell: (order) => { tell(order); }, leave, close: () => close() };
   },

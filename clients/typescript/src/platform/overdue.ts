@@ -2,7 +2,7 @@
 
 import { writeSync } from "node:fs";
 
-import type { Lease } from "../keeper.js";
+import type { Lease } from "../heartbeat.js";
 import { Mark, markAt } from "../orders.js";
 import { CURRENT_TOKEN } from "./platform.js";
 
@@ -15,7 +15,7 @@ const ANSWER_WITHIN = 1000;
 /** How many jobs are watched. Promises that never settle would pile up. */
 const WATCHED_MAX = 1000;
 
-/** Watches the functions that still run after their time limits, from the keeper's thread. */
+/** Watches the functions that still run after their time limits, from the heartbeat thread. */
 export class Overdue {
   readonly #jobs: { lease: Lease; since: number }[] = [];
   readonly #blockedMs: () => number;

@@ -2,7 +2,7 @@
 
 import type { Held, Lost, Order } from "../orders.js";
 
-/** The symbol of `process` under which the keeper's thread finds a function that returns the token of the running job. */
+/** The symbol of `process` under which the heartbeat thread finds a function that returns the token of the running job. */
 export const CURRENT_TOKEN = "quorate.currentToken";
 
 /** What a server said. */
@@ -44,15 +44,15 @@ export class NotSent extends Error {}
 /** Something else than a server answers there. */
 export class Misdirected extends Error {}
 
-/** What a keeper is told when it begins. */
-export interface KeeperSettings {
+/** What a heartbeater is told when it begins. */
+export interface HeartbeatSettings {
   servers: string[];
   access: Access;
   nodeId: string;
 }
 
-/** A keeper, wherever it runs. */
-export interface Keeping {
+/** A heartbeater, wherever it runs. */
+export interface HeartbeaterHandle {
   tell: (order: Order) => void;
   /** Gives back the jobs that haven't begun, and blocks meanwhile: the process ends. */
   leave?: () => void;
@@ -114,7 +114,7 @@ export interface Platform {
   /** How many requests may wait for ends of jobs at the same time, how many for new jobs, and how long one of them may, ms. */
   waits: { ends: number; jobs: number; longestMs: number };
   /** Keeps leases, even while this program computes where that can be done. `held` says what to keep, should it begin again. */
-  keepLeases: (settings: KeeperSettings, onLost: (lost: Lost) => void, held: () => Held[]) => Keeping;
+  startHeartbeater: (settings: HeartbeatSettings, onLost: (lost: Lost) => void, held: () => Held[]) => HeartbeaterHandle;
   /** Any value as a text, of several lines if need be. */
   inspect: (value: unknown) => string;
   /** The SHA-256 of a text in UTF-8, as hex digits. Throws in a browser, which can't compute it synchronously. */

@@ -1,6 +1,6 @@
 // A browser, or whatever has `fetch`. A node answers no page of another origin, so that the page comes through the same proxy.
 
-import { Keeper } from "../keeper.js";
+import { Heartbeater } from "../heartbeat.js";
 import { pinIn, type Answer, type Platform } from "./platform.js";
 
 export const platform: Platform = {
@@ -32,9 +32,9 @@ export const platform: Platform = {
   // Browsers open six connections to a host, for all of its pages together, and one waits for cancelled jobs.
   waits: { ends: 2, jobs: 1, longestMs: 5000 },
 
-  keepLeases(settings, onLost) {
-    const keeper = new Keeper(settings, platform.ask, { onLost });
-    return { tell: (order) => { keeper.tell(order); }, close: () => { keeper.close(); return Promise.resolve(); } };
+  startHeartbeater(settings, onLost) {
+    const heartbeater = new Heartbeater(settings, platform.ask, { onLost });
+    return { tell: (order) => { heartbeater.tell(order); }, close: () => { heartbeater.close(); return Promise.resolve(); } };
   },
 
   inspect: (value) => JSON.stringify(value, (_, inner: unknown) => {

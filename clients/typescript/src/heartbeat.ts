@@ -1,10 +1,10 @@
-// Keeps leases: extends each when a third of it has passed, at whichever server answers.
+// The heartbeater extends each lease when a third of it has passed, at whichever server answers.
 //
 // While a job is held, a call also waits at a server for news of it: a cancelled job is known at once. That its connection is
 // open tells the servers that this worker lives.
 
 import { Mark, markAt, replace, setIfOpen, type Lost, type Order, type MarkSlot } from "./orders.js";
-import type { Answer, KeeperSettings, Platform } from "./platform/platform.js";
+import type { Answer, HeartbeatSettings, Platform } from "./platform/platform.js";
 import { Returns } from "./returns.js";
 
 /** A lease is extended when so much of it has passed. */
@@ -30,14 +30,14 @@ const LIMIT_SLACK = 250;
 /** The longest pause between two looks at a function whose job is lost, ms. */
 const LOOKS_EVERY = 1000;
 
-/** Where a keeper runs. */
-export interface Host {
+/** How a heartbeater reports to the thread that it runs on. */
+export interface HeartbeatCallbacks {
   onLost: (lost: Lost) => void;
   /** Hears of a function that has reached its time limit, and must not block the process. */
   onOverdue?: (lease: Lease) => void;
   /** Hears of each call that waits for news. */
   onWatch?: () => void;
-  /** For how long the client's event loop has been blocked, ms, if the keeper has another one. */
+  /** For how long the client's event loop has been blocked, ms, if the heartbeater has another one. */
   blockedMs?: () => number;
 }
 
@@ -82,11 +82,11 @@ function isRunning(mark: MarkSlot): boolean {
   return value === Mark.Taken || value === Mark.TakenStrictly;
 }
 
-export class Keeper {
+export class Heartbeater {
   readonly #leases = new Map<number, Lease>();
-  readonly #settings: KeeperSettings;
+  readonly #settings: HeartbeatSettings;
   readonly #ask: Platform["ask"];
-  readonly #host: Host;
+  readonly #callbacks: HeartbeatCallbacks;
   readonly #returns: Returns;
   readonly #closing = new AbortController();
   #timer: ReturnType<typeof setTimeout> | undefined;
@@ -95,13 +95,13 @@ export class Keeper {
   #watchFrom = 0;
   #watchPause = 0;
 
-  constructor(settings: KeeperSettings, ask: Platform["ask"], host: Host) {
+  constructor(settings: HeartbeatSettings, ask: Platform["ask"], callbacks: HeartbeatCallbacks) {
     this.#settings = settings;
     this.#ask = ask;
-    this.#host = host;
+    this.#callbacks = callbacks;
     this.#returns = new Returns({
       post: (path, body) => this.#call("POST", path, body, [200, 404, 409]),
-      blockedMs: host.blockedMs ?? (() => 0),
+      blockedMs: callbacks.blockedMs ?? (() => 0),
       onReturned: (token) => { this.#lose({ token, status: "released" }); },
     });
   }
@@ -187,7 +187,7 @@ export class Keeper {
   /** Extends the leases of jobs that are not short, and waits until one is lost or the next is due. */
   async #watch(leases: Lease[]): Promise<void> {
     this.#isWatching = true;
-    this.#host.onWatch?.();
+    this.#callbacks.onWatch?.();
     const now = performance.now();
     const held = leases.filter(({ heldAt }) => heldAt + WATCHED_AFTER / 2 <= now).slice(0, ITEMS_MAX);
     const waitsMs = Math.floor(Math.min(WATCH_MAX, ...leases.map(({ lastsMs }) => lastsMs * SHARE)));
@@ -224,7 +224,7 @@ export class Keeper {
     const lease = this.#leases.get(token);
     if (lease === undefined) return;
     this.#leases.delete(token);
-    this.#host.onLost({ token, why });
+    this.#callbacks.onLost({ token, why });
     // A lease that was never extended may have been as short as the limit, and may end before a server has answered.
     const hasEnded = why === "lost" || why === "expired";
     const isAtLimit = lease.limitAt === lease.endsAt ? hasEnded : performance.now() >= lease.limitAt - LIMIT_SLACK;
@@ -242,7 +242,7 @@ export class Keeper {
       if (leftMs > 0) await new Promise((resolve) => setTimeout(resolve, Math.min(leftMs, LOOKS_EVERY)));
       else if (!replace(mark, Mark.TakenStrictly, Mark.Overdue)) replace(mark, Mark.Taken, Mark.Overdue);
       // A guess may free the job's place, but must not end the process.
-      else if (known !== "forbidden") this.#host.onOverdue?.(lease);
+      else if (known !== "forbidden") this.#callbacks.onOverdue?.(lease);
     }
   }
 

@@ -1,7 +1,7 @@
-"""Keeps leases, as a process of its own: a function that computes holds the interpreter, and keeps its job all the same.
+"""The heartbeat process extends leases, so that a CPU-bound function keeps its job while it holds the GIL.
 
 Its client tells it what to keep by lines of JSON, and hears from it what was lost. It also does what a worker can't while it
-is blocked or dead: it gives back jobs that haven't begun (see `_board`), and watches time limits. Its process runs from the
+is blocked or dead: it gives back jobs that haven't begun (see `_board`), and watches time limits. It runs from the
 sources that `_leases` names, without the rest of the package.
 
     in:   {"access": {"servers": ["http://…"], …}, "node_id": "w1", "parent": 4711, "board": 5}    first; see `main`
@@ -104,12 +104,12 @@ class _Lease:
             self.due_at = sent_at + self.seconds * _SHARE
 
 
-class Keeper:
+class Heartbeater:
     """Extends leases at whichever server answers, and hears at once which are lost."""
 
     def __init__(self, access: Access, node_id: str, news: IO[bytes], board: Board, parent: int) -> None:
         self._access, self._node_id, self._news, self._board, self._parent = access, node_id, news, board, parent
-        self._beats, self._watch, self._errands = Line(access), Line(access), _Errands(access)
+        self._beats, self._long_polls, self._errands = Line(access), Line(access), _Errands(access)
         self._may_kill = self._has_killed = False
         self._gives_up_at = _NEVER
         self._telling = threading.Lock()
@@ -120,7 +120,7 @@ class Keeper:
         self._is_beating = False
         #: Guards all of these, and tells of changes.
         self._changed = threading.Condition()
-        for loop in (self._keep_watching, self._keep_looking):
+        for loop in (self._long_poll_loop, self._monitor_loop):
             threading.Thread(target=loop, daemon=True).start()
 
     def order(self, order: Order | None) -> None:
@@ -214,7 +214,7 @@ class Keeper:
     def _is_running(self, lease: _Lease) -> bool:
         return lease.slot is not None and self._board.marks[lease.slot] == -lease.token
 
-    def _keep_looking(self) -> None:
+    def _monitor_loop(self) -> None:
         """Give back the jobs that wait too long, and watch the functions that run too long."""
         repeated_at = 0.0
         while self._gives_up_at == _NEVER:
@@ -294,7 +294,7 @@ class Keeper:
                 self._news.write(json.dumps(said).encode() + b"\n")
                 self._news.flush()
 
-    def _keep_watching(self) -> None:
+    def _long_poll_loop(self) -> None:
         """While there is a job that isn't short, have a call wait at a server: it says at once what becomes of the job.
 
         The open connection also tells the servers that the worker lives.
@@ -313,7 +313,7 @@ class Keeper:
                     lease.put_off(time.monotonic())
             gossip = gossip or _gossip(self._access, self._node_id)
             waits = min(_WAIT_MAX, *(lease.seconds * _WAIT_SHARE for lease in held))
-            knows = self._extend(self._watch, held, {"wait_ms": round(waits * 1000)}, waits)
+            knows = self._extend(self._long_polls, held, {"wait_ms": round(waits * 1000)}, waits)
             with self._changed:
                 self._changed.notify_all()
             # A server that stops answers early.
@@ -391,7 +391,7 @@ class _Errands:
             try:
                 errand(line)
             except Exception:
-                # The thread is counted, so it must go on: the keeper waits for all errands before it ends.
+                # The thread is counted, so it must go on: the heartbeat process waits for all errands before it ends.
                 sys.excepthook(*sys.exc_info())
             finally:
                 self._waiting.task_done()
@@ -436,13 +436,13 @@ def main(orders: IO[bytes], news: IO[bytes], board: Board | None = None) -> None
     first = json.loads(orders.readline())
     parent, given = first["parent"], first["access"]
     access = Access(given["servers"], AccessToken(*given["token"]), Trust(*given["trust"]))
-    keeper = Keeper(access, first["node_id"], news, board or Board(first["board"]), parent)
+    heartbeater = Heartbeater(access, first["node_id"], news, board or Board(first["board"]), parent)
 
     def read() -> None:
         for line in orders:
             if line.endswith(b"\n"):  # The worker may have died within its last line.
-                keeper.order(json.loads(line))
-        keeper.order(None)
+                heartbeater.order(json.loads(line))
+        heartbeater.order(None)
 
     def watch() -> None:
         # A child that the worker has forked may hold the other end of `orders` open.
@@ -450,14 +450,14 @@ def main(orders: IO[bytes], news: IO[bytes], board: Board | None = None) -> None
         while reader.is_alive() and select.select([orders], [], [], 0)[0]:
             reader.join(_LOOKS_EVERY)  # Its last orders are still in the pipe.
         reader.join(_REPEATS_EVERY)
-        keeper.order(None)
+        heartbeater.order(None)
 
     reader = threading.Thread(target=read, daemon=True)
     reader.start()
     # Windows has no `fork`. And there, the `python` of a virtual environment stands between the worker and this process.
     if parent != os.getpid() and hasattr(os, "fork"):
         threading.Thread(target=watch, daemon=True).start()
-    keeper.run()
+    heartbeater.run()
 
 
 if __name__ == "__main__":

@@ -1,15 +1,15 @@
-// Keeps leases on a thread of its own: a function that computes holds the event loop, and its job all the same.
+// The heartbeat thread extends leases, so that a CPU-bound function keeps its job while it blocks the event loop.
 
 import { spawn, type ChildProcess } from "node:child_process";
 import { parentPort, workerData } from "node:worker_threads";
 
-import { Keeper, type Lease } from "../keeper.js";
+import { Heartbeater, type Lease } from "../heartbeat.js";
 import type { Lost, Order } from "../orders.js";
 import { ask } from "./http.js";
 import { Overdue } from "./overdue.js";
-import type { KeeperSettings } from "./platform.js";
+import type { HeartbeatSettings } from "./platform.js";
 
-const { settings, asked } = workerData as { settings: KeeperSettings; asked: Int32Array };
+const { settings, asked } = workerData as { settings: HeartbeatSettings; asked: Int32Array };
 let askedAt = 0;
 let gossip: ChildProcess | undefined;
 
@@ -43,12 +43,12 @@ function onOverdue(lease: Lease): void {
   overdue.add(lease);
 }
 
-const keeper = new Keeper(settings, ask, { onLost, onOverdue, onWatch: beginGossip, blockedMs });
-const overdue = new Overdue(blockedMs, () => keeper.hasRunningJobs);
+const heartbeater = new Heartbeater(settings, ask, { onLost, onOverdue, onWatch: beginGossip, blockedMs });
+const overdue = new Overdue(blockedMs, () => heartbeater.hasRunningJobs);
 parentPort?.on("message", ({ left, ...order }: Order & { left?: Int32Array }) => {
-  if (left === undefined) keeper.tell(order);
+  if (left === undefined) heartbeater.tell(order);
   else {
-    void keeper.leave().finally(() => {
+    void heartbeater.leave().finally(() => {
       Atomics.store(left, 0, 1);
       Atomics.notify(left, 0);
     });
