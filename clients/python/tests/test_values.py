@@ -393,7 +393,7 @@ def test_a_worker_that_may_not_read_jobs_asks_once(server, monkeypatch):
 # Situation: the heartbeat with a job's own progress is slow. Claim: it can't overwrite the note on the result.
 def test_the_note_on_a_result_comes_after_earlier_progress(server, monkeypatch):
     app, is_sending, has_noted, has_sent = quorate.App(server.address), Event(), Event(), Event()
-    call = quorate._line.Line.call
+    call = quorate._heartbeat_connection.HeartbeatConnection.call
 
     def slow_call(line, path, body=None, waits=0):
         progress = (body or {}).get("items", [{}])[0].get("progress")
@@ -408,7 +408,7 @@ def test_the_note_on_a_result_comes_after_earlier_progress(server, monkeypatch):
         return answer
 
     monkeypatch.setattr(quorate._leases, "_program", lambda: None)
-    monkeypatch.setattr(quorate._line.Line, "call", slow_call)
+    monkeypatch.setattr(quorate._heartbeat_connection.HeartbeatConnection, "call", slow_call)
 
     @app.around
     def end_late(_):

@@ -34,7 +34,7 @@ from typing import IO, Any
 from urllib.parse import quote
 
 from ._board import MARGIN, Board
-from ._line import Access, Line
+from ._heartbeat_connection import ConnectionSettings, HeartbeatConnection
 from ._pins import Trust
 from ._token import AccessToken
 
@@ -56,7 +56,7 @@ _CLAIM_LASTS = 60.0
 #: How much longer than its time limit a function may run, and how long its worker then has to free the place, s.
 _GRACE, _FREES_WITHIN = 1.0, 3.0
 #: How many jobs go back at a time: the servers write what comes together in one step.
-_ERRANDS_MAX = 16
+_REQUEST_THREADS_MAX = 16
 #: How long a job's end is sent again while no server answers, and how long after the last answer once the worker is gone, s.
 _TRIES_FOR, _LAST_TRIES_FOR = 30.0, 5.0
 
@@ -107,9 +107,13 @@ class _Lease:
 class Heartbeater:
     """Extends leases at whichever server answers, and hears at once which are lost."""
 
-    def __init__(self, access: Access, node_id: str, news: IO[bytes], board: Board, parent: int) -> None:
+    def __init__(self, access: ConnectionSettings, node_id: str, news: IO[bytes], board: Board, parent: int) -> None:
         self._access, self._node_id, self._news, self._board, self._parent = access, node_id, news, board, parent
-        self._beats, self._long_polls, self._errands = Line(access), Line(access), _Errands(access)
+        self._beats, self._long_polls, self._requests = (
+            HeartbeatConnection(access),
+            HeartbeatConnection(access),
+            _RequestPool(access),
+        )
         self._may_kill = self._has_killed = False
         self._gives_up_at = _NEVER
         self._telling = threading.Lock()
@@ -189,20 +193,20 @@ class Heartbeater:
                 self._end(lease.job, lease.token, None)
             else:
                 self._end(lease.job, lease.token, _KILLED if self._has_killed else _DIED)
-        self._errands.wait()
+        self._requests.wait()
 
     def _end(self, job: str, token: int, why: str | None) -> None:
         """Have a job given back: as a failed attempt, or as none if there is no reason."""
         with self._changed:
             self._leases.pop(token, None)
         body: Order = {"work_id": job, "token": token} | ({} if why is None else {"error": why, "retry_in_ms": 0})
-        self._errands.add(partial(self._insist, "/work/release" if why is None else "/work/fail", body))
+        self._requests.add(partial(self._call_with_retries, "/work/release" if why is None else "/work/fail", body))
 
-    def _insist(self, path: str, body: Order | None, line: Line) -> Order:
+    def _call_with_retries(self, path: str, body: Order | None, connection: HeartbeatConnection) -> Order:
         """Make a call until a server answers or the time is up. Returns the answer; empty if there is none."""
         until = time.monotonic() + _TRIES_FOR
         while time.monotonic() < min(until, self._gives_up_at):
-            if (answer := line.call(path, body)) is not None:
+            if (answer := connection.call(path, body)) is not None:
                 self._gives_up_at = max(self._gives_up_at, time.monotonic() + _LAST_TRIES_FOR)
                 return answer[1]
             time.sleep(_REPEATS_EVERY)
@@ -230,36 +234,40 @@ class Heartbeater:
             for lease in [*limited, *lost]:
                 if not lease.was_asked and lease.limit_at == _NEVER and self._is_running(lease):
                     lease.was_asked = True
-                    self._errands.add(partial(self._find_limit, lease))
+                    self._requests.add(partial(self._find_limit, lease))
             for lease in lost:
                 self._watch_overdue(lease, now)
-            if now > repeated_at + _REPEATS_EVERY and self._errands.is_idle and self._take_over_claims(now - _CLAIM_LASTS, now):
+            if (
+                now > repeated_at + _REPEATS_EVERY
+                and self._requests.is_idle
+                and self._take_over_claims(now - _CLAIM_LASTS, now)
+            ):
                 repeated_at = now
 
     def _take_over_claims(self, since: float, until: float) -> bool:
         """Give back the jobs of claims whose deadlines lie between these times. Returns whether there is such a claim."""
 
-        def take_over(request: bytes, line: Line) -> None:
+        def take_over(request: bytes, connection: HeartbeatConnection) -> None:
             # The same `request_id` gets the same jobs.
-            for job in self._insist("/work/claim_batch", json.loads(request), line).get("items", ()):
+            for job in self._call_with_retries("/work/claim_batch", json.loads(request), connection).get("items", ()):
                 if not job.get("lost"):
                     self._end(job["work_id"], job["token"], None)
 
         requests = [request for claim in self._board.claims if (request := claim.abandoned(since, until))]
         for request in requests:
-            self._errands.add(partial(take_over, request))
+            self._requests.add(partial(take_over, request))
         return bool(requests)
 
-    def _find_limit(self, lease: _Lease, line: Line) -> None:
+    def _find_limit(self, lease: _Lease, connection: HeartbeatConnection) -> None:
         """Ask for a job's own time limit. If it has none, that of its task counts, which the servers don't know."""
-        job = self._insist(f"/work/get/{quote(lease.job, safe='')}", None, line)
+        job = self._call_with_retries(f"/work/get/{quote(lease.job, safe='')}", None, connection)
         if "run_max_ms" in job:
             lease.limit_at = lease.since + job["run_max_ms"] / 1000
         elif lease.task_limit and ("state" in job or (lease.is_strict and job.get("code") == "forbidden")):
             lease.limit_at = lease.begins_by + lease.task_limit
             if self._is_running(lease) and self._lose([(lease.token, "lost")]):
                 error = f"the time limit of {lease.task_limit:g} s (`run_max` of its task) was reached"
-                self._insist("/work/fail", {"work_id": lease.job, "token": lease.token, "error": error}, line)
+                self._call_with_retries("/work/fail", {"work_id": lease.job, "token": lease.token, "error": error}, connection)
 
     def _watch_overdue(self, lease: _Lease, now: float) -> None:
         """Tell the worker of a function that outlasts its time limit, and end a worker that doesn't react."""
@@ -319,7 +327,7 @@ class Heartbeater:
             # A server that stops answers early.
             time.sleep(_WATCHED_AFTER if knows else _REFUSED_FOR)
 
-    def _extend(self, line: Line, leases: list[_Lease], more: Order, waits: float = 0) -> bool:
+    def _extend(self, connection: HeartbeatConnection, leases: list[_Lease], more: Order, waits: float = 0) -> bool:
         """Send a heartbeat, and take note of what is lost. `False`: the server doesn't know such calls."""
         now = time.monotonic()
         # A waiting call has no progress: if it is cut and repeated, it would overwrite newer progress.
@@ -327,7 +335,7 @@ class Heartbeater:
             {"work_id": it.job, "token": it.token, **({"progress": it.progress} if it.has_progress and not waits else {})}
             for it in leases
         ]
-        answer = line.call("/work/heartbeat", {"node_id": self._node_id, "items": items, **more}, waits)
+        answer = connection.call("/work/heartbeat", {"node_id": self._node_id, "items": items, **more}, waits)
         lost: list[tuple[int, str]] = []
         with self._changed:
             if answer is None or answer[0] != 200:
@@ -361,22 +369,22 @@ class Heartbeater:
         return True
 
 
-class _Errands:
+class _RequestPool:
     """Calls that must not keep heartbeats waiting: threads make them, each with a connection of its own."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, access: ConnectionSettings) -> None:
         self._access, self._threads = access, 0
-        self._waiting: queue.Queue[Callable[[Line], object]] = queue.Queue()
+        self._waiting: queue.Queue[Callable[[HeartbeatConnection], object]] = queue.Queue()
 
     @property
     def is_idle(self) -> bool:
         """Whether all are done."""
         return not self._waiting.unfinished_tasks
 
-    def add(self, errand: Callable[[Line], object]) -> None:
+    def add(self, request: Callable[[HeartbeatConnection], object]) -> None:
         """Have a function called with a connection."""
-        self._waiting.put(errand)
-        if self._threads < min(self._waiting.unfinished_tasks, _ERRANDS_MAX):
+        self._waiting.put(request)
+        if self._threads < min(self._waiting.unfinished_tasks, _REQUEST_THREADS_MAX):
             self._threads += 1
             threading.Thread(target=self._work, daemon=True).start()
 
@@ -385,19 +393,19 @@ class _Errands:
         self._waiting.join()
 
     def _work(self) -> None:
-        line = Line(self._access)
+        connection = HeartbeatConnection(self._access)
         while True:
-            errand = self._waiting.get()
+            request = self._waiting.get()
             try:
-                errand(line)
+                request(connection)
             except Exception:
-                # The thread is counted, so it must go on: the heartbeat process waits for all errands before it ends.
+                # The thread is counted, so it must go on: the heartbeat process waits for all requests before it ends.
                 sys.excepthook(*sys.exc_info())
             finally:
                 self._waiting.task_done()
 
 
-def _gossip(access: Access, node_id: str) -> Any:
+def _gossip(access: ConnectionSettings, node_id: str) -> Any:
     """Have the program `queue`, where it is installed, answer the servers' gossip: so they notice when this machine dies."""
     # Most jobs have ended before these are needed.
     import shutil
@@ -435,7 +443,7 @@ def main(orders: IO[bytes], news: IO[bytes], board: Board | None = None) -> None
     """Keep leases until the orders end, or the process that gives them. Within that process, it gets the board itself."""
     first = json.loads(orders.readline())
     parent, given = first["parent"], first["access"]
-    access = Access(given["servers"], AccessToken(*given["token"]), Trust(*given["trust"]))
+    access = ConnectionSettings(given["servers"], AccessToken(*given["token"]), Trust(*given["trust"]))
     heartbeater = Heartbeater(access, first["node_id"], news, board or Board(first["board"]), parent)
 
     def read() -> None:

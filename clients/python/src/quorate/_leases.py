@@ -36,7 +36,9 @@ _GATHERS_FOR = 0.05
 #: A heartbeat process that ends sooner never began, s.
 _STARTS_WITHIN = 2.0
 #: The modules of the heartbeat process by their names there, with their files, in the order of their imports.
-_MODULES = {f"heartbeat.{it}": f"{it}.py" for it in ("_token", "_pins", "_line", "_board")} | {"__main__": "_heartbeat.py"}
+_MODULES = {f"heartbeat.{it}": f"{it}.py" for it in ("_token", "_pins", "_heartbeat_connection", "_board")} | {
+    "__main__": "_heartbeat.py"
+}
 #: Reads their sources from the first line of its input, so that it starts from a zip file, too.
 _START = """import sys,json
 sys.modules['heartbeat']=type(sys)('heartbeat')

@@ -18,7 +18,7 @@ _ANSWER_WITHIN = 2.0
 
 
 @dataclass
-class Access:
+class ConnectionSettings:
     """The servers, and how the client reaches them."""
 
     servers: list[str]
@@ -27,10 +27,10 @@ class Access:
     trust: Trust
 
 
-class Line:
+class HeartbeatConnection:
     """A connection to any of the servers."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, access: ConnectionSettings) -> None:
         self._access = access
         self._servers = [urlsplit(server) for server in access.servers]
         #: The token that the connection was made for.
