@@ -5,11 +5,11 @@ import { platform } from "#platform";
 import type { NextOptions } from "./claims.js";
 import { ApiError, needsNewerLog, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
+import { Mark, markAt, newMarks, setIfOpen, type LostLease, type HeartbeatCommand, type MarkSlot } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
 import { asSent, jobOf, type Job, type JobOptions, type Json, type RawJob, type State } from "./jobs.js";
 import { changeOf, resultOf } from "./json.js";
 import { amountOf, faultless, sharePauseOf } from "./names.js";
-import { Mark, markAt, newMarks, setIfOpen, type Lost, type Order, type MarkSlot } from "./orders.js";
 import { withNote } from "./results.js";
 
 /** How long the end of a job waits for the heartbeater to report its last progress, ms. */
@@ -23,14 +23,14 @@ export interface Holder {
   call: (method: string, path: string, body?: Record<string, unknown>) => Promise<unknown>;
   settle: (body: string) => Promise<void>;
   endAndClaim: (path: string, body: string, options: NextOptions) => Promise<Claimed[]>;
-  keep: (order: Order) => void;
+  keep: (command: HeartbeatCommand) => void;
   drop: (job: Claimed) => void;
   masked: (text: string) => string;
   warn: (told: string) => void;
 }
 
 /** Why a client no longer holds a job: it went to another worker, was cancelled, its lease ended, or its worker gave it back. */
-export type Why = Lost["why"];
+export type Why = LostLease["why"];
 
 /** The job that the running code works on, for log records. Always `undefined` in a browser. */
 export function currentJob(): Claimed | undefined {

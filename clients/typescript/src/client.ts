@@ -9,10 +9,10 @@ import { Claimed } from "./claimed.js";
 import { asClaim, type ClaimOptions, type NextOptions } from "./claims.js";
 import { ApiError, type ErrorBody } from "./errors.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
+import { Mark, newMarks, setIfOpen, type HeldLease, type LostLease, type Marks, type HeartbeatCommand } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
 import { asSent, hasEnded, jobOf, type Job, type JobOptions, type RawJob } from "./jobs.js";
 import { amountOf, partOf, renamed } from "./names.js";
-import { Mark, newMarks, setIfOpen, type Held, type Lost, type Marks, type Order } from "./orders.js";
 import type { HeartbeaterHandle } from "./platform/platform.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
 import { masked } from "./secrets.js";
@@ -330,16 +330,16 @@ export class Client {
     return this.#servers.access.tokenFile !== undefined;
   }
 
-  /** Tells the heartbeater. For `Claimed`. */
-  keep(order: Order): void {
+  /** Sends a command to the heartbeater. For `Claimed`. */
+  keep(command: HeartbeatCommand): void {
     const { urls, access } = this.#target;
-    const onLost = (lost: Lost): void => {
+    const onLost = (lost: LostLease): void => {
       this.#held.get(lost.token)?.lose(lost.why);
       this.#held.delete(lost.token);
     };
     const settings = { servers: urls, access, nodeId: this.nodeId };
     this.#heartbeater ??= platform.startHeartbeater(settings, onLost, () => Array.from(this.#held.values(), (job) => leaseOf(job)));
-    this.#heartbeater.tell(order);
+    this.#heartbeater.send(command);
   }
 
   /** Gives back the jobs that its workers haven't begun, and blocks meanwhile. For `Worker`. */
@@ -352,7 +352,7 @@ export class Client {
     if (!this.#held.delete(token) || this.#gone.push(token) > 1) return;
     // A heartbeat that comes too late finds nothing, and nobody minds.
     setTimeout(() => {
-      this.#heartbeater?.tell({ drop: this.#gone.splice(0) });
+      this.#heartbeater?.send({ drop: this.#gone.splice(0) });
     }, GATHERS_FOR);
   }
 
@@ -436,7 +436,7 @@ function jobPath(call: "get" | "why", id: string): string {
   return `/work/${call}/${partOf("id of a job", id)}`;
 }
 
-function leaseOf({ id, token, job }: Claimed, place = 0): Held {
+function leaseOf({ id, token, job }: Claimed, place = 0): HeldLease {
   return [id, token, Number(job.raw["lease_expires_in_ms"]), place];
 }
 

@@ -1,9 +1,9 @@
 // The heartbeater extends each lease when a third of it has passed, at whichever server answers.
 //
-// While a job is held, a call also waits at a server for news of it: a cancelled job is known at once. That its connection is
+// While a job is held, a long poll also waits at a server for changes to it: a cancelled job is known at once. That its connection is
 // open tells the servers that this worker lives.
 
-import { Mark, markAt, replace, setIfOpen, type Lost, type Order, type MarkSlot } from "./orders.js";
+import { Mark, markAt, replace, setIfOpen, type LostLease, type HeartbeatCommand, type MarkSlot } from "./heartbeat-messages.js";
 import type { Answer, HeartbeatSettings, Platform } from "./platform/platform.js";
 import { Returns } from "./returns.js";
 
@@ -13,17 +13,17 @@ const SHARE = 1 / 3;
 const ANSWER_WITHIN = 2000;
 /** The most leases of one request. */
 const ITEMS_MAX = 1000;
-/** Once a job has been held for this, ms, a call waits for news … */
+/** Once a job has been held for this, ms, a long poll starts, and waits … */
 const WATCHED_AFTER = 100;
 /** … for a third of the shortest lease, and at most this, ms. */
 const WATCH_MAX = 20_000;
 /**
- * The pause after a call for news that ended at once, ms: the first, and the longest. Servers that miss the call look for the
+ * The pause after a long poll that ended at once, ms: the first, and the longest. Servers that miss the call look for the
  * worker for 450 ms.
  */
 const WATCH_PAUSE = 100;
 const WATCH_PAUSE_MAX = 400;
-/** How long nobody is asked for news after a server refused to wait, ms: it is of release 0.2 or older. */
+/** How long no long poll is sent after a server refused to wait, ms: it is of release 0.2 or older. */
 const REFUSED_FOR = 60_000;
 /** A job that is lost at most this long before the known end of its lease, ms, has reached its time limit. */
 const LIMIT_SLACK = 250;
@@ -32,10 +32,10 @@ const LOOKS_EVERY = 1000;
 
 /** How a heartbeater reports to the thread that it runs on. */
 export interface HeartbeatCallbacks {
-  onLost: (lost: Lost) => void;
+  onLost: (lost: LostLease) => void;
   /** Hears of a function that has reached its time limit, and must not block the process. */
   onOverdue?: (lease: Lease) => void;
-  /** Hears of each call that waits for news. */
+  /** Hears of each long poll. */
   onWatch?: () => void;
   /** For how long the client's event loop has been blocked, ms, if the heartbeater has another one. */
   blockedMs?: () => number;
@@ -57,16 +57,16 @@ export interface Lease {
   progress?: { value: unknown; heard: MarkSlot | undefined };
 }
 
-interface Beaten {
+interface LeaseStatus {
   token: number;
   status: string;
   lease_expires_in_ms?: number;
 }
 
-/** What a server says to a heartbeat. */
-interface News {
-  items: Beaten[];
-  lost?: Beaten[];
+/** A server's response to a heartbeat. */
+interface HeartbeatResponse {
+  items: LeaseStatus[];
+  lost?: LeaseStatus[];
   /** Whether it refused the call, and the field that it named. */
   refused?: string;
 }
@@ -116,23 +116,23 @@ export class Heartbeater {
     return this.#returns.leave();
   }
 
-  /** Does what an order says. */
-  tell({ claim, marks, ...order }: Order): void {
+  /** Executes a command. */
+  send({ claim, marks, ...command }: HeartbeatCommand): void {
     if (claim !== undefined && marks !== undefined) {
       this.#returns.expect(claim, marks);
       return;
     }
     const now = performance.now();
-    for (const [id, token, lastsMs, place = 0] of order.hold ?? []) {
+    for (const [id, token, lastsMs, place = 0] of command.hold ?? []) {
       const [mark, endsAt] = [marks && { marks, place }, now + lastsMs];
       this.#leases.set(token, { id, token, lastsMs, heldAt: now, endsAt, limitAt: endsAt, mark, notBefore: 0 });
       if (mark !== undefined) this.#returns.add(id, token, mark);
     }
-    for (const token of order.drop ?? []) {
+    for (const token of command.drop ?? []) {
       this.#leases.delete(token);
       this.#returns.forget(token);
     }
-    const [token, value, heard] = order.progress ?? [];
+    const [token, value, heard] = command.progress ?? [];
     const lease = token === undefined ? undefined : this.#leases.get(token);
     if (lease !== undefined) Object.assign(lease, { progress: { value, heard }, notBefore: 0 });
     else if (heard !== undefined) setIfOpen(heard, Mark.Over);
@@ -168,18 +168,18 @@ export class Heartbeater {
     const isSoon = (lease: Lease): boolean => dueAt(lease) - now < (lease.lastsMs * SHARE) / 2;
     const due = Array.from(this.#leases.values()).filter(isSoon).slice(0, ITEMS_MAX);
     const told = due.map((lease) => lease.progress);
-    const news = await this.#heartbeat(due);
+    const response = await this.#heartbeat(due);
     // A progress that no server takes costs nobody a lease: the next heartbeat goes without.
-    const isSpoilt = news?.refused !== undefined && told.some((progress) => progress !== undefined);
+    const isSpoilt = response?.refused !== undefined && told.some((progress) => progress !== undefined);
     due.forEach((lease, place) => {
       const heard = told[place]?.heard;
-      if (news !== undefined && heard !== undefined) setIfOpen(heard, Mark.Over);
-      if (news !== undefined && lease.progress === told[place]) delete lease.progress;
-      if (news?.items[place] === undefined && !isSpoilt) {
+      if (response !== undefined && heard !== undefined) setIfOpen(heard, Mark.Over);
+      if (response !== undefined && lease.progress === told[place]) delete lease.progress;
+      if (response?.items[place] === undefined && !isSpoilt) {
         lease.notBefore = performance.now() + Math.min(500, (lease.lastsMs * SHARE) / 4);
       }
     });
-    this.#note(due, news, now);
+    this.#note(due, response, now);
     this.#isBeating = false;
     this.#plan();
   }
@@ -194,32 +194,32 @@ export class Heartbeater {
     // Should no answer come, there is time left for another heartbeat. This call carries no progress, which must not wait for it.
     for (const lease of held) if (!lease.progress) lease.notBefore = now + lease.lastsMs * SHARE * 1.3;
     this.#plan();
-    const news = await this.#heartbeat(held, waitsMs);
+    const response = await this.#heartbeat(held, waitsMs);
     for (const lease of held) lease.notBefore = 0;
-    this.#note(held, news, now);
-    for (const beaten of news?.lost ?? []) this.#lose(beaten);
+    this.#note(held, response, now);
+    for (const leaseStatus of response?.lost ?? []) this.#lose(leaseStatus);
     // Jobs that end all the time, and servers that stop, have it answered at once.
-    const isHasty = news === undefined || performance.now() - now < WATCH_PAUSE;
+    const isHasty = response === undefined || performance.now() - now < WATCH_PAUSE;
     this.#watchPause = isHasty ? Math.min(Math.max(this.#watchPause * 2, WATCH_PAUSE), WATCH_PAUSE_MAX) : 0;
-    this.#watchFrom = performance.now() + (news?.refused === undefined ? this.#watchPause : REFUSED_FOR);
+    this.#watchFrom = performance.now() + (response?.refused === undefined ? this.#watchPause : REFUSED_FOR);
     this.#isWatching = false;
     this.#plan();
   }
 
   /** Takes note of what a server said of some leases. */
-  #note(leases: Lease[], news: News | undefined, askedAt: number): void {
+  #note(leases: Lease[], response: HeartbeatResponse | undefined, askedAt: number): void {
     leases.forEach((lease, place) => {
-      const beaten = news?.items[place];
-      if (beaten?.status === "extended") {
-        const { lease_expires_in_ms: leftMs = Infinity } = beaten;
+      const leaseStatus = response?.items[place];
+      if (leaseStatus?.status === "extended") {
+        const { lease_expires_in_ms: leftMs = Infinity } = leaseStatus;
         lease.endsAt = askedAt + lease.lastsMs;
         lease.limitAt = leftMs < lease.lastsMs ? askedAt + leftMs : Infinity;
-      } else if (beaten !== undefined) this.#lose(beaten);
+      } else if (leaseStatus !== undefined) this.#lose(leaseStatus);
       else if (lease.endsAt <= performance.now()) this.#lose({ token: lease.token, status: "expired" });
     });
   }
 
-  #lose({ token, status }: Beaten): void {
+  #lose({ token, status }: LeaseStatus): void {
     const why = status === "cancel_requested" || status === "expired" || status === "released" ? status : "lost";
     const lease = this.#leases.get(token);
     if (lease === undefined) return;
@@ -254,13 +254,13 @@ export class Heartbeater {
   }
 
   /** Extends leases; `undefined` when no server answers. */
-  async #heartbeat(leases: Lease[], waitsMs?: number): Promise<News | undefined> {
+  async #heartbeat(leases: Lease[], waitsMs?: number): Promise<HeartbeatResponse | undefined> {
     const items = leases.map(({ id, token, progress }) => ({
       work_id: id, token, ...(progress && waitsMs === undefined && { progress: progress.value }),
     }));
     const body = JSON.stringify({ node_id: this.#settings.nodeId, items, wait_ms: waitsMs });
     const answer = await this.#call("POST", "/work/heartbeat", body, [200, 400, 413], waitsMs);
-    return answer && (answer.status === 200 ? (JSON.parse(answer.body) as News) : { items: [], refused: fieldOf(answer) });
+    return answer && (answer.status === 200 ? (JSON.parse(answer.body) as HeartbeatResponse) : { items: [], refused: fieldOf(answer) });
   }
 
   /** Asks each server once, until one answers with JSON and one of these statuses; `undefined` when none does. */

@@ -4,9 +4,9 @@ import { Added } from "./added.js";
 import { Claimed } from "./claimed.js";
 import { Client } from "./client.js";
 import { ApiError } from "./errors.js";
+import { Mark, setIfOpen, type HeartbeatCommand } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
 import { asSent, type JobOptions, type RawJob, type State } from "./jobs.js";
-import { Mark, setIfOpen, type Order } from "./orders.js";
 
 /** A job that no server knows. */
 interface InlineJob extends RawJob {
@@ -55,7 +55,7 @@ export class InlineClient extends Client {
     for (const job of then) await this.#run(job);
   }
 
-  override keep({ progress }: Order): void {
+  override keep({ progress }: HeartbeatCommand): void {
     const heard = progress?.[2];
     // Nobody else can get the jobs, and no progress is under way.
     if (heard !== undefined) setIfOpen(heard, Mark.Over);

@@ -2,7 +2,7 @@
 //
 // A blocked worker doesn't read the answer to its claim either. The same `request_id` brings the heartbeater the same jobs.
 
-import { Mark, markAt, setIfOpen, type Marks, type MarkSlot } from "./orders.js";
+import { Mark, markAt, setIfOpen, type Marks, type MarkSlot } from "./heartbeat-messages.js";
 import type { Answer } from "./platform/platform.js";
 
 /** A job goes back when it hasn't begun within this, ms, and a claim is repeated when the worker has been blocked that long. */

@@ -1,4 +1,4 @@
-// A browser opens few connections to a host, and calls that wait for news hold theirs.
+// A browser opens few connections to a host, and long polls hold theirs.
 
 import { platform } from "#platform";
 
@@ -7,7 +7,7 @@ const ROUND = 1000;
 /** The shortest turn, ms. */
 const TURN_MIN = 50;
 
-/** Lets as many requests wait at a time as there are places for. With more, they take short turns, and all hear their news. */
+/** Lets as many requests wait at a time as there are places for. With more, they take short turns, so that each gets its response. */
 export class Turns {
   readonly #places: number;
   readonly #queue: (() => void)[] = [];

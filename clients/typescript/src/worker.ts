@@ -7,9 +7,9 @@ import type { ClaimOptions, NextOptions } from "./claims.js";
 import { Client } from "./client.js";
 import { ApiError, QuorateError } from "./errors.js";
 import { described, failureOf } from "./failures.js";
+import { Mark } from "./heartbeat-messages.js";
 import { isGenerator } from "./json.js";
 import { amountOf } from "./names.js";
-import { Mark } from "./orders.js";
 import { Pauses } from "./pauses.js";
 
 /** How long one claim waits for jobs, ms. */

@@ -24,7 +24,7 @@ async function run({ count, work = () => pause(LONG), answers = () => undefined,
     let text = "";
     for await (const part of request) text += part;
     const [path, body] = [request.url.replace("/work/", ""), JSON.parse(text)];
-    // The heartbeater waits for news.
+    // The heartbeater's long poll.
     if (path === "heartbeat") return;
     // After a stall, the heartbeater repeats the worker's claim without waiting. If it gets no job, it gives none back.
     const isOfHeartbeater = path === "claim_batch" && body.wait_ms === undefined && stop.mock.callCount() === 0;

@@ -108,7 +108,7 @@ test("a lease is kept while a function computes", async () => {
   });
 });
 
-// Situation: a progress is due when the heartbeater begins to wait for news. Claim: it doesn't wait with that call.
+// Situation: a progress is due when the heartbeater begins a long poll. Claim: it doesn't wait with that call.
 test("a progress isn't held up by the call that waits", async (context) => {
   const web = await import("../dist/index.js");
   const beats = [];

@@ -1,6 +1,6 @@
 """The heartbeat process extends leases, so that a CPU-bound function keeps its job while it holds the GIL.
 
-Its client tells it what to keep by lines of JSON, and hears from it what was lost. It also does what a worker can't while it
+Its client sends it commands as lines of JSON, and gets events such as lost leases. It also does what a worker can't while it
 is blocked or dead: it gives back jobs that haven't begun (see `_board`), and watches time limits. It runs from the
 sources that `_leases` names, without the rest of the package.
 
@@ -66,7 +66,7 @@ _KILLED = "the worker's process was ended, because another job blocked it beyond
 #: A time that doesn't come.
 _NEVER = float("inf")
 
-Order = dict[str, Any]
+Message = dict[str, Any]
 
 
 @dataclass(slots=True)
@@ -93,22 +93,22 @@ class _Lease:
     #: When its time limit is reached, as far as is known, and whether a server was asked for that.
     limit_at: float = _NEVER
     was_asked: bool = False
-    #: When the worker was told that the function is overdue.
-    told_at: float = _NEVER
+    #: When the worker was notified that the function is overdue.
+    notified_at: float = _NEVER
     progress: Any = None
     has_progress: bool = False
 
-    def put_off(self, sent_at: float) -> None:
+    def postpone_heartbeat(self, sent_at: float) -> None:
         """Note that a call extends it, so that no heartbeat is due for a while, unless progress waits for one."""
         if not self.has_progress:
             self.due_at = sent_at + self.seconds * _SHARE
 
 
 class Heartbeater:
-    """Extends leases at whichever server answers, and hears at once which are lost."""
+    """Extends leases at whichever server answers, and learns at once which are lost."""
 
-    def __init__(self, access: ConnectionSettings, node_id: str, news: IO[bytes], board: Board, parent: int) -> None:
-        self._access, self._node_id, self._news, self._board, self._parent = access, node_id, news, board, parent
+    def __init__(self, access: ConnectionSettings, node_id: str, events: IO[bytes], board: Board, parent: int) -> None:
+        self._access, self._node_id, self._events, self._board, self._parent = access, node_id, events, board, parent
         self._beats, self._long_polls, self._requests = (
             HeartbeatConnection(access),
             HeartbeatConnection(access),
@@ -116,59 +116,59 @@ class Heartbeater:
         )
         self._may_kill = self._has_killed = False
         self._gives_up_at = _NEVER
-        self._telling = threading.Lock()
+        self._emit_lock = threading.Lock()
         self._leases: dict[int, _Lease] = {}
         #: Jobs that were lost while their functions ran.
         self._lost: dict[int, _Lease] = {}
-        self._orders: deque[Order | None] = deque()
+        self._commands: deque[Message | None] = deque()
         self._is_beating = False
-        #: Guards all of these, and tells of changes.
+        #: Guards all of these, and signals changes.
         self._changed = threading.Condition()
         for loop in (self._long_poll_loop, self._monitor_loop):
             threading.Thread(target=loop, daemon=True).start()
 
-    def order(self, order: Order | None) -> None:
-        """Have an order carried out by `run`; `None` ends it. Any thread may call this."""
+    def submit(self, command: Message | None) -> None:
+        """Queue a command for `run`; `None` ends it. Any thread may call this."""
         with self._changed:
-            self._orders.append(order)
+            self._commands.append(command)
             self._changed.notify_all()
 
     def run(self) -> None:
-        """Carry out orders, and extend leases in time, until the orders end. Then give back what was held."""
+        """Execute commands, and extend leases in time, until the commands end. Then give back what was held."""
         while True:
             with self._changed:
-                while not self._orders and (due := min((it.due_at for it in self._leases.values()), default=_NEVER)) > (
+                while not self._commands and (due := min((it.due_at for it in self._leases.values()), default=_NEVER)) > (
                     now := time.monotonic()
                 ):
                     self._changed.wait(min(due - now, 3600))
-                order = self._orders.popleft() if self._orders else {}
-            if order is None:
+                command = self._commands.popleft() if self._commands else {}
+            if command is None:
                 return self._end_all()
-            if order:
-                self._take(order)
+            if command:
+                self._apply(command)
             else:
                 self._beat()
 
-    def _take(self, order: Order) -> None:
+    def _apply(self, command: Message) -> None:
         now = time.monotonic()
         with self._changed:
-            self._may_kill = order.get("may_kill", self._may_kill)
-            for fields in order.get("hold", ()):
+            self._may_kill = command.get("may_kill", self._may_kill)
+            for fields in command.get("hold", ()):
                 lease = _Lease(*fields)
                 lease.ends_at, lease.due_at = lease.since + lease.seconds, lease.since + lease.seconds * _SHARE
                 self._leases[lease.token] = lease
-            for token in order.get("drop", ()):
+            for token in command.get("drop", ()):
                 self._leases.pop(token, None)
-            if "progress" in order:
-                token, progress = order["progress"]
+            if "progress" in command:
+                token, progress = command["progress"]
                 if (held := self._leases.get(token)) is not None:
                     held.progress, held.has_progress, held.due_at = progress, True, now
             self._changed.notify_all()
-        if "end" in order:
-            self._end(*order["end"])
-        if "echo" in order:
+        if "end" in command:
+            self._end(*command["end"])
+        if "echo" in command:
             # Only this thread sends progress, so none is on its way.
-            self._tell({"echo": order["echo"]})
+            self._emit({"echo": command["echo"]})
 
     def _beat(self) -> None:
         """Extend what is due, and what soon will be."""
@@ -199,10 +199,10 @@ class Heartbeater:
         """Have a job given back: as a failed attempt, or as none if there is no reason."""
         with self._changed:
             self._leases.pop(token, None)
-        body: Order = {"work_id": job, "token": token} | ({} if why is None else {"error": why, "retry_in_ms": 0})
+        body: Message = {"work_id": job, "token": token} | ({} if why is None else {"error": why, "retry_in_ms": 0})
         self._requests.add(partial(self._call_with_retries, "/work/release" if why is None else "/work/fail", body))
 
-    def _call_with_retries(self, path: str, body: Order | None, connection: HeartbeatConnection) -> Order:
+    def _call_with_retries(self, path: str, body: Message | None, connection: HeartbeatConnection) -> Message:
         """Make a call until a server answers or the time is up. Returns the answer; empty if there is none."""
         until = time.monotonic() + _TRIES_FOR
         while time.monotonic() < min(until, self._gives_up_at):
@@ -270,11 +270,11 @@ class Heartbeater:
                 self._call_with_retries("/work/fail", {"work_id": lease.job, "token": lease.token, "error": error}, connection)
 
     def _watch_overdue(self, lease: _Lease, now: float) -> None:
-        """Tell the worker of a function that outlasts its time limit, and end a worker that doesn't react."""
-        if lease.told_at == _NEVER and now > lease.limit_at + _GRACE:
-            lease.told_at = now
-            self._tell({"overdue": lease.token})
-        elif now > lease.told_at + _FREES_WITHIN and self._is_running(lease):
+        """Notify the worker of a function that outlasts its time limit, and end a worker that doesn't react."""
+        if lease.notified_at == _NEVER and now > lease.limit_at + _GRACE:
+            lease.notified_at = now
+            self._emit({"overdue": lease.token})
+        elif now > lease.notified_at + _FREES_WITHIN and self._is_running(lease):
             lease.slot = None
             then = f"process {self._parent} is killed" if self._may_kill else "no other job runs until it returns"
             with suppress(OSError):
@@ -285,22 +285,22 @@ class Heartbeater:
                     os.kill(self._parent, getattr(signal, "SIGKILL", signal.SIGTERM))
 
     def _lose(self, lost: list[tuple[int, str]]) -> bool:
-        """Tell the worker of jobs that are no longer its own, each with the reason. Returns whether any was held."""
-        news: list[Order] = []
+        """Notify the worker of jobs that are no longer its own, each with the reason. Returns whether any was held."""
+        events: list[Message] = []
         with self._changed:
             for token, why in lost:
                 if (lease := self._leases.pop(token, None)) is not None:
                     self._lost[token] = lease
-                    news.append({"lost": token, "why": why, "at_limit": time.monotonic() >= lease.limit_at})
-        self._tell(*news)
-        return bool(news)
+                    events.append({"lost": token, "why": why, "at_limit": time.monotonic() >= lease.limit_at})
+        self._emit(*events)
+        return bool(events)
 
-    def _tell(self, *news: Order) -> None:
+    def _emit(self, *events: Message) -> None:
         # The client may have ended just now.
-        with self._telling, suppress(BrokenPipeError):
-            for said in news:
-                self._news.write(json.dumps(said).encode() + b"\n")
-                self._news.flush()
+        with self._emit_lock, suppress(BrokenPipeError):
+            for event in events:
+                self._events.write(json.dumps(event).encode() + b"\n")
+                self._events.flush()
 
     def _long_poll_loop(self) -> None:
         """While there is a job that isn't short, have a call wait at a server: it says at once what becomes of the job.
@@ -318,7 +318,7 @@ class Heartbeater:
                     continue
                 held = list(self._leases.values())[:_ITEMS_MAX]
                 for lease in held:
-                    lease.put_off(time.monotonic())
+                    lease.postpone_heartbeat(time.monotonic())
             gossip = gossip or _gossip(self._access, self._node_id)
             waits = min(_WAIT_MAX, *(lease.seconds * _WAIT_SHARE for lease in held))
             knows = self._extend(self._long_polls, held, {"wait_ms": round(waits * 1000)}, waits)
@@ -327,11 +327,11 @@ class Heartbeater:
             # A server that stops answers early.
             time.sleep(_WATCHED_AFTER if knows else _REFUSED_FOR)
 
-    def _extend(self, connection: HeartbeatConnection, leases: list[_Lease], more: Order, waits: float = 0) -> bool:
+    def _extend(self, connection: HeartbeatConnection, leases: list[_Lease], more: Message, waits: float = 0) -> bool:
         """Send a heartbeat, and take note of what is lost. `False`: the server doesn't know such calls."""
         now = time.monotonic()
         # A waiting call has no progress: if it is cut and repeated, it would overwrite newer progress.
-        items: list[Order] = [
+        items: list[Message] = [
             {"work_id": it.job, "token": it.token, **({"progress": it.progress} if it.has_progress and not waits else {})}
             for it in leases
         ]
@@ -356,7 +356,7 @@ class Heartbeater:
                         # There may be newer progress already.
                         lease.has_progress &= "progress" not in sent or lease.progress is not sent["progress"]
                         lease.ends_at = now + lease.seconds
-                        lease.put_off(now)
+                        lease.postpone_heartbeat(now)
                         # Only a time limit makes a heartbeat extend a lease by less than its length.
                         if (left := item.get("lease_expires_in_ms", _NEVER) / 1000) < lease.seconds:
                             lease.limit_at = now + left
@@ -365,7 +365,7 @@ class Heartbeater:
                 lost += [(item["token"], item["status"]) for item in answer[1].get("lost", ())]
         self._lose(lost)
         if answer is not None and answer[0] == 401:
-            self._tell({"refused": answer[1]})
+            self._emit({"refused": answer[1]})
         return True
 
 
@@ -439,26 +439,26 @@ def _wait_for_the_end_of(parent: int) -> None:
             select.select([process], [], [])
 
 
-def main(orders: IO[bytes], news: IO[bytes], board: Board | None = None) -> None:
-    """Keep leases until the orders end, or the process that gives them. Within that process, it gets the board itself."""
-    first = json.loads(orders.readline())
+def main(commands: IO[bytes], events: IO[bytes], board: Board | None = None) -> None:
+    """Keep leases until the commands end, or the process that gives them. Within that process, it gets the board itself."""
+    first = json.loads(commands.readline())
     parent, given = first["parent"], first["access"]
     access = ConnectionSettings(given["servers"], AccessToken(*given["token"]), Trust(*given["trust"]))
-    heartbeater = Heartbeater(access, first["node_id"], news, board or Board(first["board"]), parent)
+    heartbeater = Heartbeater(access, first["node_id"], events, board or Board(first["board"]), parent)
 
     def read() -> None:
-        for line in orders:
+        for line in commands:
             if line.endswith(b"\n"):  # The worker may have died within its last line.
-                heartbeater.order(json.loads(line))
-        heartbeater.order(None)
+                heartbeater.submit(json.loads(line))
+        heartbeater.submit(None)
 
     def watch() -> None:
-        # A child that the worker has forked may hold the other end of `orders` open.
+        # A child that the worker has forked may hold the other end of `commands` open.
         _wait_for_the_end_of(parent)
-        while reader.is_alive() and select.select([orders], [], [], 0)[0]:
-            reader.join(_LOOKS_EVERY)  # Its last orders are still in the pipe.
+        while reader.is_alive() and select.select([commands], [], [], 0)[0]:
+            reader.join(_LOOKS_EVERY)  # Its last commands are still in the pipe.
         reader.join(_REPEATS_EVERY)
-        heartbeater.order(None)
+        heartbeater.submit(None)
 
     reader = threading.Thread(target=read, daemon=True)
     reader.start()

@@ -57,11 +57,11 @@ class Leases:
         self.node_id = node_id or f"{host[:64]}-{os.getpid()}-{new_id()[-6:]}"
         self._settings = settings
         self._lock = threading.RLock()
-        self._orders: IO[bytes] | None = None
+        self._commands: IO[bytes] | None = None
         #: By token.
         self._held: dict[int, tuple[Fields, OnLost]] = {}
         # Jobs that have ended, which the heartbeat process doesn't know yet.
-        self._gone: list[int] = []
+        self._dropped: list[int] = []
         self._started_at, self._uses_thread = 0.0, False
         #: Each is called when a server refuses the heartbeat process's access token, in a thread of its own.
         self.on_refusal: set[Callable[[ApiError], object]] = set()
@@ -79,7 +79,7 @@ class Leases:
         """
         with self._lock:
             self._may_kill = may_kill
-            self._tell({"may_kill": may_kill})
+            self._send({"may_kill": may_kill})
 
     @contextmanager
     def claims(self) -> Iterator[OpenClaim]:
@@ -103,30 +103,30 @@ class Leases:
         """Keep these jobs until they are dropped, each with what to call when it is lost."""
         with self._lock:
             self._held |= {job[0][1]: job for job in jobs}
-            self._tell({"hold": [fields for fields, _ in jobs]})
+            self._send({"hold": [fields for fields, _ in jobs]})
 
     def drop(self, token: int) -> None:
         """Forget a job: it has ended."""
         with self._lock:
             if self._held.pop(token, None) is None:
                 return
-            self._gone.append(token)
-            if len(self._gone) > 1:
+            self._dropped.append(token)
+            if len(self._dropped) > 1:
                 return  # They are gathered.
             if has_loop():
-                asyncio.get_running_loop().call_later(_GATHERS_FOR, self._tell_gone)
+                asyncio.get_running_loop().call_later(_GATHERS_FOR, self._flush_dropped)
             else:
-                self._tell_gone()
+                self._flush_dropped()
 
-    def _tell_gone(self) -> None:
+    def _flush_dropped(self) -> None:
         with self._lock:
-            if self._orders is not None and self._gone:
-                self._tell({})
+            if self._commands is not None and self._dropped:
+                self._send({})
 
     def progress(self, token: int, progress: Any) -> None:
         """Report how far a job is, with a heartbeat at once."""
         with self._lock:
-            self._tell({"progress": [token, progress]})
+            self._send({"progress": [token, progress]})
 
     @contextmanager
     def echo(self, token: int) -> Iterator[threading.Event]:
@@ -134,7 +134,7 @@ class Leases:
         try:
             with self._lock:
                 heard = self._echoes[token] = threading.Event()
-                self._tell({"echo": token})
+                self._send({"echo": token})
             yield heard
         finally:
             self._echoes.pop(token, None)
@@ -146,82 +146,82 @@ class Leases:
         """
         with self._lock:
             if (held := self._held.pop(token, None)) is not None:
-                self._tell({"end": [held[0][0], token, why]})
+                self._send({"end": [held[0][0], token, why]})
 
     def close(self) -> None:
         """Give everything back that is still held, as failed attempts."""
         with self._lock:
             for token in list(self._held):
                 self.give_back(token, "the client was closed before the job had ended")
-            orders, self._orders = self._orders, None
-            if orders is not None:
-                orders.close()
+            commands, self._commands = self._commands, None
+            if commands is not None:
+                commands.close()
 
-    def _tell(self, order: dict[str, Any]) -> None:
-        if self._orders is None:
+    def _send(self, command: dict[str, Any]) -> None:
+        if self._commands is None:
             self._start()
-            order |= {"hold": [fields for fields, _ in self._held.values()], "may_kill": self._may_kill}
-        gone, self._gone = self._gone, []
-        self._write(order | ({"drop": gone} if gone else {}))
+            command |= {"hold": [fields for fields, _ in self._held.values()], "may_kill": self._may_kill}
+        dropped, self._dropped = self._dropped, []
+        self._write(command | ({"drop": dropped} if dropped else {}))
 
     def _write(self, line: Any) -> None:
-        assert self._orders is not None
-        # If the heartbeat process was killed, `_hear` notices and starts another one.
+        assert self._commands is not None
+        # If the heartbeat process was killed, `_read_events` notices and starts another one.
         with suppress(OSError):
             rest = memoryview(json.dumps(line).encode() + b"\n")
             while rest:
-                rest = rest[self._orders.write(rest) :]
+                rest = rest[self._commands.write(rest) :]
 
     def _start(self) -> None:
         _refuse_at_exit()
-        news: IO[bytes]
+        events: IO[bytes]
         self._started_at = time.monotonic()
         if self._uses_thread or (program := _program()) is None:
-            news, self._orders = _start_thread(self.board)
+            events, self._commands = _start_thread(self.board)
         else:
             python, sources = program
             # A session of its own: a signal that a terminal sends to all is the worker's to answer.
-            command = [python, "-IS", "-c", _START]
+            argv = [python, "-IS", "-c", _START]
             pipe, shared = subprocess.PIPE, [self.board.source] if isinstance(self.board.source, int) else []
-            process = subprocess.Popen(command, bufsize=0, stdin=pipe, stdout=pipe, start_new_session=True, pass_fds=shared)
+            process = subprocess.Popen(argv, bufsize=0, stdin=pipe, stdout=pipe, start_new_session=True, pass_fds=shared)
             assert process.stdin is not None
             assert process.stdout is not None
-            self._orders, news = process.stdin, process.stdout
+            self._commands, events = process.stdin, process.stdout
             self._write(sources)
             threading.Thread(target=process.wait, name="quorate-heartbeat", daemon=True).start()
         urls, token, trust = self._settings.urls, self._settings.token, self._settings.trust
         access = {"servers": urls, "token": [token.current, token.file], "trust": [trust.ca_file, trust.authorities.copy()]}
         self._write({"access": access, "node_id": self.node_id, "parent": os.getpid(), "board": self.board.source})
-        threading.Thread(target=self._hear, args=[news, self._orders], name="quorate-leases", daemon=True).start()
+        threading.Thread(target=self._read_events, args=[events, self._commands], name="quorate-leases", daemon=True).start()
 
-    def _hear(self, news: IO[bytes], orders: IO[bytes]) -> None:
-        for line in news:
-            said = json.loads(line)
-            if "refused" in said:
-                told = f"{said['refused'].get('error')} {self._settings.token.advice()}"
+    def _read_events(self, events: IO[bytes], commands: IO[bytes]) -> None:
+        for line in events:
+            event = json.loads(line)
+            if "refused" in event:
+                told = f"{event['refused'].get('error')} {self._settings.token.advice()}"
                 for listener in list(self.on_refusal):
-                    listener(api_error(401, said["refused"] | {"error": told}))
+                    listener(api_error(401, event["refused"] | {"error": told}))
                 continue
-            if "echo" in said:
-                self._echoes.get(said["echo"], threading.Event()).set()
+            if "echo" in event:
+                self._echoes.get(event["echo"], threading.Event()).set()
                 continue
-            if "overdue" in said:
+            if "overdue" in event:
                 for watcher in list(self.on_overdue):
-                    watcher(said["overdue"])
+                    watcher(event["overdue"])
                 continue
             with self._lock:
-                held = self._held.pop(said["lost"], None)
+                held = self._held.pop(event["lost"], None)
             if held is not None:
-                if said["at_limit"]:
+                if event["at_limit"]:
                     log.warning("%s has reached its run_max: its attempt has ended", held[0][0])
-                held[1](said["why"])
+                held[1](event["why"])
         with self._lock:
-            if self._orders is orders:
-                self._orders = None
+            if self._commands is commands:
+                self._commands = None
                 # Python itself doesn't start in that way, in an environment of its own.
                 self._uses_thread = time.monotonic() - self._started_at < _STARTS_WITHIN
                 if self._held:
-                    self._tell({})
+                    self._send({})
 
 
 def _refuse_at_exit() -> None:
@@ -245,7 +245,7 @@ def _program() -> tuple[str, dict[str, str]] | None:
 
 def _start_thread(board: Board) -> tuple[IO[bytes], IO[bytes]]:
     """Send heartbeats from a thread if no process can start. A function that holds the GIL may then lose its job."""
-    (orders, orders_in), (news, news_in) = os.pipe(), os.pipe()
-    ends = (os.fdopen(orders, "rb"), os.fdopen(news_in, "wb", buffering=0))
+    (commands, commands_in), (events, events_in) = os.pipe(), os.pipe()
+    ends = (os.fdopen(commands, "rb"), os.fdopen(events_in, "wb", buffering=0))
     threading.Thread(target=_heartbeat.main, args=(*ends, board), name="quorate-heartbeat", daemon=True).start()
-    return os.fdopen(news, "rb"), os.fdopen(orders_in, "wb", buffering=0)
+    return os.fdopen(events, "rb"), os.fdopen(commands_in, "wb", buffering=0)

@@ -176,18 +176,18 @@ class _Child:
         #: Once it has done all the jobs that it may: when it is killed, because a leaked thread can keep it from ending.
         self.ends_by: float | None = None
         context: Any = multiprocessing.get_context("spawn" if self.is_spawned else "fork")
-        self._news, news = context.Pipe(duplex=False)
-        arguments = app, outline, options, jobs_max, number, news, multiprocessing.get_start_method()
+        self._status_pipe, status_pipe = context.Pipe(duplex=False)
+        arguments = app, outline, options, jobs_max, number, status_pipe, multiprocessing.get_start_method()
         self.process = context.Process(target=_work, args=arguments)
-        with news:
+        with status_pipe:
             self.process.start()
         self.began_at = time.monotonic()
 
     def listen(self) -> None:
         """Take note of what it has said."""
         with suppress(EOFError, OSError):
-            while self._news.poll():
-                setattr(self, *self._news.recv())
+            while self._status_pipe.poll():
+                setattr(self, *self._status_pipe.recv())
 
     def stop(self) -> None:
         """Have it claim no more, and end once its jobs have ended."""
@@ -227,7 +227,7 @@ def _work(
     options: Mapping[str, Any],
     jobs_max: int | None,
     number: int,
-    news: Any,
+    status_pipe: Any,
     start_method: str,
 ) -> None:
     """Work in a process of its own, which `number` others came before."""
@@ -243,9 +243,9 @@ def _work(
     except Exception as error:
         if outline is None or not isinstance(app, bytes):
             raise
-        news.send(("trouble", f"{type(error).__name__}: {error}"[:1000]))
+        status_pipe.send(("trouble", f"{type(error).__name__}: {error}"[:1000]))
         sys.exit(1)
-    news.send(("has_app", True))
+    status_pipe.send(("has_app", True))
     log_to_terminal()
     worker._owns_process = worker._is_replaced = True
     # If all processes began with the same queue, those that do a single job would never get to the others.
@@ -264,8 +264,8 @@ def _work(
         try:
             asyncio.run(run.work())
         except NotPermitted as refusal:
-            news.send(("refusal", refusal))
+            status_pipe.send(("refusal", refusal))
             sys.exit(1)
     if not run.jobs_left:
         with suppress(OSError):  # The parent may have died.
-            news.send(("ends_by", time.monotonic() + _ENDS_WITHIN))
+            status_pipe.send(("ends_by", time.monotonic() + _ENDS_WITHIN))

@@ -4,7 +4,7 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { parentPort, workerData } from "node:worker_threads";
 
 import { Heartbeater, type Lease } from "../heartbeat.js";
-import type { Lost, Order } from "../orders.js";
+import type { LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
 import { ask } from "./http.js";
 import { Overdue } from "./overdue.js";
 import type { HeartbeatSettings } from "./platform.js";
@@ -35,7 +35,7 @@ function blockedMs(): number {
   return performance.now() - askedAt;
 }
 
-function onLost(lost: Lost): void {
+function onLost(lost: LostLease): void {
   parentPort?.postMessage(lost);
 }
 
@@ -45,8 +45,8 @@ function onOverdue(lease: Lease): void {
 
 const heartbeater = new Heartbeater(settings, ask, { onLost, onOverdue, onWatch: beginGossip, blockedMs });
 const overdue = new Overdue(blockedMs, () => heartbeater.hasRunningJobs);
-parentPort?.on("message", ({ left, ...order }: Order & { left?: Int32Array }) => {
-  if (left === undefined) heartbeater.tell(order);
+parentPort?.on("message", ({ left, ...command }: HeartbeatCommand & { left?: Int32Array }) => {
+  if (left === undefined) heartbeater.send(command);
   else {
     void heartbeater.leave().finally(() => {
       Atomics.store(left, 0, 1);

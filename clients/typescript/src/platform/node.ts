@@ -7,7 +7,7 @@ import { inspect } from "node:util";
 import { Worker } from "node:worker_threads";
 
 import { Heartbeater } from "../heartbeat.js";
-import type { Lost, Order } from "../orders.js";
+import type { LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
 import { authoritiesIn } from "./authorities.js";
 import { ask } from "./http.js";
 import { originOf } from "./origin.js";
@@ -62,7 +62,7 @@ export const platform: Platform = {
   waits: { ends: 1000, jobs: 1000, longestMs: 60_000 },
 
   startHeartbeater(settings, onLost, held) {
-    let tell = (order: Order): void => { thread?.postMessage(order); };
+    let send = (command: HeartbeatCommand): void => { thread?.postMessage(command); };
     const leave = (): void => {
       if (thread === undefined) return;
       const left = new Int32Array(new SharedArrayBuffer(4));
@@ -75,9 +75,9 @@ export const platform: Platform = {
       process.emitWarning(`no thread for the leases of jobs: ${String(error)}. They are kept between other work.`);
       const heartbeater = new Heartbeater(settings, ask, { onLost });
       thread = undefined;
-      tell = (order) => { heartbeater.tell(order); };
+      send = (command) => { heartbeater.send(command); };
       close = () => { heartbeater.close(); return Promise.resolve(); };
-      tell({ hold: held() });
+      send({ hold: held() });
     };
     let thread: Worker | undefined;
     try {
@@ -85,7 +85,7 @@ export const platform: Platform = {
       const asked = new Int32Array(new SharedArrayBuffer(4));
       // Without `execArgv` it would inherit `--input-type=module`, and whatever else is meant for the program.
       thread = new Worker(HEARTBEAT_THREAD, { eval: true, execArgv: [], workerData: { settings, asked } });
-      thread.on("message", (lost: Lost | null) => {
+      thread.on("message", (lost: LostLease | null) => {
         if (lost === null) Atomics.store(asked, 0, 0);
         else onLost(lost);
       });
@@ -94,7 +94,7 @@ export const platform: Platform = {
     } catch (error) {
       useMainThread(error);
     }
-    return { tell: (order) => { tell(order); }, leave, close: () => close() };
+    return { send: (command) => { send(command); }, leave, close: () => close() };
   },
 
   inspect: (value) => inspect(value, { depth: 4, breakLength: 120, maxArrayLength: 1000 }),

@@ -3,7 +3,7 @@
 import { writeSync } from "node:fs";
 
 import type { Lease } from "../heartbeat.js";
-import { Mark, markAt } from "../orders.js";
+import { Mark, markAt } from "../heartbeat-messages.js";
 import { CURRENT_TOKEN } from "./platform.js";
 
 /** How long a function may block the process after its time limit, ms. */

@@ -1,6 +1,6 @@
 // What differs between Node and a browser.
 
-import type { Held, Lost, Order } from "../orders.js";
+import type { HeldLease, LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
 
 /** The symbol of `process` under which the heartbeat thread finds a function that returns the token of the running job. */
 export const CURRENT_TOKEN = "quorate.currentToken";
@@ -44,7 +44,7 @@ export class NotSent extends Error {}
 /** Something else than a server answers there. */
 export class Misdirected extends Error {}
 
-/** What a heartbeater is told when it begins. */
+/** The settings that a heartbeater starts with. */
 export interface HeartbeatSettings {
   servers: string[];
   access: Access;
@@ -53,7 +53,7 @@ export interface HeartbeatSettings {
 
 /** A heartbeater, wherever it runs. */
 export interface HeartbeaterHandle {
-  tell: (order: Order) => void;
+  send: (command: HeartbeatCommand) => void;
   /** Gives back the jobs that haven't begun, and blocks meanwhile: the process ends. */
   leave?: () => void;
   close: () => Promise<void>;
@@ -114,7 +114,7 @@ export interface Platform {
   /** How many requests may wait for ends of jobs at the same time, how many for new jobs, and how long one of them may, ms. */
   waits: { ends: number; jobs: number; longestMs: number };
   /** Keeps leases, even while this program computes where that can be done. `held` says what to keep, should it begin again. */
-  startHeartbeater: (settings: HeartbeatSettings, onLost: (lost: Lost) => void, held: () => Held[]) => HeartbeaterHandle;
+  startHeartbeater: (settings: HeartbeatSettings, onLost: (lost: LostLease) => void, held: () => HeldLease[]) => HeartbeaterHandle;
   /** Any value as a text, of several lines if need be. */
   inspect: (value: unknown) => string;
   /** The SHA-256 of a text in UTF-8, as hex digits. Throws in a browser, which can't compute it synchronously. */

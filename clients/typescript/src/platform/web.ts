@@ -34,7 +34,7 @@ export const platform: Platform = {
 
   startHeartbeater(settings, onLost) {
     const heartbeater = new Heartbeater(settings, platform.ask, { onLost });
-    return { tell: (order) => { heartbeater.tell(order); }, close: () => { heartbeater.close(); return Promise.resolve(); } };
+    return { send: (command) => { heartbeater.send(command); }, close: () => { heartbeater.close(); return Promise.resolve(); } };
   },
 
   inspect: (value) => JSON.stringify(value, (_, inner: unknown) => {

@@ -1,4 +1,4 @@
-// What a client and the heartbeater tell each other. The heartbeater may have another thread.
+// The messages between a client and its heartbeater. The heartbeater may have another thread.
 
 /**
  * The marks of a worker's claim, in memory that both threads share: first the claim's, then one for each of its jobs. A mark
@@ -49,12 +49,12 @@ export function markAt({ marks, place }: MarkSlot): number {
 }
 
 /** A lease to keep: a job, its token, how long the lease is, ms, and the place of the job's mark. */
-export type Held = [id: string, token: number, leaseMs: number, place?: number];
+export type HeldLease = [id: string, token: number, leaseMs: number, place?: number];
 
-/** What a heartbeater is told. */
-export interface Order {
+/** A command for the heartbeater. */
+export interface HeartbeatCommand {
   /** Keep these. With `marks`, give back those that don't begin soon. */
-  hold?: Held[];
+  hold?: HeldLease[];
   /** A worker sends this claim, as `POST /work/claim_batch` takes it. Needs `marks`. */
   claim?: string;
   marks?: Marks | undefined;
@@ -65,7 +65,7 @@ export interface Order {
 }
 
 /** A job that is no longer held, and why. */
-export interface Lost {
+export interface LostLease {
   token: number;
   why: "lost" | "cancel_requested" | "expired" | "released";
 }
