@@ -15,7 +15,7 @@ from servers import until
 from test_queue import running
 
 import quorate
-from quorate._board import Board
+from quorate._shared_memory import SharedRunStates
 
 TASKS = """
 import os, signal, sys, time, quorate
@@ -110,7 +110,7 @@ def test_a_job_that_went_back_does_not_begin_as_well(server, client, queue):
 
 
 def test_a_claim_that_the_heartbeat_process_may_have_taken_stays_late():
-    claim, now = Board.create().claims[0], time.monotonic()
+    claim, now = SharedRunStates.create().claims[0], time.monotonic()
     claim.open(b"{}", now - 1)
     assert (claim.abandoned(0, now), claim.abandoned(0, now - 2)) == (b"{}", None)
     claim.renew(now + 600)

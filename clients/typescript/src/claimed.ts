@@ -5,7 +5,9 @@ import { platform } from "#platform";
 import type { NextOptions } from "./claims.js";
 import { ApiError, needsNewerLog, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
-import { Mark, markAt, newMarks, setIfOpen, type LostLease, type HeartbeatCommand, type MarkSlot } from "./heartbeat-messages.js";
+import {
+  newRunStates, RunState, runStateAt, setIfOpen, type HeartbeatCommand, type LostLease, type RunStateSlot,
+} from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
 import { asSent, jobOf, type Job, type JobOptions, type Json, type RawJob, type State } from "./jobs.js";
 import { changeOf, resultOf } from "./json.js";
@@ -74,7 +76,7 @@ export class Claimed {
   /** Hears of a call that pauses the job's share. For `Worker`. */
   onPause: ((call: Promise<unknown>) => void) | undefined;
   readonly #client: Holder;
-  readonly #mark: MarkSlot | undefined;
+  readonly #runState: RunStateSlot | undefined;
   #why: Why | undefined;
   #progress: unknown;
   #isTask = false;
@@ -82,9 +84,9 @@ export class Claimed {
   /** Made when the function asks for it: most don't, and it takes a tenth of the time that a short job costs. */
   #losing: AbortController | undefined;
 
-  constructor(client: Holder, raw: RawJob, mark?: MarkSlot) {
+  constructor(client: Holder, raw: RawJob, runState?: RunStateSlot) {
     this.#client = client;
-    this.#mark = mark;
+    this.#runState = runState;
     this.job = jobOf(raw);
     ({ id: this.id, payload: this.payload, attempt: this.attempt } = this.job);
     this.token = Number(raw["token"]);
@@ -118,19 +120,19 @@ export class Claimed {
   }
 
   /** Marks the job as begun. Returns false if it is lost, or its heartbeater gives it back. For `Worker`. */
-  begin(mark: typeof Mark.Taken | typeof Mark.TakenStrictly): boolean {
-    return this.#why === undefined && (this.#mark === undefined || setIfOpen(this.#mark, mark) === Mark.Open);
+  begin(runState: typeof RunState.Taken | typeof RunState.TakenStrictly): boolean {
+    return this.#why === undefined && (this.#runState === undefined || setIfOpen(this.#runState, runState) === RunState.Open);
   }
 
   /** Whether the job's function still runs after its time limit. For `Worker`. */
   get isOverdue(): boolean {
-    return this.#mark !== undefined && markAt(this.#mark) === Mark.Overdue;
+    return this.#runState !== undefined && runStateAt(this.#runState) === RunState.Overdue;
   }
 
   /** Marks the job's function as ended. For `Worker`. */
   finish(): void {
     this.onLose = undefined;
-    if (this.#mark !== undefined) Atomics.store(this.#mark.marks, this.#mark.place, Mark.Over);
+    if (this.#runState !== undefined) Atomics.store(this.#runState.runStates, this.#runState.place, RunState.Over);
   }
 
   /** Makes it the job of a task: it has these dependencies, and notes if its result is changed. For `App`. */
@@ -227,10 +229,12 @@ export class Claimed {
 
   /** Has the heartbeater report a progress, and waits for that: an earlier one that is still under way would overwrite it. */
   async #overtake(progress: unknown): Promise<void> {
-    const heard = { marks: newMarks(0), place: 0 };
+    const heard = { runStates: newRunStates(0), place: 0 };
     this.#client.keep({ progress: [this.token, progress, heard] });
     const until = performance.now() + HEARD_WITHIN;
-    while (markAt(heard) === Mark.Open && this.isHeld && performance.now() < until) await new Promise((resolve) => setTimeout(resolve, 5));
+    while (runStateAt(heard) === RunState.Open && this.isHeld && performance.now() < until) {
+      await new Promise((resolve) => setTimeout(resolve, 5));
+    }
   }
 
   /** The body of a call that fails the job. Everybody who may read jobs sees the error, so it must not have the access token. */

@@ -9,7 +9,9 @@ import { Claimed } from "./claimed.js";
 import { asClaim, type ClaimOptions, type NextOptions } from "./claims.js";
 import { ApiError, type ErrorBody } from "./errors.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
-import { Mark, newMarks, setIfOpen, type HeldLease, type LostLease, type Marks, type HeartbeatCommand } from "./heartbeat-messages.js";
+import {
+  newRunStates, RunState, setIfOpen, type HeartbeatCommand, type HeldLease, type LostLease, type SharedRunStates,
+} from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
 import { asSent, hasEnded, jobOf, type Job, type JobOptions, type RawJob } from "./jobs.js";
 import { amountOf, partOf, renamed } from "./names.js";
@@ -375,24 +377,24 @@ export class Client {
     ofWorker: Record<string, unknown> | undefined, { most = 1, dependencies }: ClaimOptions, ask: () => Promise<Record<string, unknown>>,
   ): Promise<Claimed[]> {
     if (ofWorker === undefined) return this.#hold(await ask(), dependencies);
-    const claim = { marks: newMarks(most), place: 0 };
-    this.keep({ claim: JSON.stringify(ofWorker), marks: claim.marks });
+    const claim = { runStates: newRunStates(most), place: 0 };
+    this.keep({ claim: JSON.stringify(ofWorker), runStates: claim.runStates });
     try {
       const answer = await ask();
-      const isTaken = (answer["items"] as RawJob[]).length > 0 && setIfOpen(claim, Mark.Taken) === Mark.Open;
-      return isTaken ? this.#hold(answer, dependencies, claim.marks) : [];
+      const isTaken = (answer["items"] as RawJob[]).length > 0 && setIfOpen(claim, RunState.Taken) === RunState.Open;
+      return isTaken ? this.#hold(answer, dependencies, claim.runStates) : [];
     } finally {
-      setIfOpen(claim, Mark.Over);
+      setIfOpen(claim, RunState.Over);
     }
   }
 
-  #hold(answer: Record<string, unknown>, dependencies = false, marks?: Marks): Claimed[] {
+  #hold(answer: Record<string, unknown>, dependencies = false, runStates?: SharedRunStates): Claimed[] {
     const items = (answer["items"] as RawJob[]).filter((raw) => raw["lost"] !== true);
     // A server leaves out an empty list.
     if (dependencies) for (const raw of items) raw["dependencies"] ??= [];
-    const jobs = items.map((raw, at) => new Claimed(this, raw, marks && { marks, place: at + 1 }));
+    const jobs = items.map((raw, at) => new Claimed(this, raw, runStates && { runStates, place: at + 1 }));
     for (const job of jobs) this.#held.set(job.token, job);
-    if (jobs.length > 0) this.keep({ hold: jobs.map((job, at) => leaseOf(job, at + 1)), marks });
+    if (jobs.length > 0) this.keep({ hold: jobs.map((job, at) => leaseOf(job, at + 1)), runStates });
     return jobs;
   }
 

@@ -1,13 +1,13 @@
 // The messages between a client and its heartbeater. The heartbeater may have another thread.
 
 /**
- * The marks of a worker's claim, in memory that both threads share: first the claim's, then one for each of its jobs. A mark
+ * The run states of a worker's claim, in memory that both threads share: first the claim's, then one for each of its jobs. A run state
  * leaves `Open` by one atomic step. So either the worker begins a job or the heartbeater gives it back, never both.
  */
-export type Marks = Int32Array;
+export type SharedRunStates = Int32Array;
 
-/** The values of a mark. */
-export const Mark = {
+/** The values of a run state. */
+export const RunState = {
   /** The claim has no answer yet, or the job hasn't begun. */
   Open: 0,
   /** The worker has read the claim's jobs, or runs the job's function. */
@@ -22,46 +22,46 @@ export const Mark = {
   Overdue: 5,
 } as const;
 
-/** One mark: that of a job, or at place 0 that of its claim. */
-export interface MarkSlot {
-  marks: Marks;
+/** One run state: that of a job, or at place 0 that of its claim. */
+export interface RunStateSlot {
+  runStates: SharedRunStates;
   place: number;
 }
 
-/** Open marks for a claim of so many jobs. A browser may have no shared memory, and needs none. */
-export function newMarks(jobs: number): Marks {
+/** Open run states for a claim of so many jobs. A browser may have no shared memory, and needs none. */
+export function newRunStates(jobs: number): SharedRunStates {
   return new Int32Array(new (typeof SharedArrayBuffer === "undefined" ? ArrayBuffer : SharedArrayBuffer)(4 * (jobs + 1)));
 }
 
-/** Sets a mark if it is open, and returns the value that it had. */
-export function setIfOpen({ marks, place }: MarkSlot, mark: number): number {
-  return Atomics.compareExchange(marks, place, Mark.Open, mark);
+/** Sets a run state if it is open, and returns the value that it had. */
+export function setIfOpen({ runStates, place }: RunStateSlot, runState: number): number {
+  return Atomics.compareExchange(runStates, place, RunState.Open, runState);
 }
 
-/** Sets a mark if it has the value `from`, and returns whether it had. */
-export function replace({ marks, place }: MarkSlot, from: number, to: number): boolean {
-  return Atomics.compareExchange(marks, place, from, to) === from;
+/** Sets a run state if it has the value `from`, and returns whether it had. */
+export function replace({ runStates, place }: RunStateSlot, from: number, to: number): boolean {
+  return Atomics.compareExchange(runStates, place, from, to) === from;
 }
 
-/** The value of a mark. */
-export function markAt({ marks, place }: MarkSlot): number {
-  return Atomics.load(marks, place);
+/** The value of a run state. */
+export function runStateAt({ runStates, place }: RunStateSlot): number {
+  return Atomics.load(runStates, place);
 }
 
-/** A lease to keep: a job, its token, how long the lease is, ms, and the place of the job's mark. */
+/** A lease to keep: a job, its token, how long the lease is, ms, and the place of the job's run state. */
 export type HeldLease = [id: string, token: number, leaseMs: number, place?: number];
 
 /** A command for the heartbeater. */
 export interface HeartbeatCommand {
-  /** Keep these. With `marks`, give back those that don't begin soon. */
+  /** Keep these. With `runStates`, give back those that don't begin soon. */
   hold?: HeldLease[];
-  /** A worker sends this claim, as `POST /work/claim_batch` takes it. Needs `marks`. */
+  /** A worker sends this claim, as `POST /work/claim_batch` takes it. Needs `runStates`. */
   claim?: string;
-  marks?: Marks | undefined;
+  runStates?: SharedRunStates | undefined;
   /** Let these go. */
   drop?: number[];
-  /** Report this with a heartbeat at once, and set the mark when a server has answered. */
-  progress?: [token: number, progress: unknown, heard?: MarkSlot];
+  /** Report this with a heartbeat at once, and set the run state when a server has answered. */
+  progress?: [token: number, progress: unknown, heard?: RunStateSlot];
 }
 
 /** A job that is no longer held, and why. */

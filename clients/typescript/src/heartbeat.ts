@@ -3,7 +3,7 @@
 // While a job is held, a long poll also waits at a server for changes to it: a cancelled job is known at once. That its connection is
 // open tells the servers that this worker lives.
 
-import { Mark, markAt, replace, setIfOpen, type LostLease, type HeartbeatCommand, type MarkSlot } from "./heartbeat-messages.js";
+import { RunState, runStateAt, replace, setIfOpen, type LostLease, type HeartbeatCommand, type RunStateSlot } from "./heartbeat-messages.js";
 import type { Answer, HeartbeatSettings, Platform } from "./platform/platform.js";
 import { Returns } from "./returns.js";
 
@@ -50,11 +50,11 @@ export interface Lease {
   endsAt: number;
   /** When its time limit may end it. A claim doesn't name the limit, but a heartbeat extends a lease only up to it. */
   limitAt: number;
-  /** Its mark, if a worker has claimed it. */
-  mark: MarkSlot | undefined;
+  /** Its run state, if a worker has claimed it. */
+  runState: RunStateSlot | undefined;
   /** It is extended no earlier: a call is under way that does so, or the last one failed just now. */
   notBefore: number;
-  progress?: { value: unknown; heard: MarkSlot | undefined };
+  progress?: { value: unknown; heard: RunStateSlot | undefined };
 }
 
 interface LeaseStatus {
@@ -77,9 +77,9 @@ function dueAt({ endsAt, lastsMs, notBefore, progress }: Lease): number {
 }
 
 /** Whether the function of a job runs, and isn't overdue. */
-function isRunning(mark: MarkSlot): boolean {
-  const value = markAt(mark);
-  return value === Mark.Taken || value === Mark.TakenStrictly;
+function isRunning(runState: RunStateSlot): boolean {
+  const value = runStateAt(runState);
+  return value === RunState.Taken || value === RunState.TakenStrictly;
 }
 
 export class Heartbeater {
@@ -108,7 +108,7 @@ export class Heartbeater {
 
   /** Whether a function runs for a job that it keeps. */
   get hasRunningJobs(): boolean {
-    return Array.from(this.#leases.values()).some(({ mark }) => mark === undefined || isRunning(mark));
+    return Array.from(this.#leases.values()).some(({ runState }) => runState === undefined || isRunning(runState));
   }
 
   /** Gives back the jobs that haven't begun. */
@@ -117,16 +117,16 @@ export class Heartbeater {
   }
 
   /** Executes a command. */
-  send({ claim, marks, ...command }: HeartbeatCommand): void {
-    if (claim !== undefined && marks !== undefined) {
-      this.#returns.expect(claim, marks);
+  send({ claim, runStates, ...command }: HeartbeatCommand): void {
+    if (claim !== undefined && runStates !== undefined) {
+      this.#returns.expect(claim, runStates);
       return;
     }
     const now = performance.now();
     for (const [id, token, lastsMs, place = 0] of command.hold ?? []) {
-      const [mark, endsAt] = [marks && { marks, place }, now + lastsMs];
-      this.#leases.set(token, { id, token, lastsMs, heldAt: now, endsAt, limitAt: endsAt, mark, notBefore: 0 });
-      if (mark !== undefined) this.#returns.add(id, token, mark);
+      const [runState, endsAt] = [runStates && { runStates, place }, now + lastsMs];
+      this.#leases.set(token, { id, token, lastsMs, heldAt: now, endsAt, limitAt: endsAt, runState, notBefore: 0 });
+      if (runState !== undefined) this.#returns.add(id, token, runState);
     }
     for (const token of command.drop ?? []) {
       this.#leases.delete(token);
@@ -135,7 +135,7 @@ export class Heartbeater {
     const [token, value, heard] = command.progress ?? [];
     const lease = token === undefined ? undefined : this.#leases.get(token);
     if (lease !== undefined) Object.assign(lease, { progress: { value, heard }, notBefore: 0 });
-    else if (heard !== undefined) setIfOpen(heard, Mark.Over);
+    else if (heard !== undefined) setIfOpen(heard, RunState.Over);
     this.#plan();
   }
 
@@ -173,7 +173,7 @@ export class Heartbeater {
     const isSpoilt = response?.refused !== undefined && told.some((progress) => progress !== undefined);
     due.forEach((lease, place) => {
       const heard = told[place]?.heard;
-      if (response !== undefined && heard !== undefined) setIfOpen(heard, Mark.Over);
+      if (response !== undefined && heard !== undefined) setIfOpen(heard, RunState.Over);
       if (response !== undefined && lease.progress === told[place]) delete lease.progress;
       if (response?.items[place] === undefined && !isSpoilt) {
         lease.notBefore = performance.now() + Math.min(500, (lease.lastsMs * SHARE) / 4);
@@ -228,19 +228,21 @@ export class Heartbeater {
     // A lease that was never extended may have been as short as the limit, and may end before a server has answered.
     const hasEnded = why === "lost" || why === "expired";
     const isAtLimit = lease.limitAt === lease.endsAt ? hasEnded : performance.now() >= lease.limitAt - LIMIT_SLACK;
-    if (lease.mark !== undefined && (hasEnded || isAtLimit)) void this.#markOverdue(lease, lease.mark, isAtLimit ? lease.limitAt : Infinity);
+    if (lease.runState !== undefined && (hasEnded || isAtLimit)) {
+      void this.#markOverdue(lease, lease.runState, isAtLimit ? lease.limitAt : Infinity);
+    }
   }
 
   /** Marks the function of a lost job once it has run for the job's time limit. Jobs without a limit get lost, too. */
-  async #markOverdue(lease: Lease, mark: MarkSlot, guess: number): Promise<void> {
+  async #markOverdue(lease: Lease, runState: RunStateSlot, guess: number): Promise<void> {
     let known: number | "forbidden" | undefined;
-    while (isRunning(mark) && !this.#closing.signal.aborted) {
+    while (isRunning(runState) && !this.#closing.signal.aborted) {
       known ??= await this.#limitOf(lease);
       const limitAt = known === "forbidden" ? guess : known;
       if (limitAt === Infinity) return;
       const leftMs = limitAt === undefined ? LOOKS_EVERY : limitAt - performance.now();
       if (leftMs > 0) await new Promise((resolve) => setTimeout(resolve, Math.min(leftMs, LOOKS_EVERY)));
-      else if (!replace(mark, Mark.TakenStrictly, Mark.Overdue)) replace(mark, Mark.Taken, Mark.Overdue);
+      else if (!replace(runState, RunState.TakenStrictly, RunState.Overdue)) replace(runState, RunState.Taken, RunState.Overdue);
       // A guess may free the job's place, but must not end the process.
       else if (known !== "forbidden") this.#callbacks.onOverdue?.(lease);
     }

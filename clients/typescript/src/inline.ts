@@ -4,7 +4,7 @@ import { Added } from "./added.js";
 import { Claimed } from "./claimed.js";
 import { Client } from "./client.js";
 import { ApiError } from "./errors.js";
-import { Mark, setIfOpen, type HeartbeatCommand } from "./heartbeat-messages.js";
+import { RunState, setIfOpen, type HeartbeatCommand } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
 import { asSent, type JobOptions, type RawJob, type State } from "./jobs.js";
 
@@ -58,7 +58,7 @@ export class InlineClient extends Client {
   override keep({ progress }: HeartbeatCommand): void {
     const heard = progress?.[2];
     // Nobody else can get the jobs, and no progress is under way.
-    if (heard !== undefined) setIfOpen(heard, Mark.Over);
+    if (heard !== undefined) setIfOpen(heard, RunState.Over);
   }
 
   override drop(): void {

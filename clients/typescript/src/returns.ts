@@ -2,7 +2,7 @@
 //
 // A blocked worker doesn't read the answer to its claim either. The same `request_id` brings the heartbeater the same jobs.
 
-import { Mark, markAt, setIfOpen, type Marks, type MarkSlot } from "./heartbeat-messages.js";
+import { RunState, runStateAt, setIfOpen, type SharedRunStates, type RunStateSlot } from "./heartbeat-messages.js";
 import type { Answer } from "./platform/platform.js";
 
 /** A job goes back when it hasn't begun within this, ms, and a claim is repeated when the worker has been blocked that long. */
@@ -14,7 +14,7 @@ const RELEASES_MAX = 32;
 
 interface Waiting {
   id: string;
-  mark: MarkSlot;
+  runState: RunStateSlot;
   since: number;
 }
 
@@ -33,7 +33,7 @@ export class Returns {
   readonly #heartbeater: Returning;
   /** By their tokens. */
   readonly #jobs = new Map<number, Waiting>();
-  readonly #claims = new Map<string, MarkSlot>();
+  readonly #claims = new Map<string, RunStateSlot>();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #looking = Promise.resolve();
 
@@ -42,15 +42,15 @@ export class Returns {
   }
 
   /** Notes a claim that a worker sends. */
-  expect(claim: string, marks: Marks): void {
-    this.#claims.set(claim, { marks, place: 0 });
+  expect(claim: string, runStates: SharedRunStates): void {
+    this.#claims.set(claim, { runStates, place: 0 });
     this.#plan();
   }
 
   /** Notes a job that a worker has got. */
-  add(id: string, token: number, mark: MarkSlot): void {
-    if (markAt(mark) !== Mark.Open) return;
-    this.#jobs.set(token, { id, mark, since: performance.now() });
+  add(id: string, token: number, runState: RunStateSlot): void {
+    if (runStateAt(runState) !== RunState.Open) return;
+    this.#jobs.set(token, { id, runState, since: performance.now() });
     this.#plan();
   }
 
@@ -85,21 +85,21 @@ export class Returns {
   async #look(patienceMs: number): Promise<void> {
     await this.#releaseOlderThan(patienceMs);
     // The claims come second, because they may have got the jobs that just went back.
-    for (const [claim, mark] of this.#claims) {
-      if (markAt(mark) !== Mark.Open) this.#claims.delete(claim);
-      else if (this.#heartbeater.blockedMs() >= patienceMs) await this.#takeOver(claim, mark);
+    for (const [claim, runState] of this.#claims) {
+      if (runStateAt(runState) !== RunState.Open) this.#claims.delete(claim);
+      else if (this.#heartbeater.blockedMs() >= patienceMs) await this.#takeOver(claim, runState);
     }
     await this.#releaseOlderThan(patienceMs);
   }
 
   /** Repeats a claim. Its jobs are to go back, unless the worker has read them meanwhile. */
-  async #takeOver(claim: string, mark: MarkSlot): Promise<void> {
+  async #takeOver(claim: string, runState: RunStateSlot): Promise<void> {
     const answer = await this.#heartbeater.post("/work/claim_batch", claim);
     if (answer?.status !== 200) return;
     const { items } = JSON.parse(answer.body) as { items: { work_id: string; token: number }[] };
-    if (items.length === 0 || setIfOpen(mark, Mark.Returned) === Mark.Taken) return;
-    const returned = { marks: Int32Array.of(Mark.Returned), place: 0 };
-    for (const { work_id: id, token } of items) this.#jobs.set(token, { id, mark: returned, since: -Infinity });
+    if (items.length === 0 || setIfOpen(runState, RunState.Returned) === RunState.Taken) return;
+    const returned = { runStates: Int32Array.of(RunState.Returned), place: 0 };
+    for (const { work_id: id, token } of items) this.#jobs.set(token, { id, runState: returned, since: -Infinity });
   }
 
   /** A job that no server takes back now is tried again at the next look. */
@@ -107,10 +107,10 @@ export class Returns {
     const due: [number, Waiting][] = [];
     const now = performance.now();
     for (const [token, job] of this.#jobs) {
-      if (now - job.since >= ms) setIfOpen(job.mark, Mark.Returned);
-      const mark = markAt(job.mark);
-      if (mark === Mark.Returned) due.push([token, job]);
-      else if (mark !== Mark.Open) this.#jobs.delete(token);
+      if (now - job.since >= ms) setIfOpen(job.runState, RunState.Returned);
+      const runState = runStateAt(job.runState);
+      if (runState === RunState.Returned) due.push([token, job]);
+      else if (runState !== RunState.Open) this.#jobs.delete(token);
     }
     const next = due.values();
     const release = async (): Promise<void> => {

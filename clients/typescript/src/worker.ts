@@ -7,7 +7,7 @@ import type { ClaimOptions, NextOptions } from "./claims.js";
 import { Client } from "./client.js";
 import { ApiError, QuorateError } from "./errors.js";
 import { described, failureOf } from "./failures.js";
-import { Mark } from "./heartbeat-messages.js";
+import { RunState } from "./heartbeat-messages.js";
 import { isGenerator } from "./json.js";
 import { amountOf } from "./names.js";
 import { Pauses } from "./pauses.js";
@@ -132,7 +132,7 @@ export class Worker {
     let refused: unknown;
     let wake = (): void => undefined;
     let isGivingBack = false;
-    const mark = this.#options.killWhenBlocked === true ? Mark.TakenStrictly : Mark.Taken;
+    const runState = this.#options.killWhenBlocked === true ? RunState.TakenStrictly : RunState.Taken;
     signal.addEventListener("abort", () => { wake(); });
     const pauses = new Pauses(() => { wake(); });
     const room = (): number => {
@@ -175,7 +175,7 @@ export class Worker {
       while (mayBegin()) {
         const job = ready.shift();
         if (job === undefined) break;
-        if (!job.begin(mark)) {
+        if (!job.begin(runState)) {
           // It has waited too long, so the jobs aren't as short as they were.
           this.#lastsMs = Math.max(this.#lastsMs, AHEAD * 10);
           continue;

@@ -80,7 +80,7 @@ class AsyncAdded:
 class AsyncClaimed:
     """A job that this client holds, until it ends it or loses it."""
 
-    #: For the job of a worker: its slot on the board, until when it may begin, and the worker's event loop.
+    #: For the job of a worker: its slot in the shared memory, until when it may begin, and the worker's event loop.
     _slot, _begins_by = 0, 0.0
     _loop: AbstractEventLoop | None = None
     _leases: Leases
@@ -190,17 +190,17 @@ class AsyncClaimed:
 
     def _begin(self) -> bool:
         """Mark the job as begun. If it is too late, requeue it and return `False`: the heartbeat process may have done so."""
-        self._leases.board.marks[self._slot] = -self.token
+        self._leases.shared.run_states[self._slot] = -self.token
         if time.monotonic() <= self._begins_by:
             return True
-        self._leases.board.marks[self._slot] = self.token
+        self._leases.shared.run_states[self._slot] = self.token
         self._leave(None)
         return False
 
     def _return(self) -> None:
         """Mark that the job's function has no place of the worker any more."""
-        if (marks := self._leases.board.marks)[self._slot] == -self.token:
-            marks[self._slot] = 0
+        if (run_states := self._leases.shared.run_states)[self._slot] == -self.token:
+            run_states[self._slot] = 0
 
     def _as_failure(
         self, error: str, *, retry: bool = True, retry_in: Seconds | None = None, pause_share: Seconds | None = None

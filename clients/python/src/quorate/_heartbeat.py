@@ -1,10 +1,10 @@
 """The heartbeat process extends leases, so that a CPU-bound function keeps its job while it holds the GIL.
 
 Its client sends it commands as lines of JSON, and gets events such as lost leases. It also does what a worker can't while it
-is blocked or dead: it gives back jobs that haven't begun (see `_board`), and watches time limits. It runs from the
+is blocked or dead: it gives back jobs that haven't begun (see `_shared_memory`), and watches time limits. It runs from the
 sources that `_leases` names, without the rest of the package.
 
-    in:   {"access": {"servers": ["http://…"], …}, "node_id": "w1", "parent": 4711, "board": 5}    first; see `main`
+    in:   {"access": {"servers": ["http://…"], …}, "node_id": "w1", "parent": 4711, "shared": 5}    first; see `main`
           {"hold": [["job", 17, 30.0, 5.2, …], …]}    the first fields of `_Lease`
           {"drop": [17, …]}    {"progress": [17, {"any": "JSON"}]}
           {"echo": 17}                         comes back once no earlier progress can be sent any more
@@ -33,9 +33,9 @@ from functools import partial
 from typing import IO, Any
 from urllib.parse import quote
 
-from ._board import MARGIN, Board
 from ._heartbeat_connection import ConnectionSettings, HeartbeatConnection
 from ._pins import Trust
+from ._shared_memory import MARGIN, SharedRunStates
 from ._token import AccessToken
 
 #: A lease is extended when this part of it has passed.
@@ -49,7 +49,7 @@ _REFUSED_FOR = 60.0
 #: The most leases of one request.
 _ITEMS_MAX = 1000
 
-#: How often the board is read, and how often the claim of a blocked worker is repeated, s.
+#: How often the shared memory is read, and how often the claim of a blocked worker is repeated, s.
 _LOOKS_EVERY, _REPEATS_EVERY = 0.1, 0.3
 #: How long after its deadline a claim can still be granted jobs, s.
 _CLAIM_LASTS = 60.0
@@ -77,7 +77,7 @@ class _Lease:
     token: int
     seconds: float
     since: float
-    #: Its slot on the board; `None` if no worker has claimed it.
+    #: Its slot in the shared memory; `None` if no worker has claimed it.
     slot: int | None = None
     #: It goes back unless it has begun by then. The time limit of its task counts from then on.
     begins_by: float = _NEVER
@@ -107,8 +107,10 @@ class _Lease:
 class Heartbeater:
     """Extends leases at whichever server answers, and learns at once which are lost."""
 
-    def __init__(self, access: ConnectionSettings, node_id: str, events: IO[bytes], board: Board, parent: int) -> None:
-        self._access, self._node_id, self._events, self._board, self._parent = access, node_id, events, board, parent
+    def __init__(
+        self, access: ConnectionSettings, node_id: str, events: IO[bytes], shared: SharedRunStates, parent: int
+    ) -> None:
+        self._access, self._node_id, self._events, self._shared, self._parent = access, node_id, events, shared, parent
         self._beats, self._long_polls, self._requests = (
             HeartbeatConnection(access),
             HeartbeatConnection(access),
@@ -213,10 +215,10 @@ class Heartbeater:
         return {}
 
     def _is_waiting(self, lease: _Lease) -> bool:
-        return lease.slot is not None and self._board.marks[lease.slot] == lease.token
+        return lease.slot is not None and self._shared.run_states[lease.slot] == lease.token
 
     def _is_running(self, lease: _Lease) -> bool:
-        return lease.slot is not None and self._board.marks[lease.slot] == -lease.token
+        return lease.slot is not None and self._shared.run_states[lease.slot] == -lease.token
 
     def _monitor_loop(self) -> None:
         """Give back the jobs that wait too long, and watch the functions that run too long."""
@@ -253,7 +255,7 @@ class Heartbeater:
                 if not job.get("lost"):
                     self._end(job["work_id"], job["token"], None)
 
-        requests = [request for claim in self._board.claims if (request := claim.abandoned(since, until))]
+        requests = [request for claim in self._shared.claims if (request := claim.abandoned(since, until))]
         for request in requests:
             self._requests.add(partial(take_over, request))
         return bool(requests)
@@ -439,12 +441,12 @@ def _wait_for_the_end_of(parent: int) -> None:
             select.select([process], [], [])
 
 
-def main(commands: IO[bytes], events: IO[bytes], board: Board | None = None) -> None:
-    """Keep leases until the commands end, or the process that gives them. Within that process, it gets the board itself."""
+def main(commands: IO[bytes], events: IO[bytes], shared: SharedRunStates | None = None) -> None:
+    """Keep leases until the commands end, or the process that gives them. Within that process, it gets `shared` itself."""
     first = json.loads(commands.readline())
     parent, given = first["parent"], first["access"]
     access = ConnectionSettings(given["servers"], AccessToken(*given["token"]), Trust(*given["trust"]))
-    heartbeater = Heartbeater(access, first["node_id"], events, board or Board(first["board"]), parent)
+    heartbeater = Heartbeater(access, first["node_id"], events, shared or SharedRunStates(first["shared"]), parent)
 
     def read() -> None:
         for line in commands:

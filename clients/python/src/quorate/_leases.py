@@ -18,10 +18,10 @@ from pathlib import Path
 from typing import IO, Any
 
 from . import _heartbeat
-from ._board import Board, OpenClaim
 from ._ids import new_id
 from ._io import has_loop
 from ._servers import Settings
+from ._shared_memory import PendingClaim, SharedRunStates
 from .errors import ApiError, api_error
 
 log = logging.getLogger("quorate")
@@ -36,7 +36,7 @@ _GATHERS_FOR = 0.05
 #: A heartbeat process that ends sooner never began, s.
 _STARTS_WITHIN = 2.0
 #: The modules of the heartbeat process by their names there, with their files, in the order of their imports.
-_MODULES = {f"heartbeat.{it}": f"{it}.py" for it in ("_token", "_pins", "_heartbeat_connection", "_board")} | {
+_MODULES = {f"heartbeat.{it}": f"{it}.py" for it in ("_token", "_pins", "_heartbeat_connection", "_shared_memory")} | {
     "__main__": "_heartbeat.py"
 }
 #: Reads their sources from the first line of its input, so that it starts from a zip file, too.
@@ -67,8 +67,8 @@ class Leases:
         self.on_refusal: set[Callable[[ApiError], object]] = set()
         #: Each is called with the token of a job whose function outlasts its time limit, in a thread of its own.
         self.on_overdue: set[Callable[[int], object]] = set()
-        self.board = Board.create()
-        self._free_claims = self.board.claims[::-1]
+        self.shared = SharedRunStates.create()
+        self._free_claims = self.shared.claims[::-1]
         self._may_kill = False
         self._echoes: dict[int, threading.Event] = {}
 
@@ -82,12 +82,12 @@ class Leases:
             self._send({"may_kill": may_kill})
 
     @contextmanager
-    def claims(self) -> Iterator[OpenClaim]:
-        """Lend a worker's run an area of the board for its claims."""
+    def claims(self) -> Iterator[PendingClaim]:
+        """Lend a worker's run an area of the shared memory for its claims."""
         try:
             area = self._free_claims.pop()
         except IndexError:
-            area = Board.create().claims[0]  # The heartbeat process doesn't see this one.
+            area = SharedRunStates.create().claims[0]  # The heartbeat process doesn't see this one.
         try:
             yield area
         finally:
@@ -95,9 +95,9 @@ class Leases:
             self._free_claims.append(area)
 
     def enter(self, tokens: Iterable[int]) -> list[int]:
-        """Mark jobs as waiting, and return their slots on the board."""
+        """Mark jobs as waiting, and return their slots in the shared memory."""
         with self._lock:
-            return [*map(self.board.enter, tokens)]
+            return [*map(self.shared.enter, tokens)]
 
     def hold(self, jobs: Sequence[tuple[Fields, OnLost]]) -> None:
         """Keep these jobs until they are dropped, each with what to call when it is lost."""
@@ -177,13 +177,13 @@ class Leases:
         events: IO[bytes]
         self._started_at = time.monotonic()
         if self._uses_thread or (program := _program()) is None:
-            events, self._commands = _start_thread(self.board)
+            events, self._commands = _start_thread(self.shared)
         else:
             python, sources = program
             # A session of its own: a signal that a terminal sends to all is the worker's to answer.
             argv = [python, "-IS", "-c", _START]
-            pipe, shared = subprocess.PIPE, [self.board.source] if isinstance(self.board.source, int) else []
-            process = subprocess.Popen(argv, bufsize=0, stdin=pipe, stdout=pipe, start_new_session=True, pass_fds=shared)
+            pipe, inherited = subprocess.PIPE, [self.shared.source] if isinstance(self.shared.source, int) else []
+            process = subprocess.Popen(argv, bufsize=0, stdin=pipe, stdout=pipe, start_new_session=True, pass_fds=inherited)
             assert process.stdin is not None
             assert process.stdout is not None
             self._commands, events = process.stdin, process.stdout
@@ -191,7 +191,7 @@ class Leases:
             threading.Thread(target=process.wait, name="quorate-heartbeat", daemon=True).start()
         urls, token, trust = self._settings.urls, self._settings.token, self._settings.trust
         access = {"servers": urls, "token": [token.current, token.file], "trust": [trust.ca_file, trust.authorities.copy()]}
-        self._write({"access": access, "node_id": self.node_id, "parent": os.getpid(), "board": self.board.source})
+        self._write({"access": access, "node_id": self.node_id, "parent": os.getpid(), "shared": self.shared.source})
         threading.Thread(target=self._read_events, args=[events, self._commands], name="quorate-leases", daemon=True).start()
 
     def _read_events(self, events: IO[bytes], commands: IO[bytes]) -> None:
@@ -243,9 +243,9 @@ def _program() -> tuple[str, dict[str, str]] | None:
     return None
 
 
-def _start_thread(board: Board) -> tuple[IO[bytes], IO[bytes]]:
+def _start_thread(shared: SharedRunStates) -> tuple[IO[bytes], IO[bytes]]:
     """Send heartbeats from a thread if no process can start. A function that holds the GIL may then lose its job."""
     (commands, commands_in), (events, events_in) = os.pipe(), os.pipe()
     ends = (os.fdopen(commands, "rb"), os.fdopen(events_in, "wb", buffering=0))
-    threading.Thread(target=_heartbeat.main, args=(*ends, board), name="quorate-heartbeat", daemon=True).start()
+    threading.Thread(target=_heartbeat.main, args=(*ends, shared), name="quorate-heartbeat", daemon=True).start()
     return os.fdopen(events, "rb"), os.fdopen(commands_in, "wb", buffering=0)

@@ -16,12 +16,12 @@ from contextvars import Context, ContextVar, copy_context
 from types import FunctionType, MethodType
 from typing import Any, Unpack
 
-from ._board import OpenClaim
 from ._failures import described, failure
 from ._handles import AsyncClaimed
 from ._io import has_loop, in_a_loop
 from ._json import encoded
 from ._results import cut, text_of
+from ._shared_memory import PendingClaim
 from ._signals import Signals
 from ._threads import Threads
 from ._token import Secret
@@ -166,7 +166,7 @@ class _Run:
         #: Whether it ends because of functions that outlast their time limits.
         self._is_stuck = False
         self._leases = self._client._leases.get()
-        self._open_claim: OpenClaim
+        self._pending_claim: PendingClaim
         #: Each `async` function gets a copy.
         self._context = copy_context()
         #: Whether a claim is on its way, alone or with the end of a job.
@@ -252,7 +252,7 @@ class _Run:
     async def work(self) -> None:
         """Claim jobs and have them done, until told to stop."""
         self._loop = asyncio.get_running_loop()
-        with self._leases.claims() as self._open_claim:
+        with self._leases.claims() as self._pending_claim:
             await self._work()
 
     async def _work(self) -> None:
@@ -335,13 +335,13 @@ class _Run:
                 task.add_done_callback(self._end)
         if self._pulse is not None:
             # The claim may have been made while no job was under way, and have no deadline yet.
-            self._open_claim.renew(self._claim_deadline())
+            self._pending_claim.renew(self._claim_deadline())
         elif self._under_way:
             self._keep_claim()
 
     def _keep_claim(self) -> None:
         """Show the heartbeat process that the event loop runs, for as long as there are jobs that could block it."""
-        self._open_claim.renew(self._claim_deadline())
+        self._pending_claim.renew(self._claim_deadline())
         self._pulse = asyncio.get_running_loop().call_later(_BEGINS_WITHIN / 4, self._keep_claim) if self._under_way else None
 
     def _claim_deadline(self) -> float:
@@ -349,11 +349,11 @@ class _Run:
 
     async def _take(self, claim: dict[str, Any], answer: Callable[[], Awaitable[list[dict[str, Any]]]]) -> None:
         """Make a claim that the heartbeat process knows of. Its jobs become ready, unless they can't wait for a place."""
-        self._open_claim.open(encoded(claim), self._claim_deadline())
+        self._pending_claim.open(encoded(claim), self._claim_deadline())
         try:
             jobs = self._hold(claim, await answer())
         finally:
-            is_in_time = self._open_claim.close()
+            is_in_time = self._pending_claim.close()
         free = self._worker._concurrency - len(self._under_way) - len(self._ready)
         kept: list[AsyncClaimed] = []
         unwanted: list[AsyncClaimed] = []

@@ -3,7 +3,7 @@
 import { writeSync } from "node:fs";
 
 import type { Lease } from "../heartbeat.js";
-import { Mark, markAt } from "../heartbeat-messages.js";
+import { RunState, runStateAt } from "../heartbeat-messages.js";
 import { CURRENT_TOKEN } from "./platform.js";
 
 /** How long a function may block the process after its time limit, ms. */
@@ -63,8 +63,8 @@ export class Overdue {
   }
 }
 
-function isRunning({ mark }: Lease): boolean {
-  return mark !== undefined && markAt(mark) === Mark.Overdue;
+function isRunning({ runState }: Lease): boolean {
+  return runState !== undefined && runStateAt(runState) === RunState.Overdue;
 }
 
 /**

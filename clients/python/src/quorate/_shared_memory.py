@@ -3,8 +3,8 @@
 The heartbeat process reads it when the worker is blocked or dead. Writing needs no system call, and wakes nobody.
 
 A job must never be both begun and given back, and the two processes share no lock. So the clock decides: the worker first
-writes its mark, then checks that the deadline hasn't passed. The heartbeat process first checks that it has passed,
-then reads the mark.
+writes its run state, then checks that the deadline hasn't passed. The heartbeat process first checks that it has passed,
+then reads the run state.
 
     for each job:  8 bytes, its token while it waits, the negative token while its function runs, else anything
     for each run:  8 bytes, the deadline of its claim (0 for no claim) | 8 bytes, the length of the request | the request
@@ -24,27 +24,27 @@ _JOBS_MAX, _RUNS_MAX = 1 << 16, 64
 #: The bytes of each run. A claim has at most 100 queues and 100 types, of 100 characters each.
 _RUN_BYTES = 64 << 10
 _BYTES = 8 * _JOBS_MAX + _RUNS_MAX * _RUN_BYTES
-#: How long after a deadline the heartbeat process acts, s: by then, a mark has reached every processor.
+#: How long after a deadline the heartbeat process acts, s: by then, a run state has reached every processor.
 MARGIN = 0.02
 
 
-class Board:
-    """The shared memory. Only the pages that are written take up room."""
+class SharedRunStates:
+    """The run state of each job, in shared memory. Only the pages that are written use memory."""
 
     def __init__(self, source: int | str) -> None:
         #: How the heartbeat process finds it: by a file descriptor, or on Windows by a name.
         self.source = source
         memory = mmap.mmap(source, _BYTES) if isinstance(source, int) else mmap.mmap(-1, _BYTES, source)  # type: ignore[arg-type]
         view = memoryview(memory)
-        #: The mark of each job, by its slot.
-        self.marks = view[: 8 * _JOBS_MAX].cast("q")
+        #: The run state of each job, by its slot.
+        self.run_states = view[: 8 * _JOBS_MAX].cast("q")
         #: The areas in which runs note their claims.
-        self.claims = [OpenClaim(view[at : at + _RUN_BYTES]) for at in range(8 * _JOBS_MAX, _BYTES, _RUN_BYTES)]
+        self.claims = [PendingClaim(view[at : at + _RUN_BYTES]) for at in range(8 * _JOBS_MAX, _BYTES, _RUN_BYTES)]
         self._slot = 0
 
     @classmethod
     def create(cls) -> Self:
-        """Make an empty board. Raises `OSError`."""
+        """Allocate empty shared memory. Raises `OSError`."""
         if os.name == "nt":
             return cls(f"quorate-{os.urandom(16).hex()}")
         try:
@@ -55,21 +55,21 @@ class Board:
             with tempfile.TemporaryFile() as temporary:
                 file = os.dup(temporary.fileno())
         os.ftruncate(file, _BYTES)
-        board = cls(file)
-        weakref.finalize(board, os.close, file).atexit = False
-        return board
+        shared = cls(file)
+        weakref.finalize(shared, os.close, file).atexit = False
+        return shared
 
     def enter(self, token: int) -> int:
         """Mark a job as waiting, and return its slot."""
         for _ in range(_JOBS_MAX):
             self._slot = (self._slot + 1) % _JOBS_MAX
-            if self.marks[self._slot] >= 0:
+            if self.run_states[self._slot] >= 0:
                 break
-        self.marks[self._slot] = token
+        self.run_states[self._slot] = token
         return self._slot
 
 
-class OpenClaim:
+class PendingClaim:
     """The claim of a run whose answer the worker hasn't read yet."""
 
     def __init__(self, area: memoryview) -> None:
