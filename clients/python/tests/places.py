@@ -185,7 +185,7 @@ PLACES = {
 
 
 def app(_, start_response):
-    """Answer a request with what comes of all ways: for `gunicorn --preload`."""
+    """Respond with what comes of all ways: for `gunicorn --preload`."""
     tell_all()
     start_response("200 OK", [("Content-Length", "0")])
     return []

@@ -170,7 +170,7 @@ class Scripted(ThreadingHTTPServer):
         assert not self.was_called_in_clear
 
     def finish_request(self, request, client_address):
-        # A client that ends, or distrusts the server, doesn't wait for an answer.
+        # A client that ends, or distrusts the server, doesn't wait for a response.
         with suppress(OSError):
             request.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             self.was_called_in_clear |= request.recv(1, socket.MSG_PEEK) not in (b"\x16", b"")
@@ -179,7 +179,7 @@ class Scripted(ThreadingHTTPServer):
 
 
 class ScriptedHandler(BaseHTTPRequestHandler):
-    """Answers `GET /ca`, and leaves other requests to `answer`."""
+    """Serves `GET /ca`, and leaves other requests to `answer`."""
 
     protocol_version = "HTTP/1.1"
 
@@ -203,7 +203,7 @@ class ScriptedHandler(BaseHTTPRequestHandler):
 
 @contextmanager
 def nginx(folder, server):
-    """Run nginx before a server. It ends HTTPS with a certificate of `AUTHORITY`, and closes every connection after one answer.
+    """Run nginx before a server. It ends HTTPS with a certificate of `AUTHORITY`, and closes each connection after a response.
 
     Yields its address. The server is below `/queue`, and below `/kept`, where nginx fails to remove the prefix.
     """

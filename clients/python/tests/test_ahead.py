@@ -73,7 +73,7 @@ def test_jobs_that_have_not_begun_go_back_uncounted(start, client, queue, what):
     jobs = add(client, queue, ["nothing"] * 30 + [what] + ["nothing"] * 30, lease=600)
     lines = (line.strip().decode() for line in start(concurrency=4).stdout)
     begun = {jobs[30].id, *takewhile(lambda it: it != jobs[30].id, lines)}
-    # A claim that waits gets these, and nobody reads its answer.
+    # A claim that waits gets these, and nobody reads its response.
     add(client, queue, ["nothing"] * 3, lease=600)
     until(
         lambda: {(it["state"], it["attempt"]) for it in listed(client, queue) if it["work_id"] not in begun} == {("pending", 0)}

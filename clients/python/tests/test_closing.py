@@ -1,4 +1,4 @@
-"""A proxy that closes each connection after one answer."""
+"""A proxy that closes each connection after one response."""
 
 import json
 import queue

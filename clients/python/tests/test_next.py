@@ -28,7 +28,7 @@ class Queue(Scripted):
         self.heard = []
         #: What each claim got, by its `request_id`.
         self.granted = {}
-        #: Returns the answer to an end of a job that isn't carried out: a status and what it says, or neither.
+        #: Returns the response to an end of a job that isn't carried out: a status and what it says, or neither.
         self.refuse = lambda _: None
         self.changed = threading.Condition()
 
@@ -153,7 +153,8 @@ def test_an_end_that_is_repeated_claims_the_same_job(serve):
     assert (second["work_id"], second["next"]["request_id"] != first["next"]["request_id"]) == ("job-2", True)
 
 
-# Situation: the end of a job is refused, or gets no answer. Claim: it is reported on its own, and the worker claims on its own.
+# Situation: the end of a job is refused, or gets no response. Claim: it is reported on its own, and the worker claims on its
+# own.
 @pytest.mark.parametrize("answer", [(409, {"error": "no", "code": "stale_token"}), (None, None)], ids=["refused", "lost"])
 def test_an_error_does_not_keep_the_worker(serve, answer):
     server = serve(range(3))

@@ -150,7 +150,7 @@ class Inbox(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def host(monkeypatch):
-    """Start a remote host that answers all posts with a status."""
+    """Start a remote host that responds to all posts with a status."""
     monkeypatch.setenv("no_proxy", "*")
 
     def start(status):

@@ -13,28 +13,28 @@ const LENGTH_MAX = 1 << 20;
 /** Requests that may be under way. While they are, the next one fills. */
 const IN_FLIGHT_MAX = 3;
 
-interface Waiting<Answer> {
+interface Waiting<Result> {
   item: string;
   key: string | undefined;
-  resolve: (answer: Answer) => void;
+  resolve: (result: Result) => void;
   reject: (error: unknown) => void;
 }
 
 /** Sends items in as few requests as their callers' pace allows, each as soon as it can go. */
-export class Batches<Answer> {
-  readonly #send: (items: string[]) => Promise<(Answer | Error)[]>;
-  #waiting: Waiting<Answer>[] = [];
+export class Batches<Result> {
+  readonly #send: (items: string[]) => Promise<(Result | Error)[]>;
+  #waiting: Waiting<Result>[] = [];
   /** The keys of the items that are under way. */
   readonly #keys = new Set<string>();
   #inFlight = 0;
   #isWoken = false;
 
-  constructor(send: (items: string[]) => Promise<(Answer | Error)[]>) {
+  constructor(send: (items: string[]) => Promise<(Result | Error)[]>) {
     this.#send = send;
   }
 
-  /** Sends an item with the next request, and gives the answer to it. Items with the same `key` arrive in their order. */
-  put(item: string, key?: string): Promise<Answer> {
+  /** Sends an item with the next request, and gives the response to it. Items with the same `key` arrive in their order. */
+  put(item: string, key?: string): Promise<Result> {
     return new Promise((resolve, reject) => {
       this.#waiting.push({ item, key, resolve, reject });
       if (!this.#isWoken && this.#inFlight < IN_FLIGHT_MAX) {
@@ -65,14 +65,14 @@ export class Batches<Answer> {
     }
   }
 
-  async #carry(batch: Waiting<Answer>[], keys: string[] = []): Promise<void> {
+  async #carry(batch: Waiting<Result>[], keys: string[] = []): Promise<void> {
     this.#inFlight += 1;
     try {
-      const answers = await this.#send(batch.map(({ item }) => item));
+      const results = await this.#send(batch.map(({ item }) => item));
       batch.forEach(({ resolve, reject }, place) => {
-        const answer = answers[place];
-        if (answer instanceof Error || answer === undefined) reject(answer);
-        else resolve(answer);
+        const result = results[place];
+        if (result instanceof Error || result === undefined) reject(result);
+        else resolve(result);
       });
     } catch (error) {
       if (batch.length > 1 && error instanceof ApiError && (SPOILS.includes(error.code) || needsNewerLog(error))) {

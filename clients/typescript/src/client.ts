@@ -27,7 +27,7 @@ const WAIT_MAX = 60_000;
 const GATHERS_FOR = 50;
 /** How many jobs `waitAll` asks for at a time. */
 const WAITING_MAX = 64;
-/** The most schedules of one answer. */
+/** The most schedules of one response. */
 const PAGE_MAX = 1000;
 
 /** What a client is told when it is made. */
@@ -111,9 +111,9 @@ export class Client {
     const id = (body["work_id"] ??= newId()) as string;
     // With `replace`, an older payload must not overtake a newer one.
     const key = body["on_duplicate"] === "replace" ? (body["unique"] as string | undefined) : undefined;
-    const answer = await this.#adds.put(JSON.stringify(body), key);
+    const response = await this.#adds.put(JSON.stringify(body), key);
     // A merged add has the id of the other job.
-    return new Added(this, (answer["work_id"] as string | undefined) ?? id, answer["duplicate"] === true);
+    return new Added(this, (response["work_id"] as string | undefined) ?? id, response["duplicate"] === true);
   }
 
   /** Adds a job for each payload, with the same options. */
@@ -228,8 +228,8 @@ export class Client {
 
   /** A schedule with so many of its coming times, 1 to 100; `undefined` when there is none of that name. */
   async schedule(name: string, { times = 1 }: { times?: number } = {}): Promise<Schedule | undefined> {
-    const answer = await this.#find(`${pathOf(name)}?times=${amountOf("times", times)}`);
-    return answer && scheduleOf(answer["schedule"] as RawSchedule);
+    const response = await this.#find(`${pathOf(name)}?times=${amountOf("times", times)}`);
+    return response && scheduleOf(response["schedule"] as RawSchedule);
   }
 
   /** Has a schedule add no jobs until it is resumed. */
@@ -312,8 +312,8 @@ export class Client {
   async endAndClaim(path: string, body: string, { mustBegin = false, ...options }: NextOptions): Promise<Claimed[]> {
     const next = { node_id: this.nodeId, request_id: newId(), ...asClaim(options) };
     return this.#claimBy(mustBegin ? { ...next, max: 1 } : undefined, options, async () => {
-      const answer = await this.#target.call("POST", path, `${body.slice(0, -1)},"next":${JSON.stringify(next)}}`);
-      return { items: answer["next"] ? [answer["next"]] : [] };
+      const response = await this.#target.call("POST", path, `${body.slice(0, -1)},"next":${JSON.stringify(next)}}`);
+      return { items: response["next"] ? [response["next"]] : [] };
     });
   }
 
@@ -374,22 +374,22 @@ export class Client {
 
   /** Holds the jobs that a call claims. The heartbeater learns of a worker's claim first: it gives back what the worker doesn't begin. */
   async #claimBy(
-    ofWorker: Record<string, unknown> | undefined, { most = 1, dependencies }: ClaimOptions, ask: () => Promise<Record<string, unknown>>,
+    ofWorker: Record<string, unknown> | undefined, { most = 1, dependencies }: ClaimOptions, sendRequest: () => Promise<Record<string, unknown>>,
   ): Promise<Claimed[]> {
-    if (ofWorker === undefined) return this.#hold(await ask(), dependencies);
+    if (ofWorker === undefined) return this.#hold(await sendRequest(), dependencies);
     const claim = { runStates: newRunStates(most), place: 0 };
     this.keep({ claim: JSON.stringify(ofWorker), runStates: claim.runStates });
     try {
-      const answer = await ask();
-      const isTaken = (answer["items"] as RawJob[]).length > 0 && setIfOpen(claim, RunState.Taken) === RunState.Open;
-      return isTaken ? this.#hold(answer, dependencies, claim.runStates) : [];
+      const response = await sendRequest();
+      const isTaken = (response["items"] as RawJob[]).length > 0 && setIfOpen(claim, RunState.Taken) === RunState.Open;
+      return isTaken ? this.#hold(response, dependencies, claim.runStates) : [];
     } finally {
       setIfOpen(claim, RunState.Over);
     }
   }
 
-  #hold(answer: Record<string, unknown>, dependencies = false, runStates?: SharedRunStates): Claimed[] {
-    const items = (answer["items"] as RawJob[]).filter((raw) => raw["lost"] !== true);
+  #hold(response: Record<string, unknown>, dependencies = false, runStates?: SharedRunStates): Claimed[] {
+    const items = (response["items"] as RawJob[]).filter((raw) => raw["lost"] !== true);
     // A server leaves out an empty list.
     if (dependencies) for (const raw of items) raw["dependencies"] ??= [];
     const jobs = items.map((raw, at) => new Claimed(this, raw, runStates && { runStates, place: at + 1 }));
@@ -414,23 +414,23 @@ export class Client {
     const body = { ...deed, where: asWhere(filter), ...renamed(options, { dryRun: "dry_run" }, "this call") };
     let [count, after]: [number, unknown] = [0, undefined];
     do {
-      const answer = await this.call("POST", "/work/bulk", { ...body, after, request_id: newId() });
-      count += Number(answer["count"]);
-      if (typeof answer["stopped"] === "string") {
+      const response = await this.call("POST", "/work/bulk", { ...body, after, request_id: newId() });
+      count += Number(response["count"]);
+      if (typeof response["stopped"] === "string") {
         // `next` is past the jobs that found no room.
-        const error = `The queue is full after ${count} jobs: ${answer["stopped"]}.`;
+        const error = `The queue is full after ${count} jobs: ${response["stopped"]}.`;
         throw new ApiError({ error, code: "queue_full", retryable: true, applied: "unknown", details: { count } });
       }
-      after = answer["next"];
+      after = response["next"];
     } while (after);
     return count;
   }
 
-  /** Sends items that were gathered; each has its own answer. */
+  /** Sends items that were gathered; each has its own response. */
   async #send(path: string, head: string, items: string[]): Promise<(Record<string, unknown> | Error)[]> {
-    const answer = await this.#target.call("POST", path, `{${head}"items":[${items.join(",")}]}`);
-    const said = answer["items"] as Record<string, unknown>[];
-    return said.map((item, place) => ("code" in item ? refusal(place, item) : item));
+    const response = await this.#target.call("POST", path, `{${head}"items":[${items.join(",")}]}`);
+    const results = response["items"] as Record<string, unknown>[];
+    return results.map((item, place) => ("code" in item ? refusal(place, item) : item));
   }
 }
 

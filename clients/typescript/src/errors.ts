@@ -14,7 +14,7 @@ export class QuorateError extends Error {
 /** No server was reached. The call has certainly done nothing. */
 export class Unreachable extends QuorateError {}
 
-/** No answer came in time: the call may have been carried out, and may be yet. Making it again with the same `id` is safe. */
+/** No response came in time: the call may have been carried out, and may be yet. Making it again with the same `id` is safe. */
 export class OutcomeUnknown extends QuorateError {}
 
 /** The body of an error, as the HTTP API has it. */

@@ -8,7 +8,7 @@ export type SharedRunStates = Int32Array;
 
 /** The values of a run state. */
 export const RunState = {
-  /** The claim has no answer yet, or the job hasn't begun. */
+  /** The claim has no response yet, or the job hasn't begun. */
   Open: 0,
   /** The worker has read the claim's jobs, or runs the job's function. */
   Taken: 1,
@@ -60,7 +60,7 @@ export interface HeartbeatCommand {
   runStates?: SharedRunStates | undefined;
   /** Let these go. */
   drop?: number[];
-  /** Report this with a heartbeat at once, and set the run state when a server has answered. */
+  /** Report this with a heartbeat at once, and set the run state when a server has responded. */
   progress?: [token: number, progress: unknown, heard?: RunStateSlot];
 }
 

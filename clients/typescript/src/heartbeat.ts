@@ -1,15 +1,15 @@
-// The heartbeater extends each lease when a third of it has passed, at whichever server answers.
+// The heartbeater extends each lease when a third of it has passed, at whichever server responds.
 //
 // While a job is held, a long poll also waits at a server for changes to it: a cancelled job is known at once. That its connection is
 // open tells the servers that this worker lives.
 
 import { RunState, runStateAt, replace, setIfOpen, type LostLease, type HeartbeatCommand, type RunStateSlot } from "./heartbeat-messages.js";
-import type { Answer, HeartbeatSettings, Platform } from "./platform/platform.js";
+import type { HttpResponse, HeartbeatSettings, Platform } from "./platform/platform.js";
 import { Returns } from "./returns.js";
 
 /** A lease is extended when so much of it has passed. */
 const SHARE = 1 / 3;
-/** How long a server has for its answer, ms. */
+/** How long a server has for its response, ms. */
 const ANSWER_WITHIN = 2000;
 /** The most leases of one request. */
 const ITEMS_MAX = 1000;
@@ -85,7 +85,7 @@ function isRunning(runState: RunStateSlot): boolean {
 export class Heartbeater {
   readonly #leases = new Map<number, Lease>();
   readonly #settings: HeartbeatSettings;
-  readonly #ask: Platform["ask"];
+  readonly #sendRequest: Platform["sendRequest"];
   readonly #callbacks: HeartbeatCallbacks;
   readonly #returns: Returns;
   readonly #closing = new AbortController();
@@ -95,9 +95,9 @@ export class Heartbeater {
   #watchFrom = 0;
   #watchPause = 0;
 
-  constructor(settings: HeartbeatSettings, ask: Platform["ask"], callbacks: HeartbeatCallbacks) {
+  constructor(settings: HeartbeatSettings, sendRequest: Platform["sendRequest"], callbacks: HeartbeatCallbacks) {
     this.#settings = settings;
-    this.#ask = ask;
+    this.#sendRequest = sendRequest;
     this.#callbacks = callbacks;
     this.#returns = new Returns({
       post: (path, body) => this.#call("POST", path, body, [200, 404, 409]),
@@ -191,14 +191,14 @@ export class Heartbeater {
     const now = performance.now();
     const held = leases.filter(({ heldAt }) => heldAt + WATCHED_AFTER / 2 <= now).slice(0, ITEMS_MAX);
     const waitsMs = Math.floor(Math.min(WATCH_MAX, ...leases.map(({ lastsMs }) => lastsMs * SHARE)));
-    // Should no answer come, there is time left for another heartbeat. This call carries no progress, which must not wait for it.
+    // Should no response come, there is time left for another heartbeat. This call carries no progress, which must not wait for it.
     for (const lease of held) if (!lease.progress) lease.notBefore = now + lease.lastsMs * SHARE * 1.3;
     this.#plan();
     const response = await this.#heartbeat(held, waitsMs);
     for (const lease of held) lease.notBefore = 0;
     this.#note(held, response, now);
     for (const leaseStatus of response?.lost ?? []) this.#lose(leaseStatus);
-    // Jobs that end all the time, and servers that stop, have it answered at once.
+    // Jobs that end all the time, and servers that stop, make it return at once.
     const isHasty = response === undefined || performance.now() - now < WATCH_PAUSE;
     this.#watchPause = isHasty ? Math.min(Math.max(this.#watchPause * 2, WATCH_PAUSE), WATCH_PAUSE_MAX) : 0;
     this.#watchFrom = performance.now() + (response?.refused === undefined ? this.#watchPause : REFUSED_FOR);
@@ -225,7 +225,7 @@ export class Heartbeater {
     if (lease === undefined) return;
     this.#leases.delete(token);
     this.#callbacks.onLost({ token, why });
-    // A lease that was never extended may have been as short as the limit, and may end before a server has answered.
+    // A lease that was never extended may have been as short as the limit, and may end before a server has responded.
     const hasEnded = why === "lost" || why === "expired";
     const isAtLimit = lease.limitAt === lease.endsAt ? hasEnded : performance.now() >= lease.limitAt - LIMIT_SLACK;
     if (lease.runState !== undefined && (hasEnded || isAtLimit)) {
@@ -248,33 +248,33 @@ export class Heartbeater {
     }
   }
 
-  /** When a job reaches its time limit: `forbidden` if this worker may not read jobs, and `undefined` when no server answers. */
+  /** When a job reaches its time limit: `forbidden` if this worker may not read jobs, and `undefined` when no server responds. */
   async #limitOf({ id, heldAt }: Lease): Promise<number | "forbidden" | undefined> {
-    const answer = await this.#call("GET", `/work/get/${encodeURIComponent(id)}`, "", [200, 403, 404]);
-    if (answer === undefined) return undefined;
-    return answer.status === 403 ? "forbidden" : heldAt + ((JSON.parse(answer.body) as { run_max_ms?: number }).run_max_ms ?? Infinity);
+    const response = await this.#call("GET", `/work/get/${encodeURIComponent(id)}`, "", [200, 403, 404]);
+    if (response === undefined) return undefined;
+    return response.status === 403 ? "forbidden" : heldAt + ((JSON.parse(response.body) as { run_max_ms?: number }).run_max_ms ?? Infinity);
   }
 
-  /** Extends leases; `undefined` when no server answers. */
+  /** Extends leases; `undefined` when no server responds. */
   async #heartbeat(leases: Lease[], waitsMs?: number): Promise<HeartbeatResponse | undefined> {
     const items = leases.map(({ id, token, progress }) => ({
       work_id: id, token, ...(progress && waitsMs === undefined && { progress: progress.value }),
     }));
     const body = JSON.stringify({ node_id: this.#settings.nodeId, items, wait_ms: waitsMs });
-    const answer = await this.#call("POST", "/work/heartbeat", body, [200, 400, 413], waitsMs);
-    return answer && (answer.status === 200 ? (JSON.parse(answer.body) as HeartbeatResponse) : { items: [], refused: fieldOf(answer) });
+    const response = await this.#call("POST", "/work/heartbeat", body, [200, 400, 413], waitsMs);
+    return response && (response.status === 200 ? (JSON.parse(response.body) as HeartbeatResponse) : { items: [], refused: fieldOf(response) });
   }
 
-  /** Asks each server once, until one answers with JSON and one of these statuses; `undefined` when none does. */
-  async #call(method: string, path: string, body: string, statuses: number[], waitsMs = 0): Promise<Answer | undefined> {
+  /** Asks each server once, until one responds with JSON and one of these statuses; `undefined` when none does. */
+  async #call(method: string, path: string, body: string, statuses: number[], waitsMs = 0): Promise<HttpResponse | undefined> {
     const { servers, access } = this.#settings;
     for (const server of [...servers]) {
       try {
         const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(ANSWER_WITHIN + waitsMs)]);
-        const answer = await this.#ask(server + path, method, body, access, signal);
-        if (statuses.includes(answer.status) && JSON.parse(answer.body)) return answer;
+        const response = await this.#sendRequest(server + path, method, body, access, signal);
+        if (statuses.includes(response.status) && JSON.parse(response.body)) return response;
       } catch {
-        // The next one is asked.
+        // The next one is tried.
       }
       servers.push(...servers.splice(servers.indexOf(server), 1));
     }
@@ -283,6 +283,6 @@ export class Heartbeater {
 }
 
 /** The field that a server refuses, or nothing. */
-function fieldOf({ body }: Answer): string {
+function fieldOf({ body }: HttpResponse): string {
   return (JSON.parse(body) as { details?: { field?: string } }).details?.field ?? "";
 }

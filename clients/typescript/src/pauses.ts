@@ -6,15 +6,15 @@ import type { Claimed } from "./claimed.js";
 
 /** Finds the jobs that a worker got before its pause of their share took effect. */
 export class Pauses {
-  readonly #onAnswer: () => void;
+  readonly #onResponse: () => void;
   readonly #queues = new Set<string>();
   #calls = 0;
 
-  constructor(onAnswer: () => void) {
-    this.#onAnswer = onAnswer;
+  constructor(onResponse: () => void) {
+    this.#onResponse = onResponse;
   }
 
-  /** Whether a pause has no answer yet. The worker neither claims nor begins a job then. */
+  /** Whether a pause has no response yet. The worker neither claims nor begins a job then. */
   get isUnderWay(): boolean {
     return this.#calls > 0;
   }
@@ -25,7 +25,7 @@ export class Pauses {
     this.#calls += 1;
     const end = (): void => {
       this.#calls -= 1;
-      this.#onAnswer();
+      this.#onResponse();
     };
     call.then(end, end);
   }

@@ -1,9 +1,9 @@
 // Gives back the jobs that a worker has claimed and doesn't begin. The heartbeater does it, because a function may block the worker.
 //
-// A blocked worker doesn't read the answer to its claim either. The same `request_id` brings the heartbeater the same jobs.
+// A blocked worker doesn't read the response to its claim either. The same `request_id` brings the heartbeater the same jobs.
 
 import { RunState, runStateAt, setIfOpen, type SharedRunStates, type RunStateSlot } from "./heartbeat-messages.js";
-import type { Answer } from "./platform/platform.js";
+import type { HttpResponse } from "./platform/platform.js";
 
 /** A job goes back when it hasn't begun within this, ms, and a claim is repeated when the worker has been blocked that long. */
 const BEGINS_WITHIN = 300;
@@ -20,15 +20,15 @@ interface Waiting {
 
 /** What `Returns` needs of its heartbeater. */
 export interface Returning {
-  /** Makes a call; `undefined` when no server answers. */
-  post: (path: string, body: string) => Promise<Answer | undefined>;
+  /** Makes a call; `undefined` when no server responds. */
+  post: (path: string, body: string) => Promise<HttpResponse | undefined>;
   /** For how long the worker's event loop has been blocked, ms. */
   blockedMs: () => number;
   /** Hears of a job that went back. */
   onReturned: (token: number) => void;
 }
 
-/** The claims and jobs of a client's workers, until they are answered and have begun. */
+/** The claims and jobs of a client's workers, until the claims return and the jobs begin. */
 export class Returns {
   readonly #heartbeater: Returning;
   /** By their tokens. */
@@ -94,9 +94,9 @@ export class Returns {
 
   /** Repeats a claim. Its jobs are to go back, unless the worker has read them meanwhile. */
   async #takeOver(claim: string, runState: RunStateSlot): Promise<void> {
-    const answer = await this.#heartbeater.post("/work/claim_batch", claim);
-    if (answer?.status !== 200) return;
-    const { items } = JSON.parse(answer.body) as { items: { work_id: string; token: number }[] };
+    const response = await this.#heartbeater.post("/work/claim_batch", claim);
+    if (response?.status !== 200) return;
+    const { items } = JSON.parse(response.body) as { items: { work_id: string; token: number }[] };
     if (items.length === 0 || setIfOpen(runState, RunState.Returned) === RunState.Taken) return;
     const returned = { runStates: Int32Array.of(RunState.Returned), place: 0 };
     for (const { work_id: id, token } of items) this.#jobs.set(token, { id, runState: returned, since: -Infinity });

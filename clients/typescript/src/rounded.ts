@@ -4,7 +4,7 @@
 const LONG = /[:,[\s-]\d{16}/;
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|[-\d][-+.\deE]*/g;
 
-/** For the objects of an answer: by key, an integer that was rounded there or further in. */
+/** For the objects of a response: by key, an integer that was rounded there or further in. */
 const rounded = new WeakMap<object, Map<string, string>>();
 
 /** Notes the integers of a JSON text that `parsed` wouldn't give back as they were written. */
@@ -14,7 +14,7 @@ export function noteRounded(text: string, parsed: unknown): void {
   if (quoted.length > text.length) compare(parsed, JSON.parse(quoted));
 }
 
-/** What was rounded in a field of an answer's object, in words; `undefined` if nothing was. */
+/** What was rounded in a field of a response's object, in words; `undefined` if nothing was. */
 export function roundingOf(holder: object | undefined, key: string): string | undefined {
   const integer = holder && rounded.get(holder)?.get(key);
   return integer && ` has the integer ${integer}, which JavaScript rounds to ${Number(integer)}. Send it as a text`;

@@ -6,7 +6,7 @@ import { platform } from "#platform";
 
 import { ApiError, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
 import { amountOf } from "./names.js";
-import { isToken, Misdirected, NotSent, type Access, type Answer } from "./platform/platform.js";
+import { isToken, Misdirected, NotSent, type Access, type HttpResponse } from "./platform/platform.js";
 import { noteRounded } from "./rounded.js";
 import { hasSecret, masked } from "./secrets.js";
 
@@ -25,7 +25,7 @@ const PAUSE_MAX = 1000;
 interface Server {
   url: string;
   failedAt: number;
-  heardAt: number;
+  respondedAt: number;
 }
 
 /** What a client was given of its access; the rest is in the environment. */
@@ -81,7 +81,7 @@ export class Servers {
     return true;
   }
 
-  /** What a server answers; tries again until the time is up. */
+  /** A server's response; tries again until the time is up. */
   async call(method: string, path: string, body = "", { waitsMs = 0, signal }: Patience = {}): Promise<Record<string, unknown>> {
     // With `@` at its beginning it would name another server.
     if (!/^\/[!-~]*$/.test(path)) throw new TypeError(`${JSON.stringify(path)} is no path of the HTTP API, such as /work/count`);
@@ -95,11 +95,11 @@ export class Servers {
       const server = this.#next();
       let isStopping = false;
       try {
-        const answer = await this.#ask(server, method, path, body, deadline, signal);
+        const response = await this.#sendRequest(server, method, path, body, deadline, signal);
         wasReached = true;
-        const parsed = parse(answer, server, this.access);
-        if (answer.status < 400) {
-          noteRounded(answer.body, parsed);
+        const parsed = parse(response, server, this.access);
+        if (response.status < 400) {
+          noteRounded(response.body, parsed);
           this.#preferred = Math.max(this.#servers.indexOf(server), 0);
           server.failedAt = -Infinity;
           return parsed;
@@ -136,7 +136,7 @@ export class Servers {
     return new Unreachable(`no server answers at ${this.urls.join(", ")}: ${told}`);
   }
 
-  /** The one that answered last, or the next one that did not fail of late. */
+  /** The one that responded last, or the next one that did not fail of late. */
   #next(): Server {
     const order = [...this.#servers.slice(this.#preferred), ...this.#servers.slice(0, this.#preferred)];
     const fresh = order.find((server) => !this.#isAvoided(server));
@@ -151,10 +151,10 @@ export class Servers {
     return this.#servers.some((other) => other !== server && !this.#isAvoided(other));
   }
 
-  /** Waits for an answer for as long as the server lives. */
-  async #ask(
+  /** Waits for a response for as long as the server lives. */
+  async #sendRequest(
     server: Server, method: string, path: string, body: string, deadline: number, signal: AbortSignal | undefined,
-  ): Promise<Answer> {
+  ): Promise<HttpResponse> {
     const ending = new AbortController();
     const end = (reason: unknown): void => { ending.abort(reason); };
     const onAbort = (): void => { end(signal?.reason); };
@@ -177,9 +177,9 @@ export class Servers {
     };
     look(SILENT_FOR);
     try {
-      const answer = await platform.ask(server.url + path, method, body, this.access, ending.signal);
-      server.heardAt = performance.now();
-      return answer;
+      const response = await platform.sendRequest(server.url + path, method, body, this.access, ending.signal);
+      server.respondedAt = performance.now();
+      return response;
     } finally {
       isOver = true;
       clearTimeout(watch);
@@ -189,19 +189,19 @@ export class Servers {
 
   /** Asks for its health, unless it has said something since. */
   async #isAlive(server: Server, quiet: number): Promise<boolean> {
-    if (performance.now() - server.heardAt < quiet) return true;
+    if (performance.now() - server.respondedAt < quiet) return true;
     try {
-      await platform.ask(`${server.url}/health`, "GET", "", this.access, AbortSignal.timeout(HEALTHY_WITHIN));
+      await platform.sendRequest(`${server.url}/health`, "GET", "", this.access, AbortSignal.timeout(HEALTHY_WITHIN));
     } catch {
       return false;
     }
-    server.heardAt = performance.now();
+    server.respondedAt = performance.now();
     return true;
   }
 }
 
 function serverAt(address: string): Server {
-  return { url: baseUrl(address), failedAt: -Infinity, heardAt: -Infinity };
+  return { url: baseUrl(address), failedAt: -Infinity, respondedAt: -Infinity };
 }
 
 function baseUrl(address: string): string {
@@ -216,7 +216,7 @@ function baseUrl(address: string): string {
   return url.href.replace(/\/+$/, "");
 }
 
-function parse({ status, body }: Answer, server: Server, { accessToken }: Access): Record<string, unknown> {
+function parse({ status, body }: HttpResponse, server: Server, { accessToken }: Access): Record<string, unknown> {
   let parsed: unknown;
   try {
     parsed = JSON.parse(body);

@@ -55,7 +55,7 @@ function jobsOf({ job }: Schedule): string {
 }
 
 /** Repeats a call while it may still succeed. Returns `undefined` once the worker has ended. */
-async function persist<Answer>({ warn, isRunning }: Setter, call: () => Promise<Answer>, told?: string): Promise<Answer | undefined> {
+async function persist<Result>({ warn, isRunning }: Setter, call: () => Promise<Result>, told?: string): Promise<Result | undefined> {
   for (;;) {
     try {
       return await call();

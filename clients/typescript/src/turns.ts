@@ -19,7 +19,7 @@ export class Turns {
   }
 
   /** Makes a request that wants to wait for `longest`, and tells it how long it may, ms. */
-  async take<Answer>(longest: number, ask: (waitsMs: number) => Promise<Answer>): Promise<Answer> {
+  async take<Result>(longest: number, sendRequest: (waitsMs: number) => Promise<Result>): Promise<Result> {
     this.#count += 1;
     // Those that ask at the same time count, too.
     await Promise.resolve();
@@ -27,7 +27,7 @@ export class Turns {
     else await new Promise<void>((resolve) => this.#queue.push(resolve));
     try {
       const turn = this.#count > this.#places ? Math.max((ROUND * this.#places) / this.#count, TURN_MIN) : platform.waits.longestMs;
-      return await ask(Math.round(Math.min(longest, turn)));
+      return await sendRequest(Math.round(Math.min(longest, turn)));
     } finally {
       this.#count -= 1;
       const next = this.#queue.shift();

@@ -39,7 +39,7 @@ function run(context, worker) {
   context.after(() => { worker.stop(); return working; });
 }
 
-/** Starts a server that answers with `[status, body]`, or never if `answer` returns nothing. Returns its address. */
+/** Starts a server that responds with `[status, body]`, or never if `answer` returns nothing. Returns its address. */
 async function play(context, answer) {
   const played = createServer(async (request, response) => {
     let text = "";

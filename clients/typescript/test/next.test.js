@@ -13,7 +13,7 @@ const REFUSES_NEXT = { error: "`next` isn't a field of this call", code: "invali
 const IS_BUSY = { error: "busy", code: "overloaded", retryable: true, applied: "no" };
 
 /**
- * Runs a worker on a server that has this many jobs, until `isOver` or all have ended. `answers` may answer a call first: with
+ * Runs a worker on a server that has this many jobs, until `isOver` or all have ended. `answers` may respond to a call first: with
  * an error, or with `null` to close the connection. Returns the calls, without heartbeats.
  */
 async function run({ count, work = () => pause(LONG), answers = () => undefined, isOver, options, client: settings }) {
@@ -111,7 +111,7 @@ test("a server of an earlier release gets separate calls for five minutes", asyn
   // A pause of half a second or more before the report would last a minute, which no stall does.
   const { setTimeout: start } = globalThis;
   context.mock.method(globalThis, "setTimeout", (call, ms, ...given) => start(call, ms >= 500 ? Math.max(ms, 60_000) : ms, ...given));
-  // Nothing waits for an answer while a job runs, so the clock can jump.
+  // Nothing waits for a response while a job runs, so the clock can jump.
   const work = async (job) => {
     if (job.id === "job4") later += 290_000;
     if (job.id === "job5") later += 20_000;

@@ -206,7 +206,7 @@ test("dependencies are there when they are asked for", async () => {
   await asked.complete();
 });
 
-// Situation: the answer to a call is lost. Claim: the call that is made again has the same identity, and the next one another.
+// Situation: the response to a call is lost. Claim: the call that is made again has the same identity, and the next one another.
 test("a repeated call has the identity of the first", async () => {
   const heard = [];
   const deaf = createServer(async (request, response) => {

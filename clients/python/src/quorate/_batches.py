@@ -27,7 +27,7 @@ class Batches(Protocol):
     """Sends items in as few requests as their callers' pace allows, each as soon as it can go."""
 
     async def put(self, item: bytes) -> dict[str, Any]:
-        """Send an item with the next request, and return the answer to it. Raises its error."""
+        """Send an item with the next request, and return the response to it. Raises its error."""
 
 
 async def outcomes(send: Send, items: Sequence[bytes]) -> Sequence[Outcome]:
@@ -64,13 +64,13 @@ class LoopingBatches:
     async def put(self, item: bytes) -> dict[str, Any]:
         """Send an item with the next request."""
         loop = asyncio.get_running_loop()
-        answered: asyncio.Future[dict[str, Any]] = loop.create_future()
-        self._waiting.append((item, answered))
+        future: asyncio.Future[dict[str, Any]] = loop.create_future()
+        self._waiting.append((item, future))
         if not self._is_woken and len(self._in_flight) < _IN_FLIGHT_MAX:
             # Other tasks that are about to ask do so first.
             self._is_woken = True
             loop.call_soon(self._begin)
-        return await answered
+        return await future
 
     def _begin(self) -> None:
         self._is_woken = False
@@ -87,18 +87,18 @@ class LoopingBatches:
 
     async def _carry(self, batch: list[tuple[bytes, asyncio.Future[dict[str, Any]]]]) -> None:
         try:
-            answers = await outcomes(self._send, [item for item, _ in batch])
+            results = await outcomes(self._send, [item for item, _ in batch])
         except BaseException:
-            for _, answered in batch:
-                answered.cancel()
+            for _, future in batch:
+                future.cancel()
             raise
-        for (_, answered), outcome in zip(batch, answers, strict=True):
-            if answered.done():
+        for (_, future), outcome in zip(batch, results, strict=True):
+            if future.done():
                 continue
             if isinstance(outcome, Exception):
-                answered.set_exception(outcome)
+                future.set_exception(outcome)
             else:
-                answered.set_result(outcome)
+                future.set_result(outcome)
 
 
 class BlockingBatches:
@@ -139,7 +139,7 @@ class BlockingBatches:
         with self._lock:
             batch = _take(self._waiting)
         try:
-            answers = await outcomes(self._send, [item for item, _ in batch]) if batch else []
+            results = await outcomes(self._send, [item for item, _ in batch]) if batch else []
         except BaseException:
             # Each item has an identity, so that another thread may send it again.
             with self._lock:
@@ -147,7 +147,7 @@ class BlockingBatches:
             raise
         finally:
             self._pass_on()
-        for (_, told), outcome in zip(batch, answers, strict=True):
+        for (_, told), outcome in zip(batch, results, strict=True):
             told.put(outcome)
 
     def _pass_on(self) -> None:

@@ -17,7 +17,7 @@ _SIMPLE = ("builtins", "datetime", "decimal", "pathlib", "pathlib._local", "uuid
 
 def difference(given: Any, arrived: Any, place: str = "") -> str | None:
     """Say where two values differ, and how; `None` if they are equal. Tuples and lists with equal items are equal."""
-    with suppress(Exception):  # Arrays have no answer to this.
+    with suppress(Exception):  # Comparing arrays raises.
         if given == arrived:
             return None
         # Within the hour that a change of the clocks repeats, `==` is false for all other time zones.

@@ -22,7 +22,7 @@ from .jobs import Dependency, Job, Seconds, as_pause, as_sent, milliseconds
 
 #: The most bytes of a progress.
 _PROGRESS_MAX = 256 << 10
-#: How long a job waits for an answer of the heartbeat process, and how often it looks for that, s.
+#: How long a job waits for a response of the heartbeat process, and how often it looks for that, s.
 _ECHO_WITHIN, _LOOKS_EVERY = 15.0, 0.002
 
 

@@ -12,7 +12,7 @@ sources that `_leases` names, without the rest of the package.
           {"may_kill": true}                   the process only works on jobs, and ends when one blocks it beyond its limit
     out:  {"lost": 17, "why": "lost", "at_limit": false}    why: lost, cancel_requested or expired
           {"overdue": 17}                      the function still runs after the job's time limit
-          {"refused": {"error": "…", …}}       a server's answer to the access token, each time that it is refused
+          {"refused": {"error": "…", …}}       a server's response, each time that it refuses the access token
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ _CLAIM_LASTS = 60.0
 _GRACE, _FREES_WITHIN = 1.0, 3.0
 #: How many jobs go back at a time: the servers write what comes together in one step.
 _REQUEST_THREADS_MAX = 16
-#: How long a job's end is sent again while no server answers, and how long after the last answer once the worker is gone, s.
+#: How long a job's end is sent again while no server responds, and how long after the last response once the worker is gone, s.
 _TRIES_FOR, _LAST_TRIES_FOR = 30.0, 5.0
 
 _DIED = "the worker's process ended before the job did: it was killed, crashed, or ran out of memory"
@@ -105,7 +105,7 @@ class _Lease:
 
 
 class Heartbeater:
-    """Extends leases at whichever server answers, and learns at once which are lost."""
+    """Extends leases at whichever server responds, and learns at once which are lost."""
 
     def __init__(
         self, access: ConnectionSettings, node_id: str, events: IO[bytes], shared: SharedRunStates, parent: int
@@ -205,12 +205,12 @@ class Heartbeater:
         self._requests.add(partial(self._call_with_retries, "/work/release" if why is None else "/work/fail", body))
 
     def _call_with_retries(self, path: str, body: Message | None, connection: HeartbeatConnection) -> Message:
-        """Make a call until a server answers or the time is up. Returns the answer; empty if there is none."""
+        """Make a call until a server responds or the time is up. Returns the response; empty if there is none."""
         until = time.monotonic() + _TRIES_FOR
         while time.monotonic() < min(until, self._gives_up_at):
-            if (answer := connection.call(path, body)) is not None:
+            if (response := connection.call(path, body)) is not None:
                 self._gives_up_at = max(self._gives_up_at, time.monotonic() + _LAST_TRIES_FOR)
-                return answer[1]
+                return response[1]
             time.sleep(_REPEATS_EVERY)
         return {}
 
@@ -326,7 +326,7 @@ class Heartbeater:
             knows = self._extend(self._long_polls, held, {"wait_ms": round(waits * 1000)}, waits)
             with self._changed:
                 self._changed.notify_all()
-            # A server that stops answers early.
+            # A server that stops responds early.
             time.sleep(_WATCHED_AFTER if knows else _REFUSED_FOR)
 
     def _extend(self, connection: HeartbeatConnection, leases: list[_Lease], more: Message, waits: float = 0) -> bool:
@@ -337,23 +337,23 @@ class Heartbeater:
             {"work_id": it.job, "token": it.token, **({"progress": it.progress} if it.has_progress and not waits else {})}
             for it in leases
         ]
-        answer = connection.call("/work/heartbeat", {"node_id": self._node_id, "items": items, **more}, waits)
+        response = connection.call("/work/heartbeat", {"node_id": self._node_id, "items": items, **more}, waits)
         lost: list[tuple[int, str]] = []
         with self._changed:
-            if answer is None or answer[0] != 200:
-                if answer is not None and (answer[1].get("details") or {}).get("field") == "wait_ms":
+            if response is None or response[0] != 200:
+                if response is not None and (response[1].get("details") or {}).get("field") == "wait_ms":
                     for lease in leases:
                         lease.due_at = now
                     return False
                 for lease, sent in zip(leases, items, strict=True):
                     # A progress that no server takes costs nobody a lease: the next heartbeat goes without.
-                    was_refused = answer is not None and answer[0] != 401 and "progress" in sent
+                    was_refused = response is not None and response[0] != 401 and "progress" in sent
                     lease.has_progress &= not was_refused
                     lease.due_at = time.monotonic() + (0 if was_refused else min(0.5, lease.seconds * _SHARE / 4))
                     if lease.ends_at <= time.monotonic():
                         lost.append((lease.token, "expired"))
             else:
-                for lease, sent, item in zip(leases, items, answer[1]["items"], strict=True):
+                for lease, sent, item in zip(leases, items, response[1]["items"], strict=True):
                     if item.get("status") == "extended":
                         # There may be newer progress already.
                         lease.has_progress &= "progress" not in sent or lease.progress is not sent["progress"]
@@ -364,10 +364,10 @@ class Heartbeater:
                             lease.limit_at = now + left
                     else:
                         lost.append((lease.token, item.get("status", "lost")))
-                lost += [(item["token"], item["status"]) for item in answer[1].get("lost", ())]
+                lost += [(item["token"], item["status"]) for item in response[1].get("lost", ())]
         self._lose(lost)
-        if answer is not None and answer[0] == 401:
-            self._emit({"refused": answer[1]})
+        if response is not None and response[0] == 401:
+            self._emit({"refused": response[1]})
         return True
 
 
@@ -408,7 +408,7 @@ class _RequestPool:
 
 
 def _gossip(access: ConnectionSettings, node_id: str) -> Any:
-    """Have the program `queue`, where it is installed, answer the servers' gossip: so they notice when this machine dies."""
+    """Have the program `queue`, where it is installed, join the servers' gossip: so they notice when this machine dies."""
     # Most jobs have ended before these are needed.
     import shutil
     import subprocess

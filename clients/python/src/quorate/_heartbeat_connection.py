@@ -13,7 +13,7 @@ from urllib.parse import SplitResult, urlsplit
 from ._pins import PATH, Trust, name_of, unverified
 from ._token import REFUSALS, AccessToken
 
-#: How long a server has for its answer, s.
+#: How long a server has for its response, s.
 _ANSWER_WITHIN = 2.0
 
 
@@ -40,28 +40,28 @@ class HeartbeatConnection:
         self._contexts: dict[str, ssl.SSLContext] = {}
 
     def call(self, path: str, body: dict[str, Any] | None = None, waits: float = 0) -> tuple[int, dict[str, Any]] | None:
-        """Ask each server once, again if the token was replaced, and return a status with its answer; `None` for none.
+        """Ask each server once, again if the token was replaced, and return a status with its response; `None` for none.
 
         With a body the method is POST, else GET.
         """
         text = "" if body is None else json.dumps(body)
-        answer = self._try_each(path, text, waits)
-        if (answer is None or answer[0] in REFUSALS) and self._access.token.renew(self._token):
+        response = self._try_each(path, text, waits)
+        if (response is None or response[0] in REFUSALS) and self._access.token.renew(self._token):
             return self._try_each(path, text, waits)
-        return answer
+        return response
 
     def _try_each(self, path: str, body: str, waits: float) -> tuple[int, dict[str, Any]] | None:
         for _ in range(len(self._servers)):
             with suppress(OSError, http.client.HTTPException, ValueError):
-                answer = self._ask(self._servers[0].path + path, body, waits)
-                said = json.loads(answer.read())
-                if answer.status < 500 and isinstance(said, dict):
-                    return answer.status, said
+                response = self._request(self._servers[0].path + path, body, waits)
+                parsed = json.loads(response.read())
+                if response.status < 500 and isinstance(parsed, dict):
+                    return response.status, parsed
             self._close()
             self._servers.append(self._servers.pop(0))
         return None
 
-    def _ask(self, path: str, body: str, waits: float) -> http.client.HTTPResponse:
+    def _request(self, path: str, body: str, waits: float) -> http.client.HTTPResponse:
         # After `Connection: close` there is no socket. Servers and proxies also close idle connections without a word.
         if self._connection is not None and self._connection.sock is not None and self._token == self._access.token.current:
             with suppress(ConnectionError, ssl.SSLError):

@@ -1,12 +1,12 @@
-"""The answers of HTTP/1.1, put together from the pieces that arrive."""
+"""An incremental parser of HTTP/1.1 responses."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
 
-class Answer(NamedTuple):
-    """What a server answered."""
+class Response(NamedTuple):
+    """An HTTP response."""
 
     status: int
     #: By lower-case name.
@@ -20,7 +20,7 @@ class Answer(NamedTuple):
 
 
 class WrongAddress(ConnectionError):
-    """What answers there is no server of the queue."""
+    """What responds there is no server of the queue."""
 
 
 class NoHandshake(ConnectionError):
@@ -34,16 +34,16 @@ class Request(bytes):
         return repr(self.partition(b"\r\n")[0])
 
 
-class Reader:
-    """Reads one answer."""
+class ResponseParser:
+    """Reads one response."""
 
     def __init__(self) -> None:
         self._received = bytearray()
         self._head: tuple[int, dict[str, str]] | None = None
         self._chunks: list[bytes] = []
 
-    def feed(self, data: bytes) -> Answer | None:
-        """Take a piece, and return the answer once it is complete. Raises `WrongAddress` for what isn't HTTP."""
+    def feed(self, data: bytes) -> Response | None:
+        """Take a piece, and return the response once it is complete. Raises `WrongAddress` for what isn't HTTP."""
         self._received += data
         try:
             return self._read()
@@ -51,13 +51,13 @@ class Reader:
             start = bytes(self._received[:60]).decode("latin-1")
             raise WrongAddress(f"it answers with {start!r}, which isn't HTTP") from None
 
-    def end(self) -> Answer:
-        """Return an answer whose body ends with the connection (RFC 9112 §6.3). Raises `ConnectionError` for half an answer."""
+    def end(self) -> Response:
+        """Return a response whose body ends with the connection (RFC 9112 §6.3). Raises `ConnectionError` if truncated."""
         if self._head is not None and not {"content-length", "transfer-encoding"} & self._head[1].keys():
-            return Answer(*self._head, bytes(self._received))._replace(headers=self._head[1] | {"connection": "close"})
+            return Response(*self._head, bytes(self._received))._replace(headers=self._head[1] | {"connection": "close"})
         raise ConnectionResetError("the server closed the connection")
 
-    def _read(self) -> Answer | None:
+    def _read(self) -> Response | None:
         while self._head is None:
             end = self._received.find(b"\r\n\r\n")
             if end < 0:
@@ -70,20 +70,20 @@ class Reader:
                 raise ValueError
             pairs = (line.partition(":") for line in lines)
             del self._received[: end + 4]
-            # A proxy may send interim answers (1xx) before the one that counts.
+            # A proxy may send interim responses (1xx) before the one that counts.
             if int(status) >= 200:
                 self._head = (int(status), {name.strip().lower(): value.strip() for name, _, value in pairs})
         status_, headers = self._head
         if headers.get("transfer-encoding", "").lower() == "chunked":
             return self._read_chunks()
         if status_ in (204, 304):
-            return Answer(status_, headers, b"")
+            return Response(status_, headers, b"")
         if "content-length" not in headers:
             return None
         length = int(headers["content-length"])
-        return Answer(status_, headers, bytes(self._received[:length])) if len(self._received) >= length else None
+        return Response(status_, headers, bytes(self._received[:length])) if len(self._received) >= length else None
 
-    def _read_chunks(self) -> Answer | None:
+    def _read_chunks(self) -> Response | None:
         while (end := self._received.find(b"\r\n")) >= 0:
             size = int(self._received[:end].split(b";")[0], 16)
             if len(self._received) < end + 2 + size + 2:
@@ -92,5 +92,5 @@ class Reader:
             del self._received[: end + 2 + size + 2]
             if size == 0:
                 assert self._head is not None
-                return Answer(*self._head, b"".join(self._chunks))
+                return Response(*self._head, b"".join(self._chunks))
         return None

@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from ._http import Answer, NoHandshake, Reader
+from ._http import NoHandshake, Response, ResponseParser
 
 T = TypeVar("T")
 
@@ -50,14 +50,14 @@ class Connection(Protocol):
     def is_open(self) -> bool:
         """Whether another request can go out."""
 
-    def ask(self, request: bytes) -> None:
+    def send_request(self, request: bytes) -> None:
         """Send a request. Raises `OSError`."""
 
-    async def answer(self, within: float) -> Answer | None:
-        """Return the answer, or `None` when it isn't complete after that many seconds. Raises `OSError`."""
+    async def read_response(self, within: float) -> Response | None:
+        """Return the response, or `None` when it isn't complete after that many seconds. Raises `OSError`."""
 
     def close(self) -> None:
-        """End it; an answer that is under way is lost."""
+        """End it; a response that is under way is lost."""
 
 
 class IO(Protocol):
@@ -168,21 +168,21 @@ class Blocking:
 class _BlockingConnection:
     def __init__(self, sock: socket.socket) -> None:
         self._socket: socket.socket | None = sock
-        self._reader = Reader()
+        self._parser = ResponseParser()
 
     @property
     def is_open(self) -> bool:
         # Between two requests a server says nothing: if there is something to read, it is the end of the connection.
         return self._socket is not None and not _is_readable(self._socket)
 
-    def ask(self, request: bytes) -> None:
+    def send_request(self, request: bytes) -> None:
         if self._socket is None:
             raise ConnectionResetError("the server closed the connection")
-        self._reader = Reader()
+        self._parser = ResponseParser()
         self._socket.settimeout(_SEND_WITHIN)
         self._socket.sendall(request)
 
-    async def answer(self, within: float) -> Answer | None:
+    async def read_response(self, within: float) -> Response | None:
         until = time.monotonic() + within
         while self._socket is not None:
             self._socket.settimeout(max(until - time.monotonic(), 0.001))
@@ -192,11 +192,11 @@ class _BlockingConnection:
                 return None
             if not data:
                 self.close()
-                return self._reader.end()
-            if (answer := self._reader.feed(data)) is not None:
-                if not answer.keeps_open:
+                return self._parser.end()
+            if (response := self._parser.feed(data)) is not None:
+                if not response.keeps_open:
                     self.close()
-                return answer
+                return response
         raise ConnectionResetError("the connection was closed")
 
     def close(self) -> None:
@@ -267,8 +267,8 @@ class _LoopingConnection(asyncio.Protocol):
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._transport: Any = None
-        self._reader = Reader()
-        self._answered: asyncio.Future[Answer] | None = None
+        self._parser = ResponseParser()
+        self._response: asyncio.Future[Response] | None = None
         self.is_open = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -276,44 +276,44 @@ class _LoopingConnection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_open = False
-        if self._answered is not None and not self._answered.done():
+        if self._response is not None and not self._response.done():
             if exc is not None:
-                self._answered.set_exception(exc)
+                self._response.set_exception(exc)
             else:
-                self._settle(self._reader.end)
+                self._settle(self._parser.end)
 
-    def ask(self, request: bytes) -> None:
+    def send_request(self, request: bytes) -> None:
         if not self.is_open:
             raise ConnectionResetError("the server closed the connection")
-        self._reader, self._answered = Reader(), self._loop.create_future()
+        self._parser, self._response = ResponseParser(), self._loop.create_future()
         self._transport.write(request)
 
-    async def answer(self, within: float) -> Answer | None:
-        assert self._answered is not None
-        if not self._answered.done():
-            await asyncio.wait([self._answered], timeout=within)
-        return self._answered.result() if self._answered.done() else None
+    async def read_response(self, within: float) -> Response | None:
+        assert self._response is not None
+        if not self._response.done():
+            await asyncio.wait([self._response], timeout=within)
+        return self._response.result() if self._response.done() else None
 
     def close(self) -> None:
         self.is_open = False
-        if self._answered is not None and not self._answered.cancel() and not self._answered.cancelled():
+        if self._response is not None and not self._response.cancel() and not self._response.cancelled():
             # Its caller has given up before: asyncio would complain that nobody looks at the error.
-            self._answered.exception()
+            self._response.exception()
         if self._transport is not None:
             self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
-        if self._answered is not None and not self._answered.done():
-            self._settle(lambda: self._reader.feed(data))
+        if self._response is not None and not self._response.done():
+            self._settle(lambda: self._parser.feed(data))
 
     def _settle(self, read: Any) -> None:
-        assert self._answered is not None
+        assert self._response is not None
         try:
-            answer = read()
+            response = read()
         except ConnectionError as error:
-            self._answered.set_exception(error)
+            self._response.set_exception(error)
             self.close()
             return
-        if answer is not None:
-            self.is_open = self.is_open and answer.keeps_open
-            self._answered.set_result(answer)
+        if response is not None:
+            self.is_open = self.is_open and response.keeps_open
+            self._response.set_result(response)

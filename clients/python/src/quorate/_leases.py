@@ -180,7 +180,7 @@ class Leases:
             events, self._commands = _start_thread(self.shared)
         else:
             python, sources = program
-            # A session of its own: a signal that a terminal sends to all is the worker's to answer.
+            # A session of its own: a signal that a terminal sends to all is the worker's to handle.
             argv = [python, "-IS", "-c", _START]
             pipe, inherited = subprocess.PIPE, [self.shared.source] if isinstance(self.shared.source, int) else []
             process = subprocess.Popen(argv, bufsize=0, stdin=pipe, stdout=pipe, start_new_session=True, pass_fds=inherited)

@@ -19,7 +19,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from . import _pins, _testing
-from ._http import Answer, NoHandshake, Request, WrongAddress
+from ._http import NoHandshake, Request, Response, WrongAddress
 from ._io import IO, Connection, Tls
 from ._pins import Trust
 from ._token import HIDDEN, REFUSALS, AccessToken, Secret, without_tokens
@@ -111,7 +111,7 @@ class _Server:
         # Both by the pin of the token. A new token must not use a connection in clear, or one that another CA verified.
         self._contexts: dict[str, ssl.SSLContext] = {}
         self._idle: dict[str, list[Connection]] = {}
-        self.heard_at = self.failed_at = float("-inf")
+        self.responded_at = self.failed_at = float("-inf")
         #: When a connection last failed, for which pin, and why.
         self._failure: tuple[float, str, OSError] = float("-inf"), "", OSError()
         # A thousand tasks that begin at once need fewer connections, when the first ones are free again soon.
@@ -133,8 +133,8 @@ class _Server:
                 return await self._open(io, self._tls(token, handshake_within))
 
     def keep(self, connection: Connection, token: Secret) -> None:
-        """Take back a connection from `connect` whose answer has come."""
-        self.heard_at = time.monotonic()
+        """Take back a connection from `connect` whose response has come."""
+        self.responded_at = time.monotonic()
         if connection.is_open:
             self._idle.setdefault(token.pin, []).append(connection)
 
@@ -151,9 +151,9 @@ class _Server:
         access = f"Authorization: Bearer {token}\r\n" if token else ""
         return Request(f"{head}{access}\r\n".encode("ascii") + body)
 
-    def prefix_advice(self, answer: Answer) -> str:
-        """Say what to do if this answer shows that the server got the prefix; else return nothing."""
-        if self.prefix and answer.status == 404 and f'"path":"{self.prefix}/'.encode() in answer.body:
+    def prefix_advice(self, response: Response) -> str:
+        """Say what to do if this response shows that the server got the prefix; else return nothing."""
+        if self.prefix and response.status == 404 and f'"path":"{self.prefix}/'.encode() in response.body:
             return f"A proxy must remove the prefix {self.prefix} of {self.url}; without a proxy, leave it out."
         return ""
 
@@ -192,26 +192,26 @@ class _Server:
         """Fetch the certificate of the cluster that the access token belongs to."""
         connection = await self._open(io, Tls(_pins.unverified(), _pins.name_of(pin), within))
         try:
-            connection.ask(self.request("GET", _pins.PATH, None))
-            answer = await connection.answer(within)
+            connection.send_request(self.request("GET", _pins.PATH, None))
+            response = await connection.read_response(within)
         except ssl.SSLEOFError:
-            answer = None
+            response = None
         finally:
             connection.close()
-        if answer is None:
+        if response is None:
             raise NoHandshake(f"it doesn't answer GET {_pins.PATH}")
-        if self._trust.learn(pin, answer.body):
+        if self._trust.learn(pin, response.body):
             return
-        if answer.status == 200 and b"CERTIFICATE" in answer.body:
+        if response.status == 200 and b"CERTIFICATE" in response.body:
             raise WrongAddress(
                 f"{self.url} isn't a server of the cluster that the access token belongs to."
                 " If the cluster key was changed, the token needs the new pin: `queue token repin`"
             )
-        told = f"GET {_pins.PATH} gets {_described(answer)}"
-        if answer.status in _OF_PROXIES:
+        told = f"GET {_pins.PATH} gets {_described(response)}"
+        if response.status in _OF_PROXIES:
             raise NoHandshake(told)
         raise WrongAddress(
-            f"{self.url} doesn't send the cluster's CA: {told}. {self.prefix_advice(answer) or _pins.PROXY_ADVICE}"
+            f"{self.url} doesn't send the cluster's CA: {told}. {self.prefix_advice(response) or _pins.PROXY_ADVICE}"
         )
 
     async def _open(self, io: IO, tls: Tls | None) -> Connection:
@@ -231,7 +231,7 @@ class _Server:
 
 
 class Servers:
-    """Carries the calls of one process and event loop to a server that answers."""
+    """Carries the calls of one process and event loop to a server that responds."""
 
     def __init__(self, settings: Settings, io: IO) -> None:
         self._servers = [_Server(url, settings.trust, by_loop=io.by_loop) for url in settings.urls]
@@ -246,7 +246,7 @@ class Servers:
     async def call(
         self, method: str, path: str, body: bytes = b"", *, waits: float = 0.0, timeout: float | None = None
     ) -> dict[str, Any]:
-        """Return what a server answers, trying again until `timeout` is up, by default that of the settings.
+        """Return a server's response, trying again until `timeout` is up, by default that of the settings.
 
         `waits` is how many seconds the call itself asks the server to wait.
         """
@@ -268,17 +268,19 @@ class Servers:
                 connection = await server.connect(self._io, token, min(within, max(deadline - time.monotonic(), _FIRST_WITHIN)))
             except OSError as error:
                 last = error
-                # A busy program may fail to connect in time, while the server answers its other calls.
-                was_reached |= isinstance(error, NoHandshake) or server.heard_at > begun
+                # A busy program may fail to connect in time, while the server serves its other calls.
+                was_reached |= isinstance(error, NoHandshake) or server.responded_at > begun
                 wrong |= {server.url} if isinstance(error, WrongAddress) else set()
                 server.failed_at = time.monotonic()
             else:
                 was_reached = True
                 try:
-                    answer = await self._ask(server, connection, token, server.request(method, path, token, body), deadline)
-                    if answer.status in REFUSALS and time.monotonic() < deadline and access.renew(token):
+                    response = await self._request(
+                        server, connection, token, server.request(method, path, token, body), deadline
+                    )
+                    if response.status in REFUSALS and time.monotonic() < deadline and access.renew(token):
                         continue
-                    parsed = _parse(answer, server, access)
+                    parsed = _parse(response, server, access)
                 except WrongAddress as error:
                     last = error
                     wrong.add(server.url)
@@ -287,15 +289,15 @@ class Servers:
                     last, was_sent = error, True
                     server.failed_at = time.monotonic()
                 else:
-                    if answer.status < 400:
+                    if response.status < 400:
                         self._preferred = self._servers.index(server)
                         server.failed_at = float("-inf")
                         return parsed
-                    if answer.status == 401:
+                    if response.status == 401:
                         # A server cuts the calls of a token that ends, also a call that it has carried out.
                         parsed["applied"] = "unknown" if was_sent else "no"
                         parsed["error"] = f"{parsed.get('error')} {access.advice()}"
-                    last = refusal = api_error(answer.status, parsed)
+                    last = refusal = api_error(response.status, parsed)
                     was_sent |= refusal.applied == "unknown"
                     if not refusal.retryable:
                         raise refusal
@@ -321,7 +323,7 @@ class Servers:
         return Unreachable(f"no server answers at {urls}: {last or 'they are silent'}")
 
     def _next(self, now: float) -> _Server:
-        """Return the one that answered last, or the next one that hasn't failed of late."""
+        """Return the one that responded last, or the next one that hasn't failed of late."""
         order = self._servers[self._preferred :] + self._servers[: self._preferred]
         return min(order, key=lambda server: (now - server.failed_at < _AVOIDED_FOR, max(server.failed_at, 0)))
 
@@ -329,12 +331,14 @@ class Servers:
         now = time.monotonic()
         return any(now - other.failed_at >= _AVOIDED_FOR for other in self._servers if other is not server)
 
-    async def _ask(self, server: _Server, connection: Connection, token: Secret, request: Request, deadline: float) -> Answer:
-        """Wait for an answer for as long as the server lives."""
+    async def _request(
+        self, server: _Server, connection: Connection, token: Secret, request: Request, deadline: float
+    ) -> Response:
+        """Wait for a response for as long as the server lives."""
         quiet = _SILENT_FOR
         try:
-            connection.ask(request)
-            while (answer := await connection.answer(min(quiet, max(deadline - time.monotonic(), 0)))) is None:
+            connection.send_request(request)
+            while (response := await connection.read_response(min(quiet, max(deadline - time.monotonic(), 0)))) is None:
                 if time.monotonic() >= deadline:
                     raise TimeoutError("the time is up")
                 if self._has_another(server) and not await self._is_alive(server, token, quiet):
@@ -344,17 +348,17 @@ class Servers:
             connection.close()
             raise
         server.keep(connection, token)
-        return answer
+        return response
 
     async def _is_alive(self, server: _Server, token: Secret, quiet: float) -> bool:
         """Ask for its health, unless it has said something since."""
-        if time.monotonic() - server.heard_at < quiet:
+        if time.monotonic() - server.responded_at < quiet:
             return True
         connection = None
         try:
             connection = await server.connect(self._io, token, _CONNECT_WITHIN)
-            connection.ask(server.request("GET", "/health", token))
-            if await connection.answer(_HEALTHY_WITHIN) is None:
+            connection.send_request(server.request("GET", "/health", token))
+            if await connection.read_response(_HEALTHY_WITHIN) is None:
                 raise TimeoutError
         except OSError:
             if connection is not None:
@@ -364,27 +368,27 @@ class Servers:
         return True
 
 
-def _parse(answer: Answer, server: _Server, access: AccessToken) -> dict[str, Any]:
-    """Return the JSON of an answer. Raises `ConnectionError` for what a proxy says of a server that it doesn't reach."""
+def _parse(response: Response, server: _Server, access: AccessToken) -> dict[str, Any]:
+    """Return the JSON of a response. Raises `ConnectionError` for what a proxy says of a server that it doesn't reach."""
     try:
-        parsed = json.loads(answer.body or b"{}")
+        parsed = json.loads(response.body or b"{}")
     except ValueError:
         parsed = None
-    if isinstance(parsed, dict) and (answer.status < 300 or "code" in parsed):
-        if advice := server.prefix_advice(answer):
+    if isinstance(parsed, dict) and (response.status < 300 or "code" in parsed):
+        if advice := server.prefix_advice(response):
             # Not as `NotFound`, which says that there is no such job.
-            raise ApiError(answer.status, parsed | {"error": f"{parsed.get('error')} {advice}"})
+            raise ApiError(response.status, parsed | {"error": f"{parsed.get('error')} {advice}"})
         return parsed
     # A proxy's page may repeat the request's headers.
-    told = f"{server.url} answers with {_described(answer, access.masked)}"
-    if answer.status in _OF_PROXIES:
+    told = f"{server.url} answers with {_described(response, access.masked)}"
+    if response.status in _OF_PROXIES:
         raise ConnectionError(told)
-    raise api_error(answer.status, {"error": f"{told}: is it a server of the queue?"})
+    raise api_error(response.status, {"error": f"{told}: is it a server of the queue?"})
 
 
-def _described(answer: Answer, masked: Callable[[str], str] = str) -> str:
-    """Return the status of an answer, with the address that it redirects to or the beginning of its body."""
-    if location := answer.headers.get("location"):
-        return f"status {answer.status} and a redirect to {masked(location)[:200]!r}, which the client doesn't follow"
-    text = masked(answer.body.decode(errors="replace"))[:200].strip()
-    return f"status {answer.status}" + (f" and {text!r}" if text else "")
+def _described(response: Response, masked: Callable[[str], str] = str) -> str:
+    """Return the status of a response, with the address that it redirects to or the beginning of its body."""
+    if location := response.headers.get("location"):
+        return f"status {response.status} and a redirect to {masked(location)[:200]!r}, which the client doesn't follow"
+    text = masked(response.body.decode(errors="replace"))[:200].strip()
+    return f"status {response.status}" + (f" and {text!r}" if text else "")

@@ -70,7 +70,7 @@ class SharedRunStates:
 
 
 class PendingClaim:
-    """The claim of a run whose answer the worker hasn't read yet."""
+    """The claim of a run whose response the worker hasn't read yet."""
 
     def __init__(self, area: memoryview) -> None:
         self._deadline, self._length, self._request = area[:8].cast("d"), area[8:16].cast("q"), area[16:]
@@ -90,7 +90,7 @@ class PendingClaim:
             self._is_late |= time.monotonic() > before
 
     def close(self) -> bool:
-        """Record that the answer was read. Returns whether its jobs may begin: if not, they may have been requeued."""
+        """Record that the response was read. Returns whether its jobs may begin: if not, they may have been requeued."""
         self.renew(0.0)
         return not self._is_late
 

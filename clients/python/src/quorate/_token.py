@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 
-#: The statuses after which another token may help. A cluster that was closed answers 403 to a token without a pin.
+#: The statuses after which another token may help. A cluster that was closed returns 403 to a token without a pin.
 REFUSALS = (401, 403)
 #: Stands in a text where a secret stood.
 HIDDEN = "[hidden]"

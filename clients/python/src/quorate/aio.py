@@ -62,12 +62,12 @@ class Session:
         self.close = self.servers.close
 
     async def send_adds(self, items: Sequence[bytes]) -> Sequence[Outcome]:
-        """Add jobs in one request; each has its own answer."""
+        """Add jobs in one request; each has its own response."""
         return await self._send("/work/add_batch", b'"atomic":false,', items)
 
     async def _send(self, path: str, head: bytes, items: Sequence[bytes]) -> Sequence[Outcome]:
-        answer = await self.servers.call("POST", path, b"{" + head + b'"items":[' + b",".join(items) + b"]}")
-        return [_refusal(place, item) if "code" in item else item for place, item in enumerate(answer["items"])]
+        response = await self.servers.call("POST", path, b"{" + head + b'"items":[' + b",".join(items) + b"]}")
+        return [_refusal(place, item) if "code" in item else item for place, item in enumerate(response["items"])]
 
 
 class AsyncClient:
@@ -143,15 +143,15 @@ class AsyncClient:
     async def call(
         self, method: str, path: str, body: Mapping[str, Any] | None = None, *, waits: float = 0.0
     ) -> dict[str, Any]:
-        """Make any call of the HTTP API, and return its answer. A call that changes something needs its identity in `body`."""
+        """Make any call of the HTTP API, and return its response. A call that writes needs its identity in `body`."""
         encoded_body = b"" if body is None else encoded(body)
         return await self._sessions.get().servers.call(method, path, encoded_body, waits=waits)
 
     async def add(self, payload: Any = None, **options: Unpack[JobOptions]) -> AsyncAdded:
         """Add a job. `payload` is any JSON of up to 1 MiB."""
         body = {"work_id": new_id()} | as_sent(payload, options)
-        answer = await self._sessions.get().adds.put(encoded(body))
-        return AsyncAdded(self, answer["work_id"], is_duplicate=bool(answer.get("duplicate")))
+        response = await self._sessions.get().adds.put(encoded(body))
+        return AsyncAdded(self, response["work_id"], is_duplicate=bool(response.get("duplicate")))
 
     async def add_all(
         self, payloads: Iterable[Any], *, progress: bool = False, **options: Unpack[JobOptions]
@@ -270,14 +270,14 @@ class AsyncClient:
         done = 0
         body: dict[str, Any] = {"do": deed, "where": as_where(filter), **more}
         while True:
-            answer = await self.call("POST", "/work/bulk", body | {"request_id": new_id()})
-            done += int(answer["count"])
-            if why := answer.get("stopped"):
-                told = f"{why}: {done} jobs were {answer['status']}, and there are more"
+            response = await self.call("POST", "/work/bulk", body | {"request_id": new_id()})
+            done += int(response["count"])
+            if why := response.get("stopped"):
+                told = f"{why}: {done} jobs were {response['status']}, and there are more"
                 raise QueueFull(429, {"error": told, "code": "queue_full", "retryable": True, "details": {"count": done}})
-            if answer["next"] is None:
+            if response["next"] is None:
                 return done
-            body["after"] = answer["next"]
+            body["after"] = response["next"]
 
     async def set_schedule(self, name: str, payload: Any = None, **options: Unpack[ScheduleOptions]) -> Schedule:
         """Have jobs added at certain times, from now on as this says: `set_schedule("report", cron="0 3 * * *")`."""
@@ -286,11 +286,11 @@ class AsyncClient:
 
     async def schedules(self) -> list[Schedule]:
         """Return all schedules, by name."""
-        answer = await self.call("GET", "/schedules")
-        found = answer["schedules"]
-        while answer["next"] is not None:
-            answer = await self.call("GET", f"/schedules?after={quote(answer['next'], safe='')}")
-            found += answer["schedules"]
+        response = await self.call("GET", "/schedules")
+        found = response["schedules"]
+        while response["next"] is not None:
+            response = await self.call("GET", f"/schedules?after={quote(response['next'], safe='')}")
+            found += response["schedules"]
         return [Schedule.of(it) for it in found]
 
     async def schedule(self, name: str, *, times: int = 1) -> Schedule | None:
@@ -335,20 +335,20 @@ class AsyncClient:
     async def _claim(self, body: dict[str, Any], waits: float) -> list[dict[str, Any]]:
         """Return the jobs that a claim gets within that many seconds."""
         try:
-            answer = await self.call("POST", "/work/claim_batch", body | {"wait_ms": round(waits * 1000)}, waits=waits)
+            response = await self.call("POST", "/work/claim_batch", body | {"wait_ms": round(waits * 1000)}, waits=waits)
         except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
             if waits:
                 # The server may have granted something just now, and nobody would end it.
                 await self._io.finish(self._give_back(body))
             raise
-        return list(answer["items"])
+        return list(response["items"])
 
     async def _end_and_claim(self, path: str, end: Mapping[str, Any], claim: dict[str, Any]) -> list[dict[str, Any]]:
         """End a job, and claim the next one in the same request. Returns no job if none waits or the server can't do this."""
         if self._knows_next:
             try:
-                answer = await self._end(path, {**end, "next": claim})
-                return [answer["next"]] if answer.get("next") else []
+                response = await self._end(path, {**end, "next": claim})
+                return [response["next"]] if response.get("next") else []
             except InvalidArgument as refusal:
                 if not str(refusal.details.get("field")).startswith("next"):
                     raise
@@ -403,11 +403,11 @@ class AsyncClient:
         return claimed
 
     async def _give_back(self, body: dict[str, Any]) -> None:
-        """Release what a claim was granted whose answer nobody waits for."""
+        """Release what a claim was granted whose response nobody waits for."""
         call = self._sessions.get().servers.call
         with suppress(QuorateError):
-            answer = await call("POST", "/work/claim_batch", encoded(body), timeout=_TIDY_WITHIN)
-            for it in answer["items"]:
+            response = await call("POST", "/work/claim_batch", encoded(body), timeout=_TIDY_WITHIN)
+            for it in response["items"]:
                 token = {"work_id": it["work_id"], "token": it["token"]}
                 await call("POST", "/work/release", encoded(token), timeout=_TIDY_WITHIN)
 

@@ -161,7 +161,7 @@ class Client:
         run(self._client.close())
 
     def call(self, method: str, path: str, body: Mapping[str, Any] | None = None, *, waits: float = 0.0) -> dict[str, Any]:
-        """Make any call of the HTTP API, and return its answer. A call that changes something needs its identity in `body`."""
+        """Make any call of the HTTP API, and return its response. A call that writes needs its identity in `body`."""
         return run(self._client.call(method, path, body, waits=waits))
 
     def add(self, payload: Any = None, **options: Unpack[JobOptions]) -> Added:

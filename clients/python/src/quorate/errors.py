@@ -16,7 +16,7 @@ class Unreachable(QuorateError):
 
 
 class OutcomeUnknown(QuorateError):
-    """No answer came in time: the call may have been carried out, and may be yet.
+    """No response came in time: the call may have been carried out, and may be yet.
 
     The same call with the same `id` or `request_id` is safe, and tells.
     """
@@ -93,7 +93,7 @@ _BY_CODE: dict[str, type[ApiError]] = {
 
 
 def api_error(status: int, body: dict[str, Any]) -> ApiError:
-    """Return the error that a server answered with, in the class of its code."""
+    """Return the error that a server returned, in the class of its code."""
     return _BY_CODE.get(str(body.get("code")), ApiError)(status, body)
 
 

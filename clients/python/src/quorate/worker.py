@@ -347,11 +347,11 @@ class _Run:
     def _claim_deadline(self) -> float:
         return time.monotonic() + _BEGINS_WITHIN if self._under_way else float("inf")
 
-    async def _take(self, claim: dict[str, Any], answer: Callable[[], Awaitable[list[dict[str, Any]]]]) -> None:
+    async def _take(self, claim: dict[str, Any], send_claim: Callable[[], Awaitable[list[dict[str, Any]]]]) -> None:
         """Make a claim that the heartbeat process knows of. Its jobs become ready, unless they can't wait for a place."""
         self._pending_claim.open(encoded(claim), self._claim_deadline())
         try:
-            jobs = self._hold(claim, await answer())
+            jobs = self._hold(claim, await send_claim())
         finally:
             is_in_time = self._pending_claim.close()
         free = self._worker._concurrency - len(self._under_way) - len(self._ready)

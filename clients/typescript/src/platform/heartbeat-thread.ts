@@ -5,7 +5,7 @@ import { parentPort, workerData } from "node:worker_threads";
 
 import { Heartbeater, type Lease } from "../heartbeat.js";
 import type { LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
-import { ask } from "./http.js";
+import { sendRequest } from "./http.js";
 import { Overdue } from "./overdue.js";
 import type { HeartbeatSettings } from "./platform.js";
 
@@ -43,7 +43,7 @@ function onOverdue(lease: Lease): void {
   overdue.add(lease);
 }
 
-const heartbeater = new Heartbeater(settings, ask, { onLost, onOverdue, onWatch: beginGossip, blockedMs });
+const heartbeater = new Heartbeater(settings, sendRequest, { onLost, onOverdue, onWatch: beginGossip, blockedMs });
 const overdue = new Overdue(blockedMs, () => heartbeater.hasRunningJobs);
 parentPort?.on("message", ({ left, ...command }: HeartbeatCommand & { left?: Int32Array }) => {
   if (left === undefined) heartbeater.send(command);

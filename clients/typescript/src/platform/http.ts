@@ -5,23 +5,23 @@ import * as https from "node:https";
 import type { TLSSocket } from "node:tls";
 
 import { whenConnected } from "./connecting.js";
-import { Misdirected, pinIn, type Answer, type Platform } from "./platform.js";
+import { Misdirected, pinIn, type HttpResponse, type Platform } from "./platform.js";
 import { reload } from "./token.js";
 import { agentPinning, agentTrusting, connectionFailure, distrust } from "./trust.js";
 
 const agents = { http: new http.Agent({ keepAlive: true }), https: new https.Agent({ keepAlive: true }) };
 
 /** Sends a request. If the token is refused or names another CA, and its file has a new one, it sends the request again. */
-export const ask: Platform["ask"] = async (url, method, body, access, signal) => {
+export const sendRequest: Platform["sendRequest"] = async (url, method, body, access, signal) => {
   const { accessToken } = access;
   const hasNewToken = (): boolean => {
     reload(access);
     return access.accessToken !== accessToken;
   };
   try {
-    const answer = await send(url, method, body, access, signal);
-    // A cluster that was closed answers 403 to a token without a pin.
-    if (![401, 403].includes(answer.status) || !hasNewToken()) return answer;
+    const response = await send(url, method, body, access, signal);
+    // A cluster that was closed returns 403 to a token without a pin.
+    if (![401, 403].includes(response.status) || !hasNewToken()) return response;
   } catch (error) {
     // A server cuts the calls of a revoked token. The caller repeats them, because it must know that they may have been applied.
     if (!hasNewToken() || !(error instanceof Misdirected)) throw error;
@@ -29,7 +29,7 @@ export const ask: Platform["ask"] = async (url, method, body, access, signal) =>
   return send(url, method, body, access, signal);
 };
 
-const send: Platform["ask"] = async (address, method, body, { accessToken, authorities }, signal) => {
+const send: Platform["sendRequest"] = async (address, method, body, { accessToken, authorities }, signal) => {
   const pinOfToken = pinIn(accessToken);
   // A token with a pin is never sent in clear.
   const url = new URL(pinOfToken === undefined ? address : address.replace(/^http:/, "https:"));
@@ -40,14 +40,14 @@ const send: Platform["ask"] = async (address, method, body, { accessToken, autho
   else if (isSecure && authorities !== undefined) agent = agentTrusting(authorities);
   const headers: http.OutgoingHttpHeaders = { "Content-Length": Buffer.byteLength(body) };
   if (accessToken !== undefined) headers["Authorization"] = `Bearer ${accessToken}`;
-  return new Promise<Answer>((resolve, reject) => {
+  return new Promise<HttpResponse>((resolve, reject) => {
     let isConnected = false;
-    const request = (isSecure ? https : http).request(url, { method, headers, signal, agent }, (response) => {
+    const request = (isSecure ? https : http).request(url, { method, headers, signal, agent }, (incoming) => {
       const parts: Buffer[] = [];
-      response.on("data", (part: Buffer) => parts.push(part));
-      response.on("error", reject);
-      response.on("end", () => {
-        resolve({ status: response.statusCode ?? 0, body: Buffer.concat(parts).toString("utf8") });
+      incoming.on("data", (part: Buffer) => parts.push(part));
+      incoming.on("error", reject);
+      incoming.on("end", () => {
+        resolve({ status: incoming.statusCode ?? 0, body: Buffer.concat(parts).toString("utf8") });
       });
     });
     request.on("socket", (socket) => {

@@ -9,7 +9,7 @@ import { Worker } from "node:worker_threads";
 import { Heartbeater } from "../heartbeat.js";
 import type { LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
 import { authoritiesIn } from "./authorities.js";
-import { ask } from "./http.js";
+import { sendRequest } from "./http.js";
 import { originOf } from "./origin.js";
 import type { Platform } from "./platform.js";
 import { attend, currentJob, runFor } from "./process.js";
@@ -54,7 +54,7 @@ export const platform: Platform = {
 
   host: () => `${hostname().replace(/[^\w.-]/g, "-").slice(0, 64)}-${process.pid}`,
 
-  ask,
+  sendRequest,
 
   // A timer of Node lasts a millisecond at least: as long as the call itself.
   soon: (callback) => { setImmediate(callback); },
@@ -73,7 +73,7 @@ export const platform: Platform = {
     const useMainThread = (error: unknown): void => {
       // A function that computes for longer than its lease loses its job then.
       process.emitWarning(`no thread for the leases of jobs: ${String(error)}. They are kept between other work.`);
-      const heartbeater = new Heartbeater(settings, ask, { onLost });
+      const heartbeater = new Heartbeater(settings, sendRequest, { onLost });
       thread = undefined;
       send = (command) => { heartbeater.send(command); };
       close = () => { heartbeater.close(); return Promise.resolve(); };

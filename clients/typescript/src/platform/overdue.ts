@@ -56,7 +56,7 @@ export class Overdue {
     if (this.#blockedMs() < GRACE) return undefined;
     const token = await currentToken();
     const [now, blockedMs] = [performance.now(), this.#blockedMs()];
-    // Without an answer, only the circumstances tell: no other job runs, and the process has been blocked since the limit.
+    // Without a response, only the circumstances tell: no other job runs, and the process has been blocked since the limit.
     const isBlocker = ({ lease, since }: { lease: Lease; since: number }): boolean =>
       token === undefined ? !this.#hasOtherJobs() && now - blockedMs < since + 2 * LOOKS_EVERY : token === lease.token;
     return this.#jobs.find((job) => isRunning(job.lease) && Math.min(now - job.since, blockedMs) >= GRACE && isBlocker(job))?.lease;
@@ -77,8 +77,8 @@ async function currentToken(): Promise<number | undefined> {
     session.connectToMainThread();
     return await new Promise<number | undefined>((resolve) => {
       setTimeout(resolve, ANSWER_WITHIN, undefined);
-      session.post("Runtime.evaluate", { expression: `process[Symbol.for("${CURRENT_TOKEN}")]?.()` }, (error, answer) => {
-        resolve(error === null ? (answer.result.value as number | undefined) : undefined);
+      session.post("Runtime.evaluate", { expression: `process[Symbol.for("${CURRENT_TOKEN}")]?.()` }, (error, response) => {
+        resolve(error === null ? (response.result.value as number | undefined) : undefined);
       });
     }).finally(() => { session.disconnect(); });
   } catch {

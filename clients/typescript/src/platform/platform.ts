@@ -5,8 +5,8 @@ import type { HeldLease, LostLease, HeartbeatCommand } from "../heartbeat-messag
 /** The symbol of `process` under which the heartbeat thread finds a function that returns the token of the running job. */
 export const CURRENT_TOKEN = "quorate.currentToken";
 
-/** What a server said. */
-export interface Answer {
+/** An HTTP response. */
+export interface HttpResponse {
   status: number;
   body: string;
 }
@@ -41,7 +41,7 @@ export function pinIn(accessToken: string | undefined): string | undefined {
 /** The request never left: certainly nothing was done. */
 export class NotSent extends Error {}
 
-/** Something else than a server answers there. */
+/** Something else than a server responds there. */
 export class Misdirected extends Error {}
 
 /** The settings that a heartbeater starts with. */
@@ -108,7 +108,7 @@ export interface Platform {
   /** The name of a worker that has none. */
   host: () => string;
   /** Sends a request. Rejects with `NotSent` when no connection came about, and with `Misdirected` when this is no server. */
-  ask: (url: string, method: string, body: string, access: Access, signal: AbortSignal) => Promise<Answer>;
+  sendRequest: (url: string, method: string, body: string, access: Access, signal: AbortSignal) => Promise<HttpResponse>;
   /** Calls back once those who are about to ask have asked. */
   soon: (callback: () => void) => void;
   /** How many requests may wait for ends of jobs at the same time, how many for new jobs, and how long one of them may, ms. */

@@ -1,7 +1,7 @@
-// A browser, or whatever has `fetch`. A node answers no page of another origin, so that the page comes through the same proxy.
+// A browser, or whatever has `fetch`. A node serves no page of another origin, so that the page comes through the same proxy.
 
 import { Heartbeater } from "../heartbeat.js";
-import { pinIn, type Answer, type Platform } from "./platform.js";
+import { pinIn, type HttpResponse, type Platform } from "./platform.js";
 
 export const platform: Platform = {
   addresses() {
@@ -19,7 +19,7 @@ export const platform: Platform = {
   },
   host: () => "web",
 
-  async ask(url, method, body, { accessToken }, signal): Promise<Answer> {
+  async sendRequest(url, method, body, { accessToken }, signal): Promise<HttpResponse> {
     const headers: Record<string, string> = accessToken === undefined ? {} : { Authorization: `Bearer ${accessToken}` };
     // A token with a pin is never sent in clear. `fetch` can't check the pin: it trusts the CAs of the browser.
     const target = pinIn(accessToken) === undefined ? url : url.replace(/^http:/, "https:");
@@ -33,7 +33,7 @@ export const platform: Platform = {
   waits: { ends: 2, jobs: 1, longestMs: 5000 },
 
   startHeartbeater(settings, onLost) {
-    const heartbeater = new Heartbeater(settings, platform.ask, { onLost });
+    const heartbeater = new Heartbeater(settings, platform.sendRequest, { onLost });
     return { send: (command) => { heartbeater.send(command); }, close: () => { heartbeater.close(); return Promise.resolve(); } };
   },
 
