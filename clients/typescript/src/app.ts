@@ -43,7 +43,7 @@ export interface Task<Input, Output> {
   job: (input: Input, options?: Omit<JobOptions, "type">) => { payload: Input } & JobOptions;
 }
 
-/** What a worker for all tasks is told. */
+/** The options of a worker for all tasks. */
 export interface RunOptions extends Omit<WorkerOptions, "types" | "client"> {
   /** Only these, strictly in this order. Without it, the worker takes turns at the queues that tasks name. */
   queues?: string[];
@@ -160,7 +160,7 @@ export class App {
   async run(options?: RunOptions): Promise<void> {
     const worker = this.worker(options);
     let isRunning = true;
-    // The worker comes first, so that it hears of a signal from the start.
+    // The worker comes first, so that it handles signals from the start.
     const working = worker.run().finally(() => { isRunning = false; });
     const setter = { client: worker.client, warn: options?.onWarning ?? worker.client.warn, isRunning: () => isRunning };
     const setting = setSchedules(this.#tasks, setter).catch((error: unknown) => {

@@ -15,7 +15,7 @@ import { amountOf, faultless, sharePauseOf } from "./names.js";
 import { withNote } from "./results.js";
 
 /** How long the end of a job waits for the heartbeater to report its last progress, ms. */
-const HEARD_WITHIN = 30_000;
+const PROGRESS_ACK_TIMEOUT = 30_000;
 
 /** The clients that have warned that their cluster can't pause shares. */
 const warned = new WeakSet<Holder>();
@@ -28,7 +28,7 @@ export interface Holder {
   keep: (command: HeartbeatCommand) => void;
   drop: (job: Claimed) => void;
   masked: (text: string) => string;
-  warn: (told: string) => void;
+  warn: (message: string) => void;
 }
 
 /** Why a client no longer holds a job: it went to another worker, was cancelled, its lease ended, or its worker gave it back. */
@@ -71,9 +71,9 @@ export class Claimed {
   readonly job: Job;
   /** Whether this client has ended it. */
   isSettled = false;
-  /** Hears that the job is lost. For `Worker`. */
+  /** Called when the job is lost. For `Worker`. */
   onLose: (() => void) | undefined;
-  /** Hears of a call that pauses the job's share. For `Worker`. */
+  /** Called for a call that pauses the job's share. For `Worker`. */
   onPause: ((call: Promise<unknown>) => void) | undefined;
   readonly #client: Holder;
   readonly #runState: RunStateSlot | undefined;
@@ -193,8 +193,8 @@ export class Claimed {
     try {
       result = await platform.runFor(this, work);
     } catch (error) {
-      const { error: told, ...how } = failureOf(error);
-      if (this.isHeld) await this.fail(told, how);
+      const { error: message, ...how } = failureOf(error);
+      if (this.isHeld) await this.fail(message, how);
       throw error;
     }
     if (this.isHeld) await this.complete(result);
@@ -229,10 +229,10 @@ export class Claimed {
 
   /** Has the heartbeater report a progress, and waits for that: an earlier one that is still under way would overwrite it. */
   async #overtake(progress: unknown): Promise<void> {
-    const heard = { runStates: newRunStates(0), place: 0 };
-    this.#client.keep({ progress: [this.token, progress, heard] });
-    const until = performance.now() + HEARD_WITHIN;
-    while (runStateAt(heard) === RunState.Open && this.isHeld && performance.now() < until) {
+    const acknowledged = { runStates: newRunStates(0), place: 0 };
+    this.#client.keep({ progress: [this.token, progress, acknowledged] });
+    const until = performance.now() + PROGRESS_ACK_TIMEOUT;
+    while (runStateAt(acknowledged) === RunState.Open && this.isHeld && performance.now() < until) {
       await new Promise((resolve) => setTimeout(resolve, 5));
     }
   }
@@ -240,8 +240,8 @@ export class Claimed {
   /** The body of a call that fails the job. Everybody who may read jobs sees the error, so it must not have the access token. */
   #failure({ error, retry = true, retryInMs, pauseShareMs }: Failure): Record<string, unknown> {
     const delay = retry && retryInMs !== undefined ? amountOf("retryInMs", retryInMs) : undefined;
-    const told = typeof error === "string" ? this.#client.masked(error) : error;
-    return { error: told, retry, retry_in_ms: delay, pause_share_ms: sharePauseOf(pauseShareMs) };
+    const message = typeof error === "string" ? this.#client.masked(error) : error;
+    return { error: message, retry, retry_in_ms: delay, pause_share_ms: sharePauseOf(pauseShareMs) };
   }
 
   /** Fails or releases the job. If the cluster can't pause its share, it does that without the pause. */

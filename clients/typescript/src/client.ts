@@ -23,14 +23,14 @@ import { Turns } from "./turns.js";
 
 /** How long one request waits for a job, or for the end of one, ms: the servers' longest. */
 const WAIT_MAX = 60_000;
-/** How long ends of jobs are gathered before the heartbeater is told, ms. */
+/** How long ends of jobs are gathered before the heartbeater is notified, ms. */
 const GATHERS_FOR = 50;
 /** How many jobs `waitAll` asks for at a time. */
 const WAITING_MAX = 64;
 /** The most schedules of one response. */
 const PAGE_MAX = 1000;
 
-/** What a client is told when it is made. */
+/** The options of a client. */
 export interface ClientOptions {
   /** Base URLs of servers, also comma-separated. They may have a proxy's path. By default those in `QUEUE_ADDR`. */
   addresses?: string | string[];
@@ -50,8 +50,8 @@ export interface ClientOptions {
   patienceMs?: number;
   /** Its name as a worker. */
   nodeId?: string;
-  /** Hears of what goes wrong with jobs that it holds; by default `console.warn`. */
-  onWarning?: (told: string) => void;
+  /** Receives warnings about jobs that it holds; by default `console.warn`. */
+  onWarning?: (message: string) => void;
 }
 
 /** In `App.inline`: the client of each app that runs its tasks in place. No call from there reaches a real server. */
@@ -72,12 +72,12 @@ export class Client {
   /** Its name as a worker. */
   readonly nodeId: string;
   /** Says something in the log. For `Claimed`. */
-  readonly warn: (told: string) => void;
+  readonly warn: (message: string) => void;
   readonly #servers: Servers;
   readonly #adds: Batches<Record<string, unknown>>;
   readonly #completes: Batches<Record<string, unknown>>;
   readonly #held = new Map<number, Claimed>();
-  /** What has ended, and the heartbeater is not told of yet. */
+  /** What has ended, and the heartbeater doesn't know of yet. */
   readonly #gone: number[] = [];
   #heartbeater: HeartbeaterHandle | undefined;
 
@@ -85,7 +85,7 @@ export class Client {
     const { addresses, accessToken, caFile, timeoutMs = 30_000, patienceMs = 3000, nodeId, onWarning } = options;
     this.#servers = new Servers(addresses, { accessToken, caFile }, timeoutMs, patienceMs);
     this.nodeId = nodeId ?? `${platform.host()}-${newId().slice(-6)}`;
-    this.warn = onWarning ?? ((told) => { console.warn(told); });
+    this.warn = onWarning ?? ((message) => { console.warn(message); });
     this.#adds = new Batches((items) => this.#send("/work/add_batch", `"atomic":false,`, items));
     this.#completes = new Batches((items) => this.#send("/work/complete_batch", "", items));
   }
@@ -140,7 +140,7 @@ export class Client {
     }
   }
 
-  /** All these jobs once they have ended, in their order. `onEnd` hears how many have. */
+  /** All these jobs once they have ended, in their order. `onEnd` receives how many have. */
   async waitAll(jobs: Iterable<string | { id: string }>, onEnd?: (count: number) => void): Promise<Job[]> {
     const ids = Array.from(jobs, (job) => (typeof job === "string" ? job : job.id));
     const ended: Job[] = [];
@@ -161,7 +161,7 @@ export class Client {
     return ended;
   }
 
-  /** Ends a job that has not ended. Its worker is told. */
+  /** Ends a job that has not ended. Its worker is notified. */
   async cancel(id: string): Promise<void> {
     await this.call("POST", "/work/cancel", { work_id: id });
   }

@@ -34,16 +34,16 @@ export function failureOf(thrown: unknown): Failure {
 export function described(thrown: unknown): string {
   const parts: string[] = [];
   const seen = new Set<unknown>();
-  const tell = (error: unknown, before: string): void => {
+  const append = (error: unknown, before: string): void => {
     if (seen.has(error)) return;
     seen.add(error);
     parts.push(before + lineOf(error), ...framesOf(error));
     const { errors, cause } = Object(error) as { errors?: unknown; cause?: unknown };
-    if (Array.isArray(errors)) for (const inner of errors) tell(inner, "In the group: ");
-    if (cause !== undefined && cause !== null) tell(cause, "Caused by ");
+    if (Array.isArray(errors)) for (const inner of errors) append(inner, "In the group: ");
+    if (cause !== undefined && cause !== null) append(cause, "Caused by ");
   };
   try {
-    tell(thrown, "");
+    append(thrown, "");
   } catch {
     parts.push(textOf(thrown));
   }

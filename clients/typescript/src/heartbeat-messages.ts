@@ -61,7 +61,7 @@ export interface HeartbeatCommand {
   /** Let these go. */
   drop?: number[];
   /** Report this with a heartbeat at once, and set the run state when a server has responded. */
-  progress?: [token: number, progress: unknown, heard?: RunStateSlot];
+  progress?: [token: number, progress: unknown, acknowledged?: RunStateSlot];
 }
 
 /** A job that is no longer held, and why. */

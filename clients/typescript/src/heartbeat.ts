@@ -33,9 +33,9 @@ const LOOKS_EVERY = 1000;
 /** How a heartbeater reports to the thread that it runs on. */
 export interface HeartbeatCallbacks {
   onLost: (lost: LostLease) => void;
-  /** Hears of a function that has reached its time limit, and must not block the process. */
+  /** Called for a function that has reached its time limit, and must not block the process. */
   onOverdue?: (lease: Lease) => void;
-  /** Hears of each long poll. */
+  /** Called for each long poll. */
   onWatch?: () => void;
   /** For how long the client's event loop has been blocked, ms, if the heartbeater has another one. */
   blockedMs?: () => number;
@@ -54,7 +54,7 @@ export interface Lease {
   runState: RunStateSlot | undefined;
   /** It is extended no earlier: a call is under way that does so, or the last one failed just now. */
   notBefore: number;
-  progress?: { value: unknown; heard: RunStateSlot | undefined };
+  progress?: { value: unknown; acknowledged: RunStateSlot | undefined };
 }
 
 interface LeaseStatus {
@@ -132,10 +132,10 @@ export class Heartbeater {
       this.#leases.delete(token);
       this.#returns.forget(token);
     }
-    const [token, value, heard] = command.progress ?? [];
+    const [token, value, acknowledged] = command.progress ?? [];
     const lease = token === undefined ? undefined : this.#leases.get(token);
-    if (lease !== undefined) Object.assign(lease, { progress: { value, heard }, notBefore: 0 });
-    else if (heard !== undefined) setIfOpen(heard, RunState.Over);
+    if (lease !== undefined) Object.assign(lease, { progress: { value, acknowledged }, notBefore: 0 });
+    else if (acknowledged !== undefined) setIfOpen(acknowledged, RunState.Over);
     this.#plan();
   }
 
@@ -167,14 +167,14 @@ export class Heartbeater {
     const now = performance.now();
     const isSoon = (lease: Lease): boolean => dueAt(lease) - now < (lease.lastsMs * SHARE) / 2;
     const due = Array.from(this.#leases.values()).filter(isSoon).slice(0, ITEMS_MAX);
-    const told = due.map((lease) => lease.progress);
+    const sentProgress = due.map((lease) => lease.progress);
     const response = await this.#heartbeat(due);
     // A progress that no server takes costs nobody a lease: the next heartbeat goes without.
-    const isSpoilt = response?.refused !== undefined && told.some((progress) => progress !== undefined);
+    const isSpoilt = response?.refused !== undefined && sentProgress.some((progress) => progress !== undefined);
     due.forEach((lease, place) => {
-      const heard = told[place]?.heard;
-      if (response !== undefined && heard !== undefined) setIfOpen(heard, RunState.Over);
-      if (response !== undefined && lease.progress === told[place]) delete lease.progress;
+      const acknowledged = sentProgress[place]?.acknowledged;
+      if (response !== undefined && acknowledged !== undefined) setIfOpen(acknowledged, RunState.Over);
+      if (response !== undefined && lease.progress === sentProgress[place]) delete lease.progress;
       if (response?.items[place] === undefined && !isSpoilt) {
         lease.notBefore = performance.now() + Math.min(500, (lease.lastsMs * SHARE) / 4);
       }

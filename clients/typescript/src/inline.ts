@@ -56,9 +56,9 @@ export class InlineClient extends Client {
   }
 
   override keep({ progress }: HeartbeatCommand): void {
-    const heard = progress?.[2];
+    const acknowledged = progress?.[2];
     // Nobody else can get the jobs, and no progress is under way.
-    if (heard !== undefined) setIfOpen(heard, RunState.Over);
+    if (acknowledged !== undefined) setIfOpen(acknowledged, RunState.Over);
   }
 
   override drop(): void {

@@ -24,7 +24,7 @@ export interface Returning {
   post: (path: string, body: string) => Promise<HttpResponse | undefined>;
   /** For how long the worker's event loop has been blocked, ms. */
   blockedMs: () => number;
-  /** Hears of a job that went back. */
+  /** Called for a job that went back. */
   onReturned: (token: number) => void;
 }
 

@@ -64,7 +64,7 @@ const NAMES: Record<keyof ScheduleOptions, string> = {
 };
 
 /** What a schedule says besides: one that was read can be set again. */
-const TOLD = ["name", "times", "lastJobId", "added", "skipped"];
+const READ_ONLY_FIELDS = ["name", "times", "lastJobId", "added", "skipped"];
 
 /** The path of a schedule. */
 export function pathOf(name: string): string {
@@ -74,7 +74,7 @@ export function pathOf(name: string): string {
 /** A schedule as `PUT /schedules/{name}` takes it. */
 export function asSchedule(options: ScheduleOptions): Record<string, unknown> {
   const { job: { payload, ...job } = {}, ...times } = options;
-  const given = Object.fromEntries(Object.entries(times).filter(([name]) => !TOLD.includes(name)));
+  const given = Object.fromEntries(Object.entries(times).filter(([name]) => !READ_ONLY_FIELDS.includes(name)));
   return { ...renamed(given, NAMES, "a schedule"), job: asSent(payload, job) };
 }
 

@@ -130,10 +130,10 @@ export class Servers {
   }
 
   #failure(last: unknown, wasSent: boolean): Error {
-    const told = last instanceof Error ? last.message : "the servers are silent";
-    if (wasSent) return new OutcomeUnknown(`no answer came in time: ${told}`);
+    const message = last instanceof Error ? last.message : "the servers are silent";
+    if (wasSent) return new OutcomeUnknown(`no answer came in time: ${message}`);
     if (last instanceof ApiError) return last;
-    return new Unreachable(`no server answers at ${this.urls.join(", ")}: ${told}`);
+    return new Unreachable(`no server answers at ${this.urls.join(", ")}: ${message}`);
   }
 
   /** The one that responded last, or the next one that did not fail of late. */
@@ -225,8 +225,8 @@ function parse({ status, body }: HttpResponse, server: Server, { accessToken }: 
   }
   if (typeof parsed === "object" && parsed !== null && (status < 300 || "code" in parsed)) return parsed as Record<string, unknown>;
   // A proxy's page may repeat the request's headers.
-  const told = `${server.url} answers ${status} with something that is no answer: ${masked(body, accessToken).slice(0, 200)}`;
+  const message = `${server.url} answers ${status} with something that is no answer: ${masked(body, accessToken).slice(0, 200)}`;
   // A proxy says so of a server that it does not reach.
-  if ([502, 503, 504].includes(status)) throw new Error(told);
-  throw new ApiError({ error: told });
+  if ([502, 503, 504].includes(status)) throw new Error(message);
+  throw new ApiError({ error: message });
 }

@@ -63,9 +63,9 @@ export async function startServer(): Promise<TestServer> {
   const until = performance.now() + STARTS_WITHIN;
   while (!(await isReady(url))) {
     if (failure === undefined && performance.now() < until) continue;
-    const told = failure ?? readFileSync(log, "utf8");
+    const reason = failure ?? readFileSync(log, "utf8");
     await end();
-    throw new Error(`${program} doesn't start: ${told}`);
+    throw new Error(`${program} doesn't start: ${reason}`);
   }
   const restore = setEnvironment({ QUEUE_ADDR: url, QUORATE_TEST_SERVER: url, ...withoutForeignToken() });
   const running = new Map<Worker, Promise<void>>();

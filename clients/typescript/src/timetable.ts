@@ -16,7 +16,7 @@ export interface Timed {
 /** The worker that sets the schedules. */
 export interface Setter {
   client: Client;
-  warn: (told: string) => void;
+  warn: (message: string) => void;
   /** Whether it still runs. */
   isRunning: () => boolean;
 }
@@ -55,7 +55,7 @@ function jobsOf({ job }: Schedule): string {
 }
 
 /** Repeats a call while it may still succeed. Returns `undefined` once the worker has ended. */
-async function persist<Result>({ warn, isRunning }: Setter, call: () => Promise<Result>, told?: string): Promise<Result | undefined> {
+async function persist<Result>({ warn, isRunning }: Setter, call: () => Promise<Result>, message?: string): Promise<Result | undefined> {
   for (;;) {
     try {
       return await call();
@@ -64,7 +64,7 @@ async function persist<Result>({ warn, isRunning }: Setter, call: () => Promise<
       const isPassing = error instanceof ApiError && (error.retryable || error.code === "unauthorized");
       if (!(isPassing || error instanceof Unreachable || error instanceof OutcomeUnknown)) throw error;
       if (!isRunning()) return undefined;
-      if (told !== undefined) warn(`${told}: ${error.message}`);
+      if (message !== undefined) warn(`${message}: ${error.message}`);
       await new Promise((resolve) => setTimeout(resolve, PAUSE));
     }
   }

@@ -34,7 +34,7 @@ const SEPARATE_FOR = 300_000;
 /** How long a worker that gives up tries to give its jobs back, ms. */
 const GIVES_BACK_WITHIN = 2000;
 
-/** What a worker is told when it is made. */
+/** The options of a worker. */
 export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | "capacity" | "rank" | "dependencies"> {
   /** How many jobs it has at a time: 1. */
   concurrency?: number;
@@ -47,8 +47,8 @@ export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | 
   killWhenBlocked?: boolean;
   /** By default one of its own. */
   client?: Client;
-  /** Hears of what goes wrong; by default `console.warn`. */
-  onWarning?: (told: string) => void;
+  /** Receives warnings; by default `console.warn`. */
+  onWarning?: (message: string) => void;
 }
 
 /**
@@ -62,7 +62,7 @@ export class Worker {
   readonly #options: WorkerOptions;
   readonly #concurrency: number;
   readonly #drainMs: number;
-  readonly #warn: (told: string) => void;
+  readonly #warn: (message: string) => void;
   readonly #stopping = new AbortController();
   readonly #underWay = new Map<Claimed, Promise<void>>();
   readonly #reports = new Set<Promise<void>>();
@@ -86,7 +86,7 @@ export class Worker {
     this.#options = options;
     this.#concurrency = amountOf("concurrency", options.concurrency ?? 1, 1);
     this.#drainMs = amountOf("drainMs", options.drainMs ?? Infinity);
-    this.#warn = options.onWarning ?? ((told) => { console.warn(told); });
+    this.#warn = options.onWarning ?? ((message) => { console.warn(message); });
     this.client = options.client ?? new Client({ onWarning: this.#warn });
   }
 
@@ -109,7 +109,7 @@ export class Worker {
       },
       giveBack: () => this.#giveBack(),
       leave: () => { this.client.leave(); },
-      warn: (told, error) => { this.#warn(`${told}: ${this.client.masked(described(error))}`); },
+      warn: (message, error) => { this.#warn(`${message}: ${this.client.masked(described(error))}`); },
     });
     this.#isRunning = true;
     try {
@@ -161,7 +161,7 @@ export class Worker {
     };
     const end = async (job: Claimed, how: End): Promise<void> => {
       // The job keeps its place until its share is paused.
-      if ("error" in how && how.pauseShareMs !== undefined) return this.#say(job, how);
+      if ("error" in how && how.pauseShareMs !== undefined) return this.#reportWithRetries(job, how);
       // The job still counts as under way. So without room, the worker would now claim one job, for the place of this one.
       const wouldClaimOne = claiming === undefined && !pauses.isUnderWay && room() === 0 && !signal.aborted;
       if (wouldClaimOne && job.isHeld && performance.now() >= this.#separateUntil) keep(this.#endAndClaim(job, how));
@@ -266,21 +266,21 @@ export class Worker {
   }
 
   /** Calls the function, and tells how it ended; or `undefined` if it runs on after its time limit, because nothing can stop it. */
-  async #call(job: Claimed, tell: (how: End | undefined) => void): Promise<void> {
+  async #call(job: Claimed, onEnd: (how: End | undefined) => void): Promise<void> {
     let late: ReturnType<typeof setTimeout> | undefined;
     const look = (isFirst: boolean): void => {
       if (job.isSettled || job.lost === "released" || !this.#isRunning) return;
       const { isOverdue } = job;
-      const told = isOverdue ? "has reached its time limit, and its place goes to the next job" : `is no longer held (${String(job.lost)})`;
-      if (isOverdue || isFirst) this.#warn(`job ${job.id} ${told}, but its function still runs: pass \`job.signal\` to what it waits for`);
-      if (isOverdue) tell(undefined);
+      const message = isOverdue ? "has reached its time limit, and its place goes to the next job" : `is no longer held (${String(job.lost)})`;
+      if (isOverdue || isFirst) this.#warn(`job ${job.id} ${message}, but its function still runs: pass \`job.signal\` to what it waits for`);
+      if (isOverdue) onEnd(undefined);
       else late = setTimeout(look, ENDS_WITHIN, false);
     };
     job.onLose = () => { late = setTimeout(look, ENDS_WITHIN, true); };
     try {
-      tell({ result: await platform.runFor(job, () => this.#work(job)) });
+      onEnd({ result: await platform.runFor(job, () => this.#work(job)) });
     } catch (thrown) {
-      tell(failureOf(thrown));
+      onEnd(failureOf(thrown));
     } finally {
       job.finish();
       clearTimeout(late);
@@ -289,7 +289,7 @@ export class Worker {
 
   /** Reports the end of a job while the next one runs, unless too many reports are under way. */
   async #report(job: Claimed, how: End): Promise<void> {
-    const report = this.#track(this.#say(job, how));
+    const report = this.#track(this.#reportWithRetries(job, how));
     if (this.#reports.size > REPORTS_MAX) await report;
   }
 
@@ -300,15 +300,15 @@ export class Worker {
     return report;
   }
 
-  /** Reports until it is heard, or the job is lost. */
-  async #say(job: Claimed, how: End): Promise<void> {
+  /** Reports until a server acknowledges it, or the job is lost. */
+  async #reportWithRetries(job: Claimed, how: End): Promise<void> {
     let refusals = 0;
     while (job.lost === undefined) {
       try {
         await ("error" in how ? job.fail(how.error, how) : job.complete(how.result));
         return;
       } catch (error) {
-        const told = error instanceof Error ? error.message : String(error);
+        const message = error instanceof Error ? error.message : String(error);
         if (error instanceof ApiError && error.code === "stale_token") break;
         if (error instanceof ApiError && error.code === "unauthorized") {
           // The token's file may get another token: a token's name is free only once it is revoked.
@@ -317,15 +317,15 @@ export class Worker {
             continue;
           }
           // No report can pass. The job isn't at fault, and runs again when its lease ends.
-          this.#warn(`job ${job.id}: its end can't be reported: ${told}`);
+          this.#warn(`job ${job.id}: its end can't be reported: ${message}`);
           this.client.drop(job);
           job.lose("lost");
           return;
         }
         if (!(error instanceof QuorateError) || (error instanceof ApiError && !error.retryable)) {
-          how = { error: `its end was refused: ${told}`, retry: false };
+          how = { error: `its end was refused: ${message}`, retry: false };
         }
-        this.#warn(`job ${job.id}: what came of it is not known to the queue yet: ${told}`);
+        this.#warn(`job ${job.id}: what came of it is not known to the queue yet: ${message}`);
         await pause(PAUSE);
       }
     }

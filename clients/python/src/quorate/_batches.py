@@ -114,21 +114,21 @@ class BlockingBatches:
 
     async def put(self, item: bytes) -> dict[str, Any]:
         """Send an item with the next request."""
-        told: queue.SimpleQueue[Outcome | None] = queue.SimpleQueue()
+        inbox: queue.SimpleQueue[Outcome | None] = queue.SimpleQueue()
         with self._lock:
-            self._waiting.append((item, told))
+            self._waiting.append((item, inbox))
             if self._in_flight < _IN_FLIGHT_MAX:
                 self._in_flight += 1
-                told.put(None)
+                inbox.put(None)
         try:
-            while (outcome := told.get()) is None:
+            while (outcome := inbox.get()) is None:
                 await self._carry()
         except BaseException:
             # Interrupted: the others must not wait for this thread.
             with self._lock:
-                self._waiting = deque(it for it in self._waiting if it[1] is not told)
-            while not told.empty():
-                if told.get() is None:
+                self._waiting = deque(it for it in self._waiting if it[1] is not inbox)
+            while not inbox.empty():
+                if inbox.get() is None:
                     self._pass_on()
             raise
         if isinstance(outcome, Exception):
@@ -147,8 +147,8 @@ class BlockingBatches:
             raise
         finally:
             self._pass_on()
-        for (_, told), outcome in zip(batch, results, strict=True):
-            told.put(outcome)
+        for (_, inbox), outcome in zip(batch, results, strict=True):
+            inbox.put(outcome)
 
     def _pass_on(self) -> None:
         with self._lock:

@@ -130,13 +130,13 @@ def load(values: Values, sent: Any, others: Mapping[ArgumentKey, Job], result_ty
                 raise _changed(other, notes[place].get("change"))
         elif returned is not None and returned.converts:
             with suppress(ValueError):  # The function has returned something else than its annotation says.
-                if told := difference(original := returned.load(other.result), arrived):
-                    changed[place] = original, told
+                if message := difference(original := returned.load(other.result), arrived):
+                    changed[place] = original, message
     # A parameter that doesn't take the result itself asks for a conversion, as `dict` does of a model. Base64 is none.
     originals = {place: original for place, (original, _) in changed.items()}
     if changed and (bytes in map(type, originals.values()) or values.takes(filled(argument, originals))):
-        place, (_, told) = changed.popitem()
-        raise _changed(whole[place], f" {told}: give the parameter the type of the result")
+        place, (_, message) = changed.popitem()
+        raise _changed(whole[place], f" {message}: give the parameter the type of the result")
     return argument
 
 

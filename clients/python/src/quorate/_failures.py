@@ -1,4 +1,4 @@
-"""What a job is told of the exception that ended it."""
+"""Formats the exception that ended a job as the job's error."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ def described(error: BaseException, masked: Callable[[str], str] = str) -> str:
     `masked` removes secrets from a text. It comes before the text is cut, which could leave a part of a secret.
     """
     # A task group wraps what went wrong in it, and its own line is always the same.
-    told = _line(_first(error), masked)
+    message = _line(_first(error), masked)
     shown: set[int] = set()
-    parts = [told]
+    parts = [message]
     cause: BaseException | None = error
     while cause is not None and id(cause) not in shown:
         shown.add(id(cause))

@@ -168,9 +168,9 @@ class AsyncClaimed:
             with suppress(QuorateError, TypeError, ValueError):
                 self.progress(progress := with_note(before, self.attempt, note))
                 # An earlier progress that the heartbeat process is sending would overwrite the note.
-                with self._leases.echo(self.token) as heard:
+                with self._leases.echo(self.token) as echoed:
                     until = time.monotonic() + _ECHO_WITHIN
-                    while not heard.is_set() and time.monotonic() < until:
+                    while not echoed.is_set() and time.monotonic() < until:
                         await self._client._io.sleep(_LOOKS_EVERY)
                 item = {"work_id": self.id, "token": self.token, "progress": progress}
                 await self._client.call("POST", "/work/heartbeat", {"items": [item]})

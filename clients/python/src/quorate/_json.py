@@ -15,15 +15,15 @@ def encoded(body: Any) -> bytes:
         return _ENCODER.encode(body).encode()
     except UnicodeEncodeError as error:
         # `os.listdir` returns such names. A server would keep another text.
-        told = f"{error.object[error.start : error.end]!r} isn't Unicode: send the name of a file as os.fsencode(name).hex()"
-        raise ValueError(_located(body, told)) from None
+        message = f"{error.object[error.start : error.end]!r} isn't Unicode: send the name of a file as os.fsencode(name).hex()"
+        raise ValueError(_located(body, message)) from None
     except (TypeError, ValueError) as error:
         raise type(error)(_located(body, str(error))) from None
 
 
-def _located(body: Any, told: str) -> str:
+def _located(body: Any, message: str) -> str:
     place = _find(body, "")
-    return f"{place.removeprefix('.')}: {told}" if place else told
+    return f"{place.removeprefix('.')}: {message}" if place else message
 
 
 def _find(value: Any, place: str, depth: int = 0) -> str | None:

@@ -133,9 +133,9 @@ class Leases:
         """Return an event that is set once the heartbeat process sends no other progress of a job than the latest."""
         try:
             with self._lock:
-                heard = self._echoes[token] = threading.Event()
+                echoed = self._echoes[token] = threading.Event()
                 self._send({"echo": token})
-            yield heard
+            yield echoed
         finally:
             self._echoes.pop(token, None)
 
@@ -198,9 +198,9 @@ class Leases:
         for line in events:
             event = json.loads(line)
             if "refused" in event:
-                told = f"{event['refused'].get('error')} {self._settings.token.advice()}"
+                message = f"{event['refused'].get('error')} {self._settings.token.advice()}"
                 for listener in list(self.on_refusal):
-                    listener(api_error(401, event["refused"] | {"error": told}))
+                    listener(api_error(401, event["refused"] | {"error": message}))
                 continue
             if "echo" in event:
                 self._echoes.get(event["echo"], threading.Event()).set()

@@ -207,11 +207,11 @@ class _Server:
                 f"{self.url} isn't a server of the cluster that the access token belongs to."
                 " If the cluster key was changed, the token needs the new pin: `queue token repin`"
             )
-        told = f"GET {_pins.PATH} gets {_described(response)}"
+        message = f"GET {_pins.PATH} gets {_described(response)}"
         if response.status in _OF_PROXIES:
-            raise NoHandshake(told)
+            raise NoHandshake(message)
         raise WrongAddress(
-            f"{self.url} doesn't send the cluster's CA: {told}. {self.prefix_advice(response) or _pins.PROXY_ADVICE}"
+            f"{self.url} doesn't send the cluster's CA: {message}. {self.prefix_advice(response) or _pins.PROXY_ADVICE}"
         )
 
     async def _open(self, io: IO, tls: Tls | None) -> Connection:
@@ -380,10 +380,10 @@ def _parse(response: Response, server: _Server, access: AccessToken) -> dict[str
             raise ApiError(response.status, parsed | {"error": f"{parsed.get('error')} {advice}"})
         return parsed
     # A proxy's page may repeat the request's headers.
-    told = f"{server.url} answers with {_described(response, access.masked)}"
+    message = f"{server.url} answers with {_described(response, access.masked)}"
     if response.status in _OF_PROXIES:
-        raise ConnectionError(told)
-    raise api_error(response.status, {"error": f"{told}: is it a server of the queue?"})
+        raise ConnectionError(message)
+    raise api_error(response.status, {"error": f"{message}: is it a server of the queue?"})
 
 
 def _described(response: Response, masked: Callable[[str], str] = str) -> str:

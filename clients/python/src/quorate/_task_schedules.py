@@ -37,8 +37,8 @@ def set_schedules(client: Client, tasks: Mapping[str, ScheduleOptions]) -> None:
         name, (queue, kind) = schedule.name, _target(schedule)
         is_of_a_task = kind == name and schedule.raw["job"].get("payload") in ({}, None)  # TypeScript sets none.
         if is_of_a_task and queue in queues and not is_scheduled(tasks.get(name, {})):
-            told = "no task has `cron` or `every` for the schedule %s, which remains: `queue schedule delete %s` removes it"
-            log.warning(told, name, name)
+            message = "no task has `cron` or `every` for the schedule %s, which remains: `queue schedule delete %s` removes it"
+            log.warning(message, name, name)
 
 
 def _set(client: Client, name: str, options: ScheduleOptions) -> None:
@@ -54,15 +54,15 @@ def _set(client: Client, name: str, options: ScheduleOptions) -> None:
     except NotPermitted as refusal:
         if refusal.status != 403:
             raise
-        told = "the schedule of %s can't be set: that requires an access token for all queues with the scope `manage` (%s)"
-        log.warning(told, name, "it stays as it is" if before else "until then the task doesn't run by itself")
+        message = "the schedule of %s can't be set: that requires an access token for all queues with the scope `manage` (%s)"
+        log.warning(message, name, "it stays as it is" if before else "until then the task doesn't run by itself")
         return
     if before is not None and _target(before) != _target(after):
-        told = (
+        message = (
             "the schedule %s added jobs to the queue %s (type %s), and is overwritten. If it was another app's, that app's task"
             " no longer runs: give one of the two tasks another `type`"
         )
-        log.warning(told, name, *_target(before))
+        log.warning(message, name, *_target(before))
 
 
 def _target(schedule: Schedule) -> tuple[str, str]:

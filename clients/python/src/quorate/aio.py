@@ -224,7 +224,7 @@ class AsyncClient:
         return [reason["text"] for reason in (await self.call("GET", f"/work/why/{quote(id, safe='')}"))["reasons"]]
 
     async def cancel(self, id: str) -> None:
-        """End a job that has not ended. Its worker is told."""
+        """End a job that has not ended. Its worker is notified."""
         await self.call("POST", "/work/cancel", {"work_id": id})
 
     async def retry(self, id: str) -> None:
@@ -251,7 +251,7 @@ class AsyncClient:
         return await self._do_to_all("retry", filter)
 
     async def cancel_all(self, **filter: Unpack[JobFilter]) -> int:
-        """End the jobs that have not ended, and return how many. Their workers are told."""
+        """End the jobs that have not ended, and return how many. Their workers are notified."""
         return await self._do_to_all("cancel", filter)
 
     async def discard_all(self, **filter: Unpack[JobFilter]) -> int:
@@ -273,8 +273,8 @@ class AsyncClient:
             response = await self.call("POST", "/work/bulk", body | {"request_id": new_id()})
             done += int(response["count"])
             if why := response.get("stopped"):
-                told = f"{why}: {done} jobs were {response['status']}, and there are more"
-                raise QueueFull(429, {"error": told, "code": "queue_full", "retryable": True, "details": {"count": done}})
+                message = f"{why}: {done} jobs were {response['status']}, and there are more"
+                raise QueueFull(429, {"error": message, "code": "queue_full", "retryable": True, "details": {"count": done}})
             if response["next"] is None:
                 return done
             body["after"] = response["next"]
@@ -454,7 +454,7 @@ def _refusal(place: int, item: dict[str, Any]) -> ApiError:
     details = dict(item.get("details") or {})
     field = str(details.pop("field", "")).removeprefix(f"items[{place}]").removeprefix(".")
     details.pop("index", None)
-    told = str(item["error"]).removeprefix(f"items[{place}]: ")
+    message = str(item["error"]).removeprefix(f"items[{place}]: ")
     return api_error(
-        _STATUS.get(str(item["code"]), 400), item | {"error": told, "details": details | ({"field": field} if field else {})}
+        _STATUS.get(str(item["code"]), 400), item | {"error": message, "details": details | ({"field": field} if field else {})}
     )

@@ -476,7 +476,7 @@ class _AppWorker(Worker):
             )
         for task in app._tasks.values():
             for name in task._signature.parameters:
-                task._values(name)  # That Pydantic is missing is told now, not by each job.
+                task._values(name)  # That Pydantic is missing is reported now, not by each job.
         types = list(app._tasks) if len(app._tasks) <= _TYPES_MAX else []
         named = queues or dict.fromkeys(task._options.get("queue", "default") for task in app._tasks.values())
         options |= {"types": types, "client": app.async_client, "dependencies": True}

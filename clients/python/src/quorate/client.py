@@ -191,7 +191,7 @@ class Client:
         return run(self._client.why(id))
 
     def cancel(self, id: str) -> None:
-        """End a job that has not ended. Its worker is told."""
+        """End a job that has not ended. Its worker is notified."""
         run(self._client.cancel(id))
 
     def retry(self, id: str) -> None:
@@ -218,7 +218,7 @@ class Client:
         return run(self._client.retry_all(**filter))
 
     def cancel_all(self, **filter: Unpack[JobFilter]) -> int:
-        """End the jobs that have not ended, and return how many. Their workers are told."""
+        """End the jobs that have not ended, and return how many. Their workers are notified."""
         return run(self._client.cancel_all(**filter))
 
     def discard_all(self, **filter: Unpack[JobFilter]) -> int:

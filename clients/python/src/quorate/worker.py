@@ -206,13 +206,13 @@ class _Run:
             for task in list(self._under_way):
                 self._loop.call_soon_threadsafe(task.cancel)
 
-    def _hear_refusal(self, refusal: ApiError) -> None:
+    def _forward_refusal(self, refusal: ApiError) -> None:
         """Pass on what the heartbeat process says, from its thread."""
         assert self._loop is not None
         with suppress(RuntimeError):  # The loop has just ended.
             self._loop.call_soon_threadsafe(self._on_refusal, refusal)
 
-    def _hear_overdue(self, token: int) -> None:
+    def _forward_overdue(self, token: int) -> None:
         """Pass on what the heartbeat process says, from its thread."""
         assert self._loop is not None
         with suppress(RuntimeError):  # The loop has just ended.
@@ -258,8 +258,8 @@ class _Run:
     async def _work(self) -> None:
         self._worker._runs.add(self)
         self._leases.prepare(may_kill=self._worker._owns_process)
-        self._leases.on_refusal.add(self._hear_refusal)
-        self._leases.on_overdue.add(self._hear_overdue)
+        self._leases.on_refusal.add(self._forward_refusal)
+        self._leases.on_overdue.add(self._forward_overdue)
         claiming: asyncio.Task[None] | None = None
         try:
             while not self._is_stopping and (self.jobs_left or self._under_way):
@@ -282,8 +282,8 @@ class _Run:
             await self._release_ready()
             await self._finish()
         finally:
-            self._leases.on_refusal.discard(self._hear_refusal)
-            self._leases.on_overdue.discard(self._hear_overdue)
+            self._leases.on_refusal.discard(self._forward_refusal)
+            self._leases.on_overdue.discard(self._forward_overdue)
             if self._worker._owns_process:
                 self._leases.prepare(may_kill=False)
             self._worker._runs.discard(self)
@@ -524,7 +524,7 @@ class _Run:
         return True
 
     async def _report(self, job: AsyncClaimed, result: Any, error: BaseException | None) -> None:
-        """Say what became of a job until a server has heard it, or the job is lost."""
+        """Say what became of a job until a server has acknowledged it, or the job is lost."""
         while job.lost is None:
             try:
                 if error is None:

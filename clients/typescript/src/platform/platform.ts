@@ -90,7 +90,7 @@ export interface Running {
   /** Gives back the jobs that it hasn't begun, and blocks meanwhile. */
   leave: () => void;
   /** Says in the worker's log what an error was about. */
-  warn: (told: string, error: unknown) => void;
+  warn: (message: string, error: unknown) => void;
 }
 
 /** One platform. */
@@ -127,6 +127,6 @@ export interface Platform {
   newContext: <Value>() => Context<Value>;
   /** Where the running call of this function comes from; empty where the platform can't tell. */
   originOf: (callee: (...given: never[]) => unknown) => Origin;
-  /** Tells a worker of the signals and errors of its process, until the returned function is called. */
+  /** Notifies a worker of the signals and errors of its process, until the returned function is called. */
   attend: (worker: Running) => () => void;
 }

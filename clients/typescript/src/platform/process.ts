@@ -22,7 +22,7 @@ let alive: ReturnType<typeof setInterval> | undefined;
 /** The first signal, and when it came. */
 let signalled: { by: NodeJS.Signals; at: number } | undefined;
 
-/** Tells a worker of the signals and errors of its process, until the returned function is called. */
+/** Notifies a worker of the signals and errors of its process, until the returned function is called. */
 export function attend(worker: Running): () => void {
   if (running.size === 0) {
     signalled = undefined;
