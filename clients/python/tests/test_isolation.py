@@ -33,7 +33,7 @@ def test_each_job_has_a_context_of_its_own(server, function):
     task = app.task(queue=function.__name__)(function)
     with app.inline():
         assert [task.add("a").result(), asyncio.run(task.add_async("b")) and tenant.get()] == ["none", "none"]
-    # Enough for some to be claimed ahead, and to begin when another ends.
+    # Enough for some to be prefetched, and to begin when another ends.
     jobs = app.client.add_all([{"of": "a"}] * 40, queue=function.__name__, type=task.type)
     with running(app.worker()):
         assert {job.result(60) for job in jobs} == {"none"}

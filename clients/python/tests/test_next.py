@@ -14,7 +14,7 @@ from test_queue import running
 
 import quorate
 
-#: Jobs that take longer are not claimed ahead, s.
+#: Jobs that take longer are not prefetched, s.
 LONG = 0.03
 
 

@@ -36,7 +36,7 @@ def test_a_pause_holds_up_only_its_share(client, end, attempts):
     client.cancel_all(queue=queue)
 
 
-# Situation: a worker has claimed short jobs ahead, and the first of them pauses their share. Claim: the others don't begin.
+# Situation: a worker has prefetched short jobs, and the first of them pauses their share. Claim: the others don't begin.
 @pytest.mark.parametrize("how", ["raises", "releases"])
 def test_jobs_that_were_claimed_ahead_wait_too(server, client, how):
     queue, begun = f"pause-{how}", []
@@ -86,7 +86,7 @@ def test_an_older_cluster_gets_the_end_without_the_pause(serve, caplog, refusal)
     server.refuse = lambda end: refusal if "pause_share_ms" in end else None
 
     def work(job):
-        sleep(job)  # So none is claimed ahead.
+        sleep(job)  # So none is prefetched.
         raise quorate.Retry("429", after=1, pause_share=60)
 
     with running(made(work, server)):

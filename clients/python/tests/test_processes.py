@@ -263,7 +263,7 @@ def leak() -> int:
 """
 
 
-# Situation: jobs are so short that a worker would claim them ahead, or so long that it claims with the end of another.
+# Situation: jobs are so short that a worker would prefetch them, or so long that it claims with the end of another.
 # Claim: each process does exactly its number of jobs, and has claimed no others.
 @pytest.mark.parametrize(("type", "each", "concurrency"), [("quick", 1, 4), ("quick", 5, 2), ("process", 2, 1)])
 def test_a_process_does_only_its_number_of_jobs(start, tmp_path, capfd, type, each, concurrency):

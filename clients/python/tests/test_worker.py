@@ -201,7 +201,7 @@ def test_a_worker_gives_back_what_outlasts_its_drain_time(start, client):
     until(lambda: (it := client.get(job.id)).state == "pending" and it.attempt == 0)
 
 
-# Situation: a worker whose jobs are short gets a long one, and has claimed others ahead. Claim: another worker does those.
+# Situation: a worker whose jobs are short gets a long one, and has prefetched others. Claim: another worker does those.
 def test_a_long_job_keeps_no_short_ones_waiting(server, client):
     long_job_ends = threading.Event()
 

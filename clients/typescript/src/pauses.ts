@@ -1,4 +1,4 @@
-// The shares that a worker has just paused. It may hold more of their jobs, because it claims ahead.
+// The shares that a worker has just paused. It may hold more of their jobs, because it prefetches.
 //
 // A claim doesn't say which share a job has, so all waiting jobs of that queue go back.
 

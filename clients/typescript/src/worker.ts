@@ -14,13 +14,13 @@ import { Pauses } from "./pauses.js";
 
 /** How long one claim waits for jobs, ms. */
 const CLAIM_WAITS = 20_000;
-/** A worker has the work of so much time at hand, ms, and at most so many jobs. */
-const AHEAD = 20;
-const AHEAD_MAX = 256;
+/** A worker prefetches this much work, ms, and at most this many jobs. */
+const PREFETCH_WINDOW = 20;
+const PREFETCH_MAX = 256;
 /** A job whose lease is shorter than this, ms, may have a time limit that waiting would use up. */
 const LEASE_MIN = 2000;
-/** After a job that must not wait, so many others must come in a row before the worker claims ahead again. */
-const CAREFUL_FOR = 1000;
+/** After a job that must not wait, so many others must come in a row before the worker prefetches again. */
+const PREFETCH_COOLDOWN_JOBS = 1000;
 /** How long a function has to end once its job is lost, ms. */
 const ENDS_WITHIN = 1000;
 /** How many ends may be on their way to the queue. */
@@ -67,9 +67,9 @@ export class Worker {
   readonly #underWay = new Map<Claimed, Promise<void>>();
   readonly #reports = new Set<Promise<void>>();
   /** How long the function takes, smoothed. */
-  #lastsMs = Infinity;
-  /** How many more jobs that may wait must come before it claims ahead. */
-  #carefulFor = 0;
+  #meanDurationMs = Infinity;
+  /** How many more jobs that may wait must come before it prefetches. */
+  #prefetchCooldown = 0;
   /** Until then, jobs are ended and claimed by separate calls. */
   #separateUntil = 0;
   /** Since when its claims are refused for their token. */
@@ -136,9 +136,9 @@ export class Worker {
     signal.addEventListener("abort", () => { wake(); });
     const pauses = new Pauses(() => { wake(); });
     const room = (): number => {
-      // Short jobs are claimed ahead. Longer ones could run elsewhere meanwhile.
-      const ahead = Math.min(Math.floor((this.#concurrency * AHEAD) / Math.max(this.#lastsMs, 0.001)), AHEAD_MAX);
-      return this.#concurrency + (this.#carefulFor > 0 ? 0 : ahead) - this.#underWay.size - ready.length;
+      // Short jobs are prefetched. Longer ones could run elsewhere meanwhile.
+      const prefetch = Math.min(Math.floor((this.#concurrency * PREFETCH_WINDOW) / Math.max(this.#meanDurationMs, 0.001)), PREFETCH_MAX);
+      return this.#concurrency + (this.#prefetchCooldown > 0 ? 0 : prefetch) - this.#underWay.size - ready.length;
     };
     const keep = (claimed: Promise<Claimed[]>): void => {
       const take = async (jobs: Claimed[]): Promise<void> => {
@@ -147,7 +147,7 @@ export class Worker {
         const isCrowded = jobs.some((job, at) => at >= places && !mayWait(job));
         const surplus: Claimed[] = [];
         for (const job of jobs) {
-          this.#carefulFor = mayWait(job) ? Math.max(this.#carefulFor - 1, 0) : CAREFUL_FOR;
+          this.#prefetchCooldown = mayWait(job) ? Math.max(this.#prefetchCooldown - 1, 0) : PREFETCH_COOLDOWN_JOBS;
           (isCrowded && !mayWait(job) ? surplus : ready).push(job);
         }
         // No job begins meanwhile: one that ends the process would take these along.
@@ -177,7 +177,7 @@ export class Worker {
         if (job === undefined) break;
         if (!job.begin(runState)) {
           // It has waited too long, so the jobs aren't as short as they were.
-          this.#lastsMs = Math.max(this.#lastsMs, AHEAD * 10);
+          this.#meanDurationMs = Math.max(this.#meanDurationMs, PREFETCH_WINDOW * 10);
           continue;
         }
         job.onPause = (call) => { pauses.add(job, call); };
@@ -242,7 +242,7 @@ export class Worker {
 
   /** Ends a job and claims the next one with the same call. If that fails, the report goes on without a claim. */
   async #endAndClaim(job: Claimed, how: End): Promise<Claimed[]> {
-    // A job that was claimed ahead begins first.
+    // A job that was prefetched begins first.
     await new Promise<void>((resolve) => { platform.soon(resolve); });
     try {
       return await job.endAndClaim(how, this.#which);
@@ -260,8 +260,8 @@ export class Worker {
     const how = await new Promise<End | undefined>((resolve) => { void this.#call(job, resolve); });
     const lasted = performance.now() - begun;
     // One slow job among many short ones says little.
-    const counts = Math.min(lasted, this.#lastsMs * 4 + 0.1);
-    this.#lastsMs = this.#lastsMs === Infinity ? lasted : this.#lastsMs * 0.9 + counts * 0.1;
+    const counts = Math.min(lasted, this.#meanDurationMs * 4 + 0.1);
+    this.#meanDurationMs = this.#meanDurationMs === Infinity ? lasted : this.#meanDurationMs * 0.9 + counts * 0.1;
     if (how !== undefined && !job.isSettled) await end(job, how);
   }
 

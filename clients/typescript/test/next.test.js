@@ -7,7 +7,7 @@ import { setTimeout as pause } from "node:timers/promises";
 
 import { Client, Worker } from "quorate";
 
-/** Jobs that last this long, ms, are not claimed ahead. */
+/** Jobs that last this long, ms, are not prefetched. */
 const LONG = 25;
 const REFUSES_NEXT = { error: "`next` isn't a field of this call", code: "invalid_argument", applied: "no", details: { field: "next" } };
 const IS_BUSY = { error: "busy", code: "overloaded", retryable: true, applied: "no" };
@@ -172,7 +172,7 @@ test("a job that arrives while the worker stops is given back", async () => {
 test("a worker whose claim is under way makes no other", async (context) => {
   let now = 0;
   context.mock.method(performance, "now", () => now);
-  // After the first job the worker claims one job ahead, and after the second one none.
+  // After the first job the worker prefetches one job, and after the second one none.
   const work = async ({ id }, _, calls) => {
     now += id === "job1" ? 18 : 200;
     while (id === "job2" && claimsOf(calls).length < 3) await pause(5);

@@ -43,7 +43,7 @@ test("a job is added, done and answered", async () => {
   await assert.rejects(client.add("another", { queue: "mail", id: "first" }), (error) => error.code === "id_conflict");
 });
 
-// Situation: a worker whose jobs are short gets a long one, and has claimed others ahead. Claim: another worker does those.
+// Situation: a worker whose jobs are short gets a long one, and has prefetched others. Claim: another worker does those.
 test("a long job keeps no short ones waiting", async () => {
   let endLongJob;
   const long = new Promise((resolve) => { endLongJob = resolve; });

@@ -1,4 +1,4 @@
-// The promises of a task that need a server: claiming ahead, time limits, chains, schedules.
+// The promises of a task that need a server: prefetching, time limits, chains, schedules.
 
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -57,7 +57,7 @@ function work(context, app, options) {
 
 // Most of their time is waiting.
 describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
-  // Situation: short jobs are claimed ahead, also by a claim that is under way. The leases are longer than the test.
+  // Situation: short jobs are prefetched, also by a claim that is under way. The leases are longer than the test.
   for (const [name, deed] of [["blocks the worker", "block(Infinity)"], ["ends the process", "process.exit(1)"]]) {
     test(`jobs that haven't begun go back when one ${name}`, async (context) => {
       const queue = name.split(" ")[0];
@@ -90,7 +90,7 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
     assert.equal(running.stdout, "0\nlistens\nblocks\n1\n");
   });
 
-  test("a worker keeps no job ahead that is on its last attempt", async (context) => {
+  test("a worker prefetches no job that is on its last attempt", async (context) => {
     await client.addAll(numbers(10), { queue: "last", priority: 60 });
     await client.addAll(numbers(10).map((n) => n + 10), { queue: "last", maxAttempts: 1 });
     const running = start(context, "last", `(n) => {

@@ -34,14 +34,14 @@ log = logging.getLogger("quorate")
 
 #: How long one claim waits for jobs, s.
 _CLAIM_WAITS = 20.0
-#: A worker claims ahead what it does in this time, s, and at most that many jobs.
-_AHEAD, _AHEAD_MAX = 0.02, 256
+#: A worker prefetches this much work, s, and at most that many jobs.
+_PREFETCH_WINDOW, _PREFETCH_MAX = 0.02, 256
 #: A job that hasn't begun this long after its claim goes back, s, so that other workers get it.
 _BEGINS_WITHIN = 0.4
 #: A shorter lease may be a time limit, s, which a job would use up while it waits.
 _SHORT_LEASE = 2.0
-#: After a job that must not wait, a worker claims nothing ahead until that many others have come in a row.
-_WARY_FOR = 1000
+#: After a job that must not wait, a worker prefetches nothing until that many others have come in a row.
+_PREFETCH_COOLDOWN_JOBS = 1000
 #: How many more functions than it has places may go on beyond their time limits before a worker ends.
 _OVERDUE_MAX = 8
 #: How many ends of jobs may be on their way to the queue.
@@ -173,11 +173,11 @@ class _Run:
         self._is_claiming = False
         self._threads = Threads()
         #: How long the function takes, s, smoothed.
-        self._lasts = float("inf")
+        self._mean_duration = float("inf")
         #: How long jobs may wait for their beginning, s, and whether one has begun, or was too late, since the last claim.
         self._patience, self._has_begun, self._was_late = _BEGINS_WITHIN, False, False
-        #: For how many more jobs nothing is claimed ahead.
-        self._wary_for = 0
+        #: For how many more jobs nothing is prefetched.
+        self._prefetch_cooldown = 0
         self._pulse: asyncio.TimerHandle | None = None
         self._ready: deque[AsyncClaimed] = deque()
         self._under_way: dict[asyncio.Task[None], AsyncClaimed] = {}
@@ -314,10 +314,14 @@ class _Run:
 
     def _room(self) -> int:
         """Return for how many more jobs there is room."""
-        # What is done in a moment is claimed ahead. Longer jobs could run elsewhere meanwhile.
+        # Short jobs are prefetched. Longer jobs could run elsewhere meanwhile.
         concurrency = self._worker._concurrency
-        ahead = 0 if self._wary_for else min(int(concurrency * _AHEAD / max(self._lasts, 1e-6)), _AHEAD_MAX)
-        return min(concurrency + ahead - len(self._under_way), self.jobs_left) - len(self._ready)
+        prefetch = (
+            0
+            if self._prefetch_cooldown
+            else min(int(concurrency * _PREFETCH_WINDOW / max(self._mean_duration, 1e-6)), _PREFETCH_MAX)
+        )
+        return min(concurrency + prefetch - len(self._under_way), self.jobs_left) - len(self._ready)
 
     async def _release_ready(self) -> None:
         """Give back the jobs that have not begun."""
@@ -360,7 +364,9 @@ class _Run:
         for job in jobs:
             # If the whole worker dies, the attempts of all its jobs count: the last one would fail a job that never ran.
             cannot_wait = job.attempt == job._max_attempts or job._raw["lease_expires_in_ms"] < _SHORT_LEASE * 1000
-            self._wary_for = _WARY_FOR if cannot_wait else self._wary_for and self._wary_for - 1
+            self._prefetch_cooldown = (
+                _PREFETCH_COOLDOWN_JOBS if cannot_wait else self._prefetch_cooldown and self._prefetch_cooldown - 1
+            )
             (unwanted if not is_in_time or (cannot_wait and len(kept) >= free) else kept).append(job)
         try:
             if unwanted:
@@ -416,13 +422,17 @@ class _Run:
         begun = time.monotonic()
         if (outcome := await self._call(job)) is None:
             # It waited for a job that took long, and has gone back.
-            self._lasts, self._was_late = max(self._lasts, _BEGINS_WITHIN), True
+            self._mean_duration, self._was_late = max(self._mean_duration, _BEGINS_WITHIN), True
             self.jobs_left += 1
             return
         result, error = outcome
         lasted = time.monotonic() - begun
         # One slow job among many short ones says little.
-        self._lasts = lasted if self._lasts == float("inf") else self._lasts * 0.9 + min(lasted, self._lasts * 4 + 1e-4) * 0.1
+        self._mean_duration = (
+            lasted
+            if self._mean_duration == float("inf")
+            else self._mean_duration * 0.9 + min(lasted, self._mean_duration * 4 + 1e-4) * 0.1
+        )
         if job.lost is not None:
             log.warning("%s isn't this worker's any more: %s", job.id, job.lost)
         elif error is not None and not job.is_settled:
@@ -430,7 +440,7 @@ class _Run:
         elif log.isEnabledFor(logging.INFO):
             log.info("%s ended after %.3f s", job.id, lasted)
         if job._has_paused or (isinstance(error, Retry) and error.pause_share):
-            # The place stays taken until the servers know the pause. Jobs that were claimed ahead may be of the same share.
+            # The place stays taken until the servers know the pause. Jobs that were prefetched may be of the same share.
             if not job.is_settled:
                 await self._report(job, result, error)
             await self._release_ready()
@@ -451,7 +461,7 @@ class _Run:
         """End a job and claim the next one in the same request. Returns `False` if the end must still be reported."""
         self._is_claiming = True
         try:
-            # A job that was claimed ahead begins first.
+            # A job that was prefetched begins first.
             self._begin()
             await asyncio.sleep(0)
             if self._room() != 1:

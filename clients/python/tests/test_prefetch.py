@@ -1,4 +1,4 @@
-"""Claiming ahead fails no job, and a time limit frees its place."""
+"""Prefetching fails no job, and a time limit frees its place."""
 
 import asyncio
 import os
@@ -66,7 +66,7 @@ def listed(client, queue):
     return client.call("GET", f"/work/list?queue={queue}&limit=1000")["items"]
 
 
-# Situation: a job ends or blocks its worker, which has claimed others ahead, and has a claim under way. Claim: they all go back
+# Situation: a job ends or blocks its worker, which has prefetched others, and has a claim under way. Claim: they all go back
 # long before their leases end, and only the attempt of the job that began counts.
 @pytest.mark.parametrize("what", ["crash", "block"])
 def test_jobs_that_have_not_begun_go_back_uncounted(start, client, queue, what):
