@@ -225,7 +225,7 @@ def test_a_job_that_comes_too_late_goes_back(serve, how):
     assert 2 in [job["token"] for job in server.calls("/work/release")]
 
 
-# Situation: a worker has a free place, and a claim waits for a job for it. Claim: the end of another job claims none.
+# Situation: a worker has a free slot, and a claim waits for a job for it. Claim: the end of another job claims none.
 def test_one_claim_at_a_time(serve):
     server = serve([0])
     with running(made(sleep, server, concurrency=2)):
@@ -233,7 +233,7 @@ def test_one_claim_at_a_time(serve):
     assert "next" not in server.ends[0]
 
 
-# Situation: two jobs end at the same time. Claim: neither claims, and one claim follows for both places.
+# Situation: two jobs end at the same time. Claim: neither claims, and one claim follows for both slots.
 def test_jobs_that_end_together_claim_together(serve):
     server = serve(range(2))
     begun, end = [], asyncio.Event()

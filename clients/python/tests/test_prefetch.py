@@ -1,4 +1,4 @@
-"""Prefetching fails no job, and a time limit frees its place."""
+"""Prefetching fails no job, and a time limit frees its slot."""
 
 import asyncio
 import os
@@ -101,7 +101,7 @@ def test_a_job_that_went_back_does_not_begin_as_well(server, client, queue):
     async def work(job):
         begun.append(job.id)
         if len(begun) == 1:
-            # It blocks the event loop, so the other two have places, but can't begin.
+            # It blocks the event loop, so the other two have slots, but can't begin.
             until(lambda: client.count(queue=queue, state="pending") == 2)
 
     with running(quorate.Worker(work, queue, concurrency=3, client=quorate.AsyncClient(server.address))):
@@ -120,10 +120,10 @@ def test_a_claim_that_the_heartbeat_process_may_have_taken_stays_late():
 
 
 # Situation: functions outlast the limit of their job, or of their task, and take no notice. Claim: the attempts count, and
-# other jobs get the places. A job's longer limit wins.
-def test_a_time_limit_frees_the_place(server, client, queue, caplog):
+# other jobs get the slots. A job's longer limit wins.
+def test_a_time_limit_frees_the_slot(server, client, queue, caplog):
     app, is_over = quorate.App(server.address), threading.Event()
-    task, begun, all_places = app.task(queue=queue, run_max=1, max_attempts=1), {}, threading.Barrier(4)
+    task, begun, all_slots = app.task(queue=queue, run_max=1, max_attempts=1), {}, threading.Barrier(4)
 
     @task
     def hang(name: str) -> None:
@@ -141,7 +141,7 @@ def test_a_time_limit_frees_the_place(server, client, queue, caplog):
 
     @task
     def outlast() -> None:
-        all_places.wait(60)
+        all_slots.wait(60)
 
     # Another language knows nothing of the task's limit.
     hung = {"own": ("hang", {"run_max": 2}), "async": ("resist", {"run_max": 2}), "task's": ("hang", {})}
@@ -157,7 +157,7 @@ def test_a_time_limit_frees_the_place(server, client, queue, caplog):
             is_over.set()
     for job in [client.wait(it, 20) for it in begun.values()]:
         assert (job.state, job.attempt, "time limit" in job.error) == ("failed", 1, True)
-        assert f"{job.id} has exceeded its run_max, and its function goes on: other jobs get its place" in caplog.text
+        assert f"{job.id} has exceeded its run_max, and its function goes on: other jobs get its slot" in caplog.text
 
 
 def test_a_tasks_limit_holds_in_a_process_that_may_not_read_jobs(server, client, queue, caplog):

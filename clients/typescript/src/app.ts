@@ -106,8 +106,8 @@ export class App {
       const tags = Object.assign({}, ...traced, common.tags, more.tags) as Record<string, string>;
       // A job that passes its tags on must not change the input of the next one.
       Reflect.deleteProperty(tags, NO_INPUT);
-      const room = (more.unique ?? common.unique) ? tagsMax - 1 : tagsMax;
-      const isMarked = input === undefined && isInputRead && Object.values<unknown>(tags).filter((tag) => tag !== undefined).length < room;
+      const limit = (more.unique ?? common.unique) ? tagsMax - 1 : tagsMax;
+      const isMarked = input === undefined && isInputRead && Object.values<unknown>(tags).filter((tag) => tag !== undefined).length < limit;
       if (isMarked) tags[NO_INPUT] = "undefined";
       // An option that is `undefined` isn't given, so the task's own holds.
       const given = Object.fromEntries(Object.entries(more).filter(([, value]) => value !== undefined));
@@ -229,12 +229,12 @@ function isReload(before: Origin, now: Origin): boolean {
   const other = now.findIndex(({ file, load }, depth) => file !== before[depth]?.file || load !== before[depth].load);
   const [first, second] = [before[other], now[other]];
   if (first === undefined || first.file !== second?.file) return false;
-  // Two places in the same text are two definitions, also with an `await` between them.
+  // Two locations in the same text are two definitions, also with an `await` between them.
   return !first.hash || first.hash !== second.hash || first.at === second.at;
 }
 
 /** The hooks with one more. It takes the place of the first one that an earlier load of its module has added. */
 function withHook<Work>(hooks: Defined<Work>[], hook: Defined<Work>): Defined<Work>[] {
-  const place = hooks.findIndex(({ origin }) => isReload(origin, hook.origin));
-  return place < 0 ? [...hooks, hook] : hooks.map((other, at) => (at === place ? hook : other));
+  const index = hooks.findIndex(({ origin }) => isReload(origin, hook.origin));
+  return index < 0 ? [...hooks, hook] : hooks.map((other, at) => (at === index ? hook : other));
 }

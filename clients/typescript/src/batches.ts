@@ -69,8 +69,8 @@ export class Batches<Result> {
     this.#inFlight += 1;
     try {
       const results = await this.#send(batch.map(({ item }) => item));
-      batch.forEach(({ resolve, reject }, place) => {
-        const result = results[place];
+      batch.forEach(({ resolve, reject }, index) => {
+        const result = results[index];
         if (result instanceof Error || result === undefined) reject(result);
         else resolve(result);
       });

@@ -132,7 +132,7 @@ export class Claimed {
   /** Marks the job's function as ended. For `Worker`. */
   finish(): void {
     this.onLose = undefined;
-    if (this.#runState !== undefined) Atomics.store(this.#runState.runStates, this.#runState.place, RunState.Over);
+    if (this.#runState !== undefined) Atomics.store(this.#runState.runStates, this.#runState.index, RunState.Over);
   }
 
   /** Makes it the job of a task: it has these dependencies, and notes if its result is changed. For `App`. */
@@ -229,7 +229,7 @@ export class Claimed {
 
   /** Has the heartbeater report a progress, and waits for that: an earlier one that is still under way would overwrite it. */
   async #overtake(progress: unknown): Promise<void> {
-    const acknowledged = { runStates: newRunStates(0), place: 0 };
+    const acknowledged = { runStates: newRunStates(0), index: 0 };
     this.#client.keep({ progress: [this.token, progress, acknowledged] });
     const until = performance.now() + PROGRESS_ACK_TIMEOUT;
     while (runStateAt(acknowledged) === RunState.Open && this.isHeld && performance.now() < until) {

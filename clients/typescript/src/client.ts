@@ -147,8 +147,8 @@ export class Client {
     const ending = new AbortController();
     let [next, count] = [0, 0];
     const follow = async (): Promise<void> => {
-      for (let place = next++; place < ids.length; place = next++) {
-        ended[place] = await this.wait(ids[place] as string, { signal: ending.signal });
+      for (let index = next++; index < ids.length; index = next++) {
+        ended[index] = await this.wait(ids[index] as string, { signal: ending.signal });
         onEnd?.((count += 1));
       }
     };
@@ -377,7 +377,7 @@ export class Client {
     ofWorker: Record<string, unknown> | undefined, { most = 1, dependencies }: ClaimOptions, sendRequest: () => Promise<Record<string, unknown>>,
   ): Promise<Claimed[]> {
     if (ofWorker === undefined) return this.#hold(await sendRequest(), dependencies);
-    const claim = { runStates: newRunStates(most), place: 0 };
+    const claim = { runStates: newRunStates(most), index: 0 };
     this.keep({ claim: JSON.stringify(ofWorker), runStates: claim.runStates });
     try {
       const response = await sendRequest();
@@ -392,7 +392,7 @@ export class Client {
     const items = (response["items"] as RawJob[]).filter((raw) => raw["lost"] !== true);
     // A server leaves out an empty list.
     if (dependencies) for (const raw of items) raw["dependencies"] ??= [];
-    const jobs = items.map((raw, at) => new Claimed(this, raw, runStates && { runStates, place: at + 1 }));
+    const jobs = items.map((raw, at) => new Claimed(this, raw, runStates && { runStates, index: at + 1 }));
     for (const job of jobs) this.#held.set(job.token, job);
     if (jobs.length > 0) this.keep({ hold: jobs.map((job, at) => leaseOf(job, at + 1)), runStates });
     return jobs;
@@ -417,7 +417,7 @@ export class Client {
       const response = await this.call("POST", "/work/bulk", { ...body, after, request_id: newId() });
       count += Number(response["count"]);
       if (typeof response["stopped"] === "string") {
-        // `next` is past the jobs that found no room.
+        // `next` is past the jobs that didn't fit.
         const error = `The queue is full after ${count} jobs: ${response["stopped"]}.`;
         throw new ApiError({ error, code: "queue_full", retryable: true, applied: "unknown", details: { count } });
       }
@@ -430,7 +430,7 @@ export class Client {
   async #send(path: string, head: string, items: string[]): Promise<(Record<string, unknown> | Error)[]> {
     const response = await this.#target.call("POST", path, `{${head}"items":[${items.join(",")}]}`);
     const results = response["items"] as Record<string, unknown>[];
-    return results.map((item, place) => ("code" in item ? refusal(place, item) : item));
+    return results.map((item, index) => ("code" in item ? refusal(index, item) : item));
   }
 }
 
@@ -438,8 +438,8 @@ function jobPath(call: "get" | "why", id: string): string {
   return `/work/${call}/${partOf("id of a job", id)}`;
 }
 
-function leaseOf({ id, token, job }: Claimed, place = 0): HeldLease {
-  return [id, token, Number(job.raw["lease_expires_in_ms"]), place];
+function leaseOf({ id, token, job }: Claimed, index = 0): HeldLease {
+  return [id, token, Number(job.raw["lease_expires_in_ms"]), index];
 }
 
 async function completeOrLose(job: Claimed): Promise<void> {
@@ -452,10 +452,10 @@ async function completeOrLose(job: Claimed): Promise<void> {
 }
 
 /** The error of one item, whose caller knows nothing of the others. */
-function refusal(place: number, item: ErrorBody): ApiError {
+function refusal(index: number, item: ErrorBody): ApiError {
   const { field, ...details } = item.details ?? {};
   delete details["index"];
-  const own = typeof field === "string" ? field.replace(`items[${place}]`, "").replace(/^\./, "") : "";
-  const error = (item.error ?? "").replace(`items[${place}]: `, "");
+  const own = typeof field === "string" ? field.replace(`items[${index}]`, "").replace(/^\./, "") : "";
+  const error = (item.error ?? "").replace(`items[${index}]: `, "");
   return new ApiError({ ...item, error, details: own === "" ? details : { ...details, field: own } });
 }

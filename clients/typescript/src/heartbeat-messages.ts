@@ -22,10 +22,10 @@ export const RunState = {
   Overdue: 5,
 } as const;
 
-/** One run state: that of a job, or at place 0 that of its claim. */
+/** One run state: that of a job, or at index 0 that of its claim. */
 export interface RunStateSlot {
   runStates: SharedRunStates;
-  place: number;
+  index: number;
 }
 
 /** Open run states for a claim of so many jobs. A browser may have no shared memory, and needs none. */
@@ -34,22 +34,22 @@ export function newRunStates(jobs: number): SharedRunStates {
 }
 
 /** Sets a run state if it is open, and returns the value that it had. */
-export function setIfOpen({ runStates, place }: RunStateSlot, runState: number): number {
-  return Atomics.compareExchange(runStates, place, RunState.Open, runState);
+export function setIfOpen({ runStates, index }: RunStateSlot, runState: number): number {
+  return Atomics.compareExchange(runStates, index, RunState.Open, runState);
 }
 
 /** Sets a run state if it has the value `from`, and returns whether it had. */
-export function replace({ runStates, place }: RunStateSlot, from: number, to: number): boolean {
-  return Atomics.compareExchange(runStates, place, from, to) === from;
+export function replace({ runStates, index }: RunStateSlot, from: number, to: number): boolean {
+  return Atomics.compareExchange(runStates, index, from, to) === from;
 }
 
 /** The value of a run state. */
-export function runStateAt({ runStates, place }: RunStateSlot): number {
-  return Atomics.load(runStates, place);
+export function runStateAt({ runStates, index }: RunStateSlot): number {
+  return Atomics.load(runStates, index);
 }
 
-/** A lease to keep: a job, its token, how long the lease is, ms, and the place of the job's run state. */
-export type HeldLease = [id: string, token: number, leaseMs: number, place?: number];
+/** A lease to keep: a job, its token, how long the lease is, ms, and the index of the job's run state. */
+export type HeldLease = [id: string, token: number, leaseMs: number, index?: number];
 
 /** A command for the heartbeater. */
 export interface HeartbeatCommand {

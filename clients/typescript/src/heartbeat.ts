@@ -123,8 +123,8 @@ export class Heartbeater {
       return;
     }
     const now = performance.now();
-    for (const [id, token, lastsMs, place = 0] of command.hold ?? []) {
-      const [runState, endsAt] = [runStates && { runStates, place }, now + lastsMs];
+    for (const [id, token, lastsMs, index = 0] of command.hold ?? []) {
+      const [runState, endsAt] = [runStates && { runStates, index }, now + lastsMs];
       this.#leases.set(token, { id, token, lastsMs, heldAt: now, endsAt, limitAt: endsAt, runState, notBefore: 0 });
       if (runState !== undefined) this.#returns.add(id, token, runState);
     }
@@ -171,11 +171,11 @@ export class Heartbeater {
     const response = await this.#heartbeat(due);
     // A progress that no server takes costs nobody a lease: the next heartbeat goes without.
     const isSpoilt = response?.refused !== undefined && sentProgress.some((progress) => progress !== undefined);
-    due.forEach((lease, place) => {
-      const acknowledged = sentProgress[place]?.acknowledged;
+    due.forEach((lease, index) => {
+      const acknowledged = sentProgress[index]?.acknowledged;
       if (response !== undefined && acknowledged !== undefined) setIfOpen(acknowledged, RunState.Over);
-      if (response !== undefined && lease.progress === sentProgress[place]) delete lease.progress;
-      if (response?.items[place] === undefined && !isSpoilt) {
+      if (response !== undefined && lease.progress === sentProgress[index]) delete lease.progress;
+      if (response?.items[index] === undefined && !isSpoilt) {
         lease.notBefore = performance.now() + Math.min(500, (lease.lastsMs * SHARE) / 4);
       }
     });
@@ -208,8 +208,8 @@ export class Heartbeater {
 
   /** Takes note of what a server said of some leases. */
   #note(leases: Lease[], response: HeartbeatResponse | undefined, askedAt: number): void {
-    leases.forEach((lease, place) => {
-      const leaseStatus = response?.items[place];
+    leases.forEach((lease, index) => {
+      const leaseStatus = response?.items[index];
       if (leaseStatus?.status === "extended") {
         const { lease_expires_in_ms: leftMs = Infinity } = leaseStatus;
         lease.endsAt = askedAt + lease.lastsMs;
@@ -243,7 +243,7 @@ export class Heartbeater {
       const leftMs = limitAt === undefined ? LOOKS_EVERY : limitAt - performance.now();
       if (leftMs > 0) await new Promise((resolve) => setTimeout(resolve, Math.min(leftMs, LOOKS_EVERY)));
       else if (!replace(runState, RunState.TakenStrictly, RunState.Overdue)) replace(runState, RunState.Taken, RunState.Overdue);
-      // A guess may free the job's place, but must not end the process.
+      // A guess may free the job's slot, but must not end the process.
       else if (known !== "forbidden") this.#callbacks.onOverdue?.(lease);
     }
   }

@@ -14,7 +14,7 @@ export function newId(): string {
   }
   let time = Date.now();
   let text = "";
-  for (let place = 0; place < 10; place += 1) {
+  for (let index = 0; index < 10; index += 1) {
     text = DIGITS.charAt(time % 32) + text;
     time = Math.floor(time / 32);
   }

@@ -9,7 +9,7 @@ const RESULT_LEVELS_MAX = 120;
 const HALF = " has half of a surrogate pair";
 
 /**
- * What JSON would lose or change of a value, with its place, such as `.user.age is NaN`; `undefined` if it would keep everything.
+ * What JSON would lose or change of a value, with its path, such as `.user.age is NaN`; `undefined` if it would keep everything.
  * As in `JSON.stringify`, a property that is `undefined` is left out, and `toJSON` has the last word.
  */
 export function flawOf(value: unknown, levelsMax = Infinity, above: unknown[] = []): string | undefined {
@@ -39,7 +39,7 @@ export function flawOf(value: unknown, levelsMax = Infinity, above: unknown[] = 
 }
 
 /**
- * What would come back from JSON as something else, with its place, such as `.due is a Date`; `undefined` if all comes back equal.
+ * What would come back from JSON as something else, with its path, such as `.due is a Date`; `undefined` if all comes back equal.
  * `JSON.parse` makes only JSON's own values, so any other is a change. These count as equal: an omitted `undefined`, a 0 for -0, and
  * an object for an instance of a class that has only fields.
  */

@@ -43,7 +43,7 @@ export class Returns {
 
   /** Notes a claim that a worker sends. */
   expect(claim: string, runStates: SharedRunStates): void {
-    this.#claims.set(claim, { runStates, place: 0 });
+    this.#claims.set(claim, { runStates, index: 0 });
     this.#plan();
   }
 
@@ -98,7 +98,7 @@ export class Returns {
     if (response?.status !== 200) return;
     const { items } = JSON.parse(response.body) as { items: { work_id: string; token: number }[] };
     if (items.length === 0 || setIfOpen(runState, RunState.Returned) === RunState.Taken) return;
-    const returned = { runStates: Int32Array.of(RunState.Returned), place: 0 };
+    const returned = { runStates: Int32Array.of(RunState.Returned), index: 0 };
     for (const { work_id: id, token } of items) this.#jobs.set(token, { id, runState: returned, since: -Infinity });
   }
 

@@ -135,16 +135,16 @@ export class Worker {
     const runState = this.#options.killWhenBlocked === true ? RunState.TakenStrictly : RunState.Taken;
     signal.addEventListener("abort", () => { wake(); });
     const pauses = new Pauses(() => { wake(); });
-    const room = (): number => {
+    const freeCapacity = (): number => {
       // Short jobs are prefetched. Longer ones could run elsewhere meanwhile.
       const prefetch = Math.min(Math.floor((this.#concurrency * PREFETCH_WINDOW) / Math.max(this.#meanDurationMs, 0.001)), PREFETCH_MAX);
       return this.#concurrency + (this.#prefetchCooldown > 0 ? 0 : prefetch) - this.#underWay.size - ready.length;
     };
     const keep = (claimed: Promise<Claimed[]>): void => {
       const take = async (jobs: Claimed[]): Promise<void> => {
-        const places = this.#concurrency - this.#underWay.size - ready.length;
-        // If one of those that must not wait has no place, all of them go back: the others would wait for its release.
-        const isCrowded = jobs.some((job, at) => at >= places && !mayWait(job));
+        const freeSlots = this.#concurrency - this.#underWay.size - ready.length;
+        // If one of those that must not wait has no slot, all of them go back: the others would wait for its release.
+        const isCrowded = jobs.some((job, at) => at >= freeSlots && !mayWait(job));
         const surplus: Claimed[] = [];
         for (const job of jobs) {
           this.#prefetchCooldown = mayWait(job) ? Math.max(this.#prefetchCooldown - 1, 0) : PREFETCH_COOLDOWN_JOBS;
@@ -160,10 +160,10 @@ export class Worker {
       claiming = claimed.then(take, (error: unknown) => { refused = error; }).finally(() => { wake(); });
     };
     const end = async (job: Claimed, how: End): Promise<void> => {
-      // The job keeps its place until its share is paused.
+      // The job keeps its slot until its share is paused.
       if ("error" in how && how.pauseShareMs !== undefined) return this.#reportWithRetries(job, how);
-      // The job still counts as under way. So without room, the worker would now claim one job, for the place of this one.
-      const wouldClaimOne = claiming === undefined && !pauses.isUnderWay && room() === 0 && !signal.aborted;
+      // The job still counts as under way. So without free capacity, the worker would now claim one job, for the slot of this one.
+      const wouldClaimOne = claiming === undefined && !pauses.isUnderWay && freeCapacity() === 0 && !signal.aborted;
       if (wouldClaimOne && job.isHeld && performance.now() >= this.#separateUntil) keep(this.#endAndClaim(job, how));
       else await this.#report(job, how);
     };
@@ -187,7 +187,7 @@ export class Worker {
         });
         this.#underWay.set(job, doing);
       }
-      const most = room();
+      const most = freeCapacity();
       if (claiming === undefined && !pauses.isUnderWay && most > 0) keep(this.#claim(most));
       await woken;
     }
@@ -271,7 +271,7 @@ export class Worker {
     const look = (isFirst: boolean): void => {
       if (job.isSettled || job.lost === "released" || !this.#isRunning) return;
       const { isOverdue } = job;
-      const message = isOverdue ? "has reached its time limit, and its place goes to the next job" : `is no longer held (${String(job.lost)})`;
+      const message = isOverdue ? "has reached its time limit, and its slot goes to the next job" : `is no longer held (${String(job.lost)})`;
       if (isOverdue || isFirst) this.#warn(`job ${job.id} ${message}, but its function still runs: pass \`job.signal\` to what it waits for`);
       if (isOverdue) onEnd(undefined);
       else late = setTimeout(look, ENDS_WITHIN, false);
@@ -333,7 +333,7 @@ export class Worker {
   }
 }
 
-/** Whether a job may wait for a place. On its last attempt it would fail if the process died, though it never ran. */
+/** Whether a job may wait for a slot. On its last attempt it would fail if the process died, though it never ran. */
 function mayWait({ attempt, job: { raw } }: Claimed): boolean {
   return !(attempt >= Number(raw["max_attempts"]) || Number(raw["lease_ms"]) < LEASE_MIN);
 }

@@ -61,7 +61,7 @@ test("a value is refused exactly if it wouldn't come back equal", () => {
   }), SEEDED);
 });
 
-test("a refusal names the place and the kind", async () => {
+test("a refusal names the path and the kind", async () => {
   const circular = {};
   circular.self = circular;
   const refused = [
@@ -83,7 +83,7 @@ test("an instance of a class that has only fields arrives as an object", async (
   for (const input of [new Price(1), new (class extends Map {})()]) assert.throws(() => take.job(input), TypeError);
 });
 
-test("the tag for `undefined` takes no place that a job needs, and isn't passed on", () => {
+test("the tag for `undefined` takes no slot that a job needs, and isn't passed on", () => {
   const tags = Object.fromEntries(Array.from({ length: 16 }, (_, n) => [`t${n}`, "a"]));
   assert.deepEqual(take.job(undefined, { tags }).tags, tags);
   const { tags: marked } = take.job(undefined, null);

@@ -148,7 +148,7 @@ describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
     assert.match(running.stderr, /job late is no longer held \(expired\)/);
   });
 
-  test("a promise that hangs loses its place at the time limit", async (context) => {
+  test("a promise that hangs loses its slot at the time limit", async (context) => {
     const app = new App();
     const call = app.task("call", (hangs) => (hangs ? new Promise(() => undefined) : "done"), { queue: "hangs", maxAttempts: 1 });
     const warnings = work(context, app);

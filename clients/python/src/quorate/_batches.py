@@ -45,10 +45,10 @@ async def outcomes(send: Send, items: Sequence[bytes]) -> Sequence[Outcome]:
 def _take(waiting: deque[tuple[bytes, T]]) -> list[tuple[bytes, T]]:
     """Remove the items of the next request from those that wait."""
     batch: list[tuple[bytes, T]] = []
-    room = BYTES_MAX
-    while waiting and len(batch) < _ITEMS_MAX and (not batch or len(waiting[0][0]) <= room):
+    bytes_left = BYTES_MAX
+    while waiting and len(batch) < _ITEMS_MAX and (not batch or len(waiting[0][0]) <= bytes_left):
         batch.append(waiting.popleft())
-        room -= len(batch[-1][0])
+        bytes_left -= len(batch[-1][0])
     return batch
 
 

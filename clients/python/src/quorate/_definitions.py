@@ -48,27 +48,27 @@ class Loading:
 
 
 class Hooks(Generic[T]):
-    """Functions in the order of their definition. Those of a reloaded module take the places of its earlier ones."""
+    """Functions in the order of their definition. Those of a reloaded module replace its earlier ones."""
 
     def __init__(self) -> None:
-        self._places: list[tuple[Loading, T | None]] = []
+        self._entries: list[tuple[Loading, T | None]] = []
         #: The functions, in their order.
         self.all: list[T] = []
 
     def forget(self, now: Loading) -> None:
         """Remove what an earlier execution of this module has defined."""
-        self._keep([(at, None if now.repeats(at) else it) for at, it in self._places])
+        self._keep([(at, None if now.repeats(at) else it) for at, it in self._entries])
 
     def add(self, hook: T, now: Loading) -> None:
         """Add a function, or replace the one that it repeats."""
-        places = self._places.copy()
-        free = (i for i, (at, it) in enumerate(places) if now.repeats(at) and (it is None or now.types_again(at, it, hook)))
-        index = next(free, len(places))
-        places[index : index + 1] = [(now, hook)]
-        self._keep(places)
+        entries = self._entries.copy()
+        free = (i for i, (at, it) in enumerate(entries) if now.repeats(at) and (it is None or now.types_again(at, it, hook)))
+        index = next(free, len(entries))
+        entries[index : index + 1] = [(now, hook)]
+        self._keep(entries)
 
-    def _keep(self, places: list[tuple[Loading, T | None]]) -> None:
-        self._places, self.all = places, [it for _, it in places if it is not None]
+    def _keep(self, entries: list[tuple[Loading, T | None]]) -> None:
+        self._entries, self.all = entries, [it for _, it in entries if it is not None]
 
 
 def name_of(function: Any) -> str:

@@ -22,7 +22,7 @@ _PAUSE = 0.2
 
 
 def items_of(value: Any, is_rest: bool) -> Mapping[Any, Any]:
-    """Return the parts of an argument that can be jobs, by their places. `is_rest` says that it is `**kwargs`."""
+    """Return the parts of an argument that can be jobs, by their positions. `is_rest` says that it is `**kwargs`."""
     if is_rest:
         return dict(value)
     return dict(enumerate(value)) if isinstance(value, list | tuple) else {None: value}
@@ -37,17 +37,17 @@ def references(sent: Any, is_rest: bool) -> dict[ArgumentKey, str]:
 
 
 def filled(value: Any, parts: Mapping[Any, Any]) -> Any:
-    """Return an argument with other values in some places."""
+    """Return an argument with other values at some positions."""
     if not parts or None in parts:
         return parts.get(None, value)
     if isinstance(value, dict):
         return value | dict(parts)
-    items = [parts.get(place, it) for place, it in enumerate(value)]
+    items = [parts.get(position, it) for position, it in enumerate(value)]
     return tuple(items) if isinstance(value, tuple) else items
 
 
 def send_around(values: Values, argument: Any) -> Any:
-    """Return the JSON of an argument that has `None` in the places of jobs."""
+    """Return the JSON of an argument that has `None` in place of jobs."""
     if isinstance(argument, dict):
         return values.with_gaps.send(argument)
     # A list or a tuple of jobs suits every collection. So its other items are checked only if it has any.
@@ -68,7 +68,7 @@ async def dependencies(job: AsyncClaimed, named: Mapping[ArgumentKey, str]) -> d
         needs.update(this.raw.get("depends_on", ()))
     others: dict[ArgumentKey, Job] = {}
     may_read = True
-    for place, name in named.items():
+    for position, name in named.items():
         if name not in needs:
             continue
         known = claimed.get(name)
@@ -87,7 +87,7 @@ async def dependencies(job: AsyncClaimed, named: Mapping[ArgumentKey, str]) -> d
                 other = found
         if other is None:
             raise LookupError(f"the result of job {name} is gone")
-        others[place] = other
+        others[position] = other
     return others
 
 
@@ -109,34 +109,34 @@ def load(values: Values, sent: Any, others: Mapping[ArgumentKey, Job], result_ty
     """
     if not others:
         return values.load(sent)
-    whole = {place: it for place, it in others.items() if it.state == "completed"}
+    whole = {position: it for position, it in others.items() if it.state == "completed"}
     if None in others and not whole:
         return None
-    notes = {place: note for place, it in whole.items() if (note := note_of(it)) is not None}
-    results = {place: it.result if place in whole else None for place, it in others.items()}
-    for place, note in notes.items():
+    notes = {position: note for position, it in whole.items() if (note := note_of(it)) is not None}
+    results = {position: it.result if position in whole else None for position, it in others.items()}
+    for position, note in notes.items():
         if not note.get("outline"):
-            raise _changed(whole[place], note.get("change"))
+            raise _changed(whole[position], note.get("change"))
     values = values if len(whole) == len(others) else values.with_gaps
     argument = values.load(filled(sent, results))
     changed: dict[ArgumentKey, tuple[Any, str]] = {}
-    for place, other in whole.items():
-        if place is not None and not isinstance(argument, list | tuple | dict):
-            continue  # A set has no places.
-        arrived, returned = argument if place is None else argument[place], result_type(other.type)
-        if place in notes:
+    for position, other in whole.items():
+        if position is not None and not isinstance(argument, list | tuple | dict):
+            continue  # A set has no positions.
+        arrived, returned = argument if position is None else argument[position], result_type(other.type)
+        if position in notes:
             # The parameter's type may restore what the result has lost, such as the numbers that were its keys.
-            if outline(arrived) != notes[place]["outline"]:
-                raise _changed(other, notes[place].get("change"))
+            if outline(arrived) != notes[position]["outline"]:
+                raise _changed(other, notes[position].get("change"))
         elif returned is not None and returned.converts:
             with suppress(ValueError):  # The function has returned something else than its annotation says.
                 if message := difference(original := returned.load(other.result), arrived):
-                    changed[place] = original, message
+                    changed[position] = original, message
     # A parameter that doesn't take the result itself asks for a conversion, as `dict` does of a model. Base64 is none.
-    originals = {place: original for place, (original, _) in changed.items()}
+    originals = {position: original for position, (original, _) in changed.items()}
     if changed and (bytes in map(type, originals.values()) or values.takes(filled(argument, originals))):
-        place, (_, message) = changed.popitem()
-        raise _changed(whole[place], f" {message}: give the parameter the type of the result")
+        position, (_, message) = changed.popitem()
+        raise _changed(whole[position], f" {message}: give the parameter the type of the result")
     return argument
 
 

@@ -15,7 +15,7 @@ from ._failures import as_text
 _SIMPLE = ("builtins", "datetime", "decimal", "pathlib", "pathlib._local", "uuid")
 
 
-def difference(given: Any, arrived: Any, place: str = "") -> str | None:
+def difference(given: Any, arrived: Any, path: str = "") -> str | None:
     """Say where two values differ, and how; `None` if they are equal. Tuples and lists with equal items are equal."""
     with suppress(Exception):  # Comparing arrays raises.
         if given == arrived:
@@ -31,11 +31,11 @@ def difference(given: Any, arrived: Any, place: str = "") -> str | None:
     )
     if parts is not None and others is not None and is_alike:
         if parts.keys() == others.keys():
-            return next(filter(None, (difference(it, others[key], f"{place}[{key!r}]") for key, it in parts.items())), None)
+            return next(filter(None, (difference(it, others[key], f"{path}[{key!r}]") for key, it in parts.items())), None)
         if missing := [key for key in parts if key not in others]:
-            return f"{place} would arrive without the key {missing[0]!r:.100}".lstrip()
+            return f"{path} would arrive without the key {missing[0]!r:.100}".lstrip()
     kinds = [type(it).__name__ for it in (given, arrived)]
-    return f"{place} is a {kinds[0]} that would arrive as the {kinds[1]} {arrived!r:.100}".lstrip()
+    return f"{path} is a {kinds[0]} that would arrive as the {kinds[1]} {arrived!r:.100}".lstrip()
 
 
 def _parts(value: Any) -> Mapping[Any, Any] | None:

@@ -163,7 +163,7 @@ class AsyncClaimed:
 
     async def _note(self, note: dict[str, str]) -> None:
         """Say in the job's progress that its result is changed, before the job ends. Nothing here fails the job."""
-        # The job's own progress may leave no room.
+        # The job's own progress may leave no space.
         for before in (self._progress, None):
             with suppress(QuorateError, TypeError, ValueError):
                 self.progress(progress := with_note(before, self.attempt, note))
@@ -198,7 +198,7 @@ class AsyncClaimed:
         return False
 
     def _return(self) -> None:
-        """Mark that the job's function has no place of the worker any more."""
+        """Mark that the job's function no longer occupies a slot of the worker."""
         if (run_states := self._leases.shared.run_states)[self._slot] == -self.token:
             run_states[self._slot] = 0
 

@@ -53,7 +53,7 @@ _ITEMS_MAX = 1000
 _LOOKS_EVERY, _REPEATS_EVERY = 0.1, 0.3
 #: How long after its deadline a claim can still be granted jobs, s.
 _CLAIM_LASTS = 60.0
-#: How much longer than its time limit a function may run, and how long its worker then has to free the place, s.
+#: How much longer than its time limit a function may run, and how long its worker then has to free the slot, s.
 _GRACE, _FREES_WITHIN = 1.0, 3.0
 #: How many jobs go back at a time: the servers write what comes together in one step.
 _REQUEST_THREADS_MAX = 16

@@ -30,7 +30,7 @@ class Address(NamedTuple):
     """An address that a server's name leads to."""
 
     family: int
-    place: Any
+    sockaddr: Any
 
 
 class Tls(NamedTuple):
@@ -117,7 +117,7 @@ def in_a_loop(begin: Callable[[], Coroutine[Any, Any, T]]) -> T:
 
 
 def _addresses(found: list[Any]) -> list[Address]:
-    return list(dict.fromkeys(Address(family, place) for family, _, _, _, place in found))
+    return list(dict.fromkeys(Address(family, sockaddr) for family, _, _, _, sockaddr in found))
 
 
 @contextmanager
@@ -145,7 +145,7 @@ class Blocking:
         sock = socket.socket(address.family, socket.SOCK_STREAM)
         try:
             sock.settimeout(within)
-            sock.connect(address.place)
+            sock.connect(address.sockaddr)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls is not None:
                 sock.settimeout(tls.within)
@@ -239,7 +239,7 @@ class Looping:
         try:
             sock.setblocking(False)
             async with asyncio.timeout(within):
-                await loop.sock_connect(sock, address.place)
+                await loop.sock_connect(sock, address.sockaddr)
         except BaseException:
             sock.close()
             raise

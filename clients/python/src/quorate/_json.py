@@ -22,19 +22,19 @@ def encoded(body: Any) -> bytes:
 
 
 def _located(body: Any, message: str) -> str:
-    place = _find(body, "")
-    return f"{place.removeprefix('.')}: {message}" if place else message
+    path = _find(body, "")
+    return f"{path.removeprefix('.')}: {message}" if path else message
 
 
-def _find(value: Any, place: str, depth: int = 0) -> str | None:
+def _find(value: Any, path: str, depth: int = 0) -> str | None:
     """Return where the first value is that can't be encoded, such as `.payload.loss`."""
     if isinstance(value, dict | list | tuple) and depth < 100:
         pairs = value.items() if isinstance(value, dict) else enumerate(value)
-        inner = (_find(it, f"{place}.{key}", depth + 1) for key, it in pairs)
+        inner = (_find(it, f"{path}.{key}", depth + 1) for key, it in pairs)
         if found := next((it for it in inner if it), None):
             return found
     try:
         _ENCODER.encode(value).encode()
     except (TypeError, ValueError):
-        return place
+        return path
     return None

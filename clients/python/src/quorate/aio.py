@@ -67,7 +67,7 @@ class Session:
 
     async def _send(self, path: str, head: bytes, items: Sequence[bytes]) -> Sequence[Outcome]:
         response = await self.servers.call("POST", path, b"{" + head + b'"items":[' + b",".join(items) + b"]}")
-        return [_refusal(place, item) if "code" in item else item for place, item in enumerate(response["items"])]
+        return [_refusal(index, item) if "code" in item else item for index, item in enumerate(response["items"])]
 
 
 class AsyncClient:
@@ -203,10 +203,10 @@ class AsyncClient:
         """Return all these jobs once they have ended, in their order, and show a bar if asked to."""
         ids = [job if isinstance(job, str) else job.id for job in jobs]
         with Bar("done", ids if progress else None) as bar:
-            room = asyncio.Semaphore(64)
+            slots = asyncio.Semaphore(64)
 
             async def one(id: str) -> Job:
-                async with room:
+                async with slots:
                     job = await self.wait(id)
                 bar.advance(1)
                 return job
@@ -246,7 +246,7 @@ class AsyncClient:
     async def retry_all(self, **filter: Unpack[JobFilter]) -> int:
         """Put back the jobs that failed, or have ended in another `state`, and return how many.
 
-        Raises `QueueFull` when a queue has no room for more of them.
+        Raises `QueueFull` when a queue can't take more of them.
         """
         return await self._do_to_all("retry", filter)
 
@@ -261,7 +261,7 @@ class AsyncClient:
     async def change_all(self, changes: JobChanges, **filter: Unpack[JobFilter]) -> int:
         """Change the jobs that nobody holds, and return how many: `change_all({"priority": 80}, queue="mail")`.
 
-        Raises `QueueFull` when a queue has no room for more of them.
+        Raises `QueueFull` when a queue can't take more of them.
         """
         return await self._do_to_all("change", filter, change=as_change(changes))
 
@@ -449,12 +449,12 @@ def _made_again(settings: Settings, node_id: str | None) -> AsyncClient:
     return client
 
 
-def _refusal(place: int, item: dict[str, Any]) -> ApiError:
+def _refusal(index: int, item: dict[str, Any]) -> ApiError:
     """Return the error of one item, which its caller knows nothing of."""
     details = dict(item.get("details") or {})
-    field = str(details.pop("field", "")).removeprefix(f"items[{place}]").removeprefix(".")
+    field = str(details.pop("field", "")).removeprefix(f"items[{index}]").removeprefix(".")
     details.pop("index", None)
-    message = str(item["error"]).removeprefix(f"items[{place}]: ")
+    message = str(item["error"]).removeprefix(f"items[{index}]: ")
     return api_error(
         _STATUS.get(str(item["code"]), 400), item | {"error": message, "details": details | ({"field": field} if field else {})}
     )

@@ -151,11 +151,13 @@ class Task(Generic[P, R, C]):
         return self._kinds[name]
 
     def _send(self, name: str, value: Any, needs: list[Any]) -> Any:
-        """Return an argument as JSON, with references in the places of jobs."""
+        """Return an argument as JSON, with references in place of jobs."""
         values, is_rest = self._values(name), self._is_rest(name)
         if self._signature.parameters[name].kind is Parameter.VAR_POSITIONAL:
             value = list(value)
-        jobs = {place: {REFERENCE: it.id} for place, it in items_of(value, is_rest).items() if _is_job(it)} if needs else {}
+        jobs = (
+            {position: {REFERENCE: it.id} for position, it in items_of(value, is_rest).items() if _is_job(it)} if needs else {}
+        )
         try:
             if None in jobs:
                 return jobs[None]

@@ -213,7 +213,7 @@ class Client:
     def retry_all(self, **filter: Unpack[JobFilter]) -> int:
         """Put back the jobs that failed, or have ended in another `state`, and return how many.
 
-        Raises `QueueFull` when a queue has no room for more of them.
+        Raises `QueueFull` when a queue can't take more of them.
         """
         return run(self._client.retry_all(**filter))
 
@@ -228,7 +228,7 @@ class Client:
     def change_all(self, changes: JobChanges, **filter: Unpack[JobFilter]) -> int:
         """Change the jobs that nobody holds, and return how many: `change_all({"priority": 80}, queue="mail")`.
 
-        Raises `QueueFull` when a queue has no room for more of them.
+        Raises `QueueFull` when a queue can't take more of them.
         """
         return run(self._client.change_all(changes, **filter))
 

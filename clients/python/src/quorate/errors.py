@@ -73,7 +73,7 @@ class TooLarge(ApiError):
 
 
 class QueueFull(ApiError):
-    """The queue has reached its limit, and did not get room in time."""
+    """The queue has reached its limit, and no capacity became free in time."""
 
 
 _BY_CODE: dict[str, type[ApiError]] = {

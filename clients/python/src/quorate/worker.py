@@ -42,7 +42,7 @@ _BEGINS_WITHIN = 0.4
 _SHORT_LEASE = 2.0
 #: After a job that must not wait, a worker prefetches nothing until that many others have come in a row.
 _PREFETCH_COOLDOWN_JOBS = 1000
-#: How many more functions than it has places may go on beyond their time limits before a worker ends.
+#: How many more functions than it has slots may go on beyond their time limits before a worker ends.
 _OVERDUE_MAX = 8
 #: How many ends of jobs may be on their way to the queue.
 _REPORTS_MAX = 512
@@ -68,7 +68,7 @@ class Worker:
     then they go back, and the attempt doesn't count. Calling the worker calls the function.
     """
 
-    #: Whether its process does nothing else, and may be ended to end a function; and whether another then takes its place.
+    #: Whether its process does nothing else, and may be ended to end a function; and whether another then replaces it.
     _owns_process = _is_replaced = False
     #: The time limit of each type of job, s, for jobs that have none.
     _limits: Mapping[str, float] = {}
@@ -183,7 +183,7 @@ class _Run:
         self._under_way: dict[asyncio.Task[None], AsyncClaimed] = {}
         #: Jobs that have been done, while that is reported.
         self._reports: dict[asyncio.Task[None], AsyncClaimed] = {}
-        #: Functions that go on beyond the time limits of their jobs. They have no places.
+        #: Functions that go on beyond the time limits of their jobs. They have no slots.
         self._overdue: set[asyncio.Task[None]] = set()
 
     def stop(self) -> None:
@@ -219,7 +219,7 @@ class _Run:
             self._loop.call_soon_threadsafe(self._on_overdue, token)
 
     def _on_overdue(self, token: int) -> None:
-        """Free the place of a function that outlasts its time limit. Only the end of the process can end the function."""
+        """Free the slot of a function that outlasts its time limit. Only the end of the process can end the function."""
         for task, job in [it for it in self._under_way.items() if it[1].token == token]:
             job._return()
             self._overdue.add(task)
@@ -228,7 +228,7 @@ class _Run:
                 log.error("%s has exceeded its run_max, and its function goes on: this worker ends", job.id)
                 self._is_stopping = self._is_stuck = True
             else:
-                log.error("%s has exceeded its run_max, and its function goes on: other jobs get its place", job.id)
+                log.error("%s has exceeded its run_max, and its function goes on: other jobs get its slot", job.id)
 
     def _on_refusal(self, refusal: ApiError) -> None:
         """End the run unless another token may come: without one it can neither keep a job nor report it."""
@@ -264,7 +264,7 @@ class _Run:
         try:
             while not self._is_stopping and (self.jobs_left or self._under_way):
                 self._begin()
-                if not self._is_claiming and (most := self._room()) > 0:
+                if not self._is_claiming and (most := self._free_capacity()) > 0:
                     self._is_claiming = True
                     claiming = asyncio.create_task(self._claim(most))
                     claiming.add_done_callback(lambda _: self._wake.set())
@@ -312,8 +312,8 @@ class _Run:
         if self._is_stuck:
             raise RuntimeError("too many functions go on beyond their run_max, and only the end of this process ends them")
 
-    def _room(self) -> int:
-        """Return for how many more jobs there is room."""
+    def _free_capacity(self) -> int:
+        """Return how many more jobs the worker may claim."""
         # Short jobs are prefetched. Longer jobs could run elsewhere meanwhile.
         concurrency = self._worker._concurrency
         prefetch = (
@@ -330,7 +330,7 @@ class _Run:
         await _release(ready)
 
     def _begin(self) -> None:
-        """Start as many jobs as there is room for."""
+        """Start as many jobs as there are free slots."""
         while self._ready and len(self._under_way) < self._worker._concurrency:
             if (job := self._ready.popleft()).lost is None:
                 task = asyncio.create_task(self._do(job), context=self._context.copy())
@@ -352,7 +352,7 @@ class _Run:
         return time.monotonic() + _BEGINS_WITHIN if self._under_way else float("inf")
 
     async def _take(self, claim: dict[str, Any], send_claim: Callable[[], Awaitable[list[dict[str, Any]]]]) -> None:
-        """Make a claim that the heartbeat process knows of. Its jobs become ready, unless they can't wait for a place."""
+        """Make a claim that the heartbeat process knows of. Its jobs become ready, unless they can't wait for a slot."""
         self._pending_claim.open(encoded(claim), self._claim_deadline())
         try:
             jobs = self._hold(claim, await send_claim())
@@ -418,7 +418,7 @@ class _Run:
         return await asyncio.sleep(_PAUSE)
 
     async def _do(self, job: AsyncClaimed) -> None:
-        """Have the function do a job, free its place for another, and report what came of it."""
+        """Have the function do a job, free its slot for another, and report what came of it."""
         begun = time.monotonic()
         if (outcome := await self._call(job)) is None:
             # It waited for a job that took long, and has gone back.
@@ -440,7 +440,7 @@ class _Run:
         elif log.isEnabledFor(logging.INFO):
             log.info("%s ended after %.3f s", job.id, lasted)
         if job._has_paused or (isinstance(error, Retry) and error.pause_share):
-            # The place stays taken until the servers know the pause. Jobs that were prefetched may be of the same share.
+            # The slot stays taken until the servers know the pause. Jobs that were prefetched may be of the same share.
             if not job.is_settled:
                 await self._report(job, result, error)
             await self._release_ready()
@@ -452,7 +452,7 @@ class _Run:
         if this is not None and len(self._reports) < _REPORTS_MAX:
             self._reports[this] = job
             self._free(this)
-            can_claim = not (self._is_claiming or self._is_stopping) and self._room() <= 1
+            can_claim = not (self._is_claiming or self._is_stopping) and self._free_capacity() <= 1
             if can_claim and self._client._knows_next and await self._end_and_claim(job, result, error):
                 return
         await self._report(job, result, error)
@@ -464,7 +464,7 @@ class _Run:
             # A job that was prefetched begins first.
             self._begin()
             await asyncio.sleep(0)
-            if self._room() != 1:
+            if self._free_capacity() != 1:
                 return False  # Others ended at the same time. One claim gets the next jobs for all of them.
             claim = self._client._as_claim(self._worker._queues, **self._worker._claims)
             await self._take(claim | {"max": 1}, lambda: self._client._end_and_claim(*job._as_end(result, error), claim))
