@@ -93,7 +93,7 @@ class Handler(ScriptedHandler):
 def serve(monkeypatch):
     """Start a queue with jobs."""
     monkeypatch.setenv("QUEUE_ACCESS_TOKEN", AUTHORITY.token)
-    # Otherwise a stall makes the heartbeat process give a job back or repeat a claim, and the tests count the calls.
+    # Otherwise a stall makes the heartbeat process requeue a job or repeat a claim, and the tests count the calls.
     monkeypatch.setattr(sys.modules["quorate.worker"], "_BEGINS_WITHIN", 60)
     with ExitStack() as servers:
         yield lambda jobs, **options: servers.enter_context(Queue(jobs, **options))
@@ -131,7 +131,7 @@ def test_a_job_takes_one_call(serve, function):
     assert all(claim == first for claim in claims)
 
 
-# Situation: a plain loop does jobs, and then breaks. Claim: it makes one call for each but the last, which goes back.
+# Situation: a plain loop does jobs, and then breaks. Claim: it makes one call for each but the last, which is requeued.
 @pytest.mark.parametrize("knows_next", [True, False])
 def test_a_loop_takes_one_call_a_job(serve, knows_next):
     server = serve(range(4), knows_next=knows_next)
@@ -197,7 +197,8 @@ def test_a_worker_that_stops_claims_nothing(serve):
     assert len(server.calls("/work/claim_batch")) == 1
 
 
-# Situation: a worker is told to stop, or its program ends, while the end of a job is on its way. Claim: the next job goes back.
+# Situation: a worker is told to stop, or its program ends, while the end of a job is on its way. Claim: the next job is
+# requeued.
 @pytest.mark.parametrize("how", ["stops", "is cancelled"])
 def test_a_job_that_comes_too_late_goes_back(serve, how):
     server = serve(range(3))

@@ -66,8 +66,8 @@ def listed(client, queue):
     return client.call("GET", f"/work/list?queue={queue}&limit=1000")["items"]
 
 
-# Situation: a job ends or blocks its worker, which has prefetched others, and has a claim under way. Claim: they all go back
-# long before their leases end, and only the attempt of the job that began counts.
+# Situation: a job ends or blocks its worker, which has prefetched others, and has a claim under way. Claim: they are all
+# requeued long before their leases end, and only the attempt of the job that began counts.
 @pytest.mark.parametrize("what", ["crash", "block"])
 def test_jobs_that_have_not_begun_go_back_uncounted(start, client, queue, what):
     jobs = add(client, queue, ["nothing"] * 30 + [what] + ["nothing"] * 30, lease=600)

@@ -178,7 +178,7 @@ def test_ctrl_c_lets_jobs_finish_and_a_second_one_does_not(start, program, tmp_p
     time.sleep(0.3)
     os.killpg(worker.pid, signal.SIGINT)
     assert worker.wait(20) != 0
-    # The heartbeat process gives it back, and outlives its worker.
+    # The heartbeat process requeues it, and outlives its worker.
     until(lambda: client.get(job.id).state == "pending")
     assert client.get(job.id).attempt == 0
 
@@ -267,7 +267,7 @@ def leak() -> int:
 # Claim: each process does exactly its number of jobs, and has claimed no others.
 @pytest.mark.parametrize(("type", "each", "concurrency"), [("quick", 1, 4), ("quick", 5, 2), ("process", 2, 1)])
 def test_a_process_does_only_its_number_of_jobs(start, tmp_path, capfd, type, each, concurrency):
-    # After a stall, jobs would go back for being late.
+    # After a stall, jobs would be requeued for being late.
     patient = "import sys\nsys.modules['quorate.worker']._BEGINS_WITHIN = 60\n"
     (tmp_path / "tasks.py").write_text(TASKS + LEAKS + patient)
     added = jobs(type, 3 * each)

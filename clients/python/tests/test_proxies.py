@@ -86,7 +86,7 @@ def test_tasks_leave_a_server_that_hangs_together(server, monkeypatch):
         assert asyncio.run(count(client)) == [0] * 20
 
 
-# Situation: a claim is cancelled just as its handshake ends, and connects again to give back what it may have got.
+# Situation: a claim is cancelled just as its handshake ends, and connects again to requeue what it may have got.
 # Claim: it ends as cancelled, and the second connection isn't mistaken for the first.
 def test_a_claim_may_be_cancelled_during_its_handshake(server, monkeypatch):
     async def cancel():

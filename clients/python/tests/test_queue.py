@@ -191,7 +191,7 @@ def test_sigterm_drains(server, client, tmp_path):
     environment = {**os.environ, "QUEUE_ADDR": server.address}
     with subprocess.Popen([sys.executable, program], env=environment, stdin=subprocess.PIPE) as process:
         until(lambda: client.get(jobs[0].id).progress == "begun")
-        # Only now: after a stall the first job goes back, and this one could begin in its place.
+        # Only now: after a stall the first job is requeued, and this one could begin in its place.
         jobs.append(client.add(2, queue="drains"))
         process.send_signal(signal.SIGTERM)
         wait_until_stopping()

@@ -93,7 +93,7 @@ def busy_workers(server, client, folder, prefix, **environment):
         for process, _ in started.values():
             process.kill()
             process.wait()
-    # A heartbeat process outlives its worker to give jobs back, and tries for seconds if the server is gone. Its gossip ends
+    # A heartbeat process outlives its worker to requeue jobs, and tries for seconds if the server is gone. Its gossip ends
     # after it.
     until(lambda: not any(line.startswith(f"{folder}/queue\0gossip\0") for line in command_lines()), within=60)
 
@@ -121,7 +121,7 @@ def test_a_replaced_token_costs_no_job_and_no_worker(server, client, tmp_path):
             later = client.add({}, queue=f"replaced-{name}", type="plain")
             assert [client.wait(it, 20).state for it in (job, later.id)] == ["completed"] * 2
             assert (tmp_path / f"{job}.runs").read_text() == "1\n"
-            # A job goes back if its worker stalls before it begins.
+            # A job is requeued if its worker stalls before it begins.
             assert [it["end"] for it in client.get(job).raw["attempts"] if it["end"] != "released"] == ["completed"]
             assert process.poll() is None
             assert "WARNING" not in (tmp_path / f"{name}.log").read_text()

@@ -5,7 +5,7 @@ import { platform } from "#platform";
 import { AddedCall, type Added } from "./added.js";
 import type { Claimed } from "./claimed.js";
 import { Client, inlining, type ClientOptions } from "./client.js";
-import { giveBackUnread, readWhole, referencesIn, refuseReferences } from "./dependencies.js";
+import { requeueUnread, readWhole, referencesIn, refuseReferences } from "./dependencies.js";
 import { ApiError, Refuse } from "./errors.js";
 import { InlineClient } from "./inline.js";
 import type { JobOptions } from "./jobs.js";
@@ -198,7 +198,7 @@ export class App {
       if (references.length > 0) await refuseReferences(job, references, client);
       job.becomeTask(hasDependencies ? await readWhole(job, client) : undefined);
     } catch (error) {
-      return giveBackUnread(job, error, client);
+      return requeueUnread(job, error, client);
     }
     const input = job.payload === null && tags[NO_INPUT] === "undefined" ? undefined : job.payload;
     let result: { is: unknown } | undefined;

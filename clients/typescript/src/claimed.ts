@@ -31,7 +31,7 @@ export interface Holder {
   warn: (message: string) => void;
 }
 
-/** Why a client no longer holds a job: it went to another worker, was cancelled, its lease ended, or its worker gave it back. */
+/** Why a client no longer holds a job: it went to another worker, was cancelled, its lease ended, or its worker requeued it. */
 export type Why = LostLease["why"];
 
 /** The job that the running code works on, for log records. Always `undefined` in a browser. */
@@ -119,7 +119,7 @@ export class Claimed {
     this.#losing?.abort(new DOMException(`job ${this.id} is no longer held: ${this.#why}`, "AbortError"));
   }
 
-  /** Marks the job as begun. Returns false if it is lost, or its heartbeater gives it back. For `Worker`. */
+  /** Marks the job as begun. Returns false if it is lost, or its heartbeater requeues it. For `Worker`. */
   begin(runState: typeof RunState.Taken | typeof RunState.TakenStrictly): boolean {
     return this.#why === undefined && (this.#runState === undefined || setIfOpen(this.#runState, runState) === RunState.Open);
   }
@@ -173,7 +173,7 @@ export class Claimed {
     return jobs;
   }
 
-  /** Gives the job back, to run again after `delayMs`. The attempt does not count. It can pause its share. */
+  /** Requeues the job, to run again after `delayMs`. The attempt does not count. It can pause its share. */
   async release(delayMs = 0, { pauseShareMs }: PauseOptions = {}): Promise<void> {
     await this.#call("/work/release", { delay_ms: amountOf("delayMs", delayMs), pause_share_ms: sharePauseOf(pauseShareMs) });
   }

@@ -19,9 +19,9 @@ export interface ClaimOptions {
   rank?: number | undefined;
   /** Whether each job has its `dependencies`, which costs the server a read: false. */
   dependencies?: boolean | undefined;
-  /** Whether a job goes back unless `Claimed.begin` is called soon: false. For `Worker`. */
+  /** Whether a job is requeued unless `Claimed.begin` is called soon: false. For `Worker`. */
   mustBegin?: boolean;
-  /** Ends the waiting. What was granted meanwhile goes back. */
+  /** Ends the waiting. What was granted meanwhile is requeued. */
   signal?: AbortSignal | undefined;
 }
 

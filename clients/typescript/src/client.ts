@@ -287,7 +287,7 @@ export class Client {
 
   /**
    * One job after the other, for ever: `for await (const job of client.jobs("mail"))`. A job that the loop has not ended is
-   * complete when it asks for the next one. When the loop is left, by `break` or an error, the job goes back as a failed
+   * complete when it asks for the next one. When the loop is left, by `break` or an error, the job is requeued as a failed
    * attempt. `Claimed.do` tells the two apart.
    */
   async *jobs(...queues: string[]): AsyncGenerator<Claimed, never, undefined> {
@@ -344,7 +344,7 @@ export class Client {
     this.#heartbeater.send(command);
   }
 
-  /** Gives back the jobs that its workers haven't begun, and blocks meanwhile. For `Worker`. */
+  /** Requeues the jobs that its workers haven't begun, and blocks meanwhile. For `Worker`. */
   leave(): void {
     this.#heartbeater?.leave?.();
   }
@@ -372,7 +372,7 @@ export class Client {
     throw new TypeError("`inline` reaches no server: use `app.client` of an app that is inline, or `startServer` of quorate/testing");
   }
 
-  /** Holds the jobs that a call claims. The heartbeater learns of a worker's claim first: it gives back what the worker doesn't begin. */
+  /** Holds the jobs that a call claims. The heartbeater learns of a worker's claim first: it requeues what the worker doesn't begin. */
   async #claimBy(
     ofWorker: Record<string, unknown> | undefined, { most = 1, dependencies }: ClaimOptions, sendRequest: () => Promise<Record<string, unknown>>,
   ): Promise<Claimed[]> {

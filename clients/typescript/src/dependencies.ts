@@ -10,7 +10,7 @@ import { intactResult } from "./results.js";
 const READS_MAX = 16;
 /** In an argument from Python, `{"$result": "ID"}` stands for the result of a dependency. */
 const REFERENCE = "$result";
-/** The pause before a job is given back again, and before it can be claimed then, ms. */
+/** The pause before a job is requeued again, and before it can be claimed then, ms. */
 const PAUSE = 1000;
 
 /** The ids that a payload names where Python puts references: as an argument, or as an item of one. */
@@ -36,10 +36,10 @@ export async function refuseReferences({ id, job }: Claimed, ids: string[], clie
   throw new Refuse(`${job.type}: input stands for the result of job ${named} (\`${REFERENCE}\`), which only Python fills in. ${advice}`);
 }
 
-/** Gives a job back, uncounted, because a read for it has failed. Tries for as long as the job is held. Throws other errors. */
-export async function giveBackUnread(job: Claimed, error: unknown, client: Client): Promise<void> {
+/** Requeues a job, uncounted, because a read for it has failed. Tries for as long as the job is held. Throws other errors. */
+export async function requeueUnread(job: Claimed, error: unknown, client: Client): Promise<void> {
   if (!(error instanceof QuorateError)) throw error;
-  client.warn(`job ${job.id} goes back, because its dependencies can't be read: ${error.message}`);
+  client.warn(`job ${job.id} is requeued, because its dependencies can't be read: ${error.message}`);
   while (job.isHeld) await job.release(PAUSE).catch(() => new Promise((resolve) => setTimeout(resolve, PAUSE)));
 }
 

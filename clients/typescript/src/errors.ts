@@ -65,7 +65,7 @@ export class JobEnded extends QuorateError {
 /** Throw this in a worker's function to end the job as failed, without another attempt. */
 export class Refuse extends Error {}
 
-/** How a job that goes back holds up the other jobs of its share. */
+/** How a job that is requeued holds up the other jobs of its share. */
 export interface PauseOptions {
   /** No job of this job's share starts in its queue for that long: up to 24 hours. Nothing is paused with 0, or if the job has no share. */
   pauseShareMs?: number | undefined;

@@ -2,7 +2,7 @@
 
 /**
  * The run states of a worker's claim, in memory that both threads share: first the claim's, then one for each of its jobs. A run state
- * leaves `Open` by one atomic step. So either the worker begins a job or the heartbeater gives it back, never both.
+ * leaves `Open` by one atomic step. So either the worker begins a job or the heartbeater requeues it, never both.
  */
 export type SharedRunStates = Int32Array;
 
@@ -14,8 +14,8 @@ export const RunState = {
   Taken: 1,
   /** As `Taken`, and the process ends if the function blocks it beyond the job's time limit. */
   TakenStrictly: 2,
-  /** The heartbeater gives the job back, or all jobs of the claim. */
-  Returned: 3,
+  /** The heartbeater requeues the job, or all jobs of the claim. */
+  Requeued: 3,
   /** The claim has brought the worker no job, or the job's function has ended. */
   Over: 4,
   /** The job's function still runs after its time limit. */
@@ -53,7 +53,7 @@ export type HeldLease = [id: string, token: number, leaseMs: number, index?: num
 
 /** A command for the heartbeater. */
 export interface HeartbeatCommand {
-  /** Keep these. With `runStates`, give back those that don't begin soon. */
+  /** Keep these. With `runStates`, requeue those that don't begin soon. */
   hold?: HeldLease[];
   /** A worker sends this claim, as `POST /work/claim_batch` takes it. Needs `runStates`. */
   claim?: string;

@@ -5,7 +5,7 @@
 
 import { RunState, runStateAt, replace, setIfOpen, type LostLease, type HeartbeatCommand, type RunStateSlot } from "./heartbeat-messages.js";
 import type { HttpResponse, HeartbeatSettings, Platform } from "./platform/platform.js";
-import { Returns } from "./returns.js";
+import { Requeuer } from "./requeue.js";
 
 /** A lease is extended when so much of it has passed. */
 const SHARE = 1 / 3;
@@ -87,7 +87,7 @@ export class Heartbeater {
   readonly #settings: HeartbeatSettings;
   readonly #sendRequest: Platform["sendRequest"];
   readonly #callbacks: HeartbeatCallbacks;
-  readonly #returns: Returns;
+  readonly #requeuer: Requeuer;
   readonly #closing = new AbortController();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #isBeating = false;
@@ -99,10 +99,10 @@ export class Heartbeater {
     this.#settings = settings;
     this.#sendRequest = sendRequest;
     this.#callbacks = callbacks;
-    this.#returns = new Returns({
+    this.#requeuer = new Requeuer({
       post: (path, body) => this.#call("POST", path, body, [200, 404, 409]),
       blockedMs: callbacks.blockedMs ?? (() => 0),
-      onReturned: (token) => { this.#lose({ token, status: "released" }); },
+      onRequeued: (token) => { this.#lose({ token, status: "released" }); },
     });
   }
 
@@ -111,26 +111,26 @@ export class Heartbeater {
     return Array.from(this.#leases.values()).some(({ runState }) => runState === undefined || isRunning(runState));
   }
 
-  /** Gives back the jobs that haven't begun. */
+  /** Requeues the jobs that haven't begun. */
   leave(): Promise<void> {
-    return this.#returns.leave();
+    return this.#requeuer.leave();
   }
 
   /** Executes a command. */
   send({ claim, runStates, ...command }: HeartbeatCommand): void {
     if (claim !== undefined && runStates !== undefined) {
-      this.#returns.expect(claim, runStates);
+      this.#requeuer.expect(claim, runStates);
       return;
     }
     const now = performance.now();
     for (const [id, token, lastsMs, index = 0] of command.hold ?? []) {
       const [runState, endsAt] = [runStates && { runStates, index }, now + lastsMs];
       this.#leases.set(token, { id, token, lastsMs, heldAt: now, endsAt, limitAt: endsAt, runState, notBefore: 0 });
-      if (runState !== undefined) this.#returns.add(id, token, runState);
+      if (runState !== undefined) this.#requeuer.add(id, token, runState);
     }
     for (const token of command.drop ?? []) {
       this.#leases.delete(token);
-      this.#returns.forget(token);
+      this.#requeuer.forget(token);
     }
     const [token, value, acknowledged] = command.progress ?? [];
     const lease = token === undefined ? undefined : this.#leases.get(token);
@@ -142,7 +142,7 @@ export class Heartbeater {
   /** Keeps nothing any more. */
   close(): void {
     this.#leases.clear();
-    this.#returns.close();
+    this.#requeuer.close();
     this.#closing.abort();
     clearTimeout(this.#timer);
   }

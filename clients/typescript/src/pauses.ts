@@ -1,6 +1,6 @@
 // The shares that a worker has just paused. It may hold more of their jobs, because it prefetches.
 //
-// A claim doesn't say which share a job has, so all waiting jobs of that queue go back.
+// A claim doesn't say which share a job has, so all waiting jobs of that queue are requeued.
 
 import type { Claimed } from "./claimed.js";
 
@@ -32,7 +32,7 @@ export class Pauses {
 
   /** Removes the jobs that may be paused from `ready`, and returns them. The pauses are remembered while a claim may bring more. */
   takeFrom(ready: Claimed[], claim: Promise<void> | undefined): Claimed[] {
-    // A job that went back before the pause could start on another worker.
+    // A job that was requeued before the pause could start on another worker.
     if (this.#queues.size === 0 || this.isUnderWay) return [];
     const paused: Claimed[] = [];
     for (const job of ready.splice(0)) (this.#queues.has(job.job.queue) ? paused : ready).push(job);

@@ -7,7 +7,7 @@ const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|[-\d][-+.\deE]*/g;
 /** For the objects of a response: by key, an integer that was rounded there or further in. */
 const rounded = new WeakMap<object, Map<string, string>>();
 
-/** Notes the integers of a JSON text that `parsed` wouldn't give back as they were written. */
+/** Notes the integers of a JSON text that `parsed` wouldn't reproduce as they were written. */
 export function noteRounded(text: string, parsed: unknown): void {
   if (!LONG.test(text)) return;
   const quoted = text.replace(STRING_OR_NUMBER, (part) => (/^-?\d{16,}$/.test(part) && String(Number(part)) !== part ? `"${part}"` : part));

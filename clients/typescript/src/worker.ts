@@ -31,14 +31,14 @@ const PAUSE = 1000;
 const REPLACED_WITHIN = 3000;
 /** How long jobs are ended and claimed by separate calls after a server refused `next`, ms: it is of release 0.2 or older. */
 const SEPARATE_FOR = 300_000;
-/** How long a worker that gives up tries to give its jobs back, ms. */
-const GIVES_BACK_WITHIN = 2000;
+/** How long a worker that gives up tries to requeue its jobs, ms. */
+const REQUEUE_TIMEOUT = 2000;
 
 /** The options of a worker. */
 export interface WorkerOptions extends Pick<ClaimOptions, "types" | "leaseMs" | "capacity" | "rank" | "dependencies"> {
   /** How many jobs it has at a time: 1. */
   concurrency?: number;
-  /** How long running jobs may go on once the worker is told to stop; then they go back, uncounted. For ever, unless it says so. */
+  /** How long running jobs may go on once the worker is told to stop; then they are requeued, uncounted. For ever, unless it says so. */
   drainMs?: number;
   /**
    * Whether the process is killed when a function still blocks the event loop 3 s after its job's time limit: true for the
@@ -96,7 +96,7 @@ export class Worker {
   }
 
   /**
-   * Works until it is stopped: in Node, by SIGTERM and Ctrl-C as well. A second signal gives the jobs back that are under way,
+   * Works until it is stopped: in Node, by SIGTERM and Ctrl-C as well. A second signal requeues the running jobs,
    * uncounted, and ends the program.
    */
   async run(): Promise<void> {
@@ -104,10 +104,10 @@ export class Worker {
       stop: (signal, endProcess) => {
         this.#endProcess = endProcess;
         const count = this.#underWay.size;
-        if (count > 0) this.#warn(`${signal}: finishing ${count} jobs. A second ${signal} gives them back and ends this program.`);
+        if (count > 0) this.#warn(`${signal}: finishing ${count} jobs. A second ${signal} requeues them and ends this program.`);
         this.stop();
       },
-      giveBack: () => this.#giveBack(),
+      requeue: () => this.#requeueRunning(),
       leave: () => { this.client.leave(); },
       warn: (message, error) => { this.#warn(`${message}: ${this.client.masked(described(error))}`); },
     });
@@ -115,7 +115,7 @@ export class Worker {
     try {
       const refused = await this.#claimAndWork();
       if (refused instanceof Error && this.#underWay.size > 0) this.#warn(`this worker ends after its running jobs: ${refused.message}`);
-      if (!(await within(this.#drainMs, this.#end()))) await (this.#endProcess ?? (() => this.#giveBack()))();
+      if (!(await within(this.#drainMs, this.#end()))) await (this.#endProcess ?? (() => this.#requeueRunning()))();
       if (refused !== undefined) throw refused as Error;
     } finally {
       this.#isRunning = false;
@@ -131,7 +131,7 @@ export class Worker {
     let claiming: Promise<void> | undefined;
     let refused: unknown;
     let wake = (): void => undefined;
-    let isGivingBack = false;
+    let isRequeuing = false;
     const runState = this.#options.killWhenBlocked === true ? RunState.TakenStrictly : RunState.Taken;
     signal.addEventListener("abort", () => { wake(); });
     const pauses = new Pauses(() => { wake(); });
@@ -143,7 +143,7 @@ export class Worker {
     const keep = (claimed: Promise<Claimed[]>): void => {
       const take = async (jobs: Claimed[]): Promise<void> => {
         const freeSlots = this.#concurrency - this.#underWay.size - ready.length;
-        // If one of those that must not wait has no slot, all of them go back: the others would wait for its release.
+        // If one of those that must not wait has no slot, all of them are requeued: the others would wait for its release.
         const isCrowded = jobs.some((job, at) => at >= freeSlots && !mayWait(job));
         const surplus: Claimed[] = [];
         for (const job of jobs) {
@@ -151,9 +151,9 @@ export class Worker {
           (isCrowded && !mayWait(job) ? surplus : ready).push(job);
         }
         // No job begins meanwhile: one that ends the process would take these along.
-        isGivingBack = surplus.length > 0;
-        if (isGivingBack) await within(GIVES_BACK_WITHIN, giveBack(surplus));
-        isGivingBack = false;
+        isRequeuing = surplus.length > 0;
+        if (isRequeuing) await within(REQUEUE_TIMEOUT, requeue(surplus));
+        isRequeuing = false;
         claiming = undefined;
       };
       // After a refusal `claiming` stays set, so that no other claim follows.
@@ -167,11 +167,11 @@ export class Worker {
       if (wouldClaimOne && job.isHeld && performance.now() >= this.#separateUntil) keep(this.#endAndClaim(job, how));
       else await this.#report(job, how);
     };
-    const mayBegin = (): boolean => !isGivingBack && !pauses.isUnderWay && !signal.aborted && this.#underWay.size < this.#concurrency;
+    const mayBegin = (): boolean => !isRequeuing && !pauses.isUnderWay && !signal.aborted && this.#underWay.size < this.#concurrency;
     while (!signal.aborted && refused === undefined) {
       const woken = new Promise<void>((resolve) => { wake = resolve; });
       const paused = pauses.takeFrom(ready, claiming);
-      if (paused.length > 0) void this.#track(giveBack(paused));
+      if (paused.length > 0) void this.#track(requeue(paused));
       while (mayBegin()) {
         const job = ready.shift();
         if (job === undefined) break;
@@ -192,7 +192,7 @@ export class Worker {
       await woken;
     }
     await claiming;
-    await giveBack(ready);
+    await requeue(ready);
     return refused;
   }
 
@@ -202,9 +202,9 @@ export class Worker {
     await Promise.all(this.#reports);
   }
 
-  async #giveBack(): Promise<void> {
+  async #requeueRunning(): Promise<void> {
     const held = Array.from(this.#underWay.keys()).filter((job) => job.isHeld);
-    await within(GIVES_BACK_WITHIN, giveBack(held));
+    await within(REQUEUE_TIMEOUT, requeue(held));
     for (const job of held) job.lose("released");
   }
 
@@ -338,8 +338,8 @@ function mayWait({ attempt, job: { raw } }: Claimed): boolean {
   return !(attempt >= Number(raw["max_attempts"]) || Number(raw["lease_ms"]) < LEASE_MIN);
 }
 
-/** Gives jobs back that this worker hasn't begun, or won't end. */
-async function giveBack(jobs: Claimed[]): Promise<void> {
+/** Requeues jobs that this worker hasn't begun, or won't end. */
+async function requeue(jobs: Claimed[]): Promise<void> {
   await Promise.allSettled(jobs.filter((job) => job.isHeld).map((job) => job.release()));
 }
 

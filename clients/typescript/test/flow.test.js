@@ -142,7 +142,7 @@ const PAUSES = {
   fail: (job) => job.fail("429", { retryInMs: HOUR, pauseShareMs: HOUR }),
 };
 for (const [name, pause] of Object.entries(PAUSES)) {
-  test(`after a pause by ${name}, jobs of the share that were prefetched go back`, async (context) => {
+  test(`after a pause by ${name}, jobs of the share that were prefetched are requeued`, async (context) => {
     const queue = `ahead-${name}`;
     const [, ...others] = await client.addAll([1, 2, 3, 4], { queue, share: "a" });
     const free = await client.add(5, { queue, share: "b" });

@@ -26,7 +26,7 @@ async function run({ count, work = () => pause(LONG), answers = () => undefined,
     const [path, body] = [request.url.replace("/work/", ""), JSON.parse(text)];
     // The heartbeater's long poll.
     if (path === "heartbeat") return;
-    // After a stall, the heartbeater repeats the worker's claim without waiting. If it gets no job, it gives none back.
+    // After a stall, the heartbeater repeats the worker's claim without waiting. If it gets no job, it requeues none.
     const isOfHeartbeater = path === "claim_batch" && body.wait_ms === undefined && stop.mock.callCount() === 0;
     if (isOfHeartbeater) return response.end(JSON.stringify({ items: [] }));
     const call = { path, body, at: Date.now() };

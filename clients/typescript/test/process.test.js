@@ -59,10 +59,10 @@ test("the first signal lets a job end", async () => {
   running.kill("SIGINT");
   const { code, signal, stderr } = await ended;
   assert.deepEqual([code, signal, await state(job)], [0, null, ["completed", 1]]);
-  assert.match(stderr, /A second SIGINT gives them back/);
+  assert.match(stderr, /A second SIGINT requeues them/);
 });
 
-test("a second signal gives the job back and ends the program", async () => {
+test("a second signal requeues the job and ends the program", async () => {
   const job = await client.add(1, { queue: "second" });
   const { running, ended, told } = await start(`await new Worker("second", async () => { console.log("ready"); await pause(60_000); }).run();`);
   running.kill("SIGINT");
@@ -85,7 +85,7 @@ test("the end of the drain gives the jobs of all workers back", async () => {
   assert.deepEqual([signal, ...(await Promise.all(jobs.map(state)))], ["SIGTERM", ["pending", 0], ["pending", 0]]);
 });
 
-test("a worker that its program stops gives its job back after the drain", async () => {
+test("a worker that its program stops requeues its job after the drain", async () => {
   const job = await client.add(1, { queue: "stops" });
   const { ended } = await start(`
     const worker = new Worker("stops", async (job) => {

@@ -59,19 +59,19 @@ function work(context, app, options) {
 describe("workers as processes", { concurrency: 4, timeout: 400_000 }, () => {
   // Situation: short jobs are prefetched, also by a claim that is under way. The leases are longer than the test.
   for (const [name, deed] of [["blocks the worker", "block(Infinity)"], ["ends the process", "process.exit(1)"]]) {
-    test(`jobs that haven't begun go back when one ${name}`, async (context) => {
+    test(`jobs that haven't begun are requeued when one ${name}`, async (context) => {
       const queue = name.split(" ")[0];
       await client.addAll(numbers(30), { queue, leaseMs: 600_000 });
       const running = start(context, queue, `(n) => { say(n); if (n === 20) { say("here"); ${deed}; } }`, { concurrency: 2 });
       await until("the job has begun", () => running.stdout.includes("here"));
-      // On a slow machine jobs go back earlier, too, and then begin in another order.
+      // On a slow machine jobs are requeued earlier, too, and then begin in another order.
       const hasBegun = ({ payload }) => running.stdout.split("\n").includes(String(payload));
       await until("the other jobs are back", async () => (await jobsOf(queue)).every((job) => hasBegun(job) || isUntouched(job)));
       assert.equal((await jobsOf(queue)).find(({ payload }) => payload === 20).attempt, 1);
     });
   }
 
-  test("a job goes back that a blocked worker's waiting claim gets", async (context) => {
+  test("a job is requeued that a blocked worker's waiting claim gets", async (context) => {
     await client.add(0, { queue: "unread", leaseMs: 600_000 });
     const running = start(context, "unread", `async (n) => {
       say(n);
@@ -222,7 +222,7 @@ test("a task fails whose input from another language would be changed", async (c
   assert.deepEqual(seen, [[equal]]);
 });
 
-test("a job goes back uncounted if its dependencies can't be read", async (context) => {
+test("a job is requeued uncounted if its dependencies can't be read", async (context) => {
   const app = new App({ onWarning() {} });
   const attempt = app.task("attempt", (_, job) => job.attempt, { queue: "unreadable" });
   const job = await attempt.add(0, { dependsOn: [await attempt.add(0)] });
@@ -238,7 +238,7 @@ test("a progress that is under way doesn't overwrite the note of a changed resul
   const slow = createServer(async (request, response) => {
     const body = await json(request).catch(() => ({}));
     const progress = body.items?.[0].progress;
-    // On a slow machine the job may go back before it begins.
+    // On a slow machine the job may be requeued before it begins.
     if (request.url === "/work/claim_batch") return response.end(JSON.stringify({ items: hasBegun ? [] : [{ ...raw, token: ++token }] }));
     if (request.url.startsWith("/work/complete")) atEnd ??= { isUnderWay, stored };
     if (progress === "first") {

@@ -149,7 +149,7 @@ class AsyncClaimed:
         await self._end("/work/fail", self._as_failure(error, retry=retry, retry_in=retry_in, pause_share=pause_share))
 
     async def release(self, delay: Seconds = 0, *, pause_share: Seconds | None = None) -> None:
-        """Give the job back, to run again after `delay`. The attempt does not count.
+        """Requeue the job, to run again after `delay`. The attempt does not count.
 
         With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours.
         """
@@ -225,10 +225,10 @@ class AsyncClaimed:
             self._on_lose()
 
     def _leave(self, why: str | None = "the program left the job before it had ended") -> None:
-        """Give the job back without waiting: as a failed attempt, or as none if there is no reason."""
+        """Requeue the job without waiting: as a failed attempt, or as none if there is no reason."""
         if not self.is_settled and self.lost is None:
             self.is_settled = True
-            self._leases.give_back(self.token, why)
+            self._leases.requeue(self.token, why)
 
     async def _end_with(self, error: BaseException | None) -> None:
         """End the job as its function or block ended, unless that has done so itself."""

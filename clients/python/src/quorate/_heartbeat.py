@@ -1,7 +1,7 @@
 """The heartbeat process extends leases, so that a CPU-bound function keeps its job while it holds the GIL.
 
 Its client sends it commands as lines of JSON, and gets events such as lost leases. It also does what a worker can't while it
-is blocked or dead: it gives back jobs that haven't begun (see `_shared_memory`), and watches time limits. It runs from the
+is blocked or dead: it requeues jobs that haven't begun (see `_shared_memory`), and watches time limits. It runs from the
 sources that `_leases` names, without the rest of the package.
 
     in:   {"access": {"servers": ["http://…"], …}, "node_id": "w1", "parent": 4711, "shared": 5}    first; see `main`
@@ -55,7 +55,7 @@ _LOOKS_EVERY, _REPEATS_EVERY = 0.1, 0.3
 _CLAIM_LASTS = 60.0
 #: How much longer than its time limit a function may run, and how long its worker then has to free the slot, s.
 _GRACE, _FREES_WITHIN = 1.0, 3.0
-#: How many jobs go back at a time: the servers write what comes together in one step.
+#: How many jobs are requeued at a time: the servers write what comes together in one step.
 _REQUEST_THREADS_MAX = 16
 #: How long a job's end is sent again while no server responds, and how long after the last response once the worker is gone, s.
 _TRIES_FOR, _LAST_TRIES_FOR = 30.0, 5.0
@@ -79,7 +79,7 @@ class _Lease:
     since: float
     #: Its slot in the shared memory; `None` if no worker has claimed it.
     slot: int | None = None
-    #: It goes back unless it has begun by then. The time limit of its task counts from then on.
+    #: It is requeued unless it has begun by then. The time limit of its task counts from then on.
     begins_by: float = _NEVER
     #: The time limit of its task, s, which counts if the job has none; 0 for none.
     task_limit: float = 0
@@ -136,7 +136,7 @@ class Heartbeater:
             self._changed.notify_all()
 
     def run(self) -> None:
-        """Execute commands, and extend leases in time, until the commands end. Then give back what was held."""
+        """Execute commands, and extend leases in time, until the commands end. Then requeue what was held."""
         while True:
             with self._changed:
                 while not self._commands and (due := min((it.due_at for it in self._leases.values()), default=_NEVER)) > (
@@ -184,7 +184,7 @@ class Heartbeater:
             self._changed.notify_all()
 
     def _end_all(self) -> None:
-        """Give back what a worker held that is gone. Only the attempts of jobs that have begun count."""
+        """Requeue what a worker held that is gone. Only the attempts of jobs that have begun count."""
         with self._changed:
             held, self._leases, self._lost = list(self._leases.values()), {}, {}
             self._gives_up_at = time.monotonic() + _LAST_TRIES_FOR
@@ -198,7 +198,7 @@ class Heartbeater:
         self._requests.wait()
 
     def _end(self, job: str, token: int, why: str | None) -> None:
-        """Have a job given back: as a failed attempt, or as none if there is no reason."""
+        """Have a job requeued: as a failed attempt, or as none if there is no reason."""
         with self._changed:
             self._leases.pop(token, None)
         body: Message = {"work_id": job, "token": token} | ({} if why is None else {"error": why, "retry_in_ms": 0})
@@ -221,7 +221,7 @@ class Heartbeater:
         return lease.slot is not None and self._shared.run_states[lease.slot] == -lease.token
 
     def _monitor_loop(self) -> None:
-        """Give back the jobs that wait too long, and watch the functions that run too long."""
+        """Requeue the jobs that wait too long, and watch the functions that run too long."""
         repeated_at = 0.0
         while self._gives_up_at == _NEVER:
             time.sleep(_LOOKS_EVERY)
@@ -247,7 +247,7 @@ class Heartbeater:
                 repeated_at = now
 
     def _take_over_claims(self, since: float, until: float) -> bool:
-        """Give back the jobs of claims whose deadlines lie between these times. Returns whether there is such a claim."""
+        """Requeue the jobs of claims whose deadlines lie between these times. Returns whether there is such a claim."""
 
         def take_over(request: bytes, connection: HeartbeatConnection) -> None:
             # The same `request_id` gets the same jobs.

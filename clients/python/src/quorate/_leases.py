@@ -139,8 +139,8 @@ class Leases:
         finally:
             self._echoes.pop(token, None)
 
-    def give_back(self, token: int, why: str | None) -> None:
-        """Give a job back without waiting for a server: as a failed attempt, or as none if there is no reason.
+    def requeue(self, token: int, why: str | None) -> None:
+        """Requeue a job without waiting for a server: as a failed attempt, or as none if there is no reason.
 
         The heartbeat process does it, also while this process ends.
         """
@@ -149,10 +149,10 @@ class Leases:
                 self._send({"end": [held[0][0], token, why]})
 
     def close(self) -> None:
-        """Give everything back that is still held, as failed attempts."""
+        """Requeue everything that is still held, as failed attempts."""
         with self._lock:
             for token in list(self._held):
-                self.give_back(token, "the client was closed before the job had ended")
+                self.requeue(token, "the client was closed before the job had ended")
             commands, self._commands = self._commands, None
             if commands is not None:
                 commands.close()

@@ -27,7 +27,7 @@ log = logging.getLogger("quorate")
 
 #: How often the processes are looked at, s.
 _LOOKS_EVERY = 0.5
-#: How long a process has to give back its jobs, or to end after its last one, s.
+#: How long a process has to requeue its jobs, or to end after its last one, s.
 _ENDS_WITHIN = 5.0
 #: A process that lived that long didn't fail at once, s.
 _STANDS_AFTER = 10.0
@@ -194,7 +194,7 @@ class _Child:
         self.process.terminate()
 
     def give_up(self) -> None:
-        """Have it give back its jobs and end."""
+        """Have it requeue its jobs and end."""
         if self.process.exitcode is None and self.process.pid:
             os.kill(self.process.pid, signal.SIGINT)
 

@@ -2,7 +2,7 @@
 
 The heartbeat process reads it when the worker is blocked or dead. Writing needs no system call, and wakes nobody.
 
-A job must never be both begun and given back, and the two processes share no lock. So the clock decides: the worker first
+A job must never be both begun and requeued, and the two processes share no lock. So the clock decides: the worker first
 writes its run state, then checks that the deadline hasn't passed. The heartbeat process first checks that it has passed,
 then reads the run state.
 

@@ -37,7 +37,7 @@ _WAIT_MAX = 60.0
 _ADDS_MAX = 1000
 #: How long a client claims jobs separately after a server of an earlier release has refused `next`, s.
 _REFUSED_FOR = 300.0
-#: How long an interrupted claim takes to give back what it may have got, s.
+#: How long an interrupted claim takes to requeue what it may have got, s.
 _TIDY_WITHIN = 2.0
 
 #: The HTTP statuses of errors that stand within a batch.
@@ -339,7 +339,7 @@ class AsyncClient:
         except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
             if waits:
                 # The server may have granted something just now, and nobody would end it.
-                await self._io.finish(self._give_back(body))
+                await self._io.finish(self._release_claim(body))
             raise
         return list(response["items"])
 
@@ -354,7 +354,7 @@ class AsyncClient:
                     raise
                 self._next_refused_until = time.monotonic() + _REFUSED_FOR
             except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
-                await self._io.finish(self._give_back(claim | {"max": 1}))
+                await self._io.finish(self._release_claim(claim | {"max": 1}))
                 raise
         await self._end(path, end)
         return []
@@ -402,7 +402,7 @@ class AsyncClient:
             job._leases = leases
         return claimed
 
-    async def _give_back(self, body: dict[str, Any]) -> None:
+    async def _release_claim(self, body: dict[str, Any]) -> None:
         """Release what a claim was granted whose response nobody waits for."""
         call = self._sessions.get().servers.call
         with suppress(QuorateError):
@@ -417,7 +417,7 @@ class AsyncClient:
         """Claim one job after the other, for ever: `async for job in client.jobs("mail")`.
 
         A job that the loop hasn't ended is complete when it asks for the next one. When the loop is left, by `break` or by an
-        error, the job goes back as a failed attempt; `async with job` says what became of it.
+        error, the job is requeued as a failed attempt; `async with job` says what became of it.
         """
         job = None
         while True:

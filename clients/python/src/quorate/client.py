@@ -87,7 +87,7 @@ class Claimed:
         run(self._claimed.fail(error, retry=retry, retry_in=retry_in, pause_share=pause_share))
 
     def release(self, delay: Seconds = 0, *, pause_share: Seconds | None = None) -> None:
-        """Give the job back, to run again after `delay`. The attempt does not count.
+        """Requeue the job, to run again after `delay`. The attempt does not count.
 
         With `pause_share`, no job of this job's share and queue starts for that long, up to 24 hours.
         """
@@ -282,7 +282,7 @@ class Client:
         """Claim one job after the other, for ever: `for job in client.jobs("mail")`.
 
         A job that the loop hasn't ended is complete when it asks for the next one. When the loop is left, by `break` or by an
-        error, the job goes back as a failed attempt; `with job` says what became of it.
+        error, the job is requeued as a failed attempt; `with job` says what became of it.
         """
         job = None
         while True:

@@ -36,7 +36,7 @@ log = logging.getLogger("quorate")
 _CLAIM_WAITS = 20.0
 #: A worker prefetches this much work, s, and at most that many jobs.
 _PREFETCH_WINDOW, _PREFETCH_MAX = 0.02, 256
-#: A job that hasn't begun this long after its claim goes back, s, so that other workers get it.
+#: A job that hasn't begun this long after its claim is requeued, s, so that other workers get it.
 _BEGINS_WITHIN = 0.4
 #: A shorter lease may be a time limit, s, which a job would use up while it waits.
 _SHORT_LEASE = 2.0
@@ -65,7 +65,7 @@ class Worker:
     The function gets a `Claimed`, or an `AsyncClaimed` if it is `async`. What it returns is the job's result, any JSON. If it
     raises, the job is tried again after its backoff; `Retry` and `Refuse` say otherwise. `concurrency` is how many jobs it
     has at a time: threads, or tasks. `drain` is how many seconds jobs that are under way may go on once it is told to end;
-    then they go back, and the attempt doesn't count. Calling the worker calls the function.
+    then they are requeued, and the attempt doesn't count. Calling the worker calls the function.
     """
 
     #: Whether its process does nothing else, and may be ended to end a function; and whether another then replaces it.
@@ -129,7 +129,7 @@ class Worker:
     def run(self) -> None:
         """Work until the process is told to end, then finish the jobs that are under way.
 
-        When it is told a second time, or after `drain` seconds, the jobs go back without that the attempt counts.
+        When it is told a second time, or after `drain` seconds, the jobs are requeued without using an attempt.
         Raises `NotPermitted` when the servers refuse the access token, and its file has no other. Raises `RuntimeError` when
         too many functions go on beyond the time limits of their jobs.
         """
@@ -190,7 +190,7 @@ class _Run:
         """Claim nothing more. Any thread may call it, and a signal's handler."""
         if self._process != os.getpid():
             return  # A child has a copy of this, and its parent goes on.
-        log.info("claiming no more jobs, finishing those under way (Ctrl-C or SIGTERM again: give them back)")
+        log.info("claiming no more jobs, finishing those under way (Ctrl-C or SIGTERM again: requeue them)")
         self._is_stopping = True
         if self._loop is not None:
             self._loop.call_soon_threadsafe(self._wake.set)
@@ -198,9 +198,9 @@ class _Run:
                 self._loop.call_soon_threadsafe(self._loop.call_later, self._worker._drain, self.give_up)
 
     def give_up(self) -> None:
-        """Give back all jobs, none of them with a counted attempt."""
+        """Requeue all jobs, none of them with a counted attempt."""
         self._has_given_up = True
-        log.warning("giving back %d jobs that were under way", len(self._under_way))
+        log.warning("requeuing %d running jobs", len(self._under_way))
         self._leave_all()
         if self._loop is not None:
             for task in list(self._under_way):
@@ -287,7 +287,7 @@ class _Run:
             if self._worker._owns_process:
                 self._leases.prepare(may_kill=False)
             self._worker._runs.discard(self)
-            # Ends of jobs may still be on their way, and a job that comes with one must go back.
+            # Ends of jobs may still be on their way, and a job that comes with one must be requeued.
             self._is_stopping = True
             self._leave_all()
             for task in [*self._under_way, *self._overdue, *([claiming] if claiming else [])]:
@@ -324,7 +324,7 @@ class _Run:
         return min(concurrency + prefetch - len(self._under_way), self.jobs_left) - len(self._ready)
 
     async def _release_ready(self) -> None:
-        """Give back the jobs that have not begun."""
+        """Requeue the jobs that have not begun."""
         ready = list(self._ready)
         self._ready.clear()
         await _release(ready)
@@ -421,7 +421,7 @@ class _Run:
         """Have the function do a job, free its slot for another, and report what came of it."""
         begun = time.monotonic()
         if (outcome := await self._call(job)) is None:
-            # It waited for a job that took long, and has gone back.
+            # It waited for a job that took long, and has been requeued.
             self._mean_duration, self._was_late = max(self._mean_duration, _BEGINS_WITHIN), True
             self.jobs_left += 1
             return
@@ -524,7 +524,7 @@ class _Run:
                 job._return()
 
     def _may_begin(self, job: AsyncClaimed) -> bool:
-        # A job that was given back at the end of the run must not begin either.
+        # A job that was requeued at the end of the run must not begin either.
         if not job._begin() or job.is_settled:
             job._return()
             return False
@@ -569,7 +569,7 @@ class _Run:
 
 
 async def _release(jobs: list[AsyncClaimed]) -> None:
-    """Give back jobs that haven't begun. If that fails or is interrupted, the heartbeat process does it."""
+    """Requeue jobs that haven't begun. If that fails or is interrupted, the heartbeat process does it."""
     try:
         await asyncio.gather(*(job.release() for job in jobs if job.lost is None), return_exceptions=True)
     finally:

@@ -18,7 +18,7 @@ import { isForeign, tokenOfEnvironment } from "./token.js";
 /** `heartbeat-thread.ts` as one script: it comes along into bundles, and is found wherever this file is. */
 declare const HEARTBEAT_THREAD: string;
 
-/** How long a process that ends waits until its jobs have gone back, ms. */
+/** How long a process that ends waits until its jobs have been requeued, ms. */
 const LEAVES_WITHIN = 5000;
 /** The server for tests that the children of `App.inline` inherit: none. The Python client has the same text. */
 const NO_SERVER = "no server";

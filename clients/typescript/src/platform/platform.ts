@@ -54,7 +54,7 @@ export interface HeartbeatSettings {
 /** A heartbeater, wherever it runs. */
 export interface HeartbeaterHandle {
   send: (command: HeartbeatCommand) => void;
-  /** Gives back the jobs that haven't begun, and blocks meanwhile: the process ends. */
+  /** Requeues the jobs that haven't begun, and blocks meanwhile: the process ends. */
   leave?: () => void;
   close: () => Promise<void>;
 }
@@ -83,11 +83,11 @@ export type Origin = {
 
 /** A worker that runs, for the signals and errors of its process. */
 export interface Running {
-  /** Claims nothing more, because of this signal. `endProcess` gives back the jobs of all workers first. */
+  /** Claims nothing more, because of this signal. `endProcess` requeues the jobs of all workers first. */
   stop: (signal: string, endProcess: () => Promise<void>) => void;
-  /** Gives back what it still holds. */
-  giveBack: () => Promise<void>;
-  /** Gives back the jobs that it hasn't begun, and blocks meanwhile. */
+  /** Requeues what it still holds. */
+  requeue: () => Promise<void>;
+  /** Requeues the jobs that it hasn't begun, and blocks meanwhile. */
   leave: () => void;
   /** Says in the worker's log what an error was about. */
   warn: (message: string, error: unknown) => void;

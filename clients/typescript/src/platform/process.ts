@@ -63,9 +63,9 @@ function onSignal(signal: NodeJS.Signals): void {
   } else if (now - signalled.at > ONE_SIGNAL_WITHIN) void endBy(signal);
 }
 
-/** Gives all jobs back, and ends the process as the signal does where no worker runs. */
+/** Requeues all jobs, and ends the process as the signal does where no worker runs. */
 async function endBy(signal: NodeJS.Signals): Promise<void> {
-  await Promise.all(Array.from(running, (worker) => worker.giveBack()));
+  await Promise.all(Array.from(running, (worker) => worker.requeue()));
   detach();
   process.kill(process.pid, signal);
 }

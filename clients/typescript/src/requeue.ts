@@ -1,43 +1,43 @@
-// Gives back the jobs that a worker has claimed and doesn't begin. The heartbeater does it, because a function may block the worker.
+// Requeues the jobs that a worker has claimed and doesn't begin. The heartbeater does it, because a function may block the worker.
 //
 // A blocked worker doesn't read the response to its claim either. The same `request_id` brings the heartbeater the same jobs.
 
 import { RunState, runStateAt, setIfOpen, type SharedRunStates, type RunStateSlot } from "./heartbeat-messages.js";
 import type { HttpResponse } from "./platform/platform.js";
 
-/** A job goes back when it hasn't begun within this, ms, and a claim is repeated when the worker has been blocked that long. */
+/** A job is requeued when it hasn't begun within this, ms, and a claim is repeated when the worker has been blocked that long. */
 const BEGINS_WITHIN = 300;
 /** The pause between two looks, ms. */
 const LOOKS_EVERY = 100;
-/** How many jobs go back at a time. Each needs a request. */
+/** How many jobs are requeued at a time. Each needs a request. */
 const RELEASES_MAX = 32;
 
-interface Waiting {
+interface UnstartedJob {
   id: string;
   runState: RunStateSlot;
   since: number;
 }
 
-/** What `Returns` needs of its heartbeater. */
-export interface Returning {
+/** What `Requeuer` needs of its heartbeater. */
+export interface RequeuerCallbacks {
   /** Makes a call; `undefined` when no server responds. */
   post: (path: string, body: string) => Promise<HttpResponse | undefined>;
   /** For how long the worker's event loop has been blocked, ms. */
   blockedMs: () => number;
-  /** Called for a job that went back. */
-  onReturned: (token: number) => void;
+  /** Called for a job that was requeued. */
+  onRequeued: (token: number) => void;
 }
 
 /** The claims and jobs of a client's workers, until the claims return and the jobs begin. */
-export class Returns {
-  readonly #heartbeater: Returning;
+export class Requeuer {
+  readonly #heartbeater: RequeuerCallbacks;
   /** By their tokens. */
-  readonly #jobs = new Map<number, Waiting>();
+  readonly #jobs = new Map<number, UnstartedJob>();
   readonly #claims = new Map<string, RunStateSlot>();
   #timer: ReturnType<typeof setTimeout> | undefined;
   #looking = Promise.resolve();
 
-  constructor(heartbeater: Returning) {
+  constructor(heartbeater: RequeuerCallbacks) {
     this.#heartbeater = heartbeater;
   }
 
@@ -59,7 +59,7 @@ export class Returns {
     this.#jobs.delete(token);
   }
 
-  /** Gives back all that hasn't begun, because the process ends. */
+  /** Requeues all that hasn't begun, because the process ends. */
   async leave(): Promise<void> {
     await this.#looking;
     await this.#look(0);
@@ -84,7 +84,7 @@ export class Returns {
 
   async #look(patienceMs: number): Promise<void> {
     await this.#releaseOlderThan(patienceMs);
-    // The claims come second, because they may have got the jobs that just went back.
+    // The claims come second, because they may have got the jobs that were just requeued.
     for (const [claim, runState] of this.#claims) {
       if (runStateAt(runState) !== RunState.Open) this.#claims.delete(claim);
       else if (this.#heartbeater.blockedMs() >= patienceMs) await this.#takeOver(claim, runState);
@@ -92,24 +92,24 @@ export class Returns {
     await this.#releaseOlderThan(patienceMs);
   }
 
-  /** Repeats a claim. Its jobs are to go back, unless the worker has read them meanwhile. */
+  /** Repeats a claim. Its jobs are to be requeued, unless the worker has read them meanwhile. */
   async #takeOver(claim: string, runState: RunStateSlot): Promise<void> {
     const response = await this.#heartbeater.post("/work/claim_batch", claim);
     if (response?.status !== 200) return;
     const { items } = JSON.parse(response.body) as { items: { work_id: string; token: number }[] };
-    if (items.length === 0 || setIfOpen(runState, RunState.Returned) === RunState.Taken) return;
-    const returned = { runStates: Int32Array.of(RunState.Returned), index: 0 };
-    for (const { work_id: id, token } of items) this.#jobs.set(token, { id, runState: returned, since: -Infinity });
+    if (items.length === 0 || setIfOpen(runState, RunState.Requeued) === RunState.Taken) return;
+    const requeued = { runStates: Int32Array.of(RunState.Requeued), index: 0 };
+    for (const { work_id: id, token } of items) this.#jobs.set(token, { id, runState: requeued, since: -Infinity });
   }
 
   /** A job that no server takes back now is tried again at the next look. */
   async #releaseOlderThan(ms: number): Promise<void> {
-    const due: [number, Waiting][] = [];
+    const due: [number, UnstartedJob][] = [];
     const now = performance.now();
     for (const [token, job] of this.#jobs) {
-      if (now - job.since >= ms) setIfOpen(job.runState, RunState.Returned);
+      if (now - job.since >= ms) setIfOpen(job.runState, RunState.Requeued);
       const runState = runStateAt(job.runState);
-      if (runState === RunState.Returned) due.push([token, job]);
+      if (runState === RunState.Requeued) due.push([token, job]);
       else if (runState !== RunState.Open) this.#jobs.delete(token);
     }
     const next = due.values();
@@ -117,7 +117,7 @@ export class Returns {
       for (const [token, { id }] of next) {
         if ((await this.#heartbeater.post("/work/release", JSON.stringify({ work_id: id, token }))) === undefined) return;
         this.#jobs.delete(token);
-        this.#heartbeater.onReturned(token);
+        this.#heartbeater.onRequeued(token);
       }
     };
     await Promise.all(due.slice(0, RELEASES_MAX).map(release));
