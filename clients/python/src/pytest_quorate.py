@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quorate import Worker
 
 #: How long a server may take to start, s.
-_STARTS_WITHIN = 20.0
+_START_TIMEOUT = 20.0
 
 
 def free_ports() -> tuple[int, int]:
@@ -72,7 +72,7 @@ def quorate_server(_quorate_ports: tuple[int, int], tmp_path: Path, monkeypatch:
     with (tmp_path / "quorate.log").open("wb") as log:
         server = subprocess.Popen(command, stdout=log, stderr=log)
     try:
-        until = time.monotonic() + _STARTS_WITHIN
+        until = time.monotonic() + _START_TIMEOUT
         while not _is_ready(port):
             if server.poll() is not None or time.monotonic() > until:
                 pytest.fail(f"{program} doesn't start:\n{(tmp_path / 'quorate.log').read_text()}", pytrace=False)

@@ -94,7 +94,7 @@ def serve(monkeypatch):
     """Start a queue with jobs."""
     monkeypatch.setenv("QUEUE_ACCESS_TOKEN", AUTHORITY.token)
     # Otherwise a stall makes the heartbeat process requeue a job or repeat a claim, and the tests count the calls.
-    monkeypatch.setattr(sys.modules["quorate.worker"], "_BEGINS_WITHIN", 60)
+    monkeypatch.setattr(sys.modules["quorate.worker"], "_START_TIMEOUT", 60)
     with ExitStack() as servers:
         yield lambda jobs, **options: servers.enter_context(Queue(jobs, **options))
 
@@ -174,7 +174,7 @@ def test_an_earlier_server_gets_separate_calls(serve, monkeypatch):
         until(lambda: len(server.ends) == 11)
         assert [end["work_id"] for end in server.ends if "next" in end] == ["job-1"]
         assert sorted(end["token"] for end in server.ends if "next" not in end) == list(range(1, 11))
-    monkeypatch.setattr(quorate.aio, "_REFUSED_FOR", LONG * 2)
+    monkeypatch.setattr(quorate.aio, "_UNSUPPORTED_RETRY_DELAY", LONG * 2)
     server = serve(range(10), knows_next=False)
     with running(made(sleep, server)):
         until(lambda: len([end for end in server.ends if "next" in end]) >= 2)

@@ -268,7 +268,7 @@ def leak() -> int:
 @pytest.mark.parametrize(("type", "each", "concurrency"), [("quick", 1, 4), ("quick", 5, 2), ("process", 2, 1)])
 def test_a_process_does_only_its_number_of_jobs(start, tmp_path, capfd, type, each, concurrency):
     # After a stall, jobs would be requeued for being late.
-    patient = "import sys\nsys.modules['quorate.worker']._BEGINS_WITHIN = 60\n"
+    patient = "import sys\nsys.modules['quorate.worker']._START_TIMEOUT = 60\n"
     (tmp_path / "tasks.py").write_text(TASKS + LEAKS + patient)
     added = jobs(type, 3 * each)
     flags = ["--processes", "1", "--jobs-per-process", str(each), "--concurrency", str(concurrency)]
@@ -292,7 +292,7 @@ def test_fresh_processes_take_turns_at_queues(start, tmp_path):
 
 
 def test_a_fresh_process_follows_a_leaked_thread_and_a_crash(start, tmp_path, capfd):
-    shorter = "import quorate._processes\nquorate._processes._ENDS_WITHIN = 0.5\n"
+    shorter = "import quorate._processes\nquorate._processes._EXIT_TIMEOUT = 0.5\n"
     (tmp_path / "tasks.py").write_text(TASKS + LEAKS + shorter)
     [leak], [crash] = jobs("leak"), jobs("end", payload={"how": "exit"})
     worker = start("-m", "quorate", "worker", "tasks:app", "--processes", "1", "--jobs-per-process", "1")

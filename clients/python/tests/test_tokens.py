@@ -148,7 +148,7 @@ def test_a_worker_whose_only_token_is_revoked_ends(server, client, tmp_path):
 
 # Situation: a token is revoked first, so that the new one can have its name. Claim: a worker waits for it, and keeps its job.
 def test_a_worker_waits_a_moment_for_the_new_token(server, client, tmp_path, caplog, monkeypatch):
-    monkeypatch.setattr(sys.modules["quorate.worker"], "_REPLACED_WITHIN", 60)
+    monkeypatch.setattr(sys.modules["quorate.worker"], "_TOKEN_ROTATION_TIMEOUT", 60)
     file = tmp_path / "token"
     file.write_text(server.new_token("same"))
     ends = threading.Event()

@@ -374,7 +374,7 @@ def test_a_job_waits_for_its_arguments_through_an_outage(server, monkeypatch):
         return await get(client, job)
 
     monkeypatch.setattr(quorate.AsyncClient, "get", get_at_last)
-    monkeypatch.setattr(quorate._dependencies, "_PAUSE", 0)
+    monkeypatch.setattr(quorate._dependencies, "_RETRY_DELAY", 0)
     echo = app.task(queue="outage", type="echo", max_attempts=1)(lambda it: it)
     with running(app.worker()):
         assert (echo.add(echo.add(7)).result(60), errors) == (7, [])

@@ -19,7 +19,7 @@ import { Worker, type WorkerOptions } from "./worker.js";
 /** The most types that one claim names. */
 const TYPES_MAX = 100;
 /** How long a job waits that this worker has no task for, ms. */
-const PAUSE = 1000;
+const RETRY_DELAY = 1000;
 /** The tag of a job whose input is `undefined`. Its payload is `null`, for which a parameter wouldn't take its default. */
 const NO_INPUT = "quorate.input";
 /** The most tags of a job. A schedule takes one of them, and so does `unique`. */
@@ -190,7 +190,7 @@ export class App {
   async #do(job: Claimed, client: Client): Promise<unknown> {
     const { type, tags, raw } = job.job;
     const task = this.#tasks.get(type);
-    if (task === undefined) return job.release(PAUSE);
+    if (task === undefined) return job.release(RETRY_DELAY);
     const hasDependencies = raw["dependencies"] !== undefined && job.dependencies.length > 0;
     const [rounding, references] = [roundingOf(raw, "payload"), referencesIn(job.payload)];
     if (rounding !== undefined) throw new Refuse(`${type}: input${rounding}`);

@@ -18,13 +18,13 @@ import { amountOf, partOf, renamed } from "./names.js";
 import type { HeartbeaterHandle } from "./platform/platform.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
 import { masked } from "./secrets.js";
-import { Servers, type Patience } from "./servers.js";
+import { Servers, type CallOptions } from "./servers.js";
 import { Turns } from "./turns.js";
 
 /** How long one request waits for a job, or for the end of one, ms: the servers' longest. */
 const WAIT_MAX = 60_000;
 /** How long ends of jobs are gathered before the heartbeater is notified, ms. */
-const GATHERS_FOR = 50;
+const DROP_BATCH_DELAY = 50;
 /** How many jobs `waitAll` asks for at a time. */
 const WAITING_MAX = 64;
 /** The most schedules of one response. */
@@ -99,9 +99,9 @@ export class Client {
   }
 
   /** Makes any call of the HTTP API. A call that changes something needs its identity in the body. */
-  async call(method: string, path: string, body?: Record<string, unknown>, patience?: Patience): Promise<Record<string, unknown>> {
+  async call(method: string, path: string, body?: Record<string, unknown>, options?: CallOptions): Promise<Record<string, unknown>> {
     this.#checkInline();
-    return this.#target.call(method, path, body === undefined ? "" : JSON.stringify(body), patience);
+    return this.#target.call(method, path, body === undefined ? "" : JSON.stringify(body), options);
   }
 
   /** Adds a job. `payload` is any JSON of up to 1 MiB. */
@@ -355,7 +355,7 @@ export class Client {
     // A heartbeat that comes too late finds nothing, and nobody minds.
     setTimeout(() => {
       this.#heartbeater?.send({ drop: this.#gone.splice(0) });
-    }, GATHERS_FOR);
+    }, DROP_BATCH_DELAY);
   }
 
   /** Its servers, or the one for tests. The jobs of the others are lost then. */

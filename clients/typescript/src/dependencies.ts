@@ -11,7 +11,7 @@ const READS_MAX = 16;
 /** In an argument from Python, `{"$result": "ID"}` stands for the result of a dependency. */
 const REFERENCE = "$result";
 /** The pause before a job is requeued again, and before it can be claimed then, ms. */
-const PAUSE = 1000;
+const RETRY_DELAY = 1000;
 
 /** The ids that a payload names where Python puts references: as an argument, or as an item of one. */
 export function referencesIn(payload: Json): string[] {
@@ -40,7 +40,7 @@ export async function refuseReferences({ id, job }: Claimed, ids: string[], clie
 export async function requeueUnread(job: Claimed, error: unknown, client: Client): Promise<void> {
   if (!(error instanceof QuorateError)) throw error;
   client.warn(`job ${job.id} is requeued, because its dependencies can't be read: ${error.message}`);
-  while (job.isHeld) await job.release(PAUSE).catch(() => new Promise((resolve) => setTimeout(resolve, PAUSE)));
+  while (job.isHeld) await job.release(RETRY_DELAY).catch(() => new Promise((resolve) => setTimeout(resolve, RETRY_DELAY)));
 }
 
 /** A job's dependencies, also with the results that the claim has left out. Reading one that was cut or changed throws `Refuse`. */

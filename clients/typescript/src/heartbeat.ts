@@ -8,27 +8,27 @@ import type { HttpResponse, HeartbeatSettings, Platform } from "./platform/platf
 import { Requeuer } from "./requeue.js";
 
 /** A lease is extended when so much of it has passed. */
-const SHARE = 1 / 3;
+const RENEW_FRACTION = 1 / 3;
 /** How long a server has for its response, ms. */
-const ANSWER_WITHIN = 2000;
+const RESPONSE_TIMEOUT = 2000;
 /** The most leases of one request. */
 const ITEMS_MAX = 1000;
 /** Once a job has been held for this, ms, a long poll starts, and waits … */
-const WATCHED_AFTER = 100;
+const LONG_POLL_AFTER = 100;
 /** … for a third of the shortest lease, and at most this, ms. */
-const WATCH_MAX = 20_000;
+const LONG_POLL_MAX = 20_000;
 /**
  * The pause after a long poll that ended at once, ms: the first, and the longest. Servers that miss the call look for the
  * worker for 450 ms.
  */
-const WATCH_PAUSE = 100;
-const WATCH_PAUSE_MAX = 400;
+const LONG_POLL_BACKOFF_MIN = 100;
+const LONG_POLL_BACKOFF_MAX = 400;
 /** How long no long poll is sent after a server refused to wait, ms: it is of release 0.2 or older. */
-const REFUSED_FOR = 60_000;
+const UNSUPPORTED_RETRY_DELAY = 60_000;
 /** A job that is lost at most this long before the known end of its lease, ms, has reached its time limit. */
 const LIMIT_SLACK = 250;
-/** The longest pause between two looks at a function whose job is lost, ms. */
-const LOOKS_EVERY = 1000;
+/** The longest pause between two checks of a function whose job is lost, ms. */
+const POLL_INTERVAL = 1000;
 
 /** How a heartbeater reports to the thread that it runs on. */
 export interface HeartbeatCallbacks {
@@ -45,7 +45,7 @@ export interface HeartbeatCallbacks {
 export interface Lease {
   id: string;
   token: number;
-  lastsMs: number;
+  leaseMs: number;
   heldAt: number;
   endsAt: number;
   /** When its time limit may end it. A claim doesn't name the limit, but a heartbeat extends a lease only up to it. */
@@ -72,8 +72,8 @@ interface HeartbeatResponse {
 }
 
 /** When a lease is to be extended. */
-function dueAt({ endsAt, lastsMs, notBefore, progress }: Lease): number {
-  return Math.max(progress ? 0 : endsAt - lastsMs * (1 - SHARE), notBefore);
+function dueAt({ endsAt, leaseMs, notBefore, progress }: Lease): number {
+  return Math.max(progress ? 0 : endsAt - leaseMs * (1 - RENEW_FRACTION), notBefore);
 }
 
 /** Whether the function of a job runs, and isn't overdue. */
@@ -123,9 +123,9 @@ export class Heartbeater {
       return;
     }
     const now = performance.now();
-    for (const [id, token, lastsMs, index = 0] of command.hold ?? []) {
-      const [runState, endsAt] = [runStates && { runStates, index }, now + lastsMs];
-      this.#leases.set(token, { id, token, lastsMs, heldAt: now, endsAt, limitAt: endsAt, runState, notBefore: 0 });
+    for (const [id, token, leaseMs, index = 0] of command.hold ?? []) {
+      const [runState, endsAt] = [runStates && { runStates, index }, now + leaseMs];
+      this.#leases.set(token, { id, token, leaseMs, heldAt: now, endsAt, limitAt: endsAt, runState, notBefore: 0 });
       if (runState !== undefined) this.#requeuer.add(id, token, runState);
     }
     for (const token of command.drop ?? []) {
@@ -153,7 +153,7 @@ export class Heartbeater {
     if (leases.length === 0) return;
     const beatAt = this.#isBeating ? Infinity : Math.min(...leases.map(dueAt));
     const heldSince = Math.min(...leases.map(({ heldAt }) => heldAt));
-    const watchAt = this.#isWatching ? Infinity : Math.max(heldSince + WATCHED_AFTER, this.#watchFrom);
+    const watchAt = this.#isWatching ? Infinity : Math.max(heldSince + LONG_POLL_AFTER, this.#watchFrom);
     const next = Math.min(beatAt, watchAt);
     if (next === Infinity) return;
     const act = (): void => void (watchAt <= Math.max(beatAt, performance.now()) ? this.#watch(leases) : this.#beat());
@@ -165,7 +165,7 @@ export class Heartbeater {
     this.#isBeating = true;
     this.#plan();
     const now = performance.now();
-    const isSoon = (lease: Lease): boolean => dueAt(lease) - now < (lease.lastsMs * SHARE) / 2;
+    const isSoon = (lease: Lease): boolean => dueAt(lease) - now < (lease.leaseMs * RENEW_FRACTION) / 2;
     const due = Array.from(this.#leases.values()).filter(isSoon).slice(0, ITEMS_MAX);
     const sentProgress = due.map((lease) => lease.progress);
     const response = await this.#heartbeat(due);
@@ -176,7 +176,7 @@ export class Heartbeater {
       if (response !== undefined && acknowledged !== undefined) setIfOpen(acknowledged, RunState.Over);
       if (response !== undefined && lease.progress === sentProgress[index]) delete lease.progress;
       if (response?.items[index] === undefined && !isSpoilt) {
-        lease.notBefore = performance.now() + Math.min(500, (lease.lastsMs * SHARE) / 4);
+        lease.notBefore = performance.now() + Math.min(500, (lease.leaseMs * RENEW_FRACTION) / 4);
       }
     });
     this.#note(due, response, now);
@@ -189,19 +189,19 @@ export class Heartbeater {
     this.#isWatching = true;
     this.#callbacks.onWatch?.();
     const now = performance.now();
-    const held = leases.filter(({ heldAt }) => heldAt + WATCHED_AFTER / 2 <= now).slice(0, ITEMS_MAX);
-    const waitsMs = Math.floor(Math.min(WATCH_MAX, ...leases.map(({ lastsMs }) => lastsMs * SHARE)));
+    const held = leases.filter(({ heldAt }) => heldAt + LONG_POLL_AFTER / 2 <= now).slice(0, ITEMS_MAX);
+    const waitsMs = Math.floor(Math.min(LONG_POLL_MAX, ...leases.map(({ leaseMs }) => leaseMs * RENEW_FRACTION)));
     // Should no response come, there is time left for another heartbeat. This call carries no progress, which must not wait for it.
-    for (const lease of held) if (!lease.progress) lease.notBefore = now + lease.lastsMs * SHARE * 1.3;
+    for (const lease of held) if (!lease.progress) lease.notBefore = now + lease.leaseMs * RENEW_FRACTION * 1.3;
     this.#plan();
     const response = await this.#heartbeat(held, waitsMs);
     for (const lease of held) lease.notBefore = 0;
     this.#note(held, response, now);
     for (const leaseStatus of response?.lost ?? []) this.#lose(leaseStatus);
     // Jobs that end all the time, and servers that stop, make it return at once.
-    const isHasty = response === undefined || performance.now() - now < WATCH_PAUSE;
-    this.#watchPause = isHasty ? Math.min(Math.max(this.#watchPause * 2, WATCH_PAUSE), WATCH_PAUSE_MAX) : 0;
-    this.#watchFrom = performance.now() + (response?.refused === undefined ? this.#watchPause : REFUSED_FOR);
+    const isHasty = response === undefined || performance.now() - now < LONG_POLL_BACKOFF_MIN;
+    this.#watchPause = isHasty ? Math.min(Math.max(this.#watchPause * 2, LONG_POLL_BACKOFF_MIN), LONG_POLL_BACKOFF_MAX) : 0;
+    this.#watchFrom = performance.now() + (response?.refused === undefined ? this.#watchPause : UNSUPPORTED_RETRY_DELAY);
     this.#isWatching = false;
     this.#plan();
   }
@@ -212,8 +212,8 @@ export class Heartbeater {
       const leaseStatus = response?.items[index];
       if (leaseStatus?.status === "extended") {
         const { lease_expires_in_ms: leftMs = Infinity } = leaseStatus;
-        lease.endsAt = askedAt + lease.lastsMs;
-        lease.limitAt = leftMs < lease.lastsMs ? askedAt + leftMs : Infinity;
+        lease.endsAt = askedAt + lease.leaseMs;
+        lease.limitAt = leftMs < lease.leaseMs ? askedAt + leftMs : Infinity;
       } else if (leaseStatus !== undefined) this.#lose(leaseStatus);
       else if (lease.endsAt <= performance.now()) this.#lose({ token: lease.token, status: "expired" });
     });
@@ -240,8 +240,8 @@ export class Heartbeater {
       known ??= await this.#limitOf(lease);
       const limitAt = known === "forbidden" ? guess : known;
       if (limitAt === Infinity) return;
-      const leftMs = limitAt === undefined ? LOOKS_EVERY : limitAt - performance.now();
-      if (leftMs > 0) await new Promise((resolve) => setTimeout(resolve, Math.min(leftMs, LOOKS_EVERY)));
+      const leftMs = limitAt === undefined ? POLL_INTERVAL : limitAt - performance.now();
+      if (leftMs > 0) await new Promise((resolve) => setTimeout(resolve, Math.min(leftMs, POLL_INTERVAL)));
       else if (!replace(runState, RunState.TakenStrictly, RunState.Overdue)) replace(runState, RunState.Taken, RunState.Overdue);
       // A guess may free the job's slot, but must not end the process.
       else if (known !== "forbidden") this.#callbacks.onOverdue?.(lease);
@@ -270,7 +270,7 @@ export class Heartbeater {
     const { servers, access } = this.#settings;
     for (const server of [...servers]) {
       try {
-        const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(ANSWER_WITHIN + waitsMs)]);
+        const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(RESPONSE_TIMEOUT + waitsMs)]);
         const response = await this.#sendRequest(server + path, method, body, access, signal);
         if (statuses.includes(response.status) && JSON.parse(response.body)) return response;
       } catch {

@@ -6,9 +6,9 @@ import { RunState, runStateAt, setIfOpen, type SharedRunStates, type RunStateSlo
 import type { HttpResponse } from "./platform/platform.js";
 
 /** A job is requeued when it hasn't begun within this, ms, and a claim is repeated when the worker has been blocked that long. */
-const BEGINS_WITHIN = 300;
-/** The pause between two looks, ms. */
-const LOOKS_EVERY = 100;
+const START_TIMEOUT = 300;
+/** The pause between two checks, ms. */
+const POLL_INTERVAL = 100;
 /** How many jobs are requeued at a time. Each needs a request. */
 const RELEASES_MAX = 32;
 
@@ -35,7 +35,7 @@ export class Requeuer {
   readonly #jobs = new Map<number, UnstartedJob>();
   readonly #claims = new Map<string, RunStateSlot>();
   #timer: ReturnType<typeof setTimeout> | undefined;
-  #looking = Promise.resolve();
+  #polling = Promise.resolve();
 
   constructor(heartbeater: RequeuerCallbacks) {
     this.#heartbeater = heartbeater;
@@ -61,8 +61,8 @@ export class Requeuer {
 
   /** Requeues all that hasn't begun, because the process ends. */
   async leave(): Promise<void> {
-    await this.#looking;
-    await this.#look(0);
+    await this.#polling;
+    await this.#poll(0);
   }
 
   /** Forgets everything. */
@@ -75,21 +75,21 @@ export class Requeuer {
   #plan(): void {
     if (this.#jobs.size + this.#claims.size === 0) return;
     this.#timer ??= setTimeout(() => {
-      this.#looking = this.#look(BEGINS_WITHIN).finally(() => {
+      this.#polling = this.#poll(START_TIMEOUT).finally(() => {
         this.#timer = undefined;
         this.#plan();
       });
-    }, LOOKS_EVERY);
+    }, POLL_INTERVAL);
   }
 
-  async #look(patienceMs: number): Promise<void> {
-    await this.#releaseOlderThan(patienceMs);
+  async #poll(timeoutMs: number): Promise<void> {
+    await this.#releaseOlderThan(timeoutMs);
     // The claims come second, because they may have got the jobs that were just requeued.
     for (const [claim, runState] of this.#claims) {
       if (runStateAt(runState) !== RunState.Open) this.#claims.delete(claim);
-      else if (this.#heartbeater.blockedMs() >= patienceMs) await this.#takeOver(claim, runState);
+      else if (this.#heartbeater.blockedMs() >= timeoutMs) await this.#takeOver(claim, runState);
     }
-    await this.#releaseOlderThan(patienceMs);
+    await this.#releaseOlderThan(timeoutMs);
   }
 
   /** Repeats a claim. Its jobs are to be requeued, unless the worker has read them meanwhile. */
@@ -102,7 +102,7 @@ export class Requeuer {
     for (const { work_id: id, token } of items) this.#jobs.set(token, { id, runState: requeued, since: -Infinity });
   }
 
-  /** A job that no server takes back now is tried again at the next look. */
+  /** A job that no server takes back now is tried again at the next check. */
   async #releaseOlderThan(ms: number): Promise<void> {
     const due: [number, UnstartedJob][] = [];
     const now = performance.now();

@@ -11,16 +11,16 @@ import { noteRounded } from "./rounded.js";
 import { hasSecret, masked } from "./secrets.js";
 
 /** A server that failed is asked last for so long, ms. */
-const AVOIDED_FOR = 5000;
+const FAILURE_COOLDOWN = 5000;
 /** A server that says nothing is asked for its health after this, ms … */
-const SILENT_FOR = 300;
+const HEALTH_CHECK_AFTER = 300;
 /** … and again each time it has been silent for so long, ms. */
-const QUIET = 1000;
+const HEALTH_CHECK_INTERVAL = 1000;
 /** How long a healthy server takes to say so, ms. */
-const HEALTHY_WITHIN = 500;
+const HEALTH_CHECK_TIMEOUT = 500;
 /** The pauses between two attempts, ms: the first, and the longest. */
-const PAUSE = 20;
-const PAUSE_MAX = 1000;
+const BACKOFF_MIN = 20;
+const BACKOFF_MAX = 1000;
 
 interface Server {
   url: string;
@@ -35,7 +35,7 @@ interface Given {
 }
 
 /** How a call may take its time. */
-export interface Patience {
+export interface CallOptions {
   /** How long the call itself asks the server to wait, ms. */
   waitsMs?: number;
   /** Ends the call. */
@@ -82,12 +82,12 @@ export class Servers {
   }
 
   /** A server's response; tries again until the time is up. */
-  async call(method: string, path: string, body = "", { waitsMs = 0, signal }: Patience = {}): Promise<Record<string, unknown>> {
+  async call(method: string, path: string, body = "", { waitsMs = 0, signal }: CallOptions = {}): Promise<Record<string, unknown>> {
     // With `@` at its beginning it would name another server.
     if (!/^\/[!-~]*$/.test(path)) throw new TypeError(`${JSON.stringify(path)} is no path of the HTTP API, such as /work/count`);
     const begun = performance.now();
     const deadline = begun + this.#timeoutMs + waitsMs;
-    let [wasSent, wasReached, wait] = [false, false, PAUSE];
+    let [wasSent, wasReached, wait] = [false, false, BACKOFF_MIN];
     const misdirected = new Set<Server>();
     let last: unknown;
     for (;;) {
@@ -125,7 +125,7 @@ export class Servers {
       const isHopeless = misdirected.size === this.#servers.length;
       if (isHopeless || performance.now() + wait > limit) throw this.#failure(last, wasSent);
       if (!isStopping || !this.#hasAnother(server)) await pause(wait);
-      wait = Math.min(wait * 2, PAUSE_MAX);
+      wait = Math.min(wait * 2, BACKOFF_MAX);
     }
   }
 
@@ -144,7 +144,7 @@ export class Servers {
   }
 
   #isAvoided(server: Server): boolean {
-    return performance.now() - server.failedAt < AVOIDED_FOR;
+    return performance.now() - server.failedAt < FAILURE_COOLDOWN;
   }
 
   #hasAnother(server: Server): boolean {
@@ -161,21 +161,21 @@ export class Servers {
     signal?.addEventListener("abort", onAbort);
     let watch: ReturnType<typeof setTimeout> | undefined;
     let isOver = false;
-    const look = (quiet: number): void => {
+    const check = (quiet: number): void => {
       const left = deadline - performance.now();
       watch = setTimeout(() => {
         if (performance.now() >= deadline) end(new Error("the time is up"));
-        else if (!this.#hasAnother(server)) look(QUIET);
+        else if (!this.#hasAnother(server)) check(HEALTH_CHECK_INTERVAL);
         else {
           void this.#isAlive(server, quiet).then((isAlive) => {
             if (isOver) return;
-            if (isAlive) look(QUIET);
+            if (isAlive) check(HEALTH_CHECK_INTERVAL);
             else end(new Error(`${server.url} says nothing any more`));
           });
         }
       }, Math.max(Math.min(quiet, left), 0));
     };
-    look(SILENT_FOR);
+    check(HEALTH_CHECK_AFTER);
     try {
       const response = await platform.sendRequest(server.url + path, method, body, this.access, ending.signal);
       server.respondedAt = performance.now();
@@ -191,7 +191,7 @@ export class Servers {
   async #isAlive(server: Server, quiet: number): Promise<boolean> {
     if (performance.now() - server.respondedAt < quiet) return true;
     try {
-      await platform.sendRequest(`${server.url}/health`, "GET", "", this.access, AbortSignal.timeout(HEALTHY_WITHIN));
+      await platform.sendRequest(`${server.url}/health`, "GET", "", this.access, AbortSignal.timeout(HEALTH_CHECK_TIMEOUT));
     } catch {
       return false;
     }

@@ -10,7 +10,7 @@ import { isForeign, tokenOfEnvironment } from "./platform/token.js";
 import type { Worker } from "./worker.js";
 
 /** How long a server may take to start, ms. */
-const STARTS_WITHIN = 20_000;
+const START_TIMEOUT = 20_000;
 /** Connections get their ports from here on. */
 const PORT_END = 32_766;
 /** The settings that could make the server a part of a real cluster. */
@@ -60,7 +60,7 @@ export async function startServer(): Promise<TestServer> {
     process.off("exit", kill);
     rmSync(folder, { recursive: true, force: true });
   };
-  const until = performance.now() + STARTS_WITHIN;
+  const until = performance.now() + START_TIMEOUT;
   while (!(await isReady(url))) {
     if (failure === undefined && performance.now() < until) continue;
     const reason = failure ?? readFileSync(log, "utf8");

@@ -5,7 +5,7 @@ import { ApiError, OutcomeUnknown, Unreachable } from "./errors.js";
 import type { Schedule, ScheduleOptions } from "./schedules.js";
 
 /** The pause before a call is repeated that no server took, ms. */
-const PAUSE = 1000;
+const RETRY_DELAY = 1000;
 
 /** The queue of a task, and its schedule if it has one. */
 export interface Timed {
@@ -65,7 +65,7 @@ async function persist<Result>({ warn, isRunning }: Setter, call: () => Promise<
       if (!(isPassing || error instanceof Unreachable || error instanceof OutcomeUnknown)) throw error;
       if (!isRunning()) return undefined;
       if (message !== undefined) warn(`${message}: ${error.message}`);
-      await new Promise((resolve) => setTimeout(resolve, PAUSE));
+      await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY));
     }
   }
 }

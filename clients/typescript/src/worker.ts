@@ -13,7 +13,7 @@ import { amountOf } from "./names.js";
 import { Pauses } from "./pauses.js";
 
 /** How long one claim waits for jobs, ms. */
-const CLAIM_WAITS = 20_000;
+const CLAIM_WAIT = 20_000;
 /** A worker prefetches this much work, ms, and at most this many jobs. */
 const PREFETCH_WINDOW = 20;
 const PREFETCH_MAX = 256;
@@ -22,15 +22,15 @@ const LEASE_MIN = 2000;
 /** After a job that must not wait, so many others must come in a row before the worker prefetches again. */
 const PREFETCH_COOLDOWN_JOBS = 1000;
 /** How long a function has to end once its job is lost, ms. */
-const ENDS_WITHIN = 1000;
+const ABORT_TIMEOUT = 1000;
 /** How many ends may be on their way to the queue. */
 const REPORTS_MAX = 512;
 /** The pause after a call that failed, ms. */
-const PAUSE = 1000;
+const RETRY_DELAY = 1000;
 /** How long a worker whose token is refused waits for another in its file, ms. A token's name is free only once it is revoked. */
-const REPLACED_WITHIN = 3000;
+const TOKEN_ROTATION_TIMEOUT = 3000;
 /** How long jobs are ended and claimed by separate calls after a server refused `next`, ms: it is of release 0.2 or older. */
-const SEPARATE_FOR = 300_000;
+const UNSUPPORTED_RETRY_DELAY = 300_000;
 /** How long a worker that gives up tries to requeue its jobs, ms. */
 const REQUEUE_TIMEOUT = 2000;
 
@@ -115,7 +115,7 @@ export class Worker {
     try {
       const refused = await this.#claimAndWork();
       if (refused instanceof Error && this.#underWay.size > 0) this.#warn(`this worker ends after its running jobs: ${refused.message}`);
-      if (!(await within(this.#drainMs, this.#end()))) await (this.#endProcess ?? (() => this.#requeueRunning()))();
+      if (!(await finishesWithin(this.#drainMs, this.#end()))) await (this.#endProcess ?? (() => this.#requeueRunning()))();
       if (refused !== undefined) throw refused as Error;
     } finally {
       this.#isRunning = false;
@@ -152,7 +152,7 @@ export class Worker {
         }
         // No job begins meanwhile: one that ends the process would take these along.
         isRequeuing = surplus.length > 0;
-        if (isRequeuing) await within(REQUEUE_TIMEOUT, requeue(surplus));
+        if (isRequeuing) await finishesWithin(REQUEUE_TIMEOUT, requeue(surplus));
         isRequeuing = false;
         claiming = undefined;
       };
@@ -204,7 +204,7 @@ export class Worker {
 
   async #requeueRunning(): Promise<void> {
     const held = Array.from(this.#underWay.keys()).filter((job) => job.isHeld);
-    await within(REQUEUE_TIMEOUT, requeue(held));
+    await finishesWithin(REQUEUE_TIMEOUT, requeue(held));
     for (const job of held) job.lose("released");
   }
 
@@ -219,7 +219,7 @@ export class Worker {
     const { signal } = this.#stopping;
     try {
       // After a refusal the claim doesn't wait, so that the worker knows at once that its new token is good.
-      const jobs = await this.client.claim({ ...this.#which, most, waitMs: this.#refusedSince === undefined ? CLAIM_WAITS : 0, signal });
+      const jobs = await this.client.claim({ ...this.#which, most, waitMs: this.#refusedSince === undefined ? CLAIM_WAIT : 0, signal });
       this.#refusedSince = undefined;
       return jobs;
     } catch (error) {
@@ -227,7 +227,7 @@ export class Worker {
       if (error instanceof ApiError && error.code === "unauthorized") this.#awaitToken(error);
       else if (!(error instanceof QuorateError) || (error instanceof ApiError && !error.retryable)) throw error;
       else this.#warn(`no jobs for now: ${error.message}`);
-      await pause(PAUSE);
+      await pause(RETRY_DELAY);
       return [];
     }
   }
@@ -237,7 +237,7 @@ export class Worker {
     if (!this.client.hasTokenFile) throw refusal;
     if (this.#refusedSince === undefined) this.#warn(`the access token is refused, waiting for another in its file: ${refusal.message}`);
     this.#refusedSince ??= performance.now();
-    if (this.#underWay.size === 0 && performance.now() - this.#refusedSince >= REPLACED_WITHIN) throw refusal;
+    if (this.#underWay.size === 0 && performance.now() - this.#refusedSince >= TOKEN_ROTATION_TIMEOUT) throw refusal;
   }
 
   /** Ends a job and claims the next one with the same call. If that fails, the report goes on without a claim. */
@@ -248,7 +248,7 @@ export class Worker {
       return await job.endAndClaim(how, this.#which);
     } catch (error) {
       const isOld = error instanceof ApiError && error.code === "invalid_argument" && error.details["field"] === "next";
-      if (isOld) this.#separateUntil = performance.now() + SEPARATE_FOR;
+      if (isOld) this.#separateUntil = performance.now() + UNSUPPORTED_RETRY_DELAY;
       void this.#report(job, how);
       return [];
     }
@@ -268,15 +268,15 @@ export class Worker {
   /** Calls the function, and tells how it ended; or `undefined` if it runs on after its time limit, because nothing can stop it. */
   async #call(job: Claimed, onEnd: (how: End | undefined) => void): Promise<void> {
     let late: ReturnType<typeof setTimeout> | undefined;
-    const look = (isFirst: boolean): void => {
+    const check = (isFirst: boolean): void => {
       if (job.isSettled || job.lost === "released" || !this.#isRunning) return;
       const { isOverdue } = job;
       const message = isOverdue ? "has reached its time limit, and its slot goes to the next job" : `is no longer held (${String(job.lost)})`;
       if (isOverdue || isFirst) this.#warn(`job ${job.id} ${message}, but its function still runs: pass \`job.signal\` to what it waits for`);
       if (isOverdue) onEnd(undefined);
-      else late = setTimeout(look, ENDS_WITHIN, false);
+      else late = setTimeout(check, ABORT_TIMEOUT, false);
     };
-    job.onLose = () => { late = setTimeout(look, ENDS_WITHIN, true); };
+    job.onLose = () => { late = setTimeout(check, ABORT_TIMEOUT, true); };
     try {
       onEnd({ result: await platform.runFor(job, () => this.#work(job)) });
     } catch (thrown) {
@@ -313,7 +313,7 @@ export class Worker {
         if (error instanceof ApiError && error.code === "unauthorized") {
           // The token's file may get another token: a token's name is free only once it is revoked.
           if (refusals++ < 3) {
-            await pause(PAUSE);
+            await pause(RETRY_DELAY);
             continue;
           }
           // No report can pass. The job isn't at fault, and runs again when its lease ends.
@@ -326,7 +326,7 @@ export class Worker {
           how = { error: `its end was refused: ${message}`, retry: false };
         }
         this.#warn(`job ${job.id}: what came of it is not known to the queue yet: ${message}`);
-        await pause(PAUSE);
+        await pause(RETRY_DELAY);
       }
     }
     this.#warn(`job ${job.id} is no longer held: ${job.lost ?? "another worker has it"}`);
@@ -348,7 +348,7 @@ function pause(ms: number): Promise<void> {
 }
 
 /** Whether something is over in time. */
-async function within(ms: number, doing: Promise<unknown>): Promise<boolean> {
+async function finishesWithin(ms: number, doing: Promise<unknown>): Promise<boolean> {
   if (ms === Infinity) return doing.then(() => true);
   let timer: ReturnType<typeof setTimeout> | undefined;
   const late = new Promise<boolean>((resolve) => { timer = setTimeout(resolve, Math.min(ms, 2 ** 31 - 1), false); });

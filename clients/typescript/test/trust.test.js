@@ -60,7 +60,7 @@ for (const [fault, make] of Object.entries(FAULTS)) {
   test(`the error names ${fault}`, { timeout: 30_000 }, async (context) => {
     const [tls, options, message] = make();
     const { addresses, heard } = await serve(context, tls);
-    // The call ends long before its patience does.
+    // The call ends long before its `patienceMs` is over.
     const client = new Client({ addresses, accessToken: own.token, timeoutMs: 60_000, patienceMs: 60_000, ...options });
     await assert.rejects(client.count(), { name: "Unreachable", message });
     assert.deepEqual(heard, []);

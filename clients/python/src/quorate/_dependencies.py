@@ -18,7 +18,7 @@ REFERENCE = "$result"
 #: Where a job stands within an argument: an index, the name of one of `**kwargs`, or `None` for the argument itself.
 ArgumentKey = int | str | None
 #: The pause before a job is read again that no server has shown, s.
-_PAUSE = 0.2
+_RETRY_DELAY = 0.2
 
 
 def items_of(value: Any, is_rest: bool) -> Mapping[Any, Any]:
@@ -99,7 +99,7 @@ async def _read(job: AsyncClaimed, name: str) -> Job | None:
         except (Unreachable, OutcomeUnknown, ApiError) as error:
             if job.lost is not None or job.is_settled or (isinstance(error, ApiError) and not error.retryable):
                 raise
-        await job._client._io.sleep(_PAUSE)
+        await job._client._io.sleep(_RETRY_DELAY)
 
 
 def load(values: Values, sent: Any, others: Mapping[ArgumentKey, Job], result_type: Callable[[str], Values | None]) -> Any:

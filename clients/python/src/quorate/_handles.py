@@ -23,7 +23,7 @@ from .jobs import Dependency, Job, Seconds, as_pause, as_sent, milliseconds
 #: The most bytes of a progress.
 _PROGRESS_MAX = 256 << 10
 #: How long a job waits for a response of the heartbeat process, and how often it looks for that, s.
-_ECHO_WITHIN, _LOOKS_EVERY = 15.0, 0.002
+_ECHO_TIMEOUT, _POLL_INTERVAL = 15.0, 0.002
 
 
 class Caller(Protocol):
@@ -169,9 +169,9 @@ class AsyncClaimed:
                 self.progress(progress := with_note(before, self.attempt, note))
                 # An earlier progress that the heartbeat process is sending would overwrite the note.
                 with self._leases.echo(self.token) as echoed:
-                    until = time.monotonic() + _ECHO_WITHIN
+                    until = time.monotonic() + _ECHO_TIMEOUT
                     while not echoed.is_set() and time.monotonic() < until:
-                        await self._client._io.sleep(_LOOKS_EVERY)
+                        await self._client._io.sleep(_POLL_INTERVAL)
                 item = {"work_id": self.id, "token": self.token, "progress": progress}
                 await self._client.call("POST", "/work/heartbeat", {"items": [item]})
                 return

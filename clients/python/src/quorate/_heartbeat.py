@@ -39,26 +39,26 @@ from ._shared_memory import MARGIN, SharedRunStates
 from ._token import AccessToken
 
 #: A lease is extended when this part of it has passed.
-_SHARE = 1 / 3
+_RENEW_FRACTION = 1 / 3
 #: A job that is held for longer than this is worth a call that waits for its cancellation, s.
-_WATCHED_AFTER = 0.05
+_LONG_POLL_AFTER = 0.05
 #: How long such a call waits, as a part of the shortest lease, and at most, s. Each of them extends the leases.
-_WAIT_SHARE, _WAIT_MAX = 1 / 4, 20.0
+_WAIT_FRACTION, _WAIT_MAX = 1 / 4, 20.0
 #: How long the servers go without such calls after one has refused them: it is of an earlier release, s.
-_REFUSED_FOR = 60.0
+_UNSUPPORTED_RETRY_DELAY = 60.0
 #: The most leases of one request.
 _ITEMS_MAX = 1000
 
 #: How often the shared memory is read, and how often the claim of a blocked worker is repeated, s.
-_LOOKS_EVERY, _REPEATS_EVERY = 0.1, 0.3
+_POLL_INTERVAL, _RETRY_INTERVAL = 0.1, 0.3
 #: How long after its deadline a claim can still be granted jobs, s.
-_CLAIM_LASTS = 60.0
+_CLAIM_LIFETIME = 60.0
 #: How much longer than its time limit a function may run, and how long its worker then has to free the slot, s.
-_GRACE, _FREES_WITHIN = 1.0, 3.0
+_GRACE, _FREE_SLOT_TIMEOUT = 1.0, 3.0
 #: How many jobs are requeued at a time: the servers write what comes together in one step.
 _REQUEST_THREADS_MAX = 16
 #: How long a job's end is sent again while no server responds, and how long after the last response once the worker is gone, s.
-_TRIES_FOR, _LAST_TRIES_FOR = 30.0, 5.0
+_RETRY_TIMEOUT, _SHUTDOWN_TIMEOUT = 30.0, 5.0
 
 _DIED = "the worker's process ended before the job did: it was killed, crashed, or ran out of memory"
 _KILLED = "the worker's process was ended, because another job blocked it beyond its time limit"
@@ -101,7 +101,7 @@ class _Lease:
     def postpone_heartbeat(self, sent_at: float) -> None:
         """Note that a call extends it, so that no heartbeat is due for a while, unless progress waits for one."""
         if not self.has_progress:
-            self.due_at = sent_at + self.seconds * _SHARE
+            self.due_at = sent_at + self.seconds * _RENEW_FRACTION
 
 
 class Heartbeater:
@@ -157,7 +157,7 @@ class Heartbeater:
             self._may_kill = command.get("may_kill", self._may_kill)
             for fields in command.get("hold", ()):
                 lease = _Lease(*fields)
-                lease.ends_at, lease.due_at = lease.since + lease.seconds, lease.since + lease.seconds * _SHARE
+                lease.ends_at, lease.due_at = lease.since + lease.seconds, lease.since + lease.seconds * _RENEW_FRACTION
                 self._leases[lease.token] = lease
             for token in command.get("drop", ()):
                 self._leases.pop(token, None)
@@ -176,7 +176,7 @@ class Heartbeater:
         """Extend what is due, and what soon will be."""
         now = time.monotonic()
         with self._changed:
-            due = [it for it in self._leases.values() if it.due_at - now < it.seconds * _SHARE / 2][:_ITEMS_MAX]
+            due = [it for it in self._leases.values() if it.due_at - now < it.seconds * _RENEW_FRACTION / 2][:_ITEMS_MAX]
             self._is_beating = True
         self._extend(self._beats, due, {})
         with self._changed:
@@ -187,7 +187,7 @@ class Heartbeater:
         """Requeue what a worker held that is gone. Only the attempts of jobs that have begun count."""
         with self._changed:
             held, self._leases, self._lost = list(self._leases.values()), {}, {}
-            self._gives_up_at = time.monotonic() + _LAST_TRIES_FOR
+            self._gives_up_at = time.monotonic() + _SHUTDOWN_TIMEOUT
         self._take_over_claims(0, _NEVER)
         # A job that may have ended the process goes last, or the next worker could get it while others still count as held.
         for lease in sorted(held, key=self._is_running):
@@ -206,12 +206,12 @@ class Heartbeater:
 
     def _call_with_retries(self, path: str, body: Message | None, connection: HeartbeatConnection) -> Message:
         """Make a call until a server responds or the time is up. Returns the response; empty if there is none."""
-        until = time.monotonic() + _TRIES_FOR
+        until = time.monotonic() + _RETRY_TIMEOUT
         while time.monotonic() < min(until, self._gives_up_at):
             if (response := connection.call(path, body)) is not None:
-                self._gives_up_at = max(self._gives_up_at, time.monotonic() + _LAST_TRIES_FOR)
+                self._gives_up_at = max(self._gives_up_at, time.monotonic() + _SHUTDOWN_TIMEOUT)
                 return response[1]
-            time.sleep(_REPEATS_EVERY)
+            time.sleep(_RETRY_INTERVAL)
         return {}
 
     def _is_waiting(self, lease: _Lease) -> bool:
@@ -224,7 +224,7 @@ class Heartbeater:
         """Requeue the jobs that wait too long, and watch the functions that run too long."""
         repeated_at = 0.0
         while self._gives_up_at == _NEVER:
-            time.sleep(_LOOKS_EVERY)
+            time.sleep(_POLL_INTERVAL)
             now = time.monotonic() - MARGIN
             with self._changed:
                 late = [it for it in self._leases.values() if it.begins_by < now and self._is_waiting(it)]
@@ -240,9 +240,9 @@ class Heartbeater:
             for lease in lost:
                 self._watch_overdue(lease, now)
             if (
-                now > repeated_at + _REPEATS_EVERY
+                now > repeated_at + _RETRY_INTERVAL
                 and self._requests.is_idle
-                and self._take_over_claims(now - _CLAIM_LASTS, now)
+                and self._take_over_claims(now - _CLAIM_LIFETIME, now)
             ):
                 repeated_at = now
 
@@ -276,7 +276,7 @@ class Heartbeater:
         if lease.notified_at == _NEVER and now > lease.limit_at + _GRACE:
             lease.notified_at = now
             self._emit({"overdue": lease.token})
-        elif now > lease.notified_at + _FREES_WITHIN and self._is_running(lease):
+        elif now > lease.notified_at + _FREE_SLOT_TIMEOUT and self._is_running(lease):
             lease.slot = None
             then = f"process {self._parent} is killed" if self._may_kill else "no other job runs until it returns"
             with suppress(OSError):
@@ -315,19 +315,19 @@ class Heartbeater:
                 while not self._leases or self._is_beating:
                     self._changed.wait()
                 oldest = min(lease.since for lease in self._leases.values())
-                if (early := oldest + _WATCHED_AFTER - time.monotonic()) > 0:
+                if (early := oldest + _LONG_POLL_AFTER - time.monotonic()) > 0:
                     self._changed.wait(early)
                     continue
                 held = list(self._leases.values())[:_ITEMS_MAX]
                 for lease in held:
                     lease.postpone_heartbeat(time.monotonic())
             gossip = gossip or _gossip(self._access, self._node_id)
-            waits = min(_WAIT_MAX, *(lease.seconds * _WAIT_SHARE for lease in held))
+            waits = min(_WAIT_MAX, *(lease.seconds * _WAIT_FRACTION for lease in held))
             knows = self._extend(self._long_polls, held, {"wait_ms": round(waits * 1000)}, waits)
             with self._changed:
                 self._changed.notify_all()
             # A server that stops responds early.
-            time.sleep(_WATCHED_AFTER if knows else _REFUSED_FOR)
+            time.sleep(_LONG_POLL_AFTER if knows else _UNSUPPORTED_RETRY_DELAY)
 
     def _extend(self, connection: HeartbeatConnection, leases: list[_Lease], more: Message, waits: float = 0) -> bool:
         """Send a heartbeat, and take note of what is lost. `False`: the server doesn't know such calls."""
@@ -349,7 +349,7 @@ class Heartbeater:
                     # A progress that no server takes costs nobody a lease: the next heartbeat goes without.
                     was_refused = response is not None and response[0] != 401 and "progress" in sent
                     lease.has_progress &= not was_refused
-                    lease.due_at = time.monotonic() + (0 if was_refused else min(0.5, lease.seconds * _SHARE / 4))
+                    lease.due_at = time.monotonic() + (0 if was_refused else min(0.5, lease.seconds * _RENEW_FRACTION / 4))
                     if lease.ends_at <= time.monotonic():
                         lost.append((lease.token, "expired"))
             else:
@@ -458,8 +458,8 @@ def main(commands: IO[bytes], events: IO[bytes], shared: SharedRunStates | None 
         # A child that the worker has forked may hold the other end of `commands` open.
         _wait_for_the_end_of(parent)
         while reader.is_alive() and select.select([commands], [], [], 0)[0]:
-            reader.join(_LOOKS_EVERY)  # Its last commands are still in the pipe.
-        reader.join(_REPEATS_EVERY)
+            reader.join(_POLL_INTERVAL)  # Its last commands are still in the pipe.
+        reader.join(_RETRY_INTERVAL)
         heartbeater.submit(None)
 
     reader = threading.Thread(target=read, daemon=True)

@@ -14,7 +14,7 @@ from ._pins import PATH, Trust, name_of, unverified
 from ._token import REFUSALS, AccessToken
 
 #: How long a server has for its response, s.
-_ANSWER_WITHIN = 2.0
+_RESPONSE_TIMEOUT = 2.0
 
 
 @dataclass
@@ -74,7 +74,7 @@ class HeartbeatConnection:
         return self._send(self._connection, path, body, waits)
 
     def _send(self, connection: http.client.HTTPConnection, path: str, body: str, waits: float) -> http.client.HTTPResponse:
-        connection.sock.settimeout(_ANSWER_WITHIN + waits)
+        connection.sock.settimeout(_RESPONSE_TIMEOUT + waits)
         headers = {"Authorization": f"Bearer {self._token}"} if self._token else {}
         connection.request("POST" if body else "GET", path, body or None, headers)
         return connection.getresponse()
@@ -101,7 +101,7 @@ class HeartbeatConnection:
 
 def _open(server: SplitResult, tls: ssl.SSLContext | None, pin: str) -> http.client.HTTPConnection:
     port = server.port or (443 if server.scheme == "https" else 80)
-    connection = http.client.HTTPConnection(server.hostname or "", port, timeout=_ANSWER_WITHIN)
+    connection = http.client.HTTPConnection(server.hostname or "", port, timeout=_RESPONSE_TIMEOUT)
     # The header `Host` leaves this port out, as the client's own calls do.
     connection.default_port = 443 if server.scheme == "https" else 80
     # If it connected again by itself, that would be without TLS.

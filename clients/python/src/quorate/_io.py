@@ -23,7 +23,7 @@ from ._http import NoHandshake, Response, ResponseParser
 T = TypeVar("T")
 
 #: How long a server may take none of a request, s.
-_SEND_WITHIN = 30.0
+_SEND_TIMEOUT = 30.0
 
 
 class Address(NamedTuple):
@@ -40,7 +40,7 @@ class Tls(NamedTuple):
     #: The name that the server is asked for (SNI), and must have.
     name: str
     #: How long the handshake may take, s.
-    within: float
+    timeout: float
 
 
 class Connection(Protocol):
@@ -53,7 +53,7 @@ class Connection(Protocol):
     def send_request(self, request: bytes) -> None:
         """Send a request. Raises `OSError`."""
 
-    async def read_response(self, within: float) -> Response | None:
+    async def read_response(self, timeout: float) -> Response | None:
         """Return the response, or `None` when it isn't complete after that many seconds. Raises `OSError`."""
 
     def close(self) -> None:
@@ -69,7 +69,7 @@ class IO(Protocol):
     async def look_up(self, host: str, port: int) -> list[Address]:
         """Return the addresses of a name. Raises `OSError`."""
 
-    async def connect(self, address: Address, within: float, tls: Tls | None) -> Connection:
+    async def connect(self, address: Address, timeout: float, tls: Tls | None) -> Connection:
         """Connect within that many seconds. Raises `OSError`, such as `TimeoutError`, `NoHandshake` and `ssl.SSLError`."""
 
     async def sleep(self, seconds: float) -> None:
@@ -140,15 +140,15 @@ class Blocking:
         """Return the addresses of a name."""
         return _addresses(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
 
-    async def connect(self, address: Address, within: float, tls: Tls | None) -> Connection:
+    async def connect(self, address: Address, timeout: float, tls: Tls | None) -> Connection:
         """Connect, and agree on encryption."""
         sock = socket.socket(address.family, socket.SOCK_STREAM)
         try:
-            sock.settimeout(within)
+            sock.settimeout(timeout)
             sock.connect(address.sockaddr)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if tls is not None:
-                sock.settimeout(tls.within)
+                sock.settimeout(tls.timeout)
                 with _handshake():
                     sock = tls.context.wrap_socket(sock, server_hostname=tls.name)
         except BaseException:
@@ -179,11 +179,11 @@ class _BlockingConnection:
         if self._socket is None:
             raise ConnectionResetError("the server closed the connection")
         self._parser = ResponseParser()
-        self._socket.settimeout(_SEND_WITHIN)
+        self._socket.settimeout(_SEND_TIMEOUT)
         self._socket.sendall(request)
 
-    async def read_response(self, within: float) -> Response | None:
-        until = time.monotonic() + within
+    async def read_response(self, timeout: float) -> Response | None:
+        until = time.monotonic() + timeout
         while self._socket is not None:
             self._socket.settimeout(max(until - time.monotonic(), 0.001))
             try:
@@ -231,14 +231,14 @@ class Looping:
         # The interpreter is ending, and gives loops no more threads.
         return _addresses(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
 
-    async def connect(self, address: Address, within: float, tls: Tls | None) -> Connection:
+    async def connect(self, address: Address, timeout: float, tls: Tls | None) -> Connection:
         """Connect, and agree on encryption."""
         loop = asyncio.get_running_loop()
         # asyncio sends small pieces at once only if the socket says that it is TCP.
         sock = socket.socket(address.family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
         try:
             sock.setblocking(False)
-            async with asyncio.timeout(within):
+            async with asyncio.timeout(timeout):
                 await loop.sock_connect(sock, address.sockaddr)
         except BaseException:
             sock.close()
@@ -248,7 +248,7 @@ class Looping:
             _, connection = await loop.create_connection(_LoopingConnection, sock=sock)
         else:
             with _handshake():
-                async with asyncio.timeout(tls.within):
+                async with asyncio.timeout(tls.timeout):
                     _, connection = await loop.create_connection(
                         _LoopingConnection, sock=sock, ssl=tls.context, server_hostname=tls.name
                     )
@@ -288,10 +288,10 @@ class _LoopingConnection(asyncio.Protocol):
         self._parser, self._response = ResponseParser(), self._loop.create_future()
         self._transport.write(request)
 
-    async def read_response(self, within: float) -> Response | None:
+    async def read_response(self, timeout: float) -> Response | None:
         assert self._response is not None
         if not self._response.done():
-            await asyncio.wait([self._response], timeout=within)
+            await asyncio.wait([self._response], timeout=timeout)
         return self._response.result() if self._response.done() else None
 
     def close(self) -> None:

@@ -32,9 +32,9 @@ OnLost = Callable[[str], None]
 Fields = tuple[Any, ...]
 
 #: How long an event loop gathers ended jobs before it names them, s. A heartbeat that comes too late does no harm.
-_GATHERS_FOR = 0.05
+_DROP_BATCH_DELAY = 0.05
 #: A heartbeat process that ends sooner never began, s.
-_STARTS_WITHIN = 2.0
+_START_TIMEOUT = 2.0
 #: The modules of the heartbeat process by their names there, with their files, in the order of their imports.
 _MODULES = {f"heartbeat.{it}": f"{it}.py" for it in ("_token", "_pins", "_heartbeat_connection", "_shared_memory")} | {
     "__main__": "_heartbeat.py"
@@ -114,7 +114,7 @@ class Leases:
             if len(self._dropped) > 1:
                 return  # They are gathered.
             if has_loop():
-                asyncio.get_running_loop().call_later(_GATHERS_FOR, self._flush_dropped)
+                asyncio.get_running_loop().call_later(_DROP_BATCH_DELAY, self._flush_dropped)
             else:
                 self._flush_dropped()
 
@@ -219,7 +219,7 @@ class Leases:
             if self._commands is commands:
                 self._commands = None
                 # Python itself doesn't start in that way, in an environment of its own.
-                self._uses_thread = time.monotonic() - self._started_at < _STARTS_WITHIN
+                self._uses_thread = time.monotonic() - self._started_at < _START_TIMEOUT
                 if self._held:
                     self._send({})
 

@@ -26,13 +26,13 @@ from .worker import Worker, _Run
 log = logging.getLogger("quorate")
 
 #: How often the processes are looked at, s.
-_LOOKS_EVERY = 0.5
+_POLL_INTERVAL = 0.5
 #: How long a process has to requeue its jobs, or to end after its last one, s.
-_ENDS_WITHIN = 5.0
+_EXIT_TIMEOUT = 5.0
 #: A process that lived that long didn't fail at once, s.
-_STANDS_AFTER = 10.0
+_STABLE_AFTER = 10.0
 #: The pauses before others start in the place of those that failed at once, s: the first, and the longest.
-_PAUSE, _PAUSE_MAX = 0.5, 30.0
+_BACKOFF_MIN, _BACKOFF_MAX = 0.5, 30.0
 
 
 class App(Protocol):
@@ -59,7 +59,7 @@ class Processes:
         #: How many processes were started.
         self._started = 0
         self._children: list[_Child] = []
-        self._pause = self._next_at = 0.0
+        self._backoff = self._next_at = 0.0
         self._ends_at: float | None = None
         self._refusal: NotPermitted | None = None
         #: The tasks and hooks that a process must find, until one has: later ones may find newer code.
@@ -81,16 +81,18 @@ class Processes:
         with Signals(self._stop, self._give_up):
             try:
                 while self._children or self._ends_at is None:
-                    self._look()
+                    self._poll()
             finally:
                 for child in self._children:
-                    child.kill(_ENDS_WITHIN)
+                    child.kill(_EXIT_TIMEOUT)
         if self._refusal is not None:
             raise self._refusal
 
     def _stop(self) -> None:
         drain = self._options["drain"]
-        self._ends_at = float("inf") if drain is None else time.monotonic() + milliseconds("drain", drain) / 1000 + _ENDS_WITHIN
+        self._ends_at = (
+            float("inf") if drain is None else time.monotonic() + milliseconds("drain", drain) / 1000 + _EXIT_TIMEOUT
+        )
         for child in self._children:
             child.stop()
 
@@ -98,13 +100,13 @@ class Processes:
         for child in self._children:
             child.give_up()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         """Start what is missing, and wait a moment for something to happen."""
         now = time.monotonic()
         if self._ends_at is None and len(self._children) < self._count and now >= self._next_at:
             self._start()
             return
-        connection.wait([child.process.sentinel for child in self._children], _LOOKS_EVERY)
+        connection.wait([child.process.sentinel for child in self._children], _POLL_INTERVAL)
         for child in list(self._children):
             if now > min(self._ends_at or now, child.ends_by or now):
                 child.kill(0)
@@ -137,7 +139,7 @@ class Processes:
         if self._ends_at is not None:
             return
         if child.ends_by is not None:
-            self._pause = 0.0
+            self._backoff = 0.0
             self._start()
             return
         if child.is_spawned and not child.has_app and self._outline is not None and code >= 0:
@@ -145,10 +147,10 @@ class Processes:
                 self._fork(child.trouble or f"one has ended with exit code {code} while it read the program")
             return
         lived = time.monotonic() - child.began_at
-        self._pause = min(max(self._pause * 2, _PAUSE), _PAUSE_MAX) if lived < _STANDS_AFTER else 0.0
-        self._next_at = time.monotonic() + self._pause
+        self._backoff = min(max(self._backoff * 2, _BACKOFF_MIN), _BACKOFF_MAX) if lived < _STABLE_AFTER else 0.0
+        self._next_at = time.monotonic() + self._backoff
         how = signal.Signals(-code).name if code < 0 else f"exit code {code}"
-        log.warning("process %d ended (%s), another starts in %.1f s", child.process.pid, how, self._pause)
+        log.warning("process %d ended (%s), another starts in %.1f s", child.process.pid, how, self._backoff)
 
 
 def _lacks_a_guard() -> bool:
@@ -198,9 +200,9 @@ class _Child:
         if self.process.exitcode is None and self.process.pid:
             os.kill(self.process.pid, signal.SIGINT)
 
-    def kill(self, within: float) -> None:
+    def kill(self, timeout: float) -> None:
         """Wait that long for its end, then force it."""
-        self.process.join(within)
+        self.process.join(timeout)
         if self.process.exitcode is None:
             self.process.kill()
             self.process.join()
@@ -268,4 +270,4 @@ def _work(
             sys.exit(1)
     if not run.jobs_left:
         with suppress(OSError):  # The parent may have died.
-            status_pipe.send(("ends_by", time.monotonic() + _ENDS_WITHIN))
+            status_pipe.send(("ends_by", time.monotonic() + _EXIT_TIMEOUT))

@@ -26,21 +26,21 @@ from ._token import HIDDEN, REFUSALS, AccessToken, Secret, without_tokens
 from .errors import ApiError, OutcomeUnknown, QuorateError, Unreachable, api_error
 
 #: A server that failed is asked last for that long, s.
-_AVOIDED_FOR = 5.0
+_FAILURE_COOLDOWN = 5.0
 #: How long a connection may take, s; at first, when a name has several addresses, each has less.
-_CONNECT_WITHIN, _FIRST_WITHIN = 1.0, 0.25
+_CONNECT_TIMEOUT, _FIRST_CONNECT_TIMEOUT = 1.0, 0.25
 #: How long a TLS handshake may take, s. While there is another server to ask, it has as long as a connection.
-_HANDSHAKE_WITHIN = 5.0
+_HANDSHAKE_TIMEOUT = 5.0
 #: How many connections the tasks of one event loop make to a server at a time.
 _CONNECTS_MAX = 64
 #: A server that says nothing is asked for its health after this, s …
-_SILENT_FOR = 0.3
+_HEALTH_CHECK_AFTER = 0.3
 #: … and again each time it has been silent for that long, s.
-_QUIET = 1.0
+_HEALTH_CHECK_INTERVAL = 1.0
 #: How long a healthy server takes to say so, s.
-_HEALTHY_WITHIN = 0.5
+_HEALTH_CHECK_TIMEOUT = 0.5
 #: The pauses between two attempts, s: the first, and the longest.
-_PAUSE, _PAUSE_MAX = 0.02, 1.0
+_BACKOFF_MIN, _BACKOFF_MAX = 0.02, 1.0
 #: Statuses with which a proxy says that it didn't reach the server, or had no time for the call.
 _OF_PROXIES = (408, 429, 502, 503, 504)
 
@@ -118,19 +118,19 @@ class _Server:
         self._connecting = asyncio.Semaphore(_CONNECTS_MAX) if by_loop else nullcontext()
         self._fetching = asyncio.Lock() if by_loop else nullcontext()
 
-    async def connect(self, io: IO, token: Secret, handshake_within: float) -> Connection:
+    async def connect(self, io: IO, token: Secret, handshake_timeout: float) -> Connection:
         """Return an open connection that may carry this token. Raises `OSError`."""
         pin, asked_at = self._trust.pin_for(token), time.monotonic()
         if pin and pin not in self._trust.authorities:
             async with self._fetching:
                 if pin not in self._trust.authorities:
                     with self._attempt(token, asked_at):
-                        await self._fetch_authority(io, pin, handshake_within)
+                        await self._fetch_authority(io, pin, handshake_timeout)
         async with self._connecting:
             if connection := self._reuse(token):
                 return connection
             with self._attempt(token, asked_at):
-                return await self._open(io, self._tls(token, handshake_within))
+                return await self._open(io, self._tls(token, handshake_timeout))
 
     def keep(self, connection: Connection, token: Secret) -> None:
         """Take back a connection from `connect` whose response has come."""
@@ -180,20 +180,20 @@ class _Server:
             self._failure = time.monotonic(), token.pin, copy(failed)
             raise
 
-    def _tls(self, token: Secret, within: float) -> Tls | None:
+    def _tls(self, token: Secret, timeout: float) -> Tls | None:
         if not (self._is_https or token.pin):
             return None
         pin = self._trust.pin_for(token)
         if pin not in self._contexts:
             self._contexts[pin] = self._trust.context(pin)
-        return Tls(self._contexts[pin], _pins.name_of(pin) if pin else self.host, within)
+        return Tls(self._contexts[pin], _pins.name_of(pin) if pin else self.host, timeout)
 
-    async def _fetch_authority(self, io: IO, pin: str, within: float) -> None:
+    async def _fetch_authority(self, io: IO, pin: str, timeout: float) -> None:
         """Fetch the certificate of the cluster that the access token belongs to."""
-        connection = await self._open(io, Tls(_pins.unverified(), _pins.name_of(pin), within))
+        connection = await self._open(io, Tls(_pins.unverified(), _pins.name_of(pin), timeout))
         try:
             connection.send_request(self.request("GET", _pins.PATH, None))
-            response = await connection.read_response(within)
+            response = await connection.read_response(timeout)
         except ssl.SSLEOFError:
             response = None
         finally:
@@ -217,10 +217,10 @@ class _Server:
     async def _open(self, io: IO, tls: Tls | None) -> Connection:
         addresses = await io.look_up(self.host, self.port)
         error: OSError = ConnectionError(f"{self.host} has no address")
-        for within in (_FIRST_WITHIN, _CONNECT_WITHIN) if len(addresses) > 1 else (_CONNECT_WITHIN,):
+        for timeout in (_FIRST_CONNECT_TIMEOUT, _CONNECT_TIMEOUT) if len(addresses) > 1 else (_CONNECT_TIMEOUT,):
             for address in addresses:
                 try:
-                    return await io.connect(address, within, tls)
+                    return await io.connect(address, timeout, tls)
                 except ssl.SSLError:
                     raise
                 except TimeoutError:
@@ -256,16 +256,18 @@ class Servers:
             raise QuorateError(f"{method} {path} needs a server, and `app.inline()` has none: use the fixture `quorate_server`")
         begun = time.monotonic()
         deadline = begun + (self._settings.timeout if timeout is None else timeout) + waits
-        was_sent, was_reached, pause = False, False, _PAUSE
+        was_sent, was_reached, backoff = False, False, _BACKOFF_MIN
         access = self._settings.token
         wrong: set[str] = set()
         last: Exception | None = None
         while True:
             server, token = self._next(time.monotonic()), access.current
             is_stopping = False
-            within = _CONNECT_WITHIN if self._has_another(server) else _HANDSHAKE_WITHIN
+            handshake = _CONNECT_TIMEOUT if self._has_another(server) else _HANDSHAKE_TIMEOUT
             try:
-                connection = await server.connect(self._io, token, min(within, max(deadline - time.monotonic(), _FIRST_WITHIN)))
+                connection = await server.connect(
+                    self._io, token, min(handshake, max(deadline - time.monotonic(), _FIRST_CONNECT_TIMEOUT))
+                )
             except OSError as error:
                 last = error
                 # A busy program may fail to connect in time, while the server serves its other calls.
@@ -304,15 +306,15 @@ class Servers:
                     is_stopping = refusal.code in ("shutting_down", "not_ready")
                     if is_stopping:
                         server.failed_at = time.monotonic()
-                    pause = max(pause, float(refusal.details.get("retry_after_ms", 0)) / 1000)
+                    backoff = max(backoff, float(refusal.details.get("retry_after_ms", 0)) / 1000)
             # A server cuts the calls of a revoked token, and the new token may name another CA.
             if isinstance(last, OSError) and access.renew(token):
                 wrong.clear()
             limit = deadline if was_reached else min(deadline, begun + self._settings.patience)
-            if time.monotonic() + pause > limit or len(wrong) == len(self._servers):
+            if time.monotonic() + backoff > limit or len(wrong) == len(self._servers):
                 raise self._failure(last, was_sent)
-            await self._io.sleep(0 if is_stopping and self._has_another(server) else pause)
-            pause = min(pause * 2, _PAUSE_MAX)
+            await self._io.sleep(0 if is_stopping and self._has_another(server) else backoff)
+            backoff = min(backoff * 2, _BACKOFF_MAX)
 
     def _failure(self, last: Exception | None, was_sent: bool) -> Exception:
         if was_sent:
@@ -325,17 +327,17 @@ class Servers:
     def _next(self, now: float) -> _Server:
         """Return the one that responded last, or the next one that hasn't failed of late."""
         order = self._servers[self._preferred :] + self._servers[: self._preferred]
-        return min(order, key=lambda server: (now - server.failed_at < _AVOIDED_FOR, max(server.failed_at, 0)))
+        return min(order, key=lambda server: (now - server.failed_at < _FAILURE_COOLDOWN, max(server.failed_at, 0)))
 
     def _has_another(self, server: _Server) -> bool:
         now = time.monotonic()
-        return any(now - other.failed_at >= _AVOIDED_FOR for other in self._servers if other is not server)
+        return any(now - other.failed_at >= _FAILURE_COOLDOWN for other in self._servers if other is not server)
 
     async def _request(
         self, server: _Server, connection: Connection, token: Secret, request: Request, deadline: float
     ) -> Response:
         """Wait for a response for as long as the server lives."""
-        quiet = _SILENT_FOR
+        quiet = _HEALTH_CHECK_AFTER
         try:
             connection.send_request(request)
             while (response := await connection.read_response(min(quiet, max(deadline - time.monotonic(), 0)))) is None:
@@ -343,7 +345,7 @@ class Servers:
                     raise TimeoutError("the time is up")
                 if self._has_another(server) and not await self._is_alive(server, token, quiet):
                     raise TimeoutError(f"{server.url} says nothing any more")
-                quiet = _QUIET
+                quiet = _HEALTH_CHECK_INTERVAL
         except BaseException:
             connection.close()
             raise
@@ -356,9 +358,9 @@ class Servers:
             return True
         connection = None
         try:
-            connection = await server.connect(self._io, token, _CONNECT_WITHIN)
+            connection = await server.connect(self._io, token, _CONNECT_TIMEOUT)
             connection.send_request(server.request("GET", "/health", token))
-            if await connection.read_response(_HEALTHY_WITHIN) is None:
+            if await connection.read_response(_HEALTH_CHECK_TIMEOUT) is None:
                 raise TimeoutError
         except OSError:
             if connection is not None:

@@ -11,7 +11,7 @@ from types import FrameType, TracebackType
 from typing import Any
 
 #: Signals within that time are one, s: launchers pass on what a terminal sends to all processes.
-_ONE_SIGNAL = 0.2
+_DEBOUNCE_WINDOW = 0.2
 
 
 class Signals:
@@ -45,7 +45,7 @@ class Signals:
             self._stopped_at = time.monotonic()
             self._stop()
             return
-        if time.monotonic() - self._stopped_at < _ONE_SIGNAL:
+        if time.monotonic() - self._stopped_at < _DEBOUNCE_WINDOW:
             return
         self._give_up()
         if number == signal.SIGINT:

@@ -36,9 +36,9 @@ _WAIT_MAX = 60.0
 #: The most jobs that `add_all` puts into one request.
 _ADDS_MAX = 1000
 #: How long a client claims jobs separately after a server of an earlier release has refused `next`, s.
-_REFUSED_FOR = 300.0
+_UNSUPPORTED_RETRY_DELAY = 300.0
 #: How long an interrupted claim takes to requeue what it may have got, s.
-_TIDY_WITHIN = 2.0
+_CLEANUP_TIMEOUT = 2.0
 
 #: The HTTP statuses of errors that stand within a batch.
 _STATUS = {
@@ -352,7 +352,7 @@ class AsyncClient:
             except InvalidArgument as refusal:
                 if not str(refusal.details.get("field")).startswith("next"):
                     raise
-                self._next_refused_until = time.monotonic() + _REFUSED_FOR
+                self._next_refused_until = time.monotonic() + _UNSUPPORTED_RETRY_DELAY
             except (asyncio.CancelledError, KeyboardInterrupt, SystemExit):
                 await self._io.finish(self._release_claim(claim | {"max": 1}))
                 raise
@@ -406,10 +406,10 @@ class AsyncClient:
         """Release what a claim was granted whose response nobody waits for."""
         call = self._sessions.get().servers.call
         with suppress(QuorateError):
-            response = await call("POST", "/work/claim_batch", encoded(body), timeout=_TIDY_WITHIN)
+            response = await call("POST", "/work/claim_batch", encoded(body), timeout=_CLEANUP_TIMEOUT)
             for it in response["items"]:
                 token = {"work_id": it["work_id"], "token": it["token"]}
-                await call("POST", "/work/release", encoded(token), timeout=_TIDY_WITHIN)
+                await call("POST", "/work/release", encoded(token), timeout=_CLEANUP_TIMEOUT)
 
     async def jobs(
         self, *queues: str, types: Sequence[str] = (), lease: Seconds | None = None, **ability: Unpack[Ability]

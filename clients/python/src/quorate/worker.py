@@ -33,11 +33,11 @@ from .jobs import Ability, JobOptions, Seconds, milliseconds
 log = logging.getLogger("quorate")
 
 #: How long one claim waits for jobs, s.
-_CLAIM_WAITS = 20.0
+_CLAIM_WAIT = 20.0
 #: A worker prefetches this much work, s, and at most that many jobs.
 _PREFETCH_WINDOW, _PREFETCH_MAX = 0.02, 256
 #: A job that hasn't begun this long after its claim is requeued, s, so that other workers get it.
-_BEGINS_WITHIN = 0.4
+_START_TIMEOUT = 0.4
 #: A shorter lease may be a time limit, s, which a job would use up while it waits.
 _SHORT_LEASE = 2.0
 #: After a job that must not wait, a worker prefetches nothing until that many others have come in a row.
@@ -47,9 +47,9 @@ _OVERDUE_MAX = 8
 #: How many ends of jobs may be on their way to the queue.
 _REPORTS_MAX = 512
 #: The pause after a claim or a report that failed, s.
-_PAUSE = 1.0
+_RETRY_DELAY = 1.0
 #: How long a worker whose token is refused waits for another in its file, s. A token's name is free only once it is revoked.
-_REPLACED_WITHIN = 3.0
+_TOKEN_ROTATION_TIMEOUT = 3.0
 
 _current: ContextVar[Claimed | AsyncClaimed | None] = ContextVar("quorate_job", default=None)
 
@@ -175,7 +175,7 @@ class _Run:
         #: How long the function takes, s, smoothed.
         self._mean_duration = float("inf")
         #: How long jobs may wait for their beginning, s, and whether one has begun, or was too late, since the last claim.
-        self._patience, self._has_begun, self._was_late = _BEGINS_WITHIN, False, False
+        self._start_timeout, self._has_begun, self._was_late = _START_TIMEOUT, False, False
         #: For how many more jobs nothing is prefetched.
         self._prefetch_cooldown = 0
         self._pulse: asyncio.TimerHandle | None = None
@@ -238,7 +238,7 @@ class _Run:
             self._refused = token.current, time.monotonic()
             if token.file:
                 log.warning("the access token is refused: %s", refusal)
-        if self._refusal is None and not (token.file and time.monotonic() - self._refused[1] < _REPLACED_WITHIN):
+        if self._refusal is None and not (token.file and time.monotonic() - self._refused[1] < _TOKEN_ROTATION_TIMEOUT):
             self._refusal, self._is_stopping, self._has_given_up = refusal, True, True
             self._leave_all()
             self._wake.set()
@@ -346,10 +346,10 @@ class _Run:
     def _keep_claim(self) -> None:
         """Show the heartbeat process that the event loop runs, for as long as there are jobs that could block it."""
         self._pending_claim.renew(self._claim_deadline())
-        self._pulse = asyncio.get_running_loop().call_later(_BEGINS_WITHIN / 4, self._keep_claim) if self._under_way else None
+        self._pulse = asyncio.get_running_loop().call_later(_START_TIMEOUT / 4, self._keep_claim) if self._under_way else None
 
     def _claim_deadline(self) -> float:
-        return time.monotonic() + _BEGINS_WITHIN if self._under_way else float("inf")
+        return time.monotonic() + _START_TIMEOUT if self._under_way else float("inf")
 
     async def _take(self, claim: dict[str, Any], send_claim: Callable[[], Awaitable[list[dict[str, Any]]]]) -> None:
         """Make a claim that the heartbeat process knows of. Its jobs become ready, unless they can't wait for a slot."""
@@ -380,10 +380,10 @@ class _Run:
             return jobs
         # If something else than jobs keeps the event loop busy, no job would ever begin in time.
         is_starved = self._was_late and not self._has_begun
-        self._patience = self._patience * 2 if is_starved else _BEGINS_WITHIN
+        self._start_timeout = self._start_timeout * 2 if is_starved else _START_TIMEOUT
         self._has_begun = self._was_late = False
         now, limits = time.monotonic(), self._worker._limits
-        begins_by, held = now + self._patience, []
+        begins_by, held = now + self._start_timeout, []
         for job, slot in zip(jobs, self._leases.enter([job.token for job in jobs]), strict=True):
             job._slot, job._begins_by, job._loop = slot, begins_by, self._loop
             lease, runs_once = job._raw["lease_expires_in_ms"] / 1000, job._max_attempts == 1
@@ -405,7 +405,7 @@ class _Run:
         """Wait for jobs, through whatever happens to the servers."""
         claim = self._client._as_claim(self._worker._queues, **self._worker._claims) | {"max": most}
         try:
-            return await self._take(claim, lambda: self._client._claim(claim, _CLAIM_WAITS))
+            return await self._take(claim, lambda: self._client._claim(claim, _CLAIM_WAIT))
         except ApiError as error:
             if error.status == 401:
                 self._on_refusal(error)
@@ -415,14 +415,14 @@ class _Run:
                 raise
         except QuorateError as error:
             log.warning("no jobs for now: %s", error)
-        return await asyncio.sleep(_PAUSE)
+        return await asyncio.sleep(_RETRY_DELAY)
 
     async def _do(self, job: AsyncClaimed) -> None:
         """Have the function do a job, free its slot for another, and report what came of it."""
         begun = time.monotonic()
         if (outcome := await self._call(job)) is None:
             # It waited for a job that took long, and has been requeued.
-            self._mean_duration, self._was_late = max(self._mean_duration, _BEGINS_WITHIN), True
+            self._mean_duration, self._was_late = max(self._mean_duration, _START_TIMEOUT), True
             self.jobs_left += 1
             return
         result, error = outcome
@@ -564,7 +564,7 @@ class _Run:
                     error, result = (refusal, None) if error is None else (QuorateError(str(refusal)), None)
             except QuorateError as trouble:
                 log.warning("%s: the queue doesn't know yet what became of it: %s", job.id, trouble)
-            await asyncio.sleep(_PAUSE)
+            await asyncio.sleep(_RETRY_DELAY)
         return None
 
 

@@ -4,12 +4,12 @@ import { isIP, type Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 
 /** How long a connection to an address may take to stand, ms. Looking its name up has time of its own: 5 s if a name server is down. */
-const CONNECT_WITHIN = 1000;
+const CONNECT_TIMEOUT = 1000;
 /**
  * How long the TLS handshake may take after that, ms. Calls that wait open hundreds of connections at once, and with a short limit
  * a busy machine would begin them all again and again. A server that hangs is noticed earlier, by its health.
  */
-const HANDSHAKE_WITHIN = 10_000;
+const HANDSHAKE_TIMEOUT = 10_000;
 
 /** The host of a URL, without the brackets of an IPv6 address. */
 export function hostOf({ hostname }: URL): string {
@@ -23,13 +23,13 @@ export function whenConnected(socket: Socket, url: URL, onConnected: () => void)
     clearTimeout(late);
     late = setTimeout(() => socket.destroy(new Error(`no ${step} within ${ms} ms`)), ms);
   };
-  const begin = (): void => { allow(CONNECT_WITHIN, "connection"); };
+  const begin = (): void => { allow(CONNECT_TIMEOUT, "connection"); };
   // A name with several addresses has an attempt for each. Node doesn't announce the attempts before 20.12.
   if (isIP(hostOf(url)) > 0) begin();
   else socket.on("lookup", begin).on("connectionAttempt", begin);
   // With TLS nothing of the request has left before the handshake is over.
   const isSecure = socket instanceof TLSSocket;
-  if (isSecure) socket.once("connect", () => { allow(HANDSHAKE_WITHIN, "TLS handshake"); });
+  if (isSecure) socket.once("connect", () => { allow(HANDSHAKE_TIMEOUT, "TLS handshake"); });
   socket.once(isSecure ? "secureConnect" : "connect", () => {
     clearTimeout(late);
     onConnected();

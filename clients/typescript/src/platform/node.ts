@@ -19,7 +19,7 @@ import { isForeign, tokenOfEnvironment } from "./token.js";
 declare const HEARTBEAT_THREAD: string;
 
 /** How long a process that ends waits until its jobs have been requeued, ms. */
-const LEAVES_WITHIN = 5000;
+const EXIT_TIMEOUT = 5000;
 /** The server for tests that the children of `App.inline` inherit: none. The Python client has the same text. */
 const NO_SERVER = "no server";
 
@@ -67,7 +67,7 @@ export const platform: Platform = {
       if (thread === undefined) return;
       const left = new Int32Array(new SharedArrayBuffer(4));
       thread.postMessage({ left });
-      Atomics.wait(left, 0, 0, LEAVES_WITHIN);
+      Atomics.wait(left, 0, 0, EXIT_TIMEOUT);
     };
     let close = async (): Promise<void> => { await thread?.terminate(); };
     const useMainThread = (error: unknown): void => {

@@ -8,10 +8,10 @@ import { CURRENT_TOKEN } from "./platform.js";
 
 /** How long a function may block the process after its time limit, ms. */
 const GRACE = 3000;
-/** The pause between two looks, ms. */
-const LOOKS_EVERY = 250;
+/** The pause between two checks, ms. */
+const POLL_INTERVAL = 250;
 /** How long the blocked thread has to say which job it runs, ms. */
-const ANSWER_WITHIN = 1000;
+const RESPONSE_TIMEOUT = 1000;
 /** How many jobs are watched. Promises that never settle would pile up. */
 const WATCHED_MAX = 1000;
 
@@ -36,7 +36,7 @@ export class Overdue {
   async #watch(): Promise<void> {
     this.#isWatching = true;
     while (this.#jobs.some(({ lease }) => isRunning(lease))) {
-      await new Promise((resolve) => setTimeout(resolve, LOOKS_EVERY));
+      await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL));
       const blocker = await this.#blocker();
       if (blocker === undefined) continue;
       // `console` would need the blocked thread.
@@ -58,7 +58,7 @@ export class Overdue {
     const [now, blockedMs] = [performance.now(), this.#blockedMs()];
     // Without a response, only the circumstances tell: no other job runs, and the process has been blocked since the limit.
     const isBlocker = ({ lease, since }: { lease: Lease; since: number }): boolean =>
-      token === undefined ? !this.#hasOtherJobs() && now - blockedMs < since + 2 * LOOKS_EVERY : token === lease.token;
+      token === undefined ? !this.#hasOtherJobs() && now - blockedMs < since + 2 * POLL_INTERVAL : token === lease.token;
     return this.#jobs.find((job) => isRunning(job.lease) && Math.min(now - job.since, blockedMs) >= GRACE && isBlocker(job))?.lease;
   }
 }
@@ -76,7 +76,7 @@ async function currentToken(): Promise<number | undefined> {
     const session = new (await import("node:inspector")).Session();
     session.connectToMainThread();
     return await new Promise<number | undefined>((resolve) => {
-      setTimeout(resolve, ANSWER_WITHIN, undefined);
+      setTimeout(resolve, RESPONSE_TIMEOUT, undefined);
       session.post("Runtime.evaluate", { expression: `process[Symbol.for("${CURRENT_TOKEN}")]?.()` }, (error, response) => {
         resolve(error === null ? (response.result.value as number | undefined) : undefined);
       });

@@ -6,7 +6,7 @@ import { CURRENT_TOKEN, type Current, type Running } from "./platform.js";
 
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 /** `npm start` passes on Ctrl-C, which the terminal has sent already: within this, ms, another one is the same. */
-const ONE_SIGNAL_WITHIN = 300;
+const DEBOUNCE_WINDOW = 300;
 
 /** The job that the running code works on. */
 export const currentJob = new AsyncLocalStorage<Current>();
@@ -60,7 +60,7 @@ function onSignal(signal: NodeJS.Signals): void {
   if (signalled === undefined) {
     signalled = { by: signal, at: now };
     for (const worker of running) stop(worker, signal);
-  } else if (now - signalled.at > ONE_SIGNAL_WITHIN) void endBy(signal);
+  } else if (now - signalled.at > DEBOUNCE_WINDOW) void endBy(signal);
 }
 
 /** Requeues all jobs, and ends the process as the signal does where no worker runs. */
