@@ -8,7 +8,7 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-#: The processors by their numbers in the header of a Linux program.
+#: The CPU architectures by their numbers in the header of a Linux program.
 LINUX = {b"\x3e\x00": "x86_64", b"\xb7\x00": "aarch64"}
 #: The tags by the first bytes of a Mac program, with the oldest macOS that Rust builds for.
 MAC = {b"\xcf\xfa\xed\xfe\x0c\x00\x00\x01": "macosx_11_0_arm64", b"\xcf\xfa\xed\xfe\x07\x00\x00\x01": "macosx_10_12_x86_64"}
@@ -38,13 +38,15 @@ def platform_of(program: bytes) -> str | None:
     """Return the platform tags of a program, or `None` if it is of an unknown kind."""
     if not program.startswith(b"\x7fELF"):
         return MAC.get(program[:8])
-    if (processor := LINUX.get(program[18:20])) is None:
+    if (architecture := LINUX.get(program[18:20])) is None:
         return None
     # A program names the versions of glibc that it needs, and runs wherever that is as new as the newest of them.
     if needed := [(int(major), int(minor)) for major, minor in re.findall(rb"\0GLIBC_(\d+)\.(\d+)", program)]:
         major, minor = max(needed)
-        return f"manylinux_{major}_{minor}_{processor}"
+        return f"manylinux_{major}_{minor}_{architecture}"
     if b"/ld-musl-" in program[:4096]:
-        return f"musllinux_1_2_{processor}"
+        return f"musllinux_1_2_{architecture}"
     # It is static. The pip of Ubuntu 20.04 knows only the first of these.
-    return ".".join(f"{system}_{processor}" for system in ("manylinux2014", "manylinux_2_17", "musllinux_1_1", "musllinux_1_2"))
+    return ".".join(
+        f"{system}_{architecture}" for system in ("manylinux2014", "manylinux_2_17", "musllinux_1_1", "musllinux_1_2")
+    )

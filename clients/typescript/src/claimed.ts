@@ -11,7 +11,7 @@ import {
 import { newId } from "./ids.js";
 import { asSent, jobOf, type Job, type JobOptions, type Json, type RawJob, type State } from "./jobs.js";
 import { changeOf, resultOf } from "./json.js";
-import { amountOf, faultless, sharePauseOf } from "./names.js";
+import { amountOf, checkedJson, sharePauseOf } from "./names.js";
 import { withNote } from "./results.js";
 
 /** How long the end of a job waits for the heartbeater to report its last progress, ms. */
@@ -180,7 +180,7 @@ export class Claimed {
 
   /** Reports how far the job is: any JSON of up to 256 KiB. */
   progress(progress: unknown): void {
-    this.#client.keep({ progress: [this.token, faultless("progress", progress ?? null)] });
+    this.#client.keep({ progress: [this.token, checkedJson("progress", progress ?? null)] });
     this.#progress = progress ?? null;
   }
 

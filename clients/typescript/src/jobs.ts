@@ -1,6 +1,6 @@
 // Jobs as they are added, and as they stand.
 
-import { faultless, optionsOf, renamed } from "./names.js";
+import { checkedJson, optionsOf, renamed } from "./names.js";
 import { keyOf } from "./unique.js";
 
 /** Any JSON. */
@@ -129,13 +129,13 @@ export function asSent(payload: unknown, options: JobOptions): Record<string, un
   // Every add comes through here, so the usual job makes one object and copies none.
   const { dependsOn, backoff, unique } = options;
   const body = renamed(dependsOn === undefined ? options : { ...options, dependsOn: undefined }, NAMES, "a job");
-  body["payload"] = faultless("payload", payload ?? null);
+  body["payload"] = checkedJson("payload", payload ?? null);
   if (unique === true) body["unique"] = keyOf(body["payload"]);
   else if (unique === false) {
     delete body["unique"];
     delete body["on_duplicate"];
   }
-  if (dependsOn) body["depends_on"] = faultless("dependsOn", Array.from(dependsOn, (job) => (typeof job === "string" ? job : job.id)));
+  if (dependsOn) body["depends_on"] = checkedJson("dependsOn", Array.from(dependsOn, (job) => (typeof job === "string" ? job : job.id)));
   if (backoff) {
     const { initialMs: initial_ms, maxMs: max_ms, ...rest } = backoff;
     body["backoff"] = { ...rest, initial_ms, max_ms };

@@ -14,7 +14,7 @@ export function renamed(options: object, names: Record<string, string>, what: st
     if (name === undefined) {
       throw new TypeError(`${option} is no option of ${what}: these are ${Object.keys(names).join(", ")}`);
     }
-    body[name] = isDate(value) ? msOf(option, value) : faultless(option, value);
+    body[name] = isDate(value) ? msOf(option, value) : checkedJson(option, value);
   }
   return body;
 }
@@ -26,7 +26,7 @@ export function optionsOf(body: Record<string, unknown>, names: Record<string, s
 }
 
 /** A value that JSON keeps as it is. Throws for any other: it would go out as something else, or as nothing. */
-export function faultless(name: string, value: unknown): unknown {
+export function checkedJson(name: string, value: unknown): unknown {
   const flaw = flawOf(value);
   if (flaw !== undefined) throw new TypeError(`${name}${flaw}`);
   return value;

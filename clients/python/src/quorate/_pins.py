@@ -77,21 +77,21 @@ class Trust:
             return f"it speaks no TLS{why if token.pin else ''} ({error.reason})"
         code, clock = error.verify_code, time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime())
         if code in (_NOT_YET_VALID, _EXPIRED):
-            fault = "has expired" if code == _EXPIRED else "isn't valid yet"
+            problem = "has expired" if code == _EXPIRED else "isn't valid yet"
             if self.pin_for(token):
-                return f"this machine's clock is wrong: it says {clock}, when the cluster's certificate {fault}"
-            return f"its certificate {fault}, or this machine's clock is wrong: it says {clock}"
+                return f"this machine's clock is wrong: it says {clock}, when the cluster's certificate {problem}"
+            return f"its certificate {problem}, or this machine's clock is wrong: it says {clock}"
         if code in _OTHER_NAME:
             return f"{error.verify_message} Use a name that the certificate has, or add this one to it (--host-names)"
         if code != _SELF_SIGNED and code not in _UNKNOWN_ISSUER:
             return f"its certificate isn't accepted: {error.verify_message}"
         if self.pin_for(token):
             return f"its certificate isn't from the CA that the access token names. {PROXY_ADVICE}"
-        fault = "is self-signed" if code == _SELF_SIGNED else "isn't from a trusted CA, or comes without its intermediate CAs"
+        problem = "is self-signed" if code == _SELF_SIGNED else "isn't from a trusted CA, or comes without its intermediate CAs"
         trusted = "the system's CAs" if self.ca_file in (None, "system") else f"the CAs in {self.ca_file}"
         unset = ", or unset it if no proxy ends HTTPS" if token.pin else ""
         advice = f"Set ca_file (QUEUE_CA_FILE) to a file with the CA's certificate{unset}"
-        return f"its certificate {fault}; the client trusts {trusted}. {advice}"
+        return f"its certificate {problem}; the client trusts {trusted}. {advice}"
 
     def _name_advice(self, token: Secret) -> str:
         pin = self.pin_for(token)
@@ -112,14 +112,14 @@ def name_of(pin: str) -> str:
 
 def _read_authorities(ca_file: str) -> str:
     """Return the certificates (PEM) in the file of the setting `ca_file`. Raises `ValueError`."""
-    setting, fault = f"ca_file (QUEUE_CA_FILE): {shown_name(ca_file)}", "has no certificate (-----BEGIN CERTIFICATE-----)"
+    setting, problem = f"ca_file (QUEUE_CA_FILE): {shown_name(ca_file)}", "has no certificate (-----BEGIN CERTIFICATE-----)"
     try:
         authorities = "\n".join(_CERTIFICATE.findall(Path(ca_file).read_text(encoding="utf-8", errors="replace")))
     except OSError as error:
         # The error has the name, which may be a token.
-        authorities, fault = "", f"can't be read: {error.strerror}"
+        authorities, problem = "", f"can't be read: {error.strerror}"
     if not authorities:
-        raise ValueError(f"{setting} {fault}")
+        raise ValueError(f"{setting} {problem}")
     try:
         ssl.create_default_context(cadata=authorities)
     except ssl.SSLError as error:

@@ -144,7 +144,7 @@ class Processes:
             return
         if child.is_spawned and not child.has_app and self._outline is not None and code >= 0:
             if self._pickled is not None:
-                self._fork(child.trouble or f"one has ended with exit code {code} while it read the program")
+                self._fork(child.problem or f"one has ended with exit code {code} while it read the program")
             return
         lived = time.monotonic() - child.began_at
         self._backoff = min(max(self._backoff * 2, _BACKOFF_MIN), _BACKOFF_MAX) if lived < _STABLE_AFTER else 0.0
@@ -173,7 +173,7 @@ class _Child:
     ) -> None:
         self.is_spawned = isinstance(app, bytes)
         #: What it has said: whether it has found the app, why it hasn't, and the refusal that it has ended with.
-        self.has_app, self.trouble = False, ""
+        self.has_app, self.problem = False, ""
         self.refusal: NotPermitted | None = None
         #: Once it has done all the jobs that it may: when it is killed, because a leaked thread can keep it from ending.
         self.ends_by: float | None = None
@@ -245,7 +245,7 @@ def _work(
     except Exception as error:
         if outline is None or not isinstance(app, bytes):
             raise
-        status_pipe.send(("trouble", f"{type(error).__name__}: {error}"[:1000]))
+        status_pipe.send(("problem", f"{type(error).__name__}: {error}"[:1000]))
         sys.exit(1)
     status_pipe.send(("has_app", True))
     log_to_terminal()

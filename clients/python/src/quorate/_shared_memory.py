@@ -24,7 +24,7 @@ _JOBS_MAX, _RUNS_MAX = 1 << 16, 64
 #: The bytes of each run. A claim has at most 100 queues and 100 types, of 100 characters each.
 _RUN_BYTES = 64 << 10
 _BYTES = 8 * _JOBS_MAX + _RUNS_MAX * _RUN_BYTES
-#: How long after a deadline the heartbeat process acts, s: by then, a run state has reached every processor.
+#: How long after a deadline the heartbeat process acts, s: by then, a run state has reached every CPU.
 MARGIN = 0.02
 
 

@@ -543,9 +543,9 @@ class _Run:
             except StaleToken as stale:
                 log.warning("%s was given to another worker: %s", job.id, stale)
                 return None
-            except (TypeError, ValueError, RecursionError) as trouble:
+            except (TypeError, ValueError, RecursionError) as problem:
                 # The work is done all the same.
-                log.warning("%s: its result is kept as text, for it isn't JSON: %s", job.id, trouble)
+                log.warning("%s: its result is kept as text, for it isn't JSON: %s", job.id, problem)
                 result = text_of(result)
                 continue
             except TooLarge:
@@ -562,8 +562,8 @@ class _Run:
                 elif not refusal.retryable:
                     log.warning("%s: what became of it is refused: %s", job.id, refusal)
                     error, result = (refusal, None) if error is None else (QuorateError(str(refusal)), None)
-            except QuorateError as trouble:
-                log.warning("%s: the queue doesn't know yet what became of it: %s", job.id, trouble)
+            except QuorateError as problem:
+                log.warning("%s: the queue doesn't know yet what became of it: %s", job.id, problem)
             await asyncio.sleep(_RETRY_DELAY)
         return None
 

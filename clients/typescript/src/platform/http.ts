@@ -1,4 +1,4 @@
-// Requests in Node: its own HTTP client takes a tenth of the processor that `fetch` does.
+// Requests in Node: its own HTTP client takes a tenth of the CPU time that `fetch` does.
 
 import * as http from "node:http";
 import * as https from "node:https";

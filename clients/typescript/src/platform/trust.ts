@@ -105,7 +105,7 @@ export function connectionFailure(url: URL, error: NodeJS.ErrnoException, pin: s
 export async function distrust(url: URL, { code = "", message }: NodeJS.ErrnoException, pin: string | undefined): Promise<Misdirected> {
   // Node keeps nothing of the certificates that it refuses.
   const chain = await chainOf(url, pin === undefined ? hostOf(url) : nameOf(pin)).catch(() => []);
-  const because = (fault: string): Misdirected => new Misdirected(`${url.origin}: ${fault}`);
+  const because = (problem: string): Misdirected => new Misdirected(`${url.origin}: ${problem}`);
   if (pin !== undefined && chain.length > 0 && !chain.some(({ raw }) => pinOf(raw) === pin)) return because(withoutPin(chain));
   if (/NOT_YET_VALID|HAS_EXPIRED/.test(code)) return because(untimely(chain));
   if (/SELF_SIGNED|ISSUER|LEAF_SIGNATURE/.test(code)) {
@@ -121,8 +121,8 @@ function withoutPin(chain: X509Certificate[]): string {
   if (issuerOf(chain) === CLUSTER_CA) {
     return "the server isn't in the cluster that the access token belongs to, or the token is from an earlier cluster key";
   }
-  const fault = `its certificate is from ${issuerOf(chain)}, not from the cluster that the access token belongs to`;
-  return `${fault}. Does a proxy end HTTPS there? ${SET_CA_FILE}`;
+  const problem = `its certificate is from ${issuerOf(chain)}, not from the cluster that the access token belongs to`;
+  return `${problem}. Does a proxy end HTTPS there? ${SET_CA_FILE}`;
 }
 
 function untimely(chain: X509Certificate[]): string {
