@@ -5,7 +5,7 @@ import { platform } from "#platform";
 import { ApiError, needsNewerLog } from "./errors.js";
 
 /** What a server says of a request that it cannot take for one of its items. */
-const SPOILS = ["invalid_json", "invalid_argument", "payload_too_large"];
+const ITEM_ERROR_CODES = ["invalid_json", "invalid_argument", "payload_too_large"];
 /** The most items of one request. With more, each waits longer for the others than they save. */
 const ITEMS_MAX = 128;
 /** The most characters of one request, unless a single item is larger. A server takes 8 MiB. */
@@ -13,7 +13,7 @@ const LENGTH_MAX = 1 << 20;
 /** Requests that may be under way. While they are, the next one fills. */
 const IN_FLIGHT_MAX = 3;
 
-interface Waiting<Result> {
+interface PendingItem<Result> {
   item: string;
   key: string | undefined;
   resolve: (result: Result) => void;
@@ -21,9 +21,9 @@ interface Waiting<Result> {
 }
 
 /** Sends items in as few requests as their callers' pace allows, each as soon as it can go. */
-export class Batches<Result> {
+export class Batcher<Result> {
   readonly #send: (items: string[]) => Promise<(Result | Error)[]>;
-  #waiting: Waiting<Result>[] = [];
+  #waiting: PendingItem<Result>[] = [];
   /** The keys of the items that are under way. */
   readonly #keys = new Set<string>();
   #inFlight = 0;
@@ -61,11 +61,11 @@ export class Batches<Result> {
       }
       if (count === 0) return;
       for (const key of keys) this.#keys.add(key);
-      void this.#carry(this.#waiting.splice(0, count), keys);
+      void this.#flush(this.#waiting.splice(0, count), keys);
     }
   }
 
-  async #carry(batch: Waiting<Result>[], keys: string[] = []): Promise<void> {
+  async #flush(batch: PendingItem<Result>[], keys: string[] = []): Promise<void> {
     this.#inFlight += 1;
     try {
       const results = await this.#send(batch.map(({ item }) => item));
@@ -75,10 +75,10 @@ export class Batches<Result> {
         else resolve(result);
       });
     } catch (error) {
-      if (batch.length > 1 && error instanceof ApiError && (SPOILS.includes(error.code) || needsNewerLog(error))) {
+      if (batch.length > 1 && error instanceof ApiError && (ITEM_ERROR_CODES.includes(error.code) || needsNewerLog(error))) {
         // One of them spoils the request for all. Halves find it, and the others get through.
-        await this.#carry(batch.splice(0, batch.length / 2));
-        await this.#carry(batch);
+        await this.#flush(batch.splice(0, batch.length / 2));
+        await this.#flush(batch);
         return;
       }
       for (const { reject } of batch) reject(error);

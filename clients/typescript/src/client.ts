@@ -3,7 +3,7 @@
 import { platform } from "#platform";
 
 import { Added, type WaitOptions } from "./added.js";
-import { Batches } from "./batches.js";
+import { Batcher } from "./batches.js";
 import { asChanges, type JobChanges } from "./changes.js";
 import { Claimed } from "./claimed.js";
 import { asClaim, type ClaimOptions, type NextOptions } from "./claims.js";
@@ -74,8 +74,8 @@ export class Client {
   /** Says something in the log. For `Claimed`. */
   readonly warn: (message: string) => void;
   readonly #servers: Servers;
-  readonly #adds: Batches<Record<string, unknown>>;
-  readonly #completes: Batches<Record<string, unknown>>;
+  readonly #adds: Batcher<Record<string, unknown>>;
+  readonly #completes: Batcher<Record<string, unknown>>;
   readonly #held = new Map<number, Claimed>();
   /** What has ended, and the heartbeater doesn't know of yet. */
   readonly #gone: number[] = [];
@@ -86,8 +86,8 @@ export class Client {
     this.#servers = new Servers(addresses, { accessToken, caFile }, timeoutMs, patienceMs);
     this.nodeId = nodeId ?? `${platform.host()}-${newId().slice(-6)}`;
     this.warn = onWarning ?? ((message) => { console.warn(message); });
-    this.#adds = new Batches((items) => this.#send("/work/add_batch", `"atomic":false,`, items));
-    this.#completes = new Batches((items) => this.#send("/work/complete_batch", "", items));
+    this.#adds = new Batcher((items) => this.#send("/work/add_batch", `"atomic":false,`, items));
+    this.#completes = new Batcher((items) => this.#send("/work/complete_batch", "", items));
   }
 
   /** Ends what it keeps running. Jobs that it still holds go to others when their leases end. */

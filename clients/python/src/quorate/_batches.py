@@ -19,18 +19,18 @@ BYTES_MAX = 4 << 20
 _IN_FLIGHT_MAX = 3
 
 T = TypeVar("T")
-Outcome = dict[str, Any] | Exception
-Send = Callable[[Sequence[bytes]], Awaitable[Sequence[Outcome]]]
+ItemResult = dict[str, Any] | Exception
+SendBatch = Callable[[Sequence[bytes]], Awaitable[Sequence[ItemResult]]]
 
 
-class Batches(Protocol):
+class Batcher(Protocol):
     """Sends items in as few requests as their callers' pace allows, each as soon as it can go."""
 
     async def put(self, item: bytes) -> dict[str, Any]:
         """Send an item with the next request, and return the response to it. Raises its error."""
 
 
-async def outcomes(send: Send, items: Sequence[bytes]) -> Sequence[Outcome]:
+async def send_bisecting(send: SendBatch, items: Sequence[bytes]) -> Sequence[ItemResult]:
     """Send items in one request, and return what became of each."""
     try:
         return await send(items)
@@ -39,7 +39,7 @@ async def outcomes(send: Send, items: Sequence[bytes]) -> Sequence[Outcome]:
             return [error] * len(items)  # Each caller gets it.
         # One of them spoils the request for all. Halves find it, and the others get through.
         half = len(items) // 2
-        return [*await outcomes(send, items[:half]), *await outcomes(send, items[half:])]
+        return [*await send_bisecting(send, items[:half]), *await send_bisecting(send, items[half:])]
 
 
 def _take(waiting: deque[tuple[bytes, T]]) -> list[tuple[bytes, T]]:
@@ -52,10 +52,10 @@ def _take(waiting: deque[tuple[bytes, T]]) -> list[tuple[bytes, T]]:
     return batch
 
 
-class LoopingBatches:
+class AsyncBatcher:
     """For the tasks of one event loop."""
 
-    def __init__(self, send: Send) -> None:
+    def __init__(self, send: SendBatch) -> None:
         self._send = send
         self._waiting: deque[tuple[bytes, asyncio.Future[dict[str, Any]]]] = deque()
         self._in_flight: set[asyncio.Task[None]] = set()
@@ -77,7 +77,7 @@ class LoopingBatches:
         while self._waiting and len(self._in_flight) < _IN_FLIGHT_MAX:
             # A caller that was cancelled has gone, and its item was never sent.
             if batch := [it for it in _take(self._waiting) if not it[1].cancelled()]:
-                task = asyncio.get_running_loop().create_task(self._carry(batch))
+                task = asyncio.get_running_loop().create_task(self._flush(batch))
                 self._in_flight.add(task)
                 task.add_done_callback(self._end)
 
@@ -85,9 +85,9 @@ class LoopingBatches:
         self._in_flight.discard(task)
         self._begin()
 
-    async def _carry(self, batch: list[tuple[bytes, asyncio.Future[dict[str, Any]]]]) -> None:
+    async def _flush(self, batch: list[tuple[bytes, asyncio.Future[dict[str, Any]]]]) -> None:
         try:
-            results = await outcomes(self._send, [item for item, _ in batch])
+            results = await send_bisecting(self._send, [item for item, _ in batch])
         except BaseException:
             for _, future in batch:
                 future.cancel()
@@ -101,20 +101,20 @@ class LoopingBatches:
                 future.set_result(outcome)
 
 
-class BlockingBatches:
+class BlockingBatcher:
     """For threads. One that waits sends for the others: there is no thread for it."""
 
-    def __init__(self, send: Send) -> None:
+    def __init__(self, send: SendBatch) -> None:
         self._send = send
         # A signal's handler may call while its own thread is within.
         self._lock = threading.RLock()
         # Each caller has a queue of its own: it gets the outcome of its item there, or `None`: it is to send the next request.
-        self._waiting: deque[tuple[bytes, queue.SimpleQueue[Outcome | None]]] = deque()
+        self._waiting: deque[tuple[bytes, queue.SimpleQueue[ItemResult | None]]] = deque()
         self._in_flight = 0
 
     async def put(self, item: bytes) -> dict[str, Any]:
         """Send an item with the next request."""
-        inbox: queue.SimpleQueue[Outcome | None] = queue.SimpleQueue()
+        inbox: queue.SimpleQueue[ItemResult | None] = queue.SimpleQueue()
         with self._lock:
             self._waiting.append((item, inbox))
             if self._in_flight < _IN_FLIGHT_MAX:
@@ -122,7 +122,7 @@ class BlockingBatches:
                 inbox.put(None)
         try:
             while (outcome := inbox.get()) is None:
-                await self._carry()
+                await self._flush()
         except BaseException:
             # Interrupted: the others must not wait for this thread.
             with self._lock:
@@ -135,11 +135,11 @@ class BlockingBatches:
             raise outcome
         return outcome
 
-    async def _carry(self) -> None:
+    async def _flush(self) -> None:
         with self._lock:
             batch = _take(self._waiting)
         try:
-            results = await outcomes(self._send, [item for item, _ in batch]) if batch else []
+            results = await send_bisecting(self._send, [item for item, _ in batch]) if batch else []
         except BaseException:
             # Each item has an identity, so that another thread may send it again.
             with self._lock:

@@ -13,7 +13,7 @@ from types import TracebackType
 from typing import Any, Self, Unpack
 from urllib.parse import quote
 
-from ._batches import BYTES_MAX, Batches, BlockingBatches, LoopingBatches, Outcome, outcomes
+from ._batches import BYTES_MAX, AsyncBatcher, Batcher, BlockingBatcher, ItemResult, send_bisecting
 from ._handles import AsyncAdded, AsyncClaimed
 from ._ids import new_id
 from ._io import IO, Blocking, Looping
@@ -56,16 +56,16 @@ class Session:
 
     def __init__(self, settings: Settings, io: IO) -> None:
         self.servers = Servers(settings, io)
-        make = LoopingBatches if io.by_loop else BlockingBatches
-        self.adds: Batches = make(self.send_adds)
-        self.completes: Batches = make(lambda items: self._send("/work/complete_batch", b"", items))
+        make = AsyncBatcher if io.by_loop else BlockingBatcher
+        self.adds: Batcher = make(self.send_adds)
+        self.completes: Batcher = make(lambda items: self._send("/work/complete_batch", b"", items))
         self.close = self.servers.close
 
-    async def send_adds(self, items: Sequence[bytes]) -> Sequence[Outcome]:
+    async def send_adds(self, items: Sequence[bytes]) -> Sequence[ItemResult]:
         """Add jobs in one request; each has its own response."""
         return await self._send("/work/add_batch", b'"atomic":false,', items)
 
-    async def _send(self, path: str, head: bytes, items: Sequence[bytes]) -> Sequence[Outcome]:
+    async def _send(self, path: str, head: bytes, items: Sequence[bytes]) -> Sequence[ItemResult]:
         response = await self.servers.call("POST", path, b"{" + head + b'"items":[' + b",".join(items) + b"]}")
         return [_refusal(index, item) if "code" in item else item for index, item in enumerate(response["items"])]
 
@@ -161,7 +161,7 @@ class AsyncClient:
         items: list[bytes] = []
 
         async def send() -> None:
-            for _, outcome in zip(items, await outcomes(self._sessions.get().send_adds, items), strict=True):
+            for _, outcome in zip(items, await send_bisecting(self._sessions.get().send_adds, items), strict=True):
                 if isinstance(outcome, Exception):
                     raise outcome
                 added.append(AsyncAdded(self, outcome["work_id"], is_duplicate=bool(outcome.get("duplicate"))))
