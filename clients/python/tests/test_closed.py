@@ -66,7 +66,7 @@ def test_leases_are_kept_over_tls(closed, authority, client):
 def test_an_open_cluster_requires_no_token(tmp_path, monkeypatch):
     with Server(tmp_path, is_closed=False) as server:
         with monkeypatch.context() as at_once:
-            at_once.setattr(quorate._io.Blocking, "sleep", lambda *_: pytest.fail("the call is tried again"))
+            at_once.setattr(quorate._io.BlockingIO, "sleep", lambda *_: pytest.fail("the call is tried again"))
             with pytest.raises(quorate.Unreachable, match=r"speaks no TLS, which a q1_ token requires\. Does the server have"):
                 quorate.Client(server.address, patience=30).add(1)
             with pytest.raises(quorate.Unreachable, match="speaks no TLS"):

@@ -90,14 +90,14 @@ def test_tasks_leave_a_server_that_hangs_together(server, monkeypatch):
 # Claim: it ends as cancelled, and the second connection isn't mistaken for the first.
 def test_a_claim_may_be_cancelled_during_its_handshake(server, monkeypatch):
     async def cancel():
-        made = quorate._io._LoopingConnection.connection_made
+        made = quorate._io._EventLoopConnection.connection_made
         claim = asyncio.create_task(quorate.AsyncClient(server.address, ca_file=server.authority()).claim("none", wait=20))
 
         def cancel_once(*given):
             made(*given)
             return claim.cancelling() or claim.cancel()
 
-        monkeypatch.setattr(quorate._io._LoopingConnection, "connection_made", cancel_once)
+        monkeypatch.setattr(quorate._io._EventLoopConnection, "connection_made", cancel_once)
         await claim
 
     with pytest.raises(asyncio.CancelledError):

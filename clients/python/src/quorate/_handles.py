@@ -12,7 +12,7 @@ from typing import Any, Protocol, Self
 
 from ._failures import described, failure
 from ._ids import new_id
-from ._io import IO
+from ._io import IOBackend
 from ._json import encoded
 from ._leases import Leases
 from ._results import with_note
@@ -30,7 +30,7 @@ class Caller(Protocol):
     """What a job needs of its `AsyncClient`."""
 
     _servers: Settings
-    _io: IO
+    _io: IOBackend
 
     async def call(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Make any call of the HTTP API."""

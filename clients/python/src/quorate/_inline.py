@@ -106,7 +106,7 @@ class InlineClient(AsyncClient):
         context = copy_context()
         context.run(_current.set, job if is_async else Claimed(job))
         if is_async:
-            job._client = self._looping()
+            job._client = self._for_event_loop()
             if self._io.by_loop:
                 return await asyncio.create_task(_within_limit(function, job), context=context)
             return context.run(finish, lambda: _within_limit(function, job))

@@ -1,4 +1,4 @@
-"""How a client waits: `Blocking` in its thread, `Looping` on the event loop that runs.
+"""How a client waits: `BlockingIO` in its thread, `EventLoopIO` on the event loop that runs.
 
 Everything else of the client is written once, as coroutines. A blocking client runs them with `run`, and none of them ever
 waits for an event loop: so it needs no thread of its own, and works after a `fork`, under gevent, inside `async` functions
@@ -33,7 +33,7 @@ class Address(NamedTuple):
     sockaddr: Any
 
 
-class Tls(NamedTuple):
+class TlsOptions(NamedTuple):
     """How a connection is encrypted."""
 
     context: ssl.SSLContext
@@ -60,7 +60,7 @@ class Connection(Protocol):
         """End it; a response that is under way is lost."""
 
 
-class IO(Protocol):
+class IOBackend(Protocol):
     """What a client needs of its surroundings."""
 
     #: Whether each event loop needs connections of its own.
@@ -69,7 +69,7 @@ class IO(Protocol):
     async def look_up(self, host: str, port: int) -> list[Address]:
         """Return the addresses of a name. Raises `OSError`."""
 
-    async def connect(self, address: Address, timeout: float, tls: Tls | None) -> Connection:
+    async def connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
         """Connect within that many seconds. Raises `OSError`, such as `TimeoutError`, `NoHandshake` and `ssl.SSLError`."""
 
     async def sleep(self, seconds: float) -> None:
@@ -131,7 +131,7 @@ def _handshake() -> Iterator[None]:
         raise NoHandshake("it closed the connection during the TLS handshake") from None
 
 
-class Blocking:
+class BlockingIO:
     """Waits in the thread of the caller."""
 
     by_loop = False
@@ -140,7 +140,7 @@ class Blocking:
         """Return the addresses of a name."""
         return _addresses(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
 
-    async def connect(self, address: Address, timeout: float, tls: Tls | None) -> Connection:
+    async def connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
         """Connect, and agree on encryption."""
         sock = socket.socket(address.family, socket.SOCK_STREAM)
         try:
@@ -215,7 +215,7 @@ def _is_readable(sock: socket.socket) -> bool:
     return bool(select.select([sock], [], [], 0)[0])
 
 
-class Looping:
+class EventLoopIO:
     """Waits on the event loop that runs."""
 
     by_loop = True
@@ -231,7 +231,7 @@ class Looping:
         # The interpreter is ending, and gives loops no more threads.
         return _addresses(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
 
-    async def connect(self, address: Address, timeout: float, tls: Tls | None) -> Connection:
+    async def connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
         """Connect, and agree on encryption."""
         loop = asyncio.get_running_loop()
         # asyncio sends small pieces at once only if the socket says that it is TCP.
@@ -245,12 +245,12 @@ class Looping:
             raise
         # From here on the loop closes the socket. If this did too, the loop would mistake the next socket for this one.
         if tls is None:
-            _, connection = await loop.create_connection(_LoopingConnection, sock=sock)
+            _, connection = await loop.create_connection(_EventLoopConnection, sock=sock)
         else:
             with _handshake():
                 async with asyncio.timeout(tls.timeout):
                     _, connection = await loop.create_connection(
-                        _LoopingConnection, sock=sock, ssl=tls.context, server_hostname=tls.name
+                        _EventLoopConnection, sock=sock, ssl=tls.context, server_hostname=tls.name
                     )
         return connection
 
@@ -263,7 +263,7 @@ class Looping:
         await asyncio.shield(coroutine)
 
 
-class _LoopingConnection(asyncio.Protocol):
+class _EventLoopConnection(asyncio.Protocol):
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._transport: Any = None

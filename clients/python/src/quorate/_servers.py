@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 from . import _pins, _testing
 from ._http import NoHandshake, Request, Response, WrongAddress
-from ._io import IO, Connection, Tls
+from ._io import Connection, IOBackend, TlsOptions
 from ._pins import Trust
 from ._token import HIDDEN, REFUSALS, AccessToken, Secret, without_tokens
 from .errors import ApiError, OutcomeUnknown, QuorateError, Unreachable, api_error
@@ -118,7 +118,7 @@ class _Server:
         self._connecting = asyncio.Semaphore(_CONNECTS_MAX) if by_loop else nullcontext()
         self._fetching = asyncio.Lock() if by_loop else nullcontext()
 
-    async def connect(self, io: IO, token: Secret, handshake_timeout: float) -> Connection:
+    async def connect(self, io: IOBackend, token: Secret, handshake_timeout: float) -> Connection:
         """Return an open connection that may carry this token. Raises `OSError`."""
         pin, asked_at = self._trust.pin_for(token), time.monotonic()
         if pin and pin not in self._trust.authorities:
@@ -180,17 +180,17 @@ class _Server:
             self._failure = time.monotonic(), token.pin, copy(failed)
             raise
 
-    def _tls(self, token: Secret, timeout: float) -> Tls | None:
+    def _tls(self, token: Secret, timeout: float) -> TlsOptions | None:
         if not (self._is_https or token.pin):
             return None
         pin = self._trust.pin_for(token)
         if pin not in self._contexts:
             self._contexts[pin] = self._trust.context(pin)
-        return Tls(self._contexts[pin], _pins.name_of(pin) if pin else self.host, timeout)
+        return TlsOptions(self._contexts[pin], _pins.name_of(pin) if pin else self.host, timeout)
 
-    async def _fetch_authority(self, io: IO, pin: str, timeout: float) -> None:
+    async def _fetch_authority(self, io: IOBackend, pin: str, timeout: float) -> None:
         """Fetch the certificate of the cluster that the access token belongs to."""
-        connection = await self._open(io, Tls(_pins.unverified(), _pins.name_of(pin), timeout))
+        connection = await self._open(io, TlsOptions(_pins.unverified(), _pins.name_of(pin), timeout))
         try:
             connection.send_request(self.request("GET", _pins.PATH, None))
             response = await connection.read_response(timeout)
@@ -214,7 +214,7 @@ class _Server:
             f"{self.url} doesn't send the cluster's CA: {message}. {self.prefix_advice(response) or _pins.PROXY_ADVICE}"
         )
 
-    async def _open(self, io: IO, tls: Tls | None) -> Connection:
+    async def _open(self, io: IOBackend, tls: TlsOptions | None) -> Connection:
         addresses = await io.look_up(self.host, self.port)
         error: OSError = ConnectionError(f"{self.host} has no address")
         for timeout in (_FIRST_CONNECT_TIMEOUT, _CONNECT_TIMEOUT) if len(addresses) > 1 else (_CONNECT_TIMEOUT,):
@@ -233,7 +233,7 @@ class _Server:
 class Servers:
     """Carries the calls of one process and event loop to a server that responds."""
 
-    def __init__(self, settings: Settings, io: IO) -> None:
+    def __init__(self, settings: Settings, io: IOBackend) -> None:
         self._servers = [_Server(url, settings.trust, by_loop=io.by_loop) for url in settings.urls]
         self._settings, self._io = settings, io
         self._preferred = 0

@@ -16,7 +16,7 @@ from urllib.parse import quote
 from ._batches import BYTES_MAX, AsyncBatcher, Batcher, BlockingBatcher, ItemResult, send_bisecting
 from ._handles import AsyncAdded, AsyncClaimed
 from ._ids import new_id
-from ._io import IO, Blocking, Looping
+from ._io import BlockingIO, EventLoopIO, IOBackend
 from ._json import encoded
 from ._leases import Leases
 from ._owner import Owner
@@ -54,7 +54,7 @@ _STATUS = {
 class Session:
     """What a client has in one process and event loop: connections, and requests that fill."""
 
-    def __init__(self, settings: Settings, io: IO) -> None:
+    def __init__(self, settings: Settings, io: IOBackend) -> None:
         self.servers = Servers(settings, io)
         make = AsyncBatcher if io.by_loop else BlockingBatcher
         self.adds: Batcher = make(self.send_adds)
@@ -100,21 +100,21 @@ class AsyncClient:
         self._next_refused_until = 0.0
         #: Taken for good by the first call that warns that the cluster can't pause shares.
         self._pause_warning = threading.Lock()
-        self._wait_with(Looping())
+        self._wait_with(EventLoopIO())
 
-    def _wait_with(self, io: IO) -> None:
+    def _wait_with(self, io: IOBackend) -> None:
         settings = self._servers
         self._io, self._sessions = io, Owner(lambda: Session(settings.in_force(), io), by_loop=io.by_loop)
 
     def _blocking(self) -> AsyncClient:
         """Return this client for threads: none of its calls waits for an event loop. Both hold the same jobs."""
-        return self._twin(Blocking())
+        return self._twin(BlockingIO())
 
-    def _looping(self) -> AsyncClient:
+    def _for_event_loop(self) -> AsyncClient:
         """Return this client for event loops."""
-        return self._twin(Looping())
+        return self._twin(EventLoopIO())
 
-    def _twin(self, io: IO) -> AsyncClient:
+    def _twin(self, io: IOBackend) -> AsyncClient:
         twin = object.__new__(type(self))
         twin.__dict__ |= self.__dict__
         twin._wait_with(io)

@@ -245,7 +245,7 @@ def _wait_for(job: AsyncClaimed, begun: Awaitable[Any]) -> Any:
 
     async def go_on() -> Any:
         _current.set(job)
-        job._client = blocking._looping()
+        job._client = blocking._for_event_loop()
         return await outcome(begun)
 
     blocking = cast(AsyncClient, job._client)

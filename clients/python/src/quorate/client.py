@@ -184,7 +184,7 @@ class Client:
         """Return all these jobs once they have ended, in their order, and show a bar if asked to."""
         ids = [job if isinstance(job, str) else job.id for job in jobs]
         # Many calls that wait at a time: an event loop for the length of this one does that best, in a thread of its own.
-        return in_a_loop(lambda: self._client._looping().wait_all(ids, progress=progress))
+        return in_a_loop(lambda: self._client._for_event_loop().wait_all(ids, progress=progress))
 
     def why(self, id: str) -> list[str]:
         """Return what keeps a job from a worker, in words."""
