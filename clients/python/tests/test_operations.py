@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import quorate
-from quorate._servers import Servers
+from quorate._servers import ServerPool
 
 
 def fail(client, queue, *errors):
@@ -127,7 +127,7 @@ def test_a_bad_schedule_is_refused(client):
 
 # Situation: the response to each request is lost once. Claim: nothing is done twice, and what was done is told all the same.
 def test_a_lost_answer_changes_nothing(client, monkeypatch):
-    ask, lost = Servers._request, set()
+    ask, lost = ServerPool._request, set()
 
     async def lose(self, server, connection, token, request, deadline):
         answer = await ask(self, server, connection, token, request, deadline)
@@ -137,7 +137,7 @@ def test_a_lost_answer_changes_nothing(client, monkeypatch):
         return answer
 
     fail(client, "lost", "a", "b")
-    monkeypatch.setattr(Servers, "_request", lose)
+    monkeypatch.setattr(ServerPool, "_request", lose)
     assert client.retry_all(queue="lost") == 2
     assert client.change_all({"priority": 1}, queue="lost") == 2
     client.set_schedule("lost", cron="@yearly", queue="lost")

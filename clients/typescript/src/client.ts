@@ -18,7 +18,7 @@ import { amountOf, partOf, renamed } from "./names.js";
 import type { HeartbeaterHandle } from "./platform/platform.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
 import { masked } from "./secrets.js";
-import { Servers, type CallOptions } from "./servers.js";
+import { ServerPool, type CallOptions } from "./servers.js";
 import { Turns } from "./turns.js";
 
 /** How long one request waits for a job, or for the end of one, ms: the servers' longest. */
@@ -73,7 +73,7 @@ export class Client {
   readonly nodeId: string;
   /** Says something in the log. For `Claimed`. */
   readonly warn: (message: string) => void;
-  readonly #servers: Servers;
+  readonly #servers: ServerPool;
   readonly #adds: Batcher<Record<string, unknown>>;
   readonly #completes: Batcher<Record<string, unknown>>;
   readonly #held = new Map<number, Claimed>();
@@ -83,7 +83,7 @@ export class Client {
 
   constructor(options: ClientOptions = {}) {
     const { addresses, accessToken, caFile, timeoutMs = 30_000, patienceMs = 3000, nodeId, onWarning } = options;
-    this.#servers = new Servers(addresses, { accessToken, caFile }, timeoutMs, patienceMs);
+    this.#servers = new ServerPool(addresses, { accessToken, caFile }, timeoutMs, patienceMs);
     this.nodeId = nodeId ?? `${platform.host()}-${newId().slice(-6)}`;
     this.warn = onWarning ?? ((message) => { console.warn(message); });
     this.#adds = new Batcher((items) => this.#send("/work/add_batch", `"atomic":false,`, items));
@@ -359,7 +359,7 @@ export class Client {
   }
 
   /** Its servers, or the one for tests. The jobs of the others are lost then. */
-  get #target(): Servers {
+  get #target(): ServerPool {
     if (this.#servers.turnToTests()) {
       for (const job of this.#held.values()) job.lose("lost");
       void this.close();

@@ -6,7 +6,7 @@ import { platform } from "#platform";
 
 import { ApiError, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
 import { amountOf } from "./names.js";
-import { isToken, Misdirected, NotSent, type Access, type HttpResponse } from "./platform/platform.js";
+import { isToken, WrongServerError, NotSentError, type AccessSettings, type HttpResponse } from "./platform/platform.js";
 import { noteRounded } from "./rounded.js";
 import { hasSecret, masked } from "./secrets.js";
 
@@ -29,7 +29,7 @@ interface Server {
 }
 
 /** What a client was given of its access; the rest is in the environment. */
-interface Given {
+interface AccessOptions {
   accessToken?: string | undefined;
   caFile?: string | undefined;
 }
@@ -44,8 +44,8 @@ export interface CallOptions {
 
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
-export class Servers {
-  access: Access;
+export class ServerPool {
+  access: AccessSettings;
   /** Whether a server for tests has taken the place of the given ones. */
   isForTests = false;
   #servers: Server[];
@@ -53,7 +53,7 @@ export class Servers {
   readonly #patienceMs: number;
   #preferred = 0;
 
-  constructor(addresses: string | string[] | undefined, given: Given, timeoutMs: number, patienceMs: number) {
+  constructor(addresses: string | string[] | undefined, given: AccessOptions, timeoutMs: number, patienceMs: number) {
     const named = addresses ?? platform.addresses();
     const listed = (typeof named === "string" ? named.split(",") : named).map((address) => address.trim()).filter(Boolean);
     if (listed.length === 0) throw new TypeError("a client needs the address of a server: in `addresses`, or in QUEUE_ADDR");
@@ -88,7 +88,7 @@ export class Servers {
     const begun = performance.now();
     const deadline = begun + this.#timeoutMs + waitsMs;
     let [wasSent, wasReached, wait] = [false, false, BACKOFF_MIN];
-    const misdirected = new Set<Server>();
+    const wrongServers = new Set<Server>();
     let last: unknown;
     for (;;) {
       signal?.throwIfAborted();
@@ -114,15 +114,15 @@ export class Servers {
         if (isStopping) server.failedAt = performance.now();
         wait = Math.max(wait, Number(error.details["retry_after_ms"] ?? 0));
       } catch (error) {
-        if (error instanceof NotSent) signal?.throwIfAborted();
+        if (error instanceof NotSentError) signal?.throwIfAborted();
         if (error instanceof QuorateError || signal?.aborted) throw error;
         last = error;
         server.failedAt = performance.now();
-        if (error instanceof Misdirected) misdirected.add(server);
-        else if (!(error instanceof NotSent)) wasSent = wasReached = true;
+        if (error instanceof WrongServerError) wrongServers.add(server);
+        else if (!(error instanceof NotSentError)) wasSent = wasReached = true;
       }
       const limit = wasReached ? deadline : Math.min(deadline, begun + this.#patienceMs);
-      const isHopeless = misdirected.size === this.#servers.length;
+      const isHopeless = wrongServers.size === this.#servers.length;
       if (isHopeless || performance.now() + wait > limit) throw this.#failure(last, wasSent);
       if (!isStopping || !this.#hasAnother(server)) await pause(wait);
       wait = Math.min(wait * 2, BACKOFF_MAX);
@@ -216,7 +216,7 @@ function baseUrl(address: string): string {
   return url.href.replace(/\/+$/, "");
 }
 
-function parse({ status, body }: HttpResponse, server: Server, { accessToken }: Access): Record<string, unknown> {
+function parse({ status, body }: HttpResponse, server: Server, { accessToken }: AccessSettings): Record<string, unknown> {
   let parsed: unknown;
   try {
     parsed = JSON.parse(body);

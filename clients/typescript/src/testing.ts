@@ -14,7 +14,7 @@ const START_TIMEOUT = 20_000;
 /** Connections get their ports from here on. */
 const PORT_END = 32_766;
 /** The settings that could make the server a part of a real cluster. */
-const OF_A_CLUSTER = ["QUEUE_CONFIG", "QUEUE_CLUSTER", "QUEUE_JOIN", "QUEUE_BOOTSTRAP_EXPECT", "QUEUE_PEER_ADVERTISE"];
+const CLUSTER_VARIABLES = ["QUEUE_CONFIG", "QUEUE_CLUSTER", "QUEUE_JOIN", "QUEUE_BOOTSTRAP_EXPECT", "QUEUE_PEER_ADVERTISE"];
 
 /** An empty server that tests have for themselves. */
 export interface TestServer {
@@ -44,7 +44,7 @@ export async function startServer(): Promise<TestServer> {
   const output = openSync(log, "w");
   const program = process.env["QUEUE_BIN"] ?? "queue";
   const words = ["serve", "--node-id", "test", "--data-dir", join(folder, "data"), ...where];
-  const env = { ...process.env, ...Object.fromEntries(OF_A_CLUSTER.map((name) => [name, undefined])) };
+  const env = { ...process.env, ...Object.fromEntries(CLUSTER_VARIABLES.map((name) => [name, undefined])) };
   const server = spawn(program, words, { stdio: ["ignore", output, output], env });
   closeSync(output);
   let failure: string | undefined;

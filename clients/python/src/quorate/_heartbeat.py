@@ -34,7 +34,7 @@ from typing import IO, Any
 from urllib.parse import quote
 
 from ._heartbeat_connection import ConnectionSettings, HeartbeatConnection
-from ._pins import Trust
+from ._pins import TrustStore
 from ._shared_memory import MARGIN, SharedRunStates
 from ._token import AccessToken
 
@@ -445,7 +445,7 @@ def main(commands: IO[bytes], events: IO[bytes], shared: SharedRunStates | None 
     """Keep leases until the commands end, or the process that gives them. Within that process, it gets `shared` itself."""
     first = json.loads(commands.readline())
     parent, given = first["parent"], first["access"]
-    access = ConnectionSettings(given["servers"], AccessToken(*given["token"]), Trust(*given["trust"]))
+    access = ConnectionSettings(given["servers"], AccessToken(*given["token"]), TrustStore(*given["trust"]))
     heartbeater = Heartbeater(access, first["node_id"], events, shared or SharedRunStates(first["shared"]), parent)
 
     def read() -> None:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
-from ._pins import PATH, Trust, name_of, unverified
+from ._pins import PATH, TrustStore, name_of, unverified
 from ._token import REFUSALS, AccessToken
 
 #: How long a server has for its response, s.
@@ -24,7 +24,7 @@ class ConnectionSettings:
     servers: list[str]
     #: The heartbeat process reads the token's file and fetches a CA by itself, because its client may be computing.
     token: AccessToken
-    trust: Trust
+    trust: TrustStore
 
 
 class HeartbeatConnection:

@@ -19,11 +19,11 @@ class Response(NamedTuple):
         return self.headers.get("connection", "").lower() != "close"
 
 
-class WrongAddress(ConnectionError):
+class WrongServerError(ConnectionError):
     """What responds there is no server of the queue."""
 
 
-class NoHandshake(ConnectionError):
+class HandshakeError(ConnectionError):
     """A server or a balancer accepted the connection, and then ended it or said nothing."""
 
 
@@ -43,13 +43,13 @@ class ResponseParser:
         self._chunks: list[bytes] = []
 
     def feed(self, data: bytes) -> Response | None:
-        """Take a piece, and return the response once it is complete. Raises `WrongAddress` for what isn't HTTP."""
+        """Take a piece, and return the response once it is complete. Raises `WrongServerError` for what isn't HTTP."""
         self._received += data
         try:
             return self._read()
         except (ValueError, IndexError):
             start = bytes(self._received[:60]).decode("latin-1")
-            raise WrongAddress(f"it answers with {start!r}, which isn't HTTP") from None
+            raise WrongServerError(f"it answers with {start!r}, which isn't HTTP") from None
 
     def end(self) -> Response:
         """Return a response whose body ends with the connection (RFC 9112 §6.3). Raises `ConnectionError` if truncated."""

@@ -19,7 +19,7 @@ from ._hooks import has_django
 from ._ids import new_id
 from ._io import has_loop
 from ._json import encoded
-from ._pins import Trust
+from ._pins import TrustStore
 from ._results import cut, with_note
 from ._servers import Settings
 from ._token import AccessToken
@@ -37,7 +37,7 @@ class InlineClient(AsyncClient):
     """A client that does each job as it is added, and knows those that it has done."""
 
     def __init__(self, function_for: Callable[[AsyncClaimed], Callable[[Any], Any]]) -> None:
-        self._set_up(Settings((), AccessToken(""), Trust.of(None), 30.0, 3.0), None)
+        self._set_up(Settings((), AccessToken(""), TrustStore.of(None), 30.0, 3.0), None)
         self._function_for = function_for
         self._done: dict[str, Job] = {}
 

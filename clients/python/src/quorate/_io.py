@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from ._http import NoHandshake, Response, ResponseParser
+from ._http import HandshakeError, Response, ResponseParser
 
 T = TypeVar("T")
 
@@ -70,7 +70,7 @@ class IOBackend(Protocol):
         """Return the addresses of a name. Raises `OSError`."""
 
     async def connect(self, address: Address, timeout: float, tls: TlsOptions | None) -> Connection:
-        """Connect within that many seconds. Raises `OSError`, such as `TimeoutError`, `NoHandshake` and `ssl.SSLError`."""
+        """Connect within that many seconds. Raises `OSError`, such as `TimeoutError`, `HandshakeError` and `ssl.SSLError`."""
 
     async def sleep(self, seconds: float) -> None:
         """Wait."""
@@ -126,9 +126,9 @@ def _handshake() -> Iterator[None]:
     try:
         yield
     except TimeoutError:
-        raise NoHandshake("it doesn't answer the TLS handshake") from None
+        raise HandshakeError("it doesn't answer the TLS handshake") from None
     except (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError, ssl.SSLSyscallError):
-        raise NoHandshake("it closed the connection during the TLS handshake") from None
+        raise HandshakeError("it closed the connection during the TLS handshake") from None
 
 
 class BlockingIO:

@@ -36,7 +36,7 @@ _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE--
 
 
 @dataclass
-class Trust:
+class TrustStore:
     """The CAs that a client trusts."""
 
     #: `system`, or the file with the CAs that are trusted in place of the one that the access token names.
@@ -45,7 +45,7 @@ class Trust:
     authorities: dict[str, str]
 
     @classmethod
-    def of(cls, ca_file: str | None) -> Trust:
+    def of(cls, ca_file: str | None) -> TrustStore:
         """Read the setting `ca_file`. Raises `ValueError`."""
         return cls(ca_file, {"": _read_authorities(ca_file)} if ca_file and ca_file != "system" else {})
 
@@ -68,7 +68,7 @@ class Trust:
         """Return what verifies a server, for a pin from `pin_for` whose certificate is known."""
         return ssl.create_default_context(cadata=self.authorities[pin] if pin else self.authorities.get(""))
 
-    def distrust(self, error: ssl.SSLError, token: Secret) -> str:
+    def explain_failure(self, error: ssl.SSLError, token: Secret) -> str:
         """Say why a server isn't trusted, and what to do about it."""
         if not isinstance(error, ssl.SSLCertVerificationError):
             if error.reason and "ALERT" in error.reason:

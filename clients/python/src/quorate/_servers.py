@@ -19,9 +19,9 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from . import _pins, _testing
-from ._http import NoHandshake, Request, Response, WrongAddress
+from ._http import HandshakeError, Request, Response, WrongServerError
 from ._io import Connection, IOBackend, TlsOptions
-from ._pins import Trust
+from ._pins import TrustStore
 from ._token import HIDDEN, REFUSALS, AccessToken, Secret, without_tokens
 from .errors import ApiError, OutcomeUnknown, QuorateError, Unreachable, api_error
 
@@ -42,7 +42,7 @@ _HEALTH_CHECK_TIMEOUT = 0.5
 #: The pauses between two attempts, s: the first, and the longest.
 _BACKOFF_MIN, _BACKOFF_MAX = 0.02, 1.0
 #: Statuses with which a proxy says that it didn't reach the server, or had no time for the call.
-_OF_PROXIES = (408, 429, 502, 503, 504)
+_PROXY_STATUSES = (408, 429, 502, 503, 504)
 
 
 @dataclass
@@ -51,7 +51,7 @@ class Settings:
 
     urls: tuple[str, ...]
     token: AccessToken
-    trust: Trust
+    trust: TrustStore
     #: How long one call may take in all, s.
     timeout: float
     #: How long it goes on while no server is reached at all, s.
@@ -72,7 +72,7 @@ class Settings:
         urls = tuple(_url(address.strip()) for address in listed if address.strip())
         if not urls:
             raise ValueError("a client needs the address of a server, such as http://127.0.0.1:8770")
-        trust = Trust.of(os.fspath(ca_file or os.environ.get("QUEUE_CA_FILE") or "") or None)
+        trust = TrustStore.of(os.fspath(ca_file or os.environ.get("QUEUE_CA_FILE") or "") or None)
         if trust.ca_file and token.current.pin:
             # Such a token is never sent in clear, so a proxy's port is 443 unless the address has one.
             urls = tuple(url.replace("http://", "https://", 1) for url in urls)
@@ -82,7 +82,7 @@ class Settings:
         """Return these settings, or within a test those for its own server."""
         if (address := _testing.address) is None:
             return self
-        return Settings((_url(address),) if address else (), AccessToken(""), Trust.of(None), self.timeout, self.patience)
+        return Settings((_url(address),) if address else (), AccessToken(""), TrustStore.of(None), self.timeout, self.patience)
 
 
 def _url(address: str) -> str:
@@ -100,7 +100,7 @@ def _url(address: str) -> str:
 class _Server:
     """One address, and the connections that no call uses at the moment."""
 
-    def __init__(self, url: str, trust: Trust, *, by_loop: bool) -> None:
+    def __init__(self, url: str, trust: TrustStore, *, by_loop: bool) -> None:
         parts = urlsplit(url)
         assert parts.hostname
         self.url, self.host, self.named = url, parts.hostname, parts.netloc
@@ -175,7 +175,7 @@ class _Server:
             try:
                 yield
             except ssl.SSLError as failed:
-                raise WrongAddress(f"{self.url}: {self._trust.distrust(failed, token)}") from failed
+                raise WrongServerError(f"{self.url}: {self._trust.explain_failure(failed, token)}") from failed
         except OSError as failed:
             self._failure = time.monotonic(), token.pin, copy(failed)
             raise
@@ -199,18 +199,18 @@ class _Server:
         finally:
             connection.close()
         if response is None:
-            raise NoHandshake(f"it doesn't answer GET {_pins.PATH}")
+            raise HandshakeError(f"it doesn't answer GET {_pins.PATH}")
         if self._trust.learn(pin, response.body):
             return
         if response.status == 200 and b"CERTIFICATE" in response.body:
-            raise WrongAddress(
+            raise WrongServerError(
                 f"{self.url} isn't a server of the cluster that the access token belongs to."
                 " If the cluster key was changed, the token needs the new pin: `queue token repin`"
             )
         message = f"GET {_pins.PATH} gets {_described(response)}"
-        if response.status in _OF_PROXIES:
-            raise NoHandshake(message)
-        raise WrongAddress(
+        if response.status in _PROXY_STATUSES:
+            raise HandshakeError(message)
+        raise WrongServerError(
             f"{self.url} doesn't send the cluster's CA: {message}. {self.prefix_advice(response) or _pins.PROXY_ADVICE}"
         )
 
@@ -226,11 +226,11 @@ class _Server:
                 except TimeoutError:
                     error = TimeoutError(f"{self.url} doesn't answer")
                 except OSError as failed:
-                    error = error if isinstance(error, NoHandshake) else failed
+                    error = error if isinstance(error, HandshakeError) else failed
         raise error
 
 
-class Servers:
+class ServerPool:
     """Carries the calls of one process and event loop to a server that responds."""
 
     def __init__(self, settings: Settings, io: IOBackend) -> None:
@@ -271,8 +271,8 @@ class Servers:
             except OSError as error:
                 last = error
                 # A busy program may fail to connect in time, while the server serves its other calls.
-                was_reached |= isinstance(error, NoHandshake) or server.responded_at > begun
-                wrong |= {server.url} if isinstance(error, WrongAddress) else set()
+                was_reached |= isinstance(error, HandshakeError) or server.responded_at > begun
+                wrong |= {server.url} if isinstance(error, WrongServerError) else set()
                 server.failed_at = time.monotonic()
             else:
                 was_reached = True
@@ -283,7 +283,7 @@ class Servers:
                     if response.status in REFUSALS and time.monotonic() < deadline and access.renew(token):
                         continue
                     parsed = _parse(response, server, access)
-                except WrongAddress as error:
+                except WrongServerError as error:
                     last = error
                     wrong.add(server.url)
                     server.failed_at = time.monotonic()
@@ -383,7 +383,7 @@ def _parse(response: Response, server: _Server, access: AccessToken) -> dict[str
         return parsed
     # A proxy's page may repeat the request's headers.
     message = f"{server.url} answers with {_described(response, access.masked)}"
-    if response.status in _OF_PROXIES:
+    if response.status in _PROXY_STATUSES:
         raise ConnectionError(message)
     raise api_error(response.status, {"error": f"{message}: is it a server of the queue?"})
 

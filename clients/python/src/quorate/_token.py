@@ -22,7 +22,7 @@ _FILE_MAX = 1 << 16
 _LENGTH_MIN = 16
 
 _PINNED = re.compile(r"q1_([a-z2-7]{52})_(.+)")
-_OF_CLUSTER = re.compile(r"q[01]_[a-z0-9_]{32,}", re.IGNORECASE)
+_CLUSTER_TOKEN = re.compile(r"q[01]_[a-z0-9_]{32,}", re.IGNORECASE)
 #: Cluster keys are hexadecimal. A token of an access file is any text, so a long name that is no usual path may be one.
 _MAYBE_SECRET = re.compile(r"[0-9a-f]{32,}|^(?!/)[^.]{16,}$", re.IGNORECASE)
 
@@ -96,7 +96,7 @@ class AccessToken:
 
 def without_tokens(text: str) -> str:
     """Return a text without anything that `queue token create` may have made."""
-    return _OF_CLUSTER.sub(HIDDEN, text)
+    return _CLUSTER_TOKEN.sub(HIDDEN, text)
 
 
 def shown_name(name: str) -> str:
@@ -114,6 +114,6 @@ def _checked(text: str, setting: str) -> Secret:
     if not (text.isascii() and text.isprintable()):
         raise ValueError(f"{setting} has characters that no token has: is it the token itself, in one line?")
     # Without its pin, the token would be sent in clear.
-    if not text.pin and any(found[1] == "1" for found in _OF_CLUSTER.findall(text)):
+    if not text.pin and any(found[1] == "1" for found in _CLUSTER_TOKEN.findall(text)):
         raise ValueError(f"{setting} has a damaged token: it must be q1_PIN_SECRET alone, without quotes or `Bearer`")
     return text

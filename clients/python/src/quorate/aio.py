@@ -21,7 +21,7 @@ from ._json import encoded
 from ._leases import Leases
 from ._owner import Owner
 from ._progress import Bar
-from ._servers import Servers, Settings
+from ._servers import ServerPool, Settings
 from ._token import AccessToken
 from .bulk import ErrorGroup, JobChanges, JobFilter, as_change, as_query, as_where
 from .errors import ApiError, InvalidArgument, NotFound, QueueFull, QuorateError, StaleToken, api_error, needs_newer_log
@@ -55,7 +55,7 @@ class Session:
     """What a client has in one process and event loop: connections, and requests that fill."""
 
     def __init__(self, settings: Settings, io: IOBackend) -> None:
-        self.servers = Servers(settings, io)
+        self.servers = ServerPool(settings, io)
         make = AsyncBatcher if io.by_loop else BlockingBatcher
         self.adds: Batcher = make(self.send_adds)
         self.completes: Batcher = make(lambda items: self._send("/work/complete_batch", b"", items))

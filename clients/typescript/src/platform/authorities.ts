@@ -7,7 +7,9 @@ import * as tls from "node:tls";
 import { hasSecret } from "../secrets.js";
 
 /** Where systems have the certificates that they trust. */
-const OF_SYSTEMS = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem"];
+const SYSTEM_CA_FILES = [
+  "/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem", "/etc/ssl/cert.pem",
+];
 
 /** The certificates (PEM) in a file, or those of the operating system for `system`. Throws a `TypeError` that says what is wrong. */
 export function authoritiesIn(caFile: string): string {
@@ -44,7 +46,7 @@ function ofSystem(): string {
   const { getCACertificates } = tls as { getCACertificates?: (kind: "system") => string[] };
   const certificates = getCACertificates?.("system") ?? [];
   if (certificates.length > 0) return certificates.join("\n");
-  for (const file of [process.env["SSL_CERT_FILE"] ?? "", ...OF_SYSTEMS]) {
+  for (const file of [process.env["SSL_CERT_FILE"] ?? "", ...SYSTEM_CA_FILES]) {
     try {
       return textIn(file);
     } catch {

@@ -4,10 +4,10 @@ import * as http from "node:http";
 import * as https from "node:https";
 import type { TLSSocket } from "node:tls";
 
-import { whenConnected } from "./connecting.js";
-import { Misdirected, pinIn, type HttpResponse, type Platform } from "./platform.js";
+import { whenConnected } from "./connect-timeouts.js";
+import { WrongServerError, pinIn, type HttpResponse, type Platform } from "./platform.js";
 import { reload } from "./token.js";
-import { agentPinning, agentTrusting, connectionFailure, distrust } from "./trust.js";
+import { agentPinning, agentTrusting, connectionFailure, certificateError } from "./trust.js";
 
 const agents = { http: new http.Agent({ keepAlive: true }), https: new https.Agent({ keepAlive: true }) };
 
@@ -24,7 +24,7 @@ export const sendRequest: Platform["sendRequest"] = async (url, method, body, ac
     if (![401, 403].includes(response.status) || !hasNewToken()) return response;
   } catch (error) {
     // A server cuts the calls of a revoked token. The caller repeats them, because it must know that they may have been applied.
-    if (!hasNewToken() || !(error instanceof Misdirected)) throw error;
+    if (!hasNewToken() || !(error instanceof WrongServerError)) throw error;
   }
   return send(url, method, body, access, signal);
 };
@@ -56,9 +56,9 @@ const send: Platform["sendRequest"] = async (address, method, body, { accessToke
     });
     request.on("error", (error: NodeJS.ErrnoException) => {
       const isDistrusted = Boolean((request.socket as Partial<TLSSocket> | null)?.authorizationError);
-      if (error.code?.startsWith("HPE_")) reject(new Misdirected(`${url.href} doesn't speak HTTP: is it the port for other nodes?`));
+      if (error.code?.startsWith("HPE_")) reject(new WrongServerError(`${url.href} doesn't speak HTTP: is it the port for other nodes?`));
       else if (isConnected) reject(error);
-      else if (isDistrusted) distrust(url, error, pin).then(reject, reject);
+      else if (isDistrusted) certificateError(url, error, pin).then(reject, reject);
       else reject(connectionFailure(url, error, pin));
     });
     // Bun 1.3 reports no error for a request that is aborted. Node has by then.

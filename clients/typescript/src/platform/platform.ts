@@ -20,7 +20,7 @@ export interface Token {
 }
 
 /** What a client shows to servers, and whom it trusts. */
-export interface Access extends Token {
+export interface AccessSettings extends Token {
   /** Certificates of CAs (PEM), which are trusted in place of the one that the token names. */
   authorities: string | undefined;
   /** The option `caFile`, if the client was given one. */
@@ -39,15 +39,15 @@ export function pinIn(accessToken: string | undefined): string | undefined {
 }
 
 /** The request never left: certainly nothing was done. */
-export class NotSent extends Error {}
+export class NotSentError extends Error {}
 
 /** Something else than a server responds there. */
-export class Misdirected extends Error {}
+export class WrongServerError extends Error {}
 
 /** The settings that a heartbeater starts with. */
 export interface HeartbeatSettings {
   servers: string[];
-  access: Access;
+  access: AccessSettings;
   nodeId: string;
 }
 
@@ -100,15 +100,15 @@ export interface Platform {
   /** The access token that is shown when nobody names one. */
   token: () => Token;
   /** While a server for tests runs: its address, and what a client with this access shows it. Throws in a child of `App.inline`. */
-  testServer: (access: Access) => { url: string; access: Access } | undefined;
+  testServer: (access: AccessSettings) => { url: string; access: AccessSettings } | undefined;
   /** Keeps the processes and threads that start from now on from real servers, until the returned function is called. */
   beginInline: () => () => void;
   /** The certificates (PEM) in this file, by default the one in the environment. Throws when it has none. */
   authorities: (caFile: string | undefined) => string | undefined;
   /** The name of a worker that has none. */
   host: () => string;
-  /** Sends a request. Rejects with `NotSent` when no connection came about, and with `Misdirected` when this is no server. */
-  sendRequest: (url: string, method: string, body: string, access: Access, signal: AbortSignal) => Promise<HttpResponse>;
+  /** Sends a request. Rejects with `NotSentError` when no connection came about, and with `WrongServerError` when this is no server. */
+  sendRequest: (url: string, method: string, body: string, access: AccessSettings, signal: AbortSignal) => Promise<HttpResponse>;
   /** Calls back once those who are about to ask have asked. */
   soon: (callback: () => void) => void;
   /** How many requests may wait for ends of jobs at the same time, how many for new jobs, and how long one of them may, ms. */

@@ -4,7 +4,7 @@ import { readFileSync, statSync } from "node:fs";
 import { resolve } from "node:path";
 
 import { hasSecret } from "../secrets.js";
-import { isToken, type Access, type Token } from "./platform.js";
+import { isToken, type AccessSettings, type Token } from "./platform.js";
 
 /** Reads `QUEUE_ACCESS_TOKEN`, or else the file `QUEUE_ACCESS_TOKEN_FILE`. Throws a `TypeError` if that file has no token. */
 export function tokenOfEnvironment(): Token {
@@ -32,7 +32,7 @@ export function isForeign({ accessToken = "" }: Token): boolean {
 }
 
 /** Reads the token's file again. The token stays if the file has none, because it may be in the middle of being replaced. */
-export function reload(access: Access): void {
+export function reload(access: AccessSettings): void {
   if (access.tokenFile === undefined) return;
   try {
     const accessToken = readFileSync(access.tokenFile, "utf8").trim();

@@ -8,8 +8,8 @@ import { Agent, type AgentOptions } from "node:https";
 import { isIP } from "node:net";
 import { connect, createSecureContext, type DetailedPeerCertificate } from "node:tls";
 
-import { hostOf, whenConnected } from "./connecting.js";
-import { Misdirected, NotSent } from "./platform.js";
+import { hostOf, whenConnected } from "./connect-timeouts.js";
+import { WrongServerError, NotSentError } from "./platform.js";
 
 /** The subject of every cluster's CA. */
 const CLUSTER_CA = "CN=Quorate cluster";
@@ -27,7 +27,7 @@ export function agentTrusting(authorities: string): Agent {
   return agent;
 }
 
-/** Returns connections that trust the CA with this pin alone. Rejects with `NotSent`, or `Misdirected` if the server hasn't this CA. */
+/** Returns connections that trust the CA with this pin alone. Rejects with `NotSentError`, or `WrongServerError` for another CA. */
 export function agentPinning(pin: string, url: URL, signal: AbortSignal): Agent | Promise<Agent> {
   const agent = agents.get(pin);
   if (agent !== undefined) return agent;
@@ -35,7 +35,7 @@ export function agentPinning(pin: string, url: URL, signal: AbortSignal): Agent 
   const search = searches.get(key) ?? findAuthority(pin, url).finally(() => searches.delete(key));
   searches.set(key, search);
   return new Promise((resolve, reject) => {
-    const onAbort = (): void => { reject(new NotSent(`no connection: ${String(signal.reason)}`)); };
+    const onAbort = (): void => { reject(new NotSentError(`no connection: ${String(signal.reason)}`)); };
     if (signal.aborted) onAbort();
     signal.addEventListener("abort", onAbort);
     void search.then(resolve, reject).finally(() => { signal.removeEventListener("abort", onAbort); });
@@ -47,7 +47,7 @@ async function findAuthority(pin: string, url: URL): Promise<Agent> {
     throw connectionFailure(url, error as Error, pin);
   });
   const ca = chain.find(({ raw }) => pinOf(raw) === pin);
-  if (ca === undefined) throw new Misdirected(`${url.origin}: ${withoutPin(chain)}`);
+  if (ca === undefined) throw new WrongServerError(`${url.origin}: ${withoutPin(chain)}`);
   const agent = agents.get(pin) ?? newAgent(ca.toString(), { servername: nameOf(pin) });
   agents.set(pin, agent);
   return agent;
@@ -89,25 +89,27 @@ function chainOf(url: URL, name: string): Promise<X509Certificate[]> {
 
 /** Says why no connection came about, apart from the certificate. `pin` is the pin that the connection was to check. */
 export function connectionFailure(url: URL, error: NodeJS.ErrnoException, pin: string | undefined): Error {
-  if (error.name === "AbortError") return new NotSent(`no connection: ${String(error.cause)}`);
+  if (error.name === "AbortError") return new NotSentError(`no connection: ${String(error.cause)}`);
   if (/wrong.version.number|packet.length.too.long/i.test(error.message)) {
     const cause = "a server without the cluster key doesn't, nor a proxy's port for HTTP";
-    return new Misdirected(`${url.origin} doesn't speak TLS: ${cause}. A token that begins with q1_ is only sent over TLS`);
+    return new WrongServerError(`${url.origin} doesn't speak TLS: ${cause}. A token that begins with q1_ is only sent over TLS`);
   }
   // Node has no message for a name whose addresses all failed.
   const tried = error instanceof AggregateError ? (error.errors as Error[]).map(({ message }) => message) : [];
   const reason = /SSL routines:[^:]*:([^:]+)/.exec(error.message)?.[1] ?? (error.message || tried.join(", ") || String(error.code));
   const isOfName = pin !== undefined && /unrecognized name|before secure TLS/.test(reason);
-  return new NotSent(isOfName ? `${reason}. A balancer that chooses by name (SNI) must pass ${nameOf(pin)} on` : reason);
+  return new NotSentError(isOfName ? `${reason}. A balancer that chooses by name (SNI) must pass ${nameOf(pin)} on` : reason);
 }
 
 /** Says why a server's certificate wasn't accepted, and what to do. `pin` is the pin that the connection was to check. */
-export async function distrust(url: URL, { code = "", message }: NodeJS.ErrnoException, pin: string | undefined): Promise<Misdirected> {
+export async function certificateError(
+  url: URL, { code = "", message }: NodeJS.ErrnoException, pin: string | undefined,
+): Promise<WrongServerError> {
   // Node keeps nothing of the certificates that it refuses.
   const chain = await chainOf(url, pin === undefined ? hostOf(url) : nameOf(pin)).catch(() => []);
-  const because = (problem: string): Misdirected => new Misdirected(`${url.origin}: ${problem}`);
+  const because = (problem: string): WrongServerError => new WrongServerError(`${url.origin}: ${problem}`);
   if (pin !== undefined && chain.length > 0 && !chain.some(({ raw }) => pinOf(raw) === pin)) return because(withoutPin(chain));
-  if (/NOT_YET_VALID|HAS_EXPIRED/.test(code)) return because(untimely(chain));
+  if (/NOT_YET_VALID|HAS_EXPIRED/.test(code)) return because(validityProblem(chain));
   if (/SELF_SIGNED|ISSUER|LEAF_SIGNATURE/.test(code)) {
     const isAlone = chain.length === 1 && !code.includes("SELF_SIGNED");
     const incomplete = isAlone ? ". If that CA is an intermediate one, the server must send it, too" : "";
@@ -125,7 +127,7 @@ function withoutPin(chain: X509Certificate[]): string {
   return `${problem}. Does a proxy end HTTPS there? ${SET_CA_FILE}`;
 }
 
-function untimely(chain: X509Certificate[]): string {
+function validityProblem(chain: X509Certificate[]): string {
   const now = new Date();
   const wrong = chain.find(({ validFrom, validTo }) => now < new Date(validFrom) || now > new Date(validTo));
   const clock = `this machine's clock shows ${now.toISOString()}`;
