@@ -14,7 +14,7 @@ LINUX = {b"\x3e\x00": "x86_64", b"\xb7\x00": "aarch64"}
 MAC = {b"\xcf\xfa\xed\xfe\x0c\x00\x00\x01": "macosx_11_0_arm64", b"\xcf\xfa\xed\xfe\x07\x00\x00\x01": "macosx_10_12_x86_64"}
 
 
-class WithProgram(BuildHookInterface):  # type: ignore[type-arg]  # It takes its builder's configuration, which is not used here.
+class BinaryBuildHook(BuildHookInterface):  # type: ignore[type-arg]  # It takes its builder's configuration, which is not used here.
     """Makes a wheel for the machines that can run the program."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:  # noqa: ARG002

@@ -26,7 +26,7 @@ _PROGRESS_MAX = 256 << 10
 _ECHO_TIMEOUT, _POLL_INTERVAL = 15.0, 0.002
 
 
-class Caller(Protocol):
+class ClientProtocol(Protocol):
     """What a job needs of its `AsyncClient`."""
 
     _servers: Settings
@@ -55,7 +55,7 @@ def check_progress(progress: Any) -> None:
 class AsyncAdded:
     """A job that was added."""
 
-    def __init__(self, client: Caller, id: str, *, is_duplicate: bool = False) -> None:
+    def __init__(self, client: ClientProtocol, id: str, *, is_duplicate: bool = False) -> None:
         self._client = client
         #: The job's id. After a merged add (`unique`), it is the id of the job that was there.
         self.id = id
@@ -90,7 +90,7 @@ class AsyncClaimed:
     #: While the function of a task runs: what looks at a result that it gives to `complete`.
     _check: Callable[[AsyncClaimed, Any], Awaitable[None]] | None = None
 
-    def __init__(self, client: Caller, raw: Mapping[str, Any]) -> None:
+    def __init__(self, client: ClientProtocol, raw: Mapping[str, Any]) -> None:
         self._client = client
         self._raw = raw
         self.id: str = raw["work_id"]

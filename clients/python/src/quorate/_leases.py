@@ -27,9 +27,9 @@ from .errors import ApiError, api_error
 log = logging.getLogger("quorate")
 
 #: What is called when a job is lost, with the reason: `lost`, `cancel_requested` or `expired`. It runs in a thread of its own.
-OnLost = Callable[[str], None]
+LeaseLostCallback = Callable[[str], None]
 #: What the heartbeat process knows of a job: the first fields of its `_Lease`, which begin with the job's id and its token.
-Fields = tuple[Any, ...]
+LeaseFields = tuple[Any, ...]
 
 #: How long an event loop gathers ended jobs before it names them, s. A heartbeat that comes too late does no harm.
 _DROP_BATCH_DELAY = 0.05
@@ -59,7 +59,7 @@ class Leases:
         self._lock = threading.RLock()
         self._commands: IO[bytes] | None = None
         #: By token.
-        self._held: dict[int, tuple[Fields, OnLost]] = {}
+        self._held: dict[int, tuple[LeaseFields, LeaseLostCallback]] = {}
         # Jobs that have ended, which the heartbeat process doesn't know yet.
         self._dropped: list[int] = []
         self._started_at, self._uses_thread = 0.0, False
@@ -99,7 +99,7 @@ class Leases:
         with self._lock:
             return [*map(self.shared.enter, tokens)]
 
-    def hold(self, jobs: Sequence[tuple[Fields, OnLost]]) -> None:
+    def hold(self, jobs: Sequence[tuple[LeaseFields, LeaseLostCallback]]) -> None:
         """Keep these jobs until they are dropped, each with what to call when it is lost."""
         with self._lock:
             self._held |= {job[0][1]: job for job in jobs}

@@ -18,10 +18,10 @@ from types import FrameType
 from typing import Any, Protocol
 
 from ._logs import log_to_terminal
-from ._signals import Signals
+from ._signals import SignalHandler
 from .errors import NotPermitted
 from .jobs import milliseconds
-from .worker import Worker, _Run
+from .worker import Worker, _WorkerRun
 
 log = logging.getLogger("quorate")
 
@@ -44,7 +44,7 @@ class App(Protocol):
     def _outline(self) -> list[str]: ...
 
 
-class Processes:
+class Supervisor:
     """Keeps that many processes at work.
 
     Each is a new interpreter that imports the app, so that it has its own connections. If that fails, they are forked.
@@ -58,7 +58,7 @@ class Processes:
         self._app, self._count, self._options, self._jobs_max = app, count, options, jobs_max
         #: How many processes were started.
         self._started = 0
-        self._children: list[_Child] = []
+        self._children: list[_WorkerProcess] = []
         self._backoff = self._next_at = 0.0
         self._ends_at: float | None = None
         self._refusal: NotPermitted | None = None
@@ -78,7 +78,7 @@ class Processes:
 
         Raises `NotPermitted` when a process ends with it: another would have the same access token.
         """
-        with Signals(self._stop, self._give_up):
+        with SignalHandler(self._stop, self._give_up):
             try:
                 while self._children or self._ends_at is None:
                     self._poll()
@@ -119,7 +119,7 @@ class Processes:
                 self._replace(child, code)
 
     def _start(self) -> None:
-        child = _Child(self._pickled or self._app, self._outline, self._options, self._jobs_max, self._started)
+        child = _WorkerProcess(self._pickled or self._app, self._outline, self._options, self._jobs_max, self._started)
         self._children.append(child)
         self._started += 1
         if self._ends_at is not None:
@@ -132,7 +132,7 @@ class Processes:
         log.warning("processes can't import the app, so they are forked, and share the connections that are open now: %s", why)
         self._pickled = None
 
-    def _replace(self, child: _Child, code: int) -> None:
+    def _replace(self, child: _WorkerProcess, code: int) -> None:
         self._refusal = self._refusal or child.refusal
         if self._refusal is not None and self._ends_at is None:
             self._stop()
@@ -165,7 +165,7 @@ def _lacks_a_guard() -> bool:
     return frame is not None and "__main__" not in frame.f_code.co_consts
 
 
-class _Child:
+class _WorkerProcess:
     """A process that works."""
 
     def __init__(
@@ -208,7 +208,7 @@ class _Child:
             self.process.join()
 
 
-class _Orders(Signals):
+class _ChildSignalHandler(SignalHandler):
     """What a child does when it is told to end.
 
     SIGTERM may come twice, for a service manager sends it to each process and the parent passes it on. Only the parent sends
@@ -261,8 +261,8 @@ def _work(
 
     threading.Thread(target=watch, name="quorate-watch", daemon=True).start()
 
-    run = _Run(worker, jobs_max)
-    with _Orders(run.stop, run.give_up):
+    run = _WorkerRun(worker, jobs_max)
+    with _ChildSignalHandler(run.stop, run.give_up):
         try:
             asyncio.run(run.work())
         except NotPermitted as refusal:

@@ -14,14 +14,14 @@ from typing import Any
 _DEBOUNCE_WINDOW = 0.2
 
 
-class Signals:
+class SignalHandler:
     """Within the block, the first signal calls `stop`; a second one calls `give_up`, and ends the program as it always does.
 
     Only a program's main thread can change what signals do: elsewhere the block changes nothing.
     """
 
     #: The one that is in force.
-    _active: Signals | None = None
+    _active: SignalHandler | None = None
 
     def __init__(self, stop: Callable[[], object], give_up: Callable[[], object]) -> None:
         self._stop, self._give_up = stop, give_up
@@ -31,14 +31,14 @@ class Signals:
     def __enter__(self) -> None:
         if threading.current_thread() is threading.main_thread():
             self._before = {number: signal.signal(number, self._handle) for number in (signal.SIGTERM, signal.SIGINT)}
-            Signals._active = self
+            SignalHandler._active = self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         for number, handler in self._before.items():
             # `None`: it was set by something else than Python, and can't be set again.
             signal.signal(number, signal.SIG_DFL if handler is None else handler)
         if self._before:
-            Signals._active = None
+            SignalHandler._active = None
 
     def _handle(self, number: int, _: FrameType | None) -> None:
         if self._stopped_at is None:
@@ -65,4 +65,4 @@ class Signals:
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=Signals._after_fork)
+    os.register_at_fork(after_in_child=SignalHandler._after_fork)

@@ -12,7 +12,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-class Threads:
+class ThreadPool:
     """Has as many threads as there are calls at a time."""
 
     def __init__(self) -> None:

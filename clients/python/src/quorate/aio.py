@@ -19,8 +19,8 @@ from ._ids import new_id
 from ._io import BlockingIO, EventLoopIO, IOBackend
 from ._json import encoded
 from ._leases import Leases
-from ._owner import Owner
-from ._progress import Bar
+from ._process_local import ProcessLocal
+from ._progress import ProgressBar
 from ._servers import ServerPool, Settings
 from ._token import AccessToken
 from .bulk import ErrorGroup, JobChanges, JobFilter, as_change, as_query, as_where
@@ -96,7 +96,7 @@ class AsyncClient:
 
     def _set_up(self, settings: Settings, node_id: str | None) -> None:
         self._servers, self._given_name = settings, node_id
-        self._leases = Owner(lambda: Leases(settings.in_force(), node_id), by_loop=False)
+        self._leases = ProcessLocal(lambda: Leases(settings.in_force(), node_id), by_loop=False)
         self._next_refused_until = 0.0
         #: Taken for good by the first call that warns that the cluster can't pause shares.
         self._pause_warning = threading.Lock()
@@ -104,7 +104,7 @@ class AsyncClient:
 
     def _wait_with(self, io: IOBackend) -> None:
         settings = self._servers
-        self._io, self._sessions = io, Owner(lambda: Session(settings.in_force(), io), by_loop=io.by_loop)
+        self._io, self._sessions = io, ProcessLocal(lambda: Session(settings.in_force(), io), by_loop=io.by_loop)
 
     def _blocking(self) -> AsyncClient:
         """Return this client for threads: none of its calls waits for an event loop. Both hold the same jobs."""
@@ -122,7 +122,7 @@ class AsyncClient:
 
     def __reduce__(self) -> tuple[Any, ...]:
         """Let it cross to another process, as an argument of `multiprocessing` does."""
-        return _made_again, (self._servers, self._given_name)
+        return _unpickle_client, (self._servers, self._given_name)
 
     @property
     def node_id(self) -> str:
@@ -168,7 +168,7 @@ class AsyncClient:
             bar.advance(len(items))
             items.clear()
 
-        with Bar("added", payloads if progress else None) as bar:
+        with ProgressBar("added", payloads if progress else None) as bar:
             size = 0
             for payload in payloads:
                 item = encoded({"work_id": new_id()} | as_sent(payload, options))
@@ -202,7 +202,7 @@ class AsyncClient:
     async def wait_all(self, jobs: Iterable[AsyncAdded | str], *, progress: bool = False) -> list[Job]:
         """Return all these jobs once they have ended, in their order, and show a bar if asked to."""
         ids = [job if isinstance(job, str) else job.id for job in jobs]
-        with Bar("done", ids if progress else None) as bar:
+        with ProgressBar("done", ids if progress else None) as bar:
             slots = asyncio.Semaphore(64)
 
             async def one(id: str) -> Job:
@@ -265,10 +265,10 @@ class AsyncClient:
         """
         return await self._do_to_all("change", filter, change=as_change(changes))
 
-    async def _do_to_all(self, deed: str, filter: JobFilter, **more: Any) -> int:
+    async def _do_to_all(self, action: str, filter: JobFilter, **more: Any) -> int:
         """Go on where the servers stopped, until they have looked at all jobs."""
         done = 0
-        body: dict[str, Any] = {"do": deed, "where": as_where(filter), **more}
+        body: dict[str, Any] = {"do": action, "where": as_where(filter), **more}
         while True:
             response = await self.call("POST", "/work/bulk", body | {"request_id": new_id()})
             done += int(response["count"])
@@ -443,7 +443,7 @@ class AsyncClient:
         return claimed[0]
 
 
-def _made_again(settings: Settings, node_id: str | None) -> AsyncClient:
+def _unpickle_client(settings: Settings, node_id: str | None) -> AsyncClient:
     client = AsyncClient.__new__(AsyncClient)
     client._set_up(settings, node_id)
     return client

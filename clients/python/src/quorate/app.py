@@ -298,7 +298,7 @@ class App:
         for module in dict.fromkeys([self._home, "__main__", *sys.modules]):
             for name, value in list(getattr(sys.modules.get(module), "__dict__", {}).items()):
                 if value is self:
-                    return _named, (module, name, self._modules_of_tasks())
+                    return _unpickle_app, (module, name, self._modules_of_tasks())
         raise TypeError(f"another process can't find this app: make it a global variable of {self._home}")
 
     def _modules_of_tasks(self) -> list[str]:
@@ -443,9 +443,9 @@ class App:
             worker._owns_process = threading.current_thread() is threading.main_thread() and not has_loop()
             worker.run()
         else:
-            from ._processes import Processes
+            from ._processes import Supervisor
 
-            Processes(self, processes, options, jobs_per_process).run()
+            Supervisor(self, processes, options, jobs_per_process).run()
 
     def _outline(self) -> list[str]:
         """Name its tasks, their variables and its hooks, which another process must find, too."""
@@ -497,7 +497,7 @@ def _leave(job: Claimed) -> None:
     job.release(1)
 
 
-def _named(module: str, name: str, others: Sequence[str] = ()) -> App:
+def _unpickle_app(module: str, name: str, others: Sequence[str] = ()) -> App:
     app = getattr(import_module(module), name)
     for other in others:
         import_module(other)

@@ -22,8 +22,8 @@ from ._io import has_loop, in_a_loop
 from ._json import encoded
 from ._results import cut, text_of
 from ._shared_memory import PendingClaim
-from ._signals import Signals
-from ._threads import Threads
+from ._signals import SignalHandler
+from ._threads import ThreadPool
 from ._token import Secret
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
@@ -95,7 +95,7 @@ class Worker:
         self._adder = Client._of(self._client)
         self._queues = queues
         self._claims: dict[str, Any] = {"types": types, "lease": lease, **ability}
-        self._runs: set[_Run] = set()
+        self._runs: set[_WorkerRun] = set()
         functools.update_wrapper(self, function, updated=())
 
     def __call__(self, job: Any) -> Any:
@@ -133,14 +133,14 @@ class Worker:
         Raises `NotPermitted` when the servers refuse the access token, and its file has no other. Raises `RuntimeError` when
         too many functions go on beyond the time limits of their jobs.
         """
-        run = _Run(self)
-        with Signals(run.stop, run.give_up):
+        run = _WorkerRun(self)
+        with SignalHandler(run.stop, run.give_up):
             # In a notebook this thread has an event loop that runs.
             in_a_loop(run.work) if has_loop() else asyncio.run(run.work())
 
     async def work(self) -> None:
         """Do what `run` does, as a coroutine, until it is stopped."""
-        await _Run(self).work()
+        await _WorkerRun(self).work()
 
     def stop(self) -> None:
         """Claim nothing more. `run` and `work` return when the jobs that are under way have ended."""
@@ -148,7 +148,7 @@ class Worker:
             run.stop()
 
 
-class _Run:
+class _WorkerRun:
     """One run of a worker, on one event loop. With `jobs_max` it ends by itself after that many jobs."""
 
     def __init__(self, worker: Worker, jobs_max: int | None = None) -> None:
@@ -171,14 +171,14 @@ class _Run:
         self._context = copy_context()
         #: Whether a claim is on its way, alone or with the end of a job.
         self._is_claiming = False
-        self._threads = Threads()
+        self._threads = ThreadPool()
         #: How long the function takes, s, smoothed.
         self._mean_duration = float("inf")
         #: How long jobs may wait for their beginning, s, and whether one has begun, or was too late, since the last claim.
         self._start_timeout, self._has_begun, self._was_late = _START_TIMEOUT, False, False
         #: For how many more jobs nothing is prefetched.
         self._prefetch_cooldown = 0
-        self._pulse: asyncio.TimerHandle | None = None
+        self._renew_timer: asyncio.TimerHandle | None = None
         self._ready: deque[AsyncClaimed] = deque()
         self._under_way: dict[asyncio.Task[None], AsyncClaimed] = {}
         #: Jobs that have been done, while that is reported.
@@ -337,16 +337,18 @@ class _Run:
                 self._under_way[task] = job
                 self.jobs_left -= 1
                 task.add_done_callback(self._end)
-        if self._pulse is not None:
+        if self._renew_timer is not None:
             # The claim may have been made while no job was under way, and have no deadline yet.
             self._pending_claim.renew(self._claim_deadline())
         elif self._under_way:
-            self._keep_claim()
+            self._renew_claim()
 
-    def _keep_claim(self) -> None:
+    def _renew_claim(self) -> None:
         """Show the heartbeat process that the event loop runs, for as long as there are jobs that could block it."""
         self._pending_claim.renew(self._claim_deadline())
-        self._pulse = asyncio.get_running_loop().call_later(_START_TIMEOUT / 4, self._keep_claim) if self._under_way else None
+        self._renew_timer = (
+            asyncio.get_running_loop().call_later(_START_TIMEOUT / 4, self._renew_claim) if self._under_way else None
+        )
 
     def _claim_deadline(self) -> float:
         return time.monotonic() + _START_TIMEOUT if self._under_way else float("inf")

@@ -1,7 +1,7 @@
-"""Says which process and which event loop a thing belongs to.
+"""Values that exist once per process, or once per event loop.
 
 Connections, batches and heartbeat processes don't survive a `fork`, and those of asyncio don't survive their event loop.
-They are never kept in a client itself, but in an `Owner`, which makes them anew for each process and each loop,
+They are never kept in a client itself, but in a `ProcessLocal`, which makes them anew for each process and each loop,
 and for the server of a test.
 """
 
@@ -17,7 +17,7 @@ from . import _testing
 
 
 class Closeable(Protocol):
-    """Something that an owner can end."""
+    """Something that a `ProcessLocal` can close."""
 
     def close(self) -> None:
         """End it. Needs no event loop that runs."""
@@ -35,7 +35,7 @@ def running_loop() -> asyncio.AbstractEventLoop:
         raise RuntimeError("AsyncClient needs a running event loop of asyncio: elsewhere, use Client") from None
 
 
-class Owner(Generic[T]):
+class ProcessLocal(Generic[T]):
     """Has one `T` for each process and, if `by_loop`, for each event loop that runs in it."""
 
     def __init__(self, make: Callable[[], T], *, by_loop: bool) -> None:
