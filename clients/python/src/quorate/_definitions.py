@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, eq=False)
-class Loading:
+class ModuleLoad:
     """One execution of a module, or of one statement in a notebook or a shell."""
 
     module: str
@@ -37,37 +37,37 @@ class Loading:
         is_of_file = PurePath(names.get("__file__") or "").stem == PurePath(code.co_filename).stem
         return cls(names.get("__name__", ""), names.get("__file__") if is_of_file else None, code, names)
 
-    def repeats(self, earlier: Loading) -> bool:
+    def repeats(self, earlier: ModuleLoad) -> bool:
         """Whether this is a later execution of the same module."""
         is_another = self.code is not earlier.code or self.names is not earlier.names
         return is_another and (self.module, self.file) == (earlier.module, earlier.file)
 
-    def types_again(self, earlier: Loading, before: Any, function: Any) -> bool:
+    def redefines(self, earlier: ModuleLoad, before: Any, function: Any) -> bool:
         """Whether a notebook's cell that runs again replaces a function. What a factory makes there is another function."""
         return self.repeats(earlier) and name_of(before) == name_of(function) and "<" not in name_of(function)
 
 
-class Hooks(Generic[T]):
+class HookRegistry(Generic[T]):
     """Functions in the order of their definition. Those of a reloaded module replace its earlier ones."""
 
     def __init__(self) -> None:
-        self._entries: list[tuple[Loading, T | None]] = []
+        self._entries: list[tuple[ModuleLoad, T | None]] = []
         #: The functions, in their order.
         self.all: list[T] = []
 
-    def forget(self, now: Loading) -> None:
+    def forget(self, now: ModuleLoad) -> None:
         """Remove what an earlier execution of this module has defined."""
         self._keep([(at, None if now.repeats(at) else it) for at, it in self._entries])
 
-    def add(self, hook: T, now: Loading) -> None:
+    def add(self, hook: T, now: ModuleLoad) -> None:
         """Add a function, or replace the one that it repeats."""
         entries = self._entries.copy()
-        free = (i for i, (at, it) in enumerate(entries) if now.repeats(at) and (it is None or now.types_again(at, it, hook)))
+        free = (i for i, (at, it) in enumerate(entries) if now.repeats(at) and (it is None or now.redefines(at, it, hook)))
         index = next(free, len(entries))
         entries[index : index + 1] = [(now, hook)]
         self._keep(entries)
 
-    def _keep(self, entries: list[tuple[Loading, T | None]]) -> None:
+    def _keep(self, entries: list[tuple[ModuleLoad, T | None]]) -> None:
         self._entries, self.all = entries, [it for _, it in entries if it is not None]
 
 

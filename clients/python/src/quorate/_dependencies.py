@@ -9,7 +9,7 @@ from typing import Any
 from ._equality import difference, outline
 from ._handles import AsyncClaimed
 from ._results import note_of
-from ._values import Values
+from ._values import ValueCodec
 from .errors import ApiError, NotPermitted, OutcomeUnknown, Refuse, Unreachable
 from .jobs import Job
 
@@ -46,7 +46,7 @@ def filled(value: Any, parts: Mapping[Any, Any]) -> Any:
     return tuple(items) if isinstance(value, tuple) else items
 
 
-def send_around(values: Values, argument: Any) -> Any:
+def send_around(values: ValueCodec, argument: Any) -> Any:
     """Return the JSON of an argument that has `None` in place of jobs."""
     if isinstance(argument, dict):
         return values.with_gaps.send(argument)
@@ -102,7 +102,9 @@ async def _read(job: AsyncClaimed, name: str) -> Job | None:
         await job._client._io.sleep(_RETRY_DELAY)
 
 
-def load(values: Values, sent: Any, others: Mapping[ArgumentKey, Job], result_type: Callable[[str], Values | None]) -> Any:
+def load(
+    values: ValueCodec, sent: Any, others: Mapping[ArgumentKey, Job], result_type: Callable[[str], ValueCodec | None]
+) -> Any:
     """Return an argument with the results of these jobs, and `None` for those that didn't complete.
 
     Raises `Refuse` if a result would arrive as something else than its function has returned.

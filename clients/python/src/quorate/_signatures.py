@@ -10,7 +10,7 @@ from inspect import Parameter
 from types import GenericAlias, SimpleNamespace
 from typing import Any, get_args, get_origin, get_type_hints
 
-from ._values import Unknown
+from ._values import UnknownType
 
 
 def signature_of(function: Callable[..., Any]) -> inspect.Signature:
@@ -31,7 +31,7 @@ def kind_of(function: Callable[..., Any], signature: inspect.Signature, name: st
         kind = get_type_hints(stub, _globals(function), include_extras=True)[name]
     except (NameError, AttributeError, SyntaxError, TypeError) as error:
         # To Python, an annotation may be anything.
-        return Unknown(f"its annotation means nothing when the program runs ({error})")
+        return UnknownType(f"its annotation means nothing when the program runs ({error})")
     is_unpacked = str(get_origin(kind)).endswith(".Unpack")
     if parameter is not None and parameter.kind is Parameter.VAR_POSITIONAL:
         return list if is_unpacked else GenericAlias(list, kind)

@@ -16,7 +16,7 @@ from inspect import Parameter
 from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, cast, overload
 
 from . import _testing
-from ._definitions import Hooks, Loading, is_same, name_of, variables_of_main
+from ._definitions import HookRegistry, ModuleLoad, is_same, name_of, variables_of_main
 from ._dependencies import REFERENCE, dependencies, filled, items_of, load, references, send_around
 from ._equality import difference, outline
 from ._handles import AsyncAdded, AsyncClaimed
@@ -27,7 +27,7 @@ from ._logs import log_to_terminal
 from ._results import text_of
 from ._signatures import bound, by_parameter, kind_of, signature_of
 from ._task_schedules import is_scheduled, set_schedules
-from ._values import Values
+from ._values import ValueCodec
 from .aio import AsyncClient
 from .client import Added, Claimed, Client
 from .errors import Refuse
@@ -49,7 +49,7 @@ _TYPES_MAX = 100
 class AddedTask(Added, Generic[R]):
     """A call that was added as a job."""
 
-    def __init__(self, added: AsyncAdded, values: Values) -> None:
+    def __init__(self, added: AsyncAdded, values: ValueCodec) -> None:
         super().__init__(added)
         self._values = values
 
@@ -66,7 +66,7 @@ class AddedTask(Added, Generic[R]):
 class AsyncAddedTask(AsyncAdded, Generic[R]):
     """A call that was added as a job, for asyncio."""
 
-    def __init__(self, added: AsyncAdded, values: Values) -> None:
+    def __init__(self, added: AsyncAdded, values: ValueCodec) -> None:
         super().__init__(added._client, added.id, is_duplicate=added.is_duplicate)
         self._values = values
 
@@ -90,9 +90,9 @@ class Task(Generic[P, R, C]):
         refuse_generator(function)
         self._app, self._function, self._options = app, function, options
         self._signature, self._is_async = signature_of(function), is_coroutine_function(function)
-        self._loading = Loading.current()
+        self._module_load = ModuleLoad.current()
         #: The types of its parameters that were looked at, and under `return` that of its result.
-        self._kinds: dict[str, Values] = {}
+        self._kinds: dict[str, ValueCodec] = {}
         functools.update_wrapper(self, function, updated=())
         if not (options.get("type") or hasattr(function, "__name__")):
             raise TypeError(f"{function!r} has no name: give its task a `type`")
@@ -140,12 +140,12 @@ class Task(Generic[P, R, C]):
     def _is_rest(self, name: str) -> bool:
         return self._signature.parameters[name].kind is Parameter.VAR_KEYWORD
 
-    def _values(self, name: str) -> Values:
+    def _values(self, name: str) -> ValueCodec:
         """Return the type of a parameter, or with `return` that of the result."""
         if name not in self._kinds:
             kind = kind_of(self._function, self._signature, name)
             try:
-                self._kinds[name] = Values.of_result(kind) if name == "return" else Values(kind)
+                self._kinds[name] = ValueCodec.of_result(kind) if name == "return" else ValueCodec(kind)
             except TypeError as error:
                 raise TypeError(f"{self.type}, parameter `{name}`: {error}") from None
         return self._kinds[name]
@@ -226,7 +226,7 @@ class Task(Generic[P, R, C]):
 
 async def _check_result(job: AsyncClaimed, value: Any) -> None:
     """Note it if JSON changes a result with which a function completes its job itself."""
-    if (change := Values(Any).dump(value)[1]) is not None:
+    if (change := ValueCodec(Any).dump(value)[1]) is not None:
         await _note_change(job, value, change, is_whole=True)
 
 
@@ -259,7 +259,7 @@ def _wait_for(job: AsyncClaimed, begun: Awaitable[Any]) -> Any:
         job._client = blocking
 
 
-class _Decorator(Protocol):
+class _TaskDecorator(Protocol):
     @overload
     def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R, Coroutine[Any, Any, R]]: ...
     @overload
@@ -289,8 +289,8 @@ class App:
         self._home = sys._getframe(1).f_globals.get("__name__", "")
         self._clients: tuple[AsyncClient, Client] | None = None
         self._tasks: dict[str, Task[Any, Any, Any]] = {}
-        self._around: Hooks[Hook] = Hooks()
-        self._tags: Hooks[Callable[[], Mapping[str, str]]] = Hooks()
+        self._around: HookRegistry[Hook] = HookRegistry()
+        self._tags: HookRegistry[Callable[[], Mapping[str, str]]] = HookRegistry()
 
     def __reduce__(self) -> Any:
         """Let it cross to another process, which finds it by its name."""
@@ -303,7 +303,7 @@ class App:
 
     def _modules_of_tasks(self) -> list[str]:
         """Name the modules that have defined tasks: the program may have imported them later than the app."""
-        named = dict.fromkeys(task._loading.module for task in self._tasks.values())
+        named = dict.fromkeys(task._module_load.module for task in self._tasks.values())
         return [name for name in named if name in sys.modules and name not in ("__main__", "__mp_main__")]
 
     @property
@@ -327,7 +327,7 @@ class App:
     @overload
     def task(self, function: Callable[P, R], /) -> Task[P, R, R]: ...
     @overload
-    def task(self, /, **options: Unpack[ScheduleOptions]) -> _Decorator: ...
+    def task(self, /, **options: Unpack[ScheduleOptions]) -> _TaskDecorator: ...
     def task(self, function: Any = None, /, **options: Unpack[ScheduleOptions]) -> Any:
         """Make a task of the function below: `@app.task`, or `@app.task(queue="mail", max_attempts=5)`.
 
@@ -342,10 +342,10 @@ class App:
 
     def _add_task(self, options: ScheduleOptions, function: Callable[..., Any]) -> Task[Any, Any, Any]:
         task: Task[Any, Any, Any] = Task(self, function, {**options})
-        now = self._loading()
+        now = self._module_load()
         before = self._tasks.get(task.type, task)
         names = name_of(before._function), name_of(function)
-        if not (now.types_again(before._loading, before._function, function) or is_same(before._function, function)):
+        if not (now.redefines(before._module_load, before._function, function) or is_same(before._function, function)):
             both = f"two different functions {names[0]}" if names[0] == names[1] else f"both {names[0]} and {names[1]}"
             hint = ", or use `functools.wraps` in their decorator" if "<locals>" in names[1] else ""
             raise ValueError(f"{both} are `{task.type}`: give one of them another `type`{hint}")
@@ -357,10 +357,10 @@ class App:
         self._tasks[task.type] = task
         return task
 
-    def _loading(self) -> Loading:
+    def _module_load(self) -> ModuleLoad:
         """Return the module that defines something now. If it is loaded again, forget its earlier tasks and hooks."""
-        if (now := Loading.current()).file is not None:
-            self._tasks = {name: it for name, it in self._tasks.items() if not now.repeats(it._loading)}
+        if (now := ModuleLoad.current()).file is not None:
+            self._tasks = {name: it for name, it in self._tasks.items() if not now.repeats(it._module_load)}
             self._around.forget(now)
             self._tags.forget(now)
         return now
@@ -373,12 +373,12 @@ class App:
         """
         if not inspect.isgeneratorfunction(hook):
             raise TypeError(f"{hook} needs a `yield`, at which the job's function runs")
-        self._around.add(hook, self._loading())
+        self._around.add(hook, self._module_load())
         return hook
 
     def tags(self, hook: Callable[[], Mapping[str, str]]) -> Callable[[], Mapping[str, str]]:
         """Give each job that a task adds the tags that a function returns: whose it is, or the trace that it belongs to."""
-        self._tags.add(hook, self._loading())
+        self._tags.add(hook, self._module_load())
         return hook
 
     @contextmanager
@@ -456,7 +456,7 @@ class App:
     def _hooks(self, job: AsyncClaimed) -> list[Hook]:
         return [keep_transactions, *self._around.all] if isinstance(job, InlineJob) else self._around.all
 
-    def _result_type(self, type: str) -> Values | None:
+    def _result_type(self, type: str) -> ValueCodec | None:
         return self._tasks[type]._values("return") if type in self._tasks else None
 
     def _function_for(self, job: AsyncClaimed) -> Callable[[Any], Any]:
