@@ -11,9 +11,9 @@ import { InlineClient } from "./inline.js";
 import type { JobOptions } from "./jobs.js";
 import { changeOf, isGenerator } from "./json.js";
 import type { Origin } from "./platform/platform.js";
-import { roundingOf } from "./rounded.js";
+import { roundingOf } from "./rounded-integers.js";
 import type { ScheduleOptions } from "./schedules.js";
-import { setSchedules, type Timed } from "./timetable.js";
+import { setSchedules, type TaskSchedule } from "./task-schedules.js";
 import { Worker, type WorkerOptions } from "./worker.js";
 
 /** The most types that one claim names. */
@@ -61,7 +61,7 @@ interface Defined<Work> {
 /** The tasks of a program, and the workers that do them. */
 export class App {
   readonly #settings: ClientOptions;
-  readonly #tasks = new Map<string, Timed & Defined<(input: never, job: Claimed) => unknown>>();
+  readonly #tasks = new Map<string, TaskSchedule & Defined<(input: never, job: Claimed) => unknown>>();
   #hooks: Defined<Hook>[] = [];
   #tags: Defined<() => Record<string, string | undefined>>[] = [];
   /** The clients of the calls of `inline` that haven't ended. */
@@ -162,8 +162,8 @@ export class App {
     let isRunning = true;
     // The worker comes first, so that it handles signals from the start.
     const working = worker.run().finally(() => { isRunning = false; });
-    const setter = { client: worker.client, warn: options?.onWarning ?? worker.client.warn, isRunning: () => isRunning };
-    const setting = setSchedules(this.#tasks, setter).catch((error: unknown) => {
+    const schedulingWorker = { client: worker.client, warn: options?.onWarning ?? worker.client.warn, isRunning: () => isRunning };
+    const setting = setSchedules(this.#tasks, schedulingWorker).catch((error: unknown) => {
       worker.stop();
       throw error;
     });

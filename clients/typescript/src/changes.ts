@@ -1,6 +1,6 @@
 // What is changed of a job that was added.
 
-import { renamed } from "./names.js";
+import { toApiFields } from "./options.js";
 
 /** What to change; the rest stays as it is. */
 export interface JobChanges {
@@ -31,5 +31,5 @@ const NAMES: Record<keyof Omit<JobChanges, "by">, string> = {
 
 /** Changes as the HTTP API takes them. */
 export function asChanges(changes: Omit<JobChanges, "by">): Record<string, unknown> {
-  return renamed(changes, NAMES, "a change");
+  return toApiFields(changes, NAMES, "a change");
 }

@@ -11,7 +11,7 @@ import {
 import { newId } from "./ids.js";
 import { asSent, jobOf, type Job, type JobOptions, type Json, type RawJob, type State } from "./jobs.js";
 import { changeOf, resultOf } from "./json.js";
-import { amountOf, checkedJson, sharePauseOf } from "./names.js";
+import { checkedNumber, checkedJson, sharePauseOf } from "./options.js";
 import { withNote } from "./results.js";
 
 /** How long the end of a job waits for the heartbeater to report its last progress, ms. */
@@ -175,7 +175,7 @@ export class Claimed {
 
   /** Requeues the job, to run again after `delayMs`. The attempt does not count. It can pause its share. */
   async release(delayMs = 0, { pauseShareMs }: PauseOptions = {}): Promise<void> {
-    await this.#call("/work/release", { delay_ms: amountOf("delayMs", delayMs), pause_share_ms: sharePauseOf(pauseShareMs) });
+    await this.#call("/work/release", { delay_ms: checkedNumber("delayMs", delayMs), pause_share_ms: sharePauseOf(pauseShareMs) });
   }
 
   /** Reports how far the job is: any JSON of up to 256 KiB. */
@@ -239,7 +239,7 @@ export class Claimed {
 
   /** The body of a call that fails the job. Everybody who may read jobs sees the error, so it must not have the access token. */
   #failure({ error, retry = true, retryInMs, pauseShareMs }: Failure): Record<string, unknown> {
-    const delay = retry && retryInMs !== undefined ? amountOf("retryInMs", retryInMs) : undefined;
+    const delay = retry && retryInMs !== undefined ? checkedNumber("retryInMs", retryInMs) : undefined;
     const message = typeof error === "string" ? this.#client.masked(error) : error;
     return { error: message, retry, retry_in_ms: delay, pause_share_ms: sharePauseOf(pauseShareMs) };
   }

@@ -1,6 +1,6 @@
 // Which jobs are claimed.
 
-import { renamed } from "./names.js";
+import { toApiFields } from "./options.js";
 
 /** Which jobs are claimed. */
 export interface ClaimOptions {
@@ -40,5 +40,5 @@ const NAMES: Record<keyof Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin">,
 
 /** The fields of `POST /work/claim_batch` that say which jobs it gets. */
 export function asClaim(options: Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin">): Record<string, unknown> {
-  return renamed(options, NAMES, "a claim");
+  return toApiFields(options, NAMES, "a claim");
 }

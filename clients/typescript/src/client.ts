@@ -14,12 +14,12 @@ import {
 } from "./heartbeat-messages.js";
 import { newId } from "./ids.js";
 import { asSent, hasEnded, jobOf, type Job, type JobOptions, type RawJob } from "./jobs.js";
-import { amountOf, partOf, renamed } from "./names.js";
+import { LongPollLimiter } from "./long-polls.js";
+import { checkedNumber, pathSegment, toApiFields } from "./options.js";
 import type { HeartbeaterHandle } from "./platform/platform.js";
 import { asSchedule, pathOf, scheduleOf, type RawSchedule, type Schedule, type ScheduleOptions } from "./schedules.js";
 import { masked } from "./secrets.js";
 import { ServerPool, type CallOptions } from "./servers.js";
-import { Turns } from "./turns.js";
 
 /** How long one request waits for a job, or for the end of one, ms: the servers' longest. */
 const WAIT_MAX = 60_000;
@@ -58,8 +58,8 @@ export interface ClientOptions {
 export const inlining = platform.newContext<ReadonlyMap<object, Client>>();
 
 /** Which calls may wait at a server now, of all clients together. */
-const ENDS = new Turns(platform.waits.ends);
-const CLAIMS = new Turns(platform.waits.jobs);
+const WAIT_LIMITER = new LongPollLimiter(platform.waits.ends);
+const CLAIM_LIMITER = new LongPollLimiter(platform.waits.jobs);
 
 /** How something is done to many jobs. */
 export interface BulkOptions {
@@ -129,10 +129,10 @@ export class Client {
 
   /** A job once it has ended. Throws when it has not within `timeoutMs`. */
   async wait(id: string, { timeoutMs = Infinity, signal }: WaitOptions = {}): Promise<Job> {
-    const until = performance.now() + amountOf("timeoutMs", timeoutMs);
+    const until = performance.now() + checkedNumber("timeoutMs", timeoutMs);
     for (;;) {
       const longest = Math.min(WAIT_MAX, Math.max(until - performance.now(), 0));
-      const raw = (await ENDS.take(longest, (waitsMs) =>
+      const raw = (await WAIT_LIMITER.take(longest, (waitsMs) =>
         this.call("GET", `${jobPath("get", id)}?wait_ms=${waitsMs}`, undefined, { waitsMs, signal }),
       )) as RawJob;
       if (hasEnded(raw.state)) return jobOf(raw);
@@ -228,7 +228,7 @@ export class Client {
 
   /** A schedule with so many of its coming times, 1 to 100; `undefined` when there is none of that name. */
   async schedule(name: string, { times = 1 }: { times?: number } = {}): Promise<Schedule | undefined> {
-    const response = await this.#find(`${pathOf(name)}?times=${amountOf("times", times)}`);
+    const response = await this.#find(`${pathOf(name)}?times=${checkedNumber("times", times)}`);
     return response && scheduleOf(response["schedule"] as RawSchedule);
   }
 
@@ -263,7 +263,7 @@ export class Client {
   async claim({ waitMs = 0, signal, mustBegin = false, ...options }: ClaimOptions = {}): Promise<Claimed[]> {
     this.#checkInline();
     const which = asClaim({ most: 1, ...options });
-    const until = performance.now() + amountOf("waitMs", waitMs);
+    const until = performance.now() + checkedNumber("waitMs", waitMs);
     // The heartbeater is there when the first job is.
     if (this.#heartbeater === undefined) this.keep({});
     for (;;) {
@@ -271,7 +271,7 @@ export class Client {
       const longest = Math.min(WAIT_MAX, Math.max(until - performance.now(), 0));
       try {
         const jobs = await this.#claimBy(mustBegin ? body : undefined, options, () =>
-          CLAIMS.take(longest, (waitsMs) => this.call("POST", "/work/claim_batch", { ...body, wait_ms: waitsMs }, { waitsMs, signal })),
+          CLAIM_LIMITER.take(longest, (waitsMs) => this.call("POST", "/work/claim_batch", { ...body, wait_ms: waitsMs }, { waitsMs, signal })),
         );
         if (jobs.length > 0 || performance.now() >= until) return jobs;
       } catch (error) {
@@ -410,8 +410,8 @@ export class Client {
   }
 
   /** Does something to all jobs that a filter finds, round by round. When it throws, it may have done a part. */
-  async #doToAll(filter: JobFilter, deed: Record<string, unknown>, options: BulkOptions = {}): Promise<number> {
-    const body = { ...deed, where: asWhere(filter), ...renamed(options, { dryRun: "dry_run" }, "this call") };
+  async #doToAll(filter: JobFilter, action: Record<string, unknown>, options: BulkOptions = {}): Promise<number> {
+    const body = { ...action, where: asWhere(filter), ...toApiFields(options, { dryRun: "dry_run" }, "this call") };
     let [count, after]: [number, unknown] = [0, undefined];
     do {
       const response = await this.call("POST", "/work/bulk", { ...body, after, request_id: newId() });
@@ -435,7 +435,7 @@ export class Client {
 }
 
 function jobPath(call: "get" | "why", id: string): string {
-  return `/work/${call}/${partOf("id of a job", id)}`;
+  return `/work/${call}/${pathSegment("id of a job", id)}`;
 }
 
 function leaseOf({ id, token, job }: Claimed, index = 0): HeldLease {

@@ -1,7 +1,7 @@
 // What a call fails with.
 
 import type { Job } from "./jobs.js";
-import { amountOf, sharePauseOf } from "./names.js";
+import { checkedNumber, sharePauseOf } from "./options.js";
 
 /** Every error of this package. */
 export class QuorateError extends Error {
@@ -78,7 +78,7 @@ export class Retry extends Error {
 
   constructor(reason = "", afterMs?: number, { pauseShareMs }: PauseOptions = {}) {
     super(reason);
-    this.afterMs = afterMs === undefined ? undefined : amountOf("afterMs", afterMs);
+    this.afterMs = afterMs === undefined ? undefined : checkedNumber("afterMs", afterMs);
     this.pauseShareMs = sharePauseOf(pauseShareMs);
   }
 }

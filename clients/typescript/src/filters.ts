@@ -1,7 +1,7 @@
 // Which jobs are meant.
 
 import type { State } from "./jobs.js";
-import { renamed } from "./names.js";
+import { toApiFields } from "./options.js";
 
 /** The jobs that meet all of these conditions: `{}` means every job. */
 export interface JobFilter {
@@ -72,7 +72,7 @@ export function asWhere(filter: JobFilter): Record<string, unknown> {
   const tags = Object.entries(filter.tags ?? {}) as [string, unknown][];
   const idle = conditions.find(([, value]) => isNothing(value) || value === "") ?? tags.find(([, value]) => isNothing(value));
   if (idle) throw new TypeError(`${idle[0]} is empty: leave it out of the filter if it does not matter`);
-  return renamed(filter, NAMES, "a filter");
+  return toApiFields(filter, NAMES, "a filter");
 }
 
 function isNothing(value: unknown): boolean {

@@ -1,6 +1,6 @@
 // Jobs as they are added, and as they stand.
 
-import { checkedJson, optionsOf, renamed } from "./names.js";
+import { checkedJson, optionsOf, toApiFields } from "./options.js";
 import { keyOf } from "./unique.js";
 
 /** Any JSON. */
@@ -128,7 +128,7 @@ const NAMES: Record<keyof JobOptions, string> = {
 export function asSent(payload: unknown, options: JobOptions): Record<string, unknown> {
   // Every add comes through here, so the usual job makes one object and copies none.
   const { dependsOn, backoff, unique } = options;
-  const body = renamed(dependsOn === undefined ? options : { ...options, dependsOn: undefined }, NAMES, "a job");
+  const body = toApiFields(dependsOn === undefined ? options : { ...options, dependsOn: undefined }, NAMES, "a job");
   body["payload"] = checkedJson("payload", payload ?? null);
   if (unique === true) body["unique"] = keyOf(body["payload"]);
   else if (unique === false) {

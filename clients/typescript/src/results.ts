@@ -2,7 +2,7 @@
 
 import { Refuse } from "./errors.js";
 import type { Job, Json } from "./jobs.js";
-import { roundingOf } from "./rounded.js";
+import { roundingOf } from "./rounded-integers.js";
 
 /** The field of a job's progress that says what happened to its result. */
 const NOTE = "quorate.result";

@@ -1,7 +1,7 @@
 // Schedules: jobs that come again and again.
 
 import { asGiven, asSent, type JobOptions } from "./jobs.js";
-import { optionsOf, partOf, renamed } from "./names.js";
+import { optionsOf, pathSegment, toApiFields } from "./options.js";
 
 /** What each job of a schedule is added with. */
 export type ScheduledJob = { payload?: unknown }
@@ -68,14 +68,14 @@ const READ_ONLY_FIELDS = ["name", "times", "lastJobId", "added", "skipped"];
 
 /** The path of a schedule. */
 export function pathOf(name: string): string {
-  return `/schedules/${partOf("name of a schedule", name)}`;
+  return `/schedules/${pathSegment("name of a schedule", name)}`;
 }
 
 /** A schedule as `PUT /schedules/{name}` takes it. */
 export function asSchedule(options: ScheduleOptions): Record<string, unknown> {
   const { job: { payload, ...job } = {}, ...times } = options;
   const given = Object.fromEntries(Object.entries(times).filter(([name]) => !READ_ONLY_FIELDS.includes(name)));
-  return { ...renamed(given, NAMES, "a schedule"), job: asSent(payload, job) };
+  return { ...toApiFields(given, NAMES, "a schedule"), job: asSent(payload, job) };
 }
 
 /** Reads a schedule of the HTTP API. */

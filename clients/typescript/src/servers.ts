@@ -5,9 +5,9 @@
 import { platform } from "#platform";
 
 import { ApiError, OutcomeUnknown, QuorateError, Unreachable } from "./errors.js";
-import { amountOf } from "./names.js";
+import { checkedNumber } from "./options.js";
 import { isToken, WrongServerError, NotSentError, type AccessSettings, type HttpResponse } from "./platform/platform.js";
-import { noteRounded } from "./rounded.js";
+import { noteRounded } from "./rounded-integers.js";
 import { hasSecret, masked } from "./secrets.js";
 
 /** A server that failed is asked last for so long, ms. */
@@ -61,8 +61,8 @@ export class ServerPool {
     const token = given.accessToken == null ? platform.token() : { accessToken: given.accessToken.trim() };
     if (!isToken(token.accessToken ?? "-")) throw new TypeError("the access token is empty, or has a space or a line break, or is damaged");
     this.access = { ...token, authorities: platform.authorities(given.caFile), caFile: given.caFile };
-    this.#timeoutMs = amountOf("timeoutMs", timeoutMs);
-    this.#patienceMs = amountOf("patienceMs", patienceMs);
+    this.#timeoutMs = checkedNumber("timeoutMs", timeoutMs);
+    this.#patienceMs = checkedNumber("patienceMs", patienceMs);
   }
 
   /** Their base URLs. */

@@ -9,7 +9,7 @@ import { ApiError, QuorateError } from "./errors.js";
 import { described, failureOf } from "./failures.js";
 import { RunState } from "./heartbeat-messages.js";
 import { isGenerator } from "./json.js";
-import { amountOf } from "./names.js";
+import { checkedNumber } from "./options.js";
 import { Pauses } from "./pauses.js";
 
 /** How long one claim waits for jobs, ms. */
@@ -84,8 +84,8 @@ export class Worker {
     this.#queues = typeof queues === "string" ? [queues] : queues;
     this.#work = work;
     this.#options = options;
-    this.#concurrency = amountOf("concurrency", options.concurrency ?? 1, 1);
-    this.#drainMs = amountOf("drainMs", options.drainMs ?? Infinity);
+    this.#concurrency = checkedNumber("concurrency", options.concurrency ?? 1, 1);
+    this.#drainMs = checkedNumber("drainMs", options.drainMs ?? Infinity);
     this.#warn = options.onWarning ?? ((message) => { console.warn(message); });
     this.client = options.client ?? new Client({ onWarning: this.#warn });
   }

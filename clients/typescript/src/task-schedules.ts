@@ -8,13 +8,13 @@ import type { Schedule, ScheduleOptions } from "./schedules.js";
 const RETRY_DELAY = 1000;
 
 /** The queue of a task, and its schedule if it has one. */
-export interface Timed {
+export interface TaskSchedule {
   queue: string;
   schedule: ScheduleOptions | undefined;
 }
 
 /** The worker that sets the schedules. */
-export interface Setter {
+export interface SchedulingWorker {
   client: Client;
   warn: (message: string) => void;
   /** Whether it still runs. */
@@ -22,10 +22,10 @@ export interface Setter {
 }
 
 /** Sets the schedules of tasks, by their types, and warns of all that may surprise. Throws if the servers refuse one as wrong. */
-export async function setSchedules(tasks: ReadonlyMap<string, Timed>, setter: Setter): Promise<void> {
-  const { client, warn } = setter;
+export async function setSchedules(tasks: ReadonlyMap<string, TaskSchedule>, schedulingWorker: SchedulingWorker): Promise<void> {
+  const { client, warn } = schedulingWorker;
   // A worker may lack the right to read, and the claims report whatever else is wrong.
-  const present = await persist(setter, () => client.schedules()).catch(() => undefined);
+  const present = await withRetries(schedulingWorker, () => client.schedules()).catch(() => undefined);
   const queues = new Set(Array.from(tasks.values(), ({ queue }) => queue));
   for (const { name, job } of present ?? []) {
     if (name !== job.type || !queues.has(job.queue ?? "default") || tasks.get(name)?.schedule !== undefined) continue;
@@ -36,7 +36,7 @@ export async function setSchedules(tasks: ReadonlyMap<string, Timed>, setter: Se
     if (schedule === undefined) continue;
     const before = present?.find(({ name }) => name === type);
     try {
-      const set = await persist(setter, () => client.setSchedule(type, schedule), `the schedule of ${type} is not set yet`);
+      const set = await withRetries(schedulingWorker, () => client.setSchedule(type, schedule), `the schedule of ${type} is not set yet`);
       if (set === undefined || before === undefined || jobsOf(before) === jobsOf(set)) continue;
       const advice = "If another app set it, give one of the two tasks another type";
       warn(`warning: the schedule ${type} added ${jobsOf(before)}, and now adds its jobs to ${queue} for this app. ${advice}`);
@@ -55,7 +55,9 @@ function jobsOf({ job }: Schedule): string {
 }
 
 /** Repeats a call while it may still succeed. Returns `undefined` once the worker has ended. */
-async function persist<Result>({ warn, isRunning }: Setter, call: () => Promise<Result>, message?: string): Promise<Result | undefined> {
+async function withRetries<Result>(
+  { warn, isRunning }: SchedulingWorker, call: () => Promise<Result>, message?: string,
+): Promise<Result | undefined> {
   for (;;) {
     try {
       return await call();

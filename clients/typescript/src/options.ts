@@ -6,7 +6,7 @@ import { flawOf, isDate } from "./json.js";
 const SHARE_PAUSE_MAX = 86_400_000;
 
 /** Options by their names in the HTTP API, dates in ms. Those that are `undefined` are left out. Throws for one that is wrong. */
-export function renamed(options: object, names: Record<string, string>, what: string): Record<string, unknown> {
+export function toApiFields(options: object, names: Record<string, string>, what: string): Record<string, unknown> {
   const body: Record<string, unknown> = {};
   for (const [option, value] of Object.entries(options) as [string, unknown][]) {
     if (value === undefined) continue;
@@ -19,7 +19,7 @@ export function renamed(options: object, names: Record<string, string>, what: st
   return body;
 }
 
-/** The options that `renamed` made a body of. */
+/** The options that `toApiFields` made a body of. */
 export function optionsOf(body: Record<string, unknown>, names: Record<string, string>): Record<string, unknown> {
   const known = Object.entries(names).filter(([, name]) => name in body);
   return Object.fromEntries(known.map(([option, name]) => [option, body[name]]));
@@ -33,20 +33,20 @@ export function checkedJson(name: string, value: unknown): unknown {
 }
 
 /** A number that is at least `least`. Throws for any other: a comparison with `NaN` would never end a wait. */
-export function amountOf(name: string, value: unknown, least = 0): number {
+export function checkedNumber(name: string, value: unknown, least = 0): number {
   if (typeof value === "number" && value >= least) return value;
   throw new TypeError(`${name} must be a number of at least ${least}, not ${typeof value === "string" ? `"${value}"` : String(value)}`);
 }
 
 /** The pause of a share in whole ms, or `undefined` for none. Throws if it is out of range: a server's refusal would look like an older one's. */
 export function sharePauseOf(ms: number | undefined): number | undefined {
-  if (ms === undefined || amountOf("pauseShareMs", ms) === 0) return undefined;
+  if (ms === undefined || checkedNumber("pauseShareMs", ms) === 0) return undefined;
   if (ms > SHARE_PAUSE_MAX) throw new TypeError(`pauseShareMs must be at most ${SHARE_PAUSE_MAX} (24 hours), not ${ms}`);
   return Math.ceil(ms);
 }
 
 /** An id or a name as a part of a path. */
-export function partOf(what: string, value: string): string {
+export function pathSegment(what: string, value: string): string {
   // A URL cannot end in these: it would be another one.
   if (typeof value !== "string" || ["", ".", ".."].includes(value)) throw new TypeError(`"${value}" is no ${what}`);
   return encodeURIComponent(value.toWellFormed());

@@ -8,7 +8,7 @@ const ROUND = 1000;
 const TURN_MIN = 50;
 
 /** Lets as many requests wait at a time as there are slots for. With more, they take short turns, so that each gets its response. */
-export class Turns {
+export class LongPollLimiter {
   readonly #slots: number;
   readonly #queue: (() => void)[] = [];
   #free: number;
