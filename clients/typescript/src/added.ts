@@ -7,15 +7,15 @@ import type { Job, Json } from "./jobs.js";
 import { intactResult } from "./results.js";
 
 /** What a job that was added needs of its client. */
-interface Waiter {
+interface JobWaiter {
   wait: (id: string, options?: WaitOptions) => Promise<Job>;
 }
 
 /** A job that was added, and what it produces. After a merged add (`unique`), it is the job that was there, and `isDuplicate` is true. */
 export class Added<Result = Json | undefined> {
-  readonly #client: Waiter;
+  readonly #client: JobWaiter;
 
-  constructor(client: Waiter, readonly id: string, readonly isDuplicate: boolean) {
+  constructor(client: JobWaiter, readonly id: string, readonly isDuplicate: boolean) {
     this.#client = client;
   }
 
@@ -33,7 +33,7 @@ export class Added<Result = Json | undefined> {
 }
 
 /** A call of a task that was added. */
-export class AddedCall<Result> extends Added<Result> {
+export class AddedTask<Result> extends Added<Result> {
   /** In a job's function it also throws `Refuse` for a result that was cut or changed. */
   override async result(options?: WaitOptions): Promise<Result> {
     const job = await this.wait(options);

@@ -2,7 +2,7 @@
 
 import { platform } from "#platform";
 
-import { AddedCall, type Added } from "./added.js";
+import { AddedTask, type Added } from "./added.js";
 import type { Claimed } from "./claimed.js";
 import { Client, inlining, type ClientOptions } from "./client.js";
 import { requeueUnread, readWhole, referencesIn, refuseReferences } from "./dependencies.js";
@@ -10,7 +10,7 @@ import { ApiError, Refuse } from "./errors.js";
 import { InlineClient } from "./inline.js";
 import type { JobOptions } from "./jobs.js";
 import { changeOf, isGenerator } from "./json.js";
-import type { Origin } from "./platform/platform.js";
+import type { CallOrigin } from "./platform/platform.js";
 import { roundingOf } from "./rounded-integers.js";
 import type { ScheduleOptions } from "./schedules.js";
 import { setSchedules, type TaskSchedule } from "./task-schedules.js";
@@ -53,17 +53,17 @@ export interface RunOptions extends Omit<WorkerOptions, "types" | "client"> {
 export type Hook = (job: Claimed, next: () => Promise<void>) => unknown;
 
 /** A function of the program, and where it was handed over. */
-interface Defined<Work> {
+interface RegisteredFunction<Work> {
   work: Work;
-  origin: Origin;
+  origin: CallOrigin;
 }
 
 /** The tasks of a program, and the workers that do them. */
 export class App {
   readonly #settings: ClientOptions;
-  readonly #tasks = new Map<string, TaskSchedule & Defined<(input: never, job: Claimed) => unknown>>();
-  #hooks: Defined<Hook>[] = [];
-  #tags: Defined<() => Record<string, string | undefined>>[] = [];
+  readonly #tasks = new Map<string, TaskSchedule & RegisteredFunction<(input: never, job: Claimed) => unknown>>();
+  #hooks: RegisteredFunction<Hook>[] = [];
+  #tags: RegisteredFunction<() => Record<string, string | undefined>>[] = [];
   /** The clients of the calls of `inline` that haven't ended. */
   readonly #inlines: Client[] = [];
   #client: Client | undefined;
@@ -126,7 +126,7 @@ export class App {
         if (!(error instanceof ApiError && error.code === "id_conflict" && how.tags?.[NO_INPUT] !== undefined)) throw error;
         return client.add(payload, { ...how, tags: Object.fromEntries(Object.entries(how.tags).filter(([key]) => key !== NO_INPUT)) });
       });
-      return new AddedCall<Output>(client, id, isDuplicate);
+      return new AddedTask<Output>(client, id, isDuplicate);
     };
     const call = async (input: Input): Promise<Output> => work(input, InlineClient.job(type, input));
     return Object.assign(call, { type, add, job });
@@ -220,12 +220,12 @@ function readsInput(work: (...given: never[]) => unknown): boolean {
 }
 
 /** Where the running call of a method of `App` comes from. */
-function originOf(method: "task" | "around" | "tags"): Origin {
+function originOf(method: "task" | "around" | "tags"): CallOrigin {
   return platform.originOf(Reflect.get(App.prototype, method));
 }
 
 /** Whether two calls come by the same files, of which one has been loaded again. */
-function isReload(before: Origin, now: Origin): boolean {
+function isReload(before: CallOrigin, now: CallOrigin): boolean {
   const other = now.findIndex(({ file, load }, depth) => file !== before[depth]?.file || load !== before[depth].load);
   const [first, second] = [before[other], now[other]];
   if (first === undefined || first.file !== second?.file) return false;
@@ -234,7 +234,7 @@ function isReload(before: Origin, now: Origin): boolean {
 }
 
 /** The hooks with one more. It takes the place of the first one that an earlier load of its module has added. */
-function withHook<Work>(hooks: Defined<Work>[], hook: Defined<Work>): Defined<Work>[] {
+function withHook<Work>(hooks: RegisteredFunction<Work>[], hook: RegisteredFunction<Work>): RegisteredFunction<Work>[] {
   const index = hooks.findIndex(({ origin }) => isReload(origin, hook.origin));
   return index < 0 ? [...hooks, hook] : hooks.map((other, at) => (at === index ? hook : other));
 }

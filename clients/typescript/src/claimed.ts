@@ -2,7 +2,7 @@
 
 import { platform } from "#platform";
 
-import type { NextOptions } from "./claims.js";
+import type { NextClaimOptions } from "./claims.js";
 import { ApiError, needsNewerLog, type PauseOptions } from "./errors.js";
 import { failureOf, type Failure } from "./failures.js";
 import {
@@ -18,13 +18,13 @@ import { withNote } from "./results.js";
 const PROGRESS_ACK_TIMEOUT = 30_000;
 
 /** The clients that have warned that their cluster can't pause shares. */
-const warned = new WeakSet<Holder>();
+const warned = new WeakSet<ClaimingClient>();
 
 /** What a job needs of the client that holds it. */
-export interface Holder {
+export interface ClaimingClient {
   call: (method: string, path: string, body?: Record<string, unknown>) => Promise<unknown>;
   settle: (body: string) => Promise<void>;
-  endAndClaim: (path: string, body: string, options: NextOptions) => Promise<Claimed[]>;
+  endAndClaim: (path: string, body: string, options: NextClaimOptions) => Promise<Claimed[]>;
   keep: (command: HeartbeatCommand) => void;
   drop: (job: Claimed) => void;
   masked: (text: string) => string;
@@ -50,10 +50,10 @@ export interface Dependency {
 }
 
 /** How a job's function ended: with a result or an error. */
-export type End = { result: unknown } | Failure;
+export type JobOutcome = { result: unknown } | Failure;
 
 /** The body of a call that ends a job, and a call that must be over before it. */
-interface Ending {
+interface EndRequest {
   body: string;
   noting?: Promise<void> | undefined;
 }
@@ -75,7 +75,7 @@ export class Claimed {
   onLose: (() => void) | undefined;
   /** Called for a call that pauses the job's share. For `Worker`. */
   onPause: ((call: Promise<unknown>) => void) | undefined;
-  readonly #client: Holder;
+  readonly #client: ClaimingClient;
   readonly #runState: RunStateSlot | undefined;
   #why: Why | undefined;
   #progress: unknown;
@@ -84,7 +84,7 @@ export class Claimed {
   /** Made when the function asks for it: most don't, and it takes a tenth of the time that a short job costs. */
   #losing: AbortController | undefined;
 
-  constructor(client: Holder, raw: RawJob, runState?: RunStateSlot) {
+  constructor(client: ClaimingClient, raw: RawJob, runState?: RunStateSlot) {
     this.#client = client;
     this.#runState = runState;
     this.job = jobOf(raw);
@@ -163,8 +163,8 @@ export class Claimed {
    * errors of `complete` and `fail`, which can be called then, and an `ApiError` for the field `next` if the server is of release
    * 0.2 or older. For `Worker`.
    */
-  async endAndClaim(end: End, next: NextOptions): Promise<Claimed[]> {
-    const [path, { body, noting }]: [string, Ending] = "error" in end
+  async endAndClaim(end: JobOutcome, next: NextClaimOptions): Promise<Claimed[]> {
+    const [path, { body, noting }]: [string, EndRequest] = "error" in end
       ? ["/work/fail", { body: JSON.stringify({ work_id: this.id, token: this.token, ...this.#failure(end) }) }]
       : ["/work/complete", this.#completion(end.result)];
     if (noting !== undefined) await noting;
@@ -207,7 +207,7 @@ export class Claimed {
   }
 
   /** The call that completes the job. */
-  #completion(result: unknown, follow: unknown[] = []): Ending {
+  #completion(result: unknown, follow: unknown[] = []): EndRequest {
     const { json, flaw } = resultOf(result);
     if (flaw !== undefined) this.#client.warn(`job ${this.id} has its result as a text, because that${flaw}`);
     const body = JSON.stringify({ work_id: this.id, token: this.token, ...(follow.length > 0 && { then: follow }) });

@@ -26,7 +26,7 @@ export interface ClaimOptions {
 }
 
 /** Which job is claimed with the end of another. */
-export type NextOptions = Omit<ClaimOptions, "most" | "waitMs" | "signal">;
+export type NextClaimOptions = Omit<ClaimOptions, "most" | "waitMs" | "signal">;
 
 const NAMES: Record<keyof Omit<ClaimOptions, "waitMs" | "signal" | "mustBegin">, string> = {
   queues: "queues",

@@ -6,7 +6,7 @@ import { Added, type WaitOptions } from "./added.js";
 import { Batcher } from "./batches.js";
 import { asChanges, type JobChanges } from "./changes.js";
 import { Claimed } from "./claimed.js";
-import { asClaim, type ClaimOptions, type NextOptions } from "./claims.js";
+import { asClaim, type ClaimOptions, type NextClaimOptions } from "./claims.js";
 import { ApiError, type ErrorBody } from "./errors.js";
 import { asQuery, asWhere, errorGroupOf, type ErrorGroup, type JobFilter } from "./filters.js";
 import {
@@ -309,7 +309,7 @@ export class Client {
    * the errors of the call without a claim, and an `ApiError` for the field `next` if the server is of release 0.2 or older. For
    * `Claimed`.
    */
-  async endAndClaim(path: string, body: string, { mustBegin = false, ...options }: NextOptions): Promise<Claimed[]> {
+  async endAndClaim(path: string, body: string, { mustBegin = false, ...options }: NextClaimOptions): Promise<Claimed[]> {
     const next = { node_id: this.nodeId, request_id: newId(), ...asClaim(options) };
     return this.#claimBy(mustBegin ? { ...next, max: 1 } : undefined, options, async () => {
       const response = await this.#target.call("POST", path, `${body.slice(0, -1)},"next":${JSON.stringify(next)}}`);

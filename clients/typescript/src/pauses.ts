@@ -5,7 +5,7 @@
 import type { Claimed } from "./claimed.js";
 
 /** Finds the jobs that a worker got before its pause of their share took effect. */
-export class Pauses {
+export class SharePauseTracker {
   readonly #onResponse: () => void;
   readonly #queues = new Set<string>();
   #calls = 0;

@@ -26,7 +26,7 @@ export interface TestServer {
   stop: () => Promise<void>;
 }
 
-type Variables = Record<string, string | undefined>;
+type EnvironmentVariables = Record<string, string | undefined>;
 
 /** The same for all servers of a process: so clients that a program keeps reach the server of each test. */
 let port: Promise<number> | undefined;
@@ -85,7 +85,7 @@ export async function startServer(): Promise<TestServer> {
 }
 
 /** Hides the token of a developer's own cluster. */
-function withoutForeignToken(): Variables {
+function withoutForeignToken(): EnvironmentVariables {
   try {
     return isForeign(tokenOfEnvironment()) ? { QUEUE_ACCESS_TOKEN: undefined, QUEUE_ACCESS_TOKEN_FILE: undefined } : {};
   } catch {
@@ -95,7 +95,7 @@ function withoutForeignToken(): Variables {
 }
 
 /** Sets or deletes variables, and returns the function that undoes it. */
-function setEnvironment(variables: Variables): () => void {
+function setEnvironment(variables: EnvironmentVariables): () => void {
   const before = Object.fromEntries(Object.keys(variables).map((name) => [name, process.env[name]]));
   for (const [name, value] of Object.entries(variables)) {
     if (value === undefined) Reflect.deleteProperty(process.env, name);

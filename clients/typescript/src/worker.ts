@@ -2,15 +2,15 @@
 
 import { platform } from "#platform";
 
-import type { Claimed, End } from "./claimed.js";
-import type { ClaimOptions, NextOptions } from "./claims.js";
+import type { Claimed, JobOutcome } from "./claimed.js";
+import type { ClaimOptions, NextClaimOptions } from "./claims.js";
 import { Client } from "./client.js";
 import { ApiError, QuorateError } from "./errors.js";
 import { described, failureOf } from "./failures.js";
 import { RunState } from "./heartbeat-messages.js";
 import { isGenerator } from "./json.js";
 import { checkedNumber } from "./options.js";
-import { Pauses } from "./pauses.js";
+import { SharePauseTracker } from "./pauses.js";
 
 /** How long one claim waits for jobs, ms. */
 const CLAIM_WAIT = 20_000;
@@ -100,7 +100,7 @@ export class Worker {
    * uncounted, and ends the program.
    */
   async run(): Promise<void> {
-    const leave = platform.attend({
+    const leave = platform.registerWorker({
       stop: (signal, endProcess) => {
         this.#endProcess = endProcess;
         const count = this.#underWay.size;
@@ -134,7 +134,7 @@ export class Worker {
     let isRequeuing = false;
     const runState = this.#options.killWhenBlocked === true ? RunState.TakenStrictly : RunState.Taken;
     signal.addEventListener("abort", () => { wake(); });
-    const pauses = new Pauses(() => { wake(); });
+    const pauses = new SharePauseTracker(() => { wake(); });
     const freeCapacity = (): number => {
       // Short jobs are prefetched. Longer ones could run elsewhere meanwhile.
       const prefetch = Math.min(Math.floor((this.#concurrency * PREFETCH_WINDOW) / Math.max(this.#meanDurationMs, 0.001)), PREFETCH_MAX);
@@ -159,7 +159,7 @@ export class Worker {
       // After a refusal `claiming` stays set, so that no other claim follows.
       claiming = claimed.then(take, (error: unknown) => { refused = error; }).finally(() => { wake(); });
     };
-    const end = async (job: Claimed, how: End): Promise<void> => {
+    const end = async (job: Claimed, how: JobOutcome): Promise<void> => {
       // The job keeps its slot until its share is paused.
       if ("error" in how && how.pauseShareMs !== undefined) return this.#reportWithRetries(job, how);
       // The job still counts as under way. So without free capacity, the worker would now claim one job, for the slot of this one.
@@ -209,7 +209,7 @@ export class Worker {
   }
 
   /** Which jobs the worker claims. */
-  get #which(): NextOptions {
+  get #claimOptions(): NextClaimOptions {
     const { types, leaseMs, capacity, rank, dependencies } = this.#options;
     return { queues: this.#queues, types, leaseMs, capacity, rank, dependencies, mustBegin: true };
   }
@@ -219,7 +219,7 @@ export class Worker {
     const { signal } = this.#stopping;
     try {
       // After a refusal the claim doesn't wait, so that the worker knows at once that its new token is good.
-      const jobs = await this.client.claim({ ...this.#which, most, waitMs: this.#refusedSince === undefined ? CLAIM_WAIT : 0, signal });
+      const jobs = await this.client.claim({ ...this.#claimOptions, most, waitMs: this.#refusedSince === undefined ? CLAIM_WAIT : 0, signal });
       this.#refusedSince = undefined;
       return jobs;
     } catch (error) {
@@ -241,11 +241,11 @@ export class Worker {
   }
 
   /** Ends a job and claims the next one with the same call. If that fails, the report goes on without a claim. */
-  async #endAndClaim(job: Claimed, how: End): Promise<Claimed[]> {
+  async #endAndClaim(job: Claimed, how: JobOutcome): Promise<Claimed[]> {
     // A job that was prefetched begins first.
     await new Promise<void>((resolve) => { platform.soon(resolve); });
     try {
-      return await job.endAndClaim(how, this.#which);
+      return await job.endAndClaim(how, this.#claimOptions);
     } catch (error) {
       const isOld = error instanceof ApiError && error.code === "invalid_argument" && error.details["field"] === "next";
       if (isOld) this.#separateUntil = performance.now() + UNSUPPORTED_RETRY_DELAY;
@@ -255,9 +255,9 @@ export class Worker {
   }
 
   /** Runs the function for a job, and hands over how it ended. */
-  async #do(job: Claimed, end: (job: Claimed, how: End) => Promise<void>): Promise<void> {
+  async #do(job: Claimed, end: (job: Claimed, how: JobOutcome) => Promise<void>): Promise<void> {
     const begun = performance.now();
-    const how = await new Promise<End | undefined>((resolve) => { void this.#call(job, resolve); });
+    const how = await new Promise<JobOutcome | undefined>((resolve) => { void this.#call(job, resolve); });
     const lasted = performance.now() - begun;
     // One slow job among many short ones says little.
     const counts = Math.min(lasted, this.#meanDurationMs * 4 + 0.1);
@@ -266,7 +266,7 @@ export class Worker {
   }
 
   /** Calls the function, and tells how it ended; or `undefined` if it runs on after its time limit, because nothing can stop it. */
-  async #call(job: Claimed, onEnd: (how: End | undefined) => void): Promise<void> {
+  async #call(job: Claimed, onEnd: (how: JobOutcome | undefined) => void): Promise<void> {
     let late: ReturnType<typeof setTimeout> | undefined;
     const check = (isFirst: boolean): void => {
       if (job.isSettled || job.lost === "released" || !this.#isRunning) return;
@@ -288,7 +288,7 @@ export class Worker {
   }
 
   /** Reports the end of a job while the next one runs, unless too many reports are under way. */
-  async #report(job: Claimed, how: End): Promise<void> {
+  async #report(job: Claimed, how: JobOutcome): Promise<void> {
     const report = this.#track(this.#reportWithRetries(job, how));
     if (this.#reports.size > REPORTS_MAX) await report;
   }
@@ -301,7 +301,7 @@ export class Worker {
   }
 
   /** Reports until a server acknowledges it, or the job is lost. */
-  async #reportWithRetries(job: Claimed, how: End): Promise<void> {
+  async #reportWithRetries(job: Claimed, how: JobOutcome): Promise<void> {
     let refusals = 0;
     while (job.lost === undefined) {
       try {

@@ -6,7 +6,7 @@ import { parentPort, workerData } from "node:worker_threads";
 import { Heartbeater, type Lease } from "../heartbeat.js";
 import type { LostLease, HeartbeatCommand } from "../heartbeat-messages.js";
 import { sendRequest } from "./http.js";
-import { Overdue } from "./overdue.js";
+import { OverdueWatchdog } from "./overdue.js";
 import type { HeartbeatSettings } from "./platform.js";
 
 const { settings, asked } = workerData as { settings: HeartbeatSettings; asked: Int32Array };
@@ -44,7 +44,7 @@ function onOverdue(lease: Lease): void {
 }
 
 const heartbeater = new Heartbeater(settings, sendRequest, { onLost, onOverdue, onWatch: beginGossip, blockedMs });
-const overdue = new Overdue(blockedMs, () => heartbeater.hasRunningJobs);
+const overdue = new OverdueWatchdog(blockedMs, () => heartbeater.hasRunningJobs);
 parentPort?.on("message", ({ left, ...command }: HeartbeatCommand & { left?: Int32Array }) => {
   if (left === undefined) heartbeater.send(command);
   else {

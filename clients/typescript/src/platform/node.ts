@@ -12,7 +12,7 @@ import { authoritiesIn } from "./authorities.js";
 import { sendRequest } from "./http.js";
 import { originOf } from "./origin.js";
 import type { Platform } from "./platform.js";
-import { attend, currentJob, runFor } from "./process.js";
+import { registerWorker, currentJob, runFor } from "./process.js";
 import { isForeign, tokenOfEnvironment } from "./token.js";
 
 /** `heartbeat-thread.ts` as one script: it comes along into bundles, and is found wherever this file is. */
@@ -103,5 +103,5 @@ export const platform: Platform = {
   newContext: () => new AsyncLocalStorage(),
   originOf,
   currentJob: () => currentJob.getStore(),
-  attend,
+  registerWorker,
 };

@@ -3,7 +3,7 @@
 import { createRequire } from "node:module";
 import { isAbsolute } from "node:path";
 
-import type { Origin } from "./platform.js";
+import type { CallOrigin } from "./platform.js";
 
 /** Files that load modules, or aren't the user's. */
 const FOREIGN = /^node:|^internal\/|[/\\]node_modules[/\\]/;
@@ -14,8 +14,8 @@ let turn: number | undefined;
 let turns = 0;
 
 /** The user's functions that have led to the call of `callee`, the innermost first. */
-export function originOf(callee: (...given: never[]) => unknown): Origin {
-  const origin: Origin = [];
+export function originOf(callee: (...given: never[]) => unknown): CallOrigin {
+  const origin: CallOrigin = [];
   for (const site of sitesBelow(callee)) {
     const name = site.getScriptNameOrSourceURL() as string | null | undefined;
     if (!name) continue;

@@ -16,7 +16,7 @@ const RESPONSE_TIMEOUT = 1000;
 const WATCHED_MAX = 1000;
 
 /** Watches the functions that still run after their time limits, from the heartbeat thread. */
-export class Overdue {
+export class OverdueWatchdog {
   readonly #jobs: { lease: Lease; since: number }[] = [];
   readonly #blockedMs: () => number;
   readonly #hasOtherJobs: () => boolean;

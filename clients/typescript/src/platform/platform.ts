@@ -60,19 +60,19 @@ export interface HeartbeaterHandle {
 }
 
 /** A job that code works on. */
-export interface Current {
+export interface CurrentJob {
   id: string;
   token: number;
 }
 
 /** A value that follows the calls, promises and timers of some code, where the platform can do that. */
-export interface Context<Value> {
+export interface AsyncContext<Value> {
   run: <T>(value: Value, work: () => T) => T;
   getStore: () => Value | undefined;
 }
 
 /** The functions that have led to a call, the innermost first: the file of each, and a value for that load of the file. */
-export type Origin = {
+export type CallOrigin = {
   file: string;
   load: unknown;
   /** The hash of the file's text, where the platform has it. */
@@ -82,7 +82,7 @@ export type Origin = {
 }[];
 
 /** A worker that runs, for the signals and errors of its process. */
-export interface Running {
+export interface RunningWorker {
   /** Claims nothing more, because of this signal. `endProcess` requeues the jobs of all workers first. */
   stop: (signal: string, endProcess: () => Promise<void>) => void;
   /** Requeues what it still holds. */
@@ -120,13 +120,13 @@ export interface Platform {
   /** The SHA-256 of a text in UTF-8, as hex digits. Throws in a browser, which can't compute it synchronously. */
   sha256: (text: string) => string;
   /** Calls a function that works on a job, in a context of its own. */
-  runFor: <T>(job: Current, work: () => T) => T;
+  runFor: <T>(job: CurrentJob, work: () => T) => T;
   /** The job that the running code works on, where the platform can tell. */
-  currentJob: () => Current | undefined;
+  currentJob: () => CurrentJob | undefined;
   /** Makes a context. */
-  newContext: <Value>() => Context<Value>;
+  newContext: <Value>() => AsyncContext<Value>;
   /** Where the running call of this function comes from; empty where the platform can't tell. */
-  originOf: (callee: (...given: never[]) => unknown) => Origin;
+  originOf: (callee: (...given: never[]) => unknown) => CallOrigin;
   /** Notifies a worker of the signals and errors of its process, until the returned function is called. */
-  attend: (worker: Running) => () => void;
+  registerWorker: (worker: RunningWorker) => () => void;
 }

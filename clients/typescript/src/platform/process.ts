@@ -2,28 +2,28 @@
 
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 
-import { CURRENT_TOKEN, type Current, type Running } from "./platform.js";
+import { CURRENT_TOKEN, type CurrentJob, type RunningWorker } from "./platform.js";
 
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 /** `npm start` passes on Ctrl-C, which the terminal has sent already: within this, ms, another one is the same. */
 const DEBOUNCE_WINDOW = 300;
 
 /** The job that the running code works on. */
-export const currentJob = new AsyncLocalStorage<Current>();
+export const currentJob = new AsyncLocalStorage<CurrentJob>();
 
 /** Calls a function that works on a job. Without a resource of its own, its `enterWith` would reach the next jobs. */
-export function runFor<T>(job: Current, work: () => T): T {
+export function runFor<T>(job: CurrentJob, work: () => T): T {
   return new AsyncResource("quorate.job").runInAsyncScope(() => currentJob.run(job, work));
 }
 
-const running = new Set<Running>();
+const running = new Set<RunningWorker>();
 /** Keeps the process: it would end while a job waits for nothing but the news that it is cancelled. */
 let alive: ReturnType<typeof setInterval> | undefined;
 /** The first signal, and when it came. */
 let signalled: { by: NodeJS.Signals; at: number } | undefined;
 
 /** Notifies a worker of the signals and errors of its process, until the returned function is called. */
-export function attend(worker: Running): () => void {
+export function registerWorker(worker: RunningWorker): () => void {
   if (running.size === 0) {
     signalled = undefined;
     for (const signal of SIGNALS) process.on(signal, onSignal);
@@ -51,7 +51,7 @@ function onExit(): void {
   for (const worker of running) worker.leave();
 }
 
-function stop(worker: Running, signal: NodeJS.Signals): void {
+function stop(worker: RunningWorker, signal: NodeJS.Signals): void {
   worker.stop(signal, () => endBy(signal));
 }
 

@@ -48,5 +48,5 @@ export const platform: Platform = {
   currentJob: () => undefined,
   newContext: () => ({ run: (_, work) => work(), getStore: () => undefined }),
   originOf: () => [],
-  attend: () => () => undefined,
+  registerWorker: () => () => undefined,
 };
