@@ -16,25 +16,25 @@ from .errors import NotPermitted
 
 def main() -> None:
     """Do what the command line says."""
-    parser = argparse.ArgumentParser("quorate", description="Work on the jobs of a program's tasks.")
+    parser = argparse.ArgumentParser("quorate", description="Run the tasks of a Python program.")
     worker = parser.add_subparsers(required=True, metavar="COMMAND").add_parser(
         "worker", help="run tasks until Ctrl-C or SIGTERM"
     )
     worker.add_argument("app", metavar="MODULE:APP", help="where the `quorate.App` is, such as shop.tasks:app")
-    worker.add_argument("--processes", type=int, metavar="N", help="work in that many processes, and replace those that end")
+    worker.add_argument("--processes", type=int, metavar="N", help="run N worker processes, and restart any that exits")
     worker.add_argument(
-        "--jobs-per-process", type=int, metavar="N", help="replace each process after that many jobs (requires --processes)"
+        "--jobs-per-process", type=int, metavar="N", help="restart each process after N jobs (requires --processes)"
     )
     worker.add_argument(
-        "--concurrency", type=int, default=1, metavar="N", help="how many jobs each process does at a time (default: 1)"
+        "--concurrency", type=int, default=1, metavar="N", help="run N jobs at a time in each process (default: 1)"
     )
     worker.add_argument(
-        "--queues", metavar="NAME,…", help="claim from these queues only, the first one first (default: those that tasks name)"
+        "--queues", metavar="NAME,…", help="claim from these queues only, in strict order (default: the queues of all tasks)"
     )
     worker.add_argument(
-        "--drain", type=float, metavar="SECONDS", help="how long running jobs may go on after Ctrl-C or SIGTERM"
+        "--drain", type=float, metavar="SECONDS", help="let running jobs continue this long after Ctrl-C or SIGTERM"
     )
-    worker.add_argument("--reload", action="store_true", help="start again whenever a Python file below this folder changes")
+    worker.add_argument("--reload", action="store_true", help="restart whenever a Python file below this folder changes")
     given = parser.parse_args()
     if given.jobs_per_process is not None and given.processes is None:
         worker.error("--jobs-per-process requires --processes: add --processes 1 or more")
