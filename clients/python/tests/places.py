@@ -149,7 +149,7 @@ def in_greenlets():
         spawn(tell, way).join()
 
 
-class Last:
+class RunsAtExit:
     """Lives until the interpreter takes its modules apart."""
 
     def __del__(self):
@@ -159,7 +159,7 @@ class Last:
 def at_interpreter_exit():
     global last
     use_all()
-    last = Last()
+    last = RunsAtExit()
 
 
 def at_exit():

@@ -149,7 +149,7 @@ class Authority:
 AUTHORITY = Authority()
 
 
-class Scripted(ThreadingHTTPServer):
+class ScriptedServer(ThreadingHTTPServer):
     """A server that speaks only TLS, by default as one of the cluster that `AUTHORITY.token` belongs to."""
 
     def __init__(self, handler, certificate=None):

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 import trustme
-from servers import AUTHORITY, Scripted, ScriptedHandler, Server, until
+from servers import AUTHORITY, ScriptedHandler, ScriptedServer, Server, until
 from test_queue import running, wait_for_heartbeats
 
 import quorate
@@ -108,7 +108,7 @@ def test_the_program_that_gossips_gets_the_clients_token_and_ca_file(closed, aut
 
 
 def test_another_cluster_gets_no_token(closed):
-    with Scripted(ScriptedHandler) as other:
+    with ScriptedServer(ScriptedHandler) as other:
         for address in (closed[0], other.address):
             with pytest.raises(quorate.Unreachable, match=r"isn't a server of the cluster .* `queue token repin`"):
                 quorate.Client(address, access_token=OTHER).add(1)
@@ -152,7 +152,7 @@ def certificate(fault):
     ],
 )
 def test_each_fault_of_a_certificate_is_named(fault, has_ca_file, told, tmp_path):
-    with Scripted(ScriptedHandler, certificate(fault)) as server:
+    with ScriptedServer(ScriptedHandler, certificate(fault)) as server:
         given = {"access_token": AUTHORITY.token, "ca_file": AUTHORITY.file(tmp_path) if has_ca_file else None}
         with pytest.raises(quorate.Unreachable, match=told):
             quorate.Client(server.address, **given).add(1)

@@ -6,12 +6,12 @@ import ssl
 from urllib.request import Request, urlopen
 
 import pytest
-from servers import AUTHORITY, Scripted, ScriptedHandler
+from servers import AUTHORITY, ScriptedHandler, ScriptedServer
 
 import quorate
 
 
-class Closing(ScriptedHandler):
+class ClosingHandler(ScriptedHandler):
     """Passes a call on, and closes the connection in the way of its server."""
 
     def answer(self, body):
@@ -33,7 +33,7 @@ class Closing(ScriptedHandler):
 
 @pytest.fixture(params=["says so", "says nothing", "ends the body"])
 def proxy(request, server):
-    with Scripted(Closing) as proxy:
+    with ScriptedServer(ClosingHandler) as proxy:
         proxy.behind, proxy.trust = f"https://127.0.0.1:{server.port}", ssl.create_default_context(cafile=server.authority())
         proxy.way, proxy.passed = request.param, queue.Queue()
         yield proxy

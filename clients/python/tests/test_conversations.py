@@ -7,14 +7,14 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from servers import AUTHORITY, Scripted, ScriptedHandler
+from servers import AUTHORITY, ScriptedHandler, ScriptedServer
 
 import quorate
 
 CONVERSATIONS = sorted((Path(__file__).parents[2] / "conversations").glob("*.json"))
 
 
-class Script(ScriptedHandler):
+class ConversationHandler(ScriptedHandler):
     """Does what the steps of its server say."""
 
     def answer(self, body):
@@ -48,7 +48,7 @@ def play():
     """Start the servers of a conversation."""
 
     def start(steps):
-        server = Scripted(Script)
+        server = ScriptedServer(ConversationHandler)
         server.steps, server.at, server.heard = steps, 0, []
         server.lock, server.is_over = threading.Lock(), threading.Event()
         servers.enter_context(server)

@@ -9,7 +9,7 @@ from collections import deque
 from contextlib import ExitStack
 
 import pytest
-from servers import AUTHORITY, Scripted, ScriptedHandler, until
+from servers import AUTHORITY, ScriptedHandler, ScriptedServer, until
 from test_queue import running
 
 import quorate
@@ -18,7 +18,7 @@ import quorate
 LONG = 0.03
 
 
-class Queue(Scripted):
+class Queue(ScriptedServer):
     """Gives its jobs to workers, and remembers what they asked for."""
 
     def __init__(self, jobs, *, knows_next=True):

@@ -245,13 +245,13 @@ def test_sentry(program, quorate_worker):
     import sentry_sdk
     from sentry_sdk.transport import Transport
 
-    class Kept(Transport):
+    class RecordingTransport(Transport):
         def capture_envelope(self, envelope):
             events.append(envelope.get_event())
 
     program("python-web.md", "Sentry")
     events = []
-    sentry_sdk.init("http://key@localhost/1", transport=Kept, auto_session_tracking=False)
+    sentry_sdk.init("http://key@localhost/1", transport=RecordingTransport, auto_session_tracking=False)
     import errors
 
     quorate_worker(errors.app.worker())

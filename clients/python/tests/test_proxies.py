@@ -9,13 +9,13 @@ import time
 from contextlib import suppress
 
 import pytest
-from servers import AUTHORITY, Scripted, ScriptedHandler, Server, nginx, until
+from servers import AUTHORITY, ScriptedHandler, ScriptedServer, Server, nginx, until
 from test_queue import running
 
 import quorate
 
 
-class Passes(socketserver.BaseRequestHandler):
+class PassthroughHandler(socketserver.BaseRequestHandler):
     """Passes TLS through if it is for the name of a cluster's servers, as a balancer does that chooses by SNI."""
 
     def handle(self):
@@ -36,7 +36,7 @@ class Passes(socketserver.BaseRequestHandler):
 
 @pytest.fixture
 def passthrough(server):
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Passes) as balancer:
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), PassthroughHandler) as balancer:
         balancer.daemon_threads, balancer.behind, balancer.refused, balancer.drops = True, server.port, [], 0
         balancer.address = f"127.0.0.1:{balancer.server_address[1]}"
         threading.Thread(target=balancer.serve_forever, args=[0.01]).start()
@@ -150,9 +150,12 @@ def test_what_to_set_behind_nginx_is_named(server, tmp_path):
 
 
 def test_a_redirect_is_named():
-    class Redirects(ScriptedHandler):
+    class RedirectingHandler(ScriptedHandler):
         def answer(self, _):
             self.say(308, "", "Location: https://localhost/elsewhere\r\n")
 
-    with Scripted(Redirects) as scripted, pytest.raises(quorate.ApiError, match="redirect to 'https://localhost/elsewhere'"):
+    with (
+        ScriptedServer(RedirectingHandler) as scripted,
+        pytest.raises(quorate.ApiError, match="redirect to 'https://localhost/elsewhere'"),
+    ):
         quorate.Client(scripted.address, access_token=AUTHORITY.token).add(1)

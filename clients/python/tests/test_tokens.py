@@ -15,7 +15,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
-from servers import AUTHORITY, Scripted, ScriptedHandler, Server, program, until
+from servers import AUTHORITY, ScriptedHandler, ScriptedServer, Server, program, until
 from test_queue import running
 
 import quorate
@@ -278,12 +278,12 @@ def test_a_missing_file_is_named(tmp_path):
 
 # Situation: Ctrl-C ends a call, and an error tracker records all local variables. Claim: none shows the token.
 def test_a_traceback_and_a_repr_show_no_token():
-    class Interrupts(ScriptedHandler):
+    class InterruptingHandler(ScriptedHandler):
         def answer(self, _):
             signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
 
     before = signal.signal(signal.SIGUSR1, signal.default_int_handler)
-    with Scripted(Interrupts) as scripted, pytest.raises(KeyboardInterrupt) as caught:
+    with ScriptedServer(InterruptingHandler) as scripted, pytest.raises(KeyboardInterrupt) as caught:
         app = quorate.App(scripted.address, access_token=AUTHORITY.token)
         app.client.get("a")
     signal.signal(signal.SIGUSR1, before)
@@ -293,11 +293,11 @@ def test_a_traceback_and_a_repr_show_no_token():
 
 
 def test_a_page_that_repeats_the_request_shows_no_token():
-    class Repeats(ScriptedHandler):
+    class EchoingHandler(ScriptedHandler):
         def answer(self, _):
             self.say(400, f"bad header: {self.headers['Authorization']}")
 
-    with Scripted(Repeats) as scripted, pytest.raises(quorate.ApiError, match=r"bad header: Bearer \[hidden\]'"):
+    with ScriptedServer(EchoingHandler) as scripted, pytest.raises(quorate.ApiError, match=r"bad header: Bearer \[hidden\]'"):
         quorate.Client(scripted.address, access_token=AUTHORITY.token).get("a")
 
 

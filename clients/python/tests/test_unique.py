@@ -5,7 +5,7 @@ import hashlib
 import json
 
 import pytest
-from servers import AUTHORITY, Scripted, ScriptedHandler
+from servers import AUTHORITY, ScriptedHandler, ScriptedServer
 
 import quorate
 from quorate._task_schedules import set_schedules
@@ -131,6 +131,6 @@ def test_a_refused_key_fails_no_other_add_of_its_request():
         async with quorate.AsyncClient(address, access_token=AUTHORITY.token) as client:
             return await asyncio.gather(client.add(), client.add(unique="a"), client.add(), return_exceptions=True)
 
-    with Scripted(OlderLog) as server:
+    with ScriptedServer(OlderLog) as server:
         kinds = [type(it) for it in asyncio.run(add(server.address))]
     assert kinds == [quorate.AsyncAdded, quorate.WrongState, quorate.AsyncAdded]
