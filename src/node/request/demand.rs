@@ -89,36 +89,98 @@ fn added_bytes(change: &JobChange) -> usize {
     change.payload.as_ref().map_or(0, |payload| payload.bytes.len()) + tags.sum::<usize>()
 }
 
+/// A cost of a command that its step and its encoded size don't show.
+enum ExtraCost<'a> {
+    None,
+    /// The command copies this many bytes into jobs.
+    Copies(usize),
+    /// The command adds the job of this schedule this many times.
+    Schedule(&'a ScheduleName, usize),
+    /// The command has texts that [`shorten`] cuts or drops.
+    OptionalTexts,
+}
+
+fn extra_cost(command: &Command) -> ExtraCost<'_> {
+    match command {
+        Command::Fire(fire) => ExtraCost::Schedule(&fire.schedule, fire.times.len()),
+        Command::Fail(fail) if fail.error.as_ref().is_some_and(|it| it.len() > SHORT_BYTES) => {
+            ExtraCost::OptionalTexts
+        }
+        Command::Heartbeat(beats) if beats.items.iter().any(|it| it.progress.is_some()) => {
+            ExtraCost::OptionalTexts
+        }
+        Command::Operate(operation) => action_extra_cost(&operation.action),
+        Command::Within(within) => extra_cost(&within.command),
+        Command::Add(_)
+        | Command::AddWith(_)
+        | Command::AddUnique(_)
+        | Command::AddTo(_)
+        | Command::Claim(_)
+        | Command::ClaimWith(_)
+        | Command::Start(_)
+        | Command::Heartbeat(_)
+        | Command::Complete(_)
+        | Command::CompleteWith(_)
+        | Command::CompleteUnique(_)
+        | Command::Fail(_)
+        | Command::Release(_)
+        | Command::PauseShare(_)
+        | Command::SetLease(_)
+        | Command::Cancel(_)
+        | Command::CancelLate(_)
+        | Command::WorkerDown(_)
+        | Command::Switch(_)
+        | Command::TakeOver(_)
+        | Command::MakeRoom(_) => ExtraCost::None,
+    }
+}
+
+fn action_extra_cost(action: &Action) -> ExtraCost<'_> {
+    match action {
+        Action::RunSchedule { schedule, .. } => ExtraCost::Schedule(schedule, 1),
+        Action::OnJobs(on) => match &on.action {
+            BulkAction::Change(change) => ExtraCost::Copies(on.jobs.len() * added_bytes(change)),
+            BulkAction::Retry | BulkAction::Cancel | BulkAction::Discard => ExtraCost::None,
+        },
+        Action::ChangeJob(_)
+        | Action::RetryJob(_)
+        | Action::RetryJobs(_)
+        | Action::DiscardJob(_)
+        | Action::DiscardJobs(_)
+        | Action::SetQueue(_)
+        | Action::PlaceQueue { .. }
+        | Action::ConfigureQueue(_)
+        | Action::PauseQueue { .. }
+        | Action::PurgeQueue(_)
+        | Action::DeleteQueue(_)
+        | Action::PauseShare { .. }
+        | Action::DrainWorker { .. }
+        | Action::BoundDeadLetters(_)
+        | Action::SetSchedule(_)
+        | Action::PauseSchedule { .. }
+        | Action::DeleteSchedule(_)
+        | Action::CreateToken(_)
+        | Action::RevokeToken(_)
+        | Action::CloseCluster { .. }
+        | Action::Audit(_)
+        | Action::NoteTokenUse { .. } => ExtraCost::None,
+    }
+}
+
 /// The bytes that a command gives to many jobs although it has them only once.
 pub(super) fn copied_bytes(command: &Command) -> usize {
-    if let Command::Operate(operation) = command
-        && let Action::OnJobs(on) = &operation.action
-        && let BulkAction::Change(change) = &on.action
-    {
-        return on.jobs.len() * added_bytes(change);
-    }
-    0
+    if let ExtraCost::Copies(bytes) = extra_cost(command) { bytes } else { 0 }
 }
 
 /// The schedule whose job a command adds, and how often.
 pub(super) fn scheduled(command: &Command) -> Option<(ScheduleName, usize)> {
-    match command {
-        Command::Fire(fire) => Some((fire.schedule.clone(), fire.times.len())),
-        Command::Operate(operation) => match &operation.action {
-            Action::RunSchedule { schedule, .. } => Some((schedule.clone(), 1)),
-            _ => None,
-        },
-        _ => None,
-    }
+    let ExtraCost::Schedule(name, times) = extra_cost(command) else { return None };
+    Some((name.clone(), times))
 }
 
 /// Whether a command that is always accepted has texts that it can do without.
 pub(super) fn has_texts(command: &Command) -> bool {
-    match command.inner() {
-        Command::Fail(fail) => fail.error.as_ref().is_some_and(|error| error.len() > SHORT_BYTES),
-        Command::Heartbeat(heartbeat) => heartbeat.items.iter().any(|it| it.progress.is_some()),
-        _ => false,
-    }
+    matches!(extra_cost(command), ExtraCost::OptionalTexts)
 }
 
 /// Cuts an error, and drops progress.
@@ -155,7 +217,10 @@ impl Work {
 
 #[cfg(test)]
 mod tests {
+    use std::{collections::BTreeSet, fmt::Debug};
+
     use bytes::Bytes;
+    use serde::de::DeserializeOwned;
 
     use super::*;
     use crate::{
@@ -163,21 +228,108 @@ mod tests {
         queue::{Fail, JobNumber, OnJobs, Operation, RequestId, Retry},
     };
 
+    /// The step from which the sample of a command must be refused. Don't add a wildcard: every new command needs a decision.
+    fn expected_step(sample: &Command) -> Step {
+        match sample {
+            Command::Add(_)
+            | Command::AddWith(_)
+            | Command::AddUnique(_)
+            | Command::AddTo(_)
+            | Command::Fire(_) => Step::Short,
+            // These samples have follow-up jobs.
+            Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {
+                Step::Tight
+            }
+            Command::Claim(_) | Command::ClaimWith(_) => Step::Spent,
+            Command::Start(_)
+            | Command::Heartbeat(_)
+            | Command::SetLease(_)
+            | Command::PauseShare(_)
+            | Command::Fail(_)
+            | Command::Release(_)
+            | Command::Cancel(_)
+            | Command::CancelLate(_)
+            | Command::WorkerDown(_)
+            | Command::Switch(_)
+            | Command::TakeOver(_)
+            | Command::MakeRoom(_) => Step::Full,
+            Command::Within(within) => expected_step(&within.command),
+            Command::Operate(operation) => expected_step_of_action(&operation.action),
+        }
+    }
+
+    /// Like [`expected_step`]. The samples of changes have a payload, and the other samples pause a share and configure an
+    /// existing queue.
+    fn expected_step_of_action(sample: &Action) -> Step {
+        match sample {
+            Action::SetSchedule(_) | Action::RunSchedule { .. } | Action::ChangeJob(_) => {
+                Step::Short
+            }
+            Action::RetryJob(_)
+            | Action::RetryJobs(_)
+            | Action::SetQueue(_)
+            | Action::PlaceQueue { .. }
+            | Action::ConfigureQueue(_)
+            | Action::PauseShare { .. }
+            | Action::DrainWorker { .. } => Step::Tight,
+            Action::PauseQueue { .. }
+            | Action::PurgeQueue(_)
+            | Action::DeleteQueue(_)
+            | Action::DiscardJob(_)
+            | Action::DiscardJobs(_)
+            | Action::BoundDeadLetters(_)
+            | Action::PauseSchedule { .. }
+            | Action::DeleteSchedule(_)
+            | Action::CreateToken(_)
+            | Action::RevokeToken(_)
+            | Action::CloseCluster { .. }
+            | Action::Audit(_)
+            | Action::NoteTokenUse { .. } => Step::Full,
+            Action::OnJobs(on) => match on.action {
+                BulkAction::Change(_) => Step::Short,
+                BulkAction::Retry => Step::Tight,
+                BulkAction::Cancel | BulkAction::Discard => Step::Full,
+            },
+        }
+    }
+
+    /// Asserts that every variant of an enum has a sample. Serde lists the variants when it rejects an unknown one.
+    fn assert_all_variants<'a, T: Debug + DeserializeOwned + 'a>(
+        samples: impl Iterator<Item = &'a T>,
+    ) {
+        let error = serde_json::from_str::<T>("\"?\"").unwrap_err().to_string();
+        let variants: BTreeSet<_> =
+            error.split('`').skip(3).step_by(2).map(str::to_owned).collect();
+        let variant = |sample| format!("{sample:?}").split(['(', ' ']).next().unwrap().to_owned();
+        assert_eq!(samples.map(variant).collect::<BTreeSet<_>>(), variants);
+    }
+
+    fn sample(name: &str) -> Command {
+        samples::one_of_each().into_iter().find(|it| it.0 == name).unwrap().1
+    }
+
     #[test]
     fn only_what_ends_or_removes_jobs_is_always_accepted() {
-        for (name, command) in samples::one_of_each() {
-            let step = Work::one(&command).refused_from;
-            match name {
-                "add" | "add_with" | "fire" | "run_schedule" | "set_schedule" => {
-                    assert_eq!(step, Step::Short, "{name}");
+        let samples = samples::one_of_each();
+        let (mut actions, mut bulk_actions) = (Vec::new(), Vec::new());
+        for (name, command) in &samples {
+            let work = Work::one(command);
+            assert_eq!(work.refused_from, expected_step(command), "{name}");
+            assert!(!work.with_short_texts().has_texts, "{name}");
+            if let Command::Operate(Operation { action, .. }) = command {
+                actions.push(action);
+                if let Action::OnJobs(on) = action {
+                    bulk_actions.push(&on.action);
                 }
-                "claim" | "claim_with" => assert_eq!(step, Step::Spent, "{name}"),
-                "start" | "heartbeat" | "fail" | "release" | "cancel" | "purge_queue" => {
-                    assert_eq!(step, Step::Full, "{name}");
-                }
-                _ => {}
             }
         }
+        assert_all_variants(samples.iter().map(|(_, command)| command));
+        assert_all_variants(actions.into_iter());
+        assert_all_variants(bulk_actions.into_iter());
+    }
+
+    #[test]
+    fn a_completion_is_always_accepted_without_a_long_result_or_follow_up_jobs() {
         let Command::Complete(complete) = samples::complete("j", 1) else { panic!("it is one") };
         let of = |(bytes, then)| {
             let result = Some(Bytes::from(vec![b'1'; bytes]));
@@ -185,6 +337,27 @@ mod tests {
         };
         let completions = [(256, vec![]), (257, vec![]), (0, vec![samples::new_job("k")])];
         assert_eq!(completions.map(of), [Step::Full, Step::Tight, Step::Tight]);
+    }
+
+    #[test]
+    fn the_step_of_some_commands_depends_on_their_fields() {
+        let [
+            Action::ChangeJob(mut change),
+            Action::ConfigureQueue(mut create),
+            Action::PauseShare { queue, share, .. },
+        ] = ["change_job", "configure_queue", "pause_named_share"].map(|name| {
+            let Command::Operate(operation) = sample(name) else { panic!("{name}") };
+            operation.action
+        })
+        else {
+            panic!("the samples have other actions")
+        };
+        change.change = JobChange { priority: Some(1), ..JobChange::default() };
+        create.only_if = Some(Existence::IsNew);
+        assert_eq!(action_refused_from(&Action::ChangeJob(change)), Step::Tight);
+        assert_eq!(action_refused_from(&Action::ConfigureQueue(create)), Step::Short);
+        assert_eq!(action_refused_from(&Action::PauseShare { queue, share, ms: 0 }), Step::Full);
+        assert_eq!(refused_from(&samples::reach().limit(sample("add"))), Step::Short);
     }
 
     #[test]
