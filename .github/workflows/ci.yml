@@ -3,10 +3,13 @@ on:
   push:
     branches: [main]
   pull_request:
+  # For release.yml.
+  workflow_call:
 permissions:
   contents: read
+# In a called workflow, these are the caller's name and event. So neither a push nor a trial run cancels the checks of a release.
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:

@@ -8,6 +8,9 @@ permissions:
   contents: read
 
 jobs:
+  ci:
+    uses: ./.github/workflows/ci.yml
+
   build:
     strategy:
       fail-fast: false
@@ -37,7 +40,7 @@ jobs:
   # One job for each place, so that one that fails can be run again alone.
   publish:
     if: github.event_name == 'push'
-    needs: build
+    needs: [ci, build]
     strategy:
       fail-fast: false
       matrix:
