@@ -34,8 +34,8 @@ pub(crate) struct Encryption {
     calls: AtomicU64,
 }
 
-/// Lets all further connections use TLS and the operator's token, which follow from the key in this file.
-pub(crate) fn encrypt(key_file: &Path) -> Result<(), Failure> {
+/// Lets all further connections use TLS and the operator's token, which follow from the key in this file. Returns the key.
+pub(crate) fn encrypt(key_file: &Path) -> Result<ClusterKey, Failure> {
     let unreadable = || Failure::Unable(format!("{} has no cluster key", key_file.display()));
     let text = std::fs::read_to_string(key_file).map_err(|_| unreadable())?;
     let line = text.lines().find(|line| !line.starts_with('#')).ok_or_else(unreadable)?;
@@ -45,7 +45,7 @@ pub(crate) fn encrypt(key_file: &Path) -> Result<(), Failure> {
     let key = ClusterKey::derive(&secret);
     let encryption = Some(Arc::new(Encryption::with(&key)));
     *ENCRYPTION.write().unwrap_or_else(PoisonError::into_inner) = encryption;
-    Ok(())
+    Ok(key)
 }
 
 /// How to reach the nodes, if they have a cluster key.

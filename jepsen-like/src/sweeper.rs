@@ -2,7 +2,7 @@
 //! When the pipe closes (after a return, a panic, Ctrl-C or `kill -9`), it kills and removes whatever is left.
 //!
 //! ```text
-//! watch PID START   a process group; START is its start time, so that a reused id is left alone
+//! watch PID START   a process group; START is its start time, so that a reused id is left alone; 0 without /proc
 //! forget PID        it was waited for
 //! remove DIR        a directory of the run
 //! keep DIR          … that is to stay after all
@@ -90,7 +90,7 @@ pub(crate) fn sweep(lines: impl BufRead) {
         left.on_line(&line);
     }
     for (pid, start) in left.groups {
-        let is_same = start_time(pid) == Some(start);
+        let is_same = start_time(pid).unwrap_or(0) == start;
         let group = i32::try_from(pid).ok().and_then(Pid::from_raw).filter(|_| is_same);
         let _ = group.map(|group| kill_process_group(group, Signal::KILL));
     }
@@ -172,7 +172,7 @@ mod tests {
         let lines = format!(
             "watch {} {}\nwatch {} 1\nremove {}\n",
             swept.id(),
-            start_time(swept.id()).unwrap(),
+            start_time(swept.id()).unwrap_or(0),
             spared.id(),
             run.display()
         );

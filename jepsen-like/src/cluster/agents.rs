@@ -1,10 +1,6 @@
 //! Agents, `queue worker`, among the nodes.
 
-use std::{
-    fs,
-    net::{IpAddr, Ipv4Addr},
-    process::Stdio,
-};
+use std::{fs, net::Ipv4Addr, process::Stdio};
 
 use super::{Cluster, Process};
 use crate::{exit::Failure, network::Network};
@@ -144,10 +140,7 @@ impl Cluster {
     pub(crate) fn address_of(&self, victim: Victim) -> Ipv4Addr {
         match victim {
             Victim::Agent(index) => self.agents[index].address,
-            Victim::Node(index) => match self.nodes[index].http.ip() {
-                IpAddr::V4(address) => address,
-                IpAddr::V6(_) => unreachable!("nodes are placed on IPv4 addresses"),
-            },
+            Victim::Node(index) => self.nodes[index].address,
         }
     }
 

@@ -17,7 +17,7 @@ pub(crate) use binary::Binary;
 pub(crate) use control::Control;
 pub(crate) use jobs::holder_of;
 pub(crate) use limits::{Limits, Sizes};
-pub(crate) use nodes::{Cluster, Lives, Node, Plan};
+pub(crate) use nodes::{Cluster, Lives, Node, Plan, free_port};
 pub(crate) use process::{Process, cpu_ticks, ended_by, resident_bytes, start_time};
 pub(crate) use stranger::Stranger;
 pub(crate) use test_build::Order;

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs,
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener},
+    net::{Ipv4Addr, SocketAddr, TcpListener},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -52,6 +52,8 @@ pub(crate) struct Plan {
 /// One node: its addresses, and its process while it runs.
 pub(crate) struct Node {
     pub(crate) label: String,
+    /// Its address in the rules of the network.
+    pub(super) address: Ipv4Addr,
     pub(crate) http: SocketAddr,
     /// The address for its peers, and the one on which it listens.
     pub(crate) peer: SocketAddr,
@@ -331,28 +333,28 @@ impl Cluster {
 
 pub(super) fn place(network: &mut Network, number: u8) -> Result<Node, Failure> {
     let label = format!("n{number}");
-    let (http, listen, peer) = match network {
+    let local = || SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+    let (address, http, listen, peer) = match network {
         Network::Loopback => {
-            let [http, peer] = [(); 2].map(|()| (Ipv4Addr::LOCALHOST, free_port()).into());
-            (http, peer, peer)
+            let (http, peer) = (local(), local());
+            (Ipv4Addr::LOCALHOST, http, peer, peer)
         }
         Network::Hub(hub) => {
             let address = hub.add_leg(&label, number)?;
             let peer = (address, HTTP_PORT + 1).into();
-            ((address, HTTP_PORT).into(), peer, peer)
+            (address, (address, HTTP_PORT).into(), peer, peer)
         }
         Network::Proxies(proxies) => {
-            let address = Proxies::address_of(number);
-            let listen = SocketAddrV4::new(address, free_port());
-            ((address, free_port()).into(), listen.into(), proxies.add_leg(listen)?.into())
+            let (address, listen) = (Proxies::address_of(number), local());
+            (address, local(), listen, proxies.add_leg(&label, address, listen)?)
         }
     };
     let (program, process, lives) = (None, None, Arc::default());
-    Ok(Node { label, http, peer, listen, program, process, lives, is_founder: true })
+    Ok(Node { label, address, http, peer, listen, program, process, lives, is_founder: true })
 }
 
 /// A port below the ephemeral range on which nothing listens, given out once by this process.
-fn free_port() -> u16 {
+pub(crate) fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let base = 14_000 + u16::try_from(std::process::id() % 800).expect("below 800") * 20;
     loop {

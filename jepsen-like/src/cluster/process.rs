@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::{background::Background, exit::Failure, sweeper::Sweeper};
 
@@ -116,7 +116,16 @@ impl Process {
 
     /// The letter that `/proc/PID/stat` has for its state: `T` is stopped.
     pub(crate) fn state(&self) -> Option<char> {
-        state_of(&fs::read_to_string(format!("/proc/{}/stat", self.pid())).ok()?)
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid()));
+        stat.map_or_else(|_| self.state_without_proc(), |stat| state_of(&stat))
+    }
+
+    /// Like [`Process::state`], for systems without `/proc`. A sleeping process counts as running.
+    fn state_without_proc(&self) -> Option<char> {
+        let changes = WaitIdOptions::EXITED | WaitIdOptions::STOPPED;
+        let options = changes | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let status = waitid(WaitId::Pid(Pid::from_child(&self.child)), options).ok()?;
+        Some(status.map_or('R', |status| if status.stopped() { 'T' } else { 'Z' }))
     }
 
     /// Whether it runs and isn't stopped.
@@ -215,17 +224,18 @@ mod tests {
     }
 
     #[test]
-    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn a_process_can_be_stopped_and_killed() {
         let sweeper = Arc::new(Sweeper::by(Command::new("cat").stdout(Stdio::null())).unwrap());
         let mut process = Process::start(Command::new("sleep").arg("600"), &sweeper).unwrap();
-        process.signal(Signal::STOP).unwrap();
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while process.state() != Some('T') {
-            assert!(Instant::now() < deadline, "it stops");
-            std::thread::yield_now();
+        assert_eq!(process.state_without_proc(), Some('R'));
+        for (signal, state) in [(Signal::STOP, Some('T')), (Signal::KILL, Some('Z'))] {
+            process.signal(signal).unwrap();
+            let deadline = Instant::now() + Duration::from_secs(10);
+            while (process.state(), process.state_without_proc()) != (state, state) {
+                assert!(Instant::now() < deadline, "it reaches {state:?}");
+                std::thread::yield_now();
+            }
         }
-        process.signal(Signal::KILL).unwrap();
         let status = process.wait_exit(Duration::from_secs(10)).unwrap();
         assert!(ended_by(status, Signal::KILL));
         assert!(!process.has_stopped_by_itself());

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{Cluster, Process};
-use crate::{encryption::encrypt, exit::Failure};
+use crate::{encryption::encrypt, exit::Failure, network::Network};
 
 impl Cluster {
     /// Makes a gossip key, which nodes require when other machines can reach them.
@@ -23,7 +23,10 @@ impl Cluster {
     /// Makes a cluster key for the nodes and for all connections of this process.
     pub(super) fn encrypt(&mut self) -> Result<(), Failure> {
         let key = self.make_key("servers.key", &["--cluster"])?;
-        encrypt(&key)?;
+        let cluster_key = encrypt(&key)?;
+        if let Network::Proxies(proxies) = &self.network {
+            proxies.use_key(cluster_key);
+        }
         self.servers_key = Some(key);
         Ok(())
     }

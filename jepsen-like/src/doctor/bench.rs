@@ -2,11 +2,12 @@
 
 use std::{
     io::{self, Read as _, Write as _},
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSocket},
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     time::{Duration, Instant},
 };
 
 use crate::{
+    cluster::free_port,
     exit::Failure,
     network::{Effect, Impairment, Network, Proxies, Rule, Way, inside},
 };
@@ -38,31 +39,27 @@ impl Bench {
             Network::Hub(hub) => [hub.add_leg(LEGS[0], 1)?, hub.add_leg(LEGS[1], 2)?],
             _ => [1, 2].map(Proxies::address_of),
         };
-        let [from, to] = addresses;
         let is_isolated = network.has_namespaces();
+        let [from, to] = if is_isolated { addresses } else { [Ipv4Addr::LOCALHOST; 2] };
         let (listener, receiver) = at(is_isolated, LEGS[1], || {
-            let listener = TcpListener::bind((to, 0))?;
+            let listener = TcpListener::bind((to, free_port()))?;
             let receiver = UdpSocket::bind(listener.local_addr()?)?;
             Ok((listener, receiver))
         })?;
-        let SocketAddr::V4(mut found_at) =
-            listener.local_addr().map_err(Failure::harness("a listener"))?
-        else {
-            unreachable!("it was bound to an IPv4 address")
-        };
-        // Proxies require the caller's name. Nothing listens at the address in it.
+        let mut found_at = listener.local_addr().map_err(Failure::harness("a listener"))?;
+        let source = SocketAddr::from((from, free_port()));
+        // Proxies identify a connection by the caller's advertised address.
         let mut introduction = String::new();
         if let Network::Proxies(proxies) = &network {
-            found_at = proxies.add_leg(found_at)?;
-            let caller = proxies.add_leg(SocketAddrV4::new(from, found_at.port()))?;
-            introduction = caller.to_string();
+            found_at = proxies.add_leg(LEGS[1], addresses[1], found_at)?;
+            introduction = proxies.add_leg(LEGS[0], addresses[0], source)?.to_string();
         }
         let (near, sender) = at(is_isolated, LEGS[0], || {
-            let mut stream = TcpStream::connect_timeout(&found_at.into(), LIMIT)?;
+            let mut stream = TcpStream::connect_timeout(&found_at, LIMIT)?;
             stream.write_all(introduction.as_bytes())?;
             stream.set_nodelay(true)?;
             stream.set_read_timeout(Some(LIMIT))?;
-            let sender = UdpSocket::bind((from, 0))?;
+            let sender = UdpSocket::bind(source)?;
             sender.connect(found_at)?;
             Ok((stream, sender))
         })?;

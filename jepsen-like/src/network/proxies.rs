@@ -3,38 +3,42 @@
 //! ```text
 //!   n1 ──dials n2's advertised address──▶ proxy of n2 ──▶ who was that? is its link cut? ──▶ n2's own address
 //! ```
-//! A node has one address that all its peers dial, so its proxy has to find out who they are. A datagram comes from
-//! its sender's address. A connection comes from anywhere, but its first bytes say where its dialler is found: the
-//! address of one of these proxies, as text. That costs one look at some hundred bytes; to ask the kernel whose socket
-//! it is costs a look at every file of every node, and five nodes that greet each other then wait for it for ever.
+//! A node has one address that all its peers dial, so its proxy has to find out which peer is calling. All sockets are on
+//! 127.0.0.1, the only loopback address of macOS. The address that rules use for a node is just a name.
+//!
+//! - A datagram comes from the port on which its sender listens. It is forwarded unchanged, sealed or not.
+//! - A TLS connection has the dialler's name in its client certificate, which is encrypted. So the proxy terminates TLS and
+//!   dials the node as that peer, with certificates that it makes from the cluster key.
+//! - A plaintext connection has the dialler's advertised address in its first bytes.
+//!
+//! Asking the kernel who owns a socket needs `/proc`, and is too slow for five nodes that all connect at once.
 //!
 //! Data sent over a cut link arrives after healing, as with TCP. Unlike on a real link, a connection can still open
 //! over a cut link, but gets no data. TCP segments can't be delayed, duplicated or damaged.
 
 use std::{
     io,
-    net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, UdpSocket},
+    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use tls::{ClusterKey, PeerConfigs, ServerIdentity};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::{
-        TcpStream,
-        tcp::{OwnedReadHalf, OwnedWriteHalf},
-    },
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split},
+    net::TcpStream,
     runtime::Builder,
     sync::{mpsc, watch},
     task::{LocalSet, spawn_local},
     time::{sleep, timeout},
 };
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{Effect, Rule};
-use crate::exit::Failure;
+use crate::{cluster::free_port, exit::Failure};
 use jepsen_like::chance::Chance;
 
 /// How many nodes can be added before the first is served.
@@ -44,24 +48,44 @@ const PIECE: usize = 64 << 10;
 /// The limits within which a node must send its name.
 const INTRODUCTION_BYTES: usize = 4 << 10;
 const INTRODUCTION: Duration = Duration::from_secs(10);
+/// The number of bytes that tell a TLS record from a plaintext frame.
+const HEAD_BYTES: usize = 3;
 /// After a connection that could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
 /// See the module. Dropping it ends every connection through it.
 pub(crate) struct Proxies {
     rules: watch::Sender<Arc<Table>>,
-    /// Every node: how it is named in the first bytes of what it dials, and its address.
-    nodes: Nodes,
+    nodes: Arc<Nodes>,
     legs: mpsc::Sender<Leg>,
 }
 
-type Nodes = Arc<Mutex<Vec<(String, Ipv4Addr)>>>;
+/// The nodes behind the proxies, and their cluster key if they have one.
+#[derive(Default)]
+struct Nodes {
+    all: Mutex<Vec<Arc<ProxiedNode>>>,
+    key: OnceLock<ClusterKey>,
+}
 
-/// One node: its public address, and its real one.
+/// A node behind a proxy.
+struct ProxiedNode {
+    /// Its name in certificates.
+    label: String,
+    /// Its name in rules.
+    address: Ipv4Addr,
+    /// The address on which it listens, and from which it sends datagrams.
+    listen: SocketAddr,
+    /// The address of its proxy, as text.
+    advertised: String,
+    /// The configurations with which the proxies act as this node.
+    tls: OnceLock<Option<PeerConfigs>>,
+}
+
+/// The sockets of one node's proxy.
 struct Leg {
     listener: TcpListener,
     socket: UdpSocket,
-    at: SocketAddrV4,
+    node: Arc<ProxiedNode>,
 }
 
 /// The rules in force, and how many packets each has taken.
@@ -81,7 +105,7 @@ impl Proxies {
         let failed = || Failure::harness("starting the proxies");
         let (rules, in_force) = watch::channel(Arc::default());
         let (legs, mut added) = mpsc::channel::<Leg>(LEGS);
-        let nodes = Nodes::default();
+        let nodes = Arc::<Nodes>::default();
         let known = Arc::clone(&nodes);
         let runtime = Builder::new_current_thread().enable_all().build().map_err(failed())?;
         let serve = move || {
@@ -98,23 +122,35 @@ impl Proxies {
         Ok(Self { rules, nodes, legs })
     }
 
-    /// The address of a node's own; its number is 1 to 250.
+    /// The address that stands for a node in rules; its number is 1 to 250. No socket has this address.
     pub(crate) const fn address_of(number: u8) -> Ipv4Addr {
         Ipv4Addr::new(127, 77, number, 1)
     }
 
-    /// Returns the address at which the others find this node.
-    pub(crate) fn add_leg(&self, at: SocketAddrV4) -> Result<SocketAddrV4, Failure> {
-        let [net, run, number, _] = at.ip().octets();
-        let found_at = SocketAddrV4::new(Ipv4Addr::new(net, run, number, 2), at.port());
+    /// Lets the proxies accept TLS from nodes with this cluster key. Call it once, before the nodes start.
+    pub(crate) fn use_key(&self, key: ClusterKey) {
+        self.nodes.key.get_or_init(|| key);
+    }
+
+    /// Starts a proxy for the node that rules call `address`. Returns the address at which the others find this node.
+    pub(crate) fn add_leg(
+        &self,
+        label: &str,
+        address: Ipv4Addr,
+        listen: SocketAddr,
+    ) -> Result<SocketAddr, Failure> {
+        let found_at = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+        let (label, advertised) = (label.to_owned(), found_at.to_string());
+        let node =
+            Arc::new(ProxiedNode { label, address, listen, advertised, tls: OnceLock::new() });
         let bound = || {
             let (listener, socket) = (TcpListener::bind(found_at)?, UdpSocket::bind(found_at)?);
             listener.set_nonblocking(true)?;
             socket.set_nonblocking(true)?;
-            Ok(Leg { listener, socket, at })
+            Ok(Leg { listener, socket, node: Arc::clone(&node) })
         };
         let leg = bound().map_err(Failure::harness(format!("a proxy at {found_at}")))?;
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner).push(named(found_at, *at.ip()));
+        self.nodes.all.lock().unwrap_or_else(PoisonError::into_inner).push(node);
         self.legs.try_send(leg).map_err(|_| {
             Failure::harness("the proxies have ended")(io::ErrorKind::BrokenPipe.into())
         })?;
@@ -131,6 +167,29 @@ impl Proxies {
         let count =
             |(rule, taken): &(Rule, AtomicU64)| (rule.clone(), taken.load(Ordering::Relaxed));
         table.0.iter().map(count).collect()
+    }
+}
+
+impl Nodes {
+    fn find(&self, is_wanted: impl Fn(&ProxiedNode) -> bool) -> Option<Arc<ProxiedNode>> {
+        let all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        all.iter().find(|node| is_wanted(node)).cloned()
+    }
+
+    /// The node whose advertised address comes first, because a caller sends its own address before the receiver's.
+    fn first_named(&self, said: &[u8]) -> Option<Ipv4Addr> {
+        let place =
+            |name: &str| said.windows(name.len()).position(|bytes| bytes == name.as_bytes());
+        let all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let places = all.iter().filter_map(|node| Some((place(&node.advertised)?, node.address)));
+        places.min().map(|(_, address)| address)
+    }
+
+    /// The TLS configurations of a node; `None` without a cluster key.
+    fn tls_of(&self, node: &ProxiedNode) -> Option<PeerConfigs> {
+        let keys = std::slice::from_ref(self.key.get()?);
+        let make = || Some(ServerIdentity::new(keys, &node.label, &[]).ok()?.for_peers());
+        node.tls.get_or_init(make).clone()
     }
 }
 
@@ -169,10 +228,10 @@ impl Table {
 }
 
 /// Takes what is sent to one node.
-async fn serve(leg: Leg, nodes: Nodes, rules: watch::Receiver<Arc<Table>>) -> io::Result<()> {
-    let Leg { listener, socket, at } = leg;
+async fn serve(leg: Leg, nodes: Arc<Nodes>, rules: watch::Receiver<Arc<Table>>) -> io::Result<()> {
+    let Leg { listener, socket, node } = leg;
     let socket = tokio::net::UdpSocket::from_std(socket)?;
-    spawn_local(pass_datagrams(socket, at, rules.clone()));
+    spawn_local(pass_datagrams(socket, Arc::clone(&node), Arc::clone(&nodes), rules.clone()));
     let listener = tokio::net::TcpListener::from_std(listener)?;
     loop {
         // An error is of one connection, or passes: the others go on.
@@ -180,67 +239,84 @@ async fn serve(leg: Leg, nodes: Nodes, rules: watch::Receiver<Arc<Table>>) -> io
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        spawn_local(connect(caller, at, Arc::clone(&nodes), rules.clone()));
+        spawn_local(connect(caller, Arc::clone(&node), Arc::clone(&nodes), rules.clone()));
     }
 }
 
-/// Forwards one connection after its sender has sent its name. Drops it if the sender is gone or unknown.
+/// Forwards one connection once its dialler is known. Drops it if the dialler is unknown, or either node is gone.
 async fn connect(
     mut caller: TcpStream,
-    at: SocketAddrV4,
-    nodes: Nodes,
-    rules: watch::Receiver<Arc<Table>>,
-) {
-    let introduced = timeout(INTRODUCTION, introduction(&mut caller, &nodes)).await;
-    let Ok(Some((from, said))) = introduced else { return };
-    let Ok(node) = TcpStream::connect(at).await else { return };
-    drop((caller.set_nodelay(true), node.set_nodelay(true)));
-    let (heard, told) = caller.into_split();
-    let (answered, asked) = node.into_split();
-    let there = pass(said, heard, asked, (from, *at.ip()), rules.clone());
-    let back = pass(vec![], answered, told, (*at.ip(), from), rules);
-    tokio::select! {
-        () = there => {}
-        () = back => {}
-    }
+    to: Arc<ProxiedNode>,
+    nodes: Arc<Nodes>,
+    mut rules: watch::Receiver<Arc<Table>>,
+) -> Option<()> {
+    caller.set_nodelay(true).ok()?;
+    let mut head = [0; HEAD_BYTES];
+    timeout(INTRODUCTION, caller.read_exact(&mut head)).await.ok()?.ok()?;
+    // A TLS handshake record of version 3.1 to 3.4. Servers make the same test.
+    let [0x16, 3, 1..=4] = head else {
+        let introduced = introduction(&mut caller, head.to_vec(), &nodes);
+        let (from, said) = timeout(INTRODUCTION, introduced).await.ok()??;
+        return relay(said, caller, dial(&to).await?, (from, to.address), rules).await;
+    };
+    // Reading fails only if the session's buffer is full, and it is empty.
+    let accepting = TlsAcceptor::from(nodes.tls_of(&to)?.accept)
+        .accept_with(caller, |session| drop(session.read_tls(&mut head.as_slice())));
+    let caller = timeout(INTRODUCTION, accepting).await.ok()?.ok()?;
+    let label = tls::node_of(caller.get_ref().1.peer_certificates()?.first()?)?;
+    let from = nodes.find(|node| node.label == label)?;
+    // A handshake needs both directions of the link.
+    wait_for_link((from.address, to.address), &mut rules).await?;
+    wait_for_link((to.address, from.address), &mut rules).await?;
+    let PeerConfigs { dial: config, server_name, .. } = nodes.tls_of(&from)?;
+    let node = TlsConnector::from(config).connect(server_name, dial(&to).await?).await.ok()?;
+    relay(vec![], caller, node, (from.address, to.address), rules).await
 }
 
-/// The node that dialled, and all that it has said until that was known.
-async fn introduction(caller: &mut TcpStream, nodes: &Nodes) -> Option<(Ipv4Addr, Vec<u8>)> {
-    let mut said = Vec::with_capacity(INTRODUCTION_BYTES);
-    while said.len() < INTRODUCTION_BYTES {
-        let length = caller.read_buf(&mut said).await.ok()?;
-        let nodes = nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(from) = first_named(&said, &nodes) {
+async fn dial(node: &ProxiedNode) -> Option<TcpStream> {
+    let stream = TcpStream::connect(node.listen).await.ok()?;
+    stream.set_nodelay(true).ok()?;
+    Some(stream)
+}
+
+/// The node that dialled in plaintext, and all that it has said until that was known.
+async fn introduction(
+    caller: &mut TcpStream,
+    mut said: Vec<u8>,
+    nodes: &Nodes,
+) -> Option<(Ipv4Addr, Vec<u8>)> {
+    said.reserve(INTRODUCTION_BYTES);
+    while said.len() < INTRODUCTION_BYTES && caller.read_buf(&mut said).await.ok()? > 0 {
+        if let Some(from) = nodes.first_named(&said) {
             return Some((from, said));
-        }
-        if length == 0 {
-            return None;
         }
     }
     None
 }
 
-/// The name of a node with this address.
-fn named(found_at: SocketAddrV4, address: Ipv4Addr) -> (String, Ipv4Addr) {
-    (found_at.to_string(), address)
-}
-
-/// The node whose name comes first, because a caller sends its own name before the receiver's.
-fn first_named(said: &[u8], nodes: &[(String, Ipv4Addr)]) -> Option<Ipv4Addr> {
-    let place = |name: &str| said.windows(name.len()).position(|bytes| bytes == name.as_bytes());
-    let places = nodes.iter().filter_map(|(name, address)| Some((place(name)?, *address)));
-    places.min().map(|(_, address)| address)
+/// Forwards both directions of a connection until one ends, starting with the bytes that the caller has already `said`.
+async fn relay(
+    said: Vec<u8>,
+    caller: impl AsyncRead + AsyncWrite,
+    node: impl AsyncRead + AsyncWrite,
+    (from, to): (Ipv4Addr, Ipv4Addr),
+    rules: watch::Receiver<Arc<Table>>,
+) -> Option<()> {
+    let ((from_caller, to_caller), (from_node, to_node)) = (split(caller), split(node));
+    tokio::select! {
+        end = pass(said, from_caller, to_node, (from, to), rules.clone()) => end,
+        end = pass(vec![], from_node, to_caller, (to, from), rules) => end,
+    }
 }
 
 /// Forwards one direction of a connection until its end, starting with the bytes already read.
 async fn pass(
     mut piece: Vec<u8>,
-    mut from: OwnedReadHalf,
-    mut to: OwnedWriteHalf,
-    (sender, receiver): (Ipv4Addr, Ipv4Addr),
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    link: (Ipv4Addr, Ipv4Addr),
     mut rules: watch::Receiver<Arc<Table>>,
-) {
+) -> Option<()> {
     loop {
         let read = if piece.is_empty() {
             piece.reserve(PIECE);
@@ -248,36 +324,46 @@ async fn pass(
         } else {
             Ok(piece.len())
         };
-        loop {
-            let table = Arc::clone(&rules.borrow_and_update());
-            match table.fate_of_stream(sender, receiver) {
-                Fate::Passes => break,
-                Fate::IsReset => return,
-                // That it has ended is not heard either.
-                Fate::Stays if rules.changed().await.is_err() => return,
-                Fate::Stays => {}
-            }
-        }
-        if !matches!(read, Ok(1..)) || to.write_all(&piece).await.is_err() {
-            return;
-        }
+        // The end of a connection doesn't cross a cut link either.
+        wait_for_link(link, &mut rules).await?;
+        read.ok().filter(|length| *length > 0)?;
+        to.write_all(&piece).await.ok()?;
+        to.flush().await.ok()?;
         piece.clear();
+    }
+}
+
+/// Waits until TCP passes in this direction. Returns `None` if the connection must end instead.
+async fn wait_for_link(
+    (sender, receiver): (Ipv4Addr, Ipv4Addr),
+    rules: &mut watch::Receiver<Arc<Table>>,
+) -> Option<()> {
+    loop {
+        let table = Arc::clone(&rules.borrow_and_update());
+        match table.fate_of_stream(sender, receiver) {
+            Fate::Passes => return Some(()),
+            Fate::IsReset => return None,
+            Fate::Stays => rules.changed().await.ok()?,
+        }
     }
 }
 
 async fn pass_datagrams(
     socket: tokio::net::UdpSocket,
-    at: SocketAddrV4,
+    to: Arc<ProxiedNode>,
+    nodes: Arc<Nodes>,
     rules: watch::Receiver<Arc<Table>>,
 ) {
-    let (mut datagram, mut chance) = (vec![0; PIECE], Chance::of(at.port().into()));
+    let (mut datagram, mut chance) = (vec![0; PIECE], Chance::of(to.listen.port().into()));
     loop {
         // An error refers to an earlier datagram without a receiver.
-        let Ok((length, from)) = socket.recv_from(&mut datagram).await else { continue };
-        let SocketAddr::V4(from) = from else { continue };
+        let Ok((length, source)) = socket.recv_from(&mut datagram).await else { continue };
+        // Workers have no proxy, and rules use their real address.
+        let sender = nodes.find(|node| node.listen == source);
+        let from = sender.map_or(Ipv4Addr::LOCALHOST, |node| node.address);
         let table = Arc::clone(&rules.borrow());
-        if table.fate_of_datagram(*from.ip(), *at.ip(), &mut chance) == Fate::Passes {
-            drop(socket.send_to(&datagram[..length], at).await);
+        if table.fate_of_datagram(from, to.address, &mut chance) == Fate::Passes {
+            drop(socket.send_to(&datagram[..length], to.listen).await);
         }
     }
 }
@@ -290,6 +376,8 @@ mod tests {
         time::{Duration, Instant},
     };
 
+    use tokio_rustls::rustls::{ClientConnection, ServerConnection, StreamOwned};
+
     use super::*;
 
     const A: Ipv4Addr = Proxies::address_of(241);
@@ -301,13 +389,28 @@ mod tests {
         vec![Rule { from, to, effect }]
     }
 
+    fn free_address() -> SocketAddr {
+        (Ipv4Addr::LOCALHOST, free_port()).into()
+    }
+
+    /// Adds a node, and returns its listener and the address of its proxy.
+    fn add_node(proxies: &Proxies, label: &str, address: Ipv4Addr) -> (TcpListener, SocketAddr) {
+        let listener = TcpListener::bind(free_address()).unwrap();
+        let found_at = proxies.add_leg(label, address, listener.local_addr().unwrap()).unwrap();
+        (listener, found_at)
+    }
+
+    fn wait_for_a_dropped_packet(proxies: &Proxies) {
+        let deadline = Instant::now() + PATIENCE;
+        while proxies.packets()[0].1 == 0 {
+            assert!(Instant::now() < deadline, "the rule takes it");
+            std::thread::yield_now();
+        }
+    }
+
     /// A connection of the node A to B, and both its ends; what A says first has arrived.
     fn connected(proxies: &Proxies) -> (TcpStream, TcpStream) {
-        let [(_, a), (listener, b)] = [A, B].map(|address| {
-            let listener = TcpListener::bind((address, 0)).unwrap();
-            let SocketAddr::V4(at) = listener.local_addr().unwrap() else { unreachable!() };
-            (listener, proxies.add_leg(at).unwrap())
-        });
+        let ((_, a), (listener, b)) = (add_node(proxies, "a", A), add_node(proxies, "b", B));
         let mut near = TcpStream::connect(b).unwrap();
         let hello = format!("I am {a} and want {b}");
         near.write_all(hello.as_bytes()).unwrap();
@@ -327,11 +430,7 @@ mod tests {
         let mut byte = [0];
         proxies.set(rule(A, B, Effect::DropTcp));
         near.write_all(b"1").unwrap();
-        let deadline = Instant::now() + PATIENCE;
-        while proxies.packets()[0].1 == 0 {
-            assert!(Instant::now() < deadline, "the rule takes it");
-            std::thread::yield_now();
-        }
+        wait_for_a_dropped_packet(&proxies);
         assert!(far.read(&mut byte).is_err(), "it is cut one way");
         assert_eq!(proxies.packets()[0].1, 1);
         far.write_all(b"2").unwrap();
@@ -341,6 +440,39 @@ mod tests {
         far.set_read_timeout(None).unwrap();
         far.read_exact(&mut byte).unwrap();
         assert_eq!(&byte, b"1");
+    }
+
+    #[test]
+    fn a_tls_connection_is_cut_by_the_name_in_its_certificate() {
+        let (proxies, key) =
+            (Proxies::start().unwrap(), || ClusterKey::derive(&[7; tls::KEY_BYTES]));
+        proxies.use_key(key());
+        let (listener, b) = add_node(&proxies, "b", B);
+        add_node(&proxies, "a", A);
+        add_node(&proxies, "c", Proxies::address_of(243));
+        let configs = |label: &str| ServerIdentity::new(&[key()], label, &[]).unwrap().for_peers();
+        let send = |label: &str| {
+            let PeerConfigs { dial, server_name, .. } = configs(label);
+            let session = ClientConnection::new(dial, server_name).unwrap();
+            let mut stream = StreamOwned::new(session, TcpStream::connect(b).unwrap());
+            stream.write_all(label.as_bytes()).unwrap();
+            stream
+        };
+        // Returns the name in the certificate of the next connection, and its first byte.
+        let receive = || {
+            let session = ServerConnection::new(configs("b").accept).unwrap();
+            let (mut stream, mut byte) =
+                (StreamOwned::new(session, listener.accept().unwrap().0), [0]);
+            stream.read_exact(&mut byte).unwrap();
+            (tls::node_of(&stream.conn.peer_certificates().unwrap()[0]).unwrap(), byte)
+        };
+        proxies.set(rule(A, B, Effect::Drop));
+        let _from_a = send("a");
+        wait_for_a_dropped_packet(&proxies);
+        let _from_c = send("c");
+        assert_eq!(receive(), ("c".to_owned(), *b"c"));
+        proxies.set(vec![]);
+        assert_eq!(receive(), ("a".to_owned(), *b"a"));
     }
 
     #[test]
@@ -360,10 +492,10 @@ mod tests {
     #[test]
     fn datagrams_are_cut_by_their_sender() {
         let proxies = Proxies::start().unwrap();
-        let [from_a, from_b, to] = [A, B, B].map(|address| UdpSocket::bind((address, 0)).unwrap());
+        let [from_a, from_b, to] = [(); 3].map(|()| UdpSocket::bind(free_address()).unwrap());
         to.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-        let SocketAddr::V4(at) = to.local_addr().unwrap() else { unreachable!() };
-        let found_at = proxies.add_leg(at).unwrap();
+        proxies.add_leg("a", A, from_a.local_addr().unwrap()).unwrap();
+        let found_at = proxies.add_leg("b", B, to.local_addr().unwrap()).unwrap();
         proxies.set(rule(A, B, Effect::Drop));
         from_a.send_to(b"lost", found_at).unwrap();
         from_b.send_to(b"here", found_at).unwrap();
@@ -375,12 +507,13 @@ mod tests {
 
     #[test]
     fn who_dials_is_whom_it_names_first() {
-        let at = |number, port| SocketAddrV4::new(Ipv4Addr::new(127, 77, number, 2), port);
-        let nodes = [named(at(1, 14_001), A), named(at(2, 14_002), B)];
-        let said = |text: &str| first_named(text.as_bytes(), &nodes);
-        assert_eq!(said("\0\u{1}127.77.2.2:14002\0 to 127.77.1.2:14001"), Some(B));
-        assert_eq!(said("127.77.1.2:14001"), Some(A));
-        assert_eq!(said("127.77.1.2:1400"), None, "the rest is still to come");
+        let proxies = Proxies::start().unwrap();
+        let [a, b] = [("a", A), ("b", B)]
+            .map(|(label, address)| add_node(&proxies, label, address).1.to_string());
+        let said = |text: &str| proxies.nodes.first_named(text.as_bytes());
+        assert_eq!(said(&format!("\0\u{1}{b}\0 to {a}")), Some(B));
+        assert_eq!(said(&a), Some(A));
+        assert_eq!(said(&a[..a.len() - 1]), None, "the rest is still to come");
         assert_eq!(said("GET / HTTP/1.1"), None);
     }
 
@@ -388,9 +521,7 @@ mod tests {
     #[test]
     fn who_says_nothing_keeps_nobody_waiting() {
         let proxies = Proxies::start().unwrap();
-        let listener = TcpListener::bind((B, 0)).unwrap();
-        let SocketAddr::V4(at) = listener.local_addr().unwrap() else { unreachable!() };
-        let found_at = proxies.add_leg(at).unwrap();
+        let (listener, found_at) = add_node(&proxies, "b", B);
         let _silent = TcpStream::connect(found_at).unwrap();
         let mut near = TcpStream::connect(found_at).unwrap();
         near.write_all(found_at.to_string().as_bytes()).unwrap();
