@@ -1,4 +1,4 @@
-//! README's commands, run as they stand.
+//! Runs README's first command and the failover walk-through as they are written.
 
 // These tests need the `timeout` of GNU.
 #![cfg(target_os = "linux")]
@@ -10,6 +10,7 @@ use test_support::lock_default_ports;
 /// What the first command begins with. The tests put the binary that they were built with in its place, for cargo would
 /// build everything once more, with the features that only tests want left out.
 const CARGO_RUN: &str = "cargo run -- ";
+const WALK_THROUGH: &str = "docs/failover.md";
 
 // Situation: a person copies the first command. Claim: it ends by itself, with 0, and the job's output is on
 // the screen.
@@ -18,7 +19,7 @@ fn the_main_job_runs_as_written() {
     // It would use any server that it finds on port 8770.
     let _ports = lock_default_ports();
     assert!(include_str!("../Cargo.toml").contains("default-run = \"queue\""));
-    let script = block("main job");
+    let script = block("README.md", "main job");
     let arguments = script.strip_prefix(CARGO_RUN).expect("it begins as it always has");
     let home = tempfile::tempdir().expect("a temporary directory");
     let output = Command::new("bash")
@@ -43,9 +44,9 @@ fn the_walk_through_loses_no_job_when_the_leader_is_killed() {
     let _ports = lock_default_ports();
     let script = format!(
         "trap 'kill -9 $(cat \"$DIR\"/n*.pid) 2>/dev/null || true' EXIT\n{}\n{}\nqueue status -o json >\"$DIR/after.json\"\n{}\ncat \"$DIR/after.json\"",
-        block("walk-through: start"),
-        block("walk-through: kill"),
-        block("walk-through: heal").replace("; wait", ""),
+        block(WALK_THROUGH, "walk-through: start"),
+        block(WALK_THROUGH, "walk-through: kill"),
+        block(WALK_THROUGH, "walk-through: heal").replace("; wait", ""),
     );
     let built = Path::new(env!("CARGO_BIN_EXE_queue")).parent().expect("a folder").to_owned();
     let script = script.replace("$PWD/target/debug", &built.to_string_lossy());
@@ -61,13 +62,10 @@ fn the_walk_through_loses_no_job_when_the_leader_is_killed() {
     assert_eq!(status["work"]["by_status"]["completed"], 22, "{out}\n{err}");
 }
 
-/// The shell block that follows a `<!-- name -->` mark in README.md.
-fn block(name: &str) -> String {
-    let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md"))
-        .expect("README.md");
+/// The shell block that follows a `<!-- name -->` mark in a page.
+fn block(page: &str, name: &str) -> String {
+    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page)).expect(page);
     let mark = format!("<!-- {name} -->\n```sh\n");
-    let start =
-        readme.find(&mark).unwrap_or_else(|| panic!("README.md has a block {name:?}")) + mark.len();
-    let end = readme[start..].find("```").expect("the block ends") + start;
-    readme[start..end].to_owned()
+    let (_, rest) = text.split_once(&mark).unwrap_or_else(|| panic!("{page} has a block {name:?}"));
+    rest.split_once("```").expect("the block ends").0.to_owned()
 }
