@@ -14,6 +14,7 @@ use membership::{
     DatagramSocket, Datagrams, Environment, Event, Keyring, Member, MemberState, Membership,
     OpenError, Options, OsDatagrams, Profile, Resolved,
 };
+use test_support::{free_address, wait_for_async};
 use tokio::time::{sleep, timeout};
 
 /// The time limit for each step, long enough for a busy machine.
@@ -48,32 +49,14 @@ fn environment() -> Environment {
     Environment { net: Arc::new(OsDatagrams), clock: Arc::new(wall_ms), seed }
 }
 
-/// Returns a free loopback address with a port below the ephemeral ones.
-fn free() -> SocketAddr {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = u16::try_from(std::process::id() % 8_000).unwrap();
-    loop {
-        let port = 20_000 + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % 10_000;
-        let address = SocketAddr::from(([127, 0, 0, 1], port));
-        if UdpSocket::bind(address).is_ok() {
-            return address;
-        }
-    }
-}
-
 async fn open(name: &str, seeds: &[SocketAddr]) -> (Membership, SocketAddr) {
-    let listen = free();
+    let listen = free_address();
     let member = Membership::open(options(name, listen, seeds), environment()).await.unwrap();
     (member, listen)
 }
 
 async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let wait = async {
-        while !is_so() {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    assert!(timeout(PATIENCE, wait).await.is_ok(), "in time: {what}");
+    wait_for_async(what, PATIENCE, async || is_so()).await;
 }
 
 fn sees(viewer: &Membership, name: &str, wanted: MemberState) -> bool {
@@ -150,10 +133,10 @@ async fn who_has_another_key_is_not_heard_and_garbage_changes_nothing() {
     let (n2, _) = open("n2", &[seed]).await;
     until("they meet", || n1.members().len() == 2 && n2.members().len() == 2).await;
     let mut events = n1.events();
-    let mut stranger = options("n3", free(), &[seed]);
+    let mut stranger = options("n3", free_address(), &[seed]);
     stranger.keyring = Some(keyring(2));
     let stranger = Membership::open(stranger, environment()).await.unwrap();
-    let socket = UdpSocket::bind(free()).unwrap();
+    let socket = UdpSocket::bind(free_address()).unwrap();
     let before = n1.figures();
     let mut bytes = vec![0u8; 1_500];
     let mut sent = 0;
@@ -181,7 +164,7 @@ async fn who_has_another_key_is_not_heard_and_garbage_changes_nothing() {
 #[tokio::test]
 async fn what_cannot_be_opened_says_why() {
     let open = async |options| Membership::open(options, environment()).await.unwrap_err();
-    let listen = free();
+    let listen = free_address();
     let taken = UdpSocket::bind(listen).unwrap();
     let error = open(options("n1", listen, &[])).await;
     assert!(matches!(error, OpenError::Bind { listen: at, .. } if at == listen));
@@ -200,7 +183,7 @@ struct AnyPort;
 
 impl Datagrams for AnyPort {
     fn bind(&self, _listen: SocketAddr) -> io::Result<Arc<dyn DatagramSocket>> {
-        OsDatagrams.bind(free())
+        OsDatagrams.bind(free_address())
     }
 
     fn resolve(&self, host_and_port: String) -> Resolved {
@@ -243,7 +226,7 @@ impl Datagrams for OneName {
 #[tokio::test]
 async fn a_member_whose_name_led_to_a_former_address_is_found_once_it_leads_to_it() {
     let (n1, seed) = open("n1", &[]).await;
-    let (listen, former) = (free(), free());
+    let (listen, former) = (free_address(), free_address());
     let options = Options { advertise: former, ..options("n2", listen, &[seed]) };
     let environment = Environment { net: Arc::new(OneName(listen)), ..environment() };
     let n2 = Membership::open(options, environment).await.unwrap();
@@ -303,9 +286,9 @@ async fn a_copy_stays_apart_from_its_first_datagram_on() {
             Options { cluster_id: cluster_id.try_into().ok(), ..options(name, listen, seeds) };
         Membership::open(options, environment()).await.unwrap()
     };
-    let seed = free();
+    let seed = free_address();
     let original = open("original", seed, 7, &[]).await;
-    let copy = open("copy", free(), 8, &[seed]).await;
+    let copy = open("copy", free_address(), 8, &[seed]).await;
     until("the original refuses the copy", || original.figures().dropped_refused > 0).await;
     assert!(original.member("copy").is_none() && copy.member("original").is_none());
 }

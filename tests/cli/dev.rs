@@ -7,16 +7,16 @@ use std::{
 
 use rustix::process::Signal;
 use serde_json::Value;
+use test_support::free_ports;
 
 use crate::{
     harness::{PATIENCE, User, finish, has_ended, signal, until},
     terminal::Terminal,
 };
 
-/// Below all that other tests use: the nodes' ports are ten apart, and nobody else is to be given one between the look
-/// and the use.
-fn port(test: u16) -> String {
-    (10_000 + u16::try_from(std::process::id() % 80).unwrap() * 100 + test * 30).to_string()
+/// Reserves the ports of three nodes, which are ten apart and use two each.
+fn port() -> String {
+    free_ports(22).to_string()
 }
 
 /// Starts one without a terminal, and waits until it says where its nodes are.
@@ -42,7 +42,7 @@ fn ids(said: &Value) -> Vec<String> {
 #[test]
 fn dev_runs_a_whole_cluster_and_leaves_nothing_behind() {
     let mut user = User::new();
-    let (dev, said) = start(&user, &port(0));
+    let (dev, said) = start(&user, &port());
     let addresses: Vec<&str> =
         said["addresses"].as_array().unwrap().iter().filter_map(Value::as_str).collect();
     assert_eq!(addresses.len(), 3, "{said}");
@@ -63,7 +63,7 @@ fn dev_runs_a_whole_cluster_and_leaves_nothing_behind() {
 #[test]
 fn a_port_that_is_taken_is_named_before_anything_is_written() {
     let user = User::new();
-    let port = port(3);
+    let port = port();
     let _taken = std::net::TcpListener::bind(format!("127.0.0.1:{port}")).unwrap();
     let said = user.queue(&["dev", "--port", &port]).complaint(2);
     assert!(said.contains(&format!("port {port} is taken")) && said.contains("--port"), "{said}");
@@ -75,7 +75,7 @@ fn a_port_that_is_taken_is_named_before_anything_is_written() {
 #[cfg(target_os = "linux")]
 fn no_node_outlives_a_dev_that_was_killed() {
     let user = User::new();
-    let (mut dev, said) = start(&user, &port(1));
+    let (mut dev, said) = start(&user, &port());
     dev.kill().unwrap();
     dev.wait().unwrap();
     assert!(until(PATIENCE, || ids(&said).iter().all(|id| has_ended(id))));
@@ -86,7 +86,7 @@ fn no_node_outlives_a_dev_that_was_killed() {
 #[test]
 fn a_key_kills_the_leader_and_no_call_fails() {
     let user = User::new();
-    let mut terminal = Terminal::run(&user, &format!("dev --port {}", port(2)));
+    let mut terminal = Terminal::run(&user, &format!("dev --port {}", port()));
     for (wanted, key) in [
         ("work    off", "w"),
         ("0 of ", "l"),

@@ -2,16 +2,15 @@
 
 use std::{
     io::{Read, Write as _},
-    net::{SocketAddr, TcpStream, UdpSocket},
+    net::TcpStream,
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
-    sync::atomic::{AtomicU16, Ordering},
-    time::{Duration, Instant},
+    process::{Child, Command, Stdio},
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
-use tokio::net::TcpSocket;
+use test_support::{free_ports, poll};
 
 /// Longer than anything here takes on a machine that does something else besides.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
@@ -108,7 +107,7 @@ impl User {
 pub(crate) fn finish(mut child: Child) -> Said {
     let stdout = child.stdout.take().map(read_aside);
     let stderr = child.stderr.take().map(read_aside);
-    let status = wait(&mut child, PATIENCE);
+    let status = poll(PATIENCE, || child.try_wait().unwrap());
     if status.is_none() {
         child.kill().unwrap();
         child.wait().unwrap();
@@ -130,30 +129,9 @@ fn read_aside(mut source: impl Read + Send + 'static) -> std::thread::JoinHandle
     })
 }
 
-fn wait(child: &mut Child, patience: Duration) -> Option<ExitStatus> {
-    let mut status = None;
-    until(patience, || {
-        status = child.try_wait().unwrap();
-        status.is_some()
-    });
-    status
-}
-
-/// Looks again and again until `condition` holds; whether it did in time.
-pub(crate) fn until(patience: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + patience;
-    loop {
-        let looked_at = Instant::now();
-        if condition() {
-            return true;
-        }
-        if Instant::now() >= end {
-            return false;
-        }
-        // A look that starts a process leaves as much time to the others.
-        let pause = looked_at.elapsed().clamp(Duration::from_millis(5), Duration::from_millis(50));
-        std::thread::park_timeout(pause);
-    }
+/// Returns whether `condition` became true within `timeout`. Callers assert that, with their own diagnostics.
+pub(crate) fn until(timeout: Duration, condition: impl FnMut() -> bool) -> bool {
+    poll(timeout, condition).is_some()
 }
 
 /// A process that is gone, or dead and only not yet collected by the test environment's first process.
@@ -167,25 +145,9 @@ pub(crate) fn signal(child: &Child, signal: Signal) {
     kill_process(Pid::from_child(child), signal).unwrap();
 }
 
-/// Two neighbouring ports, below those that the system hands out, that nobody uses now and that no
-/// other test of this process is given.
+/// Reserves a server's HTTP port and the peer port after it, and returns the first.
 pub(crate) fn two_ports() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let of_process = u16::try_from(std::process::id() % 100).unwrap() * 100;
-    loop {
-        let port = 22_000 + (of_process + NEXT.fetch_add(2, Ordering::Relaxed)) % 10_000;
-        let is_free = |port| {
-            let address = SocketAddr::from(([127, 0, 0, 1], port));
-            // It doesn't listen: a process that another test is starting has a copy of each socket for a moment, and a
-            // copy that listens would take the port.
-            let socket = TcpSocket::new_v4().unwrap();
-            socket.set_reuseaddr(true).unwrap();
-            socket.bind(address).is_ok() && UdpSocket::bind(address).is_ok()
-        };
-        if is_free(port) && is_free(port + 1) {
-            return port;
-        }
-    }
+    free_ports(2)
 }
 
 /// A running `queue serve`. Killed when dropped.
@@ -265,7 +227,7 @@ impl Server {
     #[track_caller]
     pub(crate) fn ended(mut self) -> Option<i32> {
         let mut child = self.child.take().unwrap();
-        let status = wait(&mut child, PATIENCE);
+        let status = poll(PATIENCE, || child.try_wait().unwrap());
         if status.is_none() {
             child.kill().unwrap();
             child.wait().unwrap();

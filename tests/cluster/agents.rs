@@ -9,8 +9,9 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
+use test_support::free_port;
 
-use crate::support::{Caller, Cluster, PATIENT_GOSSIP, Timers, free_port};
+use crate::support::{Caller, Cluster, PATIENT_GOSSIP, Timers};
 
 /// Longer than any test, so no job is handed on because its lease ended.
 const LEASE_MS: u64 = 3_600_000;

@@ -12,10 +12,11 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use serde_json::{Value, json};
+use test_support::free_port;
 
 use crate::{
     agents::is_seen,
-    support::{Caller, Cluster, SetOnFailure, free_port},
+    support::{Caller, Cluster, SetOnFailure},
 };
 
 /// Longer than any test: a job that is handed on was not waited for.

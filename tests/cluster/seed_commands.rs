@@ -5,6 +5,7 @@
 use std::process::Command;
 
 use serde_json::Value;
+use test_support::lock_default_ports;
 
 use crate::support::Caller;
 
@@ -24,6 +25,7 @@ const CLUSTER: &str = "curl -s http://localhost:8770/status";
 // seed says of them.
 #[test]
 fn the_seed_commands_run_unchanged_on_port_8770() {
+    let _ports = lock_default_ports();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut server = Command::new(env!("CARGO_BIN_EXE_queue"))
         .arg("serve")

@@ -1,17 +1,18 @@
 //! Real processes, and a small blocking HTTP client that shares no code with the server.
 
 use std::{
-    fs,
+    fmt, fs,
     io::{BufRead, BufReader, Write},
-    net::{TcpListener, TcpStream, UdpSocket},
+    net::TcpStream,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
-    sync::atomic::{AtomicBool, AtomicU16, Ordering},
+    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use test_support::{free_port, poll, wait_for};
 
 /// How long servers hold a request while nobody leads. An election on a starved machine can outlast the default.
 const HOLD_MS: &str = "25000";
@@ -235,18 +236,10 @@ impl Cluster {
 
     /// Waits for a voter that should end by itself.
     pub(crate) fn wait_exit(&mut self, index: usize, limit: Duration) -> Option<ExitStatus> {
-        let deadline = Instant::now() + limit;
         let child = self.voters[index].child.as_mut().expect("the voter was started");
-        loop {
-            if let Some(status) = child.try_wait().expect("the voter can be waited for") {
-                self.voters[index].child = None;
-                return Some(status);
-            }
-            if Instant::now() > deadline {
-                return None;
-            }
-            std::thread::park_timeout(Duration::from_millis(10));
-        }
+        let status = poll(limit, || child.try_wait().expect("the voter can be waited for"))?;
+        self.voters[index].child = None;
+        Some(status)
     }
 
     /// Waits until a voter answers 200 on `/ready`.
@@ -294,25 +287,12 @@ impl Cluster {
     }
 
     /// Asks until there is an answer, for at most 60 seconds; then fails with the voters' logs.
-    pub(crate) fn eventually<T>(&self, claim: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-        let deadline = Instant::now() + Duration::from_mins(1);
-        loop {
-            let asked_at = Instant::now();
-            if let Some(answer) = ask() {
-                return answer;
-            }
-            if Instant::now() > deadline {
-                let logs = (0..self.voters.len())
-                    .map(|index| last_lines(&self.log(index)))
-                    .collect::<Vec<_>>();
-                panic!("not within a minute: {claim}\n{}", logs.join("\n---\n"));
-            }
-            // A question that starts a process or shakes hands is asked less often, which leaves the servers some time.
-            let pause = asked_at.elapsed() * 3;
-            std::thread::park_timeout(
-                pause.clamp(Duration::from_millis(20), Duration::from_millis(200)),
-            );
-        }
+    pub(crate) fn eventually<T>(&self, claim: &str, ask: impl FnMut() -> Option<T>) -> T {
+        let what = fmt::from_fn(|out| {
+            let logs = (0..self.voters.len()).map(|index| last_lines(&self.log(index)));
+            write!(out, "{claim}\n{}", logs.collect::<Vec<_>>().join("\n---\n"))
+        });
+        wait_for(what, Duration::from_mins(1), ask)
     }
 }
 
@@ -341,19 +321,6 @@ impl Drop for Cluster {
 fn last_lines(log: &str) -> String {
     let lines: Vec<&str> = log.lines().collect();
     lines[lines.len().saturating_sub(30)..].join("\n")
-}
-
-/// A port below the ephemeral range that nothing listens on (TCP and UDP), given out once by this process.
-pub(crate) fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let base = 12_000 + u16::try_from(std::process::id() % 900).expect("below 900") * 20;
-    loop {
-        let port = base + NEXT.fetch_add(1, Ordering::Relaxed) % 2_000;
-        let address = ("127.0.0.1", port);
-        if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
-            return port;
-        }
-    }
 }
 
 /// What became of one HTTP call.

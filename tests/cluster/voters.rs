@@ -7,10 +7,11 @@ use std::{
 };
 
 use serde_json::{Value, json};
+use test_support::free_port;
 
 use crate::{
     drain::all_replicas_agree,
-    support::{Caller, Cluster, Reply, SetOnFailure, Timers, free_port},
+    support::{Caller, Cluster, Reply, SetOnFailure, Timers},
 };
 
 /// Three voters that are ready, and nodes that wait.

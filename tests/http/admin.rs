@@ -17,7 +17,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, Setup, Site, pause};
+use crate::support::{PATIENCE, Setup, Site, eventually};
 
 /// A process that records its orders.
 #[derive(Debug, Default)]
@@ -112,13 +112,9 @@ async fn a_snapshot_is_written_when_asked_for() {
     assert_eq!(written, json!({"status": "written", "node_id": "n1", "log_index": log_index}));
     assert!(log_index > 0);
     // The node's figures are updated shortly after the change.
-    let told = async {
-        let line = format!("\nqueue_raft_snapshot_index {log_index}\n");
-        while !String::from_utf8(site.get("/metrics").await.body).unwrap().contains(&line) {
-            pause().await;
-        }
-    };
-    timeout(PATIENCE, told).await.expect("the metrics name the snapshot");
+    let line = format!("\nqueue_raft_snapshot_index {log_index}\n");
+    let metrics = async || String::from_utf8(site.get("/metrics").await.body).unwrap();
+    eventually("the metrics name the snapshot", async || metrics().await.contains(&line)).await;
 }
 
 /// Requests a backup, and reads the head of the answer.

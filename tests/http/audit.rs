@@ -1,25 +1,16 @@
 //! The audit: who changed the cluster, and which calls were refused.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
 
-use crate::support::{PATIENCE, Setup, Site, cluster};
+use crate::support::{Setup, Site, cluster, eventually};
 
 /// The latest call of the audit that fits, once it is there.
 async fn audited(site: &Site, fits: impl Fn(&Value) -> bool) -> Value {
-    let found = async {
-        loop {
-            let audit = site.get("/audit").await.json();
-            let calls = audit["calls"].as_array().unwrap();
-            if let Some(call) = calls.iter().find(|call| fits(call)) {
-                return call.clone();
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(PATIENCE, found).await.expect("the call is in the audit")
+    eventually("the call is in the audit", async || {
+        let audit = site.get("/audit").await.json();
+        audit["calls"].as_array().unwrap().iter().find(|call| fits(call)).cloned()
+    })
+    .await
 }
 
 async fn start() -> Site {

@@ -12,7 +12,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::support::{PATIENCE, Setup, Site, cluster, pause};
+use crate::support::{PATIENCE, Setup, Site, cluster, eventually, pause};
 
 /// A stream of server-sent events.
 struct Stream {
@@ -330,12 +330,7 @@ async fn a_listener_too_many_is_told_so_until_another_one_leaves() {
     assert!(details["retry_after_ms"].is_u64() && reply.headers.contains_key("retry-after"));
     assert!(reply.json()["error"].as_str().unwrap().contains("too many event listeners"));
     drop(stream);
-    let there_is_room = async {
-        while site.handle.figures().events.listeners > 0 {
-            pause().await;
-        }
-    };
-    timeout(PATIENCE, there_is_room).await.expect("a place is given back");
+    eventually("a slot is free", async || site.handle.figures().events.listeners == 0).await;
     Stream::open(&site, "", None).await;
 }
 

@@ -9,8 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{
     disks::{Gauge, RESERVE, ROOMY, Small},
-    support::{Setup, Site, cluster},
-    unavailable::eventually,
+    support::{Setup, Site, cluster, eventually},
 };
 
 const MB: u64 = 1 << 20;

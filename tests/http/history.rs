@@ -9,7 +9,7 @@ use quorate::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{self, Ahead, PATIENCE, Setup, Site, pause};
+use crate::support::{self, Ahead, PATIENCE, Setup, Site, eventually};
 
 /// The time after which a finished job is in the archive, ms: the queue's retention and a little more.
 const RETENTION_MS: u64 = 3_600_000 + 1_000;
@@ -169,12 +169,8 @@ async fn an_earlier_job_of_the_same_id_does_not_stand_for_a_tombstone() {
     let second = bench.site.get("/work/get/same").await.json();
     assert_eq!((&second["state"], second.get("archived")), (&json!("completed"), None));
     bench.clock.skip(RETENTION_MS);
-    let buried = async {
-        while bench.site.get("/work/get/same").await.json().get("tombstone").is_none() {
-            pause().await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, buried).await.expect("it is buried");
+    let job = async || bench.site.get("/work/get/same").await.json();
+    eventually("it is buried", async || job().await.get("tombstone").is_some()).await;
 }
 
 // Claim: without its archive, a node is ready and answers, and says that the archive is missing.

@@ -9,7 +9,7 @@ use std::{
 use quorate::node::TroubleCode;
 use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, Site, pause};
+use crate::support::{PATIENCE, Setup, Site, eventually};
 
 /// The series of an answer with their values, and the names of the metrics.
 struct Scrape {
@@ -167,14 +167,11 @@ async fn open_connections_are_those_that_have_not_closed() {
     // Includes the connection of this request. Connections of `start` may take a moment to close, and new ones to be
     // accepted.
     let counts = async |expected: f64| {
-        while (Scrape::of(&site).await.value("queue_http_open_connections") - expected).abs() > 0.5
-        {
-            pause().await;
-        }
+        (Scrape::of(&site).await.value("queue_http_open_connections") - expected).abs() <= 0.5
     };
-    timeout(PATIENCE, counts(3.0)).await.expect("two and the one that asks");
+    eventually("two and the one that asks", async || counts(3.0).await).await;
     drop(held);
-    timeout(PATIENCE, counts(1.0)).await.expect("the one that asks");
+    eventually("the one that asks", async || counts(1.0).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

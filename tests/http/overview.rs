@@ -1,28 +1,18 @@
 //! What any node says about the whole cluster: its headline, the caller's scopes, the neediest queues, disks, logs and
 //! workers.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
 
 use crate::{
     disks::Gauge,
-    support::{PATIENCE, Setup, Site, cluster},
+    support::{Setup, Site, cluster, eventually},
 };
 
 /// Repeats a read until its answer meets the condition, and returns that answer.
 async fn when(site: &Site, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
-    let polled = async {
-        loop {
-            let answer = site.get(path).await.json();
-            if condition(&answer) {
-                return answer;
-            }
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(PATIENCE, polled).await.unwrap_or_else(|_| panic!("not in time: {path}"))
+    eventually(path, async || Some(site.get(path).await.json()).filter(&condition)).await
 }
 
 /// Adds a job that fails for good. Returns the time of its end.

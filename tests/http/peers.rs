@@ -1,11 +1,8 @@
 //! `GET /peers`, `GET /gossip/peers`, and the members in `/status` and `/metrics`.
 
-use std::future::Future;
-
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
-use crate::support::{PATIENCE, Setup, Site, pause};
+use crate::support::{Setup, Site, eventually};
 
 /// Three voters with gossip. Each knows only the next one at the start.
 async fn three() -> Vec<Site> {
@@ -30,19 +27,6 @@ async fn peers(site: &Site) -> Value {
 /// The number of members for which this is true.
 fn count(peers: &Value, field: &str, value: &str) -> usize {
     peers["peers"].as_array().unwrap().iter().filter(|peer| peer[field] == value).count()
-}
-
-/// Repeats the call until its answer meets the condition.
-async fn eventually<F: Future<Output = Option<Value>>>(what: &str, ask: impl Fn() -> F) -> Value {
-    let polled = async {
-        loop {
-            if let Some(found) = ask().await {
-                return found;
-            }
-            pause().await;
-        }
-    };
-    timeout(PATIENCE, polled).await.unwrap_or_else(|_| panic!("not in time: {what}"))
 }
 
 /// api 3.peers.fields, 3.peers.gossip-peers

@@ -2,10 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    net::{Ipv4Addr, SocketAddr},
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU16, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -21,6 +21,7 @@ use quorate::{
 use raft::{Bootstrap, Disk, OsNet, Timing, disk::OsDisk};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use test_support::{Outcome, free_address, wait_for_async};
 use tls::{ClusterKey, ServerIdentity};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
@@ -47,6 +48,14 @@ const LIFELINE: raft::Lifeline = raft::Lifeline { ping_ms: 100, silence_ms: 3_00
 /// The pause between two checks of a condition. Without it, the checks take the processor from the nodes.
 pub(crate) async fn pause() {
     sleep(Duration::from_millis(5)).await;
+}
+
+/// Polls until `check` returns `true` or a value.
+pub(crate) async fn eventually<O: Outcome, F: Future<Output = O>>(
+    what: &str,
+    check: impl Fn() -> F,
+) -> O::Value {
+    wait_for_async(what, PATIENCE, check).await
 }
 
 /// The machine's clock, plus the time that a test has skipped.
@@ -209,20 +218,6 @@ impl Setup {
     }
 }
 
-/// An address that is free for TCP and UDP. Its port is below those that the system hands out, and this process gives it
-/// out once, so no other test takes it before its node listens.
-fn free_address() -> SocketAddr {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let base = 12_000 + u16::try_from(std::process::id() % 90).unwrap() * 200;
-    loop {
-        let port = base + NEXT.fetch_add(1, Ordering::Relaxed) % 2_000;
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
-            return address;
-        }
-    }
-}
-
 /// A node that listens on a free port.
 pub(crate) struct Site {
     pub(crate) address: SocketAddr,
@@ -247,16 +242,11 @@ impl Site {
 
     /// Waits until the cluster uses the newest version of the log.
     pub(crate) async fn until_upgraded(&self) {
-        let has_switched = || {
+        let has_switched = async || {
             let version = self.handle.log_version();
             version.in_force == version.known
         };
-        let switched = async {
-            while !has_switched() {
-                pause().await;
-            }
-        };
-        timeout(PATIENCE, switched).await.expect("the cluster switches");
+        eventually("the cluster switches", has_switched).await;
     }
 
     pub(crate) async fn until_ready(&self) {
@@ -343,17 +333,8 @@ impl Site {
 
     /// Waits until a field of the job has this value. Returns the job.
     pub(crate) async fn job_when(&self, work_id: &str, field: &str, value: Value) -> Value {
-        let polled = async {
-            loop {
-                let job = self.job(work_id).await;
-                if job[field] == value {
-                    return job;
-                }
-                pause().await;
-            }
-        };
-        let in_time = timeout(PATIENCE, polled).await;
-        in_time.unwrap_or_else(|_| panic!("{work_id} does not get to {field} {value}"))
+        let check = async || Some(self.job(work_id).await).filter(|job| job[field] == value);
+        eventually(&format!("{work_id} has {field} {value}"), check).await
     }
 
     /// Waits until the job has ended. Returns the job.

@@ -12,7 +12,7 @@ use quorate::node::{Clock, Consistency, MachineClock};
 use serde_json::json;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
-use crate::support::{PATIENCE, Reply, Setup, Site, cluster, encrypted, read_reply};
+use crate::support::{PATIENCE, Reply, Setup, Site, cluster, encrypted, eventually, read_reply};
 
 const SCOPES: [&str; 6] = ["read", "add", "claim", "manage", "work", "admin"];
 
@@ -185,13 +185,8 @@ async fn a_token_is_refused_from_its_expiry_on() {
     let listed = site.get("/tokens").await.json()["tokens"][0].clone();
     let at = |field: &str| listed[field].as_u64().unwrap();
     assert_eq!(at("expires_at_ms"), at("created_at_ms") + 3000);
-    let refused = async {
-        while send(&site, "GET /work/status", &token).await.status != 401 {
-            // The pause between two checks.
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, refused).await.expect("it expires");
+    eventually("it expires", async || send(&site, "GET /work/status", &token).await.status == 401)
+        .await;
     assert_eq!(site.get("/tokens").await.json()["count"], 0);
 }
 

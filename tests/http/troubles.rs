@@ -15,8 +15,7 @@ use tokio::time::timeout;
 use crate::{
     disks::{CROWDED, Gauge, RESERVE, ROOMY},
     overview::fail,
-    support::{PATIENCE, Reply, Setup, Site, cluster, pause, poll, with_stall},
-    unavailable::eventually,
+    support::{PATIENCE, Reply, Setup, Site, cluster, eventually, pause, poll, with_stall},
 };
 
 /// The machine's clocks, with a wall clock that tests can move forward.
@@ -48,15 +47,6 @@ impl Clock for Forward {
     }
 }
 
-async fn until(what: &str, condition: impl AsyncFn() -> bool) {
-    let polled = async {
-        while !condition().await {
-            pause().await;
-        }
-    };
-    timeout(PATIENCE, polled).await.unwrap_or_else(|_| panic!("not in time: {what}"));
-}
-
 /// The troubles with this code, as this node reports them.
 async fn told(site: &Site, code: &str) -> Vec<Value> {
     let status = site.get("/status").await.json();
@@ -85,7 +75,7 @@ async fn with_disks(free_bytes: u64) -> (Vec<Site>, Vec<Arc<Gauge>>) {
     let sites = cluster(setups).await;
     // A leader hands over only to a voter whose disk it knows.
     for site in &sites {
-        until("it knows all disks", async || site.handle.free_bytes().len() == 3).await;
+        eventually("it knows all disks", async || site.handle.free_bytes().len() == 3).await;
     }
     (sites, gauges)
 }
@@ -136,11 +126,14 @@ async fn a_leader_that_is_short_of_disk_hands_over_and_no_add_is_refused() {
     };
     for site in &sites {
         site.done("/work/add", "{}").await;
-        until("each node names it", async || subjects(site, "disk_short").await == [&*label]).await;
+        eventually("each node names it", async || subjects(site, "disk_short").await == [&*label])
+            .await;
         // A node learns of the new leader first, and draws up its budget at its next look at the disk.
         let severity = async || told(site, "disk_short").await[0]["severity"].clone();
-        until("it is a warning, because it does not lead", async || severity().await == "warning")
-            .await;
+        eventually("it is a warning, because it does not lead", async || {
+            severity().await == "warning"
+        })
+        .await;
     }
 }
 
@@ -162,7 +155,7 @@ async fn a_node_that_handed_over_moments_ago_refuses_adds_at_first() {
             gauges[from].set(CROWDED);
             let leads =
                 || sites[to].handle.leader() == Some(sites[to].handle.status().raft.me.label);
-            until("the other leads", async || leads()).await;
+            eventually("the other leads", async || leads()).await;
         }
         gauges[second].set(ROOMY);
         gauges[first].set(CROWDED);
@@ -192,7 +185,7 @@ async fn while_all_disks_are_short_adds_are_refused_by_name() {
     }
     for site in &sites {
         let all = ["n1", "n2", "n3"];
-        until("each node names all", async || {
+        eventually("each node names all", async || {
             let mut short = subjects(site, "disk_short").await;
             short.sort();
             short == all
@@ -255,9 +248,9 @@ async fn a_schedule_that_cannot_add_its_job_is_told() {
     assert_eq!(told(&site, "schedule_late").await, [] as [Value; 0]);
     clock.an_hour_passes();
     clock.an_hour_passes();
-    until("it is late", async || told(&site, "schedule_late").await.len() == 1).await;
+    eventually("it is late", async || told(&site, "schedule_late").await.len() == 1).await;
     site.post("/work/cancel", r#"{"work_id": "a"}"#).await;
-    until("it has caught up", async || told(&site, "schedule_late").await.is_empty()).await;
+    eventually("it has caught up", async || told(&site, "schedule_late").await.is_empty()).await;
 }
 
 // Situation: a worker got a job an hour ago, and waits for another one in a long poll.
@@ -274,7 +267,7 @@ async fn a_worker_that_waits_for_work_is_seen_now() {
         async || site.get("/workers/w1").await.json()["last_seen_ms_ago"].as_u64().unwrap();
     assert!(seen_ms_ago().await >= HOUR_MS);
     let _waits = poll(&site, "w1", "q").await;
-    until("it is seen", async || seen_ms_ago().await == 0).await;
+    eventually("it is seen", async || seen_ms_ago().await == 0).await;
 }
 
 // Claim: there is no trouble until jobs fail. Then a trouble names the queue and the command that retries the jobs.

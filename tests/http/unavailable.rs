@@ -13,21 +13,8 @@ use tokio::{io::AsyncWriteExt as _, net::TcpStream, time::timeout};
 
 use crate::{
     disks::{CROWDED, Gauge, MemoryGauge, RESERVE, ROOMY},
-    support::{PATIENCE, Reply, Setup, Site, cluster, pause, read_reply},
+    support::{PATIENCE, Reply, Setup, Site, cluster, eventually, read_reply},
 };
-
-/// Polls until `condition` returns a value.
-pub(crate) async fn eventually<T>(what: &str, condition: impl AsyncFn() -> Option<T>) -> T {
-    let polled = async {
-        loop {
-            if let Some(found) = condition().await {
-                return found;
-            }
-            pause().await;
-        }
-    };
-    timeout(PATIENCE, polled).await.unwrap_or_else(|_| panic!("not in time: {what}"))
-}
 
 /// Checks that the error says that nothing happened and when to retry.
 fn assert_refused(reply: &Reply, status: u16, code: &str) -> Value {

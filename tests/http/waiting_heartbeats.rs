@@ -9,7 +9,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::support::{PATIENCE, Setup, Site, cluster, pause, read_reply, with_stall};
+use crate::support::{PATIENCE, Setup, Site, cluster, eventually, pause, read_reply, with_stall};
 
 /// Longer than [`PATIENCE`], so no answer that a test gets is due to the end of a wait.
 const WAIT_MS: u64 = 60_000;
@@ -240,12 +240,7 @@ async fn the_machine_of_a_waiting_worker_is_probed() {
         // proc(5): the socket's active timer; 2 means keepalive.
         socket[5].starts_with("02:")
     };
-    let in_time = timeout(PATIENCE, async {
-        while !probed(&waiting) {
-            sleep(Duration::from_millis(20)).await;
-        }
-    });
-    in_time.await.expect("it is probed");
+    eventually("it is probed", async || probed(&waiting)).await;
     assert!(!probed(&reader));
 }
 

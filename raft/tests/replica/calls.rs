@@ -4,9 +4,10 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use raft::{CallError, Peer};
+use test_support::free_port;
 use tokio::time::{Instant, timeout};
 
-use crate::cluster::{PATIENCE, eventually, free_port, steady_three};
+use crate::cluster::{PATIENCE, eventually, steady_three};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_is_answered_and_names_its_caller() {

@@ -2,10 +2,10 @@
 
 use std::{
     collections::BTreeSet,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    future::ready,
     sync::{
         Arc,
-        atomic::{AtomicU16, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -16,7 +16,8 @@ use raft::{
     ProposeError, Replica, Role, Status, Timing, disk::OsDisk, net::BoxFuture,
 };
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use test_support::{free_address, wait_for_async};
+use tokio::time::timeout;
 
 use crate::register::{Register, Written};
 
@@ -28,26 +29,9 @@ pub(crate) const PATIENCE: Duration = Duration::from_mins(2);
 pub(crate) const STEADY: Timing =
     Timing { heartbeat_ms: 30, election_min_ms: 2_000, election_max_ms: 2_500 };
 
-/// Returns a free port below the range used for outgoing connections.
-pub(crate) fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = u16::try_from(std::process::id() % 997).unwrap() * 16;
-    loop {
-        let port = 12_000 + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return port;
-        }
-    }
-}
-
 /// Waits until `condition` holds.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let polled = async {
-        while !condition() {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    assert!(timeout(PATIENCE, polled).await.is_ok(), "not in time: {what}");
+    wait_for_async(what, PATIENCE, || ready(condition())).await;
 }
 
 /// A handler that answers with the request itself, or with the caller's id, or never.
@@ -99,7 +83,7 @@ impl Node {
     /// Creates a node that has never run, with a new directory and port.
     pub(crate) fn new(label: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+        let address = free_address();
         let options = Options {
             cluster: "test".to_owned(),
             label: label.to_owned(),

@@ -9,10 +9,11 @@ use std::{
 };
 
 use raft::{Bootstrap, Connection, Listener, Net, net::BoxFuture};
+use test_support::free_port;
 use tokio::time::Instant;
 
 use crate::{
-    cluster::{converged, free_port, write},
+    cluster::{converged, write},
     wired::Wired,
 };
 

@@ -3,12 +3,13 @@
 use std::{path::Path, time::Duration};
 
 use raft::{Bootstrap, Change, ChangeError, ChangePhase, ChangeState, Changed, Lag, Role, Timing};
+use test_support::free_port;
 use tokio::time::{Instant, timeout};
 
 use crate::{
     cluster::{
-        Node, PATIENCE, STEADY, converged, eventually, free_port, leader, steady_three, three,
-        three_with, write,
+        Node, PATIENCE, STEADY, converged, eventually, leader, steady_three, three, three_with,
+        write,
     },
     switchboard::Link,
     wired::Wired,

@@ -7,10 +7,11 @@ use raft::{
     Bootstrap, Net, Options, Role, Suspicion,
     disk::{Loss, MemoryDisk},
 };
+use test_support::free_port;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    cluster::{Node, PATIENCE, free_port, fresh, leader, write},
+    cluster::{Node, PATIENCE, fresh, leader, write},
     switchboard::{Link, Switchboard},
 };
 

@@ -1,11 +1,11 @@
 use std::{
-    fs, io,
+    fmt, fs, io,
     path::Path,
     sync::mpsc::{Receiver, SyncSender, sync_channel},
-    time::Instant,
 };
 
 use tempfile::TempDir;
+use test_support::wait_for;
 
 use super::*;
 use crate::{
@@ -34,11 +34,8 @@ fn started(options: Options) -> DiskArchive {
 /// Waits until `holds` is true, or fails with the archive's status.
 #[track_caller]
 fn until(archive: &DiskArchive, holds: impl Fn(&ArchiveStatus) -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds(&archive.status()) {
-        assert!(Instant::now() < deadline, "{:?}", archive.status());
-        thread::park_timeout(Duration::from_millis(5));
-    }
+    let what = fmt::from_fn(|out| write!(out, "another status than {:?}", archive.status()));
+    wait_for(what, PATIENCE, || holds(&archive.status()));
 }
 
 fn all() -> ArchiveQuery {

@@ -9,6 +9,7 @@ use std::{
 };
 
 use membership::{Keyring, Profile};
+use test_support::wait_for_async;
 use tokio::{sync::broadcast, time::timeout};
 
 use super::{
@@ -110,12 +111,7 @@ async fn sealed_member(
 }
 
 async fn eventually<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) {
-    let polled = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    assert!(timeout(PATIENCE, polled).await.is_ok(), "not in time: {what}");
+    wait_for_async(what, PATIENCE, condition).await;
 }
 
 fn find(gossip: &Gossip, name: &str) -> Option<Member> {

@@ -12,10 +12,7 @@ use tokio::{
 use tokio_rustls::client::TlsStream;
 
 use super::{body, code, handle, redrive, succeeded, visible_in};
-use crate::{
-    support::{Reply, Setup, Site, encrypted, read_reply},
-    unavailable::eventually,
-};
+use crate::support::{Reply, Setup, Site, encrypted, eventually, read_reply};
 
 /// A program with an AWS key, and its connection.
 struct Program {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
 use super::{Door, body, code, handle, redrive, succeeded, visible_in, with};
-use crate::{support::read_reply, unavailable::eventually};
+use crate::support::{eventually, read_reply};
 
 const FIFO: &str = "q.fifo";
 

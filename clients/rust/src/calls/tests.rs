@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use hyper::Uri;
 use serde_json::{Value, json};
+use test_support::wait_for_async;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpListener,
@@ -307,12 +308,8 @@ async fn a_server_with_a_long_poll_is_asked_whether_it_is_there_and_kept() {
     let other = Server::start(vec![Reply::Hang]).await;
     let client = client_of(&[&polled.address, &other.address], 600_000);
     let polling = tokio::spawn(async move { client.claim(a_claim(60_000)).await });
-    let is_asked = async {
-        while polled.asked().len() < 4 {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), is_asked).await.unwrap();
+    wait_for_async("four requests", Duration::from_secs(30), async || polled.asked().len() >= 4)
+        .await;
     assert!(polled.asked()[1..].iter().all(|(path, _)| path == "/ready"), "{:?}", polled.asked());
     assert!(!polling.is_finished());
     polling.abort();
@@ -381,9 +378,7 @@ async fn a_denial_does_not_speak_for_a_server_that_is_still_at_it() {
     let denies = Server::start(vec![refuse(Code::Forbidden)]).await;
     let client = client_of(&[&first, &denies.address], 600_000);
     let calling = tokio::spawn(async move { client.cancel(JobId::parse("a").unwrap()).await });
-    while denies.asked().is_empty() {
-        sleep(Duration::from_millis(10)).await;
-    }
+    wait_for_async("a request", Duration::from_mins(10), async || !denies.asked().is_empty()).await;
     told.notify_one();
     calling.await.unwrap().unwrap();
 }

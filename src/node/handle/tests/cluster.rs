@@ -2,18 +2,18 @@
 
 use std::{
     future::Future,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::SocketAddr,
     path::Path,
     sync::{
         Arc,
-        atomic::{AtomicU16, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use raft::{Bootstrap, Options, Role, Timing};
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use test_support::{free_address, wait_for_async};
 
 use super::super::*;
 use crate::{
@@ -37,26 +37,9 @@ pub(super) const NO_WAIT: Duration = Duration::ZERO;
 pub(super) const STEADY: Timing =
     Timing { heartbeat_ms: 30, election_min_ms: 2_000, election_max_ms: 2_500 };
 
-/// A port without a listener, below the range that outgoing connections use.
-fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = u16::try_from(std::process::id() % 997).unwrap() * 16;
-    loop {
-        let port = 12_000 + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
-            return port;
-        }
-    }
-}
-
 /// Waits until `condition` holds.
 pub(super) async fn eventually<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) {
-    let polled = async {
-        while !condition().await {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    assert!(timeout(PATIENCE, polled).await.is_ok(), "not in time: {what}");
+    wait_for_async(what, PATIENCE, condition).await;
 }
 
 /// The machine's clocks, with a wall clock that a test can set forward.
@@ -98,8 +81,7 @@ impl Cluster {
     /// Like [`Cluster::of`], with changed options.
     pub(super) async fn with(voters: usize, change: impl Fn(&mut NodeOptions)) -> Self {
         let directories: Vec<_> = (0..voters).map(|_| tempfile::tempdir().unwrap()).collect();
-        let addresses: Vec<_> =
-            (0..voters).map(|_| SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()))).collect();
+        let addresses: Vec<_> = (0..voters).map(|_| free_address()).collect();
         let bootstrap = if voters == 1 {
             Bootstrap::Alone
         } else {
@@ -176,15 +158,7 @@ impl Cluster {
         let leads = |node: &Option<Handle>| {
             node.as_ref().is_some_and(|node| node.status().raft.role == Role::Leader)
         };
-        let found = async {
-            loop {
-                if let Some(number) = self.nodes.iter().position(leads) {
-                    return number;
-                }
-                sleep(Duration::from_millis(5)).await;
-            }
-        };
-        timeout(PATIENCE, found).await.expect("not in time: there is a leader")
+        wait_for_async("a leader", PATIENCE, async || self.nodes.iter().position(leads)).await
     }
 
     /// The numbers of the nodes that do not lead.
@@ -254,7 +228,7 @@ pub(super) async fn job(node: &Handle, name: &str) -> Option<JobView> {
 
 /// One voter whose Raft has its own threads.
 pub(super) async fn alone_on_own_threads(directory: &Path) -> Handle {
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+    let address = free_address();
     let raft = options(address, directory, "alone", Bootstrap::Alone);
     let options = NodeOptions {
         raft,
