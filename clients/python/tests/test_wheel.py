@@ -19,7 +19,7 @@ def test_the_wheel_asks_for_the_c_library_that_the_program_needs(tmp_path, monke
     program.write_bytes(b"\x7fELF".ljust(18, b"\0") + b"\x3e\0\0GLIBC_2.9\0GLIBC_2.17\0GLIBC_2.2.5\0")
     program.chmod(0o755)
     monkeypatch.setenv("QUORATE_BINARY", str(program))
-    hook, data = module.WithProgram(), {"shared_scripts": {}}
+    hook, data = module.BinaryBuildHook(), {"shared_scripts": {}}
     hook.target_name = "wheel"
     hook.initialize("standard", data)
     assert data["tag"] == "py3-none-manylinux_2_17_x86_64"
