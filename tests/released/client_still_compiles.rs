@@ -21,7 +21,7 @@ use quorate::{
 };
 use quorate::{
     client::{Dialer, HeartbeatStatus, Trust},
-    queue::{QueuePattern, Scope, TokenName},
+    queue::{OnDuplicate, QueuePattern, Scope, TokenName},
 };
 use serde_json::value::RawValue;
 
@@ -640,4 +640,75 @@ fn a_program_of_0_3_reads_what_others_wrote() {
     assert_eq!(Code::MemoryFull.as_str(), "memory_full");
     assert_eq!(ApiError::invalid("max", "is odd").inside("next").details["field"], "next.max");
     assert!(hint_of_cron("0 3 * * *").is_none());
+}
+
+// From here on: what release 0.4 added.
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_of_0_4_uses_unique_jobs_and_share_limits() {
+    let mut user = User::new();
+    let server = data::start(&mut user).unwrap();
+    let client = client(&server).on_warning(|warning: &str| panic!("{warning}"));
+    let set = SetQueueRequest::parse(br#"{"share_max_leased": 1, "max_age_ms": "4d"}"#).unwrap();
+    read!(set => share_max_leased: Patch<u64>, share_rate: Patch<u32>, share_rate_period_ms: Patch<u64>,
+        max_age_ms: Patch<u64>, dead_letters_to: Patch<QueueName>, dead_letters_after: Patch<u32>);
+    client.set_queue(&queue(), set).await.unwrap();
+    read!(client.queue(&queue()).await.unwrap().value.queue => share_max_leased: Option<u64>, share_rate: Option<u32>,
+        share_rate_period_ms: Option<u64>, max_age_ms: Option<u64>, dead_letters_to: Option<QueueName>,
+        dead_letters_after: Option<u32>);
+
+    let share = ShareName::parse("ann").unwrap();
+    for (id, mode) in
+        [("a", OnDuplicate::Skip), ("b", OnDuplicate::Follow), ("c", OnDuplicate::Replace)]
+    {
+        let mut job = job(id);
+        job.share = Some(share.clone());
+        job.unique = Some("key".to_owned());
+        job.on_duplicate = Some(mode);
+        assert_eq!(client.add(job).await.unwrap().value.work_id, job_id("a"));
+    }
+    let hour = Duration::from_hours(1);
+    read!(client.pause_share(&queue(), &share, hour).await.unwrap().value => share: Option<ShareName>);
+    let is_paused = async || {
+        let reasons = client.why(&job_id("a")).await.unwrap().value.reasons;
+        reasons.iter().any(|reason| reason.subcode.as_deref() == Some("share_paused"))
+    };
+    assert!(is_paused().await);
+    let _: QueueOperated = client.resume_share(&queue(), &share).await.unwrap().value;
+    assert!(!is_paused().await);
+
+    let mut claim = ClaimRequest::new(worker());
+    claim.queues = vec![queue()];
+    let work = move |_: Claimed| async move {
+        Err::<(), _>(Failure::release(Duration::ZERO).pause_share(hour))
+    };
+    let has_paused = tokio::time::timeout(PATIENCE, async { while !is_paused().await {} });
+    let worker = quorate::client::Worker::new(&client, claim);
+    worker.run_until(work, async { has_paused.await.unwrap() }).await.unwrap();
+
+    // Only a closed cluster has AWS keys.
+    let refused: Result<Answer<AwsKeyResponse>, ClientError> = client.aws_key().await;
+    assert!(!refused.unwrap_err().is_unauthorized());
+    let token: Option<AccessToken> = client.access_token();
+    assert!(token.is_some());
+}
+
+#[test]
+fn a_program_of_0_4_replaces_tokens_and_parses_requests() {
+    let next = AccessToken::generate();
+    let source = next.clone();
+    let token = AccessToken::generate().with_source(move || Some(source.clone()));
+    assert!(token.has_source() && token.as_str().ends_with(token.secret()));
+    assert_eq!(token.read_again(), Some(next));
+    assert!(AccessToken::may_be(token.as_str()));
+
+    read!(PauseQueueRequest::parse(b"{}").unwrap() => share: Option<ShareName>, for_ms: Option<u64>,
+        request_id: Option<RequestId>);
+    read!(ResumeQueueRequest::parse(b"{}").unwrap() => share: Option<ShareName>, request_id: Option<RequestId>);
+    let held = br#"{"work_id": "a", "token": 1, "pause_share_ms": 5}"#;
+    read!(FailRequest::parse(held).unwrap() => pause_share_ms: Option<u64>);
+    read!(ReleaseRequest::parse(held).unwrap() => pause_share_ms: Option<u64>);
+    let key = r#"{"access_key_id": "id", "secret_access_key": "secret"}"#;
+    read!(serde_json::from_str::<AwsKeyResponse>(key).unwrap() => access_key_id: String, secret_access_key: String);
+    let _: usize = BATCH_DEPENDENCIES_MAX;
 }

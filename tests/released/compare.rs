@@ -23,11 +23,13 @@ pub(crate) const BETWEEN_SERVERS: &Varying = &[
     "since_ms",
     "run_ms",
     "periods",
+    "*Timestamp",
     // How far a log has come, and what is counted by that.
     "rev",
     "*token",
     "*_index",
     "term",
+    "ReceiptHandle",
     // Made anew by each run of a node, or by each build.
     "id",
     "incarnation",
@@ -44,6 +46,8 @@ pub(crate) const BETWEEN_SERVERS: &Varying = &[
     "headline",
     "hint",
     "mend",
+    "message",
+    "Message",
     "summary",
     "text",
 ];
@@ -140,10 +144,11 @@ pub(crate) fn is_same_text(was: &str, is: &str) -> bool {
         let letters = word.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase());
         word.len() == 26 && letters
     };
-    // The harness takes ports from here on.
+    // Earlier recordings have ports from 22000 on.
+    let is_test_port = |port: u16| test_support::PORTS.contains(&port) || port >= 22_000;
     let is_address = |word: &str| {
         let word = word.trim_start_matches("http://");
-        word.parse::<SocketAddr>().is_ok_and(|address| address.port() >= 22_000)
+        word.parse::<SocketAddr>().is_ok_and(|address| is_test_port(address.port()))
     };
     // `SCHEDULE:ID` is the id of a schedule's job.
     let are_ids = |was: &str, is: &str| {

@@ -9,7 +9,7 @@
 //!
 //! `QUEUE` names its binary and `COMMIT` its commit, if they are not this build's own.
 //! When you add a route, a verb or something that is stored, add a line to `scripts`: the next release is asked it.
-//! The cluster key and the access tokens in `closed.tar.gz` were made for these tests, and protect nothing.
+//! The cluster key, access tokens and AWS keys in `closed.*` were made for these tests, and protect nothing.
 //! `client_still_compiles.rs` is a program that uses the crate.
 
 // These tests need the tools of GNU, and their recordings are of Linux.

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json, value::RawValue};
 /// Reads the body of an HTTP answer. What is for people is `null`.
 pub(crate) fn of_body(media: &str, body: &str) -> Value {
     match media.split(';').next() {
-        Some("application/json") => {
+        Some("application/json" | "application/x-amz-json-1.0") => {
             let mut answer = without_texts(serde_json::from_str(body).unwrap_or_default());
             // A payload is kept as the bytes that came.
             let fields: Option<BTreeMap<&str, &RawValue>> = serde_json::from_str(body).ok();

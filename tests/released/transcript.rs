@@ -209,9 +209,12 @@ impl Step {
 
     /// Whether it only reads.
     pub(crate) fn is_read(&self) -> bool {
-        ["GET ", "get ", "list ", "audit ", "token list "]
-            .iter()
-            .any(|it| self.line.starts_with(it))
+        match self.line.split_once("AmazonSQS.") {
+            Some((_, action)) => action.starts_with("Get") || action.starts_with("List"),
+            None => ["GET ", "get ", "list ", "audit ", "token list "]
+                .iter()
+                .any(|it| self.line.starts_with(it)),
+        }
     }
 
     fn differences(&self, is: &Self, varying: &Varying) -> Vec<String> {
