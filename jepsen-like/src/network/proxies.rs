@@ -28,11 +28,11 @@ use std::{
 
 use tls::{ClusterKey, PeerConfigs, ServerIdentity};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, split},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, join, split},
     net::TcpStream,
     runtime::Builder,
+    spawn,
     sync::{mpsc, watch},
-    task::{LocalSet, spawn_local},
     time::{sleep, timeout},
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -43,6 +43,8 @@ use jepsen_like::chance::Chance;
 
 /// How many nodes can be added before the first is served.
 const LEGS: usize = 16;
+/// With a single thread, a burst of TLS handshakes would delay all links.
+const THREADS: usize = 4;
 /// How much is read at once. Datagrams are smaller.
 const PIECE: usize = 64 << 10;
 /// The limits within which a node must send its name.
@@ -107,13 +109,14 @@ impl Proxies {
         let (legs, mut added) = mpsc::channel::<Leg>(LEGS);
         let nodes = Arc::<Nodes>::default();
         let known = Arc::clone(&nodes);
-        let runtime = Builder::new_current_thread().enable_all().build().map_err(failed())?;
+        let runtime = Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();
+        let runtime = runtime.map_err(failed())?;
         let serve = move || {
-            LocalSet::new().block_on(&runtime, async move {
+            runtime.block_on(async move {
                 while let Some(leg) = added.recv().await {
                     let (known, in_force) = (Arc::clone(&known), in_force.clone());
                     // The sockets are already bound. A later failure ends the harness's part, and the run notices it.
-                    spawn_local(async move { serve(leg, known, in_force).await });
+                    spawn(async move { serve(leg, known, in_force).await });
                 }
             });
         };
@@ -231,7 +234,7 @@ impl Table {
 async fn serve(leg: Leg, nodes: Arc<Nodes>, rules: watch::Receiver<Arc<Table>>) -> io::Result<()> {
     let Leg { listener, socket, node } = leg;
     let socket = tokio::net::UdpSocket::from_std(socket)?;
-    spawn_local(pass_datagrams(socket, Arc::clone(&node), Arc::clone(&nodes), rules.clone()));
+    spawn(pass_datagrams(socket, Arc::clone(&node), Arc::clone(&nodes), rules.clone()));
     let listener = tokio::net::TcpListener::from_std(listener)?;
     loop {
         // An error is of one connection, or passes: the others go on.
@@ -239,7 +242,7 @@ async fn serve(leg: Leg, nodes: Arc<Nodes>, rules: watch::Receiver<Arc<Table>>) 
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        spawn_local(connect(caller, Arc::clone(&node), Arc::clone(&nodes), rules.clone()));
+        spawn(connect(caller, Arc::clone(&node), Arc::clone(&nodes), rules.clone()));
     }
 }
 
@@ -259,18 +262,34 @@ async fn connect(
         let (from, said) = timeout(INTRODUCTION, introduced).await.ok()??;
         return relay(said, caller, dial(&to).await?, (from, to.address), rules).await;
     };
-    // Reading fails only if the session's buffer is full, and it is empty.
-    let accepting = TlsAcceptor::from(nodes.tls_of(&to)?.accept)
-        .accept_with(caller, |session| drop(session.read_tls(&mut head.as_slice())));
-    let caller = timeout(INTRODUCTION, accepting).await.ok()?.ok()?;
+    // Skip the handshake if the dialler has given up. Otherwise a backlog could make every later dialler time out, too.
+    let mut hello = head.to_vec();
+    hello.reserve(INTRODUCTION_BYTES);
+    while let Ok(length) = caller.try_read_buf(&mut hello) {
+        if length == 0 || hello.len() > INTRODUCTION_BYTES {
+            return None;
+        }
+    }
+    let (unread, replies) = caller.into_split();
+    let caller = join(io::Cursor::new(hello).chain(unread), replies);
+    let accepting = TlsAcceptor::from(nodes.tls_of(&to)?.accept).accept(caller);
+    let mut caller = timeout(INTRODUCTION, accepting).await.ok()?.ok()?;
     let label = tls::node_of(caller.get_ref().1.peer_certificates()?.first()?)?;
     let from = nodes.find(|node| node.label == label)?;
-    // A handshake needs both directions of the link.
-    wait_for_link((from.address, to.address), &mut rules).await?;
-    wait_for_link((to.address, from.address), &mut rules).await?;
+    // A handshake needs both directions of the link. If the dialler gives up first, the node never sees the connection.
+    let connected = async {
+        wait_for_link((from.address, to.address), &mut rules).await?;
+        wait_for_link((to.address, from.address), &mut rules).await
+    };
+    let mut said = vec![];
+    tokio::select! {
+        biased;
+        _ = caller.read_to_end(&mut said) => return None,
+        connected = connected => connected?,
+    }
     let PeerConfigs { dial: config, server_name, .. } = nodes.tls_of(&from)?;
     let node = TlsConnector::from(config).connect(server_name, dial(&to).await?).await.ok()?;
-    relay(vec![], caller, node, (from.address, to.address), rules).await
+    relay(said, caller, node, (from.address, to.address), rules).await
 }
 
 async fn dial(node: &ProxiedNode) -> Option<TcpStream> {
@@ -372,7 +391,7 @@ async fn pass_datagrams(
 mod tests {
     use std::{
         io::{Read as _, Write as _},
-        net::TcpStream,
+        net::{Shutdown, TcpStream},
         time::{Duration, Instant},
     };
 
@@ -466,6 +485,12 @@ mod tests {
             stream.read_exact(&mut byte).unwrap();
             (tls::node_of(&stream.conn.peer_certificates().unwrap()[0]).unwrap(), byte)
         };
+        proxies.set(rule(A, B, Effect::Drop));
+        let mut abandoned = send("a");
+        wait_for_a_dropped_packet(&proxies);
+        abandoned.sock.shutdown(Shutdown::Write).unwrap();
+        abandoned.sock.set_read_timeout(Some(PATIENCE)).unwrap();
+        abandoned.sock.read_to_end(&mut vec![]).expect("the proxy drops an abandoned connection");
         proxies.set(rule(A, B, Effect::Drop));
         let _from_a = send("a");
         wait_for_a_dropped_packet(&proxies);
