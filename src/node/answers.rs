@@ -1,5 +1,5 @@
-//! Answers the requests of other nodes. A node never passes a request on: if it doesn't lead, it says so, and the
-//! sender looks for the leader again.
+//! Handles the requests of other nodes. A node never forwards such a request: if it isn't the leader, it responds with an
+//! error, and the sender looks for the leader again.
 
 use std::{sync::Arc, time::Duration};
 

@@ -35,7 +35,7 @@ pub use lockout::Lockout;
 
 /// How long the leader may take to list the workers that ask for jobs.
 const ASKERS_WITHIN: Duration = Duration::from_secs(1);
-/// How long the other voters may take for that, if a stale answer is enough.
+/// How long the other voters may take for that, if a stale response is enough.
 const ASKERS_WITHIN_STALE: Duration = Duration::from_millis(200);
 
 /// A cheap handle to a running node; clones share the node. Every call works on any node, because a follower forwards
@@ -121,8 +121,8 @@ impl Handle {
         self.repeated_adds(&commands, hold).await.ok_or(refusal)
     }
 
-    /// The outcomes of commands that all repeat earlier adds. A caller that lost its answer must not hear that its jobs were
-    /// refused (S3).
+    /// The outcomes of commands that all repeat earlier adds. A caller that lost its response must not be told that its jobs
+    /// were refused (S3).
     async fn repeated_adds(&self, commands: &[Command], hold: Duration) -> Option<Vec<Outcome>> {
         let repeated = |state: &State| {
             let outcome = |answer| Outcome { rev: state.rev(), result: Ok(answer) };
@@ -132,8 +132,8 @@ impl Handle {
     }
 
     /// Claims, and waits up to `wait` for a job; `hold` is separate from that. No other caller knows the claim's
-    /// request id. Dropping the future gives up the claim's place. A job that is granted too late is released, and its
-    /// attempt doesn't count. The answer never has lost jobs, because a first claim has no jobs to lose.
+    /// request id. Dropping the future cancels the claim. A job that is granted too late is released, and its
+    /// attempt doesn't count. The response never has lost jobs, because a first claim has no jobs to lose.
     pub async fn claim(
         &self,
         claim: impl Into<RankedClaim>,
@@ -252,7 +252,7 @@ impl Handle {
     }
 
     /// Waits until a job has ended or is gone, `wait` has passed, or this node ends all waits ([`Handle::lets_wait`]).
-    /// The caller then reads the job. Takes one of the places for waiting calls.
+    /// The caller then reads the job. Takes one of the slots for waiting calls.
     pub async fn ended(&self, job: &JobId, wait: Duration) -> Result<(), Unavailable> {
         self.must_run()?;
         let (shared, wait_until) = (self.shared(), Instant::now() + wait);
@@ -278,7 +278,7 @@ impl Handle {
         }
     }
 
-    /// Like [`Handle::askers`], with the workers of all voters that answer. The leader doesn't see the claims that find a
+    /// Like [`Handle::askers`], with the workers of all voters that respond. The leader doesn't see the claims that find a
     /// job at once through a follower.
     pub async fn askers_everywhere(&self, consistency: Consistency) -> Vec<Asker> {
         let mut voters = self.shared().peers.voters();

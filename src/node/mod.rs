@@ -1,8 +1,8 @@
 //! The only module that knows the queue, Raft and SWIM, and the only one that reads the machine's clock and randomness.
-//! `DESIGN.md` has the parts and what each may use, and follows an add and a claim through them.
+//! `DESIGN.md` lists the modules and what each may use, and follows an add and a claim through them.
 //!
 //! ```text
-//!   handle/  for the HTTP server        answers.rs  for other nodes        open.rs  makes and starts the parts
+//!   handle/  for the HTTP server        peer_requests.rs  for other nodes        open.rs  starts the modules
 //!      │                                    │
 //!   report/  status, problems          leader/  what this node does while it leads ── schedules/
 //!      │                                    │
@@ -14,7 +14,7 @@
 //! ```
 //!
 //! Safety depends neither on gossip nor on the archive. Gossip is only advice: no voter changes because of it, and
-//! without it ([`NodeOptions::gossip`]) all guarantees hold, but a dead agent's jobs stay leased until their leases
+//! without it ([`NodeOptions::gossip`]) all guarantees hold, but a dead command worker's jobs stay leased until their leases
 //! expire. Finished jobs that leave the state go to an [`Archive`]; this module only declares that trait.
 
 mod answers;

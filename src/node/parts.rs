@@ -1,4 +1,4 @@
-//! A node: one of each part, no logic.
+//! The struct that holds all components of a node. It has no logic.
 
 use std::{
     fmt,
@@ -29,15 +29,15 @@ pub struct Node {
     pub(super) archive: ArchiveReads,
     /// The backup that is being written.
     pub(super) backups: Backups,
-    /// Reads and mends long payloads.
+    /// Reads and repairs long payloads.
     pub(super) payloads: Arc<Payloads>,
     /// The jobs of each queue at this node's last check, and since when they wait.
     pub(super) queues: Arc<QueueWatch>,
     /// This node's gossip; `None` if gossip is turned off.
     pub(super) gossip: Option<Gossip>,
-    /// The faults of this node's gossip; `None` if gossip is turned off.
+    /// The problems of this node's gossip; `None` if gossip is turned off.
     pub(super) gossip_watch: Option<Arc<GossipWatch>>,
-    /// The last requests of agents' sessions.
+    /// The last requests of command workers' sessions.
     pub(super) sessions: Arc<Sessions>,
     /// The leader, as this node sees it.
     pub(super) routing: Arc<Routing>,
@@ -55,7 +55,7 @@ pub struct Node {
     pub(super) events: Arc<Events>,
     /// The claims in progress.
     pub(super) claims: Arc<Claims>,
-    /// The claims in line for a job.
+    /// The claims that wait for a job.
     pub(super) waiting_claims: Arc<WaitingClaims>,
     /// The workers that may be gone, because their connection ended or gossip doesn't reach them.
     pub(super) missed_workers: Arc<MissedWorkers>,

@@ -1,4 +1,4 @@
-//! What every other part of the node may use. Nothing here knows another node, or the queue's state.
+//! Utilities for all other modules of the node. Nothing here depends on other nodes or on the queue's state.
 
 mod clock;
 pub(crate) mod codec;

@@ -13,7 +13,7 @@ use super::OpenError;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RaftRuntime {
     /// Raft has its own threads, so that no other load can delay its heartbeats. Shared threads would take
-    /// 10 % less processor time with 256 callers, which isn't worth that risk.
+    /// 10 % less CPU time with 256 callers, which isn't worth that risk.
     Own,
     /// Raft shares the caller's runtime: for the simulation, which has only one.
     Current,

@@ -1,14 +1,14 @@
-//! The errors of calls that got no answer, and of nodes that can't open.
+//! The errors of calls that got no response, and of nodes that can't open.
 
 use std::io;
 
-/// The reason why a call got no answer. Tells whether the call may still have been applied.
+/// The reason why a call got no response. Says whether the call may still have been applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
     /// The command wasn't applied, and never will be.
     #[error("{0}")]
     NotApplied(Reason),
-    /// The command was proposed, but its answer was lost. It may have been applied.
+    /// The command was proposed, but its response was lost. It may have been applied.
     #[error("the outcome is unknown: the command was proposed and its answer was lost")]
     OutcomeUnknown,
 }

@@ -1,4 +1,4 @@
-//! A claim at the leader: it is proposed if there is a job for it, and otherwise waits in line.
+//! A claim at the leader: it is proposed if there is a job for it, and otherwise joins the wait list.
 
 use std::{sync::Arc, time::Duration};
 
@@ -66,12 +66,12 @@ impl ClaimsAtLeader {
             Route::Here { .. } => self.claim(&route, &mut claimant).await,
             Route::Nowhere | Route::There { .. } => Err(Setback::NotProposed),
         };
-        // The node that sent the claim knows whether it tried before, and gives back the jobs that it
+        // The node that sent the claim knows whether it tried before, and releases the jobs that it
         // doesn't want.
         self.grants.deliver(claimant, result, Unwanted::Fresh);
     }
 
-    /// Claims at this node, the leader. The claim waits in line while there is no job for it.
+    /// Claims at this node, the leader. The claim waits while there is no job for it.
     pub(super) async fn claim<E>(
         &self,
         route: &Route,
@@ -128,7 +128,7 @@ impl ClaimsAtLeader {
         self.replica.look(|machine| would_grant(machine.state(), asked))
     }
 
-    /// Proposes the claim if there is a job for it. Meanwhile the claim isn't in line, so new jobs wake
+    /// Proposes the claim if there is a job for it. Meanwhile the claim isn't in the wait list, so new jobs wake
     /// other claims.
     async fn look_for<E>(
         &self,
@@ -164,7 +164,7 @@ impl ClaimsAtLeader {
         }
     }
 
-    /// The empty answer, from a linearizable read, which writes nothing to the log.
+    /// The empty response, from a linearizable read, which writes nothing to the log.
     async fn answer_nothing<E>(&self, claimant: &Claimant<E>) -> Result<Outcome, Setback> {
         let barrier =
             timeout_at(claimant.deadline, self.requests.reads().reach_barrier_here()).await;
@@ -198,7 +198,7 @@ fn would_grant(state: &State, asked: &RankedClaim) -> bool {
     state.would_grant_to(&asked.with.claim, &asked.with.capacity)
 }
 
-/// Leaves the line, and reports which jobs were granted.
+/// Leaves the wait list, and reports which jobs were granted.
 fn leave(place: PlaceInLine, outcome: &Outcome) {
     if let Ok(Answer::Claimed(jobs)) = &outcome.result {
         place.leave_with(granted(jobs).map(|grant| (&grant.queue, &grant.work_type)));

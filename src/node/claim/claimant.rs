@@ -1,4 +1,4 @@
-//! One claim on its way, with the facts about its caller.
+//! A claim in progress, and its caller.
 
 use std::{
     sync::{
@@ -25,7 +25,7 @@ pub(crate) enum Caller {
     Node(SendingNode),
 }
 
-/// One claim on its way. `E` is the error that its caller gets.
+/// A claim in progress. `E` is the error that its caller gets.
 pub(crate) struct Claimant<E> {
     /// The caller that waits for the claim.
     pub(crate) caller: Caller,
@@ -58,7 +58,7 @@ impl<E> Claimant<E> {
         self.reply.is_closed() || self.is_superseded.load(Ordering::Acquire)
     }
 
-    /// Whether nobody needs the result: the caller has gone, and there is nothing to give back.
+    /// Whether nobody needs the result: the caller has gone, and there is nothing to release.
     pub(super) fn is_pointless(&self, tries: Tries) -> bool {
         self.is_abandoned() && (!tries.may_be_proposed() || self.may_come_again)
     }

@@ -1,8 +1,8 @@
 //! Claims and long polls. They wait at the leader. A follower sends a claim there with the rest of its wait,
 //! and sends it again when the leader changes.
 //!
-//! A claim's caller may go away at any moment. So each claim runs in its own task, which notices that, gives up
-//! the claim's place, and gives back jobs that were granted too late.
+//! A claim's caller may go away at any moment. So each claim runs in its own task, which notices that, cancels the claim,
+//! and releases jobs that were granted too late.
 
 use std::{mem, sync::Arc, time::Duration};
 
@@ -85,7 +85,7 @@ impl Claims {
         &self.workers
     }
 
-    /// Delivers granted jobs, or gives them back.
+    /// Delivers granted jobs, or releases them.
     pub(crate) fn grants(&self) -> &Grants {
         &self.grants
     }
@@ -100,7 +100,7 @@ impl Claims {
         &self.received
     }
 
-    /// Claims for a client of this node. Dropping the future gives up the claim's place. `may_come_again`
+    /// Claims for a client of this node. Dropping the future cancels the claim. `may_come_again`
     /// decides what happens to a job that the client doesn't take.
     pub(crate) async fn claim(
         self: &Arc<Self>,
@@ -130,12 +130,12 @@ impl Claims {
             is_superseded: Arc::default(),
         };
         self.lifecycle.spawn(Arc::clone(self).run(claimant));
-        // The task always answers, unless its runtime has ended.
+        // The task always responds, unless its runtime has ended.
         Ok(answer.await.map_err(|_| Unavailable::OutcomeUnknown)??.take())
     }
 
     /// Ends jobs of a worker and claims its next jobs in the same entry, without waiting for a job. Returns the outcome
-    /// of each end, the claimed jobs, and the revision after the claim. If there is no room for the claim, or all ends are refused, there are no jobs.
+    /// of each end, the claimed jobs, and the revision after the claim. If the claim isn't admitted, or all ends are refused, there are no jobs.
     pub(crate) async fn end_and_claim(
         self: &Arc<Self>,
         ends: Vec<Command>,
@@ -145,14 +145,14 @@ impl Claims {
     ) -> Result<(Vec<Outcome>, Vec<Claimed>, Rev), Unavailable> {
         let (reply, answer) = oneshot::channel();
         let claims = Arc::clone(self);
-        // The task gives the jobs back if the caller goes away.
+        // The task releases the jobs if the caller goes away.
         self.lifecycle.spawn(async move {
             let ended = claims.end_and_claim_now(ends, &asked, deadline).await;
             let unwanted = if may_come_again { Unwanted::Nothing } else { Unwanted::All };
             let ended = ended.map(|(ended, claimed)| {
                 (ended, claims.grants.delivery(claimed, unwanted, Arc::default()))
             });
-            // If this fails, the delivery is dropped here, which gives its jobs back.
+            // If this fails, the delivery is dropped here, which releases its jobs.
             let _ = reply.send(ended);
         });
         let (ended, claimed) = answer.await.map_err(|_| Unavailable::OutcomeUnknown)??;
@@ -250,7 +250,7 @@ impl Claims {
 
     /// Whether to stop trying a claim that has no outcome yet.
     fn is_over<E>(&self, claimant: &Claimant<E>, tries: Tries, held_since: Instant) -> bool {
-        // When this node ends all waits, a waiting claim still searches once more and gets its answer, however
+        // When this node ends all waits, a waiting claim still searches once more and gets its response, however
         // long it was held.
         let is_sent_home = !self.lets_wait() && claimant.has_wait_left();
         let is_held_too_long = !is_sent_home && held_since.elapsed() >= claimant.hold;

@@ -1,4 +1,4 @@
-//! Delivers granted jobs to the callers of their claims, as many as fit into one answer. Gives back the jobs that
+//! Delivers granted jobs to the callers of their claims, as many as fit into one response. Releases the jobs that
 //! nobody takes.
 
 use std::{
@@ -22,10 +22,10 @@ use crate::{
     queue::{Answer, Claimed, Command, Grant, Holding, Outcome, Release},
 };
 
-/// How long to try to give back a job that nobody took.
+/// How long to try to release a job that nobody took.
 const GIVE_BACK_PATIENCE: Duration = Duration::from_secs(10);
 
-/// Delivers granted jobs, or gives them back.
+/// Delivers granted jobs, or releases them.
 #[derive(Debug)]
 pub(crate) struct Grants {
     lifecycle: Lifecycle,
@@ -42,7 +42,7 @@ impl Grants {
         Self { lifecycle, requests, waiting }
     }
 
-    /// The outcome of a claim's entry. Gives back the jobs that don't fit into one answer.
+    /// The outcome of a claim's entry. Releases the jobs that don't fit into one response.
     pub(super) fn answer_of(&self, outcomes: Vec<Outcome>) -> Outcome {
         let mut outcome =
             outcomes.into_iter().next().expect("an entry answers each of its commands");
@@ -50,13 +50,13 @@ impl Grants {
         outcome
     }
 
-    /// Gives back the jobs that this very answer granted, because their worker doesn't get them. Earlier grants may be
+    /// Releases the jobs that this response granted, because their worker doesn't get them. Earlier grants may be
     /// running.
     pub(super) fn refuse(&self, jobs: &[Claimed]) {
         self.give_back(granted(jobs).filter(|grant| is_fresh(grant)));
     }
 
-    /// Cuts a claim's outcome to the size of one answer, and gives the rest back.
+    /// Cuts a claim's outcome to the size of one response, and releases the rest.
     pub(super) fn cut(&self, outcome: &mut Outcome) {
         if let Ok(Answer::Claimed(jobs)) = &mut outcome.result {
             let excess = split_excess(jobs);
@@ -64,7 +64,7 @@ impl Grants {
         }
     }
 
-    /// Makes a peer's outcomes fit into the answer to everything that the peer sent at once. Without enough room the
+    /// Makes a peer's outcomes fit into the response to everything that the peer sent at once. If they don't fit, the
     /// outcomes are unknown to the peer. It asks again with the same identity, and gets the same outcomes.
     pub(crate) fn fit(
         &self,
@@ -87,7 +87,7 @@ impl Grants {
         let unwanted = if claimant.may_come_again { Unwanted::Nothing } else { unwanted };
         let (is_superseded, grants) = (claimant.is_superseded, Arc::clone(self));
         let delivery = result.map(|outcome| grants.delivery(outcome, unwanted, is_superseded));
-        // If this fails, the delivery is dropped here, which gives its jobs back.
+        // If this fails, the delivery is dropped here, which releases its jobs.
         let _ = claimant.reply.send(delivery);
     }
 
@@ -122,7 +122,7 @@ impl Grants {
     }
 }
 
-/// An outcome on its way to its caller. Its jobs are given back unless the caller takes them.
+/// An outcome on its way to its caller. Its jobs are released unless the caller takes them.
 pub(crate) struct Delivery {
     outcome: Option<Outcome>,
     unwanted: Unwanted,
@@ -150,7 +150,7 @@ impl Drop for Delivery {
         }
         if let Some(Answer::Claimed(jobs)) = self.outcome.take().and_then(|it| it.result.ok()) {
             if self.unwanted == Unwanted::Nothing {
-                // The client may have sent the claim again through another node, where it waits in line. Its job was
+                // The client may have sent the claim again through another node, where it waits. Its job was
                 // already granted, so no news of the job would wake it.
                 for grant in granted(&jobs) {
                     self.grants.waiting.wake_all_of(&grant.queue);
@@ -161,15 +161,15 @@ impl Drop for Delivery {
     }
 }
 
-/// The granted jobs to give back if nobody takes them.
+/// The granted jobs to release if nobody takes them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unwanted {
-    /// No jobs: the client named the claim, may send it again, and may have its answer from another node. Ending the
+    /// No jobs: the client named the claim, may send it again, and may have its response from another node. Ending the
     /// lease could take the job from a worker that runs it (S8).
     Nothing,
-    /// The jobs that this very answer granted.
+    /// The jobs that this response granted.
     Fresh,
-    /// All jobs: the answer repeats an earlier attempt of this node, whose answer was lost.
+    /// All jobs: the response repeats an earlier attempt of this node, whose response was lost.
     All,
 }
 
@@ -183,7 +183,7 @@ impl Unwanted {
     }
 }
 
-/// Whether this answer granted the job. If not, it repeats an earlier grant, and the worker may already run the job.
+/// Whether this response granted the job. If not, it repeats an earlier grant, and the worker may already run the job.
 fn is_fresh(grant: &Grant) -> bool {
     grant.lease_expires_in_ms >= grant.lease_ms
 }
@@ -193,7 +193,7 @@ pub(super) fn is_nothing(outcome: &Outcome) -> bool {
     matches!(&outcome.result, Ok(Answer::Claimed(jobs)) if jobs.is_empty())
 }
 
-/// The granted jobs in an answer, without the lost jobs.
+/// The granted jobs in a response, without the lost jobs.
 pub(super) fn granted(jobs: &[Claimed]) -> impl Iterator<Item = &Grant> {
     jobs.iter().filter_map(|job| match job {
         Claimed::Granted(grant) => Some(grant),
@@ -201,14 +201,14 @@ pub(super) fn granted(jobs: &[Claimed]) -> impl Iterator<Item = &Grant> {
     })
 }
 
-/// The room left in one answer to a peer: enough for the payloads of one claim, or of several small claims.
+/// The space left in one response to a peer: enough for the payloads of one claim, or of several small claims.
 #[derive(Debug, Default)]
 pub(crate) struct AnswerRoom {
     taken: usize,
 }
 
 impl AnswerRoom {
-    /// Takes the room for these outcomes, if there is enough. The first payloads always fit, and so do outcomes
+    /// Reserves the space for these outcomes, if there is enough. The first payloads always fit, and so do outcomes
     /// without payloads.
     fn take(&mut self, outcomes: &[Outcome]) -> bool {
         let claimed = outcomes.iter().filter_map(|outcome| match &outcome.result {
@@ -222,7 +222,7 @@ impl AnswerRoom {
     }
 }
 
-/// Cuts off the jobs that don't fit into one answer, and returns them.
+/// Cuts off the jobs that don't fit into one response, and returns them.
 fn split_excess(jobs: &mut Vec<Claimed>) -> Vec<Claimed> {
     jobs.split_off(fitting(jobs))
 }

@@ -1,10 +1,10 @@
-//! Claims. Each claim waits in line at the leader until there is a job for it, whichever node its
+//! Claims. Each claim waits at the leader until there is a job for it, whichever node its
 //! client asked.
 //!
 //! ```text
-//!   Claims ── this node leads ──▶ ClaimsAtLeader ── no job yet ──▶ WaitingClaims
-//!      └──── another leads ────▶ forwarded/ ── to the leader, which answers now or later
-//!   Grants: granted jobs, cut to one answer; jobs that nobody takes are given back
+//!   ClaimRouter ── this node leads ──▶ ClaimsAtLeader ── no job yet ──▶ WaitingClaims
+//!      └───────── another leads ────▶ forwarded/ ── to the leader, which responds now or later
+//!   GrantDispatcher: cuts the granted jobs to one response, and releases the jobs that nobody takes
 //! ```
 
 mod at_leader;

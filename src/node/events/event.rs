@@ -13,8 +13,7 @@ use crate::{
 /// Something that happened, as this node saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The event's place among all events of this run of this node. For a gap, the place of the last
-    /// missed event.
+    /// The event's position among all events of this run of this node. For a gap, the position of the last missed event.
     pub id: EventId,
     /// The time of the event, ms since the Unix epoch. For a job's event, by the clock of the leader that
     /// proposed it; for any other, by this node's clock.
@@ -38,7 +37,7 @@ pub enum Happening {
     Gap(Gap),
 }
 
-/// A member of gossip that has appeared, doesn't answer, or is gone.
+/// A member of gossip that has appeared, doesn't respond, or is gone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
     /// The member's name: a node's label, a worker's `node_id`.

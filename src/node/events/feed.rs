@@ -26,7 +26,7 @@ use crate::{
 /// How long events are kept after the last listener has left, so that a returning listener misses
 /// nothing.
 pub const KEPT_FOR: Duration = Duration::from_mins(5);
-/// How long clients are told to wait when all places are taken, ms.
+/// How long clients should wait when all slots are taken, ms.
 const RETRY_AFTER_MS: u64 = 5_000;
 /// The most events to hand out, and to check, while holding the lock once.
 const TAKEN_MAX: usize = 64;
@@ -69,7 +69,7 @@ pub struct EventFigures {
     pub missed: u64,
 }
 
-/// One listener's place.
+/// One listener's position.
 #[derive(Debug)]
 pub(in crate::node) struct Cursor {
     events: Arc<Events>,
@@ -159,7 +159,7 @@ impl Events {
         }
     }
 
-    /// Takes a listener's place. It starts after the event `after`, or after the last event.
+    /// Takes a listener's slot. It starts after the event `after`, or after the last event.
     pub(in crate::node) fn listen(
         self: &Arc<Self>,
         after: Option<EventId>,

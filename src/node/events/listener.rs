@@ -12,7 +12,7 @@ use crate::node::{
     state::Machine,
 };
 
-/// A place among the listeners to a node's events, given up when dropped.
+/// A subscription to a node's events. Dropping it frees its slot.
 #[derive(Debug)]
 pub struct Listener {
     shared: Shared,

@@ -3,9 +3,9 @@
 //!
 //! ```text
 //!   apply ── transitions ─┐
-//!   leaders ── changes ───┼─▶ Ring: the last N, numbered ◀── cursors of the listeners
-//!   gossip ── members ────┘        │ bounded                  │ woken once an entry
-//!                                  └─ overrun ──▶ a Gap in the place of what was missed
+//!   leaders ── changes ───┼─▶ RingBuffer: the last N, numbered ◀── cursors of the listeners
+//!   gossip ── members ────┘        │ bounded                        │ woken once per entry
+//!                                  └─ overrun ──▶ a Gap instead of the missed events
 //! ```
 //!
 //! All listeners share one ring and have no queues of their own. A listener is only a position in the

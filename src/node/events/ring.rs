@@ -22,7 +22,7 @@ pub(super) struct Kept {
     pub(super) what: Happening,
 }
 
-/// The place at which a listener can continue after a certain number.
+/// The position at which a listener can continue after a certain number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
     /// At this number. Nothing is missing.
@@ -62,7 +62,7 @@ impl Ring {
         self.kept.clear();
     }
 
-    /// The place to continue after this number.
+    /// The position at which to continue after this number.
     pub(super) fn after(&self, number: u64) -> Start {
         let wanted = number.saturating_add(1);
         if wanted > self.next() {

@@ -13,11 +13,11 @@ use crate::{
 
 /// Reads the payloads that this node stores in files.
 impl Handle {
-    /// Puts the bytes of payloads in their place that a read of the state has returned without them. A damaged payload without a
+    /// Loads the bytes of the payloads that a read of the state has returned without them. A damaged payload without a
     /// good copy stays as it is.
     ///
     /// # Errors
-    /// [`Reason::NotReady`] if a job no longer needs its payload, or other answers take the memory. The caller can
+    /// [`Reason::NotReady`] if a job no longer needs its payload, or other responses take the memory. The caller can
     /// read the state again.
     pub async fn fill_payloads<'a>(
         &self,
@@ -54,7 +54,7 @@ impl Handle {
         self.read(consistency, hold, |state| view(state, filter)).await
     }
 
-    /// Mends the damaged payloads that this node knows of. Returns how many have no good copy, and up to `most` of their jobs.
+    /// Repairs the damaged payloads that this node knows of. Returns how many have no good copy, and up to `most` of their jobs.
     pub async fn unmended_payloads(&self, most: usize) -> (usize, Vec<JobId>) {
         let payloads = &self.node().payloads;
         payloads.mend_known().await;

@@ -1,12 +1,12 @@
-//! Finds out whom a closed cluster would lock out: servers without the cluster key, and clients without an access token or
-//! without TLS.
+//! Finds out whom a closed cluster (TLS and tokens required) would lock out: servers without the cluster key, and clients
+//! without an access token or without TLS.
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use super::Handle;
 use crate::node::peers::{NoAnswer, OpenCaller, OpenTo, Request, Response};
 
-/// How long another server may take to answer.
+/// How long another server may take to respond.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 /// The servers and clients that a closed cluster would refuse.
@@ -17,7 +17,7 @@ pub struct Lockout {
     /// The clients' machines, by address.
     pub callers: BTreeMap<IpAddr, OpenCaller>,
     /// The servers that may have forgotten clients in a restart, each with how far back it knows them, ms. `None` for a server
-    /// of a release that doesn't tell.
+    /// of a release that doesn't report this.
     pub restarted: BTreeMap<String, Option<u64>>,
 }
 

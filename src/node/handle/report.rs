@@ -1,4 +1,4 @@
-//! What the node reports: its status, figures and problems, and its events.
+//! What the node reports: its status, metrics and problems, and its events.
 
 use std::{
     collections::BTreeMap,
@@ -29,7 +29,7 @@ impl Handle {
         Status::of(self.node())
     }
 
-    /// The figures of this node.
+    /// The metrics of this node.
     pub fn figures(&self) -> Figures {
         Figures::of(self.node())
     }
@@ -49,7 +49,7 @@ impl Handle {
         Overview::of(self.node(), &self.life.onsets)
     }
 
-    /// The free disk space of this node and of the voters that answer, bytes, by their names.
+    /// The free disk space of this node and of the voters that respond, bytes, by their names.
     pub fn free_bytes(&self) -> BTreeMap<String, u64> {
         let health = &self.node().health;
         let me = self.shared().replica.status().borrow().me.label.clone();
@@ -88,7 +88,7 @@ impl Handle {
         Contact::of(self.node())
     }
 
-    /// The leader's contact with the other voters. Returns this node's if no leader answers, or the leader's version is too
+    /// The leader's contact with the other voters. Returns this node's if no leader responds, or the leader's version is too
     /// old for the question.
     pub async fn contact_of_leader(&self) -> Contact {
         if let Route::There { leader, .. } = self.node().routing.route() {
@@ -106,7 +106,7 @@ impl Handle {
     /// the events that are left. Each node only reports what it sees itself.
     ///
     /// # Errors
-    /// [`Reason::TooManyWaiters`] if all places are taken, [`Reason::ShuttingDown`] if this node is about to stop.
+    /// [`Reason::TooManyWaiters`] if all slots are taken, [`Reason::ShuttingDown`] if this node is about to stop.
     pub fn listen(&self, after: Option<EventId>) -> Result<Listener, Unavailable> {
         if self.is_leaving() {
             return Err(Unavailable::NotApplied(Reason::ShuttingDown));
@@ -115,11 +115,11 @@ impl Handle {
         listener.map_err(Unavailable::NotApplied)
     }
 
-    /// Watches over the jobs that a worker holds now and claims later. Takes one of the places for waiting heartbeats.
+    /// Watches over the jobs that a worker holds now and claims later. Takes one of the slots for waiting heartbeats.
     /// If the connection ends, `end` says why, unless the worker closed it.
     ///
     /// # Errors
-    /// If all places are taken, or this node is stopping.
+    /// If all slots are taken, or this node is stopping.
     pub fn watch_leases(
         &self,
         worker: &WorkerId,

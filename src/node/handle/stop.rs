@@ -7,8 +7,8 @@ use tokio::time::{Instant, timeout_at};
 use super::Handle;
 use crate::node::{basics::Phase, leader::TRY_PATIENCE, parts::Node, routing::Route};
 
-/// How often a stopping leader tries to find a successor. A failed try takes up to [`TRY_PATIENCE`], and then as long
-/// again until this node leads again. All tries fit into the 5 s that requests wait for a leader by default (3 × 2 ×
+/// How often a stopping leader tries to find a successor. A failed attempt takes up to [`TRY_PATIENCE`], and then as long
+/// again until this node leads again. All attempts fit into the 5 s that requests wait for a leader by default (3 × 2 ×
 /// 700 ms).
 const HAND_OVER_TRIES: u32 = 3;
 const _: () = assert!(HAND_OVER_TRIES as u128 * 2 * TRY_PATIENCE.as_millis() < 5_000);
@@ -30,8 +30,8 @@ impl Handle {
         }
     }
 
-    /// The second step: ends all long polls, both for jobs and for a job's end. They are answered at once with the
-    /// current state, and so are new ones. All other requests are served as before.
+    /// The second step: ends all long polls, both for jobs and for a job's end. They return at once with the
+    /// current state, and so do new ones. All other requests are served as before.
     pub fn end_waits(&self) {
         self.shared().lifecycle.advance(Phase::Draining);
     }
@@ -61,7 +61,7 @@ impl Handle {
             gossip.leave().await;
         }
         if timeout_at(drained_by, node.requests.admission().drained()).await.is_err() {
-            tracing::warn!("stopping although some requests have no answer yet");
+            tracing::warn!("stopping although some requests have no response yet");
         }
         shut(node).await;
     }

@@ -17,7 +17,7 @@ use crate::node::{
     routing::Route,
 };
 
-/// Extra time for a call to the leader: the time that the answer needs to travel back.
+/// Extra time for a call to the leader: the time that the response needs to travel back.
 const WAY_BACK: Duration = Duration::from_millis(500);
 
 impl Handle {

@@ -7,7 +7,7 @@
 //! | for | space |
 //! |---|---|
 //! | new jobs | the reserve + 3 S + 2 P + a 16th of the space: its own S and P, its next snapshot, and a copy from a peer |
-//! | long results | half of the reserve + 2 S + P; and half of the reserve + S free, because outdated payloads can only be freed with some room |
+//! | long results | half of the reserve + 2 S + P; and half of the reserve + S free, because outdated payloads can only be freed with some free space |
 //! | claims | a quarter of the reserve, free |
 //! | anything | a 16th of the reserve, free |
 //!
@@ -25,7 +25,7 @@ use crate::node::{
 /// The part of a larger reserve that calls other than adds leave alone, bytes.
 pub(super) const RESERVE_BYTES_USED: u64 = 256 << 20;
 
-/// How short of disk or memory a voter is. Each step includes those before it.
+/// How short of disk or memory a voter is. Each level includes those before it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
     /// Everything is accepted.
@@ -39,7 +39,7 @@ pub(crate) enum Step {
     Tight,
     /// Claims are refused.
     Spent,
-    /// Everything is refused, because the log has no room.
+    /// Everything is refused, because the log has no space.
     Full,
 }
 
@@ -47,7 +47,7 @@ impl DiskRoom {
     /// The step at which this disk is with this state, and with `more_bytes` on their way into it.
     pub(crate) fn step(&self, state: Footprint, more_bytes: u64) -> Step {
         let reserve_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED);
-        // The reserve has room for a few requests, so these are refused exactly while the disk is reported as short.
+        // The reserve has space for a few requests, so these are refused exactly while the disk is reported as short.
         let coming_bytes = more_bytes.saturating_sub(reserve_bytes / 16);
         let snapshot_bytes = state.snapshot_bytes + coming_bytes;
         let state = Footprint { snapshot_bytes, ..state };
@@ -97,7 +97,7 @@ impl DiskRoom {
 pub(crate) struct Budget(Arc<[(Peer, DiskRoom)]>);
 
 impl Budget {
-    /// Chooses among the voters that answer, each with its disk if that is known. Voters whose disks others have filled only count
+    /// Chooses among the voters that respond, each with its disk if that is known. Voters whose disks others have filled only count
     /// if one of them leads, or if a majority of all `voters` needs them.
     pub(super) fn of(
         answering: Vec<(Peer, Option<DiskRoom>)>,
@@ -183,6 +183,6 @@ mod tests {
         assert_eq!(short(&[roomy, roomy, tiny], 1), [0; 0]);
         assert_eq!(short(&[roomy, roomy, filled], 3), [3], "it leads");
         assert_eq!(short(&[roomy, filled], 1), [2], "the third is down");
-        assert_eq!(short(&[roomy, filled, tiny], 1), [3], "the roomier one makes the majority");
+        assert_eq!(short(&[roomy, filled, tiny], 1), [3], "the one with more space makes the majority");
     }
 }

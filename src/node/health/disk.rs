@@ -33,7 +33,7 @@ const INODES_MIN: u64 = 256;
 /// An archive of up to this size isn't worth deleting, bytes.
 const SMALL_ARCHIVE_BYTES: u64 = 2 << 20;
 
-/// Tells how much free space a disk has.
+/// Reports how much free space a disk has.
 pub trait Space: fmt::Debug + Send + Sync {
     /// The bytes that this process may still write to the file system of `directory`. May block.
     fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
@@ -120,7 +120,8 @@ impl Disk {
         self.measured().map(|measured| measured.room.free_bytes)
     }
 
-    /// The room at the last measurement; `None` before the first. The archive counts as the node's own, because it can be deleted.
+    /// The disk space at the last measurement; `None` before the first. The archive counts as the node's own, because it can be
+    /// deleted.
     pub(crate) fn room(&self) -> Option<DiskRoom> {
         let Measured { room, archive_bytes, lacks_files } = (*self.measured())?;
         Some(DiskRoom {
@@ -143,7 +144,7 @@ impl Disk {
         self.is_refusing.store(is_refusing, Ordering::Relaxed);
     }
 
-    /// Measures the disk. If it doesn't answer, the last known values stay.
+    /// Measures the disk. If it doesn't respond, the last known values stay.
     pub(crate) async fn look(self: &Arc<Self>) -> io::Result<()> {
         match (self.reserve_bytes, self.is_threaded) {
             (0, _) => Ok(()),
@@ -170,7 +171,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Measures the disk while a replica opens, which may wait for room. Deletes the archive if it has the only room.
+    /// Measures the disk while a replica opens, which may wait for free space. Deletes the archive if that is the only
+    /// way to get some.
     pub(crate) async fn watch_while<T>(self: &Arc<Self>, opening: impl Future<Output = T>) -> T {
         // The directory may not exist yet.
         drop(self.look().await);
@@ -270,7 +272,7 @@ mod tests {
 
     const MB: u64 = 1 << 20;
 
-    /// A disk with this much free space and so many free inodes; `None`: a disk that doesn't answer.
+    /// A disk with this much free space and so many free inodes; `None`: a disk that doesn't respond.
     #[derive(Debug)]
     struct Fixed(Mutex<Option<(u64, u64)>>);
 

@@ -1,4 +1,4 @@
-//! Notices lasting faults of gossip: voters that answer over TCP but not over UDP, datagrams that this node can't
+//! Detects lasting gossip problems: voters that respond over TCP but not over UDP, datagrams that this node can't
 //! open because their key or cluster differs, and datagrams that it drops because of a wrong clock.
 
 use std::{
@@ -14,14 +14,14 @@ use crate::node::members::{Gossip, MemberState};
 
 /// How often to look.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// A fault is reported once it has lasted this long. A restarted server is heard far sooner, and a server without company
-/// sends to the others every 15 seconds.
+/// A problem is reported once it has lasted this long. A restarted server makes contact far sooner, and a server that
+/// knows no other member sends to the others every 15 seconds.
 const LASTS: Duration = Duration::from_mins(1);
 
-/// The faults of gossip that have lasted for a minute.
+/// The gossip problems that have lasted for a minute.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct GossipFaults {
-    /// The voters that answer over TCP but not by gossip.
+    /// The voters that respond over TCP but not by gossip.
     pub(crate) unheard: Vec<String>,
     /// Whether datagrams arrive that this node can't open.
     pub(crate) has_unopened: bool,
@@ -29,7 +29,7 @@ pub(crate) struct GossipFaults {
     pub(crate) has_stale: bool,
 }
 
-/// Compares what this node hears over TCP and by gossip.
+/// Compares which voters this node reaches over TCP and by gossip.
 #[derive(Debug)]
 pub(crate) struct GossipWatch {
     health: Arc<Health>,
@@ -42,7 +42,7 @@ impl GossipWatch {
         Self { health, gossip, faults: Mutex::default() }
     }
 
-    /// The faults at the last look.
+    /// The problems at the last check.
     pub(crate) fn faults(&self) -> GossipFaults {
         self.faults.lock().expect("nothing panics while the faults are locked").clone()
     }
@@ -59,7 +59,7 @@ impl GossipWatch {
         }
     }
 
-    /// The voters that answer over TCP now but are no living members.
+    /// The voters that respond over TCP now but are no living members.
     fn unheard(&self) -> Vec<String> {
         let members = self.gossip.members();
         let is_heard = |label: &str| {
@@ -72,7 +72,7 @@ impl GossipWatch {
     }
 }
 
-/// The time since which each fault has lasted.
+/// The time since which each problem has lasted.
 #[derive(Debug, Default)]
 struct History {
     unheard: BTreeMap<String, Instant>,
@@ -125,7 +125,7 @@ impl Drops {
 mod tests {
     use super::*;
 
-    // Situation: a voter restarts, and another one sends with a wrong key for a while. Claim: only a fault that lasts for a
+    // Situation: a voter restarts, and another one sends with a wrong key for a while. Claim: only a problem that lasts for a
     // minute is reported, and it ends with its cause.
     #[test]
     fn only_a_fault_that_lasts_is_reported() {
@@ -138,7 +138,7 @@ mod tests {
         let none = (String::new(), false);
         assert_eq!(at(0, &["n2"], 3), none);
         assert_eq!(at(30, &[], 3), none);
-        assert_eq!(at(60, &["n2"], 3), none, "it was heard meanwhile");
+        assert_eq!(at(60, &["n2"], 3), none, "it responded meanwhile");
         assert_eq!(at(90, &["n2", "n3"], 4), none);
         assert_eq!(at(120, &["n2", "n3"], 5), ("n2".to_owned(), false));
         assert_eq!(at(150, &["n3"], 6), ("n3".to_owned(), true));

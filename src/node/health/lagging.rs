@@ -113,7 +113,7 @@ impl LaggingVoters {
         let alive = members.into_iter().filter(|member| member.state == MemberState::Alive);
         let mut cards = alive.filter_map(|member| member.card);
         let card = cards.find(|card| card.raft_id == voter.id)?;
-        // Workers can forge a card, and operators copy this address into a shell.
+        // Workers can forge their metadata, and operators copy this address into a shell.
         let is_plain = |it: char| it.is_ascii_alphanumeric() || ".:-_[]%".contains(it);
         Some(card.raft_address).filter(|said| *said != voter.address && said.chars().all(is_plain))
     }

@@ -1,6 +1,7 @@
 //! Checks how much memory this node uses, so that no producer fills it until the system kills the process. A cluster holds only
-//! what its smallest voter holds: a voter that is short of memory tells the others, and all refuse new jobs meanwhile. Claims
-//! and the calls of holders continue, because they empty the queue. Later steps are those of the disk (`budget.rs`).
+//! what its smallest voter holds: a voter that is short of memory notifies the others, and all refuse new jobs meanwhile.
+//! Claims and the calls of holders continue, because they empty the queue. Higher levels of pressure are the same as for the
+//! disk (`budget.rs`).
 
 use std::{
     fmt, fs, io,
@@ -125,7 +126,7 @@ pub(crate) struct Memory {
     /// The size of the jobs that were added since the last check.
     added_bytes: AtomicU64,
     look_now: Notify,
-    /// Whether this system doesn't tell how much memory is used.
+    /// Whether this system doesn't report how much memory is used.
     is_blind: AtomicBool,
 }
 
@@ -223,11 +224,11 @@ impl Memory {
         let limit_bytes = known.limit_bytes.unwrap_or(u64::MAX).min(now.machine_bytes);
         let max_bytes = self.set_max_bytes.unwrap_or(limit_bytes / 100 * PART);
         let spent_bytes = limit_bytes.saturating_sub(SPENT_BYTES.max(limit_bytes / 16));
-        // The process keeps the memory that a purge frees, so its size alone doesn't tell whether there is room. Requests can't
-        // count on that memory, because it lies in small pieces: close to the limit, it is no room.
+        // The process keeps the memory that a purge frees, so its size alone doesn't show whether there is headroom. Requests
+        // can't count on that memory, because it lies in small pieces: close to the limit, it doesn't count as headroom.
         let kept_bytes = known.kept.follow(weight, now.process_bytes);
         let room_bytes = if now.process_bytes < spent_bytes { kept_bytes } else { 0 };
-        // Without jobs there is always room.
+        // Without jobs there is always headroom.
         let beside_jobs = BESIDE_JOBS_BYTES.min(max_bytes - max_bytes / 16);
         let most_bytes = weight + weight / 10 * 3 + beside_jobs;
         let used_bytes = now.process_bytes.saturating_sub(room_bytes).min(most_bytes);
@@ -246,7 +247,7 @@ impl Memory {
     }
 }
 
-/// The shortage at this use of memory. A shortage ends when there is a little more room than it began with, so that it
+/// The shortage at this use of memory. A shortage ends when there is a little more headroom than it began with, so that it
 /// doesn't come and go ten times a second.
 fn lack(
     used_bytes: u64,
@@ -276,7 +277,7 @@ fn lack(
     Some(MemoryLack { used_bytes, max_bytes, available_bytes, degree })
 }
 
-/// Checks the memory repeatedly until the future is dropped. Logs each change once, and tells it to the other nodes.
+/// Checks the memory repeatedly until the future is dropped. Logs each change once, and reports it to the other nodes.
 pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
     let memory = health.memory();
     if memory.set_max_bytes == Some(0) {

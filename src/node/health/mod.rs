@@ -1,5 +1,6 @@
 //! The health of this node and of the other voters: their disks, payloads, memory, gossip and wall clocks, whether they keep up, the
-//! versions of the log that their builds know, and who calls unprotected. This part never changes the queue: the leader acts on it.
+//! log versions that their builds support, and the clients that call without a token or TLS. This module never changes the queue:
+//! the leader acts on it.
 
 mod budget;
 mod disk;

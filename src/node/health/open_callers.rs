@@ -44,7 +44,7 @@ struct Last {
 }
 
 impl OpenCallers {
-    /// `is_fresh` says whether this node starts without a cluster, and so has answered no call before.
+    /// `is_fresh` says whether this node starts without a cluster, and so has served no call before.
     pub(crate) fn new(has_cluster_key: bool, is_fresh: bool) -> Self {
         let (machines, since) = (Mutex::default(), Instant::now());
         Self { has_cluster_key, machines, since, is_complete: is_fresh.into() }
@@ -85,7 +85,7 @@ impl OpenCallers {
         callers.insert(address, Last { at: Instant::now(), has_token, is_encrypted });
     }
 
-    /// The answer to other nodes.
+    /// The response to other nodes.
     pub(crate) fn open_to(&self) -> OpenTo {
         OpenTo { has_cluster_key: self.has_cluster_key, callers: self.recent() }
     }

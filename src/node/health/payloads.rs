@@ -1,4 +1,4 @@
-//! Mends this node's damaged payloads with the copies of other voters, and looks for damage before a claim finds it.
+//! Repairs this node's damaged payloads with the copies of other voters, and looks for damage before a claim finds it.
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
@@ -38,11 +38,11 @@ const CHECK_PAUSE_MAX: Duration = Duration::from_hours(24);
 pub(crate) enum NoCopy {
     /// The bytes are wrong or gone on every voter.
     Lost,
-    /// A voter didn't answer or couldn't tell, and may have a good copy.
+    /// A voter didn't respond or couldn't check, and may have a good copy.
     Unknown,
 }
 
-/// Reads this node's payloads, and mends those that are damaged.
+/// Reads this node's payloads, and repairs those that are damaged.
 #[derive(Debug)]
 pub(crate) struct Payloads {
     replica: Replica<Machine>,
@@ -61,7 +61,7 @@ impl Payloads {
         self.replica.look(|machine| Arc::clone(machine.payloads()))
     }
 
-    /// Puts the bytes of the stored payloads of one answer in their place. Payloads without a good copy stay as they are; their
+    /// Loads the bytes of the stored payloads of one response. Payloads without a good copy stay as they are; their
     /// revisions are returned. No copy is asked for after [`COPY_WITHIN`], and the remaining payloads aren't listed then.
     ///
     /// # Errors
@@ -129,7 +129,7 @@ impl Payloads {
         let is_certain = error.kind() == io::ErrorKind::InvalidData;
         let bytes = copy.map_err(|reason| if is_certain { reason } else { NoCopy::Unknown })?;
         let right = bytes.clone();
-        // Without room for it, the payload stays damaged and is tried again.
+        // Without space for it, the payload stays damaged and is tried again.
         if store.on_thread(move |store| store.mend(&payload, &right)).await.is_ok() {
             tracing::info!(rev = payload.rev.0, "mended a payload");
         }
@@ -169,7 +169,7 @@ impl Payloads {
         }
     }
 
-    /// Mends damage as soon as it is found, until the future is dropped.
+    /// Repairs damage as soon as it is found, until the future is dropped.
     pub(crate) async fn mend(self: Arc<Self>, folder: Arc<PayloadFolder>) {
         loop {
             let began = Instant::now();
@@ -182,7 +182,7 @@ impl Payloads {
         }
     }
 
-    /// Mends the payloads that couldn't be read, and checks the others in their files. Names the jobs without a good copy.
+    /// Repairs the payloads that couldn't be read, and checks the others in their files. Names the jobs without a good copy.
     pub(crate) async fn mend_known(&self) {
         let _turn = self.turn.lock().await;
         let store = self.store();
@@ -214,7 +214,8 @@ impl Payloads {
         }
     }
 
-    /// Reads all payloads again and again, slowly, until the future is dropped. [`Payloads::mend`] hears of the damage.
+    /// Reads all payloads again and again, slowly, until the future is dropped. [`Payloads::mend`] is notified of the
+    /// damage.
     pub(crate) async fn check(self: Arc<Self>) {
         sleep(FIRST_CHECK).await;
         loop {

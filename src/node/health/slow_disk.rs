@@ -1,4 +1,4 @@
-//! Notices when this node's disk takes long to sync the log, and tells the other voters. An entry is committed once it is
+//! Notices when this node's disk is slow to fsync the log, and notifies the other voters. An entry is committed once it is
 //! on the disks of a majority, so two slow disks of three make every change slow.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
@@ -9,24 +9,24 @@ use tokio::time::sleep;
 use super::Health;
 use crate::node::{peers::Request, state::Machine};
 
-/// How often to look at the syncs, and how many looks to compare.
+/// How often to check the fsync times, and how many checks to compare.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 const LOOKS: usize = 7;
-/// A sync that takes longer than this is slow, ms. It is one of the bounds of the log's histogram.
+/// An fsync that takes longer than this is slow, ms. It is one of the bounds of the log's histogram.
 const SLOW_MS: u64 = 100;
-/// With fewer syncs in a minute, nothing is said.
+/// With fewer fsyncs in a minute, nothing is reported.
 const SYNCS_MIN: u64 = 5;
-/// How long to wait for the answers.
+/// How long to wait for the responses.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
-/// How long a sync takes on average, ms, if most syncs are slow.
+/// How long an fsync takes on average, ms, if most fsyncs are slow.
 fn slow_ms(syncs: &Timings) -> Option<u64> {
     let count = syncs.count();
     let is_slow = count >= SYNCS_MIN && syncs.above(SLOW_MS) * 2 > count;
     is_slow.then(|| u64::try_from(syncs.sum.as_millis()).unwrap_or(u64::MAX) / count)
 }
 
-/// Looks at the syncs of the last minute until the future is dropped.
+/// Checks the fsyncs of the last minute until the future is dropped.
 pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
     let mut looks = VecDeque::from([replica.log_figures().syncs]);
     let mut was_slow = false;

@@ -5,7 +5,7 @@
 //!   the leader: all nodes know a later version, none holds it back ──▶ Command::Switch, one entry
 //! ```
 //! Builds from before this request decline it, which means that they only know version 1. For a node that is down,
-//! its last answer counts. If it was restarted with an older build meanwhile, the other nodes refuse it with that
+//! its last response counts. If it was restarted with an older build meanwhile, the other nodes refuse it with that
 //! reason, and nothing breaks.
 
 use std::{
@@ -47,11 +47,11 @@ pub struct LogVersion {
     pub waits_for: Option<String>,
 }
 
-/// The last answer of a peer.
+/// The last response of a peer.
 #[derive(Debug, Clone, Copy)]
 struct Said {
     readiness: Readiness,
-    /// The time at which the peer declined to answer; `None` if it answered.
+    /// The time at which the peer declined the request; `None` if it responded.
     declined_at: Option<Instant>,
 }
 
@@ -107,7 +107,7 @@ impl Upgrade {
         next?.ok()
     }
 
-    /// Sends this node's readiness to the others, and records their answers.
+    /// Sends this node's readiness to the others, and records their responses.
     pub(crate) async fn tell_readiness(&self) {
         let mut others = self.peers.all();
         others.retain(|peer| self.builds.is_to_be_told(peer.id));

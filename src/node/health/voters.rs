@@ -1,5 +1,5 @@
-//! The health of the voters: whether they answer, and what each reports about its disk and clock. Every node asks them,
-//! so that every node can say which voter is in trouble, and a new leader knows the disk budget at once. A leader whose disk is
+//! The health of the voters: whether they respond, and what each reports about its disk and clock. Every node asks them,
+//! so that every node can say which voter has a problem, and a new leader knows the disk budget at once. A leader whose disk is
 //! nearly full chooses its successor by this.
 
 use std::{
@@ -34,13 +34,13 @@ use crate::node::{
     state::{Footprint, Observers},
 };
 
-/// How often to ask the other voters, and how long each may take to answer.
+/// How often to ask the other voters, and how long each may take to respond.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 /// The time after which a node that didn't know the question is asked again. It may have been upgraded, or was still opening.
 const ASK_AGAIN: Duration = Duration::from_secs(3);
 
-/// A voter that hasn't answered for this long is in trouble.
+/// A voter that hasn't responded for this long is reported as a problem.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// How long a report of a slow disk counts. A voter repeats it every 10 seconds.
@@ -49,11 +49,11 @@ const SLOW_FOR: Duration = Duration::from_secs(25);
 /// The facts that are known about one voter.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Known {
-    /// The time of its last answer. Before its first answer, the time of the first question.
+    /// The time of its last response. Before its first response, the time of the first request.
     heard_at: Instant,
     /// The voter's last report. Once the voter has fallen silent, the report no longer counts.
     pub(crate) said: Option<VoterHealth>,
-    /// The same for its room.
+    /// The same for its disk space and memory.
     pub(crate) room: VoterRoom,
     /// The time of that report.
     reported_at: Instant,
@@ -80,7 +80,7 @@ impl Known {
         self.said.filter(|_| !self.is_silent())
     }
 
-    /// Whether the voter hasn't answered for too long.
+    /// Whether the voter hasn't responded for too long.
     pub(crate) fn is_silent(&self) -> bool {
         self.heard_at.elapsed() >= SILENCE_MAX
     }
@@ -90,7 +90,7 @@ impl Known {
         self.says().filter(|said| !said.is_aside)?.has_room()
     }
 
-    /// The voter's room, if its report is recent. A voter may answer other questions while its reports get lost.
+    /// The voter's disk space and memory, if its report is recent. A voter may respond to other requests while its reports get lost.
     fn recent_room(&self, now: Instant) -> VoterRoom {
         let is_recent = now.saturating_duration_since(self.reported_at) < SILENCE_MAX;
         if is_recent { self.room } else { VoterRoom::default() }
@@ -101,7 +101,7 @@ impl Known {
         if is_older { Request::Health } else { Request::Room }
     }
 
-    /// Notes an answer. An older build says only how much is free, so its own files are taken to be those of `state`.
+    /// Notes a response. An older build says only how much is free, so its own files are taken to be those of `state`.
     fn hear(&mut self, answer: Option<&Response>, state: Footprint, now: Instant) {
         self.heard_at = now;
         (self.said, self.room) = match answer {
@@ -141,11 +141,12 @@ pub(crate) struct Health {
     /// Whether another voter reports [`VoterRoom::is_memory_spent`].
     is_memory_spent: AtomicBool,
     wall_clock: watch::Sender<WallClock>,
-    /// How far each other voter's clock was ahead of this node's in the last comparison, ms; `None` if it wasn't heard.
+    /// How far each other voter's clock was ahead of this node's in the last comparison, ms; `None` if that voter didn't
+    /// respond.
     compared: watch::Sender<Vec<Option<i64>>>,
     clock_wanted: Notify,
     voters: Mutex<BTreeMap<PeerId, Known>>,
-    /// The voters with slow disks, this node included: when they said so, and how long a sync takes, ms.
+    /// The voters with slow disks, this node included: when they said so, and how long an fsync takes, ms.
     slow_disks: Mutex<BTreeMap<PeerId, (Instant, u64)>>,
     /// The other nodes that are short of memory, and when they said so.
     memory_lacks: Mutex<BTreeMap<PeerId, (Instant, MemoryLack)>>,
@@ -202,12 +203,12 @@ impl Health {
         }
     }
 
-    /// The room that this node reports about itself.
+    /// The disk space and memory that this node reports about itself.
     pub(crate) fn own_room(&self) -> VoterRoom {
         VoterRoom { disk: self.disk.room(), is_memory_spent: self.memory.is_spent() }
     }
 
-    /// The room that the queue takes on a disk.
+    /// The space that the queue takes on a disk.
     pub(crate) fn footprint(&self) -> Footprint {
         self.observers.footprint()
     }
@@ -286,7 +287,7 @@ impl Health {
     }
 
     /// How far each other voter's wall clock is ahead of this node's, ms, in a comparison that began after this call. A
-    /// voter that wasn't heard has `None`. Returns `None` if there was no such comparison by the deadline.
+    /// voter that didn't respond has `None`. Returns `None` if there was no such comparison by the deadline.
     pub(crate) async fn clocks_anew(&self, deadline: Instant) -> Option<Vec<Option<i64>>> {
         let mut compared = self.compared.subscribe();
         let twice = async {
@@ -317,7 +318,7 @@ impl Health {
         self.lock().get(&voter).copied()
     }
 
-    /// Notes how far a voter's wall clock is ahead; `None` if the voter didn't answer in time.
+    /// Notes how far a voter's wall clock is ahead; `None` if the voter didn't respond in time.
     pub(super) fn note_clock(&self, voter: PeerId, ahead_ms: Option<i64>) {
         let now = Instant::now();
         let mut voters = self.lock();
@@ -353,20 +354,20 @@ impl Health {
         self.draw_up_budget();
     }
 
-    /// Notes that a voter's disk takes this long to sync the log.
+    /// Notes that a voter's disk takes this long to fsync the log.
     pub(crate) fn note_slow_disk(&self, voter: PeerId, sync_ms: u64) {
         let mut slow = self.slow_disks.lock().expect("nothing panics while the disks are locked");
         slow.retain(|_, (at, _)| at.elapsed() < SLOW_FOR);
         slow.insert(voter, (Instant::now(), sync_ms));
     }
 
-    /// How long a voter's disk takes to sync the log, ms, if that is slow.
+    /// How long a voter's disk takes to fsync the log, ms, if that is slow.
     pub(crate) fn slow_sync_ms(&self, voter: PeerId) -> Option<u64> {
         let slow = self.slow_disks.lock().expect("nothing panics while the disks are locked");
         slow.get(&voter).filter(|(at, _)| at.elapsed() < SLOW_FOR).map(|(_, sync_ms)| *sync_ms)
     }
 
-    /// Tells all other nodes that this node is short of memory, or no longer is. Doesn't wait for their answers.
+    /// Notifies all other nodes that this node is short of memory, or no longer is. Doesn't wait for their responses.
     pub(super) fn tell_memory_lack(&self, lack: Option<MemoryLack>) {
         let request = Request::MemoryLack(lack).encode();
         self.peers.ask_each(self.peers.all(), &request, ANSWER_WITHIN).detach_all();
@@ -379,7 +380,7 @@ impl Health {
         lacks.extend(lack.map(|lack| (node, (Instant::now(), lack))));
     }
 
-    /// How short of memory the voter with the least room is.
+    /// How short of memory the voter with the least headroom is.
     pub(crate) fn memory_step(&self) -> Step {
         let lacks = self.memory_lacks_of(MemoryDegree::Nearly);
         match lacks.iter().map(|(_, lack)| lack.degree).max() {
@@ -449,7 +450,7 @@ mod tests {
         assert_eq!(has_room(None, 100), None, "it does not look");
     }
 
-    // Situation: a voter reports a full disk, and then only its answers about the clock arrive. Claim: the old report
+    // Situation: a voter reports a full disk, and then only its responses about the clock arrive. Claim: the old report
     // refuses nothing.
     #[test]
     fn an_old_report_of_room_does_not_count() {

@@ -26,17 +26,17 @@ const BACK_MS: u64 = 500;
 const _: () = assert!(BACK_MS < ASIDE_MS);
 /// How often the clocks are compared.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The longest time for an answer. A later answer says too little about the clock: half of this time is far below
+/// The longest time for a response. A later response says too little about the clock: half of this time is far below
 /// [`ASIDE_MS`].
 const ANSWER_WITHIN: Duration = Duration::from_millis(200);
-/// The time between two log messages about the same fault.
+/// The time between two log messages about the same problem.
 const REMINDER: Duration = Duration::from_mins(1);
 
 /// The difference between this node's wall clock and the voters' clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct WallClock {
-    /// How far it is ahead of the median of the clocks that were heard, its own included, ms; `None` if no other
-    /// voter's clock was heard.
+    /// How far it is ahead of the median of the clocks that were reported, its own included, ms; `None` if no other
+    /// voter's clock is known.
     pub ahead_ms: Option<i64>,
     /// Whether this node doesn't lead because of its clock.
     pub is_aside: bool,
@@ -51,9 +51,9 @@ impl WallClock {
     }
 
     /// Decides again whether this node may lead. `others` has how far each other voter's clock is ahead of this
-    /// clock, ms; `None` if it wasn't heard. With an even number of clocks there are two medians, and the nearer
+    /// clock, ms; `None` if that voter didn't respond. With an even number of clocks there are two medians, and the nearer
     /// median counts: if two clocks disagree, nobody can say which is wrong, and one voter has to lead. The median
-    /// is that of all voters' clocks. While the clocks that weren't heard could put it on either side of the limit,
+    /// is that of all voters' clocks. While the unknown clocks could put it on either side of the limit,
     /// the earlier decision stays.
     fn judged(self, others: &[Option<i64>]) -> Self {
         let heard: Vec<i64> = others.iter().flatten().copied().collect();
@@ -83,7 +83,7 @@ impl WallClock {
 }
 
 /// How far the slowest clock of a voter that could lead is behind this node's clock, ms, as a negative number. `others` is as
-/// in [`WallClock::judged`]. A clock that wasn't heard may be as far behind the median as a leader's clock can be.
+/// in [`WallClock::judged`]. An unknown clock may be as far behind the median as a leader's clock can be.
 pub(super) fn slowest_leader_ms(others: &[Option<i64>], ahead_ms: i64) -> i64 {
     let least_ms = ahead_ms.saturating_neg().saturating_sub_unsigned(ASIDE_MS);
     let clocks = others.iter().map(|heard| heard.unwrap_or(least_ms).max(least_ms));
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(WallClock::default().judged(&[None, None]), WallClock::default());
     }
 
-    // Situation: some voters' clocks aren't heard. Claim: the decision only changes if it would change whatever
+    // Situation: some voters' clocks are unknown. Claim: the decision only changes if it would change whatever
     // these clocks show.
     #[test]
     fn clocks_that_were_not_heard_may_be_on_either_side() {
@@ -258,7 +258,7 @@ mod tests {
     fn a_former_leader_was_at_most_a_second_behind_the_median() {
         assert_eq!(slowest_leader_ms(&heard(&[-300, 200]), 0), -300);
         assert_eq!(slowest_leader_ms(&heard(&[100, 200]), -100), 0);
-        assert_eq!(slowest_leader_ms(&[Some(-300), None], 150), -1_150, "it wasn't heard");
+        assert_eq!(slowest_leader_ms(&[Some(-300), None], 150), -1_150, "it didn't respond");
         assert_eq!(slowest_leader_ms(&heard(&[-3_600_000, 10]), 0), -1_000, "it can't have led");
         assert_eq!(slowest_leader_ms(&[], 0), 0, "the only voter");
     }

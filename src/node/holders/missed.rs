@@ -1,7 +1,7 @@
 //! Ends a worker's leases after its connection has ended (guarantees, rule 7).
 //!
 //! ```text
-//!   a heartbeat that waits loses ─┐                      every node answers the worker's waiting calls,
+//!   a heartbeat that waits loses ─┐                      every node ends the worker's waiting calls,
 //!   its connection                ├─▶ it holds jobs ───▶ and listens for it for half a second
 //!   gossip: its machine is down ──┘                              │
 //!                  a majority says how it went, nobody heard it, ▼ and few are missed at once ─▶ the log
@@ -47,7 +47,7 @@ const SILENCE: Duration = Duration::from_millis(450);
 const SILENCE_OF_MANY: Duration = Duration::from_secs(4);
 /// A node that wakes up this much too late was stalled itself.
 const STALLED: Duration = Duration::from_millis(100);
-/// How long a node may take to say whether it has heard of the workers.
+/// How long a node may take to say whether it has heard from the workers.
 const ASK_PATIENCE: Duration = Duration::from_millis(250);
 /// How long to check a worker again and again while its claims still wait at a node.
 const SUSPECTED_FOR: Duration = Duration::from_mins(1);
@@ -69,7 +69,7 @@ const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
 pub(in crate::node) enum Sign {
     /// The connection of the worker's waiting heartbeat ended.
     Connection,
-    /// The connection ended because the worker's machine no longer answered. The kernel notices that at a different
+    /// The connection ended because the worker's machine no longer responded. The kernel notices that at a different
     /// time for each connection, even if all were cut at once.
     CutOff,
     /// Gossip doesn't reach the worker's machine, so connections that still look open prove nothing.
@@ -83,7 +83,7 @@ pub(in crate::node) struct MissedWorkers {
     claims: Arc<WaitingWorkers>,
     suspects: Mutex<BTreeMap<WorkerId, Sign>>,
     is_suspicious: Notify,
-    /// For each worker, whether it was heard, and since when this node listens for it.
+    /// For each worker, whether it has made contact, and since when this node listens for it.
     awaited: Mutex<BTreeMap<WorkerId, (bool, Instant)>>,
     /// The number of these workers. Readable without the lock, because every request checks it.
     count: AtomicUsize,
@@ -110,7 +110,7 @@ impl MissedWorkers {
         }
     }
 
-    /// Suspects the workers of this name, because gossip sees it down. Agents' sessions are judged elsewhere.
+    /// Suspects the workers of this name, because gossip sees it down. Command workers' sessions are judged elsewhere.
     pub(in crate::node) fn on_down(&self, name: &str) {
         let Ok(name) = WorkerId::parse(name) else { return };
         let without_session: Vec<WorkerId> = self.shared.replica.look(|machine| {
@@ -159,7 +159,7 @@ impl MissedWorkers {
         }
     }
 
-    /// Listens for these workers from now on. Answers their waiting heartbeats, so that living workers call again.
+    /// Listens for these workers from now on. Ends their waiting heartbeats, so that living workers call again.
     pub(in crate::node) fn listen_for(self: &Arc<Self>, workers: &[WorkerId]) {
         let now = Instant::now();
         let mut awaited = self.awaited();
@@ -250,7 +250,7 @@ impl MissedWorkers {
     }
 
     /// Lets every node listen for these workers for a while. Returns what all nodes heard, and the revision up to which
-    /// that is valid. `None` if no majority answered.
+    /// that is valid. `None` if no majority responded.
     async fn ask_about(
         self: &Arc<Self>,
         workers: &[WorkerId],
@@ -271,7 +271,7 @@ impl MissedWorkers {
         Some((hearing?, rev))
     }
 
-    /// What all nodes have heard of these workers; `None` if no majority answered.
+    /// What all nodes have heard of these workers; `None` if no majority responded.
     async fn hearing_of_all(&self, workers: &[WorkerId]) -> Option<Hearing> {
         let (peers, status) = (&self.shared.peers, self.shared.replica.status().borrow().clone());
         let votes = |id| status.voters.iter().any(|voter| voter.id == id);
@@ -343,7 +343,7 @@ pub(in crate::node) fn is_storm(missed: usize, present: usize) -> bool {
     missed >= STORM_MIN && missed * STORM_SHARE > missed + present
 }
 
-/// The commands that end these leases: one command for each lease, or for all leases of an agent's session.
+/// The commands that end these leases: one command for each lease, or for all leases of a command worker's session.
 fn ends_of(state: &State, held: &[JobView], until: Rev) -> Vec<Command> {
     let mut sessions = BTreeSet::new();
     let mut commands = Vec::new();

@@ -1,5 +1,5 @@
-//! Workers that hold jobs. A worker whose heartbeat waits here hears at once which jobs it loses, and is missed soon
-//! after its connection ends.
+//! Failure detection for workers that hold leases. A worker whose long-polling heartbeat waits here is notified at once
+//! of the leases that it loses, and is suspected soon after its connection ends.
 
 mod missed;
 mod watch;

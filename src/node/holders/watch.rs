@@ -30,7 +30,7 @@ pub struct LeaseWatch {
 /// The reason why a worker's connection ended, if the worker didn't close it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionEnd {
-    /// The worker's machine no longer answered.
+    /// The worker's machine no longer responded.
     CutOff,
     /// This server closed it, because an access token ended or the cluster was closed. That says nothing about the worker.
     Refused,
@@ -48,7 +48,7 @@ pub struct LeaseNews {
 }
 
 impl LeaseWatch {
-    /// Watches over the jobs that a worker holds now and claims later. Takes one of `places` places.
+    /// Watches over the jobs that a worker holds now and claims later. Takes one of `places` slots.
     pub(in crate::node) fn begin(
         shared: &Shared,
         missed: &Arc<MissedWorkers>,
@@ -73,7 +73,7 @@ impl LeaseWatch {
         self.seen()
     }
 
-    /// Ends the watch, because the worker gets its answer.
+    /// Ends the watch, because the worker gets its response.
     pub fn end(mut self) {
         self.missed = None;
     }
@@ -82,7 +82,7 @@ impl LeaseWatch {
     pub fn seen(&self) -> LeaseNews {
         let (drain, rev) = self.shared.replica.look(|machine| {
             let state = machine.state();
-            // While a snapshot is read, this is revision 0, so the leader's answer counts.
+            // While a snapshot is read, this is revision 0, so the leader's response counts.
             (state.is_draining(self.place.worker()), state.rev())
         });
         LeaseNews { lost: self.place.take_lost(), drain, rev }

@@ -1,14 +1,14 @@
-//! Ends an agent's leases after the agent has died (guarantees, rule 7).
+//! Ends the leases of a command worker that has died (guarantees, rule 7).
 //!
 //! ```text
-//!   gossip: w is down ─▶ does its session hold jobs? ─▶ fell many at once? ── yes ─▶ leases decide
+//!   gossip: w is down ─▶ does its session hold jobs? ─▶ many down at once? ── yes ─▶ leases decide
 //!                                                            │ no
 //!                        every voter: is it down for you, ◀──┘
 //!                        and has it asked nothing since? ── a majority, and no objection ─▶ the log
 //! ```
 //!
 //! Gossip is only advice. A command like any other ends the leases, and only those of that session.
-//! After a false alarm the job runs a second time, but its token prevents that it is completed twice.
+//! After a false alarm the job runs a second time, but its token keeps it from being completed twice.
 
 use std::{sync::Arc, time::Duration};
 
@@ -33,7 +33,7 @@ use crate::{
 
 /// Sessions that end within this time of each other count as ending together, ms.
 const TOGETHER_MS: u64 = 5_000;
-/// How long a voter may take to give its verdict on an agent.
+/// How long a voter may take to give its verdict on a command worker.
 const ASK_PATIENCE: Duration = Duration::from_millis(250);
 /// The pause before the next check: while the end of a session isn't agreed on, and otherwise.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -43,7 +43,7 @@ const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
 /// The most sessions to decide on in one check.
 const DECIDED_MAX: usize = 256;
 
-/// Ends the sessions of dead agents.
+/// Ends the sessions of dead command workers.
 #[derive(Debug)]
 pub(in crate::node) struct DeadWorkers {
     replica: Replica<Machine>,
@@ -84,7 +84,7 @@ impl DeadWorkers {
         }
     }
 
-    /// Checks every agent that is down and holds jobs. Returns `false` if the end of any session isn't
+    /// Checks every command worker that is down and holds jobs. Returns `false` if the end of any session isn't
     /// agreed on.
     async fn decide(self: &Arc<Self>) -> bool {
         let workers = self.gossip.workers();
@@ -138,9 +138,9 @@ fn is_agreed(verdicts: &[Verdict], voters: usize) -> bool {
     count(Verdict::Asked) == 0 && count(Verdict::Down) > voters / 2
 }
 
-/// The agents that are down and didn't fall in a storm. In a storm, more than a quarter of the agents,
-/// and at least three, fall within five seconds: then something else is wrong. Suspected agents count
-/// as falling, so that the first of many isn't taken for a single failure.
+/// The command workers that are down and didn't fail in a storm. In a storm, more than a quarter of the command workers,
+/// and at least three, fail within five seconds: then something else is wrong. Suspected command workers count
+/// as failing, so that the first of many isn't taken for a single failure.
 fn fallen(workers: &[WorkerMember]) -> Vec<&WorkerMember> {
     let in_state = |state| workers.iter().filter(move |worker| worker.state == state);
     let alive = in_state(MemberState::Alive).count();
@@ -200,7 +200,7 @@ mod tests {
         );
     }
 
-    // Situation: three of four agents die at once, and gossip reports the first a little earlier than
+    // Situation: three of four command workers die at once, and gossip reports the first a little earlier than
     // the others.
     #[test]
     fn suspected_agents_count_among_a_storm() {

@@ -1,4 +1,4 @@
-//! Everything that this node does unasked while it leads, from taking office to losing it.
+//! Everything that this node does in the background while it leads, from the start of its term to the end.
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl Leader {
         self.office.take(term).await;
         self.routing.open(term);
         let mut view = self.routing.view();
-        // A leader whose quorum is silent for a moment stays in office, but has no work meanwhile.
+        // A leader whose quorum is silent for a moment remains the leader, but has no work meanwhile.
         while view.wait_for(|view| view.route() == Route::Here { term }).await.is_ok() {
             let mut work = JoinSet::new(); // Dropped, it ends all of the work.
             work.spawn(Arc::clone(&self.ticks).run(term));

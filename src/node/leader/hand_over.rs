@@ -1,4 +1,4 @@
-//! Hands the leadership to another voter. All nodes are told before, so that they know why the leader changes.
+//! Hands the leadership to another voter. All nodes are notified first, so that they know why the leader changes.
 
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use crate::node::{
     state::Machine,
 };
 
-/// How long each peer may take to answer that it knows of the coming hand-over.
+/// How long each peer may take to acknowledge the coming hand-over.
 const NOTICE_PATIENCE: Duration = Duration::from_millis(50);
 
 /// How long one try to hand over may take for a leader that has to go. Nothing is written meanwhile, so a try
@@ -106,7 +106,7 @@ impl HandOver {
         is_over
     }
 
-    /// Tells all nodes that this node is about to hand over. Returns the labels of the voters that answered;
+    /// Notifies all nodes that this node is about to hand over. Returns the labels of the voters that responded;
     /// `None` if this node doesn't lead.
     async fn announce(&self) -> Option<Vec<String>> {
         let Route::Here { term } = self.routing.route() else { return None };
@@ -153,17 +153,17 @@ impl HandOver {
 #[derive(Debug)]
 struct Candidate {
     label: String,
-    /// The voter's place among those that answered the announcement; `None` if it didn't answer.
+    /// The voter's position among those that acknowledged the announcement; `None` if it didn't respond.
     place: Option<usize>,
     /// The last index that it is known to share with this node.
     match_index: u64,
-    /// Whether its disk has room for adds, as far as that is known.
+    /// Whether its disk has space for adds, as far as that is known.
     has_room: Option<bool>,
 }
 
-/// Prefers a voter that answered, because in an idle cluster a voter that hangs has as long a log as any. Then
+/// Prefers a voter that responded, because in an idle cluster a voter that hangs has as long a log as any. Then
 /// prefers a voter that wasn't tried in vain, a voter whose disk isn't nearly full, the longest log, and the
-/// first to answer, in this order.
+/// first to respond, in this order.
 fn successor(candidates: Vec<Candidate>, tried: &BTreeSet<String>) -> Option<String> {
     let best = candidates.into_iter().min_by_key(|candidate| {
         let is_tried = tried.contains(&candidate.label);
@@ -181,8 +181,8 @@ mod tests {
         Candidate { label: label.to_owned(), place, match_index, has_room: None }
     }
 
-    // Situation: two of the four other voters answer. Claim: both are tried before either is tried again, and
-    // before the voters that don't answer, whatever their logs.
+    // Situation: two of the four other voters respond. Claim: both are tried before either is tried again, and
+    // before the voters that don't respond, whatever their logs.
     #[test]
     fn a_leaving_leader_tries_the_next_best_voter() {
         let four = || {

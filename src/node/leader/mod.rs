@@ -1,11 +1,11 @@
-//! The leader: what this node does unasked while it leads, and how it hands the leadership over.
+//! The leader's background tasks: what this node does while it leads, and how it hands the leadership over.
 //!
 //! ```text
-//!   Routing: this node is elected ──▶ Leader ──▶ Office: the term's first entries ──▶ requests come
+//!   Routing: this node is elected ──▶ Leader ──▶ TermStart: the term's first entries ──▶ requests are accepted
 //!                                       │
-//!             while it leads: Ticks · schedules · DeadWorkers · later versions of the log · Relief
-//!                                                                                             │
-//!   a stop · a transfer · the removal of this voter ─────────────────────▶ HandOver ◀──────────┘
+//!        while it leads: Ticker · Scheduler · DeadWorkerReaper · log version upgrades · StepDown
+//!                                                                                          │
+//!   a stop · a transfer · the removal of this voter ────────────▶ LeaderTransfer ◀─────────┘
 //! ```
 
 mod dead_workers;

@@ -25,7 +25,7 @@ use crate::{
     queue::{self, Action, Command, Operation, RequestId, Stamp, TakeOver, Version},
 };
 
-/// How long a newly elected leader waits between two tries to reach its quorum.
+/// How long a newly elected leader waits between two attempts to reach its quorum.
 const PAUSE: Duration = Duration::from_millis(5);
 /// How long one try to reach the quorum may take.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ impl Log for Replica<Machine> {
     }
 }
 
-/// Takes the office of the leader.
+/// Starts this node's term as the leader.
 #[derive(Debug)]
 pub(in crate::node) struct Office {
     replica: Replica<Machine>,
@@ -78,7 +78,7 @@ impl Office {
         Self { replica, log, lifecycle, routing, health, upgrade, requests, founds_closed }
     }
 
-    /// Takes office for a term. Requests may come afterwards. The first entries may not be committed yet, but they come
+    /// Starts a term as the leader. Requests may come afterwards. The first entries may not be committed yet, but they come
     /// before everything that is proposed later.
     pub(in crate::node) async fn take(&self, term: u64) {
         let last = loop {
@@ -179,7 +179,7 @@ impl Office {
         }
     }
 
-    /// Returns as soon as the entry has its place before all others.
+    /// Returns as soon as the entry has its position before all others.
     async fn append(&self, term: u64, commands: &[Command]) {
         let Some(stamp) = self.clock().stamp(term) else { return };
         let commands: Vec<_> = commands.iter().map(codec::encode_command).collect();

@@ -16,11 +16,11 @@ use crate::node::health::{Health, Step};
 
 /// How often a leader checks its disk.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How long a leader with little space waits between two tries to hand over. Nothing is written during a try, and
+/// How long a leader with little space waits between two attempts to hand over. Nothing is written during an attempt, and
 /// disks that fill up in turn must not cost an election each second.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
 
-/// Hands over while this node leads but shouldn't. Remembers its tries longer than a term, because a try that fails also
+/// Hands over while this node leads but shouldn't. Remembers its attempts beyond a term, because a failed attempt also
 /// ends the term.
 #[derive(Debug)]
 pub(in crate::node) struct Relief {

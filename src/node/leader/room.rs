@@ -1,4 +1,4 @@
-//! Removes finished jobs before the end of their retention while a voter is nearly short of memory or disk,
+//! Evicts finished jobs before the end of their retention while a voter is nearly short of memory or disk,
 //! so that the cluster needn't refuse new jobs.
 
 use std::{sync::Arc, time::Duration};
@@ -18,12 +18,12 @@ use crate::{
 
 /// How many jobs one entry removes at most.
 const JOBS_MAX: u32 = 600;
-/// How often to check whether room is needed, and how long to wait when nothing is left to remove.
+/// How often to check whether eviction is needed, and how long to wait when nothing is left to remove.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// How long the removal may take until it is applied.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Makes room in the memory and on the disks of all voters.
+/// Evicts finished jobs to free memory and disk space on all voters.
 #[derive(Debug)]
 pub(in crate::node) struct Room {
     replica: Replica<Machine>,
@@ -41,7 +41,7 @@ impl Room {
         Self { replica: shared.replica.clone(), health, requests }
     }
 
-    /// Removes finished jobs whenever a voter needs room, until the future is dropped.
+    /// Removes finished jobs whenever a voter is short of space, until the future is dropped.
     pub(super) async fn make(self: Arc<Self>) {
         loop {
             if !self.has_removed().await {
@@ -53,7 +53,7 @@ impl Room {
     /// Removes some jobs if a voter needs that. Returns `false` if nothing was removed.
     async fn has_removed(&self) -> bool {
         if self.health.knows_stalled_voter() {
-            // That voter can't work through the log, but it may have room for a snapshot of the state as it is now.
+            // That voter can't work through the log, but it may have space for a snapshot of the state as it is now.
             self.replica.want_room();
         }
         let disk = if self.health.may_hand_over_for_disk() {

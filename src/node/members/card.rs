@@ -1,6 +1,6 @@
-//! The card of a member, on which it describes itself: its role in Raft, its addresses and its labels.
+//! The metadata with which a member describes itself: its role in Raft, its addresses and its labels.
 //!
-//! The card travels as the opaque metadata of the membership layer.
+//! The membership layer carries it as opaque bytes.
 //!
 //! ```text
 //! ┌─────────────┬───────────────────────────────────────────┐
@@ -8,7 +8,7 @@
 //! └─────────────┴───────────────────────────────────────────┘
 //! ```
 //! A later version adds fields after those of format 1, and kinds after the last. An older node reads
-//! the fields that it knows, and shows a member of an unknown kind without its card.
+//! the fields that it knows, and shows a member of an unknown kind without its metadata.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -17,11 +17,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::node::basics::codec::{self, CodecError};
 
-/// The number of a card's format.
+/// The number of the metadata's format.
 const CARD_FORMAT: u16 = 1;
-/// The longest card, bytes.
+/// The maximum size of the metadata, bytes.
 const CARD_BYTES_MAX: usize = membership::METADATA_BYTES_MAX;
-/// The longest text that is accepted in a card, bytes. This version's own texts are shorter.
+/// The longest text that is accepted in the metadata, bytes. This version's own texts are shorter.
 const TEXT_BYTES_MAX: usize = 255;
 
 /// The kind of a member.
@@ -31,7 +31,7 @@ pub enum Kind {
     Voter,
     /// A node that replicates without a vote.
     Learner,
-    /// An agent, which runs jobs.
+    /// A command worker, which runs jobs.
     Worker,
     /// A node that isn't in a cluster yet.
     Fresh,
@@ -63,7 +63,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// The card of a member, on which it describes itself.
+/// The metadata with which a member describes itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Card {
     /// The kind of the member.
@@ -85,7 +85,7 @@ pub struct Card {
 }
 
 impl Card {
-    /// The card of an agent that claims under `session`.
+    /// The metadata of a command worker that claims under `session`.
     pub fn of_worker(session: u64, labels: BTreeMap<String, String>) -> Self {
         Self {
             kind: Kind::Worker,
@@ -99,7 +99,7 @@ impl Card {
         }
     }
 
-    /// Makes the card fit to send: removes labels that other nodes would refuse, and the last labels by
+    /// Makes the metadata fit to send: removes labels that other nodes would refuse, and the last labels by
     /// name if there are too many.
     pub(super) fn fitted(mut self) -> Self {
         self.labels.retain(|key, value| is_plain(key) && is_plain(value));
@@ -107,16 +107,16 @@ impl Card {
         self
     }
 
-    /// Encodes the card.
+    /// Encodes the metadata.
     pub(super) fn encode(&self) -> Bytes {
         codec::encode(CARD_FORMAT, self)
     }
 
-    /// Decodes the card of another member. Its facts may be false, but all its texts are short and
+    /// Decodes the metadata of another member. Its facts may be false, but all its texts are short and
     /// printable.
     ///
     /// # Errors
-    /// If the bytes aren't a card, or have a format or a kind that this version doesn't know.
+    /// If the bytes aren't valid metadata, or have a format or a kind that this version doesn't know.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         if bytes.len() > CARD_BYTES_MAX {
             return Err(CodecError::TooLong { bytes: bytes.len(), limit: CARD_BYTES_MAX });

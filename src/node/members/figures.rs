@@ -10,7 +10,7 @@ pub struct GossipFigures {
     /// The number of members by state and kind, this node included. The kind is that of
     /// [`Member::kind`](super::Member::kind).
     pub members: BTreeMap<(MemberState, Option<Kind>), usize>,
-    /// Received cards that could not be read, since the start.
+    /// The number of times that received metadata could not be read, since the start.
     pub unreadable_cards: u64,
     /// The membership layer's counters for its datagrams.
     pub(super) layer: membership::Figures,
@@ -55,7 +55,7 @@ impl GossipFigures {
         self.layer.dropped_stale
     }
 
-    /// The number of this node's probes that got no answer.
+    /// The number of this node's probes that got no response.
     pub fn probes_failed(&self) -> u64 {
         self.layer.probes_failed
     }

@@ -47,7 +47,7 @@ pub(super) async fn follow(
 /// The facts that were last published and reported.
 struct Follower {
     membership: Membership,
-    /// The card that was last published.
+    /// The metadata that was last published.
     said: Option<Card>,
     /// The addresses that were last passed to the membership.
     joined: Vec<String>,
@@ -100,7 +100,7 @@ impl Inner {
                 {
                     self.unreadable_cards.fetch_add(1, Ordering::Relaxed);
                     let name = member.identity.name();
-                    tracing::debug!(name, %error, "a member's card is unreadable");
+                    tracing::debug!(name, %error, "a member's metadata is unreadable");
                 }
                 self.tell_of_worker(self.seen(member));
             }

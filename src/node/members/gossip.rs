@@ -78,7 +78,7 @@ impl Gossip {
         Ok(Self { inner })
     }
 
-    /// Starts to gossip as an agent that claims under the current value of `session`.
+    /// Starts to gossip as a command worker that claims under the current value of `session`.
     ///
     /// # Errors
     /// [`OpenError`]; then nothing runs.
@@ -109,17 +109,17 @@ impl Gossip {
     }
 
     /// Sends each member whose state changes, or that has restarted, as it is then. A receiver that
-    /// falls behind is told so, and must read [`Gossip::members`] again.
+    /// falls behind is notified, and must read [`Gossip::members`] again.
     pub fn changes(&self) -> broadcast::Receiver<Member> {
         self.inner.changes.subscribe()
     }
 
-    /// The known agents, including those that are down.
+    /// The known command workers, including those that are down.
     pub fn workers(&self) -> Vec<WorkerMember> {
         self.inner.members().into_iter().filter_map(WorkerMember::of).collect()
     }
 
-    /// Sends the events of agents from now on.
+    /// Sends the events of command workers from now on.
     pub fn worker_events(&self) -> broadcast::Receiver<WorkerEvent> {
         self.inner.worker_events.subscribe()
     }
@@ -155,15 +155,15 @@ impl Gossip {
         figures
     }
 
-    /// Says goodbye, so that the other members needn't detect the end. Returns soon, even if no member
-    /// heard it.
+    /// Announces that this member leaves, so that the other members needn't detect the end. Returns soon, even if no
+    /// member received the announcement.
     pub async fn leave(&self) {
         if let Some(membership) = self.inner.membership.get() {
             membership.leave(LEAVE_PATIENCE).await;
         }
     }
 
-    /// Ends gossip without telling the other members.
+    /// Ends gossip without notifying the other members.
     pub async fn stop(&self) {
         if let Some(membership) = self.inner.membership.get() {
             membership.stop().await;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::{Card, Kind, MemberState};
 
-/// A member of gossip, a node or an agent, as this node sees it.
+/// A member of gossip, a node or a command worker, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
     /// The member's name: a node's label, a worker's `node_id`.
@@ -18,12 +18,12 @@ pub struct Member {
     /// The time since which this node sees it in this state, ms since the Unix epoch by this node's wall
     /// clock.
     pub since_wall_ms: u64,
-    /// How long it takes to answer this node's probes, µs, smoothed; `None` until it has answered one.
+    /// How long it takes to acknowledge this node's probes, µs, smoothed; `None` until it has acknowledged one.
     pub rtt_us: Option<u64>,
     /// The member's kind: from the configuration that this node's replica knows if the member is in it,
-    /// otherwise from the member's card; `None` without a card.
+    /// otherwise from the member's metadata; `None` without metadata.
     pub kind: Option<Kind>,
-    /// The member's card; `None` if it hasn't arrived yet or can't be read.
+    /// The member's metadata; `None` if it hasn't arrived yet or can't be read.
     pub card: Option<Card>,
     /// Whether it is this node.
     pub is_self: bool,

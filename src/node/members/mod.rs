@@ -1,15 +1,15 @@
-//! Finds out by gossip which members are alive: publishes this node's card, receives the cards of
+//! Finds out by gossip which members are alive: publishes this node's metadata, receives the metadata of
 //! others, and reacts to changes.
 //!
 //! ```text
-//!   Subject ── card ──▶ follow ──▶ membership ──▶ UDP, on a thread of its own
-//!      ▲                  │ ▲           │
-//!      │ suspect, nodes   │ └── events ─┘
-//!      └──────────────────┤
-//!                         └──▶ worker events        members, workers: looked up when asked for
+//!   GossipDelegate ── metadata ──▶ watcher ──▶ membership ──▶ UDP, on its own thread
+//!         ▲                          │ ▲           │
+//!         │ suspect, nodes           │ └── events ─┘
+//!         └──────────────────────────┤
+//!                                    └──▶ worker events        members, workers: looked up on request
 //! ```
 //!
-//! Raft uses gossip for two things, and neither changes a voter. A leader that did not answer a probe
+//! Raft uses gossip for two things, and neither changes a voter. A leader that did not acknowledge a probe
 //! of this node itself (reports of others don't count) has one witness of its silence. And a fresh node
 //! learns the addresses of other nodes. It asks them, over the peers' connections, whether they are
 //! candidates or in a cluster, and the promise to one set decides (guarantees, rule 7).

@@ -49,7 +49,7 @@ impl Subject for ReplicaSubject {
         peers.filter(|peer| peer.id != status.me.id).map(|peer| peer.address.clone()).collect()
     }
 
-    /// Raft is only told about the leader's silence, and this node is one witness among others there.
+    /// Raft is only notified of the leader's silence, and this node is one witness among others there.
     fn on_suspect(&self, name: &str) {
         if leads_another(&self.replica.status().borrow(), name) {
             self.replica.witness(name);
@@ -126,7 +126,7 @@ mod tests {
         let led = led_by(Some(labelled(2, "n2")));
         assert!(leads_another(&led, "n2"));
         assert!(!leads_another(&led, "n3"), "a follower");
-        assert!(!leads_another(&led, "w1"), "an agent");
+        assert!(!leads_another(&led, "w1"), "a command worker");
         assert!(!leads_another(&led_by(None), "n2"), "nobody is known to lead");
         assert!(!leads_another(&led_by(Some(labelled(1, "n1"))), "n1"), "it leads itself");
         // A new directory with the leader's label, which should replace the leader.
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(configured(&status, "n2", None), Some(Kind::Voter), "it has said nothing yet");
         assert_eq!(configured(&status, "n3", Some(3)), Some(Kind::Learner));
         assert_eq!(configured(&status, "n2", Some(9)), None, "an empty directory, the same label");
-        assert_eq!(configured(&status, "n2", Some(0)), None, "an agent of that name");
+        assert_eq!(configured(&status, "n2", Some(0)), None, "a command worker of that name");
         assert_eq!(configured(&status, "n4", Some(4)), None, "it is not in there");
         assert_eq!(configured(&Status::default(), "n1", Some(1)), None, "nothing is founded yet");
     }

@@ -1,4 +1,5 @@
-//! What each node knows about the sessions of agents: whether gossip sees them, and when each last requested something.
+//! What each node knows about the sessions of command workers: whether gossip sees them, and when each last requested
+//! something.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +17,7 @@ use crate::{
 /// The most workers whose last request is remembered.
 const WORKERS_MAX: usize = 100_000;
 
-/// The sessions of agents, as this node knows them.
+/// The sessions of command workers, as this node knows them.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     clock: Arc<dyn Clock>,

@@ -1,24 +1,24 @@
-//! The process that gossip represents.
+//! The interface between gossip and the process that it represents: a node or a command worker.
 
 use tokio::sync::watch;
 
 use super::{Card, Kind};
 
-/// The process that gossips, as far as gossip needs it: provides the card to publish, and receives news
+/// The process that gossips, as far as gossip needs it: provides the metadata to publish, and receives news
 /// of the members. The calls must not block, because they are made between two datagrams.
 pub(in crate::node) trait Subject: Send + Sync + 'static {
-    /// The current card of the process.
+    /// The current metadata of the process.
     fn card(&self) -> Card;
 
     /// The kind of the member with this name, from the process's own knowledge. `said` is the member's
-    /// card. `None` if the process doesn't know the member, so that only its card counts.
+    /// metadata. `None` if the process doesn't know the member, so that only its metadata counts.
     fn kind_of(&self, name: &str, said: Option<&Card>) -> Option<Kind>;
 
     /// Further addresses of nodes that it knows, `host:port`, besides the seeds that it was configured
     /// with.
     fn addresses(&self) -> Vec<String>;
 
-    /// Reports that the member with this name didn't answer a probe of this process. Reports by other
+    /// Reports that the member with this name didn't acknowledge a probe of this process. Reports by other
     /// members are not passed on.
     fn on_suspect(&self, name: &str);
 
@@ -27,7 +27,7 @@ pub(in crate::node) trait Subject: Send + Sync + 'static {
     fn on_nodes(&self, addresses: Vec<String>);
 }
 
-/// An agent. Its card only changes with its session, and it ignores news of the members.
+/// A command worker. Its metadata only changes with its session, and it ignores news of the members.
 pub(super) struct Worker {
     pub(super) card: Card,
     pub(super) session: watch::Receiver<u64>,

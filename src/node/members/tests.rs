@@ -279,8 +279,8 @@ async fn a_node_starts_although_its_name_leads_nowhere() {
     opened.stop().await;
 }
 
-// Situation: the node knows that n2 is a voter, but n2's card still says that it is a learner. It knows n3 only
-// from its card. Claim: the node's own knowledge of n2 comes before the card, also in the event that n2 is down.
+// Situation: the node knows that n2 is a voter, but n2's metadata still says that it is a learner. It knows n3 only
+// from its metadata. Claim: the node's own knowledge of n2 comes before the metadata, also in the event that n2 is down.
 #[tokio::test]
 async fn the_nodes_own_knowledge_of_a_member_comes_first() {
     let mut knowing = Noting::of(Kind::Voter, "n1:1");

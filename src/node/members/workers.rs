@@ -1,43 +1,43 @@
-//! The agents among the members of gossip, as the other modules of the node need them.
+//! The command workers among the members of gossip, as the other modules of the node need them.
 
 use super::{Kind, Member, MemberState};
 
-/// An agent, as this node's gossip sees it.
+/// A command worker, as this node's gossip sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkerMember {
-    /// The `node_id` that the agent claims with.
+    /// The `node_id` that the command worker claims with.
     pub name: String,
-    /// The session that the agent claims with. Each start of an agent has its own.
+    /// The session that the command worker claims with. Each start of a command worker has its own.
     pub session: u64,
-    /// Whether the agent is alive, suspected or down.
+    /// Whether the command worker is alive, suspected or down.
     pub state: MemberState,
-    /// When this node first saw the agent in this state, ms since the Unix epoch by this node's wall
+    /// When this node first saw the command worker in this state, ms since the Unix epoch by this node's wall
     /// clock.
     pub since_wall_ms: u64,
 }
 
-/// An agent's session went up or down. Only a hint: a slow receiver misses events, and must then read
+/// A command worker's session went up or down. Only a hint: a slow receiver misses events, and must then read
 /// [`Gossip::workers`](super::Gossip::workers).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WorkerEvent {
-    /// The agent is alive: it is new, or was reported down by mistake.
+    /// The command worker is alive: it is new, or was reported down by mistake.
     Up {
-        /// The agent's name, as in [`WorkerMember::name`].
+        /// The command worker's name, as in [`WorkerMember::name`].
         name: String,
-        /// The agent's session, as in [`WorkerMember::session`].
+        /// The command worker's session, as in [`WorkerMember::session`].
         session: u64,
     },
-    /// The agent is down: it did not answer in time, or it has left.
+    /// The command worker is down: it did not respond in time, or it has left.
     Down {
-        /// The agent's name, as in [`WorkerMember::name`].
+        /// The command worker's name, as in [`WorkerMember::name`].
         name: String,
-        /// The agent's session, as in [`WorkerMember::session`].
+        /// The command worker's session, as in [`WorkerMember::session`].
         session: u64,
     },
 }
 
 impl WorkerMember {
-    /// The member as an agent; `None` if it isn't an agent.
+    /// The member as a command worker; `None` if it isn't a command worker.
     pub(super) fn of(member: Member) -> Option<Self> {
         let card = member.card.filter(|card| card.kind == Kind::Worker)?;
         Some(Self {
@@ -50,7 +50,7 @@ impl WorkerMember {
 }
 
 impl WorkerEvent {
-    /// The event to report when a member is up or down; `None` if it isn't an agent or is only
+    /// The event to report when a member is up or down; `None` if it isn't a command worker or is only
     /// suspected.
     pub(super) fn of(member: Member) -> Option<Self> {
         let WorkerMember { name, session, state, .. } = WorkerMember::of(member)?;

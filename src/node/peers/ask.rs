@@ -12,18 +12,18 @@ use crate::node::{
     state::Machine,
 };
 
-/// The reasons why a peer gave no usable answer.
+/// The reasons why a peer gave no usable response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NoAnswer {
     /// The request certainly did not arrive.
     Unreachable,
     /// The request may have arrived.
     Lost,
-    /// The answer arrived, but this version can't read it.
+    /// The response arrived, but this version can't read it.
     Unreadable(CodecError),
 }
 
-/// A peer and its answer.
+/// A peer and its response.
 type Answered = (Peer, Result<Response, NoAnswer>);
 
 /// The other members of the Raft configuration, and the connections to them.
@@ -38,7 +38,7 @@ impl Peers {
         Self { replica, lifecycle }
     }
 
-    /// Sends a request to one peer and waits for the answer.
+    /// Sends a request to one peer and waits for the response.
     pub(crate) async fn ask(
         &self,
         peer: &Peer,
@@ -52,7 +52,7 @@ impl Peers {
         }
     }
 
-    /// Sends the same request to several peers at once. Their answers come out in the order in
+    /// Sends the same request to several peers at once. Their responses come out in the order in
     /// which they arrive.
     pub(crate) fn ask_each(
         &self,

@@ -1,5 +1,5 @@
-//! The requests that nodes send each other. A follower asks the leader; the leader answers by itself
-//! and never passes a request on, so no request can go round in circles.
+//! The requests that nodes send each other. A follower asks the leader; the leader handles the request itself and never
+//! forwards it, so no request can go round in circles.
 //!
 //! ```text
 //! ┌─────────────┬─────────────┬────────────────────────┐
@@ -29,7 +29,7 @@ const CALL_BYTES_MAX: usize = raft::ENTRY_BYTES_MAX;
 pub(crate) enum Request {
     /// Executes commands.
     Submit(Vec<Submitted>),
-    /// Claims jobs. If the claim has to wait, the answer says so at once, so that it doesn't delay the
+    /// Claims jobs. If the claim has to wait, the response says so at once, so that it doesn't delay the
     /// sender's other requests.
     Claim(ForwardedClaim),
     /// From the leader: the outcome of a claim that waited.
@@ -43,7 +43,7 @@ pub(crate) enum Request {
         /// The term.
         term: u64,
     },
-    /// Checks that the receiver answers and still has the sender's waiting claims.
+    /// Checks that the receiver responds and still has the sender's waiting claims.
     Ping,
     /// Requests the receiver's wall clock.
     WallClock,
@@ -63,7 +63,7 @@ pub(crate) enum Request {
     ChangeVoters {
         /// The change.
         change: raft::Change,
-        /// After this time, ms, the answer reports the progress so far.
+        /// After this time, ms, the response reports the progress so far.
         wait_ms: u64,
     },
     /// Hands the leadership to this voter.
@@ -73,14 +73,13 @@ pub(crate) enum Request {
     },
     /// Requests the state of the receiver's disk and clock.
     Health,
-    /// The sender's readiness for a later version of the log. The receiver answers with its own.
+    /// The sender's readiness for a later version of the log. The receiver responds with its own.
     Readiness(Readiness),
     /// Like [`Request::Claim`], with the fields that version 3 of the log added.
     ClaimWith(ForwardedClaimWith),
     /// Requests the workers that currently ask for jobs.
     Askers,
-    /// These workers may be gone: the receiver notes their calls from now on, and answers their waiting
-    /// heartbeats.
+    /// These workers may be gone: the receiver notes their calls from now on, and ends their waiting heartbeats.
     ListenFor {
         /// The workers.
         workers: Vec<WorkerId>,
@@ -90,7 +89,7 @@ pub(crate) enum Request {
         /// The workers.
         workers: Vec<WorkerId>,
     },
-    /// The sender's disk takes this long to sync the log. Only sent while that is slow.
+    /// The sender's disk takes this long to fsync the log. Only sent while that is slow.
     SlowDisk {
         /// The average, ms.
         sync_ms: u64,
@@ -101,7 +100,7 @@ pub(crate) enum Request {
     Callers,
     /// Requests the receiver's contact with the other voters.
     Contact,
-    /// Like [`Request::Health`], with the receiver's room.
+    /// Like [`Request::Health`], with the receiver's disk space and memory.
     Room,
     /// Requests the receiver's copy of a payload, because the sender's is damaged.
     Payload(StoredPayload),
@@ -118,61 +117,61 @@ pub(crate) struct Submitted {
     pub(crate) remaining_ms: u64,
 }
 
-/// The answer to a [`Request`] of the same name.
+/// The response to a [`Request`] of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Response {
-    /// The answer to [`Request::Submit`]: one result for each submission, in their order.
+    /// The response to [`Request::Submit`]: one result for each submission, in their order.
     Submitted(Vec<Result<Vec<Outcome>, Setback>>),
-    /// The answer to a claim: its outcome.
+    /// The response to a claim: its outcome.
     Claimed(Result<Outcome, Setback>),
     /// There is no job for the claim yet: a [`Request::Settle`] will follow.
     Waiting,
-    /// The answer to [`Request::Settle`].
+    /// The response to [`Request::Settle`].
     Settled {
         /// `false` if no caller waits for the claim any more. The granted jobs were not accepted.
         is_wanted: bool,
     },
-    /// The answer to [`Request::Forget`]: the claim is removed, or was already gone.
+    /// The response to [`Request::Forget`]: the claim is removed, or was already gone.
     Forgotten,
-    /// The answer to [`Request::ReadIndex`]: the log index.
+    /// The response to [`Request::ReadIndex`]: the log index.
     ReadIndex(Result<u64, Setback>),
-    /// The answer to [`Request::Resigning`], [`Request::ListenFor`], [`Request::SlowDisk`] and [`Request::MemoryLack`].
+    /// The response to [`Request::Resigning`], [`Request::ListenFor`], [`Request::SlowDisk`] and [`Request::MemoryLack`].
     Noted,
-    /// The answer to [`Request::Ping`].
+    /// The response to [`Request::Ping`].
     Pong,
-    /// The receiver did nothing: it can't read the request, or its node isn't open yet. As an answer to
+    /// The receiver did nothing: it can't read the request, or its node isn't open yet. As a response to
     /// [`Request::Ping`] it can also mean that claims of the sender were dropped.
     Declined,
-    /// The answer to [`Request::WallClock`], ms since the Unix epoch.
+    /// The response to [`Request::WallClock`], ms since the Unix epoch.
     WallClock {
         /// The time at which the request was read.
         wall_ms: u64,
     },
-    /// The answer to [`Request::Cause`]; `None` if the receiver doesn't know the cause either.
+    /// The response to [`Request::Cause`]; `None` if the receiver doesn't know the cause either.
     Cause(Option<Cause>),
-    /// The answer to [`Request::WorkerDown`].
+    /// The response to [`Request::WorkerDown`].
     WorkerDown(Verdict),
-    /// The answer to [`Request::ChangeVoters`].
+    /// The response to [`Request::ChangeVoters`].
     VotersChanged(raft::ChangeState),
-    /// The answer to [`Request::HandOver`].
+    /// The response to [`Request::HandOver`].
     HandedOver(Result<(), raft::ChangeError>),
-    /// The answer to [`Request::Health`].
+    /// The response to [`Request::Health`].
     Health(VoterHealth),
-    /// The answer to [`Request::Readiness`].
+    /// The response to [`Request::Readiness`].
     Readiness(Readiness),
-    /// The answer to [`Request::Askers`].
+    /// The response to [`Request::Askers`].
     Askers(Vec<Asker>),
-    /// The answer to [`Request::HearingOf`].
+    /// The response to [`Request::HearingOf`].
     Hearing(Hearing),
-    /// The answer to [`Request::Callers`].
+    /// The response to [`Request::Callers`].
     Callers(OpenTo),
-    /// The answer to [`Request::Contact`].
+    /// The response to [`Request::Contact`].
     Contact(Contact),
-    /// The answer to [`Request::Room`].
+    /// The response to [`Request::Room`].
     Room(VoterHealth, VoterRoom),
-    /// The answer to [`Request::Payload`].
+    /// The response to [`Request::Payload`].
     Payload(PayloadCopy),
-    /// The answer to [`Request::CallersSince`].
+    /// The response to [`Request::CallersSince`].
     CallersSince {
         /// The callers.
         open_to: OpenTo,

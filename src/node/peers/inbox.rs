@@ -11,7 +11,7 @@ use raft::{CallHandler, PeerId, net::BoxFuture};
 
 use super::calls::{Request, Response};
 
-/// Answers the requests of other nodes.
+/// Handles the requests of other nodes.
 pub(crate) trait Answer: fmt::Debug + Send + Sync {
     /// The response to a request of the node `from`. The future is dropped after `remaining`, when that node no longer
     /// waits.
@@ -31,7 +31,7 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// Lets this node answer from now on. Must be called only once.
+    /// Lets this node handle requests from now on. Must be called only once.
     pub(crate) fn open(&self, node: Weak<dyn Answer>) {
         self.node.set(node).expect("one node answers");
     }

@@ -43,7 +43,7 @@ impl From<Reason> for Setback {
             Reason::Overloaded { retry_after_ms } => Self::Overloaded { retry_after_ms },
             Reason::TooManyWaiters { retry_after_ms } => Self::TooManyWaiters { retry_after_ms },
             Reason::DiskFull => Self::DiskFull,
-            // Older builds know no setback for memory.
+            // Older builds know no attempt error for memory.
             Reason::MemoryFull => Self::Overloaded { retry_after_ms: SHORTAGE_RETRY_AFTER_MS },
             Reason::NoLeader
             | Reason::NotReady
@@ -64,8 +64,7 @@ pub(crate) struct ForwardedClaim {
     pub(crate) remaining_ms: u64,
     /// The claim's name in all other messages; unique within the sender's process.
     pub(crate) ticket: u64,
-    /// Whether the client named the claim and may send it again. Then its jobs are never given
-    /// back.
+    /// Whether the client named the claim and may send it again. Then its jobs are never released.
     pub(crate) may_come_again: bool,
 }
 
@@ -76,7 +75,7 @@ pub(crate) struct ForwardedClaimWith {
     pub(crate) forwarded: ForwardedClaim,
     /// The resources that the claim's worker has.
     pub(crate) capacity: Capacity,
-    /// The claim's rank in the line, 0 to 100.
+    /// The claim's rank in the wait list, 0 to 100.
     pub(crate) rank: u8,
 }
 
@@ -96,7 +95,7 @@ pub(crate) struct Settlement {
     pub(crate) outcome: Result<Outcome, Setback>,
 }
 
-/// Sent by the follower: the claim's caller is gone, so the leader should give up its place.
+/// Sent by the follower: the claim's caller is gone, so the leader should cancel the claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Withdrawal {
     /// The claim's [`ForwardedClaim::ticket`].
@@ -120,25 +119,25 @@ pub struct Asker {
     pub capacity: Capacity,
     /// Labels that describe the worker.
     pub labels: BTreeMap<String, String>,
-    /// The worker's session, if it is an agent.
+    /// The worker's session, if it is a command worker.
     pub session: Option<u64>,
 }
 
-/// The signs of life from a worker since this node was told to listen for it.
+/// The signs of life from a worker since this node was asked to listen for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Heard {
     /// The worker has sent nothing.
     Nothing,
     /// The worker has sent nothing, but an earlier claim still waits here.
     Waits,
-    /// The worker has made a request, or this node wasn't told to listen.
+    /// The worker has made a request, or this node wasn't asked to listen.
     Something,
 }
 
-/// A node's answer about several workers.
+/// A node's response about several workers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hearing {
-    /// The answer for each worker, in the order of the question.
+    /// The response for each worker, in the order of the question.
     pub(crate) heard: Vec<Heard>,
     /// The number of workers whose heartbeat waits at the node.
     pub(crate) present: usize,
@@ -164,7 +163,7 @@ pub enum Cause {
     Transfer,
     /// The process of the former leader is gone, or was restarted.
     Crash,
-    /// The former leader answers nothing, but its machine still accepts connections.
+    /// The former leader doesn't respond, but its machine still accepts connections.
     Hang,
     /// The former leader, or its machine, is unreachable.
     Partition,
@@ -203,7 +202,7 @@ pub(crate) struct VoterHealth {
     pub(crate) free_bytes: Option<u64>,
     /// The free space that the voter needs to accept adds, bytes.
     pub(crate) wanted_bytes: u64,
-    /// How far its wall clock is ahead of the median of the voters' clocks that it heard, ms.
+    /// How far its wall clock is ahead of the median of the voters' clocks that it knows, ms.
     pub(crate) ahead_ms: Option<i64>,
     /// Whether the voter doesn't lead because of its clock.
     pub(crate) is_aside: bool,
@@ -222,7 +221,7 @@ impl VoterHealth {
     }
 }
 
-/// The room that a voter reports about itself.
+/// The disk space and memory that a voter reports about itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoterRoom {
     /// Its disk; `None` if the voter doesn't check.
@@ -231,7 +230,7 @@ pub(crate) struct VoterRoom {
     pub(crate) is_memory_spent: bool,
 }
 
-/// The room on a voter's disk. `health/budget.rs` says what follows from it.
+/// The space on a voter's disk. `health/budget.rs` says what follows from it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DiskRoom {
     /// The free space, bytes.
@@ -242,7 +241,7 @@ pub(crate) struct DiskRoom {
     pub(crate) reserve_bytes: u64,
     /// What the voter lacks for more files, if anything.
     pub(crate) lacks_files: Option<Files>,
-    /// Whether the voter can't follow the leader, because its disk has no room for the changes that it has missed.
+    /// Whether the voter can't follow the leader, because its disk has no space for the changes that it has missed.
     pub(crate) is_stalled: bool,
 }
 
@@ -322,7 +321,7 @@ pub struct OpenCaller {
     pub ms_ago: u64,
 }
 
-/// A node's answer to the question whom a closed cluster would lock out.
+/// A node's response to the question whom a closed cluster would lock out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OpenTo {
     /// Whether the node has the cluster key.

@@ -1,4 +1,4 @@
-//! The calls between nodes. Nothing here decides: the node that opens answers through [`Answer`].
+//! The RPCs between nodes. This module makes no decisions: the node handles requests through [`Answer`].
 
 mod ask;
 mod calls;

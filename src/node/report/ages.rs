@@ -19,7 +19,7 @@ pub struct Ages {
     queues: Arc<QueueWatch>,
     workers: Arc<WaitingWorkers>,
     now: WallMs,
-    /// The names of the agents that are alive according to gossip.
+    /// The names of the command workers that are alive according to gossip.
     alive: BTreeSet<String>,
 }
 
@@ -49,7 +49,7 @@ impl Ages {
         now.0.saturating_sub(self.queues.could_run_since(queue, added).0)
     }
 
-    /// The time at which a worker was last heard: now, if one of its claims waits here or gossip
+    /// The time at which a worker was last heard from: now, if one of its claims waits here or gossip
     /// knows that it is alive.
     pub fn seen_at(&self, worker: &WorkerView, now: WallMs) -> WallMs {
         if self.alive.contains(worker.id.as_str()) && !worker.is_down {

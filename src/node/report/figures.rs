@@ -28,7 +28,7 @@ pub struct Figures {
     /// The number of changes of leader that the node saw since it started, by their cause
     /// ([`LeaderChange::cause`](crate::node::LeaderChange::cause)).
     pub leader_changes: BTreeMap<&'static str, u64>,
-    /// The number of other voters that answer this node's lifeline; `None` while the lifeline is
+    /// The number of other voters that respond to this node's lifeline (the failure detector); `None` while the lifeline is
     /// off.
     pub lifelines: Option<usize>,
     /// The difference between this node's wall clock and the voters' clocks.
@@ -37,13 +37,13 @@ pub struct Figures {
     pub disk_free_bytes: Option<u64>,
     /// The memory that this node uses; `None` if the node doesn't check it.
     pub memory: Option<MemoryUse>,
-    /// The syncs and the bytes written by this node's log.
+    /// The fsyncs and the bytes written by this node's log.
     pub log: raft::log::LogFigures,
     /// How long adds took from their arrival at this node, while it led, to their outcome.
     pub adds: Timings,
     /// What happened to the jobs since the node started.
     pub jobs: JobFigures,
-    /// The processor time that the process has used.
+    /// The CPU time that the process has used.
     pub processor: Duration,
     /// The counters for this node's events.
     pub events: EventFigures,
@@ -75,7 +75,7 @@ impl Figures {
     }
 }
 
-/// The processor time of all threads of this process, in user mode and in the kernel.
+/// The CPU time of all threads of this process, in user mode and in the kernel.
 fn processor_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     let part = |part: i64| u64::try_from(part).unwrap_or_default();

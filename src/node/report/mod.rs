@@ -1,5 +1,5 @@
-//! What is the case, and what is wrong: everything that this node tells people and monitoring about itself. Nothing here
-//! changes anything.
+//! Status, metrics and problems: everything that this node reports about itself to people and to monitoring. This module
+//! is read-only.
 
 mod ages;
 mod contact;

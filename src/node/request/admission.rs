@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use crate::{node::basics::Reason, queue::Command};
 
-/// The pause that a client is told to make when a lane is full, ms: about the time in which a full
+/// How long a client should wait when a lane is full, ms: about the time in which a full
 /// lane drains.
 pub(crate) const RETRY_AFTER_MS: u64 = 500;
 
@@ -108,7 +108,7 @@ impl Lane {
     }
 }
 
-/// The number of requests in progress on a node, each counted from its arrival to its answer.
+/// The number of requests in progress on a node, each counted from its arrival to its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct UnderWayNow {
     /// The commands of each lane.
@@ -130,7 +130,7 @@ pub struct LaneLoad {
     pub bytes: usize,
 }
 
-/// Counts the requests in progress, from their arrival to their answer, and refuses those beyond the
+/// Counts the requests in progress, from their arrival to their response, and refuses those beyond the
 /// limits.
 #[derive(Debug)]
 pub(crate) struct Admission {

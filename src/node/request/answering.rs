@@ -1,4 +1,4 @@
-//! Answers the callers of an applied entry. Workers get the payloads of their jobs, which may be on the disk or damaged.
+//! Responds to the callers of an applied entry. Workers get the payloads of their jobs, which may be on the disk or damaged.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,14 +17,14 @@ use crate::{
     queue::{Answer, Claimed, Command, Fail, Holding, Outcome, PayloadBytes, Release, Retry, Rev},
 };
 
-/// How long a job waits while a voter that may have its payload doesn't answer, ms.
+/// How long a job waits while a voter that may have its payload doesn't respond, ms.
 const UNKNOWN_DELAY_MS: u64 = 60_000;
 /// How long it may take to take jobs without a payload back.
 const TAKE_BACK_PATIENCE: Duration = Duration::from_secs(5);
 /// The error of a job whose payload is lost.
 const LOST: &str = "the payload is damaged on every server: give the job a new one with `queue change --payload`, and retry it";
 
-/// Answers callers, while this node leads.
+/// Responds to callers, while this node leads.
 #[derive(Debug, Clone)]
 pub(super) struct Answering {
     pub(super) payloads: Arc<Payloads>,
@@ -74,7 +74,7 @@ impl Answering {
     ) -> Result<(), Setback> {
         let Ok(Answer::Claimed(jobs)) = &mut outcome.result else { return Ok(()) };
         let mut ends = Vec::new();
-        // Without these, more jobs would fit into the answer, whose payloads weren't read.
+        // Without these, more jobs would fit into the response, whose payloads weren't read.
         let excess = jobs.split_off(fitting(jobs));
         let mut take = |job: &Claimed, is_excess: bool| {
             let Claimed::Granted(grant) = job else { return is_excess };

@@ -1,6 +1,6 @@
 //! Detects when clients add jobs faster than the cluster can take them. A burst, or the adds that waited for a
 //! leader, is gone after a few log entries. A backlog that remains after many entries means constant overload:
-//! longer waiting helps no client then, so all but a few adds are refused and told when to retry. Without this, a
+//! longer waiting helps no client then, so all but a few adds are refused with a time to retry. Without this, a
 //! client that adds one job while 400 callers add hundreds at a time waits 3.5 s instead of 0.15 s.
 
 use std::time::Duration;
@@ -24,7 +24,7 @@ const ADDS_MAX: usize = 500;
 /// A request with at most this many jobs counts as small.
 const FEW: usize = 10;
 
-/// The adds that wait for a place in a log entry.
+/// The adds that wait for a slot in a log entry.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     steps: usize,

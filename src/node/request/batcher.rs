@@ -25,12 +25,12 @@ use super::{
 };
 use crate::{node::peers::Setback, queue::Outcome};
 
-/// Work that waits for a place in a batch.
+/// Work that waits for a slot in a batch.
 #[derive(Debug)]
 pub(super) struct Submission {
     /// The commands to execute.
     pub(crate) work: Work,
-    /// The time when the work was put in line.
+    /// The time when the work was queued.
     pub(crate) arrived: Instant,
     /// After this time the work must not be proposed.
     pub(crate) deadline: Instant,
@@ -39,13 +39,13 @@ pub(super) struct Submission {
 }
 
 impl Submission {
-    /// Sends the answer to the caller, which may be gone.
+    /// Sends the response to the caller, which may be gone.
     pub(crate) fn answer(self, attempt: Attempt) {
         let _ = self.reply.send(attempt);
     }
 }
 
-/// Gives every submission of a batch the same answer.
+/// Gives every submission of a batch the same response.
 pub(super) fn answer_all(batch: Vec<Submission>, setback: Setback) {
     for submission in batch {
         submission.answer(Err(setback));
@@ -156,7 +156,7 @@ impl Batcher {
         self.enqueue(work, deadline).outcome().await
     }
 
-    /// Puts work in line. Work that is enqueued earlier is sent earlier.
+    /// Queues work. Work that is enqueued earlier is sent earlier.
     pub(super) fn enqueue(&self, work: Work, deadline: Instant) -> Pending<'_> {
         let (reply, answer) = oneshot::channel();
         let was_taken = Arc::new(AtomicBool::new(false));
@@ -209,7 +209,7 @@ impl Batcher {
     }
 }
 
-/// Work that waits in line or was sent.
+/// Work that is queued or was sent.
 #[derive(Debug)]
 pub(crate) struct Pending<'a> {
     batcher: &'a Batcher,

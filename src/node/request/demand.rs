@@ -1,4 +1,4 @@
-//! What a command demands of the disk and the memory of every voter.
+//! How much disk space and memory a command needs on every voter.
 
 use super::work::Work;
 use crate::{
@@ -49,7 +49,7 @@ fn action_refused_from(action: &Action) -> Step {
     let of_change = |change| if added_bytes(change) > 0 { Step::Short } else { Step::Tight };
     match action {
         Action::SetSchedule(_) | Action::RunSchedule { .. } => Step::Short,
-        // A token for `add` may create queues through the SQS door.
+        // A token for `add` may create queues through the SQS API.
         Action::ConfigureQueue(it) if it.only_if == Some(Existence::IsNew) => Step::Short,
         Action::ChangeJob(one) => of_change(&one.change),
         Action::OnJobs(on) => match &on.action {

@@ -13,7 +13,7 @@ use crate::node::{
 
 /// How many calls may be in flight. Meanwhile the next call fills. Two were as fast.
 const CALLS_IN_FLIGHT: usize = 8;
-/// Extra time for a call beyond the deadlines of its commands: the time that the answer needs to
+/// Extra time for a call beyond the deadlines of its commands: the time that the response needs to
 /// travel back.
 const WAY_BACK: Duration = Duration::from_millis(50);
 
@@ -22,7 +22,7 @@ pub(crate) async fn run(batcher: Arc<Batcher>, routing: Arc<Routing>) {
     batcher.run(CALLS_IN_FLIGHT, |batch| forward(Arc::clone(&routing), batch)).await;
 }
 
-/// Sends one batch to the leader and answers its submissions.
+/// Sends one batch to the leader and responds to its submissions.
 async fn forward(routing: Arc<Routing>, batch: Vec<Submission>) {
     let route = routing.route();
     let now = Instant::now();
@@ -42,7 +42,7 @@ async fn forward(routing: Arc<Routing>, batch: Vec<Submission>) {
             }
         }
         Ok(Response::Declined) => answer_all(batch, Setback::NotProposed),
-        // An answer to another question is a bug of the leader, so it is unknown whether the leader
+        // A response of the wrong kind is a bug of the leader, so it is unknown whether the leader
         // applied the batch.
         Ok(_) => answer_all(batch, Setback::Unknown),
         Err(setback) => answer_all(batch, setback),

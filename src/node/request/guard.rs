@@ -100,7 +100,7 @@ impl Guard {
         Ok(work)
     }
 
-    /// Work waits while the leader may still make room, or hand over to a voter with more.
+    /// Work waits while the leader may still free some space, or hand over to a voter with more space.
     fn refusal(&self) -> Setback {
         let since = *self.short_since.lock().expect(UNPOISONED).get_or_insert_with(Instant::now);
         if since.elapsed() < MAKING_ROOM || self.health.may_hand_over_for_disk() {

@@ -2,9 +2,9 @@
 //! the request's deadline.
 //!
 //! ```text
-//!   submit ─▶ Admission ─▶ Requests ── this node leads ──▶ Guard ─▶ Batcher ─▶ Proposer ── one entry ──▶ raft
-//!                             └────── another leads ─────▶ Batcher ─▶ forwarder ── one call ──▶ the leader
-//!   read ───▶ Reads (ReadIndex)  ───────▶ an index of the leader ─▶ this node's state
+//!   submit ─▶ Admission ─▶ RequestExecutor ── this node leads ─▶ ResourceGuard ─▶ Batcher ─▶ Proposer ── one entry ─▶ raft
+//!                                └─────────── another leads ───▶ Batcher ─▶ forwarder ── one call ─▶ the leader
+//!   read ───▶ LinearizableReads (ReadIndex) ───▶ an index of the leader ─▶ this node's state
 //! ```
 
 mod admission;

@@ -19,13 +19,13 @@ use crate::node::{
 
 /// How many entries may be in flight. Meanwhile the next entry fills. Two keep the log's fsync and the network
 /// busy at once, and still let entries grow under load. With four, an entry carried 21 requests instead of 38,
-/// and a job cost 10 to 15 % more processor time. With one, throughput is no better, and the second of two
+/// and a job cost 10 to 15 % more CPU time. With one, throughput is no better, and the second of two
 /// requests waits for a whole fsync. A pause between entries makes them larger, but nothing faster.
 const ENTRIES_IN_FLIGHT: usize = 2;
 /// How long an entry may still get its outcome after this node lost the leadership. The next leader usually
 /// commits the entries that were in flight.
 const AFTER_OFFICE: Duration = Duration::from_millis(100);
-/// How long an entry keeps its place in flight after the deadline of its last caller.
+/// How long an entry keeps its in-flight slot after the deadline of its last caller.
 const AFTER_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Proposes batches while this node leads.
@@ -59,7 +59,7 @@ impl Proposer {
         batcher.run(ENTRIES_IN_FLIGHT, propose).await;
     }
 
-    /// Proposes one batch as one entry, and answers its submissions.
+    /// Proposes one batch as one entry, and responds to its submissions.
     async fn propose(&self, batch: Vec<Submission>) {
         let route = self.routing.route();
         let stamp = match route {

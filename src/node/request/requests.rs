@@ -175,7 +175,7 @@ impl Requests {
         self.forwarded.submit(work, deadline).await
     }
 
-    /// Puts commands in line that another node forwarded. Fails if this node doesn't lead.
+    /// Queues commands that another node forwarded. Fails if this node doesn't lead.
     pub(crate) fn take_in(
         &self,
         submitted: Submitted,
@@ -199,7 +199,7 @@ impl Requests {
         self.guard.check_memory(work).map_err(Unavailable::NotApplied)
     }
 
-    /// The error for work whose deadline has passed. It may have waited for room on a disk.
+    /// The error for work whose deadline has passed. It may have waited for space on a disk.
     pub(crate) fn give_up_on(&self, work: &Work, tries: Tries) -> Unavailable {
         match self.give_up(tries) {
             Unavailable::NotApplied(Reason::NoLeader)

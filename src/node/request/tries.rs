@@ -1,4 +1,4 @@
-//! Remembers a request's attempts, and sets the pauses between them.
+//! The retry state of a request, and the backoff between its attempts.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ impl Tries {
     }
 }
 
-/// The pause after a failed attempt. Ends early when the leader changes.
+/// The backoff after a failed attempt. Ends early when the leader changes.
 #[derive(Debug)]
 pub(crate) struct Pace {
     next: Duration,

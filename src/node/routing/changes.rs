@@ -30,7 +30,7 @@ const SETTLED_MAX: usize = 64;
 const ASK_PATIENCE: Duration = Duration::from_millis(300);
 const ASK_TRIES: usize = 5;
 const ASK_PAUSE: Duration = Duration::from_millis(50);
-/// How long a former leader has to answer a ping.
+/// How long a former leader has to respond to a ping.
 const PING_PATIENCE: Duration = Duration::from_millis(300);
 /// A connection that fails within this time was refused, because nothing listens there any more.
 const REFUSED_WITHIN: Duration = Duration::from_millis(100);

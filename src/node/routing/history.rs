@@ -50,7 +50,7 @@ pub(super) struct History {
 pub(super) struct Seen<'a> {
     pub(super) term: u64,
     pub(super) leader: &'a Peer,
-    /// How long ago the former leader was last heard, ms, if that is known.
+    /// How long ago the former leader was last heard from, ms, if that is known.
     pub(super) silent_ms: Option<u64>,
     pub(super) now_ms: u64,
     pub(super) wall_ms: u64,

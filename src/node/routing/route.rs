@@ -1,6 +1,6 @@
 //! Decides which node executes requests: this node, another node, or none yet.
 //!
-//! A node that Raft elects doesn't accept requests at once, but only when it has taken office (`leader/office.rs`).
+//! A node that Raft elects doesn't accept requests at once, but only when it has started its term (`leader/office.rs`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,7 +39,8 @@ pub(crate) struct LeaderView {
     pub(crate) leader: Option<Peer>,
     /// Whether this node leads and may stamp entries.
     pub(crate) is_in_office: bool,
-    /// Whether this node isn't a voter and has heard no leader for [`MISSING_MAX`]: it was removed from the cluster.
+    /// Whether this node isn't a voter and has had no contact with a leader for [`MISSING_MAX`]: it was removed from the
+    /// cluster.
     pub(crate) is_outside: bool,
 }
 
@@ -63,8 +64,8 @@ pub(crate) enum Route {
 }
 
 impl LeaderView {
-    /// The view after a new status of Raft. A leader stays in office for its whole term: while no quorum acknowledges
-    /// it for a moment, it isn't named as the leader, but it continues in office when it is named again.
+    /// The view after a new status of Raft. A leader stays the leader for its whole term: while no quorum acknowledges
+    /// it for a moment, it isn't named as the leader, but it continues its term when it is named again.
     fn followed_by(&self, status: &raft::Status) -> Self {
         let leads_on = self.leads(status.term) && status.role == Role::Leader;
         Self {
@@ -178,7 +179,7 @@ impl Routing {
             NoAnswer::Unreachable => Setback::NotProposed,
             NoAnswer::Lost => Setback::Unknown,
             NoAnswer::Unreadable(reason) => {
-                tracing::warn!(leader = leader.label, %reason, "the leader's answer is unreadable");
+                tracing::warn!(leader = leader.label, %reason, "the leader's response is unreadable");
                 Setback::Unknown
             }
         })
@@ -282,7 +283,7 @@ mod tests {
 
     fn in_office(term: u64) -> LeaderView {
         let view = LeaderView::default().followed_by(&status(term, Role::Leader, Some(1)));
-        assert_eq!(view.route(), Route::Nowhere, "it has yet to take office");
+        assert_eq!(view.route(), Route::Nowhere, "its term has not started yet");
         LeaderView { is_in_office: true, ..view }
     }
 
@@ -291,7 +292,7 @@ mod tests {
         let before = in_office(3);
         let silent = before.followed_by(&status(3, Role::Leader, None));
         assert_eq!(silent.route(), Route::Nowhere);
-        assert!(silent.leads(3), "it takes office once a term");
+        assert!(silent.leads(3), "a term starts only once");
         assert_eq!(silent.followed_by(&status(3, Role::Leader, Some(1))), before);
     }
 

@@ -22,7 +22,7 @@ const JUMP_MS: u64 = 250;
 const AGREE_MS: u64 = 1_000;
 /// How often to follow the wall clock.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long the other voters may take to answer.
+/// How long the other voters may take to respond.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Determines the current time.
@@ -93,7 +93,7 @@ impl Present {
 }
 
 /// The current time after the wall clock jumped. `others` is how far the clock of each other voter is ahead of this
-/// node's clock, ms; `None` for a voter that didn't answer.
+/// node's clock, ms; `None` for a voter that didn't respond.
 fn judged(wall: u64, expected: Option<u64>, others: &[Option<i64>]) -> Option<u64> {
     if others.is_empty() {
         return Some(wall);
@@ -120,7 +120,7 @@ mod tests {
         assert_eq!(judged(wall, before, &[Some(-HOUR), None]), before, "one witness is enough");
         assert_eq!(judged(wall, before, &[Some(5), Some(-5)]), Some(wall), "all were set");
         assert_eq!(judged(wall, before, &[Some(5), Some(-HOUR)]), before, "not all yet");
-        assert_eq!(judged(wall, before, &[None, None]), before, "nobody is heard");
+        assert_eq!(judged(wall, before, &[None, None]), before, "no voter responds");
         assert_eq!(judged(wall, before, &[]), Some(wall), "there is no other");
     }
 

@@ -173,7 +173,7 @@ impl ArchiveReads {
         let permit = permit.await.map_err(is_late)?;
         let archive = Arc::clone(&self.archive);
         let asked = spawn_blocking(move || {
-            // The permit is released only when the disk has answered, even if the caller no longer
+            // The permit is released only when the disk has responded, even if the caller no longer
             // waits.
             let _permit = permit;
             ask(&*archive)

@@ -39,7 +39,7 @@ const TRAILER_BYTES: usize = size_of::<u64>() + size_of::<u32>() + END.len();
 /// that a slow client costs, besides the frozen state.
 const PIECE_BYTES: usize = 256 << 10;
 const PIECES_MAX: usize = 4;
-/// The pause that a client is told to make while another backup runs, ms.
+/// How long a client should wait while another backup runs, ms.
 const RETRY_AFTER_MS: u64 = 5_000;
 
 /// A running backup. Dropping it ends the backup.
@@ -96,7 +96,7 @@ impl Default for Backups {
 }
 
 impl Backups {
-    /// Takes the only place, which [`Backup::of`] gives up when the copy is complete.
+    /// Takes the only slot, which [`Backup::of`] gives up when the copy is complete.
     pub(crate) fn enter(&self) -> Result<OwnedSemaphorePermit, Reason> {
         let place = Arc::clone(&self.0).try_acquire_owned();
         place.map_err(|_| Reason::Overloaded { retry_after_ms: RETRY_AFTER_MS })

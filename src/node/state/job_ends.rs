@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use crate::{node::basics::Reason, queue::JobId};
 
-/// The pause that a client is told to make when too many calls wait, ms.
+/// How long a client should wait when too many calls wait, ms.
 const RETRY_AFTER_MS: u64 = 1_000;
 
 /// The waiting calls, by job.
@@ -61,7 +61,7 @@ impl JobEnds {
     }
 }
 
-/// A waiting call. Dropping it frees its place.
+/// A waiting call. Dropping it frees its slot.
 #[derive(Debug)]
 pub(crate) struct Watch {
     ends: Arc<JobEnds>,

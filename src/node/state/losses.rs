@@ -1,4 +1,4 @@
-//! Tells workers that wait for it which jobs they lose, from the entries that this replica applies.
+//! Notifies waiting workers of the leases that they lose, based on the entries that this replica applies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,7 @@ pub(crate) const WORKER_GONE: &str =
     "the connection of its worker ended: the worker's process, container or machine is gone";
 /// The most lost jobs that one call reports. The worker's next heartbeat reports the others.
 const LOST_MAX: usize = 1_000;
-/// How long a client is told to wait when all places are taken, ms.
+/// How long a client should wait when all slots are taken, ms.
 const RETRY_AFTER_MS: u64 = 1_000;
 
 /// The calls that wait, by worker.
@@ -46,7 +46,7 @@ struct Calls {
 #[derive(Debug, Default)]
 struct Waiting {
     lost: Vec<Beaten>,
-    /// Wakes the call when it should be answered.
+    /// Wakes the call when it should return.
     is_due: Arc<Notify>,
 }
 
@@ -82,7 +82,7 @@ impl Losses {
         Some(orders)
     }
 
-    /// Tells the waiting calls about an entry that was applied just now.
+    /// Notifies the waiting calls of an entry that was applied just now.
     pub(crate) fn tell(&self, orders: &Orders, transitions: &[Transition]) {
         let mut calls = self.lock();
         for transition in transitions {
@@ -110,12 +110,12 @@ impl Losses {
         }
     }
 
-    /// Answers every waiting call, because this replica took over a snapshot and doesn't know what led to it.
+    /// Ends every waiting call, because this replica took over a snapshot and doesn't know what led to it.
     pub(crate) fn answer_all(&self) {
         self.lock().waiting.values().for_each(|waiting| waiting.is_due.notify_one());
     }
 
-    /// Answers the waiting calls of this worker.
+    /// Ends the waiting calls of this worker.
     pub(crate) fn answer(&self, worker: &WorkerId) {
         self.lock().of(worker).for_each(|waiting| waiting.is_due.notify_one());
     }
@@ -128,7 +128,7 @@ impl Losses {
         workers.len()
     }
 
-    /// Takes one of `places` places for a call of this worker.
+    /// Takes one of `places` slots for a call of this worker.
     pub(crate) fn enter(
         self: &Arc<Self>,
         worker: &WorkerId,
@@ -159,7 +159,7 @@ impl Calls {
     }
 }
 
-/// One call's place, given up when dropped.
+/// One waiting call. Dropping it frees its slot.
 #[derive(Debug)]
 pub(crate) struct LosingWorker {
     losses: Arc<Losses>,
@@ -172,7 +172,7 @@ impl LosingWorker {
         &self.key.0
     }
 
-    /// Waits until there is something to answer.
+    /// Waits until there is something to report.
     pub(crate) async fn is_due(&self) {
         self.is_due.notified().await;
     }

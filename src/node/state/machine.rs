@@ -55,7 +55,7 @@ impl Machine {
         &self.statistics
     }
 
-    /// The queue. Empty while this node reads a snapshot, so answers to clients come from [`Machine::whole`].
+    /// The queue. Empty while this node reads a snapshot, so responses to clients come from [`Machine::whole`].
     pub(crate) fn state(&self) -> &State {
         &self.state
     }

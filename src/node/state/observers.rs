@@ -40,7 +40,7 @@ pub(crate) trait Listeners: fmt::Debug + Send + Sync {
     fn on_snapshot(&self, at: WallMs, rev: Rev);
 }
 
-/// The room that a state takes on the disk.
+/// The space that a state takes on the disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Footprint {
     /// The most that its next snapshot takes, bytes.
@@ -102,7 +102,7 @@ impl Observers {
         }
     }
 
-    /// The room that the state takes on the disk.
+    /// The space that the state takes on the disk.
     pub(crate) fn footprint(&self) -> Footprint {
         let [snapshot_bytes, payload_bytes] =
             self.footprint.each_ref().map(|bytes| bytes.load(Ordering::Relaxed));

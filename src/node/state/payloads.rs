@@ -5,7 +5,7 @@
 //!  apply ──▶ recent payloads, in memory ──▶ payloads/<number>.payloads
 //!                    │                          │
 //!                    └──── claims, reads ───────┤
-//!  this node's snapshot lists the files and the places of the payloads in them
+//!  this node's snapshot lists the files and the offsets of the payloads in them
 //! ```
 //! When a snapshot is written, files that the state needs no longer are deleted, and payloads in files that are mostly outdated are
 //! copied to new files (`settle.rs`). A payload that can't be read is noted (`damage.rs`) until another voter has sent its copy.
@@ -113,7 +113,7 @@ impl PayloadStore {
     }
 
     /// Whether so many payloads wait for the disk that the next entry should wait. Tries to write them, because the disk may have
-    /// lacked room before.
+    /// lacked space before.
     pub(crate) fn is_busy(self: &Arc<Self>) -> bool {
         let is_busy = || self.recent().waiting_bytes() > self.folder.waiting_bytes_max();
         is_busy() && {
@@ -128,7 +128,7 @@ impl PayloadStore {
         }
         let store = Arc::clone(self);
         let write = move || {
-            // The folder knows of a disk that has failed. Without room the payloads go on waiting, and the log still has them.
+            // The folder knows of a disk that has failed. Without space the payloads go on waiting, and the log still has them.
             drop(store.write_waiting());
             store.is_writing.store(false, Ordering::Relaxed);
         };

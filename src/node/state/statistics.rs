@@ -22,7 +22,7 @@ use crate::{
 pub const STATISTICS_LOG_VERSION: u32 = 5;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
-/// The series of rates: the length of a stretch in ms, and how many stretches are kept.
+/// The series of rates: the length of a bucket in ms, and how many buckets are kept.
 const RATES: [(u64, usize); 3] = [(5_000, 120), (MINUTE_MS, 60), (5 * MINUTE_MS, 288)];
 /// The series of usage, like [`RATES`].
 const USAGE: [(u64, usize); 2] = [(HOUR_MS, 48), (24 * HOUR_MS, 400)];
@@ -63,7 +63,7 @@ pub struct Coverage {
     pub gaps: Vec<(WallMs, WallMs)>,
 }
 
-/// The rates and the usage. A clone shares all stretches.
+/// The rates and the usage. A clone shares all buckets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Statistics {
     coverage: Coverage,
@@ -96,7 +96,7 @@ impl Statistics {
         &self.coverage
     }
 
-    /// The rates by queue that reach back farthest with steps of `step_ms`; `None` if no stretches make up such steps.
+    /// The rates by queue that reach back farthest with steps of `step_ms`; `None` if no buckets make up such steps.
     pub fn rates(&self, step_ms: u64) -> Option<&Series<Rates>> {
         self.rates.iter().rfind(|series| step_ms.is_multiple_of(series.step_ms()))
     }
@@ -163,7 +163,7 @@ impl Statistics {
         self.parts().map(|part| 4 + codec::encode_bare(&part).len() as u64).sum()
     }
 
-    /// Takes a part from a snapshot. Ignores stretches of a length that this build doesn't keep.
+    /// Takes a part from a snapshot. Ignores buckets of a length that this build doesn't keep.
     pub(super) fn restore(&mut self, part: Part) {
         match part {
             Part::Coverage(coverage) => self.coverage = coverage,

@@ -110,7 +110,7 @@ impl Tallies {
             return Vec::new();
         }
         let counts = at >= self.started;
-        // Claims are answered in the order of their transitions.
+        // The replies to claims are in the order of their transitions.
         let mut grants = outcomes.iter().flat_map(grants);
         let mut inner = self.lock();
         let note = |transition: &Transition| {
@@ -139,7 +139,7 @@ impl Tallies {
         self.lock().ready.clear();
     }
 
-    /// The figures so far.
+    /// The metrics so far.
     pub(crate) fn figures(&self) -> JobFigures {
         let inner = self.lock();
         JobFigures {

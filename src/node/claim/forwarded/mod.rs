@@ -4,30 +4,30 @@
 //! ```text
 //!  the follower ([`SentClaims`])                the leader ([`ReceivedClaims`])
 //!      │  Claim { ticket }                          │
-//!      │───────────────────────────────────────────▶│ puts the claim in line
+//!      │───────────────────────────────────────────▶│ adds the claim to the wait list
 //!      │◀────────────────────────────────── Waiting │
 //!      │  Ping, four times a second                 │
 //!      │───────────────────────────────────────────▶│
 //!      │◀───────────────────────────────────── Pong │ … a job becomes ready …
 //!      │◀────────────────────────── Settle { ticket, outcome }
-//!      │ Settled { is_wanted: false } ─────────────▶│ gives the grant back
+//!      │ Settled { is_wanted: false } ─────────────▶│ releases the job
 //! ```
 //!
 //! **The follower** gives each claim a ticket: a number that names the claim between the two nodes, and that this
-//! process never uses again. The leader answers at once, with a job or with `Waiting`. The follower then keeps the
+//! process never uses again. The leader responds at once, with a job or with `Waiting`. The follower then keeps the
 //! ticket and waits for a `Settle` with it. No request stays open meanwhile, so long polls never stand in the way of
 //! anything else between two nodes. When the client goes away the follower sends `Forget`. When another node leads, or
-//! the leader does not answer a `Ping`, the follower drops its tickets and sends the claims again, with new ones.
+//! the leader does not respond to a `Ping`, the follower drops its tickets and sends the claims again, with new ones.
 //!
-//! **The leader** puts the claim in line, like the claims of its own clients. When the claim has an outcome, the leader
-//! sends it in a `Settle`, and tries that for up to two seconds. The job is given back if the follower can't be reached
-//! or doesn't want it.
+//! **The leader** adds the claim to its wait list, like the claims of its own clients. When the claim has an outcome, the
+//! leader sends it in a `Settle`, and tries that for up to two seconds. The job is released if the follower can't be
+//! reached or doesn't want it.
 //!
 //! Three rules keep a job from being granted to nobody:
-//! - A claim that is sent again replaces its earlier copy, because two copies in line would take two jobs.
-//! - The leader grants nothing to a follower that has been silent for 1.5 s. It answers the follower's next `Ping` with
+//! - A claim that is sent again replaces its earlier copy, because two waiting copies would take two jobs.
+//! - The leader grants nothing to a follower that has been silent for 1.5 s. It responds to the follower's next `Ping` with
 //!   `Declined`, and the follower sends its claims again.
-//! - An outcome that was sent and not answered counts as taken. A lease that nobody holds then runs out by itself.
+//! - An outcome that was sent and not acknowledged counts as taken. A lease that nobody holds then runs out by itself.
 
 mod received;
 mod sent;

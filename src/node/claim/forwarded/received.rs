@@ -65,7 +65,7 @@ impl ReceivedClaims {
         Self { lifecycle, peers, requests, workers, at_leader, register }
     }
 
-    /// Claims for another node. If the claim has to wait, that is answered at once, and the outcome is sent later.
+    /// Claims for another node. If the claim has to wait, this node says so at once, and the outcome is sent later.
     pub(crate) async fn on_claim(
         self: &Arc<Self>,
         from: PeerId,
@@ -180,7 +180,7 @@ struct Known {
     tickets: BTreeMap<Identity, u64>,
     /// The time at which each peer last sent a claim or asked whether this node is there.
     heard: BTreeMap<PeerId, Instant>,
-    /// Peers that must still be told that some of their claims were given up.
+    /// Peers that must still be notified that some of their claims were given up.
     given_up: BTreeSet<PeerId>,
 }
 
@@ -213,7 +213,7 @@ impl Known {
 
 impl Register {
     /// Notes a claim from a peer. If the peer sent the same claim before, under a ticket that it has given up
-    /// since, the earlier claim is cancelled: two claims in line would take two jobs, and nobody would take the
+    /// since, the earlier claim is cancelled: two waiting claims would take two jobs, and nobody would take the
     /// second job.
     fn receive(self: &Arc<Self>, from: PeerId, ticket: u64, claim: &Claim) -> ReceivedClaim {
         let identity = (from, claim.worker.clone(), claim.request_id.clone());
@@ -250,7 +250,7 @@ impl Register {
         is_silent
     }
 
-    /// Grants nothing to the claims of a peer until the peer is heard again.
+    /// Grants nothing to the claims of a peer until the peer makes contact again.
     fn give_up(&self, peer: PeerId) {
         let mut known = self.lock();
         known.heard.remove(&peer);
@@ -312,7 +312,7 @@ impl ReceivedClaims {
         its.for_each(|(from, ticket)| known.forget(*from, *ticket));
     }
 
-    /// Grants nothing to the claims of a peer until the peer is heard again.
+    /// Grants nothing to the claims of a peer until the peer makes contact again.
     pub(crate) fn give_up(&self, peer: PeerId) {
         self.register.give_up(peer);
     }
@@ -352,7 +352,7 @@ mod tests {
         let _another = register.receive(2, 8, &claim("w", "q"));
         assert!(!register.maybe_give_up(2));
         assert!(!register.hear(2), "the claim before is given up all the same");
-        assert!(register.hear(2), "it is told once");
+        assert!(register.hear(2), "it is notified once");
         register.give_up(1);
         assert!(register.maybe_give_up(1));
         assert!(!register.hear(1));

@@ -32,7 +32,7 @@ use crate::{
 const SETTLE_PATIENCE: Duration = Duration::from_secs(2);
 /// How long a request that tells the leader to forget a claim may take.
 const FORGET_PATIENCE: Duration = Duration::from_secs(1);
-/// How often to ask a leader with waiting claims whether it is there, and how long it may take to answer. Raft may
+/// How often to ask a leader with waiting claims whether it is there, and how long it may take to respond. Raft may
 /// keep naming a leader that is gone while no other leader can be elected.
 pub(super) const PING_EVERY: Duration = Duration::from_millis(250);
 pub(super) const PING_PATIENCE: Duration = Duration::from_secs(1);
@@ -56,8 +56,8 @@ impl SentClaims {
         Self { lifecycle: shared.lifecycle.clone(), routing, tickets }
     }
 
-    /// Claims at the leader, where the claim waits while there is no job for it. If the caller goes away, the
-    /// claim's place at the leader is given up.
+    /// Claims at the leader, where the claim waits while there is no job for it. If the caller goes away, the claim is
+    /// cancelled at the leader.
     pub(in crate::node::claim) async fn claim(
         &self,
         route: &Route,
@@ -126,7 +126,7 @@ impl SentClaims {
         Response::Settled { is_wanted: self.tickets.settle(ticket, outcome) }
     }
 
-    /// Withdraws a claim from the leader, which gives back any job that it grants to nobody.
+    /// Withdraws a claim from the leader, which releases any job that it grants to nobody.
     fn call_off(&self, route: &Route, mut settled: Settled) -> Result<Outcome, Setback> {
         if let Some(outcome) = settled.close() {
             return outcome;
@@ -134,8 +134,8 @@ impl SentClaims {
         let (routing, route) = (Arc::clone(&self.routing), route.clone());
         let forget = Request::Forget(Withdrawal { ticket: settled.ticket });
         self.lifecycle.spawn(async move {
-            // If this request is lost, the claim stays in line until its wait is over. A job that it is granted
-            // isn't wanted here, and so is given back.
+            // If this request is lost, the claim stays in the wait list until its wait is over. A job that it is granted
+            // isn't wanted here, and so is released.
             let _ = routing.ask(&route, &forget, FORGET_PATIENCE).await;
         });
         Err(Setback::NotProposed)

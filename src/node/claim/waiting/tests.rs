@@ -11,7 +11,7 @@ fn ready(queue_name: &str, kind: &str) -> Ready {
     Ready { queue, work_type, needs: Arc::default(), is_private: false }
 }
 
-/// Puts a claim in line for these queues and types; empty: any.
+/// Adds a waiting claim for these queues and types; empty: any.
 fn in_line(line: &Arc<WaitingClaims>, queues: &[&str], kinds: &[&str]) -> PlaceInLine {
     let claim = Claim {
         queues: queues.iter().copied().map(queue).collect(),
@@ -205,7 +205,7 @@ async fn a_queue_that_opens_wakes_all_who_take_its_jobs() {
     assert_eq!(waiting.count(), others.len());
 }
 
-/// Puts a claim for any job in line, of this rank, for a worker with this many cores.
+/// Adds a waiting claim for any job, of this rank, for a worker with this many cores.
 fn able(line: &Arc<WaitingClaims>, worker: &str, cores: u64, rank: u8) -> PlaceInLine {
     let capacity = [("cores".into(), Has::Amount(cores))].into();
     let with = ClaimWith { claim: samples::claim(worker, "r"), capacity };

@@ -261,7 +261,7 @@ fn options(address: SocketAddr, directory: &Path, label: &str, bootstrap: Bootst
     }
 }
 
-/// The number of claims that stand in line at a node.
+/// The number of claims that wait at a node.
 pub(super) fn waiting_claims(node: &Handle) -> usize {
     node.node().waiting_claims.count()
 }

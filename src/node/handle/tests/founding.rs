@@ -29,7 +29,7 @@ impl Log for Failing {
 /// api 1.closed.founded
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_is_closed_although_its_first_entry_is_refused() {
-    // Without a key and an upgrade, the node's own office writes nothing, so the cluster is still new.
+    // Without a key and an upgrade, the node's own term start writes nothing, so the cluster is still new.
     let cluster = Cluster::with(1, |options| options.hold_upgrade = Arc::new(true.into())).await;
     let (handle, node) = (cluster.node(0), cluster.node(0).node());
     let errors = vec![ProposeError::Unknown, ProposeError::NotLeader { leader: None }];
@@ -37,7 +37,7 @@ async fn a_new_cluster_is_closed_although_its_first_entry_is_refused() {
     let (routing, health) = (&node.routing, &node.health);
     let office =
         Office::new(&node.shared, log, routing, health, &node.upgrade, &node.requests, true);
-    timeout(PATIENCE, office.take(handle.status().raft.term)).await.expect("it takes office");
+    timeout(PATIENCE, office.take(handle.status().raft.term)).await.expect("the term starts");
     submit(handle, add("first")).await;
     assert!(handle.is_closed(), "the cluster came up open");
     cluster.end().await;

@@ -7,8 +7,8 @@ use crate::node::{
     members::{GossipOptions, Kind, MemberState},
 };
 
-/// Lets a node gossip with only the next node as its seed, and tells its replica about no other node. The
-/// members are patient, so that nobody looks dead on a busy machine.
+/// Lets a node gossip with only the next node as its seed, and tells its replica about no other node. The members have
+/// long timeouts, so that nobody looks dead on a busy machine.
 fn by_gossip_alone(options: &mut NodeOptions) {
     let Bootstrap::Expect { seeds, .. } = &mut options.raft.bootstrap else { unreachable!() };
     let me = seeds.iter().position(|seed| *seed == options.raft.advertise).expect("among them");
@@ -46,8 +46,8 @@ async fn replicas_that_know_nobody_found_one_cluster_by_gossip() {
     cluster.end().await;
 }
 
-// Situation: an operator stops the leader of three nodes. Claim: it no longer leads when the others hear
-// that it has left, and it is still a voter.
+// Situation: an operator stops the leader of three nodes. Claim: it no longer leads when the others learn that it has
+// left, and it is still a voter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_says_goodbye_after_it_has_handed_over() {
     let mut cluster = Cluster::with(3, by_gossip_alone).await;

@@ -18,7 +18,7 @@ use crate::{
     queue::{Action, AttemptEnd, Claim, JobState, Operation, Patch, SetQueue},
 };
 
-/// Waits until this many claims stand in line at the leader.
+/// Waits until this many claims wait at the leader.
 async fn wait_for_claims(cluster: &Cluster, count: usize) {
     // The claims move on if there is an election meanwhile.
     eventually("the claims stand in line", async || {
@@ -86,7 +86,7 @@ async fn a_job_passes_by_a_dead_nodes_claims() {
     wait_for_claims(&cluster, dead.len() + 1).await;
     let peer = cluster.node(gone).status().raft.me;
     cluster.crash(gone).await;
-    // Data sent on a connection that is about to break may have arrived, and then the job isn't given back.
+    // Data sent on a connection that is about to break may have arrived, and then the job isn't released.
     eventually("the leader knows that nobody is there", async || {
         let ping = Request::Ping.encode();
         let answer = cluster.node(leader).shared().replica.call(&peer, ping, PATIENCE).await;
@@ -123,8 +123,9 @@ async fn a_returning_follower_resends_the_claims_that_were_given_up() {
     cluster.end().await;
 }
 
-// Situation: an agent's claim waits at a follower, which sends it to the leader, and again to the next leader. Claim:
-// only the follower counts it as a request of the agent, because a repeated claim is no sign that the agent lives.
+// Situation: a command worker's claim waits at a follower, which sends it to the leader, and again to the next leader.
+// Claim: only the follower counts it as a request of the command worker, because a repeated claim is no sign that the
+// command worker lives.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_node_that_a_worker_asked_has_heard_it() {
     let mut cluster = Cluster::of(3).await;
@@ -200,8 +201,8 @@ async fn a_caller_that_goes_away_gives_up_its_place() {
     cluster.end().await;
 }
 
-/// Polls a claim once, which sends it, and then drops it. Returns whether the caller has gone before the answer came.
-/// On a busy machine the answer can come during that one poll.
+/// Polls a claim once, which sends it, and then drops it. Returns whether the caller has gone before the response came.
+/// On a busy machine the response can come during that one poll.
 async fn ask_and_leave(claiming: impl Future) -> bool {
     let mut claiming = pin!(claiming);
     poll_fn(|context| Poll::Ready(claiming.as_mut().poll(context).is_pending())).await
@@ -257,7 +258,7 @@ async fn a_named_claims_grant_is_kept_for_the_clients_repeat() {
 }
 
 // Situation: the outcome of a claim's first attempt is unknown, and the next attempt finds no job. Claim: that isn't
-// the answer yet, because the first attempt may still be granted a job. A later entry of the log decides.
+// the response yet, because the first attempt may still be granted a job. A later entry of the log decides.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_an_entry_tells_a_repeated_claim_of_nothing() {
     let cluster = Cluster::of(3).await;
@@ -406,7 +407,7 @@ async fn a_node_that_leaves_serves_to_the_end() {
     }
 }
 
-/// Both places of a full queue become free before any claim takes a job. So two waiting claims must get a job each.
+/// Both slots of a full queue become free before any claim takes a job. So two waiting claims must get a job each.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_free_place_of_a_limited_queue_wakes_one_claim() {
     let cluster = Cluster::of(1).await;

@@ -181,7 +181,7 @@ async fn a_damaged_payload_is_mended_from_another_voter() {
     cluster.end().await;
 }
 
-// Situation: a payload is damaged on every voter. Claim: only its job fails, a problem names it, and the same payload sent again mends
+// Situation: a payload is damaged on every voter. Claim: only its job fails, a problem names it, and the same payload sent again repairs
 // every copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_good_copy_only_that_job_suffers() {

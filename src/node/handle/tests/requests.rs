@@ -61,7 +61,7 @@ async fn a_command_too_long_for_the_log_is_refused() {
     cluster.end().await;
 }
 
-// Situation: a claim through a follower is granted more jobs than fit into one answer between nodes. Claim: the
+// Situation: a claim through a follower is granted more jobs than fit into one response between nodes. Claim: the
 // client gets the jobs that fit, and the others wait for the next claim as if they had not been granted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forwarded_claim_gets_what_one_answer_holds() {
@@ -88,7 +88,7 @@ async fn a_new_claim_is_never_told_of_lost_jobs() {
     let cluster = Cluster::of(1).await;
     let node = cluster.node(0);
     submit(node, add("a")).await;
-    // As if the node had retried while it was still giving back the job of its first try.
+    // As if the node had retried while it was still releasing the job of its first attempt.
     let token = claim_one(node, claim("w", "r"), NO_WAIT).await.token;
     let holding = samples::holding("a", token.0);
     submit(node, Command::Release(Release { holding, delay_ms: 0 })).await;
@@ -207,7 +207,7 @@ async fn overload_refuses_adds_before_proposing_and_lets_heartbeats_pass() {
         let beaten = cluster.node(0).submit(vec![heartbeat("held", token)], HOLD).await;
         assert!(beaten.is_ok(), "{beaten:?}");
     }
-    assert!(refused > 0, "300 adds at once do not fit into 2 places");
+    assert!(refused > 0, "300 adds at once do not fit into 2 slots");
     let totals = cluster.node(0).read(Consistency::Linearizable, HOLD, State::totals).await;
     assert_eq!(totals.unwrap().value.total, 301 - refused, "what was refused was not applied");
     cluster.end().await;
@@ -391,7 +391,7 @@ async fn three_nodes_share_one_thread() {
 const LIFE_BYTES: u64 = 787;
 
 // Situation: one job after the other is added, claimed and completed, without any other load. Claim: each command
-// costs one sync, and no more bytes than it did before. A rise of over 5 % must be worth a new `LIFE_BYTES`.
+// costs one fsync, and no more bytes than it did before. A rise of over 5 % must be worth a new `LIFE_BYTES`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_costs_the_log_one_sync() {
     const JOBS: u64 = 100;

@@ -52,7 +52,7 @@ async fn a_cluster_upgrades_once_nobody_holds_it_back() {
 
 // Situation: there are a delayed job and a leased job when the whole cluster stops for an hour, with the log's newest
 // version or the first. Claim: after the restart the delayed job is due, and the leased job still belongs to its
-// holder. A delay that is set as soon as the cluster answers lasts its full time.
+// holder. A delay that is set as soon as the cluster responds lasts its full time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_delay_ends_while_all_are_stopped_and_no_lease_does() {
     for is_held_back in [false, true] {

@@ -5,7 +5,7 @@ use tokio::{net::TcpListener, time::timeout};
 
 use super::{super::*, cluster::*};
 
-/// How long the caller lets the leader work before it expects an answer.
+/// How long the caller lets the leader work before it expects a response.
 const WAIT: Duration = Duration::from_secs(5);
 
 // Situation: the leader of two nodes looks for a new node, and dies. Claim: a caller that asked the other node isn't
@@ -26,7 +26,7 @@ async fn a_change_whose_leader_dies_has_an_unknown_outcome() {
     cluster.end().await;
 }
 
-// Situation: the leader of three nodes must hand over to a voter that answers nothing, and dies meanwhile. Claim:
+// Situation: the leader of three nodes must hand over to a voter that doesn't respond, and dies meanwhile. Claim:
 // the caller isn't told that nothing was done.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_whose_leader_dies_has_an_unknown_outcome() {
@@ -41,7 +41,7 @@ async fn a_transfer_whose_leader_dies_has_an_unknown_outcome() {
         let other = other.clone();
         async move { other.transfer(&to, NO_WAIT).await }
     });
-    // The leader tells the others before it hands over.
+    // The leader notifies the others before it hands over.
     let is_told = || format!("{:?}", other.node().leader_changes).contains("resigned: Some");
     eventually("the leader has begun", async || is_told()).await;
     cluster.crash(leader).await;

@@ -58,7 +58,7 @@ impl Counts {
         Self { reserve_bytes, ..Self::default() }
     }
 
-    /// The room now; `None` before the first measurement.
+    /// The current disk space; `None` before the first measurement.
     pub(super) fn room(&self) -> Option<Room> {
         let bytes = |count: &AtomicI64| count.load(Relaxed).max(0).cast_unsigned();
         let (free_bytes, own_bytes) = (bytes(&self.free_bytes), bytes(&self.own_bytes));
@@ -74,7 +74,7 @@ impl Counts {
     /// Measures the free bytes with this function, and counts on from there.
     pub(super) fn measure(&self, free_bytes: impl FnOnce() -> io::Result<u64>) -> io::Result<()> {
         let before = self.grown_bytes.load(Relaxed);
-        // A quarter of the range leaves room for sums, and no disk has more.
+        // A quarter of the range leaves headroom for sums, and no disk has more.
         let free_bytes = free_bytes()?.min(u64::MAX / 16);
         let free_bytes = free_bytes.saturating_sub(self.grown_bytes.load(Relaxed) - before);
         self.free_bytes.store(free_bytes.cast_signed(), Relaxed);
@@ -144,7 +144,7 @@ impl Disk for CountedDisk {
         if !self.lengths().contains_key(path)
             && self.disk.list(path.parent().unwrap_or(path))?.iter().any(|it| it == path)
         {
-            // An earlier process left this file. Its room is needed before the next measurement.
+            // An earlier process left this file. Its space is needed before the next measurement.
             drop(self.open(path));
         }
         self.disk.remove(path)?;

@@ -49,7 +49,7 @@ fn health() -> VoterHealth {
     VoterHealth { free_bytes: Some(1), wanted_bytes: 2, ahead_ms: Some(-4), is_aside: true }
 }
 
-/// Every answer and rejection once, except those of the other `outcomes_…` functions.
+/// Every response and rejection once, except those of the other `outcomes_…` functions.
 fn outcomes() -> Vec<Outcome> {
     let added = Added {
         id: id("j"),
@@ -100,7 +100,7 @@ fn outcomes() -> Vec<Outcome> {
     results.map(outcome).collect()
 }
 
-/// The answers and rejections that only operations return.
+/// The responses and rejections that only operations return.
 fn outcomes_of_operations() -> Vec<Outcome> {
     let answers = [
         Answer::Retried { once: Once::First, jobs: vec![id("j")] },
@@ -117,7 +117,7 @@ fn outcomes_of_operations() -> Vec<Outcome> {
     results.map(outcome).collect()
 }
 
-/// The answers that version 2 of the log added.
+/// The responses that version 2 of the log added.
 fn outcomes_since_2() -> Vec<Outcome> {
     let answers = [
         Answer::Switched(Once::First),
@@ -128,7 +128,7 @@ fn outcomes_since_2() -> Vec<Outcome> {
     answers.into_iter().map(Ok).map(outcome).collect()
 }
 
-/// The answers and rejections that versions 4 and 5 of the log added.
+/// The responses and rejections that versions 4 and 5 of the log added.
 fn outcomes_since_4() -> Vec<Outcome> {
     let (once, schedule) = (Once::First, ScheduleName::parse("nightly").unwrap());
     let answers = [
@@ -149,7 +149,7 @@ fn outcomes_since_4() -> Vec<Outcome> {
     results.map(outcome).collect()
 }
 
-/// Fails to compile when an answer or rejection is new: add it here and to one of the lists above.
+/// Fails to compile when a response or rejection is new: add it here and to one of the lists above.
 fn outcome(result: Result<Answer, Rejection>) -> Outcome {
     match &result {
         Ok(

@@ -68,7 +68,7 @@ fn hello(id: u64) -> Vec<u8> {
     [&14_u32.to_le_bytes()[..], &[HELLO], &id.to_le_bytes(), b"hello"].concat()
 }
 
-/// Dials, sends a hello, and waits for the answer. The listener hangs up on anything else, as a replica does.
+/// Dials, sends a hello, and waits for the response. The listener hangs up on anything else, as a replica does.
 async fn dial(dials: &dyn Net, listens: &dyn Net) -> io::Result<Box<dyn Connection>> {
     let listener = listens.listen(SocketAddr::from(([127, 0, 0, 1], 1))).await.unwrap();
     let serve = async {
@@ -138,7 +138,7 @@ async fn a_server_with_another_key_is_refused() {
 }
 
 // Situation: a server with the key is killed during a handshake, and runs again at once. Claim: the dialling server takes it
-// for a server without the key, and still sends it nothing in clear that is answered.
+// for a server without the key, and still sends it nothing in clear that gets a response.
 #[tokio::test]
 async fn a_server_that_hung_up_is_not_a_server_without_the_key() {
     let wire = MemoryNet::default();

@@ -160,7 +160,7 @@ fn apart(ms: u64) -> String {
     span(std::time::Duration::from_millis(ms))
 }
 
-/// Reports the archive only after a fault, not when it is turned off or still being opened.
+/// Reports the archive only after an error, not when it is turned off or still being opened.
 fn archive(seen: &Seen) -> Option<Trouble> {
     let status = &seen.archive;
     let is_fault = !status.is_available && status.detail.starts_with("the archive is off");

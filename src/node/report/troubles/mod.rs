@@ -2,10 +2,10 @@
 //! metrics only show the results of this module; they don't look for problems themselves.
 //!
 //! ```text
-//!   the node ──▶ Seen, a snapshot of its knowledge ──▶ voters · machines · gossip · tokens · work ──▶ Trouble, most severe first
+//!   the node ──▶ Observations ──▶ voters · machines · gossip · tokens · work ──▶ Problem, most severe first
 //! ```
 //! Each of the five modules is a pure function of [`Seen`](seen::Seen), with tests for its cases. [`Onsets`] remembers
-//! since when the node sees each problem, and [`Overview`] has the words that pages and terminals put on top.
+//! since when the node sees each problem, and [`Overview`] has the summary that the dashboard and the CLI show first.
 
 mod gossip;
 mod machines;

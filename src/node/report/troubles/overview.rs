@@ -1,4 +1,4 @@
-//! The words on top of the dashboard, `queue status` and `queue top`.
+//! The summary at the top of the dashboard, `queue status` and `queue top`.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ impl Overview {
     }
 }
 
-/// A silent voter only becomes a trouble after a while, so that a restart raises no alarm. Until then, not all is well either.
+/// A silent voter only becomes a problem after a while, so that a restart raises no alarm. Until then, not all is well either.
 fn without_trouble(seen: &Seen) -> String {
     let silent = seen.voters.iter().find(|voter| voter.is_silent);
     silent.map_or("All is well".to_owned(), |voter| {

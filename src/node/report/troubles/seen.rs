@@ -42,7 +42,7 @@ pub(super) struct Seen {
     pub(super) lagging: Vec<LaggingVoter>,
     /// How many more voters may fail before writes stop; `None` if there is no majority now.
     pub(super) to_spare: Option<usize>,
-    /// The faults of this node's gossip.
+    /// The problems of this node's gossip.
     pub(super) gossip: GossipFaults,
     /// The last changes of leader, latest first.
     pub(super) changes: Vec<LeaderChange>,
@@ -82,13 +82,13 @@ pub(super) struct Voter {
     pub(super) label: String,
     /// Whether the voter is this node.
     pub(super) is_me: bool,
-    /// Whether the voter hasn't answered this node for some seconds.
+    /// Whether the voter hasn't responded to this node for some seconds.
     pub(super) is_silent: bool,
-    /// The voter's own report of its disk and clock, if it answers.
+    /// The voter's own report of its disk and clock, if it responds.
     pub(super) said: Option<VoterHealth>,
     /// How far the voter's wall clock is ahead of this node's, ms.
     pub(super) clock_ms: Option<i64>,
-    /// How long the voter's disk takes to sync the log, ms, if that is slow.
+    /// How long the voter's disk takes to fsync the log, ms, if that is slow.
     pub(super) slow_sync_ms: Option<u64>,
     /// The voter's shortage of disk, and whether the cluster refuses new jobs because of it.
     pub(super) disk_lack: Option<(Shortage, bool)>,

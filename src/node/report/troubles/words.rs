@@ -57,7 +57,7 @@ pub(super) fn quoted(text: &str) -> String {
     line(text, 120)
 }
 
-/// A name of a queue, node or schedule, shortened to 32 characters so that a headline has room for it.
+/// A name of a queue, node or schedule, shortened to 32 characters so that it fits into a headline.
 pub(super) fn short(name: &str) -> String {
     within(name, 32)
 }

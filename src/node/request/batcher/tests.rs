@@ -139,7 +139,7 @@ async fn adds_are_refused_only_when_there_are_too_many() {
     assert!(!is_refused(&mut add()));
 }
 
-/// A batcher with one place in flight. The test opens the gate to let a batch finish.
+/// A batcher with one batch in flight. The test opens the gate to let a batch finish.
 struct Gated {
     batcher: Arc<Batcher>,
     gate: Arc<tokio::sync::Semaphore>,

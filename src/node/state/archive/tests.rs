@@ -37,7 +37,7 @@ impl Archive for Hung {
 }
 
 // Situation: the archive's disk hangs. Claim: no caller waits longer than `READ_PATIENCE`, at most
-// `READS_MAX` threads are blocked, and all permits are free again when the disk answers.
+// `READS_MAX` threads are blocked, and all permits are free again when the disk responds.
 #[tokio::test]
 async fn a_hanging_disk_takes_no_more_than_four_threads() {
     let hung = Arc::new(Hung::default());

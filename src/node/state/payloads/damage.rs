@@ -17,7 +17,7 @@ pub(super) struct Damage {
     payloads: BTreeMap<Rev, Damaged>,
     /// The numbers of the files in which damage was found. They may have more.
     files: BTreeSet<u64>,
-    /// Whether the files were emptied to make room for another state. Nothing is noted or mended then.
+    /// Whether the files were emptied to free space for another state. Nothing is noted or repaired then.
     is_shed: bool,
 }
 
@@ -88,7 +88,7 @@ impl PayloadStore {
     /// Writes the right bytes of a damaged payload in its place, durably. Blocks on the disk.
     ///
     /// # Errors
-    /// The disk's own errors. Unless only room is lacking, they end this node.
+    /// The disk's own errors. Unless only space is lacking, they end this node.
     pub(crate) fn mend(&self, payload: &StoredPayload, bytes: &[u8]) -> io::Result<()> {
         if self.damage().is_shed {
             return Err(io::ErrorKind::StorageFull.into());
@@ -123,8 +123,8 @@ impl PayloadStore {
         !self.damage().payloads.is_empty()
     }
 
-    /// Empties all files, because a newer state is about to replace this one and the disk has no room for both. If this state goes on
-    /// after all, its payloads are damaged, and are mended like any others. Blocks on the disk.
+    /// Empties all files, because a newer state is about to replace this one and the disk has no space for both. If this state goes on
+    /// after all, its payloads are damaged, and are repaired like any others. Blocks on the disk.
     pub(crate) fn shed(&self) -> io::Result<()> {
         let mut last = self.last();
         last.sync().inspect_err(|error| self.folder.fail(error))?;

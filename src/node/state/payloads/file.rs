@@ -1,4 +1,4 @@
-//! One file of payloads. It has nothing but the payloads, one after the other. Their places are in memory and in this node's own
+//! One file of payloads. It has nothing but the payloads, one after the other. Their offsets are in memory and in this node's own
 //! snapshot.
 
 use std::{
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::{Rev, StoredPayload};
 
-/// The size of a payload's place in a snapshot, bytes.
+/// The size of a payload's offset in a snapshot, bytes.
 pub(super) const LISTED_BYTES: u64 = 12;
 /// A file with this many payloads gets no more, so that its list fits into one record of a snapshot.
 pub(super) const PAYLOADS_MAX: u64 = 1_000_000;
@@ -27,14 +27,14 @@ pub(crate) struct PayloadFile {
     places: RwLock<Places>,
 }
 
-/// A file and the places of its payloads, as a snapshot lists them.
+/// A file and the offsets of its payloads, as a snapshot lists them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ListedFile {
     number: u64,
     places: Places,
 }
 
-/// The places of payloads in a file.
+/// The offsets of payloads in a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Places {
     /// The revisions of the payloads, in ascending order.
@@ -56,7 +56,7 @@ impl PayloadFile {
     }
 
     /// Opens a file that a snapshot lists, and removes the payloads that came later: the log adds them again. Also returns whether
-    /// the file had its length. If not, it stays short, so that mending it counts as growth and stops when the disk is full.
+    /// the file had its length. If not, it stays short, so that repairing it counts as growth and stops when the disk is full.
     pub(super) fn reopen(
         disk: &dyn Disk,
         dir: &Path,
@@ -110,7 +110,7 @@ impl PayloadFile {
         Ok(bytes.len() as u64)
     }
 
-    /// Frees the room of all its payloads, but remembers their places.
+    /// Frees the space of all its payloads, but remembers their offsets.
     pub(super) fn shed(&self) -> io::Result<()> {
         self.file.set_len(0)
     }
@@ -121,7 +121,7 @@ impl PayloadFile {
         self.sync()
     }
 
-    /// Makes all payloads durable that were added before. An error is never `StorageFull`, because a sync must not be tried again.
+    /// Makes all payloads durable that were added before. An error is never `StorageFull`, because an fsync must not be retried.
     pub(super) fn sync(&self) -> io::Result<()> {
         self.file.sync_data().map_err(io::Error::other)
     }
@@ -156,7 +156,7 @@ impl PayloadFile {
     }
 }
 
-const UNPOISONED: &str = "nothing panics while the places are locked";
+const UNPOISONED: &str = "nothing panics while the offsets are locked";
 
 impl Places {
     fn add(&mut self, rev: Rev, len: usize) {
@@ -171,7 +171,7 @@ impl Places {
         self.revs.binary_search(&rev).ok().map(|index| self.offsets[index])
     }
 
-    /// The places of the payloads up to this revision. Later payloads stand behind them in the file.
+    /// The offsets of the payloads up to this revision. Later payloads stand behind them in the file.
     fn up_to(&self, last: Rev) -> Self {
         let count = self.revs.partition_point(|rev| *rev <= last);
         let (offsets, later) = self.offsets.split_at(count);

@@ -20,7 +20,7 @@ const FILE_BATCHES: u64 = 256;
 const RECENT_BATCHES: usize = 16;
 /// The greatest length from which a file gets no more payloads, bytes.
 const FILE_BYTES_MAX: u64 = 1 << 30;
-/// Each file takes a file descriptor. So on a disk whose room is known, their size doubles with every this many files.
+/// Each file takes a file descriptor. So on a disk whose size is known, their size doubles with every this many files.
 const FILES_OF_A_SIZE: usize = 16;
 /// A file takes at most this part of such a disk, a 32nd, because it is only freed as a whole.
 const DISK_PART: u64 = 32;
@@ -36,7 +36,7 @@ pub(crate) struct PayloadFolder {
     /// How many bytes of written payloads stay in memory.
     pub(super) recent_bytes: usize,
     in_flight_bytes: usize,
-    /// A permit for each byte of payloads that may have been read for answers and still be in memory.
+    /// A permit for each byte of payloads that may have been read for responses and still be in memory.
     pub(super) reads: Arc<Semaphore>,
     /// The number of the next file. `None` until the folder was cleared, because another process may still have it.
     next: Mutex<Option<u64>>,
@@ -110,7 +110,7 @@ impl PayloadFolder {
         self.damaged.notified().await;
     }
 
-    /// Notes an error of a write or a sync. It ends this node, unless only room was lacking.
+    /// Notes an error of a write or an fsync. It ends this node, unless only space was lacking.
     pub(super) fn fail(&self, error: &io::Error) {
         if error.kind() == io::ErrorKind::StorageFull {
             return;
@@ -124,7 +124,7 @@ impl PayloadFolder {
         });
     }
 
-    /// Fails once a write or a sync has failed: a later sync may succeed although data was lost.
+    /// Fails once a write or an fsync has failed: a later fsync may succeed although data was lost.
     pub(super) fn check(&self) -> io::Result<()> {
         self.failure.borrow().clone().map_or(Ok(()), |failure| Err(io::Error::other(failure)))
     }

@@ -1,16 +1,16 @@
-//! The payloads that an answer to a claim carries.
+//! The payloads that a response to a claim carries.
 
 use crate::queue::{Answer, Claimed, Grant, Outcome, PayloadBytes};
 
-/// The most bytes of payloads and tags in one answer; a single job may have more.
+/// The most bytes of payloads and tags in one response; a single job may have more.
 pub(crate) const ANSWER_BYTES: usize = 8 << 20;
 
-/// The approximate size of a granted job in an answer, bytes.
+/// The approximate size of a granted job in a response, bytes.
 pub(crate) fn answer_bytes(grant: &Grant) -> usize {
     grant.payload.bytes.len() + grant.tags.bytes()
 }
 
-/// How many of a claim's jobs fit into one answer. The first always does.
+/// How many of a claim's jobs fit into one response. The first always does.
 pub(crate) fn fitting(jobs: &[Claimed]) -> usize {
     let mut bytes = 0;
     let fits = |job: &&Claimed| {
@@ -22,7 +22,7 @@ pub(crate) fn fitting(jobs: &[Claimed]) -> usize {
     jobs.iter().take_while(fits).count().max(1).min(jobs.len())
 }
 
-/// The payloads of the jobs that an outcome grants, as far as they fit into one answer.
+/// The payloads of the jobs that an outcome grants, as far as they fit into one response.
 pub(crate) fn granted(outcome: &mut Outcome) -> impl Iterator<Item = &mut PayloadBytes> {
     let claimed = match &mut outcome.result {
         Ok(Answer::Claimed(claimed)) => claimed.as_mut_slice(),

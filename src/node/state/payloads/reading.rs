@@ -8,10 +8,10 @@ use tokio::{sync::OwnedSemaphorePermit, task::spawn_blocking, time::timeout};
 use super::{ANSWER_BYTES, Files, PayloadStore};
 use crate::queue::{Filter, PayloadBytes, Rev, StoredPayload};
 
-/// How long a read waits while earlier answers take all memory for payloads.
+/// How long a read waits while earlier responses take all memory for payloads.
 const MEMORY_PATIENCE: Duration = Duration::from_secs(2);
 
-/// A payload that was read for an answer. Its memory counts until the answer's last payload is dropped.
+/// A payload that was read for a response. Its memory counts until the response's last payload is dropped.
 struct Counted {
     bytes: Bytes,
     _permit: Arc<OwnedSemaphorePermit>,
@@ -55,12 +55,12 @@ impl PayloadStore {
     /// Writes the payloads that wait for the disk, so that [`PayloadStore::reader`] has all that the current state needs. Blocks on the
     /// disk.
     pub(crate) fn flush(&self) -> io::Result<()> {
-        // Payloads without room stay in memory, and can be read there.
+        // Payloads that don't fit on the disk stay in memory, and can be read there.
         drop(self.write_waiting());
         self.folder.check()
     }
 
-    /// Puts the bytes of stored payloads in their place if they are still in memory. Returns whether all payloads have their bytes.
+    /// Fills in the bytes of stored payloads if they are still in memory. Returns whether all payloads have their bytes.
     pub(crate) fn fill_recent<'a>(
         &self,
         payloads: impl Iterator<Item = &'a mut PayloadBytes>,
@@ -78,10 +78,10 @@ impl PayloadStore {
         has_all
     }
 
-    /// Puts the bytes of the stored payloads of one answer in their place. Returns the payloads that are damaged.
+    /// Loads the bytes of the stored payloads of one response. Returns the payloads that are damaged.
     ///
     /// # Errors
-    /// `NotFound` if no job needs one of them any more. `TimedOut` if other answers take too much memory for too long.
+    /// `NotFound` if no job needs one of them any more. `TimedOut` if other responses take too much memory for too long.
     pub(crate) async fn fill<'a>(
         self: &Arc<Self>,
         payloads: impl Iterator<Item = &'a mut PayloadBytes> + Send,

@@ -33,11 +33,11 @@ struct Allowance {
 }
 
 impl PayloadStore {
-    /// Makes all payloads of a frozen state durable, and copies those that are in mostly outdated files, as far as the disk has room
+    /// Makes all payloads of a frozen state durable, and copies those that are in mostly outdated files, as far as the disk has space
     /// beside a snapshot of this size. Blocks on the disk.
     ///
     /// # Errors
-    /// `StorageFull` if the disk has no room for the newest payloads, and the disk's other errors.
+    /// `StorageFull` if the disk has no space for the newest payloads, and the disk's other errors.
     pub(crate) fn settle(&self, image: &Image, snapshot_bytes: u64) -> io::Result<Settled> {
         let rev = image.header().rev;
         let payload_bytes = image.stored_payloads().map(|payload| u64::from(payload.len)).sum();
@@ -93,7 +93,7 @@ impl PayloadStore {
         let Some(room) = self.folder.disk.room() else {
             return Allowance { copied_bytes: u64::MAX, outdated_bytes: u64::MAX };
         };
-        // Outdated payloads mustn't take the room for a copy of the queue, which another server may need.
+        // Outdated payloads mustn't take the space for a copy of the queue, which another server may need.
         let wanted_bytes = 2 * payload_bytes + 3 * snapshot_bytes + room.reserve_bytes / 2;
         Allowance {
             // New entries may take the other half meanwhile.
@@ -102,8 +102,8 @@ impl PayloadStore {
         }
     }
 
-    /// Copies payloads, each with the place of its file, to new files. A file stays, and is no longer outdated, if one of its
-    /// payloads is damaged or finds no room.
+    /// Copies payloads, each with the index of its file, to new files. A file stays, and is no longer outdated, if one of its
+    /// payloads is damaged or finds no space.
     fn compact(
         &self,
         payloads: &[(usize, StoredPayload)],
@@ -173,8 +173,8 @@ impl PayloadStore {
     }
 }
 
-/// Chooses the files to delete or compact, the emptiest first. Takes the place, the length and the needed bytes of each file, and
-/// returns places.
+/// Chooses the files to delete or compact, the emptiest first. Takes the index, the length and the needed bytes of each file, and
+/// returns indexes.
 fn choose(mut files: Vec<(usize, u64, u64)>, allowance: Allowance) -> Vec<usize> {
     files.sort_by_key(|(_, len, needed)| (needed << 10) / (*len).max(1));
     let mut outdated_bytes: u64 = files.iter().map(|(_, len, needed)| len - needed).sum();
@@ -226,7 +226,7 @@ mod tests {
         };
         assert_eq!(chosen(u64::MAX, u64::MAX), [1, 3, 2]);
         assert_eq!(chosen(499, u64::MAX), [1, 3]);
-        assert_eq!(chosen(0, 0), [1], "a file without needed payloads takes no room");
+        assert_eq!(chosen(0, 0), [1], "a file without needed payloads takes no space");
         assert_eq!(chosen(u64::MAX, 200), [1, 3, 2, 5]);
         assert_eq!(chosen(u64::MAX, 0), [1, 3, 2, 5, 0]);
     }

@@ -323,7 +323,7 @@ fn a_snapshot_for_another_node_has_all_payloads() {
     assert!(snapshot::read(&mut &exported[..], Some(&other.store)).is_err());
 }
 
-// Claim: no peer is asked to make room for a snapshot that can't be sent.
+// Claim: no peer is asked to free space for a snapshot that can't be sent.
 #[test]
 fn a_snapshot_with_an_unreadable_payload_has_no_length() {
     let mut node = Node::new();
@@ -336,7 +336,7 @@ fn a_snapshot_with_an_unreadable_payload_has_no_length() {
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
 }
 
-// Claim: a start doesn't take back the room that was freed for another state.
+// Claim: a start doesn't take back the space that was freed for another state.
 #[test]
 fn emptied_files_stay_empty_after_a_start() {
     let mut node = Node::new();
@@ -355,7 +355,7 @@ fn emptied_files_stay_empty_after_a_start() {
     }
 }
 
-// Claim: files that were emptied for another state are only mended if this state goes on after all.
+// Claim: files that were emptied for another state are only repaired if this state goes on after all.
 #[test]
 fn shed_payloads_count_as_damaged_from_the_next_entry_on() {
     let mut node = Node::new();

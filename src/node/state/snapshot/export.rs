@@ -50,7 +50,7 @@ impl raft::Exporter for Exporter {
             }
             length += part.len() as u64;
             if let Some(payload) = payload {
-                // Damage must show while the peer still has its copy: it may give that up to make room for this snapshot.
+                // Damage must show while the peer still has its copy: it may give that up to free space for this snapshot.
                 length += (END.len() + (self.bytes_of)(&payload)?.len()) as u64;
             }
         }

@@ -1,4 +1,4 @@
-//! Counts by name in stretches of time of the same length.
+//! Counts by name, in time buckets of the same length.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::WallMs;
 
-/// How many names keep their rows when a stretch is over: the largest.
+/// How many names keep their rows when a bucket is over: the largest.
 pub(super) const ROWS_KEPT: usize = 1_000;
-/// The most rows of a stretch that isn't over. Beyond that, the smaller half is dropped.
+/// The most rows of a bucket that isn't over. Beyond that, the smaller half is dropped.
 pub(super) const ROWS_OPEN_MAX: usize = 10_000;
 
 /// The counts of one name.
@@ -50,7 +50,7 @@ impl Window {
     }
 }
 
-/// The counts of one stretch of time.
+/// The counts of one time bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stretch<R> {
     /// The counts of all names, including those without a row.
@@ -90,7 +90,7 @@ impl<R: Row> Stretch<R> {
     }
 }
 
-/// The latest stretches in which something happened. A clone shares them.
+/// The latest buckets in which something happened. A clone shares them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Series<R> {
     step_ms: u64,
@@ -104,7 +104,7 @@ impl<R: Row> Series<R> {
         Self { step_ms, kept, stretches: BTreeMap::new() }
     }
 
-    /// The length of a stretch, ms.
+    /// The length of a bucket, ms.
     pub fn step_ms(&self) -> u64 {
         self.step_ms
     }
@@ -124,7 +124,7 @@ impl<R: Row> Series<R> {
         sum
     }
 
-    /// All stretches of a window as one.
+    /// All buckets of a window as one.
     pub fn sum(&self, window: Window) -> Stretch<R> {
         let mut sum = Stretch::<R>::default();
         for stretch in self.within(window) {
@@ -162,8 +162,8 @@ impl<R: Row> Series<R> {
         }
     }
 
-    /// Prepares for a stretch that begins at `from`. Stretches are dropped by number and not by age, so that a single entry from a
-    /// clock that is years off costs one stretch and not all.
+    /// Prepares for a bucket that begins at `from`. Buckets are dropped by number and not by age, so that a single entry from a
+    /// clock that is years off costs one bucket and not all.
     fn make_room(&mut self, from: WallMs) {
         let previous = self.stretches.range_mut(..from).next_back();
         if let Some((_, over)) = previous.filter(|(_, over)| over.rows.len() > ROWS_KEPT) {
@@ -177,12 +177,12 @@ impl<R: Row> Series<R> {
         }
     }
 
-    /// Each stretch with its length and its beginning.
+    /// Each bucket with its length and its beginning.
     pub(super) fn stored(&self) -> impl Iterator<Item = (u64, WallMs, Arc<Stretch<R>>)> {
         self.stretches.iter().map(|(from, stretch)| (self.step_ms, *from, Arc::clone(stretch)))
     }
 
-    /// Puts a stretch from [`Series::stored`] into the series with its length, if there is one.
+    /// Puts a bucket from [`Series::stored`] into the series with its length, if there is one.
     pub(super) fn restore(all: &mut [Self], step_ms: u64, from: WallMs, stretch: Arc<Stretch<R>>) {
         if let Some(series) = all.iter_mut().find(|series| series.step_ms == step_ms) {
             series.stretches.insert(from, stretch);
