@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Action, Answer, Command, Once, State};
 
-/// The newest version of the rules that this build knows. Raise it whenever the rules answer any command differently, keep
+/// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
 /// earlier versions. `tests/queue_model/golden.rs` checks a long history against each version.
 pub const VERSION: u32 = 6;

@@ -102,7 +102,7 @@ pub(crate) struct Generator {
     holdings: Vec<Holding>,
     claims: Vec<Claim>,
     operations: Vec<Operation>,
-    /// The session that agents are mostly in.
+    /// The session that command workers are mostly in.
     session: u64,
     /// The last leader's.
     term: u64,
@@ -211,7 +211,7 @@ impl Generator {
         self.one_in(37)
     }
 
-    /// Tokens come from answers.
+    /// Tokens come from replies.
     pub(crate) fn learn(&mut self, applied: &Applied) {
         for outcome in &applied.outcomes {
             let Ok(Answer::Claimed(claimed)) = &outcome.result else { continue };
@@ -469,7 +469,7 @@ impl Generator {
         }
     }
 
-    /// Mostly the last one that claimed. Agents do not come back under a session that is down.
+    /// Mostly the last one that claimed. Command workers do not come back under a session that is down.
     fn worker_down(&mut self) -> WorkerDown {
         let claimed = self.claims.iter().rev().find_map(|it| it.session.zip(Some(&it.worker)));
         let down = match claimed.map(|(session, worker)| (worker.clone(), session)) {

@@ -1,5 +1,5 @@
 //! The queue again, read straight from `docs/api.md`: flat lists, searched from end to end, and no
-//! cleverness. It shares the vocabulary of commands and answers with the rules, and nothing else.
+//! cleverness. It shares the vocabulary of commands and replies with the rules, and nothing else.
 
 mod add;
 mod add_to;
@@ -90,7 +90,7 @@ pub(crate) struct Model {
     pub(crate) term: u64,
     pub(crate) owed: u64,
     pub(crate) made_up: u64,
-    /// What has come to pass that no answer shows, and how often.
+    /// What has come to pass that no reply shows, and how often.
     pub(crate) encounters: BTreeMap<&'static str, u64>,
     /// As if there were no such rule.
     pub(crate) ignored: Option<Rule>,

@@ -1,4 +1,4 @@
-//! What the runs have seen. Agreement about answers that never came would say nothing.
+//! What the runs have seen. Agreement about replies that never came would say nothing.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use queue::{
     Added, Answer, Applied, BeatStatus, Change, Claimed, Command, Entry, JobState, Once, Rejection,
 };
 
-/// How often each kind of answer came.
+/// How often each kind of reply came.
 pub(crate) type Tally = BTreeMap<String, u64>;
 
 pub(crate) fn count(tally: &mut Tally, entry: &Entry, applied: &Applied) {
@@ -36,7 +36,7 @@ pub(crate) fn count(tally: &mut Tally, entry: &Entry, applied: &Applied) {
     }
 }
 
-/// What answers as it did when it is repeated.
+/// What returns the same reply when it is repeated.
 const REPEATABLE: &[&str] = &[
     "added",
     "started",
@@ -389,7 +389,7 @@ const GIVING_UP: &[&str] = &[
 const BEFORE_5: &[&str] = &["full"];
 
 /// # Panics
-/// When an answer of this version of the rules came less than a hundred times, or of those that are new in it less
+/// When a reply of this version of the rules came less than a hundred times, or of those that are new in it less
 /// than 20 times. The runs of version 6 are fewer, and leave the earlier cases to those of version 5.
 pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
     if version == 6 {

@@ -1,5 +1,5 @@
 //! The rules of the queue against a model of them, over more than a million random commands: after
-//! every entry both gave the same answers, are at the same revision, count the same, and show the
+//! every entry both gave the same replies, are at the same revision, count the same, and show the
 //! same of every job. At random points the state is frozen, restored and goes on from there.
 //!
 //! A failure prints its seed and the shortest run that a search found to fail as well.
@@ -7,7 +7,7 @@
 //! `mutants.sh` beside this file tests these tests: it breaks the rules one place at a time and shows
 //! which breaks neither they nor the rules' own tests notice. Only a small sample was run so far, of
 //! `by_name` and `counts` for the most part: of 17 mutants that compile 16 were caught, and the other one
-//! is equal (the first bytes of a name make a look-up quick and change no answer).
+//! is equal (the first bytes of a name make a look-up quick and change no reply).
 
 #![expect(clippy::unwrap_used, reason = "in a test an unwrap is an assertion")]
 

@@ -22,9 +22,9 @@ const NUMBERS_BYTES: usize = 100;
 /// One call in the audit. Its texts have no control characters.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AuditRecord {
-    /// When the server answered.
+    /// When the server responded.
     pub at: WallMs,
-    /// The name of the server that answered.
+    /// The name of the server that responded.
     pub node: Box<str>,
     /// The name of the caller's access token, or `file:SCOPE` for a token of an access file. `None`: the call had no
     /// known token.
@@ -37,7 +37,7 @@ pub struct AuditRecord {
     pub call: Box<str>,
     /// The change: some fields of the request, as a JSON object.
     pub details: Option<Box<str>>,
-    /// The HTTP status. `None`: the client left before the answer, and the call may have had its effect.
+    /// The HTTP status. `None`: the client left before the response, and the call may have had its effect.
     pub status: Option<u16>,
     /// The code of the error.
     pub code: Option<Box<str>>,

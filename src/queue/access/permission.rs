@@ -47,7 +47,7 @@ pub struct Permission {
     pub queues: BTreeSet<QueuePattern>,
     /// The most requests each second at each server. `None`: no limit.
     pub requests_per_second: Option<u32>,
-    /// The most bytes each second at each server, in requests and answers. `None`: no limit.
+    /// The most bytes each second at each server, in requests and responses. `None`: no limit.
     pub bytes_per_second: Option<u64>,
 }
 
@@ -77,7 +77,7 @@ impl QueuePattern {
         let Some(after) = rest.strip_prefix(first) else { return false };
         let Some(last) = parts.next_back() else { return after.is_empty() };
         rest = after;
-        // The first place of each part leaves the most for the parts after it.
+        // The first match of each part leaves the most for the parts after it.
         for part in parts {
             let Some(at) = rest.find(part) else { return false };
             rest = &rest[at + part.len()..];

@@ -1,5 +1,5 @@
-//! The queues that have limits. Most queues have none, and commands for them shouldn't pay for the others: they only
-//! check whether a set is empty.
+//! An index of the queues that have limits. Most queues have none, and commands for them shouldn't pay for the others:
+//! they only check whether a set is empty.
 
 use std::collections::BTreeSet;
 

@@ -28,7 +28,7 @@ enum Node {
     Branch(Slots<Arc<Node>>),
 }
 
-/// 64 places, of which only those in use take memory.
+/// 64 slots, of which only those in use take memory.
 #[derive(Clone)]
 struct Slots<T> {
     used: u64,
@@ -227,7 +227,7 @@ impl<T> Slots<T> {
         self.items.get_mut(place)
     }
 
-    /// Requires that the place is free.
+    /// Requires that the slot is free.
     fn insert(&mut self, digit: u32, item: T) {
         self.items.insert(self.place_of(digit), item);
         self.used |= 1 << digit;

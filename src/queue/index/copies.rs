@@ -1,4 +1,4 @@
-//! One copy of each value that many jobs share, for as long as a job has it.
+//! Interns the values that many jobs share: keeps one copy of each for as long as a job uses it.
 
 use std::{borrow::Borrow, collections::BTreeMap, sync::Arc};
 

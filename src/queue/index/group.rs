@@ -1,22 +1,22 @@
 //! Groups: the jobs of a group run one at a time, in add order.
 //!
-//! A group has one line in each queue, with all of its jobs there, and one line across queues, without its local jobs. A job
-//! runs when it is first in each of its lines.
+//! A group has one FIFO in each queue, with all of its jobs there, and one FIFO across queues, without its local jobs. A job
+//! runs when it is first in each of its FIFOs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{GroupName, JobNumber, QueueName, model::job::Job};
 
-/// A group, and the queue of one of its lines; `None` for the line across queues.
+/// A group, and the queue of one of its FIFOs; `None` for the FIFO across queues.
 pub(crate) type LineKey = (GroupName, Option<QueueName>);
-/// The first jobs of the lines that a job belongs to: across queues, and in its queue.
+/// The first jobs of the FIFOs that a job belongs to: across queues, and in its queue.
 pub(crate) type Heads = [Option<JobNumber>; 2];
 
-/// The lines that have unfinished jobs. Derived from the jobs; rebuilt at load.
+/// The FIFOs that have unfinished jobs. Derived from the jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Groups(BTreeMap<LineKey, Line>);
 
-/// A line of jobs. Its *head* is the first unfinished job. Only the head can be claimed, and only while no job of the line
+/// A FIFO of jobs. Its *head* is the first unfinished job. Only the head can be claimed, and only while no job of the FIFO
 /// is leased. A head that is delayed, backing off or blocked holds back the jobs behind it. If a retry or a move puts a job in
 /// front of a leased one, the new head waits until that lease ends.
 #[derive(Debug, PartialEq, Eq)]

@@ -66,7 +66,7 @@ pub(crate) struct Indexes {
     pub(crate) next_times: BTreeSet<(WallMs, ScheduleName)>,
     /// When each access token expires.
     pub(crate) token_ends: BTreeSet<(WallMs, TokenName)>,
-    /// The grants that answered each claim. Different claims may have the same key, so callers must compare the worker and the
+    /// The grants that each claim got. Different claims may have the same key, so callers must compare the worker and the
     /// request id of the attempt. A token is kept as its distance from the job's number, which the grants of a claim often share.
     claims: Runs<(ClaimKey, u64)>,
     /// The size of all jobs, kept results, queues, workers, operations, merged adds, times of shares, schedules and access tokens.
@@ -353,7 +353,7 @@ impl Indexes {
         self.claims.remove(key.with(attempt.token, job), job);
     }
 
-    /// Returns the grants that may have answered an earlier claim with the same request id, oldest first.
+    /// Returns the grants that may have gone to an earlier claim with the same request id, oldest first.
     pub(crate) fn grants_to(&self, claim: &Claim) -> impl Iterator<Item = (Token, JobNumber)> {
         let key = ClaimKey::of(&claim.worker, &claim.request_id);
         let grants = self.claims.between((key, 0), (key, u64::MAX));

@@ -15,7 +15,7 @@ pub(crate) struct Numbers {
     low: Word,
     /// The last word; the default unless the set has two words or more.
     high: Word,
-    /// The bits of the words between them, by their places. None is 0.
+    /// The bits of the words between them, by their indexes. None is 0.
     between: BTreeMap<u64, u64>,
     len: usize,
 }
@@ -66,7 +66,7 @@ impl Numbers {
         is_new
     }
 
-    /// The bits of the word at this place, which is added if it is missing. The caller must set one.
+    /// The bits of the word at this index, which is added if it is missing. The caller must set one.
     fn room_at(&mut self, place: u64) -> &mut u64 {
         let new = Word { place, bits: 0 };
         if self.low.bits == 0 || self.low.place == place {

@@ -18,11 +18,11 @@ pub(crate) enum IdPlace {
     Tombstone(TombstoneNumber),
 }
 
-/// The places, by the keys of the ids ([`chain::key_of`]). The ids themselves are only in the jobs and tombstones.
+/// The locations, by the keys of the ids ([`chain::key_of`]). The ids themselves are only in the jobs and tombstones.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Places {
     first: BTreeMap<u64, Packed>,
-    /// If several places have the same key: all of them except the lowest.
+    /// If several locations have the same key: all of them except the lowest.
     others: BTreeSet<(u64, Packed)>,
 }
 
@@ -31,14 +31,14 @@ pub(crate) struct Places {
 struct Packed(u64);
 
 impl Places {
-    /// Returns the places that may belong to this id. The caller must compare the ids there.
+    /// Returns the locations that may belong to this id. The caller must compare the ids there.
     pub(crate) fn of(&self, id: &JobId) -> impl Iterator<Item = IdPlace> {
         let key = key(id);
         let first = self.first.get(&key).copied();
         first.into_iter().chain(self.others_of(key)).map(Packed::place)
     }
 
-    /// Returns the first result of `pick` for the places of [`Places::of`].
+    /// Returns the first result of `pick` for the locations of [`Places::of`].
     pub(crate) fn find<T>(&self, id: &JobId, pick: impl Fn(IdPlace) -> Option<T>) -> Option<T> {
         let key = key(id);
         let first = self.first.get(&key)?.place();
@@ -78,7 +78,7 @@ impl Places {
         }
     }
 
-    /// The places that share their key with another place: for each key, all except the lowest.
+    /// The locations that share their key with another location: for each key, all except the lowest.
     pub(crate) fn others(&self) -> impl Iterator<Item = IdPlace> {
         self.others.iter().map(|other| other.1.place())
     }

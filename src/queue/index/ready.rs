@@ -6,8 +6,8 @@
 //! lanes stay unchanged.
 //!
 //! Jobs with a *share* have separate lanes. If a queue has such jobs, the shares with the same priority take turns: after a
-//! share was served, or when it gets its first ready job, it goes to the end of the line. The jobs without a share form their
-//! own share. A share that must not be served is taken out of the line; it keeps its lanes and its turn.
+//! share was served, or when it gets its first ready job, it goes to the end of the round-robin order. The jobs without a
+//! share form their own share. A share that must not be served is taken out of that order; it keeps its lanes and its turn.
 
 mod reservations;
 mod shelf;
@@ -56,9 +56,9 @@ pub(crate) struct Ready {
 struct Lanes {
     /// The lanes of the jobs without a share.
     common: Shelf,
-    /// The lanes of each share, by the share's place in the line ([`Rank::of_turn`]).
+    /// The lanes of each share, by the share's position in the round-robin order ([`Rank::of_turn`]).
     shares: BTreeMap<Rank, Box<Shelf>>,
-    /// The places of the open shares that have lanes, by the needs and the type of the lanes' jobs.
+    /// The positions of the open shares that have lanes, by the needs and the type of the lanes' jobs.
     line: Shelf,
     /// The memory of the lanes ([`Job::lane_bytes`]).
     bytes: usize,
@@ -75,8 +75,9 @@ impl Ready {
         self.lanes_bytes
     }
 
-    /// Returns the next job for a claim by a worker with this room. `passed` counts how many of the claim's first queues have
-    /// no job for it; start with 0. Grants don't change that, so the search for the claim's next job skips these queues.
+    /// Returns the next job for a claim by a worker with this free capacity. `passed` counts how many of the claim's first
+    /// queues have no job for it; start with 0. Grants don't change that, so the search for the claim's next job skips these
+    /// queues.
     pub(crate) fn next(&self, claim: &Claim, room: &Room<'_>, passed: &mut usize) -> Option<Rank> {
         let types = &claim.work_types;
         if claim.queues.is_empty() {
@@ -99,7 +100,7 @@ impl Ready {
         None
     }
 
-    /// The first job of a queue that has one of these types and that the worker has room for.
+    /// The first job of a queue that has one of these types and that the worker has free capacity for.
     fn next_in(&self, queue: &QueueName, types: &[WorkType], room: &Room<'_>) -> Option<Rank> {
         self.first_in(queue, |shelf| shelf.first(types, room))
     }
@@ -233,7 +234,7 @@ impl Ready {
         !self.sharing.is_empty()
     }
 
-    /// Moves the share of a job that was just granted to the end of the line, if the queue has shares. Costs one step per lane
+    /// Moves the share of a job that was just granted to the end of the round-robin order, if the queue has shares. Costs one step per lane
     /// of the share.
     pub(crate) fn note_served(&mut self, job: &Job) {
         let (queue, patience) = (&job.attributes.queue, job.rank().patience());
@@ -398,7 +399,7 @@ impl Ready {
     }
 }
 
-/// The places of a share among the `shares` of its queue, with their lanes. Costs one lookup for each priority in use.
+/// The positions of a share among the `shares` of its queue, with their lanes. Costs one lookup for each priority in use.
 fn places_of<'ready>(
     (queue, share): &'ready Share,
     shares: &'ready BTreeMap<Rank, Box<Shelf>>,

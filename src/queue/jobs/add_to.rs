@@ -41,7 +41,7 @@ impl State {
         Ok(answer)
     }
 
-    /// The answer to an add whose key the state remembers, whatever its job is.
+    /// The reply to an add whose key the state remembers, whatever its job is.
     pub(crate) fn added_with_key(&self, add: &AddTo) -> Option<Answer> {
         let Merged { answer, number, .. } = self.merged.get(&add.remembered_as()?)?;
         Some(Answer::AddedTo {

@@ -148,7 +148,7 @@ impl State {
         self.has_room_for_tombstones() && self.next_dropped().is_some()
     }
 
-    /// Deletes the next dead letter that must go. `false` if there is none, or no room for its tombstone.
+    /// Deletes the next dead letter that must go. `false` if there is none, or no capacity for its tombstone.
     pub(crate) fn drop_dead_letter(&mut self) -> bool {
         let next = self.next_dropped().filter(|_| self.has_room_for_tombstones());
         let Some((number, is_beyond)) = next else { return false };

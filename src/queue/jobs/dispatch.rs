@@ -11,7 +11,7 @@ use crate::{
     },
 };
 
-/// When a limited queue has room for another leased job, each type of its ready jobs wakes one waiting claim. If the
+/// When a limited queue has a slot for another leased job, each type of its ready jobs wakes one waiting claim. If the
 /// queue has more types than this, a single change wakes all claims of the queue instead.
 pub(crate) const KINDS_TOLD_MAX: usize = 100;
 
@@ -121,7 +121,7 @@ impl State {
         }
     }
 
-    /// Reacts to a change in the number of leased jobs of a limited queue, which was `before`. Each freed place is
+    /// Reacts to a change in the number of leased jobs of a limited queue, which was `before`. Each freed slot is
     /// announced, even if others are free too, because a claim that was woken before may take only one job.
     pub(crate) fn on_leased(&mut self, queue: &QueueName, before: u64, changes: &mut Vec<Change>) {
         let leased = self.indexes.counts.of(queue).leased();

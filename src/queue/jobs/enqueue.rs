@@ -47,7 +47,7 @@ impl State {
         self.add_checked(checked, modes, private, changes).map(Answer::Added)
     }
 
-    /// Adds jobs if their queues have room for them.
+    /// Adds jobs if their queues have capacity for them.
     #[inline]
     pub(crate) fn add_checked(
         &mut self,
@@ -56,7 +56,7 @@ impl State {
         private: &BTreeSet<QueueName>,
         changes: &mut Vec<Change>,
     ) -> Result<Vec<Added>, Rejection> {
-        // Checked after idempotency, so that repeats get their answer even when the queue accepts no new jobs.
+        // Checked after idempotency, so that repeats get their reply even when the queue accepts no new jobs.
         if checked.has_new() && !self.has_room_for_tombstones() {
             return Err(self.full());
         }
@@ -72,8 +72,8 @@ impl State {
         Ok(self.enqueue(checked, modes, private, changes))
     }
 
-    /// The answer to a command that adds only jobs which exist already; `None` for all other commands. Such a repeat changes
-    /// nothing, so it can be answered while the log has no room for it.
+    /// The reply to a command that adds only jobs which exist already; `None` for all other commands. Such a repeat changes
+    /// nothing, so it can be served while the log has no space for it.
     pub fn repeated_add(&self, command: &Command) -> Option<Answer> {
         let is_in_reach = |id| match command {
             Command::Within(within) => match self.merged_add(id) {
@@ -120,7 +120,8 @@ impl State {
         }
     }
 
-    /// Checks that each queue has room for all of its new jobs. A merged add needs room only for the bytes in `merges`.
+    /// Checks that each queue has capacity for all of its new jobs. A merged add needs capacity only for the bytes in
+    /// `merges`.
     fn check_room(&self, checked: &Checked, merges: &BTreeMap<u32, u64>) -> Result<(), Rejection> {
         if self.indexes.bounds.on_adds.is_empty() {
             return Ok(());
@@ -239,7 +240,7 @@ impl State {
                 self.remove_dead_letter(&new.id);
             }
         }
-        // `collect` would reuse the memory of the jobs and then move the answers to a smaller block.
+        // `collect` would reuse the memory of the jobs and then move the replies to a smaller block.
         let mut added = Vec::with_capacity(checked.jobs.len());
         let has_conditions = !checked.conditions.is_empty();
         let mut conditions = checked.conditions.into_iter();
@@ -447,7 +448,7 @@ fn names_in(jobs: &[NewJob]) -> BTreeSet<&JobId> {
 }
 
 impl Job {
-    /// The job in the answer to an add.
+    /// The job in the reply to an add.
     #[inline]
     pub(crate) fn as_added(&self, once: Once) -> Added {
         Added {

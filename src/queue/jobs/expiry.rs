@@ -114,7 +114,7 @@ impl State {
     }
 
     /// Ends an attempt because the worker lost its lease. The attempt counts. If the job has attempts left, it's
-    /// ready again immediately, in its original place.
+    /// ready again immediately, in its original position.
     pub(crate) fn lose_lease(
         &mut self,
         number: JobNumber,
@@ -135,9 +135,9 @@ impl State {
         self.transition(number, changes, |job| job.phase = expired);
     }
 
-    /// Replaces the first finished job whose retention is over with a tombstone, unless the job stays as a dead
-    /// letter. The job's state doesn't change, so neither does the revision. `false` if there is no such job, or no
-    /// room for a tombstone.
+    /// Replaces the first finished job whose retention is over with a tombstone, unless the job stays as a dead letter.
+    /// The job's state doesn't change, so neither does the revision. `false` if there is no such job, or no capacity for
+    /// a tombstone.
     fn bury_next(&mut self) -> bool {
         let due = self.indexes.timers.due_to_reap(self.clock);
         let Some(number) = due.filter(|_| self.has_room_for_tombstones()) else { return false };

@@ -1,4 +1,4 @@
-//! Repeated calls: a repeat gets the same answer and changes nothing.
+//! Repeated calls: a repeat gets the same reply and changes nothing.
 //!
 //! A worker's call is identified by its token, and a claim by the worker and the request id. Both are stored with the
 //! attempts of the jobs, so they take a limited amount of memory for each job.
@@ -19,7 +19,7 @@ pub(crate) enum Verb {
     Complete(usize),
     Fail,
     Release,
-    /// A call that is never answered as a repeat.
+    /// A call that is never treated as a repeat.
     Other,
 }
 
@@ -27,7 +27,7 @@ pub(crate) enum Verb {
 pub(crate) enum Call {
     /// The token is valid: execute the call.
     Due(JobNumber),
-    /// The call was executed before: return this answer.
+    /// The call was executed before: return this reply.
     Repeated(Answer),
 }
 
@@ -113,13 +113,13 @@ impl EndedAttempt {
         Some(Self { ended_as: last.ended_as, has_started: last.has_started, run_at: last.run_at })
     }
 
-    /// Returns the answer that the call got with this token; `None` if it never succeeded.
+    /// Returns the reply that the call got with this token; `None` if it never succeeded.
     fn answer<'then>(&self, verb: Verb, then: impl FnOnce() -> &'then [Added]) -> Option<Answer> {
         let once = Once::Duplicate;
         match (verb, self.ended_as) {
             (Verb::Start, _) if self.has_started => Some(Answer::Started(once)),
             // Returns at most as many follow-up jobs as the call contains. Otherwise a thousand short calls in one
-            // entry could each get an answer with a thousand jobs.
+            // entry could each get a reply with a thousand jobs.
             (Verb::Complete(named), AttemptEnd::Completed) => {
                 let then = then().iter().take(named).cloned().collect();
                 Some(Answer::Completed { once, then })

@@ -1,4 +1,4 @@
-//! The results of finished jobs that had to leave before the end of their retention, because memory was short. A result stays
+//! The results of finished jobs that were evicted before the end of their retention, because memory was short. A result stays
 //! until memory is short again or the retention ends. The job's id stays as a tombstone, as long as that of any other job.
 
 use bytes::Bytes;
@@ -9,14 +9,14 @@ use crate::{
     read::weight::Weighed,
 };
 
-/// The result of a job that left early. Opaque to other crates.
+/// The result of an evicted job. Opaque to other crates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remains {
     /// The end of the job's retention.
     pub(crate) until: ClockMs,
     /// The result from `complete`, as JSON.
     pub(crate) result: Option<Bytes>,
-    /// The answer to `complete` for the jobs in `then`.
+    /// The reply to `complete` for the jobs in `then`.
     pub(crate) then: Vec<Added>,
 }
 
@@ -34,7 +34,7 @@ impl Remains {
 impl State {
     /// Removes up to `jobs` finished jobs before the end of their retention, because memory is short. The jobs that ended first
     /// are removed first. When no job is left, their results are removed in the same order. Failed jobs stay, and so do jobs
-    /// that others depend on. Answers with the number of steps; 0 if nothing is left to remove.
+    /// that others depend on. Replies with the number of steps; 0 if nothing is left to remove.
     pub(crate) fn make_room(&mut self, room: MakeRoom) -> Answer {
         let mut steps = 0;
         while steps < room.most.min(self.limits.steps_max) && self.remove_early(room.with_results) {

@@ -1,6 +1,6 @@
 //! Retries of finished jobs. Only an explicit retry puts a finished job back.
 //!
-//! The job keeps its number, and so its place in the order of claims and in its group. It also keeps its id and its history of
+//! The job keeps its number, and so its position in the order of claims and in its group. It also keeps its id and its history of
 //! attempts, but the count of its attempts starts again.
 
 use std::collections::BTreeSet;

@@ -24,7 +24,7 @@ impl Link {
         link
     }
 
-    /// Finishes the link with the new revision, the answers and the changes. Returns the new end of the chain.
+    /// Finishes the link with the new revision, the replies and the changes. Returns the new end of the chain.
     #[inline]
     pub(crate) fn end(&mut self, rev: Rev, applied: &Applied) -> u128 {
         rev.hash(&mut self.0);

@@ -104,7 +104,7 @@ pub struct MakeRoom {
 /// Jobs to add, in order.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Add {
-    /// The jobs. Either all are accepted or none is. Callers that need a separate answer for each job send one
+    /// The jobs. Either all are accepted or none is. Callers that need a separate reply for each job send one
     /// command per job.
     pub jobs: Vec<NewJob>,
 }
@@ -451,7 +451,7 @@ pub struct TakeOver {
 /// [`crate::Limits::memory_ms`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Operation {
-    /// Identifies the operation: a repeat with the same id changes nothing and gets the first answer again. The
+    /// Identifies the operation: a repeat with the same id changes nothing and gets the first reply again. The
     /// receiving node generates an id if there is none.
     pub request_id: RequestId,
     /// The action.
@@ -634,7 +634,7 @@ pub struct OnJobs {
     pub action: BulkAction,
     /// The name of the caller, for the jobs' histories.
     pub by: Option<Arc<str>>,
-    /// The position from which the search must continue, if it isn't complete. The answer returns it.
+    /// The position from which the search must continue, if it isn't complete. The reply returns it.
     pub next: Option<JobNumber>,
 }
 

@@ -176,7 +176,7 @@ pub(crate) struct Attempt {
     pub(crate) ended: Option<Ended>,
 }
 
-/// How an attempt ended. A repeat of the call that ended it is answered from this data.
+/// How an attempt ended. A repeat of the call that ended it gets its reply from this data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ended {
     pub(crate) how: AttemptEnd,
@@ -194,7 +194,7 @@ pub(crate) struct Report {
     pub(crate) progress: Option<Bytes>,
     /// The result as JSON, from `complete`.
     pub(crate) result: Option<Bytes>,
-    /// The answers of `complete` about follow-up jobs, by token. There may be several, because a retried job can
+    /// The replies of `complete` about follow-up jobs, by token. There may be several, because a retried job can
     /// complete again.
     pub(crate) then: BTreeMap<Token, Vec<Added>>,
     /// The reason why the job failed without an attempt, for example because of a dependency.
@@ -318,7 +318,7 @@ impl Job {
         self.attempts_used < self.attributes.max_attempts
     }
 
-    /// Adds an attempt. Returns the oldest one if it's forgotten to make room.
+    /// Adds an attempt. Returns the oldest one if it's forgotten to stay within the limit.
     pub(crate) fn push_attempt(&mut self, attempt: Attempt) -> Option<Attempt> {
         let forgotten = (self.attempts.len() >= ATTEMPTS_KEPT).then(|| self.attempts.remove(0));
         if let Some(forgotten) = &forgotten
@@ -357,7 +357,7 @@ impl Job {
         }
     }
 
-    /// Resets the job for a retry. Earlier answers stay, because their calls may be repeated.
+    /// Resets the job for a retry. Earlier replies stay, because their calls may be repeated.
     pub(crate) fn begin_anew(&mut self) {
         self.attempts_used = 0;
         self.attempts_lost = 0;

@@ -18,7 +18,7 @@ pub(crate) struct Lease {
     pub(crate) granted_ms: u32,
     /// Whether the worker has reported, by `start` or a heartbeat, that it runs the job.
     pub(crate) is_running: bool,
-    /// The session of the agent that claimed the job. The lease ends with the session.
+    /// The session of the command worker that claimed the job. The lease ends with the session.
     pub(crate) session: Option<u64>,
 }
 

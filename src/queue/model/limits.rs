@@ -52,7 +52,7 @@ pub struct Limits {
     /// A tombstone stays this long, ms, or as long as `retention_ms` if that is longer.
     pub tombstone_floor_ms: u64,
     /// The maximum number of tombstones, before the fifth version of the rules. At this number, adds are refused and finished
-    /// jobs stay in the state until there is room: no tombstone is removed early.
+    /// jobs stay in the state until there is capacity: no tombstone is removed early.
     pub tombstones_max: u64,
     /// How many jobs may change in one entry because of time alone (guarantees, rule 9). The rest waits for the next entry. 600
     /// keep an apply below 5 ms (`cargo bench -p queue --bench purge_stall`); 2,000 took up to 15 ms.

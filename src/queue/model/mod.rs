@@ -1,4 +1,4 @@
-//! The types that all rules share: names, time, commands and their answers, jobs and leases.
+//! The types that all rules share: names, time, commands and their replies, jobs and leases.
 
 pub(crate) mod attributes;
 pub(crate) mod backoff;

@@ -1,4 +1,4 @@
-//! The answers to commands. A rejection is an answer too: it is deterministic, the same on every replica, and changes nothing.
+//! The replies to commands. A rejection is a reply too: it is deterministic, the same on every replica, and changes nothing.
 
 use std::sync::Arc;
 
@@ -52,92 +52,92 @@ pub enum AttemptEnd {
     Cancelled,
 }
 
-/// The answer to a command, with the revision.
+/// The reply to a command, with the revision.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Outcome {
-    /// The revision after the command. A duplicate shows the revision of *this* answer, not of the first one.
+    /// The revision after the command. A duplicate shows the revision of *this* reply, not of the first one.
     pub rev: Rev,
-    /// The answer.
+    /// The reply.
     pub result: Result<Answer, Rejection>,
 }
 
-/// The answer to a command that wasn't rejected.
+/// The reply to a command that wasn't rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Answer {
-    /// The answer to [`crate::Command::Add`], in the order of its jobs.
+    /// The reply to [`crate::Command::Add`], in the order of its jobs.
     Added(Vec<Added>),
-    /// The answer to [`crate::Command::Claim`]. Empty if no job was ready.
+    /// The reply to [`crate::Command::Claim`]. Empty if no job was ready.
     Claimed(Vec<Claimed>),
-    /// The answer to [`crate::Command::Start`].
+    /// The reply to [`crate::Command::Start`].
     Started(Once),
-    /// The answer to [`crate::Command::Heartbeat`], in the order of its items.
+    /// The reply to [`crate::Command::Heartbeat`], in the order of its items.
     Heartbeat {
         /// The result for each lease.
         items: Vec<Beaten>,
         /// Whether the worker should stop claiming jobs.
         drain: bool,
     },
-    /// The answer to [`crate::Command::Complete`].
+    /// The reply to [`crate::Command::Complete`].
     Completed {
         /// Whether this call or an earlier one completed the job.
         once: Once,
         /// The jobs of `then`.
         then: Vec<Added>,
     },
-    /// The answer to [`crate::Command::Fail`] if the job gets another attempt.
+    /// The reply to [`crate::Command::Fail`] if the job gets another attempt.
     Retrying {
         /// Whether this call or an earlier one ended the attempt.
         once: Once,
         /// The start of the next attempt, by the wall clock of the entry that ended this attempt.
         run_at: WallMs,
     },
-    /// The answer to [`crate::Command::Fail`] if the job gets no more attempts.
+    /// The reply to [`crate::Command::Fail`] if the job gets no more attempts.
     Failed(Once),
-    /// The answer to [`crate::Command::Release`].
+    /// The reply to [`crate::Command::Release`].
     Released(Once),
-    /// The answer to [`crate::Command::Cancel`] and [`crate::Command::CancelLate`].
+    /// The reply to [`crate::Command::Cancel`] and [`crate::Command::CancelLate`].
     Cancelled(Once),
-    /// The answer to [`crate::Action::RetryJob`] and [`crate::Action::RetryJobs`].
+    /// The reply to [`crate::Action::RetryJob`] and [`crate::Action::RetryJobs`].
     Retried {
         /// Whether this call or an earlier one put the jobs back.
         once: Once,
         /// The jobs that were put back, in the order in which they were added. Empty if no job matched.
         jobs: Vec<JobId>,
     },
-    /// The answer to [`crate::Action::SetQueue`] and [`crate::Action::PauseQueue`].
+    /// The reply to [`crate::Action::SetQueue`] and [`crate::Action::PauseQueue`].
     QueueSet {
         /// Whether this call or an earlier one set the queue.
         once: Once,
         /// Whether the call created the queue.
         is_new: bool,
     },
-    /// The answer to [`crate::Action::PurgeQueue`].
+    /// The reply to [`crate::Action::PurgeQueue`].
     Purged {
         /// Whether this call or an earlier one purged the queue.
         once: Once,
         /// The number of cancelled jobs.
         count: u64,
     },
-    /// The answer to [`crate::Action::DeleteQueue`].
+    /// The reply to [`crate::Action::DeleteQueue`].
     QueueDeleted(Once),
-    /// The answer to [`crate::Action::DrainWorker`].
+    /// The reply to [`crate::Action::DrainWorker`].
     DrainSet(Once),
-    /// The answer to [`crate::Command::WorkerDown`]. Also a duplicate if a later session has begun.
+    /// The reply to [`crate::Command::WorkerDown`]. Also a duplicate if a later session has begun.
     WorkerDown(Once),
-    /// The answer to [`crate::Command::Switch`]. Also a duplicate if the state already follows a later version.
+    /// The reply to [`crate::Command::Switch`]. Also a duplicate if the state already follows a later version.
     Switched(Once),
-    /// The answer to [`crate::Command::TakeOver`].
+    /// The reply to [`crate::Command::TakeOver`].
     TakenOver(Once),
-    /// The answer to [`crate::Action::DiscardJob`] and [`crate::Action::DiscardJobs`].
+    /// The reply to [`crate::Action::DiscardJob`] and [`crate::Action::DiscardJobs`].
     Discarded {
         /// Whether this call or an earlier one deleted the dead letters.
         once: Once,
         /// The number of deleted dead letters.
         count: u64,
     },
-    /// The answer to [`crate::Action::BoundDeadLetters`].
+    /// The reply to [`crate::Action::BoundDeadLetters`].
     DeadLettersBound(Once),
-    /// The answer to [`crate::Action::OnJobs`].
+    /// The reply to [`crate::Action::OnJobs`].
     OnJobs {
         /// Whether this call or an earlier one changed the jobs.
         once: Once,
@@ -148,9 +148,9 @@ pub enum Answer {
         /// The reason why the operation stopped before its last job: something is full.
         stopped: Option<Arc<str>>,
     },
-    /// The answer to [`crate::Action::ChangeJob`].
+    /// The reply to [`crate::Action::ChangeJob`].
     JobChanged(Once),
-    /// The answer to [`crate::Command::Fire`] and to the actions that set, pause, resume, delete or run a schedule.
+    /// The reply to [`crate::Command::Fire`] and to the actions that set, pause, resume, delete or run a schedule.
     OnSchedule {
         /// Whether this call or an earlier one did it.
         once: Once,
@@ -159,15 +159,15 @@ pub enum Answer {
         /// The added jobs.
         jobs: Vec<JobId>,
     },
-    /// The answer to [`crate::Command::MakeRoom`]: how many steps it took. 0 if nothing was left to remove.
+    /// The reply to [`crate::Command::MakeRoom`]: how many steps it took. 0 if nothing was left to remove.
     RoomMade(u32),
-    /// The answer to the actions that create or revoke an access token, or close or open the cluster.
+    /// The reply to the actions that create or revoke an access token, or close or open the cluster.
     AccessChanged(Once),
-    /// The answer to [`crate::Action::Audit`] and [`crate::Action::NoteTokenUse`].
+    /// The reply to [`crate::Action::Audit`] and [`crate::Action::NoteTokenUse`].
     Audited(Once),
-    /// The answer to [`crate::Command::PauseShare`].
+    /// The reply to [`crate::Command::PauseShare`].
     SharePaused,
-    /// The answer to [`crate::Command::AddTo`].
+    /// The reply to [`crate::Command::AddTo`].
     AddedTo {
         /// The job; with a key that the state remembers, the job of the first add.
         job: JobId,
@@ -176,7 +176,7 @@ pub enum Answer {
         /// Whether this call or an earlier one added the job.
         once: Once,
     },
-    /// The answer to [`crate::Command::SetLease`].
+    /// The reply to [`crate::Command::SetLease`].
     LeaseSet,
 }
 
@@ -185,7 +185,7 @@ pub enum Answer {
 pub enum Once {
     /// This call had the effect.
     First,
-    /// An earlier call had the effect. This call changed nothing and gets the earlier call's answer.
+    /// An earlier call had the effect. This call changed nothing and gets the earlier call's reply.
     Duplicate,
 }
 
@@ -206,12 +206,12 @@ pub struct Added {
     pub once: Once,
 }
 
-/// One job of a claim's answer.
+/// One job of a claim's reply.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Claimed {
     /// The worker holds this job now.
     Granted(Grant),
-    /// Only in the answer to a repeated claim: the worker no longer holds this job under that token.
+    /// Only in the reply to a repeated claim: the worker no longer holds this job under that token.
     Lost {
         /// The job.
         job: JobId,
@@ -243,7 +243,7 @@ pub struct Grant {
     pub token: Token,
     /// The length of the lease, ms.
     pub lease_ms: u64,
-    /// The remaining time of the lease, ms, at this answer's cluster clock.
+    /// The remaining time of the lease, ms, at this reply's cluster clock.
     pub lease_expires_in_ms: u64,
     /// The end of the lease, on the cluster clock.
     pub deadline: ClockMs,
@@ -315,7 +315,7 @@ pub enum Rejection {
     },
     /// An earlier claim of this worker, or an earlier operation, had the same request id but other arguments.
     RequestIdConflict,
-    /// A queue is full, or there is no room for more tombstones. The rules decide this, so the refusal is certain.
+    /// A queue is full, or there is no capacity for more tombstones. The rules decide this, so the refusal is certain.
     Full {
         /// An explanation for people.
         reason: Arc<str>,

@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{JobId, JobNumber, Rev, State, Version, model::chain};
 
-/// The length from which payloads are stored outside the state, bytes. The data about a stored payload and its place in a file
+/// The length from which payloads are stored outside the state, bytes. The data about a stored payload and its offset in a file
 /// takes almost as much memory as a shorter payload.
 pub const STORED_MIN: usize = 256;
 

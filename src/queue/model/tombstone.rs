@@ -20,7 +20,7 @@ pub struct Tombstone {
     pub(crate) id: JobId,
     pub(crate) content_hash: u64,
     pub(crate) how: EndState,
-    /// The job's last attempt, if any. The answer of `complete` about the jobs in `then` isn't kept.
+    /// The job's last attempt, if any. The reply of `complete` about the jobs in `then` isn't kept.
     pub(crate) last_attempt: Option<LastAttempt>,
     /// The cluster clock at which the tombstone is removed.
     pub(crate) until: ClockMs,

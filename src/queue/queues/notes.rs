@@ -1,4 +1,4 @@
-//! Texts that a queue keeps for others. The rules never read them.
+//! Key-value metadata that a queue stores for other modules, such as the SQS API. The rules never read it.
 
 use std::{collections::BTreeMap, sync::Arc};
 

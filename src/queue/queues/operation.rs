@@ -15,7 +15,7 @@ pub struct Remembered {
     pub(crate) request_id: RequestId,
     /// The hash of the operation's action. Another action with the same request id is a conflict.
     pub(crate) action: u64,
-    /// The operation's answer. A repeat gets the same answer, marked as a duplicate.
+    /// The operation's reply. A repeat gets the same reply, marked as a duplicate.
     pub(crate) answer: Answer,
     /// The cluster clock at which the state forgets the operation.
     pub(crate) until: ClockMs,
@@ -66,7 +66,7 @@ impl State {
     }
 
     /// The remembered operations whose request ids begin with `prefix`, in the order of these ids: the rest of each id, and the
-    /// answer.
+    /// reply.
     pub fn answers_under(&self, prefix: &RequestId) -> impl Iterator<Item = (&str, &Answer)> {
         self.memory.range(prefix.clone()..).map_while(|(request_id, known)| {
             Some((request_id.as_str().strip_prefix(prefix.as_str())?, &known.answer))
@@ -167,7 +167,7 @@ impl State {
         let kept_free = match action {
             Action::RetryJob(_) => 1,
             Action::RetryJobs(retry) => u64::from(retry.limit),
-            // Tokens that only add jobs may create queues. They must leave room for their own revocation.
+            // Tokens that only add jobs may create queues. They must leave capacity for their own revocation.
             Action::ConfigureQueue(_) => self.limits.memory_max / 10,
             _ => 0,
         };
@@ -202,7 +202,7 @@ impl Remembered {
 }
 
 impl Answer {
-    /// The answer to a repeat of the operation that got this answer.
+    /// The reply to a repeat of the operation that got this reply.
     fn repeated(&self) -> Self {
         let mut repeated = self.clone();
         match &mut repeated {

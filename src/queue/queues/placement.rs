@@ -17,7 +17,8 @@ use crate::{
 pub struct Placement {
     /// Whether workers must name the queue to get its jobs.
     pub is_private: bool,
-    /// How long the queue's first job waits for room before a worker is reserved for it, ms. `None`: no worker is reserved.
+    /// How long the queue's first job waits for capacity before a worker is reserved for it, ms. `None`: no worker is
+    /// reserved.
     pub reserve_after_ms: Option<u64>,
 }
 

@@ -1,7 +1,7 @@
 //! Purges: cancelling all unfinished jobs of a queue at once, and clearing them in limited steps (guarantees, rule 9).
 //!
 //! A purge raises the revision by one, however many jobs it cancels. From then on each of these jobs *is* cancelled in every
-//! answer, view and count. The rest of the work on a job is done later, when the job is *cleared*: removing it from the order
+//! reply, view and count. The rest of the work on a job is done later, when the job is *cleared*: removing it from the order
 //! of claims, from its group and from the timers, and waking the jobs that depend on it. Clearing doesn't change the job's
 //! state and doesn't raise the revision.
 

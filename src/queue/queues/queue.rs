@@ -62,7 +62,7 @@ pub(crate) struct Window {
 
 const WINDOW_MS: u64 = 1_000;
 
-/// The room that a queue has for new jobs.
+/// The capacity that a queue has for new jobs.
 pub(crate) struct Room<'state> {
     queue: &'state QueueName,
     /// `None` if the queue has no limits. Then the jobs aren't counted.
@@ -130,12 +130,12 @@ impl QueueRecord {
 }
 
 impl Room<'_> {
-    /// Takes the room for one job. Returns [`Rejection::Full`] and takes nothing if there isn't enough.
+    /// Reserves capacity for one job. Returns [`Rejection::Full`] and takes nothing if there isn't enough.
     pub(crate) fn take(&mut self, bytes: u64) -> Result<(), Rejection> {
         self.take_all(1, bytes)
     }
 
-    /// Takes the room for several jobs with this total payload size.
+    /// Reserves capacity for several jobs with this total payload size.
     pub(crate) fn take_all(&mut self, jobs: u64, bytes: u64) -> Result<(), Rejection> {
         let Some(settings) = self.settings else { return Ok(()) };
         let unfinished = self.unfinished.saturating_add(jobs);
@@ -148,7 +148,7 @@ impl Room<'_> {
         Ok(())
     }
 
-    /// Takes the room for payloads, however many jobs the queue has.
+    /// Reserves capacity for payloads, however many jobs the queue has.
     pub(crate) fn take_bytes(&mut self, bytes: u64) -> Result<(), Rejection> {
         let (bytes, queue) = (self.bytes.saturating_add(bytes), self.queue);
         let limit = self.settings.and_then(|settings| settings.max_bytes);
@@ -310,7 +310,7 @@ impl State {
         self.open_or_close(queue) || has_opened_shares && self.indexes.ready.is_open(queue)
     }
 
-    /// The room that a queue has for new jobs.
+    /// The capacity that a queue has for new jobs.
     pub(crate) fn room<'state>(&'state self, queue: &'state QueueName) -> Room<'state> {
         let mut room = Room { queue, settings: None, unfinished: 0, bytes: 0 };
         if self.indexes.bounds.on_adds.contains(queue) {

@@ -1,6 +1,7 @@
 //! The limits that a queue sets for each of its shares, and the pauses of shares (guarantees, S28).
 //!
-//! A share that must not be served is *closed*: [`crate::index::ready`] takes it out of the line, so that claims never see its jobs.
+//! A share that must not be served is *closed*: [`crate::index::ready`] takes it out of the round-robin order, so that claims never
+//! see its jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -213,7 +214,7 @@ impl State {
         }
     }
 
-    /// Reacts to a lease of a share that began or ended. Each freed place is announced, even if others are free too, because a
+    /// Reacts to a lease of a share that began or ended. Each freed slot is announced, even if others are free too, because a
     /// claim that was woken before may take only one job.
     pub(crate) fn on_share_leased(
         &mut self,
@@ -319,7 +320,7 @@ impl State {
         if is_open {
             return ready.heads_of_share(share).next().is_some();
         }
-        // A reserved worker gets its job without a look at the line.
+        // A reserved worker gets its job without a look at the round-robin order.
         let reserved = ready.reservations.job_in(&share.0).and_then(|job| self.jobs.get(job));
         if reserved.is_some_and(|job| job.share() == Some(&share.1)) {
             ready.reservations.release_worker(&share.0);

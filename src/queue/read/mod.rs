@@ -1,4 +1,4 @@
-//! Questions about the state, which change nothing: views, filters, groups of errors, why a job waits, and the state's size.
+//! Read-only queries of the state: views, filters, groups of errors, why a job waits, and the state's size.
 
 pub(crate) mod errors;
 mod escapes;

@@ -209,7 +209,7 @@ pub struct WorkerView {
     pub id: WorkerId,
     /// The labels from the worker's last successful claim.
     pub labels: BTreeMap<String, String>,
-    /// The worker's newest session, if the worker is an agent.
+    /// The worker's newest session, if the worker is a command worker.
     pub session: Option<u64>,
     /// Whether the newest session was declared down.
     pub is_down: bool,
@@ -494,7 +494,7 @@ impl State {
     }
 
     /// The finished jobs that a bulk retry puts back now, in the order in which they were added. The list ends before the first
-    /// job that the queue has no room for.
+    /// job that the queue has no capacity for.
     pub(crate) fn chosen(&self, retry: &RetryJobs) -> Vec<JobNumber> {
         let counts = self.indexes.counts.queues.get(&retry.queue);
         let finished = counts.into_iter().flat_map(|counts| counts.in_terminal_state(retry.state));

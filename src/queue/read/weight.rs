@@ -1,5 +1,5 @@
-//! The size of the state, in memory and in a snapshot. The size of the process alone doesn't show whether there is room, because
-//! the process keeps the memory that a purge has freed; and the last snapshot doesn't show the size of the next.
+//! The size of the state, in memory and in a snapshot. The size of the process alone doesn't show whether there is headroom,
+//! because the process keeps the memory that a purge has freed; and the last snapshot doesn't show the size of the next.
 //!
 //! Whatever has a size of its own is counted when it enters or leaves the state. Indexes with entries of one size are counted by
 //! their lengths. The constants for memory include the unused part of B-trees, and `tests` holds them against the allocator. A
@@ -53,7 +53,7 @@ const TAGS: Size = size(24, 0);
 const TAG: Size = size(3, 16);
 const BONDS: Size = size(90, 29);
 const REPORT: Size = size(150, 35);
-/// The answer about the jobs in a `then`, and each of these jobs.
+/// The reply about the jobs in a `then`, and each of these jobs.
 const THEN: Size = size(380, 16);
 const ADDED: Size = size(100, 33);
 const CONDITIONS: Size = size(100, 44);
@@ -85,7 +85,7 @@ const SCHEDULE: Size = size(1100, 300);
 const TOKEN: Size = size(520, 120);
 /// What a record of the audit takes beyond the bytes that the audit's limits count.
 const AUDIT_RECORD: Size = size(130, 4);
-/// An entry in a map of texts, and a node of such a map, which has room for 11 entries.
+/// An entry in a map of texts, and a node of such a map, which has space for 11 entries.
 const MAP_ENTRY: Size = size(16, 20);
 const MAP_NODE: Size = size(560, 0);
 

@@ -30,7 +30,7 @@ pub struct Waits {
     pub ages: bool,
     /// The queue that gave up on the job and moved it here.
     pub dead_letter_of: Option<QueueName>,
-    /// The reasons. If there are none, the job goes to the next worker that asks for such jobs and has room.
+    /// The reasons. If there are none, the job goes to the next worker that asks for such jobs and has free capacity.
     pub obstacles: Vec<Obstacle>,
 }
 

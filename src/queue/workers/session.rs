@@ -1,4 +1,5 @@
-//! Sessions of workers. Each start of an agent begins a new session of its worker, with a higher number (guarantees, rule 7).
+//! Sessions of workers. Each start of a command worker begins a new session of its worker, with a higher number (guarantees,
+//! rule 7).
 //!
 //! Only a worker's newest session can claim jobs. Older sessions, and the newest session once it is declared down, lose their
 //! jobs as if the leases had expired, a limited number per entry. Claims without a session, and their leases, aren't affected.
@@ -15,7 +16,7 @@ use crate::{
 /// The newest session of a worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Session {
-    /// The number that the agent chose. It must be higher than those of the worker's earlier sessions.
+    /// The number that the command worker chose. It must be higher than those of the worker's earlier sessions.
     pub(crate) number: u64,
     /// Whether the session was declared down. Then it is over, too, and can't come back.
     pub(crate) is_down: bool,

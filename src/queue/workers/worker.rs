@@ -109,7 +109,7 @@ impl State {
         Ok(Answer::DrainSet(Once::First))
     }
 
-    /// Records a successful claim. Adds the worker if there is room for it.
+    /// Records a successful claim. Adds the worker if the limit on workers allows it.
     pub(crate) fn note_claim(&mut self, claim: &Claim) {
         let session = claim.session.map(Session::begun);
         let is_known = |record: &WorkerRecord| {

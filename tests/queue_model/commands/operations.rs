@@ -61,7 +61,7 @@ impl Generator {
         }
     }
 
-    /// Mostly few, so that memories have room for them.
+    /// Mostly few, so that the state can remember them all.
     fn retry_jobs(&mut self) -> RetryJobs {
         use JobState::{Cancelled, Completed, Expired, Failed, Running};
         let states = [Cancelled, Cancelled, Cancelled, Completed, Expired, Failed, Failed, Running];

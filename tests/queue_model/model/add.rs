@@ -306,7 +306,7 @@ impl Model {
         (self.version >= 5 && is_long).then_some(self.rev + 1)
     }
 
-    /// Its place. It is in no state yet.
+    /// Its index. It is in no state yet.
     fn push(&mut self, new: &NewJob) -> usize {
         let settings = self.settings(&new.queue);
         let is_plain = new.max_attempts.is_none() && new.expires_in_ms.is_none();

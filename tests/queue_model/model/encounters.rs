@@ -1,4 +1,4 @@
-//! What a run has come across that no answer shows: agreement about it would say nothing otherwise.
+//! What a run has come across that no reply shows: agreement about it would say nothing otherwise.
 
 use queue::{Action, Command, JobId, Operation, QueueName};
 

@@ -23,7 +23,7 @@ enum Verb {
 }
 
 impl Model {
-    /// The place of the job held under this token; else what the call answers instead.
+    /// The index of the job held under this token; else what the call returns instead.
     fn held(&self, holding: &Holding, verb: Verb) -> Result<usize, Result<Answer, Rejection>> {
         let Holding { job: id, token } = holding;
         let Some((_, state)) = self.known(id) else {
@@ -257,7 +257,7 @@ impl Model {
     }
 }
 
-/// What the call that ended an attempt, or started it, answers again.
+/// What the call that ended an attempt, or started it, returns again.
 fn again(verb: Verb, attempt: &Attempt, knows_then: bool) -> Option<Answer> {
     let end = attempt.end.as_ref().unwrap();
     let once = Once::Duplicate;

@@ -1,4 +1,4 @@
-//! Workers that are kept free for a job that waits for room, as version 3 of the log has it.
+//! Workers that are kept free for a job that waits for capacity, as version 3 of the log has it.
 
 use queue::{Capacity, Claim, Need, QueueName, WorkerId};
 
@@ -6,7 +6,7 @@ use super::{Model, Rule, leased};
 
 pub(crate) struct Reservation {
     queue: QueueName,
-    /// The number of the queue's first job that a worker had no room for.
+    /// The number of the queue's first job that a worker had no free capacity for.
     job: u64,
     since: u64,
     worker: Option<WorkerId>,
@@ -24,7 +24,7 @@ impl Model {
         self.reservations.iter().find(|it| it.job == self.jobs[at].number)?.worker.as_ref()
     }
 
-    /// Whether the worker gets nothing instead of this job, so that it will have room for a greater one.
+    /// Whether the worker gets nothing instead of this job, so that it will have capacity for a larger one.
     pub(super) fn is_kept_free_now(
         &mut self,
         claim: &Claim,
@@ -85,7 +85,7 @@ impl Model {
         }
     }
 
-    /// Nobody is kept free any more for a job that leaves its place.
+    /// Nobody is kept free any more for a job that leaves its position.
     pub(super) fn forget_reservation_for(&mut self, at: usize) {
         let number = self.jobs[at].number;
         for it in std::mem::take(&mut self.reservations) {

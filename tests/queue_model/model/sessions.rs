@@ -1,4 +1,4 @@
-//! The sessions of agents: of each worker only the last may claim and hold.
+//! The sessions of command workers: of each worker only the last may claim and hold.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ impl Model {
         known.any(|worker| worker.session.is_some() && worker.session < claim.session)
     }
 
-    /// A claim was answered: all before its session are over.
+    /// A claim succeeded: all before its session are over.
     pub(super) fn note_session_of(&mut self, claim: &Claim) {
         let (clock, wall) = (self.clock, self.wall);
         let Some(session) = claim.session else { return };

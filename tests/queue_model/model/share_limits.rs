@@ -38,7 +38,7 @@ impl Model {
         self.record(queue).map(|queue| queue.share_limits).unwrap_or_default()
     }
 
-    /// A purged job keeps its place until it is cleared.
+    /// A purged job keeps its slot until it is cleared.
     fn leases_of(&self, share: &Share) -> u64 {
         self.jobs.iter().filter(|job| job.is_of(share) && leased(job.phase)).count() as u64
     }
@@ -106,7 +106,7 @@ impl Model {
         }
     }
 
-    /// The job's lease has ended. If its share has a free place, one claim is woken for each kind of the share's ready jobs.
+    /// The job's lease has ended. If its share has a free slot, one claim is woken for each kind of the share's ready jobs.
     pub(super) fn free_place_of(&mut self, at: usize, was_purged: bool) {
         let Some(share) = self.jobs[at].share() else { return };
         self.encounter_if(self.spent_until(&share).is_some(), "the rate gets nothing back");

@@ -48,7 +48,7 @@ impl Model {
         self.forget_turns();
     }
 
-    /// A share without ready jobs has no place, and nobody has one in a queue without shares.
+    /// A share without ready jobs has no position, and nobody has one in a queue without shares.
     pub(super) fn forget_turns(&mut self) {
         let turns = std::mem::take(&mut self.line.turns);
         let stays = |of: &Of| {

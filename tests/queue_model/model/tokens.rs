@@ -93,7 +93,7 @@ impl Model {
         self.access_changed()
     }
 
-    /// When the next token expires, and its place.
+    /// When the next token expires, and its index.
     pub(super) fn next_token_gone(&self) -> Option<(u64, usize)> {
         let ends = self.tokens.iter().map(|token| token.expires_at).enumerate();
         ends.filter_map(|(at, end)| Some((end?.0, at))).min()

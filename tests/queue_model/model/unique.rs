@@ -88,7 +88,8 @@ impl Model {
         unstarted.or(holders.last().filter(|_| takes_started)).copied()
     }
 
-    /// The jobs and the bytes for which each new job of a list needs room. A merged add needs room only for a payload's growth.
+    /// The jobs and the bytes for which each new job of a list needs capacity. A merged add needs capacity only for a payload's
+    /// growth.
     pub(super) fn room_needed(&self, new: &[(&NewJob, Option<OnDuplicate>)]) -> Vec<(u64, u64)> {
         // The jobs of the list whose payloads wait in the queue by then.
         let mut waiting: Vec<&NewJob> = Vec::new();
@@ -113,7 +114,7 @@ impl Model {
         needed
     }
 
-    /// The answer to an add that is merged now, or was merged before. `None` if it is an add like any other.
+    /// The reply to an add that is merged now, or was merged before. `None` if it is an add like any other.
     pub(super) fn merge(
         &mut self,
         new: &NewJob,

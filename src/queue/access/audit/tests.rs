@@ -21,7 +21,7 @@ fn numbers(state: &State, before: u64) -> Vec<u64> {
     state.audit().before(before).map(|(number, _)| number).collect()
 }
 
-// Situation: a server loses the answer, and sends the records again. Claim: each call is in the audit once.
+// Situation: a server loses the reply, and sends the records again. Claim: each call is in the audit once.
 #[test]
 fn a_repeated_request_adds_no_record() {
     let mut bench = Bench::new();

@@ -15,7 +15,7 @@ fn names(state: &State) -> Vec<&str> {
     state.access().tokens().map(|token| token.name.as_str()).collect()
 }
 
-// Situation: a token is revoked, and the same requests come again. Claim: each repeat gets its first answer, and the token
+// Situation: a token is revoked, and the same requests come again. Claim: each repeat gets its first reply, and the token
 // stays revoked.
 #[test]
 fn a_revoked_token_stays_revoked_when_its_calls_are_repeated() {

@@ -1,4 +1,4 @@
-//! Workers that are reserved for a job that waits for room.
+//! Workers that are reserved for a job that waits for capacity.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::{ClockMs, JobNumber, QueueName, WorkerId};
 /// How long a worker stays reserved if it is free but doesn't claim the job, ms.
 const FREE_MAX_MS: u64 = 5_000;
 
-/// The first job of a queue that waits for room, with the worker that is reserved for it.
+/// The first job of a queue that waits for capacity, with the worker that is reserved for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reservation {
     job: JobNumber,
@@ -39,7 +39,7 @@ impl Reservation {
 }
 
 impl Reservations {
-    /// Whether no queue has a job that waits for room.
+    /// Whether no queue has a job that waits for capacity.
     pub(crate) fn is_empty(&self) -> bool {
         self.by_queue.is_empty()
     }
@@ -50,7 +50,7 @@ impl Reservations {
         self.by_queue.get(queue).map(|reservation| reservation.job)
     }
 
-    /// The job of this queue that waits for room.
+    /// The job of this queue that waits for capacity.
     pub(crate) fn job_in(&self, queue: &QueueName) -> Option<JobNumber> {
         self.by_queue.get(queue).map(|reservation| reservation.job)
     }
@@ -61,7 +61,7 @@ impl Reservations {
         reservation.worker.as_ref()
     }
 
-    /// Records that a worker has no room for the first job of a queue, and would get another job.
+    /// Records that a worker has no free capacity for the first job of a queue, and would get another job.
     pub(crate) fn note_wait(&mut self, queue: &QueueName, job: JobNumber, now: ClockMs) {
         let first = Reservation { job, since: now, worker: None, free_since: None };
         let reservation = self.by_queue.entry(queue.clone()).or_insert(first);
@@ -103,7 +103,8 @@ impl Reservations {
         }
     }
 
-    /// Removes a queue's reservation, because no job of the queue waits for room or the queue no longer reserves workers.
+    /// Removes a queue's reservation, because no job of the queue waits for capacity or the queue no longer reserves
+    /// workers.
     pub(crate) fn forget(&mut self, queue: &QueueName) {
         if !self.by_queue.is_empty() {
             self.release_worker(queue);
@@ -164,7 +165,7 @@ impl Reservations {
         self.by_queue.insert(queue, reservation);
     }
 
-    /// The jobs that wait for room, and whether a worker is reserved for each.
+    /// The jobs that wait for capacity, and whether a worker is reserved for each.
     pub(crate) fn waiting(&self) -> impl Iterator<Item = (&QueueName, JobNumber, bool)> {
         let all = self.by_queue.iter();
         all.map(|(queue, it)| (queue, it.job, it.worker.is_some()))

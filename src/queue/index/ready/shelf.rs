@@ -29,7 +29,7 @@ struct Row {
 pub(super) type NewHead = (Option<Rank>, Option<Rank>);
 
 impl Shelf {
-    /// The first job of these types that a worker has room for. Costs one lookup for each different set of needs.
+    /// The first job of these types that a worker has free capacity for. Costs one lookup for each different set of needs.
     pub(super) fn first(&self, types: &[WorkType], room: &Room<'_>) -> Option<Rank> {
         let plain = self.plain.first(types);
         if self.by_needs.is_empty() || room.capacity.is_empty() {
@@ -82,7 +82,7 @@ impl Shelf {
         Some((head, next))
     }
 
-    /// Updates the head of a lane. Only for the set above the queues and for the line of shares.
+    /// Updates the head of a lane. Only for the set above the queues and for the round-robin order of shares.
     pub(super) fn replace(
         &mut self,
         needs: Option<&Arc<Needs>>,
@@ -96,8 +96,8 @@ impl Shelf {
         }
     }
 
-    /// Removes the place of a share whose last lane of this type and these needs is gone. `left` has the share's other lanes.
-    /// Only for the line of shares.
+    /// Removes the position of a share whose last lane of this type and these needs is gone. `left` has the share's other lanes.
+    /// Only for the round-robin order of shares.
     pub(super) fn leave(
         &mut self,
         needs: Option<&Arc<Needs>>,

@@ -49,7 +49,7 @@ fn complete_then(bench: &mut Bench, grant: &Grant, then: &[&str]) -> Result<Answ
     bench.run(Command::Complete(Complete { holding, result, then }))
 }
 
-/// The answer that a repeat of this `complete` must get.
+/// The reply that a repeat of this `complete` must get.
 fn repeated(first: Result<Answer, Rejection>) -> Answer {
     match first {
         Ok(Answer::Completed { once: Once::First, then }) => {
@@ -218,7 +218,7 @@ fn repeated_complete_lists_the_follow_ups_of_its_own_token() {
     let of_second = repeated(complete_then(&mut bench, &second, &[]));
     retry(&mut bench, "1").unwrap();
     let third = claim_default(&mut bench);
-    // Job "a" existed before this `complete`. The first answer said so, and the repeat must say the same.
+    // Job "a" existed before this `complete`. The first reply said so, and the repeat must say the same.
     let of_third = repeated(complete_then(&mut bench, &third, &["a", "b"]));
 
     for (grant, answer) in [(&first, of_first), (&second, of_second), (&third, of_third)] {

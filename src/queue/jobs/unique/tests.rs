@@ -26,7 +26,7 @@ fn unique(jobs: Vec<NewJob>, mode: OnDuplicate) -> Command {
     Command::AddUnique(Box::new(AddUnique { add, modes }))
 }
 
-/// The ids in the answer.
+/// The ids in the reply.
 fn add(bench: &mut Bench, jobs: Vec<NewJob>, mode: OnDuplicate) -> Result<Vec<String>, Rejection> {
     let Answer::Added(added) = bench.run(unique(jobs, mode))? else { panic!("it is an add") };
     Ok(added.iter().map(|job| job.id.to_string()).collect())

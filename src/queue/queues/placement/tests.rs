@@ -73,6 +73,6 @@ fn paused_queue_reserves_no_worker() {
     for is_paused in [true, false] {
         bench.act(Action::PauseQueue { queue: queue.clone(), is_paused }).unwrap();
     }
-    assert_eq!(claim(&mut bench, "other", 1), ["large"], "any worker with room gets the job");
+    assert_eq!(claim(&mut bench, "other", 1), ["large"], "any worker with free capacity gets the job");
     assert_eq!(claim(&mut bench, "w", 1), ["third"]);
 }

@@ -213,7 +213,7 @@ fn purge_opens_a_queue_that_had_reached_its_lease_limit() {
     add_all(&mut bench, 1..=1);
     bench.claim();
     purge(&mut bench);
-    add_all(&mut bench, 2..=2); // there is room again, too
+    add_all(&mut bench, 2..=2); // there is capacity again, too
     assert_eq!(bench.claim_ids(|_| ()), ["2"]);
     let cleared = clear_up_to(&mut bench, 10);
     assert_eq!(cleared.changes, [ended("1")]);
@@ -408,7 +408,7 @@ fn bulk_retry_of_cancelled_jobs_takes_cleared_and_purged_ones_in_add_order() {
     bench.act(Action::SetQueue(set)).unwrap();
     let retry = RetryJobs { queue: queue("default"), state: JobState::Cancelled, limit: 5 };
     let expected = ["1", "2", "3", "4"].map(id_of).to_vec();
-    assert_eq!(bench.state.retriable(&retry), expected, "there is no room for the fifth job");
+    assert_eq!(bench.state.retriable(&retry), expected, "there is no capacity for the fifth job");
     let three = RetryJobs { limit: 3, ..retry.clone() };
     assert_eq!(bench.state.retriable(&three), expected[..3]);
     let running = RetryJobs { state: JobState::Running, ..retry.clone() };

@@ -260,10 +260,10 @@ fn every_free_place_below_max_leased_is_reported() {
     set(&mut bench, SetQueue { max_leased: Patch::Clear, ..keep() });
     bench.claim();
     let changes = bench.apply(Command::Cancel(Cancel { job: id_of("3") })).changes;
-    assert_eq!(changes.len(), 1, "no claim waits for a place in a queue without a limit");
+    assert_eq!(changes.len(), 1, "no claim waits for a slot in a queue without a limit");
 }
 
-// Situation: jobs of very many types wait for places of a limited queue. Claim: the end of a lease reports one change, not one
+// Situation: jobs of very many types wait for slots of a limited queue. Claim: the end of a lease reports one change, not one
 // for each type.
 #[test]
 fn free_place_that_very_many_types_wait_for_is_one_change() {

@@ -1,4 +1,5 @@
-//! The weight against the allocator, and the bound of a snapshot against its records, for each thing that clients can make grow.
+//! Compares the estimated memory with the allocator's count, and the estimated snapshot size with its records, for everything
+//! that clients can make grow.
 
 use std::{collections::BTreeSet, convert::Infallible, fmt::Debug, str::FromStr};
 

@@ -33,7 +33,7 @@ fn claim_of_some_types_passes_over_the_others() {
     assert_eq!(bench.claim_ids(|claim| claim.work_types = types.to_vec()), ["4", "3", "1"]);
 }
 
-/// The shortest time of several tries, because other load on the machine can only add time.
+/// The shortest time of several runs, because other load on the machine can only add time.
 #[expect(
     clippy::disallowed_methods,
     reason = "the test measures the rules; the rules themselves read no clock"
@@ -55,7 +55,7 @@ fn bench_with_others(others: u32) -> Bench {
 }
 
 // Situation: there are a thousand times as many jobs of another type. Claim: a claim doesn't look at them. Looking at each job
-// would take a thousand times as long; the limit of thirty leaves room for effects of caches and trees.
+// would take a thousand times as long; the limit of thirty leaves a margin for effects of caches and trees.
 /// api 2.claim.work-types.cost
 #[test]
 fn claim_costs_no_more_for_any_number_of_jobs_of_other_types() {

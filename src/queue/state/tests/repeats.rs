@@ -89,8 +89,8 @@ fn cancelled_lease_is_dead_at_once_and_its_worker_is_told() {
     ));
 }
 
-// Situation: a job was completed with jobs in `then`, and repeats with the same token name fewer jobs. Claim: each answer lists
-// no more jobs than its call, so that a thousand short calls don't get a million jobs in their answers.
+// Situation: a job was completed with jobs in `then`, and repeats with the same token name fewer jobs. Claim: each reply lists
+// no more jobs than its call, so that a thousand short calls don't get a million jobs in their replies.
 #[test]
 fn repeated_complete_lists_no_more_jobs_than_it_names() {
     let mut bench = Bench::new();

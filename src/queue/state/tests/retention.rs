@@ -90,7 +90,7 @@ fn adds_are_refused_while_every_tombstone_is_taken() {
         bench.complete(&grant).unwrap();
     }
     bench.pass(10);
-    assert!(!bench.state.deadlines().is_behind, "waiting for room doesn't count as work left over");
+    assert!(!bench.state.deadlines().is_behind, "waiting for capacity doesn't count as work left over");
     let full = bench.add(job("3"));
     assert!(matches!(full, Err(Rejection::Full { retry_after_ms: 300_000, .. })), "{full:?}");
     assert!(bench.add(job("1")).is_ok(), "a repeat is still answered");
