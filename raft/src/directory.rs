@@ -49,7 +49,7 @@ pub struct Identity {
     pub cluster_id: u64,
     /// The Raft group within the cluster.
     pub group_id: u64,
-    /// The peer's name for people.
+    /// The peer's human-readable name.
     pub label: String,
 }
 

@@ -1,4 +1,4 @@
-//! The round trips to the other voters, which the lifelines measure and all timers follow.
+//! The round-trip times to the other voters. The lifelines measure them, and all timers scale with them.
 
 use std::{
     collections::BTreeMap,
@@ -13,18 +13,18 @@ use tokio::time::Instant;
 
 use crate::PeerId;
 
-/// A round trip is the shortest of the last one or two periods of this length. Longer ones show a busy machine and not a
-/// distance, and must not slow down the next failover.
+/// The round-trip time is the minimum over the last one or two periods of this length. Longer samples indicate a busy
+/// machine rather than network latency, and must not slow down the next failover.
 const PERIOD: Duration = Duration::from_secs(2);
-/// A voter that hasn't answered for this long no longer counts, once another answers.
+/// A voter that hasn't responded for this long no longer counts, once another responds.
 const KNOWN_FOR: Duration = Duration::from_secs(30);
-/// Timers follow round trips up to this length.
+/// Timers scale with round-trip times up to this length.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// The factor falls by one in this time. After a sudden fall, a leader would take the long pause before its next heartbeat for
 /// a lost quorum.
 const FALL: Duration = Duration::from_secs(1);
 
-/// The distance of one replica from the other voters. Without lifelines it is always zero.
+/// The round-trip times from one replica to the other voters. Without lifelines they are always zero.
 #[derive(Debug)]
 pub(crate) struct Distance {
     heartbeat: Duration,
@@ -41,7 +41,7 @@ struct Trips {
     since: Instant,
     current: Duration,
     before: Duration,
-    /// Whether there was more than one answer. A single one may have met a pause.
+    /// Whether there was more than one sample. A single sample may include a pause.
     is_known: bool,
 }
 
@@ -52,13 +52,13 @@ impl Trips {
 }
 
 impl Distance {
-    /// Creates the distance of a replica with this time between heartbeats, which must not be zero.
+    /// Creates the state for a replica with this time between heartbeats, which must not be zero.
     pub(crate) fn new(heartbeat: Duration) -> Self {
         let (stretch, changed) = (AtomicU32::new(1), Mutex::new(Instant::now()));
         Self { heartbeat, peers: Mutex::default(), stretch, changed }
     }
 
-    /// Notes that an answer of this voter took so long. Returns the round trip to it, from its second answer on.
+    /// Records how long a response of this voter took. Returns the round-trip time to it, from its second response on.
     pub(crate) fn note(&self, peer: PeerId, took: Duration, now: Instant) -> Option<Duration> {
         let mut peers = self.peers();
         let first = Trips { since: now, current: took, before: took, is_known: false };
@@ -69,7 +69,7 @@ impl Distance {
         trips.current = trips.current.min(took);
         let round_trip = trips.least();
         peers.retain(|_, trips| now < trips.since + KNOWN_FOR);
-        // openraft gives up a heartbeat when the next is due. So that time must have room for the round trip, a quarter
+        // openraft abandons a heartbeat when the next is due. So that interval must cover the round trip, a quarter
         // more for jitter, and most of what it allows for a disk.
         let needed = farthest(&peers) * 5 / 4 + self.heartbeat / 2;
         let stretch = 1 + needed.as_micros() / self.heartbeat.as_micros();
@@ -119,7 +119,7 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Returns the distance of a replica that got two answers of voter 1 now, each after `took`.
+    /// Returns the state of a replica that just got two responses of voter 1, each after `took`.
     fn after(took: Duration, now: Instant) -> Distance {
         let distance = Distance::default();
         assert_eq!((distance.note(1, took, now), distance.stretch()), (None, 1));

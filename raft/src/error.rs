@@ -17,7 +17,7 @@ pub enum ProposeError {
         /// The current leader, if known.
         leader: Option<Peer>,
     },
-    /// The entry was proposed and the answer was lost. It may have been applied, or may still be.
+    /// The entry was proposed and the response was lost. It may have been applied, or may still be.
     #[error("the entry was proposed, but its outcome is unknown")]
     Unknown,
     /// The replica has stopped. The entry was certainly never proposed.
@@ -48,18 +48,18 @@ pub enum ReadError {
     /// The replica has stopped.
     #[error("this replica has stopped")]
     Stopped,
-    /// The disk has no room for a snapshot.
+    /// The disk has no space for a snapshot.
     #[error("the disk has no room for a snapshot")]
     NoRoom,
 }
 
-/// The reason why a call to a peer has no answer.
+/// The reason why a call to a peer has no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// No connection to the peer was made in time. The request was certainly not delivered.
     #[error("the peer is unreachable")]
     Unreachable,
-    /// The request was sent and the answer was lost. It may have been carried out.
+    /// The request was sent and the response was lost. It may have been carried out.
     #[error("the connection was lost before the answer came")]
     Lost,
 }
@@ -88,7 +88,7 @@ pub enum OpenError {
         file: PathBuf,
         /// The position of the damage, in bytes.
         offset: u64,
-        /// The fault in the file.
+        /// What is wrong with the file.
         reason: String,
     },
     /// The address can't be bound.

@@ -46,7 +46,7 @@ async fn sent(frame: &Frame) -> Vec<u8> {
     let (ours, mut theirs) = duplex(frame.body.len() + 64);
     let mut writer = FrameWriter::new(split(Box::new(ours) as Box<dyn Connection>).1);
     writer.queue_raw(frame.kind, frame.id, &frame.body).expect("it was below the limit");
-    writer.flush().await.expect("there is room for the frame");
+    writer.flush().await.expect("the frame fits");
     drop(writer);
     let mut bytes = Vec::new();
     let read = tokio::io::AsyncReadExt::read_to_end(&mut theirs, &mut bytes).await;

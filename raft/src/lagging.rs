@@ -1,4 +1,4 @@
-//! Finds voters that don't follow. Each replica checks the others by itself.
+//! Finds voters that are unreachable or lag behind. Each replica checks the others by itself.
 //!
 //! A replica asks every other voter where its log ends. The question is a pre-vote request whose log
 //! position is behind every log: it changes nothing at the voter, every build answers it, and it needs no
@@ -35,15 +35,15 @@ use crate::{
 
 /// The pause between two checks.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The time limit for an answer.
+/// The timeout for a response.
 const ANSWER: Duration = Duration::from_secs(1);
-/// The time that a voter may be away or behind before it is reported. A restart takes less.
+/// How long a voter may be unreachable or behind before it is reported. A restart takes less.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// The time that a learner may have caught up without getting a vote. Normally it gets its vote long
 /// before; if it doesn't, the change that added it was interrupted.
 const VOTELESS: Duration = Duration::from_secs(15);
 
-/// A voter that doesn't follow, or a learner that never got its vote.
+/// A voter that is unreachable or lags behind, or a learner that was never promoted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lagging {
     /// The peer as recorded in the configuration.
@@ -55,7 +55,7 @@ pub struct Lagging {
 /// A problem with a voter.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Lag {
-    /// The voter doesn't answer at its configured address.
+    /// The voter doesn't respond at its configured address.
     #[error("{reason}")]
     Unreached {
         /// The error that occurred instead.
@@ -64,7 +64,7 @@ pub enum Lag {
     /// The voter runs, but it and this replica don't trust each other.
     #[error(transparent)]
     Distrusted(Distrust),
-    /// Another node answers at the voter's address, or a node with the same label and another directory.
+    /// Another node responds at the voter's address, or a node with the same label and another directory.
     #[error("a node {label} with another directory answers there")]
     Replaced {
         /// The label of that node.
@@ -219,7 +219,7 @@ impl Seen {
         ends: &BTreeMap<PeerId, Result<LogIndex, Lag>>,
         now: Instant,
     ) -> Vec<Lagging> {
-        // A different address may be another name of the same place.
+        // A different address may be another name for the same host.
         let is_elsewhere = |voter: &Peer| voter.address != me.address && !own.is_reached;
         let end = |voter: &Peer| match ends.get(&voter.id) {
             Some(end) => end.clone(),
@@ -267,8 +267,8 @@ mod tests {
         [1, 2, 3].map(voter)
     }
 
-    /// Returns the report of the first of three voters, whose own log ends at 15, after it has seen the
-    /// same answers for [`PATIENCE`].
+    /// Returns the report of the first of three voters, whose own log ends at 15, after it has seen the same
+    /// responses for [`PATIENCE`].
     fn judged(second: Result<LogIndex, Lag>, third: Result<LogIndex, Lag>) -> Vec<Lagging> {
         let (mut seen, now) = (Seen::default(), Instant::now());
         let own = Own { last: 15, committed: 15, is_reached: true };

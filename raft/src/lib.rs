@@ -7,14 +7,14 @@
 //! | [`replica`] | the handle: open, propose, read, call, stop |
 //! | [`machine`], [`disk`], [`net`] | the state machine, disk and network that a replica needs, as traits |
 //! | [`log`], [`snapshots`], [`directory`] | the data on disk |
-//! | `room` | snapshots and purges of the log, so that the disk has room for the next entry |
+//! | `disk_space` | snapshots and purges of the log, so that the disk has space for the next entry |
 //! | `consensus` | openraft, and the adapters around it |
 //! | `layout` | the encodings of openraft's data, on disk and between peers |
 //! | `transport` | frames, connections, and the identity of the peer at the other end |
 //! | `lifeline` | a fast failure detector between voters, which replaces a failed leader before the timers would |
-//! | `distance` | the round trips to the other voters, which all timers follow |
+//! | `rtt` | the round-trip times to the other voters, with which all timers scale |
 //! | `bootstrap` | the formation of one cluster from fresh nodes |
-//! | [`change`], [`lagging`] | changes of the voters at runtime; voters that don't follow |
+//! | [`change`], [`lagging`] | changes of the voters at runtime; voters that lag behind |
 //!
 //! `DESIGN.md` in this crate's folder describes the whole design in three pages.
 

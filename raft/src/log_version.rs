@@ -11,7 +11,7 @@ use crate::{
     OpenError, consensus::blocking::Blocking, directory::DataDirectory, transport::link::Identity,
 };
 
-/// The newest version that this build knows, and the cluster's version as far as this replica has heard.
+/// The newest version that this build knows, and the cluster's version as far as this replica knows.
 #[derive(Debug)]
 pub(crate) struct LogVersion {
     /// [`crate::StateMachine::VERSION`].

@@ -51,14 +51,14 @@ pub trait StateMachine: Send + Sync + 'static {
         drop(image);
     }
 
-    /// Returns what turns a snapshot of this replica into a snapshot that doesn't refer to files of this replica.
-    /// `None` if it doesn't anyway. `head` has its first 64 bytes.
+    /// Returns an exporter that turns a snapshot of this replica into one that doesn't refer to files of this replica.
+    /// `None` if the snapshot refers to none anyway. `head` has its first 64 bytes.
     fn exporter(&self, _head: &[u8]) -> Option<Box<dyn Exporter>> {
         None
     }
 
-    /// Frees the room of the machine's own files, to make room for a newer snapshot that a majority without this replica has
-    /// committed. The snapshot may never arrive, so the machine must be able to get their contents back. It runs on a blocking thread.
+    /// Deletes the machine's own files, to make space for a newer snapshot that a majority without this replica has committed. The
+    /// snapshot may never arrive, so the machine must be able to get their contents back. It runs on a blocking thread.
     ///
     /// # Errors
     /// The disk's own errors.
@@ -77,7 +77,7 @@ pub trait StateMachine: Send + Sync + 'static {
         false
     }
 
-    /// Creates a machine without a state, which takes this machine's place while a snapshot is read. So memory never has
+    /// Creates a placeholder without a state, which replaces this machine while a snapshot is read. So memory never has
     /// to hold two states. Readers must be able to tell it from a machine that is really empty.
     #[must_use]
     fn stand_in(&self) -> Self
@@ -118,7 +118,7 @@ pub trait Exporter: Send + Sync {
     fn open(&self, snapshot: Box<dyn io::Read + Send>) -> Box<dyn io::Read + Send>;
 }
 
-/// The files that a machine keeps beside its snapshots.
+/// The disk usage of the files that a state machine keeps outside its snapshots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct OwnFiles {
     /// The size of the files, bytes.

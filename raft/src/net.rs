@@ -33,12 +33,12 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// Opens and accepts connections.
 pub trait Net: fmt::Debug + Send + Sync + 'static {
     /// Resolves `name` (`host:port`) to addresses for [`Net::connect`], best first. It is called before every attempt,
-    /// so that a peer is found that has the same name at a new address. It has no time limit of its own; the caller
-    /// sets one. By default, a name is its own address.
+    /// so that a peer is found that has the same name at a new address. It has no timeout of its own; the caller sets
+    /// one. By default, a name is its own address.
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
         Box::pin(async move { Ok(vec![name.to_owned()]) })
     }
-    /// Connects to `address` (`host:port`). It has no time limit of its own; the caller sets one.
+    /// Connects to `address` (`host:port`). It has no timeout of its own; the caller sets one.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>>;
     /// Binds a socket to `address` and listens on it.
     fn listen(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>>;

@@ -107,7 +107,7 @@ async fn begin(
     let raft = stretch::following(dialer.distance.clone(), Box::pin(raft)).await;
     let stopped = |fatal| cannot("recover", std::io::Error::other(format!("{fatal}")));
     let raft = raft.map_err(stopped)?;
-    // Until openraft's task has run, its metrics have term 0 and no voters. It answers without waiting for the disk.
+    // Until openraft's task has run, its metrics have term 0 and no voters. It responds without waiting for the disk.
     raft.with_raft_state(|_| ()).await.map_err(stopped)?;
     // Store the version only after recovery. If this build can't read the data, the directory must stay open
     // to the build that can.
@@ -179,8 +179,8 @@ struct Parts {
     lifelines: Option<(Arc<Lifelines>, JoinHandle<()>)>,
     /// The sender and arrival time of the last append or heartbeat.
     heard: Arc<Heard>,
-    /// The last time that this replica stood for election because of a suspicion. The sender is kept so that
-    /// the channel stays open.
+    /// The last time that this replica started an election because of a suspicion. The sender is kept so that the
+    /// channel stays open.
     stood: watch::Sender<Option<Stood>>,
 }
 

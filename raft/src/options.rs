@@ -94,8 +94,8 @@ pub struct Environment {
 }
 
 impl Timing {
-    /// Returns the timers for voters in one building without a lifeline. A leader that fails or hangs is replaced after
-    /// 250 to 300 ms: its lease, which lasts `election_max_ms`, and the voters' own wait.
+    /// Returns the timers for voters on one LAN without a lifeline. A leader that fails or hangs is replaced after 250
+    /// to 300 ms: its lease, which lasts `election_max_ms`, and the voters' own wait.
     pub const fn lan() -> Self {
         Self { heartbeat_ms: 25, election_min_ms: 100, election_max_ms: 150 }
     }
@@ -114,10 +114,10 @@ impl Timing {
         Self { heartbeat_ms: 100, election_min_ms: 500, election_max_ms: 1000 }
     }
 
-    /// Returns how long a leader keeps sending without a quorum's acknowledgement, ms. Then it falls silent, so that
+    /// Returns how long a leader keeps sending without a quorum's acknowledgement, ms. Then it stops sending, so that
     /// the cluster can elect another leader, or continue with this one after the network has recovered.
     pub(crate) const fn quorum_loss_ms(self) -> u64 {
-        // openraft requires at least twice the maximum election timeout. Four times leaves room for two rounds.
+        // openraft requires at least twice the maximum election timeout. Four times allows for two rounds.
         4 * self.election_max_ms
     }
 }
@@ -209,8 +209,8 @@ mod tests {
         }
     }
 
-    // L6: writes resume within a second after the network has recovered. Claim: in one building, the timers alone
-    // guarantee that, both for a follower (the lease and its own wait) and for a leader that lost its quorum.
+    // L6: writes resume within a second after the network has recovered. Claim: on one LAN, the timers alone guarantee
+    // that, both for a follower (the lease and its own wait) and for a leader that lost its quorum.
     #[test]
     fn in_one_building_the_timers_are_done_within_a_second() {
         for timing in [Timing::lan(), Timing::lan_beside_lifeline()] {

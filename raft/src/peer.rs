@@ -19,7 +19,7 @@ pub type PeerId = u64;
 pub struct Peer {
     /// The replica's Raft id.
     pub id: PeerId,
-    /// The replica's name for people (`node_id`).
+    /// The replica's human-readable name (`node_id`).
     pub label: String,
     /// The address at which its peers reach it: `host:port`.
     pub address: String,

@@ -62,11 +62,11 @@ use crate::{
 pub const ENTRY_BYTES_MAX: usize = 15 << 20;
 const _: () = assert!((ENTRY_BYTES_MAX as u64) < codec::LIMIT_BYTES - (64 << 10));
 
-/// An entry up to this size never waits for room on the disk, bytes. So a new leader takes office, and can then hand over.
+/// An entry up to this size never waits for disk space, bytes. So a new leader can start its term, and can then hand over.
 const TINY_BYTES: usize = 128;
 
 /// Returns how many KiB of entries may be proposed and unanswered at a time. They wait in the log for the disk, and a disk
-/// that falls too far behind counts as failed. There is always room for the largest entry.
+/// that falls too far behind counts as failed. There is always space for the largest entry.
 pub(crate) fn room_kib(options: &Options) -> usize {
     options.in_flight_bytes.max(ENTRY_BYTES_MAX) / 1024 + 1
 }
@@ -97,7 +97,7 @@ pub(crate) struct Inner {
     pub(crate) lagging: watch::Receiver<Vec<Lagging>>,
     pub(crate) log: Log,
     pub(crate) keeper: Arc<Keeper>,
-    /// The free space for proposed entries, KiB. Further proposals wait for it.
+    /// The remaining capacity for proposed entries, KiB. Further proposals wait for it.
     pub(crate) room: Arc<Semaphore>,
     pub(crate) bootstrapper: Arc<Bootstrapper>,
     /// The data directory, kept to hold its lock.
@@ -149,8 +149,8 @@ impl<S: StateMachine> Replica<S> {
         Ok(Self { inner: Arc::new(inner), machine: PhantomData })
     }
 
-    /// Proposes an entry, and waits until it is durable on a majority and applied on this replica. It has no time
-    /// limit. If you drop the future, the outcome is unknown, as with [`ProposeError::Unknown`].
+    /// Proposes an entry, and waits until it is durable on a majority and applied on this replica. It has no timeout.
+    /// If you drop the future, the outcome is unknown, as with [`ProposeError::Unknown`].
     ///
     /// # Errors
     /// See [`ProposeError`]. Each variant says whether the entry may still be applied.
@@ -171,7 +171,7 @@ impl<S: StateMachine> Replica<S> {
         let sent = self.inner.raft.client_write_ff(Command(entry), Some(responder)).await;
         // openraft's queue is closed, so the entry never entered it.
         sent.map_err(|_| ProposeError::Stopped)?;
-        // From here on, openraft either answers or stops, and then the outcome is unknown.
+        // From here on, openraft either responds or stops, and then the outcome is unknown.
         let Ok(answered) = (UnderWay { waits: Some((answer, room)) }).await else {
             return Err(ProposeError::Unknown);
         };
@@ -189,9 +189,9 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Returns a read index (`ReadIndex`, Raft §6.4). A machine that has applied this index shows every write
-    /// that was acknowledged before this call. Only a leader that a quorum confirms can answer. This doesn't wait
-    /// until the replica has applied the index; use [`Replica::wait_applied`] for that.
+    /// Returns a read index (`ReadIndex`, Raft §6.4). A machine that has applied this index shows every write that was
+    /// acknowledged before this call. Only a leader that a quorum confirms can respond. This doesn't wait until the
+    /// replica has applied the index; use [`Replica::wait_applied`] for that.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -210,7 +210,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Waits until this replica has applied `index`. It has no time limit of its own; the caller sets one.
+    /// Waits until this replica has applied `index`. It has no timeout of its own; the caller sets one.
     ///
     /// # Errors
     /// [`ReadError::Stopped`].
@@ -237,8 +237,8 @@ impl<S: StateMachine> Replica<S> {
         self.inner.machine.look_at_index(view)
     }
 
-    /// Sends a request to a peer, whose [`CallHandler`] must answer within `timeout`. If the peer's id is 0, it
-    /// is identified only by its label and address. The caller waits longer by the time on the way to a voter and back.
+    /// Sends a request to a peer, whose [`CallHandler`] must respond within `timeout`. If the peer's id is 0, it is
+    /// identified only by its label and address. The caller waits longer by the time on the way to a voter and back.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -308,10 +308,9 @@ impl<S: StateMachine> Replica<S> {
         self.inner.bootstrapper.obstacle()
     }
 
-    /// Reports that another detector of this node doubts the voter with this label. If that voter leads and also
-    /// leaves this replica's pings unanswered from now on, it is suspected a little earlier than without the
-    /// report. It is still given up only if a quorum of voters doesn't hear it. Without a lifeline, this has no
-    /// effect.
+    /// Reports that another detector of this node suspects the voter with this label. If that voter leads and also
+    /// leaves this replica's pings unanswered from now on, it is suspected a little earlier than without the report. It
+    /// is still given up only if a quorum of voters doesn't hear it. Without a lifeline, this has no effect.
     pub fn witness(&self, label: &str) {
         if let Some(lifelines) = &self.inner.lifelines {
             lifelines.witness(label);
@@ -377,8 +376,8 @@ impl<S: StateMachine> Replica<S> {
         Ok(state)
     }
 
-    /// Makes this voter stand for election now. This is meant for a cluster without a leader. If there is a live
-    /// leader, its voters refuse; use [`Replica::hand_over_to`] on the leader instead.
+    /// Makes this voter start an election now. This is meant for a cluster without a leader. If there is a live leader,
+    /// its voters refuse; use [`Replica::hand_over_to`] on the leader instead.
     pub async fn stand(&self) {
         // An error means that openraft has stopped, which the status reports.
         drop(self.inner.in_scope(self.inner.raft.trigger().elect(true)).await);
@@ -416,12 +415,12 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Frees what can be freed on the disk, for the next few seconds: outdated files of the machine, and the log up to the state.
-    /// The replica does that unasked when its own disk runs short.
+    /// The replica does that unasked when its own disk is nearly full.
     pub fn want_room(&self) {
         self.inner.machine.want_room();
     }
 
-    /// Returns whether this replica has just refused entries or a snapshot, because its disk has no room for them.
+    /// Returns whether this replica has just refused entries or a snapshot, because its disk has no space for them.
     pub fn is_stalled(&self) -> bool {
         self.inner.machine.is_stalled()
     }
@@ -455,7 +454,7 @@ impl<S: StateMachine> Replica<S> {
             tracing::error!(%error, "the listener failed");
         }
         if let Err(error) = self.inner.in_scope(self.inner.raft.shutdown()).await {
-            tracing::error!(%error, "openraft ended badly");
+            tracing::error!(%error, "openraft failed while shutting down");
         }
         let log = self.inner.log.clone();
         if let Err(error) = self.inner.blocking.run(move || log.close()).await {
@@ -477,7 +476,7 @@ impl Inner {
         tokio::spawn(seeded(seed, handed)).await.unwrap_or(false)
     }
 
-    /// Checks that a voter answers and still has all entries that it acknowledged.
+    /// Checks that a voter responds and still has all entries that it acknowledged.
     async fn must_be_fit(&self, voter: &Peer) -> Result<(), ChangeError> {
         let Peer { id, label, address } = voter.clone();
         let quorum = observe::quorum(&self.raft.metrics().borrow_watched(), &self.me);
@@ -514,14 +513,14 @@ impl Inner {
     }
 }
 
-/// A pending answer, and the space that its entry takes until the answer arrives. The space stays reserved even
-/// if the caller gives up, because the entry is still being written. Otherwise, callers with short timeouts could
-/// fill the log's backlog.
+/// A pending proposal, and the space reserved for its entry until the outcome arrives. The space stays reserved even if
+/// the caller gives up, because the entry is still being written. Otherwise, callers with short timeouts could fill the
+/// log's backlog.
 struct UnderWay<F: Future<Output: Send> + Unpin + Send + 'static> {
     waits: Option<(F, Held)>,
 }
 
-/// The room that a proposed entry takes.
+/// The memory and disk space reserved for a proposed entry.
 struct Held {
     _in_memory: OwnedSemaphorePermit,
     _on_disk: Option<Entered>,
@@ -531,7 +530,7 @@ impl<F: Future<Output: Send> + Unpin + Send + 'static> Future for UnderWay<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let (answer, _room) = self.waits.as_mut().expect("it is not polled after its answer");
+        let (answer, _room) = self.waits.as_mut().expect("it is not polled after it has completed");
         let answer = ready!(Pin::new(answer).poll(context));
         self.waits = None;
         Poll::Ready(answer)
@@ -580,6 +579,6 @@ mod tests {
         tokio::task::yield_now().await;
         assert_eq!(room.available_permits(), 0);
         answer.send(()).unwrap();
-        drop(timeout(PATIENCE, room.acquire()).await.expect("not in time: room").unwrap());
+        drop(timeout(PATIENCE, room.acquire()).await.expect("no capacity in time").unwrap());
     }
 }

@@ -1,14 +1,14 @@
-//! Keeps room on the disk. It writes snapshots and purges the log when they are due or the disk runs short, and lets entries wait
-//! until they fit.
+//! Manages the free space on the disk. It writes snapshots and purges the log when they are due or the disk is nearly full, and
+//! makes entries wait until they fit.
 //!
 //! ```text
-//!   entry ──▶ Keeper::enter ──▶ log ──▶ machine ──▶ the machine's files
-//!                 ▲ waits                                   │ outdated
-//!                 └────────── Keeper::run: snapshot, purge ◀┘
+//! entry ──▶ SpaceManager::enter ──▶ log ──▶ machine ──▶ the machine's files
+//!               ▲ waits                                         │ outdated
+//!               └────────── SpaceManager::run: snapshot, purge ◀┘
 //! ```
 //! The *headroom* is the free space that is left after everything on its way, the next snapshot and a quarter of the reserve. An
-//! entry counts twice, because it is written to the log and then to a snapshot or the machine's files. So there is always room for
-//! the snapshot that frees the log. The owner of the replica must keep the state itself small enough for the disk.
+//! entry counts twice, because it is written to the log and then to a snapshot or the machine's files. So there is always space
+//! for the snapshot that frees the log. The owner of the replica must keep the state itself small enough for the disk.
 
 use std::{
     io,
@@ -37,17 +37,17 @@ use crate::{
 
 /// The time between two checks of the log's size.
 const DUE_CHECK: Duration = Duration::from_millis(500);
-/// The time between two checks while something waits for room.
+/// The time between two checks while something waits for space.
 pub(crate) const WAITING_CHECK: Duration = Duration::from_millis(10);
 /// A leader postpones a purge while a follower reads that part of the log, and forgets it if it stops leading meanwhile. After this
 /// time, only another snapshot is expected to help.
 const PURGE_PATIENCE: Duration = Duration::from_secs(2);
-/// The size of outdated files of the machine that is acceptable on a roomy disk, bytes.
+/// The size of outdated files of the machine that is acceptable on a disk with plenty of space, bytes.
 const OUTDATED_BYTES_MAX: u64 = 512 << 20;
 /// A snapshot or purge that frees less than this is never worth it, bytes.
 pub(crate) const GAIN_BYTES_MIN: u64 = 512 << 10;
 
-/// Keeps room on the disk of one replica.
+/// Manages the disk space of one replica.
 #[derive(Debug)]
 pub(crate) struct Keeper {
     log: Log,
@@ -60,8 +60,8 @@ pub(crate) struct Keeper {
     purge_asked: std::sync::Mutex<Option<(LogIndex, Instant)>>,
     /// Held by the first of the entries that wait, so they keep their order.
     line: Mutex<()>,
-    /// Twice the size of the entries that have entered and aren't answered yet: those that this replica has proposed, and those from
-    /// a leader. The first may only be answered once the second have replaced them.
+    /// Twice the size of the entries that hold a reservation and haven't completed yet: those that this replica has proposed, and
+    /// those from a leader. The former may only complete once the latter have replaced them.
     entered_bytes: [Arc<AtomicU64>; 2],
     /// While a snapshot is written: the most that [`Look::used_bytes`] may grow to. Otherwise `u64::MAX`.
     used_bytes_max: AtomicU64,
@@ -79,7 +79,7 @@ pub(crate) enum Source {
     Committed,
 }
 
-/// The room of entries on their way into the log, until it is dropped.
+/// Reserves disk space for entries on their way into the log, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Entered(Arc<AtomicU64>, u64);
 
@@ -89,18 +89,18 @@ impl Drop for Entered {
     }
 }
 
-/// The disk at one moment.
+/// An estimate of the disk's space at one moment.
 struct Look {
     stock: Stock,
-    /// See the module's documentation. 0 if even the next snapshot lacks room.
+    /// See the module's documentation. 0 if even the next snapshot lacks space.
     headroom_bytes: u64,
     /// The size of the log, the machine's files and the entries on their way.
     used_bytes: u64,
-    /// Whether the disk is short, and a snapshot would free enough to be worth it.
+    /// Whether the disk is nearly full, and a snapshot would free enough to be worth it.
     snapshot_helps: bool,
     /// The same for a purge of the log up to the newest snapshot.
     purge_helps: bool,
-    /// Whether that purge was asked for in vain.
+    /// Whether that purge was requested but hasn't happened in time.
     is_purge_late: bool,
 }
 
@@ -119,8 +119,8 @@ impl Keeper {
         }
     }
 
-    /// Waits until entries of this size may be written to the log. It has no time limit: a disk that others have filled may never
-    /// have room again.
+    /// Waits until entries of this size may be written to the log. It has no timeout: a disk that others have filled may never
+    /// have space again.
     pub(crate) async fn enter(&self, bytes: u64, source: Source) -> Entered {
         let _first = self.line.lock().await;
         while !self.has_room(bytes, source) && !self.machine.has_ended() {
@@ -159,7 +159,7 @@ impl Keeper {
             return false;
         }
         // Nothing can be freed, so only entries can make the state smaller. But a replica that catches up with a state that is too
-        // large for it keeps the room for its own snapshot, and waits until the leader sends it a smaller state.
+        // large for it keeps the space for its own snapshot, and waits until the leader sends it a smaller state.
         let is_too_large = source == Source::Committed
             && bytes > GAIN_BYTES_MIN
             && look.stock.has_snapshot_room()
@@ -171,8 +171,8 @@ impl Keeper {
         has_room
     }
 
-    /// Looks at the disk; `None` if its room is unknown. `coming_bytes` is what the machine may be given next; by default, the
-    /// entries in the log that it hasn't applied.
+    /// Estimates the disk's space; `None` if its free space is unknown. `coming_bytes` is what the machine may be given next;
+    /// by default, the entries in the log that it hasn't applied.
     fn look(&self, coming_bytes: Option<u64>) -> Option<Look> {
         let stock = self.machine.stock()?;
         let Stock { room, files, taken, applied, .. } = stock;
@@ -185,7 +185,8 @@ impl Keeper {
         let is_short = stock.is_wanted || headroom_bytes < short_bytes;
         let least_bytes = stock.least_gain_bytes(headroom_bytes);
         let untaken_bytes = self.log.bytes_since(taken);
-        // A peer that gets a copy of the snapshot needs the log after it. One that waits for room needs a smaller snapshot instead.
+        // A peer that gets a copy of the snapshot needs the log after it. One that waits for space needs a smaller snapshot
+        // instead.
         let is_needed =
             stock.is_copied && !stock.is_wanted && headroom_bytes > room.reserve_bytes / 2;
         let can_purge = is_short && !is_needed;
@@ -240,16 +241,16 @@ impl Keeper {
 
     /// Writes snapshots and purges the log until openraft stops.
     ///
-    /// On a roomy disk, a snapshot is due when the log since the last is larger than both `log_bytes` and that snapshot. So writing
-    /// snapshots never costs more than writing the log. One is also due when most of the machine's files or of the last snapshot is
-    /// outdated. The part of the log that is kept for lagging followers has the same size limit, because a larger part would cost
-    /// more to send than the snapshot. Since a peer would also be sent the machine's files, a quarter of their size is added. With
-    /// more, a start would take too long, because it reads the log.
+    /// On a disk with plenty of space, a snapshot is due when the log since the last is larger than both `log_bytes` and that
+    /// snapshot. So writing snapshots never costs more than writing the log. One is also due when most of the machine's files or of
+    /// the last snapshot is outdated. The part of the log that is kept for lagging followers has the same size limit, because a
+    /// larger part would cost more to send than the snapshot. Since a peer would also be sent the machine's files, a quarter of
+    /// their size is added. With more, a start would take too long, because it reads the log.
     pub(crate) async fn run(self: Arc<Self>, raft: Raft) {
         loop {
             _ = timeout(DUE_CHECK, self.wake.notified()).await;
             if self.is_due() {
-                // The machine reports a disk that fails. A snapshot without room is tried again later.
+                // The machine reports a disk that fails. A snapshot without space is tried again later.
                 drop(self.write_snapshot().await);
             }
             if self.purge(&raft).await.is_none() {

@@ -12,7 +12,7 @@ pub enum Role {
     Learner,
     /// The replica follows a leader, or waits for one.
     Follower,
-    /// The replica stands for election.
+    /// The replica is a candidate in an election.
     Candidate,
     /// The replica leads its term.
     Leader,
@@ -44,14 +44,15 @@ pub struct Status {
     pub applied_index: LogIndex,
     /// The last index in the replica's newest snapshot.
     pub snapshot_index: LogIndex,
-    /// The last time that the replica stood for election before its timer expired, and the reason.
-    /// `None` if that hasn't happened since it was opened.
+    /// The last time that the replica started an election before its timer expired, and the reason. `None` if that
+    /// hasn't happened since it was opened.
     pub stood: Option<Stood>,
     /// The reason why the replica stopped permanently, if it has.
     pub failure: Option<String>,
 }
 
-/// A candidacy that began because a quorum, including this replica, didn't hear the leader.
+/// An election that began before the election timeout, because a quorum, including this replica, suspected the
+/// leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stood {
     /// The term of the election.
@@ -62,12 +63,12 @@ pub struct Stood {
     pub suspicion: Suspicion,
 }
 
-/// The reason why a voter no longer hears a leader.
+/// The reason why a voter suspects that its leader has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Suspicion {
     /// The leader's machine refuses connections, so the machine runs but the process has ended.
     Refused,
-    /// The leader answers, but was restarted after it had been elected.
+    /// The leader responds, but was restarted after it had been elected.
     Restarted,
     /// The leader sends nothing.
     Silent {
@@ -77,7 +78,7 @@ pub enum Suspicion {
     },
 }
 
-/// A leader's view of the other replicas at one moment.
+/// A leader's view of the replication to the other replicas at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Quorum {
     /// The age of the newest request of this leader that a quorum has acknowledged, ms. It is 0 if the
@@ -87,7 +88,7 @@ pub struct Quorum {
     pub peers: Vec<Progress>,
 }
 
-/// A leader's knowledge of one replica.
+/// The replication progress of one replica, as its leader knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The replica that the leader reports on.

@@ -58,18 +58,18 @@ impl Recovery {
     }
 }
 
-/// Decides whether the leader was heard recently.
+/// Decides whether the leader counts as alive, from its recent messages.
 #[derive(Debug)]
 pub(crate) struct Silence {
-    /// The sender and arrival time of the last append or heartbeat. The time of the answer doesn't matter, because the
-    /// answer waits for this replica's disk, and a slow disk here doesn't mean that the leader is silent.
+    /// The sender and arrival time of the last append or heartbeat. The time of the response doesn't matter, because
+    /// the response waits for this replica's disk, and a slow disk here doesn't mean that the leader is silent.
     last_heard: watch::Receiver<Option<(PeerId, Instant)>>,
     /// The time after which a leader that sends nothing counts as silent.
     limit: Duration,
     /// The time after which a leader without a quorum's acknowledgement counts as cut off. It is longer than `limit`,
     /// because an acknowledgement is as old as its request, and so includes the wait for the disks of a quorum.
     quorum_limit: Duration,
-    /// Stretches both limits, as it does the time between heartbeats.
+    /// Scales both limits, as it does the time between heartbeats.
     distance: Arc<Distance>,
     /// The term that this replica leads, and when it began to.
     leads: Option<(u64, Instant)>,
@@ -267,10 +267,10 @@ pub(crate) async fn hand_over(
 /// Undoes a transfer of the leadership that belongs to `vote`.
 ///
 /// openraft never undoes a transfer (its issues #1747 and #2088). The leader refuses writes and sends no heartbeats
-/// until there is an election, and it doesn't stand for election while it leads. So this replica first gives its vote
-/// for the next term to the successor without being asked, which ends its own leadership. Then it stands in the term
-/// after that, as if another leader had told it to. If another voter was elected meanwhile, the vote is refused and
-/// nothing else happens.
+/// until there is an election, and it doesn't start an election while it leads. So this replica first gives its vote
+/// for the next term to the successor without being asked, which ends its own leadership. Then it starts an election in
+/// the term after that, as if another leader had told it to. If another voter was elected meanwhile, the vote is
+/// refused and nothing else happens.
 async fn take_back(
     raft: &Raft,
     me: PeerId,
@@ -279,7 +279,7 @@ async fn take_back(
 ) -> Result<(), RaftError<TypeConfig>> {
     let next = Vote::new(vote.leader_id.term + 1, successor);
     let mut request = VoteRequest { leadership_transfer: true, ..VoteRequest::new(next, None) };
-    // The request has an empty log, so it is refused, and the answer says which log position is needed.
+    // The request has an empty log, so it is refused, and the response says which log position is needed.
     request.last_log_id = raft.vote(request.clone()).await?.last_log_id;
     if raft.vote(request).await?.is_granted_to(&next) {
         let stand = TransferLeaderRequest::new(next, me, None);

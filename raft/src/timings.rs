@@ -23,7 +23,7 @@ impl Timer {
         Self { bounds_ms, counts: array::from_fn(|_| AtomicU64::new(0)), sum_us: AtomicU64::new(0) }
     }
 
-    /// Counts a duration.
+    /// Records a duration.
     pub fn note(&self, took: Duration) {
         let is_in = |bound_ms: &u64| took <= Duration::from_millis(*bound_ms);
         let place = self.bounds_ms.iter().position(is_in).unwrap_or(BOUNDS);
@@ -32,7 +32,7 @@ impl Timer {
         self.sum_us.fetch_add(took_us, Ordering::Relaxed);
     }
 
-    /// The durations so far.
+    /// A snapshot of the counts so far.
     pub fn timings(&self) -> Timings {
         Timings {
             bounds_ms: self.bounds_ms,
@@ -42,7 +42,7 @@ impl Timer {
     }
 }
 
-/// The durations that a [`Timer`] has counted.
+/// The counts of a [`Timer`] at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Timings {
     /// The greatest duration of each bucket but the last, ms.

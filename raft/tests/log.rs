@@ -402,9 +402,8 @@ fn what_was_cut_does_not_come_back_behind_a_new_record() {
 
 #[test]
 fn what_a_start_after_a_process_death_shows_is_durable() {
-    // The process dies between its write and its sync, so the kernel has the record but the disk
-    // doesn't. The next process reads the record and acts on it, so a power cut must not remove it
-    // any more.
+    // The process dies between its write and its fsync, so the kernel has the record but the disk doesn't. The next
+    // process reads the record and acts on it, so a power cut must not remove it any more.
     let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     disk.cut_power_after(1);

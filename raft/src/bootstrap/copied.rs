@@ -1,4 +1,4 @@
-//! Creates a cluster whose machine starts as a copy of another cluster's.
+//! Creates a cluster whose state machine starts as a copy of another cluster's.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

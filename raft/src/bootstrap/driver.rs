@@ -38,23 +38,23 @@ use crate::{
     },
 };
 
-/// The pause between two rounds of questions. Up to half of it is added at random, so that the nodes
-/// don't ask in lockstep.
+/// The pause between two rounds of requests. Up to half of it is added as jitter, so that the nodes don't ask in
+/// lockstep.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The time limit for an answer: a dial, two frames and an fsync.
+/// The timeout for a response: a dial, two frames and an fsync.
 const ANSWER: Duration = Duration::from_secs(1);
-/// The time that a proposer keeps a set without collecting all promises.
+/// How long a proposer waits for all promises before it abandons its set.
 const ROUND: Duration = Duration::from_secs(2);
-/// The time that a node stays a candidate after its last message.
+/// How long a node stays a candidate after its last message.
 const HEARD: Duration = Duration::from_secs(2);
 /// The time after which a node that sends nothing is forgotten.
 const FORGOTTEN: Duration = Duration::from_secs(30);
 /// How often a node that founds nothing asks the others: whether the cluster that it met still exists, or
 /// whether the addresses in its settings are right.
 const BARRED_PAUSE: Duration = Duration::from_secs(1);
-/// The time that a node with the same name is reported after its last message.
+/// How long a node with the same name is reported after its last message.
 const NAMESAKE: Duration = Duration::from_mins(1);
-/// The most nodes and addresses that are remembered, so that strangers can't use up memory.
+/// The most nodes and addresses that are remembered, so that unknown peers can't use up memory.
 const KNOWN_MAX: usize = 64;
 
 /// One node's part in the bootstrap.
@@ -151,8 +151,8 @@ impl Bootstrapper {
         })
     }
 
-    /// Replaces the addresses learned earlier. These addresses are only asked; whether a node is a
-    /// candidate is up to its own answer.
+    /// Replaces the addresses learned earlier. These addresses are only asked; whether a node is a candidate is up to
+    /// its own response.
     pub(crate) fn learn_seeds(&self, seeds: Vec<String>) {
         let seeds = seeds.into_iter().take(KNOWN_MAX).collect();
         *self.learned.lock().expect("no holder of this lock panics") = seeds;
@@ -172,7 +172,7 @@ impl Bootstrapper {
         met.as_ref().filter(|_| !is_member).map(|met| met.obstacle.clone())
     }
 
-    /// Notes the reason why this node isn't in a cluster yet, and logs it once if it lasts.
+    /// Records why this node isn't in a cluster yet, and logs the reason once if it persists.
     fn note_obstacle(&self, state: &BootstrapState, callers: &Callers) {
         let is_free = matches!(state, BootstrapState::Free | BootstrapState::Proposing(_));
         let stranger = callers.stranger().filter(|_| is_free);
@@ -247,7 +247,7 @@ impl Bootstrapper {
         if peer.label != me.label || peer.address == me.address {
             return;
         }
-        // Several namesakes may take turns; this warns only once for all of them.
+        // Several nodes with the same name may alternate; this warns only once for all of them.
         let is_known = self.namesake().is_some();
         let mut namesake = self.namesake.lock().expect("no holder of this lock panics");
         *namesake = Some((peer.clone(), Instant::now()));
@@ -337,7 +337,7 @@ impl Bootstrapper {
         }
     }
 
-    /// Answers a message from another node.
+    /// Responds to a message from another node.
     ///
     /// # Errors
     /// If a promise can't be written. Nothing was promised then.

@@ -7,7 +7,7 @@ use crate::{
     bootstrap::promise::{Declined, Fate, Set},
 };
 
-/// A node's state, in short.
+/// Whether a node is available for a new cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Stance {
     /// Fresh and not bound to a set: a candidate.
@@ -18,14 +18,14 @@ pub(crate) enum Stance {
     InCluster,
 }
 
-/// A question to another node.
+/// A bootstrap request to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Message {
-    /// "This is me, and these are the nodes I know." Answered by [`Reply::Greeting`].
+    /// "This is me, and these are the nodes I know." The reply is [`Reply::Greeting`].
     Greet(Greeting),
-    /// "Promise yourself to this set." Answered by [`Reply::Promised`] or [`Reply::Declined`].
+    /// "Promise yourself to this set." The reply is [`Reply::Promised`] or [`Reply::Declined`].
     Propose(Set),
-    /// "Was your set founded or abandoned?" Answered by [`Reply::Fate`].
+    /// "Was your set founded or abandoned?" The reply is [`Reply::Fate`].
     AskFate {
         /// The set's attempt number.
         attempt: u64,
@@ -44,7 +44,7 @@ pub(crate) struct Greeting {
     pub(crate) machine: u32,
 }
 
-/// The answer to a [`Message`].
+/// The response to a [`Message`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Reply {
     Greeting(Greeting),

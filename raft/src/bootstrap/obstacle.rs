@@ -7,7 +7,7 @@ use crate::{Peer, net::Distrust};
 /// The reason why a node isn't in a cluster yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Obstacle {
-    /// An HTTP server answers at this address, which should be another node's address for its peers.
+    /// An HTTP server responds at this address, which should be another node's address for its peers.
     HttpPort(String),
     /// The node at this address and this node don't trust each other.
     Distrusted(String, Distrust),
@@ -15,7 +15,7 @@ pub enum Obstacle {
     NotAdded,
     /// Too few of the founding voters are running.
     TooFew {
-        /// The names of the founding voters that answer, including this node.
+        /// The names of the founding voters that respond, including this node.
         known: Vec<String>,
         /// The number of voters that the new cluster needs.
         voters: usize,

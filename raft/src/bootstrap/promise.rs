@@ -1,5 +1,5 @@
-//! The durable part of the bootstrap, as a pure state machine. [`Record`] is the state that a node
-//! has on disk. Each method returns the record that must be written *before* the node answers.
+//! The durable part of the bootstrap, as a pure state machine. [`Record`] is the state that a node has on disk. Each
+//! method returns the record that must be written *before* the node responds.
 
 use serde::{Deserialize, Serialize};
 
@@ -37,13 +37,12 @@ pub(crate) enum BootstrapState {
     /// The node has met a cluster with its name that it isn't a member of. It never founds another
     /// cluster, but can still be added to the existing one.
     Barred,
-    /// In a cluster. `founded` is set if this node proposed the founding set, and so has to
-    /// initialise the cluster. Initialising twice does no harm. The field is kept forever, so that
-    /// [`Record::fate`] can always answer.
+    /// In a cluster. `founded` is set if this node proposed the founding set, and so has to initialise the cluster.
+    /// Initialising twice does no harm. The field is kept forever, so that [`Record::fate`] can always report it.
     Member { cluster_id: u64, founded: Option<Set> },
 }
 
-/// The part of a node's state that is on disk.
+/// The persistent part of a node's bootstrap state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     /// The number of the next set that this node proposes. It never decreases.
@@ -72,7 +71,7 @@ pub(crate) enum Declined {
     Unwanted,
 }
 
-/// A proposer's answer about one of its sets.
+/// The status of a proposed set, as its proposer reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Fate {
     /// The proposer is still collecting promises for the set.
@@ -129,8 +128,8 @@ impl Record {
         }
     }
 
-    /// Handles the proposer's answer about the set that this node is promised to. Returns `None` if
-    /// that changes nothing.
+    /// Handles the proposer's response about the set that this node is promised to. Returns `None` if that changes
+    /// nothing.
     pub(crate) fn learn(&self, proposer: PeerId, attempt: u64, fate: Fate) -> Option<Self> {
         let BootstrapState::Promised(set) = &self.state else { return None };
         if (set.proposer, set.attempt) != (proposer, attempt) {
@@ -146,7 +145,7 @@ impl Record {
         }
     }
 
-    /// Returns the fate of this node's own set with the number `attempt`.
+    /// Returns the status of this node's own set with the number `attempt`.
     pub(crate) fn fate(&self, attempt: u64) -> Fate {
         match &self.state {
             BootstrapState::Proposing(set) if set.attempt == attempt => Fate::Open,

@@ -23,7 +23,7 @@ use crate::{
 const LEAVING: &str = "leaving";
 /// The folder for these files, below the data directory.
 const UNUSED: &str = "unused-cluster";
-/// A longer log counts as used. It has room for the entries of some thousand restarts.
+/// A longer log counts as used. It has space for the entries of some thousand restarts.
 const UNUSED_LOG_BYTES: u64 = 1 << 20;
 
 /// Moves the files of a cluster away that this node founded alone and that was never used. The data directory is fresh

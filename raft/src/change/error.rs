@@ -18,7 +18,7 @@ pub enum ChangeError {
     /// Another change is being made. Nothing was done.
     #[error("another change is in progress: {change}")]
     InProgress {
-        /// A description of the other change, for people.
+        /// A description of the other change, for humans.
         change: String,
     },
     /// The voter is the only one. Nothing was done.
@@ -45,7 +45,7 @@ pub enum ChangeError {
         /// The address of the new node.
         address: String,
     },
-    /// No node answered at the address. Nothing was done.
+    /// No node responded at the address. Nothing was done.
     #[error("no node {label} answered at {address}: {reason}")]
     Unreachable {
         /// The expected label.
@@ -60,21 +60,21 @@ pub enum ChangeError {
     OtherCluster {
         /// The address of the node that is in the other cluster.
         address: String,
-        /// The node's own answer.
+        /// The node's own response.
         reason: String,
     },
-    /// The voter to be replaced still answers. No voter was changed. If the new node had started to catch up,
-    /// it was removed again.
+    /// The voter to be replaced still responds. No voter was changed. If the new node had started to catch up, it was
+    /// removed again.
     #[error("voter {label} is running: stop it first, or remove it and then add the new node")]
     StillHeard {
         /// The voter's label.
         label: String,
     },
-    /// No quorum of the current voters, or of the voters after the change, answers and has all committed
-    /// entries. No voter was changed.
+    /// No quorum of the current voters, or of the voters after the change, responds and has all committed entries. No
+    /// voter was changed.
     #[error("only {heard} of {voters} voters answer and are up to date, too few for the change")]
     NoQuorum {
-        /// The number of voters that answer and have caught up.
+        /// The number of voters that respond and have caught up.
         heard: usize,
         /// The number of voters, now or after the change.
         voters: usize,

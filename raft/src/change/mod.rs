@@ -15,9 +15,8 @@
 //! If `add` or `replace` names an existing voter with its known directory, nothing is done if the voter
 //! follows; otherwise it is renewed.
 //!
-//! A removed voter stays a learner for a moment, so that it learns that it has no vote and never stands
-//! for election again. If it couldn't be reached then, the pre-vote keeps it from disturbing the
-//! cluster.
+//! A removed voter stays a learner for a moment, so that it learns that it has no vote and never starts an election
+//! again. If it couldn't be reached then, the pre-vote keeps it from disturbing the cluster.
 //!
 //! Changes are refused before anything is appended. If no quorum of the new voters can be reached, the
 //! change couldn't be committed, and it would block all later entries.

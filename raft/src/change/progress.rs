@@ -28,7 +28,7 @@ pub enum Change {
         /// The voter's label.
         label: String,
     },
-    /// Replaces a voter that no longer answers with a node that has a fresh directory.
+    /// Replaces a voter that no longer responds with a node that has a fresh directory.
     Replace {
         /// The label, which the old and the new node share.
         label: String,
@@ -87,7 +87,7 @@ pub enum ChangeState {
     Ended(Result<Changed, ChangeError>),
 }
 
-/// The change in progress on this replica, if there is one.
+/// Tracks the change in progress on this replica, if there is one.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Changes(Arc<Mutex<Option<Running>>>);
 

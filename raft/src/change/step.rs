@@ -37,22 +37,22 @@ use crate::{
 /// The most snapshots, each newer than the last, that a new node may receive without installing one. Under load, the
 /// first snapshot may be outdated by the time it arrives.
 const SNAPSHOTS_MAX: u32 = 3;
-/// The time limit for committing a configuration.
+/// The timeout for committing a configuration.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(10);
-/// The time limit for connecting to a new node.
+/// The timeout for connecting to a new node.
 const MEET_PATIENCE: Duration = Duration::from_secs(3);
 /// A new node is given up if it hasn't answered any append within this time.
 const FIRST_ANSWER: Duration = Duration::from_secs(10);
 /// A new node is given up if it receives nothing more of the log or a snapshot within this time. It must exceed the 60
-/// s that installing a snapshot may take, during which the node doesn't answer.
+/// s that installing a snapshot may take, during which the node doesn't respond.
 const STALL: Duration = Duration::from_secs(75);
 /// A new node has caught up when it receives all entries of a round within this time (Raft §4.2.1).
 const ROUND: Duration = Duration::from_secs(1);
 /// A new node is too slow if it hasn't caught up after this many rounds (Raft §4.2.1).
 const ROUNDS_MAX: usize = 60;
-/// A voter counts as heard if it has acknowledged something within this time.
+/// A voter counts as responsive if it has acknowledged something within this time.
 const HEARD: Duration = Duration::from_secs(1);
-/// The time limit for hearing from a voter. A new leader or a short hiccup may need that long.
+/// How long to wait for a response from a voter. A new leader or a short hiccup may need that long.
 const HEARD_PATIENCE: Duration = Duration::from_secs(3);
 /// The time that a removed voter gets to learn of its removal.
 const FAREWELL: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ const _: () =
 
 type Members = ChangeMembers<PeerId, Peer>;
 
-/// Makes the changes of one replica.
+/// Runs the voter changes of one replica.
 pub(crate) struct Changer {
     pub(crate) raft: Raft,
     pub(crate) me: Peer,
@@ -306,7 +306,7 @@ impl Changer {
             reason: error.to_string(),
         };
         let link = loop {
-            // The node's distance isn't known yet, and a proxy hides it.
+            // The node's round-trip time isn't known yet, and a proxy hides it.
             let dialling = self.dialer.dial_patiently(&wanted, Channel::Bootstrap, || {});
             match timeout(MEET_PATIENCE, dialling).await.unwrap_or(Err(DialError::Timeout)) {
                 Ok(link) => break link,
@@ -467,7 +467,7 @@ impl Changer {
         }
     }
 
-    /// Waits until the voter hasn't been heard for [`HEARD`]. Fails if it keeps answering.
+    /// Waits until the voter has been unresponsive for [`HEARD`]. Fails if it keeps responding.
     async fn must_not_be_heard(&self, old: &Peer) -> Result<(), ChangeError> {
         let deadline = Instant::now() + HEARD_PATIENCE;
         let mut silent_since = None;
@@ -508,7 +508,7 @@ impl Changer {
     }
 
     /// Records this leader's address in the configuration if it can't be reached at the recorded address. If the
-    /// recorded address differs but works, it stays, because it may be another name for the same place that the other
+    /// recorded address differs but works, it stays, because it may be another name for the same host that the other
     /// voters can use.
     async fn correct_address(&self) {
         let known = {

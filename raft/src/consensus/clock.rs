@@ -1,10 +1,10 @@
 //! The clock that openraft reads. openraft uses it to know until when a quorum has confirmed the leader.
 //!
-//! openraft records when it hands out an append, and counts an answer for every append up to the log id that the
-//! answer names. An append without entries, which only announces a commit, ends at the same log id as the append
-//! before it. So an answer to the earlier append would also confirm the leader at the time of the *later* append,
-//! which may not have arrived anywhere yet. It would wrongly confirm a read that came between the two: the follower
-//! may have helped to elect another leader since its answer, and acknowledged that leader's writes.
+//! openraft records when it hands out an append, and counts a response for every append up to the log id that the
+//! response names. An append without entries, which only announces a commit, ends at the same log id as the append
+//! before it. So a response to the earlier append would also confirm the leader at the time of the *later* append,
+//! which may not have arrived anywhere yet. It would wrongly confirm a read that came between the two: the follower may
+//! have helped to elect another leader since its response, and acknowledged that leader's writes.
 //!
 //! ```text
 //! leader A   append 7 ──┐        a read asks:      tells of     the answer to append 7
@@ -12,8 +12,8 @@
 //! follower C            └─▶ answers · · · · votes for B · · · · · · ▲
 //! ```
 //!
-//! Therefore, an append that is handed out while such an answer is pending counts as sent when the earlier append
-//! was ([`counting_from`]).
+//! Therefore, an append that is handed out while such a response is pending counts as sent when the earlier append was
+//! ([`counting_from`]).
 
 use std::{
     cell::Cell,
@@ -51,7 +51,8 @@ pub(crate) fn counting_from<T>(since: Option<time::Instant>, hand_out: impl FnOn
     hand_out()
 }
 
-/// An instant in the type that openraft requires. Its arithmetic follows the distance between the voters ([`stretch`]).
+/// An instant in the type that openraft requires. Its arithmetic scales with the round-trip time between the voters
+/// ([`stretch`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment(time::Instant);
 

@@ -42,7 +42,7 @@ pub(crate) struct LogStore {
     blocking: Blocking,
 }
 
-/// Facts about the log that are available without reading it.
+/// Metadata of the log that is available without reading it.
 #[derive(Debug, Default)]
 struct Marks {
     /// The last saved vote.

@@ -1,4 +1,4 @@
-//! openraft's view of the machine: applies entries and produces snapshots.
+//! openraft's view of the state machine: applies entries and produces snapshots.
 
 mod snapshots;
 mod stock;
@@ -32,7 +32,7 @@ use crate::{
     snapshots::{SnapshotFile, SnapshotStore},
 };
 
-/// The machine, its position in the log, and its snapshots. Clones share them.
+/// The state machine, its position in the log, and its snapshots. Clones share them.
 #[derive(Clone)]
 pub(crate) struct MachineStore {
     applied: Arc<RwLock<Applied>>,
@@ -47,7 +47,7 @@ pub(crate) struct MachineStore {
     failure: watch::Sender<Option<String>>,
 }
 
-/// A machine and its position in the log. They change together, under one lock.
+/// A state machine and its position in the log. They change together, under one lock.
 struct Applied {
     machine: Box<dyn AnyMachine>,
     last: Option<LogId>,
@@ -134,11 +134,11 @@ impl MachineStore {
     pub(crate) fn look_at_index<S: Any, T>(&self, view: impl FnOnce(&S) -> T) -> (LogIndex, T) {
         let applied = self.read();
         let machine = applied.machine.as_any().downcast_ref().expect("a machine keeps its type");
-        // A stand-in has applied nothing, but the replica's index must not go back.
+        // A placeholder machine has applied nothing, but the replica's index must not go back.
         (applied.last.map_or_else(|| *self.index.borrow(), |id| id.index), view(machine))
     }
 
-    /// Drops the machine's state, and leaves a stand-in. Takes long for a large state.
+    /// Drops the machine's state, and leaves a placeholder. Takes long for a large state.
     fn drop_state(&self) {
         let old = {
             let mut applied = self.write();
@@ -218,8 +218,8 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
         Ok(())
     }
 
-    /// Unless it is forced, openraft only learns of the newest snapshot this way. This crate writes them itself, because to
-    /// openraft a snapshot without room is the end, and it writes none while an entry waits.
+    /// Unless it is forced, openraft only learns of the newest snapshot this way. This crate writes snapshots itself,
+    /// because openraft treats a snapshot that doesn't fit on the disk as fatal, and writes none while an entry waits.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
         if force {
             return Some(self.get_snapshot_builder().await);
@@ -244,7 +244,7 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
     }
 }
 
-/// The change that an entry makes.
+/// A decoded entry: the change that it makes.
 enum Change {
     None,
     Machine(AnyEntry),

@@ -63,13 +63,13 @@ const EXPORT_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) struct Network {
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) callers: Arc<Callers>,
-    /// The longest time that a stream of appends may go without an answer or progress.
+    /// The longest time that a stream of appends may go without a response or progress.
     pub(crate) stall: Duration,
     pub(crate) taken: Arc<Taken>,
     /// Provides the snapshots to send.
     pub(crate) machine: MachineStore,
     pub(crate) blocking: Blocking,
-    /// Records the answers to vote requests.
+    /// Records the responses to vote requests.
     pub(crate) polls: Arc<Polls>,
     pub(crate) voted_logs: Arc<VotedLogs>,
 }
@@ -235,7 +235,7 @@ impl NetStreamAppend<TypeConfig> for Client {
             let mut input = PiggybackedCommits::new(input);
             let Network { voted_logs, dialer, .. } = &self.network;
             let is_append = self.channel == Channel::Append;
-            // An answer that comes from the vote confirms the leader only for the time of the vote.
+            // A response that comes from the vote confirms the leader only for the time of the vote.
             let since =
                 voted_logs.known_since(target, dialer.distance.stretch()).filter(|_| is_append);
             let first = future::poll_fn(|context| {

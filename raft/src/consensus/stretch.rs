@@ -1,4 +1,4 @@
-//! Makes openraft's fixed timers follow the distance between the voters.
+//! Scales openraft's fixed timers with the round-trip time between the voters.
 //!
 //! Within openraft's tasks, [`super::clock`] multiplies every duration by [`factor`], and divides every difference of
 //! two instants by it. The instants themselves stay real, and so does their order, on which reads rely.
@@ -8,7 +8,7 @@ use std::{cell::Cell, future::poll_fn, pin::pin, sync::Arc};
 use crate::distance::Distance;
 
 tokio::task_local! {
-    /// The distance of the replica to which this task belongs.
+    /// The round-trip times of the replica to which this task belongs.
     static DISTANCE: Arc<Distance>;
 }
 
@@ -21,12 +21,12 @@ pub(super) fn factor() -> u32 {
     FACTOR.get()
 }
 
-/// Returns the distance that the current task follows, for the tasks that it spawns.
+/// Returns the round-trip times that the current task uses, for the tasks that it spawns.
 pub(super) fn inherited() -> Option<Arc<Distance>> {
     DISTANCE.try_with(Arc::clone).ok()
 }
 
-/// Runs `task` with timers that follow `distance`.
+/// Runs `task` with timers that scale with `distance`.
 ///
 /// The factor stays the same during one poll. openraft's tick subtracts its start from now and adds the result to that
 /// start again; if the factor rose in between, the next tick could be hours away.

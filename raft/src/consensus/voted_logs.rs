@@ -1,4 +1,5 @@
-//! What a candidate learns about its voters' logs from their votes. That saves it the search for their ends.
+//! Hints about the voters' logs that a candidate gets from their votes. They save it the search for the end of each
+//! log.
 //!
 //! A new leader's openraft finds the end of each follower's log by binary search. Each step takes a round trip and
 //! carries old entries. But a vote names the voter's last entry, and is saved after it. If the candidate has that entry,
@@ -23,8 +24,8 @@ use crate::{
 /// The logs of the voters of this replica's last election, each until something is sent to that voter.
 #[derive(Debug)]
 pub(crate) struct VotedLogs {
-    /// For how long after a request for a vote its answer is used, on one network. Such answers confirm the leader only for
-    /// the time of that request, and a leader whose last confirmation is old falls silent.
+    /// How long a vote response is used after its request, on a local network. Responses derived from it confirm the leader
+    /// only for the time of that request, and a leader whose last confirmation is old stops sending.
     fresh_for: Duration,
     asked: Mutex<BTreeMap<PeerId, Asked>>,
 }
@@ -60,14 +61,14 @@ impl VotedLogs {
         }
     }
 
-    /// When the vote was asked for, if it can answer for the voter. The voter had followed no later leader until then.
-    /// `stretch` is the factor for the distance between the voters.
+    /// When the vote was requested, if the hint can replace the voter's response. The voter had followed no later
+    /// leader until then. `stretch` is the factor for the round-trip time between the voters.
     pub(crate) fn known_since(&self, voter: PeerId, stretch: u32) -> Option<Instant> {
         let asked = self.lock().get(&voter).copied().filter(|asked| asked.theirs.is_some())?;
         (asked.at.elapsed() < self.fresh_for * stretch).then_some(asked.at)
     }
 
-    /// What the voter would say to this request about the entries that it has; `None` if that isn't known.
+    /// The response that the voter would give to this request; `None` if that isn't known.
     pub(crate) fn answer(&self, voter: PeerId, request: &AppendRequest) -> Option<AppendResult> {
         let Asked { vote, ours, theirs, .. } = self.lock().get(&voter).copied()?;
         let theirs = theirs.filter(|_| request.vote.leader_id == vote.leader_id)?;
@@ -77,13 +78,14 @@ impl VotedLogs {
         }
         let has = Some(last.min(theirs));
         if has == ours || has == request.prev_log_id {
-            // The search is over. openraft hands out the rest again, and the voter's answer then counts for that time.
+            // The search is over. openraft hands out the rest again, and the voter's response then counts for that
+            // time.
             self.forget(voter);
         }
         Some(Ok(has))
     }
 
-    /// Notes that the voter's log may change.
+    /// Records that the voter's log may change.
     pub(crate) fn forget(&self, voter: PeerId) {
         self.lock().remove(&voter);
     }
@@ -118,7 +120,7 @@ mod tests {
         logs
     }
 
-    /// The answer to a request of this term with the entries after `prev` up to `last`.
+    /// The response to a request of this term with the entries after `prev` up to `last`.
     fn answer(logs: &VotedLogs, term: u64, prev: u64, last: u64) -> Option<Result<u64, u64>> {
         let entries = (prev + 1..=last).map(|index| Entry::new_blank(id(3, index))).collect();
         let (vote, prev_log_id) = (Vote::new_committed(term, 1), Some(id(3, prev)));

@@ -39,30 +39,31 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     fn delay(&self) -> Duration {
         Duration::ZERO
     }
-    /// Returns the disk's room, without blocking. With `None`, the replica writes without looking, and stops when the disk is full.
+    /// Returns the disk's free space, without blocking. With `None`, the replica writes without checking, and stops when the disk
+    /// is full.
     fn room(&self) -> Option<Room> {
         None
     }
 }
 
-/// The room of a disk at one moment.
+/// The size and free space of a disk at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Room {
     /// The bytes that may still be written.
     pub free_bytes: u64,
     /// The free bytes and those of this replica's own files.
     pub total_bytes: u64,
-    /// The free space below which only what frees the disk should be written, bytes.
+    /// Below this much free space, only writes that release space are allowed, bytes.
     pub reserve_bytes: u64,
 }
 
 impl Room {
-    /// The free space that entries leave, for votes and purges of the log, bytes.
+    /// The free space that entries must leave for votes and purges of the log, bytes.
     pub const fn log_floor_bytes(self) -> u64 {
         self.reserve_bytes / 16
     }
 
-    /// The free space that snapshots and the machine's files leave, for the log, bytes.
+    /// The free space that snapshots and the machine's files must leave for the log, bytes.
     pub const fn floor_bytes(self) -> u64 {
         self.reserve_bytes / 8
     }

@@ -1,5 +1,4 @@
-//! This machine's disk with a gate for tests. While it hangs, no file sync ends; while it is slow, each sync
-//! takes longer.
+//! The local disk with a gate for tests. While it hangs, no fsync returns; while it is slow, each fsync takes longer.
 
 use std::{
     io,
@@ -13,7 +12,7 @@ use std::{
 
 use super::{DirectoryLock, Disk, File, OsDisk};
 
-/// This machine's disk, which a test can make hang or slow down. Clones share the gate.
+/// The local disk, which a test can make hang or slow down. Clones share the gate.
 #[derive(Debug, Default, Clone)]
 pub struct HangingDisk {
     gate: Arc<Gate>,
@@ -21,14 +20,14 @@ pub struct HangingDisk {
 
 #[derive(Debug, Default)]
 struct Gate {
-    /// The extra time of each sync, ms, and the number of syncs that were delayed.
+    /// The extra time of each fsync, ms, and the number of fsyncs that were delayed.
     delay_ms: AtomicU64,
     delayed: AtomicU64,
     is_shut: Mutex<bool>,
     opened: Condvar,
 }
 
-/// The longest hang. After it, the sync fails, so that a failed test still ends.
+/// The longest hang. After it, the fsync fails, so that a failed test still ends.
 const PATIENCE: Duration = Duration::from_mins(1);
 const UNPOISONED: &str = "nothing panics while the gate is locked";
 
@@ -50,13 +49,13 @@ impl Gate {
 }
 
 impl HangingDisk {
-    /// Starts or ends a hang. No file sync ends during a hang. When it ends, pending syncs continue.
+    /// Starts or ends a hang. No fsync ends during a hang. When it ends, pending fsyncs continue.
     pub fn set_hanging(&self, hangs: bool) {
         *self.gate.is_shut.lock().expect(UNPOISONED) = hangs;
         self.gate.opened.notify_all();
     }
 
-    /// Makes each file sync take `delay_ms` longer from now on, and returns how many syncs were delayed so far.
+    /// Makes each fsync take `delay_ms` longer from now on, and returns how many fsyncs were delayed so far.
     pub fn slow_down(&self, delay_ms: u64) -> u64 {
         self.gate.delay_ms.store(delay_ms, Ordering::Relaxed);
         self.gate.delayed.load(Ordering::Relaxed)

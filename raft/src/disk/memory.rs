@@ -1,9 +1,8 @@
-//! An in-memory disk whose power a test can cut: a [`StagedDisk`] over a plain map of files, the
-//! platter. Data on the platter is durable. Faults of the platter itself, such as a full disk or a
-//! flipped bit, are simulated here.
+//! An in-memory disk whose power a test can cut: a [`StagedDisk`] over a plain map of files, which is the durable
+//! storage. Faults of the storage itself, such as a full disk or a flipped bit, are simulated here.
 //!
-//! As on a real file system, a write takes its room at once, not at its sync, and a removed file keeps
-//! its room until it is closed.
+//! As on a real file system, a write takes its space at once, not at its fsync, and a removed file keeps its space
+//! until it is closed.
 
 use std::{
     collections::BTreeMap,
@@ -73,8 +72,8 @@ impl MemoryDisk {
         self.staged().fail_sync_after(successes);
     }
 
-    /// Keeps data readable that a failed `sync_data` didn't write, until the next power cut. No
-    /// later sync writes it.
+    /// Keeps data readable that a failed `sync_data` didn't write, until the next power cut. No later fsync writes
+    /// it.
     pub fn keep_unwritten(&self) {
         self.staged().keep_unwritten();
     }
@@ -134,7 +133,7 @@ impl MemoryDisk {
         self.room.count_anew(&self.platter);
     }
 
-    /// Puts a file directly on the platter, replacing any existing file.
+    /// Puts a file directly into the durable storage, replacing any existing file.
     pub fn put(&self, path: &Path, bytes: Vec<u8>) {
         lock(&self.room.0).name(path).set(bytes.len() as u64);
         self.platter.lock().insert(path.to_owned(), Arc::new(Mutex::new(bytes)));
@@ -188,7 +187,7 @@ impl Disk for MemoryDisk {
     }
 }
 
-/// The room that the files take, and its limit.
+/// The space that the files take, and its limit.
 #[derive(Debug, Default)]
 struct Room(Mutex<Ledger>);
 
@@ -203,7 +202,7 @@ struct Ledger {
     unsynced_removals: BTreeMap<PathBuf, u64>,
 }
 
-/// The room of one file. It is free again when the file has neither a name nor a handle.
+/// The space allocated to one file. It is free again when the file has neither a name nor a handle.
 #[derive(Debug)]
 struct Extent {
     len: AtomicU64,
@@ -221,8 +220,8 @@ impl Room {
         }
     }
 
-    /// Checks that the files may grow by `more` bytes. If that needs the room of removed files, their
-    /// removal becomes durable first, as ext4 then commits its journal.
+    /// Checks that the files may grow by `more` bytes. If that needs the space of removed files, their removal
+    /// becomes durable first, as ext4 then commits its journal.
     fn check(&self, more: u64, staged: &StagedDisk) -> io::Result<()> {
         let mut ledger = lock(&self.0);
         let Some(capacity) = ledger.capacity.filter(|_| more > 0) else { return Ok(()) };
@@ -281,7 +280,7 @@ impl Drop for Extent {
     }
 }
 
-/// An open file that grows only while the disk has room.
+/// An open file that grows only while the disk has space.
 #[derive(Debug)]
 struct CountedFile {
     file: Box<dyn File>,
@@ -380,7 +379,7 @@ impl Disk for Platter {
     }
 }
 
-/// A file on the platter.
+/// A file in the durable storage.
 #[derive(Debug)]
 struct PlatterFile {
     content: Content,

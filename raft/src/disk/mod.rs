@@ -5,7 +5,7 @@
 //! | disk | purpose |
 //! |---|---|
 //! | [`OsDisk`] | the machine's file system |
-//! | `HangingDisk` (feature `faults`) | the machine's file system, but a test can block or delay its syncs |
+//! | `HangingDisk` (feature `faults`) | the machine's file system, but a test can block or delay its fsyncs |
 //! | `StagedDisk` (feature `faults`) | any other disk, but `kill -9` of the process has the effect of a power cut |
 //! | `MemoryDisk` (feature `faults`) | a `StagedDisk` over plain memory, whose power a test can cut |
 

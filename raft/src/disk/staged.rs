@@ -6,9 +6,9 @@
 //!   create, rename, remove ──▶ changes of the directory ── sync_dir ──▶ inner directory
 //! ```
 //!
-//! So `kill -9` of the process has the same effect as a power cut of a machine. A real kernel also
-//! writes some changes to disk without a sync. [`Loss`] says how much of that is simulated; it happens
-//! as soon as a change is made.
+//! So `kill -9` of the process has the same effect as a power cut of a machine. A real kernel also writes some
+//! changes to disk without an fsync. [`Loss`] says how much of that is simulated; it happens as soon as a change is
+//! made.
 //!
 //! As on a real file system, a file and its name are separate. Until its name is synced, a new file is
 //! stored on the inner disk under a hidden name (`.unlinked-…`). When this disk first reads a
@@ -68,7 +68,7 @@ struct Power {
     calls_left: AtomicI64,
     /// The number of `sync_data` calls left until one fails. `None` means that none will fail.
     syncs_left: Mutex<Option<u32>>,
-    /// Whether data that a failed sync didn't write stays readable.
+    /// Whether data that a failed fsync didn't write stays readable.
     keeps_unwritten: AtomicBool,
 }
 
@@ -94,8 +94,8 @@ struct Inode {
 /// A file's unsynced changes, on top of its durable content.
 struct Staged {
     changes: Vec<Change>,
-    /// The number of changes, from the first on, that count as written after a failed sync. No later
-    /// sync writes them.
+    /// The number of changes, from the first on, that count as written after a failed fsync. No later fsync writes
+    /// them.
     clean: usize,
     len: u64,
 }
@@ -106,8 +106,8 @@ enum Change {
 }
 
 impl StagedDisk {
-    /// Creates a disk that stages all changes before they reach `inner`. `seed` determines which
-    /// changes reach it without a sync.
+    /// Creates a disk that stages all changes before they reach `inner`. `seed` determines which changes reach it
+    /// without an fsync.
     pub fn new(inner: Arc<dyn Disk>, loss: Loss, seed: u64) -> Self {
         let power = Power {
             loss,
@@ -137,8 +137,8 @@ impl StagedDisk {
         *lock(&self.power.syncs_left) = Some(successes);
     }
 
-    /// Keeps data readable that a failed `sync_data` didn't write, until the power is cut, like the
-    /// page cache of ext4. No later sync writes it.
+    /// Keeps data readable that a failed `sync_data` didn't write, until the power is cut, like the page cache of
+    /// ext4. No later fsync writes it.
     pub fn keep_unwritten(&self) {
         self.power.keeps_unwritten.store(true, Ordering::SeqCst);
     }
@@ -182,8 +182,8 @@ impl StagedDisk {
         Ok(Arc::new(Inode { inner, power: Arc::clone(&self.power), staged }))
     }
 
-    /// Records a change of names. Sometimes it passes all changes so far on without a sync, always in
-    /// order, because a file system's journal has no gaps.
+    /// Records a change of names. Sometimes it passes all changes so far on without an fsync, always in order,
+    /// because a file system's journal has no gaps.
     fn change_names(&self, directory: &mut Directory, change: NameChange) -> io::Result<()> {
         directory.changes.push(change);
         if self.power.passes_early() { self.settle_names(directory) } else { Ok(()) }

@@ -1,4 +1,4 @@
-//! Appends and heartbeats, and a follower's answers to them.
+//! Appends and heartbeats, and a follower's responses to them.
 //!
 //! ```text
 //!   AppendRequest   Vote │ before: Option<LogId> │ [Entry] │ committed: Option<LogId>
@@ -63,7 +63,7 @@ impl TryFrom<AppendRequest> for types::AppendRequest {
     }
 }
 
-/// The answer to an append: how far the logs agree, or why nothing was appended.
+/// The response to an append: how far the logs agree, or why nothing was appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AppendResult {
     /// The logs agree up to this entry, and the follower has it on disk.

@@ -1,5 +1,4 @@
-//! The metadata of a snapshot, stored in its file and sent to the peer that receives it, and the
-//! peer's answer.
+//! The metadata of a snapshot, stored in its file and sent to the peer that receives it, and the peer's response.
 //!
 //! ```text
 //!   SnapshotMeta       last: Option<LogId> │ StoredMembership │ [name], empty
@@ -58,7 +57,7 @@ impl TryFrom<SnapshotMeta> for types::SnapshotMeta {
     }
 }
 
-/// The answer to a snapshot. The peer has installed it unless its vote is higher than the sender's.
+/// The response to a snapshot. The peer has installed it unless its vote is higher than the sender's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotResponse {
     /// The peer's vote.

@@ -88,7 +88,7 @@ impl From<VoteRequest> for types::VoteRequest {
     }
 }
 
-/// A voter's answer to a candidate.
+/// A voter's response to a candidate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoteResponse {
     /// The voter's current vote.
@@ -140,12 +140,12 @@ impl From<TransferRequest> for types::TransferRequest {
     }
 }
 
-/// A voter's answer to a request to take over.
+/// A voter's response to a request to take over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TransferResponse {
-    /// The voter stands for election.
+    /// The voter starts an election.
     Accepted,
-    /// The voter doesn't stand for election.
+    /// The voter doesn't start an election.
     Refused(TransferRefusal),
 }
 

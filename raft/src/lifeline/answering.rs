@@ -1,4 +1,4 @@
-//! The listening end of one lifeline. It only answers.
+//! The listening end of one lifeline. It only responds.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::{
 const QUESTIONS_MAX: usize = 16;
 
 impl Lifelines {
-    /// Answers pings and questions on one connection until it ends, on the lifelines' own thread.
+    /// Responds to pings and questions on one connection until it ends, on the lifelines' own thread.
     pub(crate) async fn answer(
         self: Arc<Self>,
         reader: FrameReader,
@@ -70,7 +70,7 @@ impl Lifelines {
         }
     }
 
-    /// Answers a question about a leader. Returns `None` if the answer isn't ready in time.
+    /// Responds to a question about a leader. Returns `None` if the response isn't ready in time.
     async fn say(&self, question: Question) -> Option<Answer> {
         let Question { term, leader, last_log_id } = question;
         let state = self.election_state(EXCHANGE).await?;

@@ -1,4 +1,4 @@
-//! The evidence on which a voter doubts a leader: the signs of life that it receives from the others.
+//! The failure detector: decides from pongs, appends and heartbeats whether a voter suspects its leader.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::{Lifeline, PeerId, Suspicion, transport::heard::Sign};
 
-/// The number of silent pings that suffice for a doubt after a witness has reported a peer.
+/// The number of unanswered pings that suffice for a suspicion after another detector (a witness) has reported a peer.
 const WITNESSED_TICKS: u32 = 2;
 
 /// Detects that a leader has failed, from the signs of life that this voter receives.
@@ -27,25 +27,25 @@ pub(crate) struct Detector {
     last_heard: watch::Receiver<Sign>,
     /// The last append or heartbeat that was counted as a sign of life.
     last_counted: Sign,
-    /// The signs of life of the other voters.
+    /// The liveness of the other voters.
     peers: BTreeMap<PeerId, Ear>,
 }
 
-/// The signs of life of one peer.
+/// The liveness of one peer: how long ago its last signs of life arrived.
 #[derive(Debug, Default, Clone, Copy)]
 struct Ear {
-    /// Whether the peer has answered a ping since this voter began to listen. A peer that hasn't is
-    /// never doubted, because it may not support lifelines.
+    /// Whether the peer has answered a ping since this voter began to listen. A peer that hasn't is never suspected,
+    /// because it may not support lifelines.
     has_answered: bool,
-    /// The whole ticks of a round trip to the peer. Every limit is longer by them: the answer to a first ping takes that long,
-    /// and so does the repeat of a lost packet.
+    /// The whole ticks of a round trip to the peer. Every limit is longer by them: the response to a first ping takes that
+    /// long, and so does the repeat of a lost packet.
     trip_ticks: u32,
     /// Ticks since the last sign of life: a pong, an append or a heartbeat.
     silent_ticks: u32,
     /// Ticks since the last pong. Only a pong proves that the peer also receives this voter's messages.
     unanswered_ticks: u32,
-    /// Ticks since a witness doubted the peer. `None` if no witness has, or if the peer showed a sign
-    /// of life afterwards.
+    /// Ticks since a witness suspected the peer. `None` if no witness has, or if the peer showed a sign of life
+    /// afterwards.
     witnessed_ticks: Option<u32>,
     /// Whether the peer has refused a connection since its last pong. Then its process has ended, but
     /// its machine is still running.
@@ -76,14 +76,14 @@ impl Detector {
         u16::try_from(time.as_micros() / self.ping.as_micros()).unwrap_or(u16::MAX).into()
     }
 
-    /// Notes the round trip to a peer, and returns its ticks.
+    /// Records the round trip to a peer, and returns its ticks.
     pub(crate) fn on_round_trip(&mut self, to: PeerId, round_trip: Duration) -> u32 {
         let ticks = self.ticks_in(round_trip);
         self.with(to, |ear| ear.trip_ticks = ticks);
         ticks
     }
 
-    /// Sets the peers to listen to.
+    /// Sets the peers to monitor.
     pub(crate) fn listen_to(&mut self, peers: &BTreeSet<PeerId>) {
         self.peers.retain(|id, _| peers.contains(id));
         for id in peers {
@@ -101,7 +101,7 @@ impl Detector {
         self.count_latest();
     }
 
-    /// Notes that a peer answered a ping.
+    /// Records that a peer answered a ping.
     pub(crate) fn on_pong(&mut self, from: PeerId, opened_in: u64) {
         self.on_sign(from);
         self.with(from, |ear| {
@@ -110,35 +110,35 @@ impl Detector {
         });
     }
 
-    /// Notes that a peer, which has answered the last ping, wasn't pinged in this tick. The tick doesn't count as silence.
+    /// Records that a peer, which has answered the last ping, wasn't pinged in this tick. The tick doesn't count as
+    /// silence.
     pub(crate) fn on_rest(&mut self, of: PeerId) {
         self.with(of, |ear| (ear.silent_ticks, ear.unanswered_ticks) = (0, 0));
     }
 
-    /// Notes that a peer refused a connection.
+    /// Records that a peer refused a connection.
     pub(crate) fn on_refused(&mut self, by: PeerId) {
         self.with(by, |ear| ear.is_refused = true);
     }
 
-    /// Notes that a peer's machine accepted a connection.
+    /// Records that a peer's machine accepted a connection.
     pub(crate) fn on_connected(&mut self, to: PeerId) {
         self.with(to, |ear| ear.takes_connections = true);
     }
 
-    /// Notes that a peer has no lifelines, so that its silence means nothing.
+    /// Records that a peer has no lifelines, so that its silence means nothing.
     pub(crate) fn on_no_lifeline(&mut self, of: PeerId) {
         self.with(of, |ear| *ear = Ear::default());
     }
 
-    /// Notes that another detector of this node doubts a peer. This shortens the silence that is
-    /// required for a doubt. A later sign of life cancels it.
+    /// Records that another detector of this node suspects a peer. This shortens the silence that is required for a
+    /// suspicion. A later sign of life cancels it.
     pub(crate) fn on_witness(&mut self, against: PeerId) {
         self.with(against, |ear| ear.witnessed_ticks = ear.witnessed_ticks.or(Some(0)));
     }
 
-    /// Returns why this voter no longer considers `leader` the live leader of `term`, or `None` if it
-    /// does or can't tell. Signs of life since the last tick count too, so a silence that has just
-    /// ended causes no doubt.
+    /// Returns why this voter no longer considers `leader` the live leader of `term`, or `None` if it does or can't
+    /// tell. Signs of life since the last tick count too, so a silence that has just ended causes no suspicion.
     pub(crate) fn doubt(&mut self, leader: PeerId, term: u64) -> Option<Suspicion> {
         self.count_latest();
         let ear = self.peers.get(&leader).filter(|ear| ear.has_answered)?;
@@ -157,10 +157,9 @@ impl Detector {
         }
     }
 
-    /// Returns the number of ticks without a pong after which a peer is doubted even though its appends
-    /// arrive. Appends may come from a peer that no longer receives anything (a cut in one direction),
-    /// and also from a healthy peer whose lifelines are delayed. So appends count as signs of life, but
-    /// only for a limited time.
+    /// Returns the number of ticks without a pong after which a peer is suspected even though its appends arrive.
+    /// Appends may come from a peer that no longer receives anything (a cut in one direction), and also from a healthy
+    /// peer whose lifelines are delayed. So appends count as signs of life, but only for a limited time.
     fn deaf_limit(&self, ear: &Ear) -> u32 {
         self.limit + self.limit.div_ceil(2) + ear.trip_ticks
     }
@@ -270,9 +269,8 @@ mod tests {
         assert_eq!(detector.doubt(LEADER, TERM), SILENT, "it was the same append all the time");
     }
 
-    // Situation: a leader was silent for long enough, and is checked between two ticks. Claim: signs of
-    // life from it since then count, even after a witness has doubted it. Signs of life from other
-    // peers don't.
+    // Situation: a leader was silent for long enough, and is checked between two ticks. Claim: signs of life from it
+    // since then count, even after a witness has suspected it. Signs of life from other peers don't.
     #[test]
     fn a_silence_that_is_over_counts_against_nobody() {
         let (appends, mut detector) = with_appends();

@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::consensus::{self, blocking::Blocking, in_scope};
 
-/// The place where lifelines run.
+/// Where the lifelines' tasks run.
 #[derive(Debug)]
 pub(super) enum Home {
     /// A separate thread with its own runtime.
@@ -51,7 +51,7 @@ impl Home {
         Ok(Self::Thread { runtime: handle, stop })
     }
 
-    /// Spawns a task in this place.
+    /// Spawns a task on this executor.
     pub(super) fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,

@@ -31,10 +31,10 @@ const PINGS_MAX: u32 = 16;
 /// the other connections just have to be ready.
 const REST_TICKS: u64 = 16;
 
-/// A question for the peer at the other end.
+/// A query for the peer at the other end, with the channel for its reply.
 pub(super) struct Ask {
     pub(super) question: Question,
-    /// Dropped if there will be no answer.
+    /// Dropped if there will be no response.
     pub(super) answer: oneshot::Sender<Answer>,
 }
 
@@ -105,7 +105,7 @@ async fn serve(
     let mut asked = BTreeMap::new();
     let mut next_id = 1_u64;
     let (mut unanswered, mut is_answered) = (0, false);
-    // Until the pongs tell better, a round trip may take as long as opening the connection did.
+    // Until pongs provide a measurement, assume that a round trip takes as long as opening the connection did.
     let mut trip_ticks =
         lifelines.detector().ticks_in(dialled.elapsed().min(lifelines.dialer.deadline));
     // A ping's id is its time, µs, and the pong repeats it.
@@ -126,7 +126,7 @@ async fn serve(
                             trip_ticks = detector.on_round_trip(peer.id, round_trip);
                         }
                         detector.on_pong(peer.id, opened_in);
-                        // The line doesn't rest until its round trip is known.
+                        // Keep pinging at the full rate until the round-trip time is known.
                         (*has_answered, is_answered, unanswered) = (true, round_trip.is_some(), 0);
                     }
                     Kind::Reply => {

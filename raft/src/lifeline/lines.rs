@@ -46,17 +46,17 @@ pub(crate) struct Lifelines {
     runtime: Handle,
     /// The number of ticks so far.
     pub(super) ticks: watch::Sender<u64>,
-    /// Notified when a doubt may have arisen between two ticks.
+    /// Notified when a suspicion may have arisen between two ticks.
     pub(super) wake: Notify,
     /// Whether this replica must not lead. It then ignores all suspicions.
     is_aside: AtomicBool,
-    /// Notified when a less suitable voter asks about a leader that this voter doubts, too.
+    /// Notified when a less suitable voter asks about a leader that this voter suspects, too.
     pub(super) summons: Notify,
     detector: Mutex<Detector>,
     askers: Mutex<BTreeMap<PeerId, mpsc::Sender<Ask>>>,
 }
 
-/// The parts needed to start the lifelines.
+/// The dependencies of the lifelines.
 pub(crate) struct Parts {
     pub(crate) options: Lifeline,
     pub(crate) raft: Raft,
@@ -67,7 +67,7 @@ pub(crate) struct Parts {
     pub(crate) timing: Timing,
     /// The sender and arrival time of the last append or heartbeat.
     pub(crate) last_heard: watch::Receiver<Sign>,
-    /// Receives a report when this voter stands for election.
+    /// Receives a report when this voter starts an election.
     pub(crate) stood: watch::Sender<Option<Stood>>,
     pub(crate) blocking: Blocking,
 }
@@ -115,7 +115,7 @@ impl Lifelines {
         self.is_aside.load(Ordering::Relaxed)
     }
 
-    /// Reports that another detector of this node doubts the voter with this label.
+    /// Reports that another detector of this node suspects the voter with this label.
     pub(crate) fn witness(&self, label: &str) {
         let id = {
             let metrics = self.raft.metrics();
@@ -160,8 +160,8 @@ impl Lifelines {
         }
     }
 
-    /// Returns the other voters and the learners, or none if this replica isn't a voter. A learner's distance must be known
-    /// before it is needed for a majority.
+    /// Returns the other voters and the learners, or none if this replica isn't a voter. A learner's round-trip time must
+    /// be known before it is needed for a majority.
     fn others(&self, membership: &StoredMembership) -> BTreeSet<Peer> {
         let membership = membership.membership();
         if membership.voter_ids().all(|id| id != self.me) {
@@ -218,8 +218,9 @@ impl Lifelines {
         self.askers.lock().expect("no holder of this lock panics").get(&id).cloned()
     }
 
-    /// Opens the connections of a leader, if the voters are so far apart that it pays. `faltering` is a peer that may have
-    /// failed: then nothing is opened unless this voter follows it, and nothing to that peer.
+    /// Opens the connections that a leader needs in advance, if the round trips are long enough to make that worthwhile.
+    /// `faltering` is a peer that may have failed: then nothing is opened unless this voter follows it, and nothing to
+    /// that peer.
     pub(crate) fn prepare_to_succeed(&self, faltering: Option<PeerId>) {
         if self.dialer.distance.stretch() == 1 || faltering.is_some_and(|id| !self.follows(id)) {
             return;

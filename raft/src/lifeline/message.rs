@@ -7,14 +7,14 @@ use crate::{
     layout::{LogId, Vote},
 };
 
-/// The answer to a ping.
+/// The response to a ping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pong {
     /// The term of the vote with which the replica's current run began.
     pub(crate) opened_in: u64,
 }
 
-/// "Do you hear this leader?"
+/// Asks a voter whether it still hears from this leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Question {
     /// The leader's term.
@@ -24,7 +24,7 @@ pub(crate) struct Question {
     pub(crate) last_log_id: Option<LogId>,
 }
 
-/// A voter's answer about a leader, with its own state.
+/// A voter's response about a leader, with its own state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Answer {
     /// Whether the voter hears the leader, based only on its own evidence.

@@ -2,16 +2,16 @@
 //! within tens of milliseconds instead of waiting for the election timers.
 //!
 //! ```text
-//!   line ── ping ──▶ answering          one connection per pair and direction, on a separate thread
-//!     │                  │
-//!     ▼                  ▼ "do you hear term T's leader?"
-//!   detector ── doubt ──▶ suspicion ── exchange ──▶ verdict ── stand ──▶ openraft
-//!                            │                                   │
-//!                         patience                             polls
+//! connection ── ping ──▶ responder       one connection per pair and direction, on a separate thread
+//!   │                      │
+//!   ▼                      ▼ "do you hear term T's leader?"
+//! detector ──▶ suspicion ── query ──▶ verdict ── start an election ──▶ openraft
+//!                 │                      │
+//!              backoff               vote_tally
 //! ```
 //!
-//! Safety doesn't depend on it, and nothing waits for it. It only lets a voter stand for election
-//! earlier than its timer would.
+//! Safety doesn't depend on it, and nothing waits for it. It only lets a voter start an election earlier than its
+//! timer would.
 
 mod answering;
 pub(crate) mod detector;

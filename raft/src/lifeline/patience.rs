@@ -1,4 +1,4 @@
-//! Delays repeated suspicions, so that voters with wrong suspicions don't cause endless elections.
+//! Backs off after repeated suspicions, so that voters with false suspicions don't cause endless elections.
 //!
 //! Every election that a suspicion caused doubles the voter's next wait. This is undone if the
 //! suspicion was right, that is, if the leader still isn't heard when the timers would have given it
@@ -15,7 +15,7 @@ const LEVEL_MAX: u32 = 6;
 /// The wait is halved after each period of this length without an election.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// One voter's delay before it acts on a suspicion.
+/// One voter's backoff before it acts on a suspicion.
 #[derive(Debug, Default)]
 pub(crate) struct Patience {
     /// The number of elections that count. At 0, a suspicion acts at once. Each election caused by a
@@ -41,14 +41,14 @@ impl Patience {
         }
     }
 
-    /// Notes an election that a suspicion of this voter caused.
+    /// Records an election that a suspicion of this voter caused.
     pub(crate) fn on_election(&mut self, now: Instant) {
         self.wait(now);
         self.level = (self.level + 1).min(LEVEL_MAX);
         self.since = Some(now);
     }
 
-    /// Notes that the suspicion behind the last election was right.
+    /// Records that the suspicion behind the last election was right.
     pub(crate) fn on_proof(&mut self) {
         self.level = self.level.saturating_sub(1);
     }

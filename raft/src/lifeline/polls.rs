@@ -1,4 +1,4 @@
-//! Collects the answers to this replica's vote requests, to notice early that an election is lost.
+//! Collects the responses to this replica's vote requests, to notice early that an election is lost.
 
 use std::{
     collections::BTreeSet,
@@ -21,7 +21,7 @@ pub(crate) struct Polls {
 }
 
 impl Polls {
-    /// Notes an answer to a request for `vote`.
+    /// Records a response to a request for `vote`.
     pub(crate) fn on_response(&self, vote: &Vote, from: PeerId, response: &VoteResponse) {
         if response.is_granted_to(vote) {
             return;

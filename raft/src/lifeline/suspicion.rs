@@ -1,5 +1,5 @@
-//! Turns a doubt into an election. The voter asks the others once; if a quorum agrees, the voter with the
-//! longest log stands first.
+//! Turns a suspicion into an election. The voter queries the others once; if a quorum agrees, the voter with the
+//! longest log becomes a candidate first.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,22 +28,22 @@ use crate::{
     },
 };
 
-/// The time limit for asking near voters: a round trip, and the wait in openraft's queue before it. This limit and the next
-/// ones grow with the distance between the voters.
+/// The timeout for asking near voters: a round trip, and the wait in openraft's queue before it. This limit and the next
+/// ones grow with the round-trip time between the voters.
 pub(super) const EXCHANGE: Duration = Duration::from_millis(100);
-/// The time that a voter waits for each better candidate before it stands itself.
+/// The time that a voter waits for each better candidate before it starts an election itself.
 const RANK: Duration = Duration::from_millis(25);
-/// The additional wait if a better candidate already stands. That candidate's vote request is then on its
-/// way: the candidate's sync takes a few milliseconds, and then it is one network trip. An exchange has
-/// the same time limit for the same two steps, and a voter that doesn't answer an exchange in time doesn't
-/// count as better. The value doesn't depend on the election timers, because with a lifeline they are
-/// slow, and the wait would be as long if the better candidate failed.
+/// The additional wait if a better candidate has already started an election. That candidate's vote request is then on
+/// its way: the candidate's fsync takes a few milliseconds, and then it is one network trip. An exchange has the same
+/// timeout for the same two steps, and a voter that doesn't answer an exchange in time doesn't count as better. The
+/// value doesn't depend on the election timers, because with a lifeline they are slow, and the wait would be as long if
+/// the better candidate failed.
 const CANDIDACY: Duration = EXCHANGE;
 /// The pause between two exchanges about a leader that others still hear. It doubles from [`PACE`] to
 /// [`PACE_MAX`].
 const PACE: Duration = Duration::from_millis(5);
 const PACE_MAX: Duration = Duration::from_millis(200);
-/// The time limit of a pursuit. After that, the election timers decide.
+/// The timeout of a failover attempt. After that, the election timers decide.
 const PURSUIT: Duration = Duration::from_secs(1);
 
 /// The vote and last log id of this voter's own Raft.
@@ -53,7 +53,7 @@ pub(super) struct ElectionState {
     pub(super) last_log_id: Option<LogId>,
 }
 
-/// A leader that this voter doesn't hear.
+/// A leader that this voter suspects of having failed.
 #[derive(Debug, Clone)]
 struct Suspect {
     vote: Vote,
@@ -71,10 +71,10 @@ impl Suspect {
     }
 }
 
-/// A voter's current doubt about its leader.
+/// A voter's current suspicion of its leader.
 #[derive(Debug, Clone, Copy)]
 struct Doubt {
-    /// The vote that elected the doubted leader.
+    /// The vote that elected the suspected leader.
     vote: Vote,
     since: Instant,
     pace: Duration,
@@ -94,24 +94,24 @@ struct OnTrial {
     until: Instant,
 }
 
-/// The result of one exchange.
+/// The result of querying the other voters once.
 struct Found {
     mine: ElectionState,
     verdict: Verdict,
-    /// The voters that answered, and this voter.
+    /// The voters that responded, and this voter.
     reached: BTreeSet<PeerId>,
 }
 
-/// The result of a pursuit.
+/// The result of a failover attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pursued {
     /// The leader stays, as far as this voter can tell.
     InVain,
-    /// A quorum gave up the leader, and this voter stood for election or voted for another candidate.
+    /// A quorum gave up the leader, and this voter started an election or voted for another candidate.
     Elected,
 }
 
-/// The result of one candidacy.
+/// The result of one election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Attempt {
     /// There is a leader or another candidate, or the decision is left to the election timers.
@@ -120,12 +120,12 @@ enum Attempt {
     Lost,
 }
 
-/// Watches this voter's leader and acts on doubts.
+/// Monitors this voter's leader and acts on suspicions.
 pub(super) struct Watcher {
     lifelines: Arc<Lifelines>,
     polls: Arc<Polls>,
     stood: watch::Sender<Option<Stood>>,
-    /// The time limit for an election.
+    /// The timeout for an election.
     election_min: Duration,
     /// The time after which the election timers would also have given up the leader.
     election_max: Duration,
@@ -235,8 +235,8 @@ impl Watcher {
         is_voter.then(|| Suspect { vote, suspicion, configs: configs.clone() })
     }
 
-    /// Asks the other voters. If a quorum doesn't hear the leader either, makes sure that one of them
-    /// stands for election.
+    /// Asks the other voters. If a quorum doesn't hear the leader either, makes sure that one of them starts an
+    /// election.
     async fn pursue(&self, suspect: &Suspect) -> Pursued {
         let round_trip = self.lifelines.dialer.distance.farthest();
         let until = Instant::now() + PURSUIT + 8 * round_trip;
@@ -272,7 +272,7 @@ impl Watcher {
             if self.stand(suspect, mine.vote, &reached).await == Attempt::Over {
                 return Pursued::Elected;
             }
-            // The best remaining candidate may stand at once.
+            // The best remaining candidate may start an election at once.
             given_up_at = Some(Instant::now());
         }
         Pursued::InVain
@@ -291,8 +291,8 @@ impl Watcher {
         let _ = timeout_at(deadline, changed).await;
     }
 
-    /// Asks all connected voters whether they hear the leader and where their logs end, then reads this
-    /// voter's own state. Returns `None` if its Raft doesn't answer, or if it hears the leader after all.
+    /// Asks all connected voters whether they hear the leader and where their logs end, then reads this voter's own
+    /// state. Returns `None` if its Raft doesn't respond, or if it hears the leader after all.
     async fn exchange(&self, suspect: &Suspect) -> Option<Found> {
         let me = self.lifelines.me;
         let before = self.lifelines.election_state(EXCHANGE).await?;
@@ -324,7 +324,7 @@ impl Watcher {
         Some((id, answer))
     }
 
-    /// Stands for election if Raft's vote is still `vote`, and waits for the result.
+    /// Starts an election if Raft's vote is still `vote`, and waits for the result.
     async fn stand(&self, suspect: &Suspect, vote: Vote, reached: &BTreeSet<PeerId>) -> Attempt {
         let me = self.lifelines.me;
         // openraft intends this call for leadership transfers. It compares the vote and changes it in one
@@ -335,7 +335,7 @@ impl Watcher {
         if !matches!(allowed, Ok(Ok(()))) {
             return Attempt::Over;
         }
-        // This answers once this replica's own vote is on disk.
+        // This responds once this replica's own vote is on disk.
         let Some(mine) = self.lifelines.election_state(PURSUIT).await else { return Attempt::Over };
         let candidacy = mine.vote;
         if candidacy.leader_id.voted_for != me || candidacy.leader_id.term <= vote.leader_id.term {
@@ -356,7 +356,7 @@ impl Watcher {
 }
 
 /// Returns how long this voter waits for better candidates. One that learns of the failure from this voter's question
-/// has to ask for itself, so its vote request arrives a round trip after its answer.
+/// has to ask for itself, so its vote request arrives a round trip after its response.
 fn leaves_the_field_for(rank: usize, is_contested: bool, round_trip: Duration) -> Duration {
     let rank = u32::try_from(rank).expect("a cluster has few voters");
     let ranks = (RANK + round_trip * 3 / 2) * rank;
@@ -374,8 +374,8 @@ mod tests {
         assert_eq!(leaves_the_field_for(1, true, Duration::ZERO), Duration::from_millis(125));
     }
 
-    // With a lifeline, the election timers wait for the lease and the minimum timeout. Claim: even the
-    // last of five voters stands before they fire, after waiting in vain for all better candidates.
+    // With a lifeline, the election timers wait for the lease and the minimum timeout. Claim: even the last of five
+    // voters starts an election before they fire, after waiting in vain for all better candidates.
     #[test]
     fn a_better_candidate_that_gets_nowhere_costs_less_than_the_timers() {
         let timing = Timing::lan_beside_lifeline();

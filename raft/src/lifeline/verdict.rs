@@ -1,4 +1,5 @@
-//! Evaluates one exchange: whether the leader is given up, and which voter stands first.
+//! Evaluates the replies to one query: whether a quorum considers the leader failed, and which voter becomes a
+//! candidate first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,12 +21,12 @@ pub(crate) enum Verdict {
         /// The number of better candidates among the voters that don't hear the leader. A longer log
         /// is better, then a greater id.
         rank: usize,
-        /// Whether a better candidate already stands for election.
+        /// Whether a better candidate has already started an election.
         is_contested: bool,
     },
 }
 
-/// This voter's own position, for comparison with the answers.
+/// This voter's id and log position, for comparison with the replies.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Asker {
     pub(crate) id: PeerId,

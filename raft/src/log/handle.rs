@@ -39,8 +39,8 @@ pub struct StoredEntry {
 pub enum Record {
     /// Replaces the stored vote.
     Vote(Bytes),
-    /// Sets the last commit, as a hint for the next start. This record by itself causes no sync, so after a power
-    /// cut an older commit may come back.
+    /// Sets the last commit, as a hint for the next start. This record by itself causes no fsync, so after a power cut
+    /// an older commit may come back.
     Committed(Bytes),
     /// Appends the next entry to the log.
     Append(StoredEntry),
@@ -56,10 +56,10 @@ pub enum Record {
     },
 }
 
-/// The log's disk usage since it was opened.
+/// Metrics of the log's disk usage since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogFigures {
-    /// How long the syncs of segments took.
+    /// How long the fsyncs of segments took.
     pub syncs: Timings,
     /// The bytes of records and marks. The zeros that are written ahead of them don't count.
     pub written_bytes: u64,
@@ -108,7 +108,7 @@ struct Inner {
     drive: Drive,
 }
 
-/// The place where the writer runs.
+/// Where the writer runs.
 enum Drive {
     /// A separate thread. `None` once it has been joined.
     Thread(Mutex<Option<JoinHandle<()>>>),
@@ -152,7 +152,7 @@ impl Log {
     }
 
     /// Queues records after all records queued before. [`Log::read`] and [`Log::last_index`] show their changes when
-    /// this returns. `durable` is called exactly once, after the sync or with an error. It runs on the log's thread
+    /// this returns. `durable` is called exactly once, after the fsync or with an error. It runs on the log's thread
     /// (in simulation: before this returns, unless the disk is slow) and must be quick.
     ///
     /// # Errors
@@ -226,7 +226,7 @@ impl Log {
         self.inner.shared.figures()
     }
 
-    /// Returns whether a write or a sync has failed. This state is permanent, and the owner must end the process.
+    /// Returns whether a write or an fsync has failed. This state is permanent, and the owner must end the process.
     pub fn is_poisoned(&self) -> bool {
         self.inner.shared.is_poisoned()
     }

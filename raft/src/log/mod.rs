@@ -1,5 +1,5 @@
-//! The Raft log and the vote: one ordered stream of records in segment files, appended in batches,
-//! with one sync per batch. The log uses no Raft types: an entry is an index and bytes.
+//! The Raft log and the vote: one ordered stream of records in segment files, appended in batches, with one fsync per
+//! batch. The log uses no Raft types: an entry is an index and bytes.
 //!
 //! ```text
 //!   Log::write ──▶ queue ──▶ one writer: encode all queued records, write, fdatasync ──▶ callbacks
@@ -16,12 +16,11 @@
 //!   record   length 4 │ crc32 4 │ tag 1 │ index 8 │ body <length - 9>
 //!   …        zeros, written ahead of the records, so that a sync doesn't journal the file's size
 //! ```
-//! A record's checksum covers the segment's sequence (4), the record's offset in the file (8), its
-//! length, tag, index and body. So a record in the wrong place is invalid, even if its bytes are
-//! intact. The header repeats the vote and the rest of the state, so that older segments can be
-//! deleted. A segment is synced before the next one is created, and the new segment's header and name
-//! are synced before its first record is written. If the last segment has no valid header and no mark
-//! of durable data, the power failed while it was being created, and it is removed.
+//! A record's checksum covers the segment's sequence (4), the record's offset in the file (8), its length, tag, index
+//! and body. So a record at the wrong position is invalid, even if its bytes are intact. The header repeats the vote
+//! and the rest of the state, so that older segments can be deleted. A segment is synced before the next one is
+//! created, and the new segment's header and name are synced before its first record is written. If the last segment
+//! has no valid header and no mark of durable data, the power failed while it was being created, and it is removed.
 //!
 //! # Invalid records
 //! There are two causes of an invalid record. Its write may have been interrupted; then no caller was

@@ -1,4 +1,4 @@
-//! The positions of the written entries.
+//! The in-memory index of where each written entry is on disk.
 
 use std::{collections::VecDeque, io, ops::Range};
 

@@ -330,9 +330,9 @@ pub(super) fn move_of(parsed: &Parsed<'_>, place: RecordPosition) -> Option<Move
     }
 }
 
-/// Makes the recovered data durable. After `kill -9`, it may so far have been only in the kernel's
-/// memory. After a failed sync, the kernel may even consider it written, and another sync would do
-/// nothing. So all data that isn't covered by a mark is written again, unchanged.
+/// Makes the recovered data durable. After `kill -9`, it may so far have been only in the kernel's memory. After a
+/// failed fsync, the kernel may even consider it written, and another fsync would do nothing. So all data that isn't
+/// covered by a mark is written again, unchanged.
 fn settle(
     disk: &dyn Disk,
     dir: &Path,

@@ -29,7 +29,7 @@ use crate::Timer;
 /// A callback that gets the result of a write, once.
 pub(super) type Durable = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// The buckets for the durations of syncs, ms.
+/// The buckets for the durations of fsyncs, ms.
 const SYNC_BOUNDS_MS: [u64; 10] = [1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000, 30_000];
 
 /// One call of `Log::write` that waits in the queue.
@@ -232,7 +232,7 @@ impl Shared {
         self.lock().check_healthy()
     }
 
-    /// Makes every later call fail, and returns the queued writes, whose callbacks must be told.
+    /// Makes every later call fail, and returns the queued writes, whose callbacks must still be called.
     pub(super) fn poison(&self, error: &io::Error) -> Vec<Queued> {
         let mut state = self.lock();
         state.fail(error.kind(), error.to_string());
@@ -253,8 +253,7 @@ impl Shared {
         (state.segments.keys().next().copied(), state.placed.oldest_segment())
     }
 
-    /// Notes that `writes` calls with `bytes` bytes in total have been written, with the changes in
-    /// `moves`.
+    /// Records that `writes` calls with `bytes` bytes in total have been written, with the changes in `moves`.
     pub(super) fn note_written(&self, moves: &[Move], writes: u64, bytes: u64, end: u64) {
         let mut state = self.lock();
         for change in moves {

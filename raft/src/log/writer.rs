@@ -18,12 +18,13 @@ use super::{
 };
 use crate::Disk;
 
-/// Zeros that are written ahead of the records. If a sync doesn't change the file's size, the file
-/// system doesn't have to journal it (measured with 16 entries a batch: 110 µs instead of 235 µs).
+/// Zeros that are written ahead of the records. If an fsync doesn't change the file's size, the file system doesn't
+/// have to journal it (measured with 16 entries a batch: 110 µs instead of 235 µs).
 static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
 /// The greatest size of a segment, bytes.
 pub(super) const SEGMENT_BYTES_MAX: u64 = 1 << 30;
-/// Each segment takes a file descriptor. So on a disk whose room is known, their size doubles with every this many segments.
+/// Each segment takes a file descriptor. So on a disk whose free space is known, their size doubles with every this many
+/// segments.
 const SEGMENTS_OF_A_SIZE: usize = 16;
 
 /// The owner of the files for writing.
@@ -298,7 +299,7 @@ impl Writer {
             && self.disk.room().is_some_and(|room| room.free_bytes > 2 * least_bytes)
     }
 
-    /// Records that the last sync has succeeded. The mark itself becomes durable with the next sync.
+    /// Records that the last fsync has succeeded. The mark itself becomes durable with the next fsync.
     fn mark(&mut self) -> io::Result<()> {
         if self.synced <= self.marked {
             return Ok(());

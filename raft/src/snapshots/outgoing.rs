@@ -1,5 +1,5 @@
-//! A snapshot file on its way to a peer. If the machine's snapshots refer to its own files, the file for the peer is made while it is
-//! sent, so it takes no room on the disk.
+//! A snapshot file that is being sent to a peer. If the state machine's snapshots refer to its own files, the file for the peer is
+//! generated while it is sent, so it takes no disk space.
 
 use std::{
     collections::VecDeque,
@@ -30,10 +30,10 @@ pub struct Outgoing {
     made: Option<Made>,
 }
 
-/// What makes the file for the peer, and how far it has come.
+/// The exporter that generates the file for the peer, and its progress.
 type Made = (Box<dyn Exporter>, Mutex<Option<Making>>);
 
-/// A file that is being made.
+/// A file that is being generated.
 struct Making {
     /// `None` once the trailer is made.
     data: Option<Box<dyn Read + Send>>,

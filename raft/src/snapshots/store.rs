@@ -161,7 +161,7 @@ impl SnapshotStore {
         self.inner.lock().latest.clone()
     }
 
-    /// Returns the room of the disk, if it is known.
+    /// Returns the free space of the disk, if it is known.
     pub fn room(&self) -> Option<Room> {
         self.inner.disk.room()
     }
@@ -197,8 +197,7 @@ impl SnapshotStore {
     ///
     /// # Errors
     /// `NotFound` if it came from a peer, or was the newest before but has been replaced; and the disk's own errors. After
-    /// these the previous snapshot stays the newest, unless the last step failed, the sync of the
-    /// directory.
+    /// these the previous snapshot stays the newest, unless the last step failed, the fsync of the directory.
     pub fn keep(&self, snapshot: &SnapshotFile) -> io::Result<()> {
         let inner = &self.inner;
         let mut state = inner.lock();

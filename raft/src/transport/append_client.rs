@@ -1,11 +1,11 @@
-//! The sending side of appends and heartbeats. One connection has many requests in flight, and the answers
-//! arrive in the same order.
+//! The sending side of appends and heartbeats. One connection has many requests in flight, and the responses arrive
+//! in the same order.
 //!
-//! openraft opens a stream for each batch and each heartbeat; the connection outlives them. Each request has
-//! a sequence number, which its answer repeats. So an answer to a request of an abandoned stream is never
-//! mistaken for an answer to a later request. That matters because a heartbeat's answer confirms the leader
-//! *at the time that heartbeat was sent*, and linearizable reads rely on it. Within a stream, openraft
-//! matches answers by log ids instead, and two requests may share a log id: see [`clock`].
+//! openraft opens a stream for each batch and each heartbeat; the connection outlives them. Each request has a
+//! sequence number, which its response repeats. So a response to a request of an abandoned stream is never mistaken
+//! for a response to a later request. That matters because a heartbeat's response confirms the leader *at the time
+//! that heartbeat was sent*, and linearizable reads rely on it. Within a stream, openraft matches responses by log
+//! ids instead, and two requests may share a log id: see [`clock`].
 
 use std::{collections::VecDeque, future::poll_fn, sync::Arc, time::Duration};
 
@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// The most appends in flight. Further ones wait for an answer.
+/// The most appends in flight. Further ones wait for a response.
 pub(crate) const WINDOW: u64 = 64;
 /// The most bytes in flight, exceeded by at most one append. They wait in the follower's log for its disk,
 /// and a follower whose log is too far behind considers its disk failed.
@@ -43,8 +43,7 @@ pub(crate) enum AppendError {
     /// The connection broke. Requests in flight may have arrived.
     #[error(transparent)]
     Lost(#[from] FrameError),
-    /// The peer answered nothing for too long, and received no more bytes of the request that it has to
-    /// answer next.
+    /// The peer didn't respond for too long, and received no more bytes of the request that it has to answer next.
     #[error("no answer in time")]
     Stalled,
 }
@@ -55,8 +54,8 @@ pub(crate) struct AppendLane {
     target: Peer,
     channel: Channel,
     stall: Duration,
-    /// A pending connection attempt. It outlives the call that started it, because a heartbeat's time limit
-    /// may be too short for it.
+    /// A pending connection attempt. It outlives the call that started it, because a heartbeat's timeout may be too
+    /// short for it.
     dialing: Option<BoxFuture<'static, Result<Link, DialError>>>,
     link: Option<Link>,
     /// Whether the last connection attempt failed. This is used to log the failure only once.
@@ -66,15 +65,15 @@ pub(crate) struct AppendLane {
     answered: u64,
     /// The size of each request in flight.
     sizes: VecDeque<usize>,
-    /// The sequence number of the current stream's first request. Answers to earlier requests belong to an
+    /// The sequence number of the current stream's first request. Responses to earlier requests belong to an
     /// abandoned stream.
     first: u64,
-    /// When the oldest request in flight was queued that ends with the same log id as the newest. openraft
-    /// counts an answer to it for all later requests without entries.
+    /// When the oldest request in flight was queued that ends with the same log id as the newest. openraft counts a
+    /// response to it for all later requests without entries.
     same_end_since: Instant,
-    /// The last time that the peer answered, began to owe an answer, or received bytes of the request that
-    /// it has to answer next. Later requests don't count, because the connection to a dead peer may still
-    /// accept many of them.
+    /// The last time that the peer responded, began to owe a response, or received bytes of the request that it has
+    /// to answer next. Later requests don't count, because the connection to a dead peer may still accept many of
+    /// them.
     heard: Instant,
 }
 
@@ -144,7 +143,7 @@ impl AppendLane {
                 // A restart takes a moment. If the absence lasts, `Lagging` reports it.
                 tracing::info!(peer = label, address, %reason, "a peer is unreachable");
             }
-            None if was_away => tracing::info!(peer = label, address, "a peer answers again"),
+            None if was_away => tracing::info!(peer = label, address, "a peer is reachable again"),
             _ => {}
         }
     }
@@ -157,7 +156,7 @@ impl AppendLane {
         self.in_flight() > 0 && Instant::now() >= self.heard + self.stall
     }
 
-    /// Sends the requests from `input` and returns the answers, until both have ended or one has failed.
+    /// Sends the requests from `input` and returns the responses, until both have ended or one has failed.
     pub(crate) fn stream<S>(
         &mut self,
         input: S,
@@ -188,7 +187,7 @@ impl AppendLane {
         })
     }
 
-    /// Runs until there is an answer for this stream. Returns `None` when all its requests are answered.
+    /// Runs until there is a response for this stream. Returns `None` when all its requests are answered.
     async fn step<S>(
         &mut self,
         input: &mut stream::Fuse<S>,
@@ -297,7 +296,7 @@ mod tests {
     const LARGE: usize = 16 * PIECE;
     const AGREED: layout::AppendResult = layout::AppendResult::Agreed(None);
 
-    /// Returns a connected lane, and the peer's end of the connection.
+    /// Returns a connected client, and the peer's end of the connection.
     fn connected() -> (AppendLane, DuplexStream) {
         let (ours, theirs) = tokio::io::duplex(PIECE);
         let (source, sink) = tokio::io::split(Box::new(ours) as Box<dyn Connection>);
@@ -331,7 +330,7 @@ mod tests {
         AppendRequest { vote, prev_log_id: None, entries: vec![entry], leader_commit: None }
     }
 
-    /// Reads one frame in pieces, which takes twice as long as a lane's stall limit, and answers it late.
+    /// Reads one frame in pieces, which takes twice as long as a client's stall limit, and answers it late.
     async fn take_slowly(mut peer: DuplexStream) -> FrameWriter {
         let mut left = peer.read_u32_le().await.unwrap() as usize;
         let mut piece = vec![0; PIECE];
@@ -384,9 +383,9 @@ mod tests {
         assert!(began.elapsed() <= most, "{:?}", began.elapsed());
     }
 
-    // openraft counts an answer for every request that ends with the same log id. So an answer may belong to
-    // an older request. Claim: a request counts as sent when the oldest of these requests was sent, or as
-    // sent now if none is in flight.
+    // openraft counts a response for every request that ends with the same log id. So a response may belong to an
+    // older request. Claim: a request counts as sent when the oldest of these requests was sent, or as sent now if
+    // none is in flight.
     #[tokio::test(start_paused = true)]
     async fn a_request_counts_from_the_one_whose_answer_may_be_taken_for_its_own() {
         let (mut lane, peer) = connected();

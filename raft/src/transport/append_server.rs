@@ -1,10 +1,9 @@
-//! The receiving side of appends and heartbeats. It passes them to Raft as one pipelined stream. It
-//! answers them in order, each with its request's sequence number.
+//! The receiving side of appends and heartbeats. It passes them to Raft as one pipelined stream. It responds to them
+//! in order, each with its request's sequence number.
 //!
-//! A leader that gets no answer dials again, while its earlier requests still wait for the disk. So
-//! for each peer and purpose only the newest connection stays open ([`Lanes`]). It is read only
-//! after Raft has answered all requests of the older ones. This limits the memory for one peer to
-//! one window, even if it dials many times.
+//! A leader that gets no response dials again, while its earlier requests still wait for the disk. So for each peer
+//! and purpose only the newest connection stays open ([`Lanes`]). It is read only after Raft has answered all
+//! requests of the older ones. This limits the memory for one peer to one window, even if it dials many times.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -39,7 +38,7 @@ struct Lane {
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// The place of a connection in its lane.
+/// A connection's ticket for its slot.
 pub(crate) struct LanePlace {
     /// Closes when a newer connection has arrived.
     superseded: oneshot::Receiver<()>,
@@ -55,11 +54,11 @@ impl LanePlace {
 }
 
 impl Lanes {
-    /// Gives a new connection the place of the previous one, which then ends.
+    /// Gives a new connection the slot of the previous one, which then ends.
     pub(crate) fn enter(&self, from: PeerId, channel: Channel) -> LanePlace {
         let (newest, superseded) = oneshot::channel();
         let mut lanes = self.lanes.lock().expect("no holder of this lock panics");
-        // Remove unused lanes, because peers may connect with any number of ids.
+        // Remove unused slots, because peers may connect with any number of ids.
         lanes.retain(|_, lane| !lane.newest.is_closed() || Arc::strong_count(&lane.turn) > 1);
         let older = lanes.remove(&(from, channel));
         let turn = older.map(|lane| lane.turn).unwrap_or_default();
@@ -99,7 +98,7 @@ where
     ended
 }
 
-/// Reads requests and writes their answers. The connection closes when this returns or is dropped.
+/// Reads requests and writes their responses. The connection closes when this returns or is dropped.
 async fn exchange<R>(
     mut reader: FrameReader,
     mut writer: FrameWriter,

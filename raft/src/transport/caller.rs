@@ -38,7 +38,8 @@ const WITHDRAWN: u8 = 2;
 
 /// The most requests that may wait for one connection. Further ones are refused at once.
 const QUEUE_LENGTH: usize = 1024;
-/// The time that an HTTP port or a distrusted peer is remembered after its last answer. It is longer than the pause between two dials.
+/// The time that an HTTP port or a distrusted peer is remembered after its last response. It is longer than the pause between two
+/// dials.
 const STRANGER_KNOWN_FOR: Duration = Duration::from_secs(5);
 
 /// The body of a [`Kind::Call`].
@@ -57,7 +58,7 @@ struct Request {
     reply: oneshot::Sender<Result<Bytes, CallError>>,
 }
 
-/// The connections for requests. Each is opened when first needed.
+/// The RPC client: the connections for requests. Each is opened when first needed.
 pub(crate) struct Callers {
     dialer: Arc<Dialer>,
     /// The queues of the connections, or `None` after they were closed.
@@ -65,7 +66,7 @@ pub(crate) struct Callers {
     strangers: Arc<Mutex<Strangers>>,
 }
 
-/// The addresses where an HTTP server or a distrusted peer answered, and when each last did.
+/// The addresses where an HTTP server or a distrusted peer responded, and when each last did.
 type Strangers = BTreeMap<String, (Obstacle, Instant)>;
 
 type Queues = BTreeMap<(Peer, Channel), mpsc::Sender<Request>>;
@@ -81,7 +82,7 @@ impl Callers {
         Self { dialer, open: Mutex::new(Some(Queues::new())), strangers: Arc::default() }
     }
 
-    /// Returns what answered lately instead of a peer: an HTTP server, or a node that isn't trusted.
+    /// Returns what responded recently instead of a peer: an HTTP server, or a node that isn't trusted.
     pub(crate) fn stranger(&self) -> Option<Obstacle> {
         let strangers = self.strangers.lock().expect("no holder of this lock panics");
         let lately = strangers.values().find(|(_, at)| at.elapsed() < STRANGER_KNOWN_FOR);
@@ -93,7 +94,7 @@ impl Callers {
         *self.open.lock().expect("no holder of this lock panics") = None;
     }
 
-    /// Sends a request to `peer` and waits for the answer until `deadline`.
+    /// Sends a request to `peer` and waits for the response until `deadline`.
     pub(crate) async fn ask(
         &self,
         peer: &Peer,
@@ -148,7 +149,7 @@ fn withdraw(state: &AtomicU8) -> CallError {
 }
 
 /// Serves one queue, with one connection after another, until no request has come for a while. When a connection fails,
-/// its queued requests were certainly not delivered, and the answers to its sent requests are lost. The next request
+/// its queued requests were certainly not delivered, and the responses to its sent requests are lost. The next request
 /// then causes a new attempt, but not before the peer may be dialled again. Earlier requests are refused at once,
 /// because their callers may know another way.
 async fn run(
@@ -243,7 +244,7 @@ fn refuse(request: Request) {
     let _ = request.reply.send(Err(withdraw(&request.state)));
 }
 
-/// A request that was sent and has no answer yet.
+/// A request that was sent and has no response yet.
 struct Sent {
     at: Instant,
     deadline: Instant,

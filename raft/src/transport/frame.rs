@@ -31,11 +31,11 @@ use crate::{
 pub(crate) enum Kind {
     /// The first frame of every connection, sent by the side that dialled.
     Hello = 1,
-    /// The answer to a hello.
+    /// The response to a hello.
     HelloReply = 2,
     /// Raft `AppendEntries`.
     Append = 3,
-    /// The answer to an append. Answers have the order of the appends.
+    /// The response to an append. Responses have the order of the appends.
     AppendReply = 4,
     /// Raft `RequestVote`.
     Vote = 5,
@@ -45,8 +45,8 @@ pub(crate) enum Kind {
     TransferLeader = 7,
     /// A request from the owner of a replica.
     Call = 8,
-    /// The answer to a vote, a pre-vote, a transfer, a call or a bootstrap message. Answers may come in
-    /// any order.
+    /// The response to a vote, a pre-vote, a transfer, a call or a bootstrap message. Responses may come in any
+    /// order.
     Reply = 9,
     /// Announces a snapshot.
     SnapshotBegin = 10,
@@ -64,7 +64,7 @@ pub(crate) enum Kind {
     Ping = 16,
     /// The sign of life that answers a ping.
     Pong = 17,
-    /// Asks whether the receiver hears the leader. Answered by a reply.
+    /// Asks whether the receiver hears the leader. The reply is a reply.
     AskLeader = 18,
 }
 
@@ -131,11 +131,11 @@ pub(crate) const WRITE_BYTES: usize = 1 << 20;
 const LENGTH_BYTES: usize = 4;
 /// The size of kind and id.
 const HEADER_BYTES: usize = 9;
-/// The first bytes of HTTP requests and answers. Interpreted as a length, each is far beyond any limit.
+/// The first bytes of HTTP requests and responses. Interpreted as a length, each is far beyond any limit.
 const HTTP_BEGINS: [&[u8; LENGTH_BYTES]; 9] =
     [b"GET ", b"POST", b"PUT ", b"HEAD", b"DELE", b"OPTI", b"PATC", b"PRI ", b"HTTP"];
-/// The time limit between two bytes within a frame. There is no time limit for a whole frame, because a
-/// large entry would never arrive over a slow link. Unknown peers have a time limit for their whole hello.
+/// The timeout between two bytes within a frame. There is no timeout for a whole frame, because a large entry would
+/// never arrive over a slow link. Unknown peers have a timeout for their whole hello.
 const FRAME_DEADLINE: Duration = Duration::from_secs(10);
 /// The number of bytes requested from the socket at a time. The length that a frame claims doesn't
 /// allocate memory.

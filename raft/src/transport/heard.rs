@@ -1,4 +1,4 @@
-//! Remembers when the last two leaders were heard.
+//! Remembers the last contact with each of the last two leaders.
 
 use std::sync::Mutex;
 
@@ -13,7 +13,7 @@ pub(crate) type Sign = Option<(PeerId, Instant)>;
 #[derive(Debug)]
 pub(crate) struct Heard {
     latest: watch::Sender<Sign>,
-    /// The last sign from the leader before the latest one.
+    /// The last contact with the leader before the latest one.
     before: Mutex<Sign>,
 }
 
@@ -22,12 +22,12 @@ impl Heard {
         Self { latest: watch::Sender::new(None), before: Mutex::new(None) }
     }
 
-    /// Subscribes to the latest sign.
+    /// Subscribes to the latest contact.
     pub(crate) fn latest(&self) -> watch::Receiver<Sign> {
         self.latest.subscribe()
     }
 
-    /// Notes an append or heartbeat from a peer.
+    /// Records an append or heartbeat from a peer.
     pub(crate) fn note(&self, from: PeerId, now: Instant) {
         let earlier = self.latest.send_replace(Some((from, now)));
         if earlier.is_some_and(|(peer, _)| peer != from) {

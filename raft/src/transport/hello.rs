@@ -29,7 +29,7 @@ pub(crate) const MAGIC: [u8; 8] = *b"QRAFT\0\xff\n";
 pub(crate) const VERSION: u16 = 2;
 /// The largest hello, bytes. An unknown peer can't make this replica use more memory.
 pub(crate) const HELLO_BYTES_MAX: u64 = 4 << 10;
-/// The time limit for an unknown peer's hello.
+/// The timeout for an unknown peer's hello.
 pub(crate) const HELLO_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The purpose of a connection. Each purpose has its own connection, so that none waits for another.
@@ -70,10 +70,10 @@ pub(crate) struct Hello {
     pub(crate) channel: Channel,
 }
 
-/// The identity of the peer that answered.
+/// The identity of the peer that responded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Welcome {
-    /// The peer that answered.
+    /// The peer that responded.
     pub(crate) me: Peer,
     /// The generated id of that peer's cluster; 0 if it isn't in a cluster.
     pub(crate) cluster_id: u64,
@@ -100,7 +100,7 @@ pub(crate) enum Refusal {
     Machine { ours: u32, yours: u32 },
 }
 
-/// The answer to a hello.
+/// The response to a hello.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HelloReply {
     Welcome(Welcome),

@@ -28,7 +28,7 @@ use crate::{
 /// client always closes first.
 pub(crate) const CLIENT_IDLE: Duration = Duration::from_secs(30);
 /// The time after which a listener closes a silent connection. It is longer than any request may take, so that a long
-/// request doesn't lose its answer.
+/// request doesn't lose its response.
 pub(crate) const SERVER_IDLE: Duration = Duration::from_mins(3);
 /// The factor by which a dialling peer extends its deadline once the other machine has accepted the connection. A busy
 /// machine answers the hello late. A new connection would be answered just as late, and cause the same work again.
@@ -53,7 +53,7 @@ impl std::fmt::Debug for Link {
 pub(crate) enum DialError {
     #[error("no connection in time")]
     Unreached,
-    /// The peer's machine accepted the connection, but its process didn't answer.
+    /// The peer's machine accepted the connection, but its process didn't respond.
     #[error("no answer in time")]
     Timeout,
     #[error("refused: {0}")]
@@ -83,7 +83,7 @@ impl DialError {
 pub(crate) struct Dialer {
     pub(crate) net: Arc<dyn Net>,
     pub(crate) identity: Arc<Identity>,
-    /// The time limit for a connection attempt.
+    /// The timeout for a connection attempt.
     pub(crate) deadline: Duration,
     pub(crate) distance: Arc<Distance>,
     pub(crate) spares: Spares,
@@ -133,8 +133,8 @@ impl Dialer {
         }
     }
 
-    /// Connects to `peer` like [`Dialer::dial`], but waits longer for its answer. This is for callers that would
-    /// otherwise dial again until the peer answers. Calls `on_connected` when the peer's machine has accepted a
+    /// Connects to `peer` like [`Dialer::dial`], but waits longer for its response. This is for callers that would
+    /// otherwise dial again until the peer responds. Calls `on_connected` when the peer's machine has accepted a
     /// connection.
     pub(crate) async fn dial_patiently(
         &self,
@@ -201,7 +201,7 @@ impl Dialer {
         Ways::to(&*self.net, &peer.address).await?.next().await
     }
 
-    /// Sends a hello on a connection to `peer` and checks the answer. The caller sets the deadline.
+    /// Sends a hello on a connection to `peer` and checks the response. The caller sets the deadline.
     async fn introduce(
         &self,
         connection: Box<dyn Connection>,

@@ -4,7 +4,7 @@
 //!             ┌───────────────┐  Append      one connection for each    ┌────────────────┐
 //!  openraft ─▶│ append_client │─▶Heartbeat   purpose and peer, dialled   │ append_server  │─▶ openraft
 //!             ├───────────────┤              by the client               ├────────────────┤
-//!  openraft ─▶│ caller        │─▶Control                               ─▶│ server         │─▶ openraft
+//!  openraft ─▶│ rpc_client    │─▶Control                               ─▶│ server         │─▶ openraft
 //!  Replica  ─▶│               │─▶Calls          hello, then frames       │                │─▶ CallHandler
 //!  bootstrap─▶│               │─▶Bootstrap                               │                │─▶ bootstrap
 //!             ├───────────────┤                                          ├────────────────┤
@@ -12,11 +12,11 @@
 //!             └───────────────┘                                          └────────────────┘
 //! ```
 //!
-//! Lifelines open separate connections (`lifeline`). `redial` decides when to dial a peer again, `ways` tries the
+//! Lifelines open separate connections (`lifeline`). `redial` decides when to dial a peer again, `connect_attempts` tries the
 //! addresses of a name, and `spares` keeps connections that were opened ahead.
 //!
 //! Heartbeats never wait for log entries, votes never wait for proxied requests, and nothing waits for a snapshot.
-//! Every wait has a time limit, and every received length is checked before it is used.
+//! Every wait has a timeout, and every received length is checked before it is used.
 
 pub(crate) mod append_client;
 pub(crate) mod append_server;

@@ -3,7 +3,7 @@
 //! ```text
 //!            ┌─ it can't be reached ──────▶ again after 1, 2, 4, … 50 ms
 //!   dial ────┼─ it closes the connection ─▶ again after 1, 2, 4, … 500 ms
-//!            └─ no answer to the hello ───▶ again at once, because the wait was long enough
+//!            └─ no reply to the hello ────▶ again at once, because the wait was long enough
 //! ```
 //! A pause counts from the start of the attempt. So after a long-lived connection closes, the peer is dialled again at
 //! once.
@@ -29,7 +29,7 @@ const ABSENCE_MAX: Duration = Duration::from_millis(50);
 /// The longest pause after a peer closed the connection.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// The results of the last attempts to dial one peer for one purpose.
+/// The reconnect backoff for one peer and purpose, from the results of the last attempts.
 #[derive(Debug)]
 pub(crate) struct Redial {
     channel: Channel,
@@ -66,12 +66,12 @@ impl Redial {
         self.due
     }
 
-    /// Notes the start of an attempt to dial.
+    /// Records the start of an attempt to dial.
     pub(crate) fn on_dial(&mut self) {
         self.began = Instant::now();
     }
 
-    /// Notes that an attempt to dial failed.
+    /// Records that an attempt to dial failed.
     pub(crate) fn on_failure(&mut self, error: &DialError) {
         match error {
             DialError::Unreached | DialError::Io(_) => self.pause_after(Trouble::Absent),
@@ -84,12 +84,12 @@ impl Redial {
         }
     }
 
-    /// Notes that the peer answered the hello, but closed the connection before it was of any use.
+    /// Records that the peer answered the hello, but closed the connection before it was of any use.
     pub(crate) fn on_hang_up(&mut self) {
         self.pause_after(Trouble::HangsUp);
     }
 
-    /// Notes that the connection has served its purpose.
+    /// Records that the connection has served its purpose.
     pub(crate) fn on_success(&mut self) {
         (self.trouble, self.pause, self.due) = (None, Duration::ZERO, self.began);
     }

@@ -1,7 +1,7 @@
 //! The listening side. It accepts connections, checks their hello, and serves each according to its purpose.
 //!
-//! Before its hello, an unknown peer can take up one of [`CONNECTIONS_MAX`] places until the hello's deadline, and 4
-//! KiB of memory. After the hello, a connection keeps its place for as long as its peer uses it.
+//! Before its hello, an unknown peer can take up one of [`CONNECTIONS_MAX`] slots until the hello's deadline, and 4 KiB
+//! of memory. After the hello, a connection keeps its slot for as long as its peer uses it.
 
 use std::{
     fmt,
@@ -55,9 +55,9 @@ const REQUESTS_MAX: usize = 256;
 /// The longest time that a request may take, even if its caller allows more.
 const REQUEST_DEADLINE: Duration = Duration::from_mins(2);
 const _: () = assert!(REQUEST_DEADLINE.as_secs() < SERVER_IDLE.as_secs());
-/// The time limit for writing a vote to disk.
+/// The timeout for writing a vote to disk.
 const VOTE_DEADLINE: Duration = Duration::from_secs(2);
-/// How long an append may wait for room on the disk. Its leader may be gone, and the next leader's appends wait behind it.
+/// How long an append may wait for disk space. Its leader may be gone, and the next leader's appends wait behind it.
 const ROOM_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The time between two log messages about refused connections, and about connections beyond the limit.
@@ -207,8 +207,8 @@ impl Server {
         if frame.kind != Kind::Hello {
             return Err(HelloError::NotRaft.into());
         }
-        // The dialling peer sends nothing more before it gets an answer. So if there is more to read, it has closed the
-        // connection, and may already have opened a new one. This old connection must not replace the new one.
+        // The dialling peer sends nothing more before it gets a response. So if there is more to read, it has closed
+        // the connection, and may already have opened a new one. This old connection must not replace the new one.
         if let Some(ended) = reader.next().now_or_never() {
             return Err(ended.err().unwrap_or(FrameError::Closed).into());
         }
@@ -234,7 +234,7 @@ impl Server {
         Ok((hello, reader, writer))
     }
 
-    /// Returns the answer to an HTTP client that used the wrong port, in the API's error format.
+    /// Returns the response to an HTTP client that used the wrong port, in the API's error format.
     fn to_a_client(&self) -> String {
         let json = format!(
             "{{\"error\": \"{} is the port for the other servers of the cluster. Clients use the port of `--listen`, 8770 by default.\", \
@@ -316,8 +316,8 @@ impl Server {
         }
     }
 
-    /// Passes appends to Raft, each once the disk has room for it. Its room stays taken until it is answered. The stream ends if
-    /// an append finds no room in time, and its leader sends it again.
+    /// Passes appends to Raft, each once the disk has space for it. Its space stays reserved until Raft has responded. The
+    /// stream ends if an append gets no space in time, and its leader sends it again.
     fn append_with_room(
         &self,
         requests: BoxStream<'static, AppendRequest>,
@@ -328,7 +328,8 @@ impl Server {
         let mut last_passed = None;
         let requests = requests.then(move |mut request| {
             let (keeper, entered) = (Arc::clone(&keeper), entered.clone());
-            // Entries that don't continue the log need no room. Only Raft's refusal makes their leader send a snapshot.
+            // Entries that don't continue the log need no space. Only Raft's refusal makes their leader send a
+            // snapshot.
             let (previous, end) = (request.prev_log_id, log.last_id().max(last_passed));
             let is_beyond = previous > end || previous.map(|id| id.index) > end.map(|id| id.index);
             let is_emptied = is_beyond && !request.entries.is_empty();
@@ -372,7 +373,7 @@ impl Server {
             tokio::select! { biased;
                 flushed = writer.flush(), if has_queued => flushed?,
                 Some(done) = in_hand.join_next(), if !in_hand.is_empty() => {
-                    // A handler that panicked sends no answer, and its caller times out.
+                    // A handler that panicked sends no response, and its caller times out.
                     let Ok((id, reply)) = done else { continue };
                     queue_reply(writer, id, reply)?;
                 }
@@ -385,7 +386,7 @@ impl Server {
         }
     }
 
-    /// Answers one request. The result is `None` if its deadline passed first.
+    /// Responds to one request. The result is `None` if its deadline passed first.
     fn answer(
         &self,
         channel: Channel,
@@ -452,7 +453,7 @@ fn queue_reply(writer: &mut FrameWriter, id: u64, reply: Option<Bytes>) -> Resul
     match reply {
         Some(body) => match writer.queue_raw(Kind::Reply, id, &body) {
             Err(FrameError::TooLong { length, limit }) => {
-                tracing::warn!(length, limit, "an answer was too large to send");
+                tracing::warn!(length, limit, "a response was too large to send");
                 writer.queue_raw(Kind::Expired, id, &[])
             }
             queued => queued,

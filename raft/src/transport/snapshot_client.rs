@@ -45,9 +45,9 @@ use crate::{
 const CHUNK: usize = 64 << 10;
 /// The most bytes that the sender may be ahead of the receiver's writes.
 const WINDOW: u64 = 4 << 20;
-/// The time limit for the receiver to write a piece, and for the sender to send the next one.
+/// The timeout for the receiver to write a piece, and for the sender to send the next one.
 pub(crate) const CHUNK_DEADLINE: Duration = Duration::from_secs(10);
-/// The time limit for the receiver to install a small snapshot.
+/// The timeout for the receiver to install a small snapshot.
 const INSTALL_DEADLINE: Duration = Duration::from_mins(1);
 /// The least number of bytes of a snapshot that a receiver installs in a ms.
 const INSTALLED_BYTES_PER_MS: u64 = 10_000;
@@ -68,7 +68,7 @@ pub(crate) enum SendError {
     Unreachable(#[from] DialError),
     #[error(transparent)]
     Lost(#[from] FrameError),
-    /// The peer closed the connection before it took a byte. It may lack room.
+    /// The peer closed the connection before it took a byte. It may lack space.
     #[error("the snapshot was declined: {0}")]
     Declined(FrameError),
     /// The peer received the whole snapshot but didn't install it. It may have arrived damaged.

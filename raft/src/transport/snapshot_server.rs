@@ -74,7 +74,7 @@ impl SnapshotIntake {
         drop((reader, writer));
         let after = received(&*self.partial.lock().await);
         if after.is_some() && after != before {
-            // The sender may never come back, and the part takes room.
+            // The sender may never come back, and the part takes space.
             sleep(PARTIAL_KEPT).await;
             let mut partial = self.partial.lock().await;
             if received(&partial) == after {

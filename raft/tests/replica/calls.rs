@@ -31,7 +31,7 @@ async fn many_calls_share_a_connection_and_none_waits_for_a_slow_one() {
             async move { replica.call(&peer, Bytes::from_static(b"never"), patience).await },
         )
     };
-    // This call outlasts the patience of the quick calls.
+    // This call outlasts the timeout of the quick calls.
     let slowest = never(2 * PATIENCE);
     eventually("it is in hand", || nodes[1].calls.load(Ordering::SeqCst) == 1).await;
     let slow = never(Duration::from_secs(3));
@@ -91,7 +91,7 @@ async fn a_call_that_was_certainly_not_delivered_is_unreachable() {
         Peer { id: 1, label: "nobody".to_owned(), address: format!("127.0.0.1:{}", free_port()) };
     let caller = nodes[0].replica().clone();
     assert_eq!(caller.call(&nobody, x.clone(), patience).await, Err(CallError::Unreachable));
-    // A node answers at that address, but it isn't the requested one.
+    // A node responds at that address, but it isn't the requested one.
     let wrong_id = Peer { id: 1, ..nodes[1].peer() };
     assert_eq!(caller.call(&wrong_id, x.clone(), patience).await, Err(CallError::Unreachable));
     let wrong_label = Peer { id: 0, label: "nobody".to_owned(), ..nodes[1].peer() };

@@ -105,8 +105,8 @@ fn snapshots(node: &Node) -> BTreeSet<PathBuf> {
     files.filter(|file| file.extension() != Some("partial".as_ref())).collect()
 }
 
-/// Returns three nodes, and the place of a stopped one that needs the leader's snapshot with this value. The range goes from the
-/// last write in that node's own snapshot to the write of the value.
+/// Returns three nodes, and the position of a stopped one that needs the leader's snapshot with this value. The range goes from
+/// the last write in that node's own snapshot to the write of the value.
 async fn one_needs_a_snapshot_of(value: &str) -> (Vec<Node>, usize, Range<u64>) {
     let mut nodes = three_with(|options| {
         options.timing = STEADY;

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 
 use crate::register::{Register, Written};
 
-/// The time limit for each step, long enough for a busy machine.
+/// The timeout for each step, long enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(2);
 
 /// Timers under which a stall of the machine neither ends a leader's lease nor fails a dial. For tests that need
@@ -34,7 +34,7 @@ pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
     wait_for_async(what, PATIENCE, || ready(condition())).await;
 }
 
-/// A handler that answers with the request itself, or with the caller's id, or never.
+/// A handler that responds with the request itself, or with the caller's id, or never.
 #[derive(Debug)]
 pub(crate) struct Echo {
     /// The number of unfinished requests.

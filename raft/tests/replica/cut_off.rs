@@ -1,4 +1,4 @@
-//! Tests of nodes that are cut off without a connection reset: no call fails, and no answer arrives.
+//! Tests of nodes that are cut off without a connection reset: no call fails, and no response arrives.
 
 use std::{sync::Arc, time::Duration};
 
@@ -89,8 +89,8 @@ async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
     let term = nodes[at].status().term;
     let other = (at + 1) % 3;
     wired.set_all(other, Link::Cut);
-    // The cut lasts two seconds. Meanwhile the follower tries to stand for election repeatedly, but gets
-    // no further than pre-votes.
+    // The cut lasts two seconds. Meanwhile the follower tries to start an election repeatedly, but gets no further
+    // than pre-votes.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let written = nodes[at].replica().propose("during".into()).await.unwrap();
     wired.set_all(other, Link::Up);

@@ -125,8 +125,8 @@ async fn three_on_hanging_disks(change: impl Fn(&mut Options)) -> (Vec<Node>, Ve
     (nodes, disks)
 }
 
-// Situation: the leader keeps sending, but a follower's disk keeps it from answering. Claims: the
-// follower keeps naming that leader for longer than it would name a silent one, and catches up later.
+// Situation: the leader keeps sending, but a follower's disk keeps it from responding. Claims: the follower keeps
+// naming that leader for longer than it would name a silent one, and catches up later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_whose_disk_is_slow_goes_on_naming_its_leader() {
     // With shorter timers, a stall of the machine would make the leader silent.

@@ -1,4 +1,4 @@
-//! Tests of voters that are far apart, with the timers for one building and in virtual time.
+//! Tests of voters that are far apart, with the timers for a LAN and in virtual time.
 
 use std::{
     cell::Cell,

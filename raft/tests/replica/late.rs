@@ -21,7 +21,8 @@ use tokio::{
 
 use crate::{switchboard::Link, wired::Wired};
 
-/// The delay of each answer. It is longer than a voter would wait if it gave up after the normal time for connecting.
+/// The delay of each response. It is longer than a voter would wait if it gave up after the normal time for
+/// connecting.
 const LATE: Duration = Duration::from_millis(1_500);
 
 /// A network that accepts every new connection at once, and then delays its data or closes it.
@@ -105,7 +106,7 @@ impl AsyncWrite for Dawdler {
     }
 }
 
-// Situation: five machines are so busy that every hello is answered late. Claim: their voters wait for these answers
+// Situation: five machines are so busy that every hello is answered late. Claim: their voters wait for these responses
 // instead of opening new connections, which would be answered just as late.
 #[tokio::test(start_paused = true)]
 async fn voters_that_are_greeted_late_become_a_cluster_and_dial_little() {
@@ -116,7 +117,7 @@ async fn voters_that_are_greeted_late_become_a_cluster_and_dial_little() {
     assert!(trouble.dialled() <= 120, "{}", trouble.dialled());
 }
 
-// Situation: a peer accepts connections and closes them, like a server without free places, while a voter has hundreds
+// Situation: a peer accepts connections and closes them, like a server without free slots, while a voter has hundreds
 // of requests per second for it. Claim: the peer is dialled less and less often, for every purpose.
 #[tokio::test(start_paused = true)]
 async fn a_peer_that_hangs_up_is_left_alone_for_a_while() {

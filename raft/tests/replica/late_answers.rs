@@ -1,4 +1,4 @@
-//! Tests of answers that arrive after a leader was replaced. They are correct for the time of their requests, so
+//! Tests of responses that arrive after a leader was replaced. They are correct for the time of their requests, so
 //! they must not confirm a read that came later.
 
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::{
 /// Enough time for all pending work to finish.
 const MOMENT: Duration = Duration::from_millis(2);
 
-// Situation: both followers have an entry, but their answers are late. Meanwhile one of them is elected with the
-// other's vote and acknowledges a write. Only then does the old leader get a read. The new leader's late answer
-// commits the entry. The old leader reports this commit to the other follower in a request that never arrives.
-// Then that follower's late answer arrives, with the same log id that an answer to this request would have.
+// Situation: both followers have an entry, but their responses are late. Meanwhile one of them is elected with the
+// other's vote and acknowledges a write. Only then does the old leader get a read. The new leader's late response
+// commits the entry. The old leader reports this commit to the other follower in a request that never arrives. Then
+// that follower's late response arrives, with the same log id that a response to this request would have.
 #[tokio::test(start_paused = true)]
 async fn late_answers_confirm_no_read_at_a_leader_that_was_replaced() {
     let wired = Wired::start(3, |_| {}).await;

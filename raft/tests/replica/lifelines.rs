@@ -94,8 +94,8 @@ async fn a_leader_that_is_cut_off_one_way_is_replaced() {
     }
 }
 
-// Situation: a leader's process dies and is back before any connection could be refused. Claim: the others
-// notice that it no longer leads, although it answers.
+// Situation: a leader's process dies and is back before any connection could be refused. Claim: the others notice
+// that it no longer leads, although it responds.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_was_started_anew_is_replaced_without_its_timers() {
     let mut wired = Wired::start(3, with_lifeline(SLOW)).await;
@@ -131,8 +131,7 @@ async fn one_pair_of_voters_that_refuse_each_other_elect_nobody() {
     }
     assert_eq!(wired.terms(), terms);
     assert_eq!(wired.nodes[deaf].status().stood, None);
-    // When the leader does fail, the two others agree at once, although one of them has doubted it for a
-    // long time.
+    // When the leader does fail, the two others agree at once, although one of them has suspected it for a long time.
     wired.set(at, other, Link::Refused);
     wired.set(other, at, Link::Refused);
     let (_, took, suspicion) = wired.successor(&[deaf, other]).await;
@@ -174,8 +173,8 @@ async fn voters_that_a_quorum_does_not_agree_with_do_not_summon_each_other_witho
     wired.set_all(at, Link::Refused);
     let (_, took, suspicion) = wired.successor(&rest).await;
     assert_eq!(suspicion, Some(Suspicion::Refused));
-    // The two voters that had doubted the leader still ask at their limited rate. A candidate may wait 25 ms
-    // for each of them.
+    // The two voters that had suspected the leader still ask at their limited rate. A candidate may wait 25 ms for
+    // each of them.
     assert!(took < Duration::from_millis(100), "{took:?}");
 }
 

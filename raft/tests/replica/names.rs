@@ -42,7 +42,7 @@ impl Net for Named {
     }
 }
 
-/// An address that never answers.
+/// An address that never responds.
 const DEAD: &str = "192.0.2.1:1";
 
 fn name(number: usize) -> String {

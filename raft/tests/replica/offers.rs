@@ -1,4 +1,4 @@
-//! Tests of a leader whose entries or snapshot find no room, or whose snapshot can't be made, in virtual time.
+//! Tests of a leader whose entries or snapshot find no space, or whose snapshot can't be made, in virtual time.
 
 use std::{
     io::{self, ErrorKind},
@@ -31,7 +31,7 @@ const DAMAGE_OFFSET: u64 = 2 << 20;
 /// Free space for everything, and for short entries but no snapshot, bytes.
 const ROOMY: u64 = 1 << 40;
 const SHORT: u64 = 1 << 20;
-/// Time for several offers, and for several looks at the disk.
+/// Time for several offers, and for several checks of the disk.
 const A_WHILE: Duration = Duration::from_millis(1500);
 
 /// What a test sets and counts on one voter.
@@ -208,7 +208,7 @@ impl Voter {
         self.replica().status_now().applied_index
     }
 
-    /// Writes enough to be worth a snapshot on a short disk. The register ends up short.
+    /// Writes enough to be worth a snapshot on a nearly full disk. The register ends up short.
     async fn write_much(&self) {
         for entry in [vec![1; 1 << 20], vec![2]] {
             self.replica().propose(entry.into()).await.unwrap();
@@ -326,8 +326,8 @@ async fn a_snapshot_that_the_disk_cannot_read_is_written_anew() {
     late.catch_up_with(&leader).await;
 }
 
-// Situation: a follower has no room for a long entry, and the leader dies before anybody else has it. Claim: the entry doesn't
-// hold up the short ones of the next leader, which needs this follower.
+// Situation: a follower has no space for a long entry, and the leader dies before anybody else has it. Claim: the entry
+// doesn't hold up the short ones of the next leader, which needs this follower.
 #[tokio::test(start_paused = true)]
 async fn an_entry_that_waits_for_room_does_not_hold_up_the_next_leader() {
     let [mut first, mut next, short] = three().await;
@@ -341,8 +341,8 @@ async fn an_entry_that_waits_for_room_does_not_hold_up_the_next_leader() {
     eventually("the next leader's first entry", || short.applied() > before).await;
 }
 
-// Situation: the leader's log begins after the end of a follower's, with an entry for which the follower has no room. Claim: the
-// leader learns that the follower needs its snapshot.
+// Situation: the leader's log begins after the end of a follower's, with an entry for which the follower has no space. Claim:
+// the leader learns that the follower needs its snapshot.
 #[tokio::test(start_paused = true)]
 async fn entries_beyond_the_end_of_the_log_are_refused_without_room() {
     let [leader, _other, mut late] = one_behind_by(2).await;

@@ -1,4 +1,4 @@
-//! Tests that unknown peers can't use up resources or get answers.
+//! Tests that unknown peers can't use up resources or get responses.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -59,7 +59,7 @@ async fn newer(node: &Node) -> Result<Replica<Newer>, OpenError> {
     Replica::open(node.options.clone(), environment, machine, calls).await
 }
 
-/// Sends `bytes`, waits until the other side closes the connection, and checks that it sent no answer.
+/// Sends `bytes`, waits until the other side closes the connection, and checks that it sent no response.
 async fn is_dropped(node: &Node, bytes: &[u8]) {
     let mut stream = TcpStream::connect(&node.options.advertise).await.unwrap();
     stream.write_all(bytes).await.unwrap();
@@ -86,8 +86,8 @@ async fn garbage_is_hung_up_on_and_the_cluster_does_not_notice() {
     assert_eq!(after.writes, before.writes + 1);
 }
 
-// Situation: a client of the queue was given the port that is for other servers. Claim: the answer says so, even if the
-// request is large.
+// Situation: a client of the queue was given the port that is for other servers. Claim: the response says so, even if
+// the request is large.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_is_told_that_this_is_the_port_for_other_servers() {
     let mut node = Node::new("n1");
@@ -126,7 +126,7 @@ async fn a_stranger_that_sends_one_byte_a_second_is_hung_up_on_in_time() {
 async fn silent_strangers_do_not_keep_peers_out() {
     let mut nodes = fresh(3, 3, 3);
     nodes[0].start().await;
-    // There are more connections than places for unknown peers. Each is dropped after its deadline.
+    // There are more connections than slots for unknown peers. Each is dropped after its deadline.
     let mut strangers = Vec::new();
     for _ in 0..80 {
         strangers.push(TcpStream::connect(&nodes[0].options.advertise).await.unwrap());

@@ -42,8 +42,7 @@ impl Wired {
         }
         let wired = Self { nodes, switchboard };
         write(&wired.nodes, "first").await;
-        // Leave time for the lifelines. They are opened once the configuration is known, and answered
-        // at once.
+        // Leave time for the lifelines. They are opened once the configuration is known, and respond at once.
         sleep(Duration::from_millis(100)).await;
         wired
     }

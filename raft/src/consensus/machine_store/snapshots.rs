@@ -1,4 +1,4 @@
-//! Writes and installs the machine's snapshots, one at a time, and copies them for peers.
+//! Writes and installs the state machine's snapshots, one at a time, and exports them for peers.
 
 use std::{
     io::{self, Read as _},
@@ -26,15 +26,15 @@ use crate::{
     snapshots::{Outgoing, SnapshotFile, SnapshotReceiver, SnapshotStore},
 };
 
-/// The maximum speed of writing a snapshot, bytes per second. The disk is shared with the log, whose syncs must
-/// not be delayed.
+/// The maximum speed of writing a snapshot, bytes per second. The disk is shared with the log, whose fsyncs must not be
+/// delayed.
 const BYTES_PER_SECOND: Option<NonZeroU64> = NonZeroU64::new(64 << 20);
 /// How many bytes of a snapshot [`crate::StateMachine::exporter`] gets.
 const HEAD_BYTES: u64 = 64;
-/// For this long, a replica without room for a peer's snapshot only frees what is outdated.
+/// For this long, a replica without space for a peer's snapshot only frees outdated data.
 const FREEING: Duration = Duration::from_secs(1);
 
-/// The snapshots of a machine.
+/// Manages the snapshots of a state machine.
 #[derive(Debug)]
 pub(super) struct Snapshots {
     pub(super) store: SnapshotStore,
@@ -43,7 +43,7 @@ pub(super) struct Snapshots {
     notes: Mutex<Notes>,
 }
 
-/// A snapshot on its way to a peer.
+/// A snapshot that is being sent to a peer.
 #[derive(Debug)]
 pub(crate) struct Export {
     pub(crate) file: Outgoing,
@@ -93,7 +93,7 @@ impl MachineStore {
         Ok(newest.and_then(|newest| newest.meta.last_log_id))
     }
 
-    /// Writes a snapshot of the current state. Returns `false` if the disk has no room for it.
+    /// Writes a snapshot of the current state. Returns `false` if the disk has no space for it.
     ///
     /// # Errors
     /// Any other failure of the disk, which also stops the replica.
@@ -111,7 +111,7 @@ impl MachineStore {
         };
         let (store, rate) = (self.clone(), self.rate());
         let write = move || {
-            // The caller may go away, so all that must happen does so here.
+            // The caller may be cancelled, so everything that must happen is done here.
             let _turn = turn;
             match store.snapshots.write(image, &meta, rate) {
                 Ok(()) => {
@@ -119,7 +119,7 @@ impl MachineStore {
                     Ok(true)
                 }
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                    tracing::warn!("the disk has no room for a snapshot; trying again later");
+                    tracing::warn!("the disk has no space for a snapshot; trying again later");
                     store.snapshots.notes().lacked_at = Some(Instant::now());
                     Ok(false)
                 }
@@ -149,7 +149,7 @@ impl MachineStore {
         let (store, turn) = (self.clone(), Arc::clone(&self.snapshots.turn).lock_owned().await);
         let installed = move || {
             let _turn = turn;
-            // The machine is empty after a failure, and the next to have its turn must not write a snapshot of that.
+            // The machine is empty after a failure, and the next holder of the lock must not write a snapshot of that.
             let fail =
                 |error: &io::Error| store.fail(format!("cannot install a snapshot: {error}"));
             store.replace_machine(meta, file).inspect_err(fail)
@@ -182,18 +182,19 @@ impl MachineStore {
     }
 
     /// Starts to receive a peer's snapshot of this length, bytes. `is_ahead` says whether this replica's log lacks the snapshot's last
-    /// entry. Then a majority has the snapshot's state without this replica, and the machine's own files may go if there is no room
+    /// entry. Then a majority has the snapshot's state without this replica, and the machine's own files may go if there is no space
     /// beside them.
     ///
     /// # Errors
-    /// `StorageFull` if the disk has no room to install it. The replica then frees what it can.
+    /// `StorageFull` if the disk has no space to install it. The replica then frees what it can.
     pub(crate) async fn receive(
         &self,
         meta: Bytes,
         length: u64,
         is_ahead: impl Fn() -> bool,
     ) -> io::Result<SnapshotReceiver> {
-        // Beside what was read already, there is one piece of the file, and the machine lists the places of its own files' contents.
+        // Besides the data read so far, the disk holds one piece of the file, and the machine's list of where the contents of its
+        // own files are.
         let needed_bytes = length.saturating_add(length / 16);
         let spare_bytes = || self.snapshots.store.room().map_or(u64::MAX, |room| room.beyond(0));
         if spare_bytes() < needed_bytes {
@@ -215,13 +216,15 @@ impl MachineStore {
     }
 
     /// Returns whether a received snapshot of this length can still be installed. The machine's files may have grown while it
-    /// arrived, and an installation without room stops the replica. It asks for half of the margin of [`MachineStore::receive`].
+    /// arrived, and an installation without space stops the replica. It asks for half of the margin of
+    /// [`MachineStore::receive`].
     pub(crate) fn can_install(&self, length: u64) -> bool {
         let room = self.snapshots.store.room();
         room.is_none_or(|room| room.free_bytes >= room.floor_bytes() + length / 32)
     }
 
-    /// Notes that a snapshot is declined. Returns the time since the first one that was declined at this applied index.
+    /// Records that a snapshot is declined. Returns the time since the first one that was declined at this applied
+    /// index.
     fn declined_for(&self) -> Duration {
         let applied = *self.index.borrow();
         let mut notes = self.snapshots.notes();
@@ -233,7 +236,7 @@ impl MachineStore {
         let store = self.clone();
         store.snapshots.notes().declined_since = None;
         tracing::warn!(
-            "the disk has no room for the leader's state beside this server's older one; giving that up first"
+            "the disk has no space for the leader's state beside this server's older one; deleting that first"
         );
         let shed = move || {
             let _turn = turn;

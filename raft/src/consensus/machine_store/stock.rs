@@ -1,4 +1,4 @@
-//! Takes stock of the machine's room on the disk, and lets entries wait for the machine's files.
+//! Measures the state machine's disk usage, and makes entries wait for the machine's files.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -10,21 +10,21 @@ use crate::{
     room::{GAIN_BYTES_MIN, WAITING_CHECK},
 };
 
-/// How long a wish for room or a stall counts, and the pause after a snapshot that lacked room.
+/// How long a request for space or a stall stays in effect, and the pause after a snapshot that didn't fit.
 const A_WHILE: Duration = Duration::from_secs(3);
 
-/// The facts about earlier snapshots and wishes for room.
+/// The state of space management: earlier snapshots, exports and requests for space.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     /// The last index in the newest snapshot, and its length in bytes.
     pub(super) taken: (LogIndex, u64),
     /// The outdated bytes of the machine's files that the last snapshot couldn't free.
     pub(super) left_bytes: u64,
-    /// Each snapshot on its way to a peer has a clone.
+    /// Each snapshot that is being sent to a peer holds a clone.
     pub(super) exports: Arc<()>,
-    /// Each of them that pauses because its peer has declined it has a clone.
+    /// Each transfer that is paused because its peer has declined the snapshot holds a clone.
     paused: Arc<()>,
-    /// Since when this replica declines a peer's snapshot for lack of room, and its applied index then.
+    /// Since when this replica declines a peer's snapshot for lack of space, and its applied index then.
     pub(super) declined_since: Option<(Instant, LogIndex)>,
     pub(super) lacked_at: Option<Instant>,
     written_at: Option<Instant>,
@@ -33,7 +33,7 @@ pub(super) struct Notes {
     is_stopped: bool,
 }
 
-/// The machine and its disk at one moment.
+/// The state machine's disk usage at one moment.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Stock {
@@ -43,13 +43,13 @@ pub(crate) struct Stock {
     pub(crate) taken: LogIndex,
     /// The last applied index.
     pub(crate) applied: LogIndex,
-    /// What a snapshot would free of the machine's files and the newest snapshot, bytes.
+    /// The bytes of the machine's files and of the newest snapshot that a new snapshot would free.
     pub(crate) gain_bytes: u64,
     /// Whether a snapshot is worth a try.
     pub(crate) may_write: bool,
-    /// Whether something waits for room that the replica should free.
+    /// Whether something waits for the replica to free space.
     pub(crate) is_wanted: bool,
-    /// Whether a copy of a snapshot is on its way to a peer.
+    /// Whether a copy of a snapshot is being sent to a peer.
     pub(crate) is_copied: bool,
     was_just_written: bool,
 }
@@ -66,8 +66,8 @@ impl Stock {
         self.room.free_bytes >= unwritten_bytes + snapshot_bytes + self.room.floor_bytes()
     }
 
-    /// How many bytes a snapshot or purge must free on a short disk with this headroom. The less room is left, the more often they
-    /// come.
+    /// How many bytes a snapshot or purge must free on a nearly full disk with this headroom. The less space is left, the more
+    /// often they run.
     pub(crate) fn least_gain_bytes(&self, headroom_bytes: u64) -> u64 {
         let least_bytes = match (self.is_wanted, self.was_just_written) {
             (true, false) => 0,
@@ -83,7 +83,7 @@ fn is_recent(at: Option<Instant>) -> bool {
 }
 
 impl MachineStore {
-    /// Takes stock; `None` if the disk's room is unknown.
+    /// Measures the disk usage; `None` if the disk's free space is unknown.
     pub(crate) fn stock(&self) -> Option<Stock> {
         let (room, files) = (self.snapshots.store.room()?, self.own_files());
         let (outdated_bytes, applied) = (self.outdated_bytes(files), *self.index.borrow());
@@ -125,41 +125,41 @@ impl MachineStore {
         files.bytes.saturating_sub(files.needed_bytes + self.snapshots.notes().left_bytes)
     }
 
-    /// Notes that a snapshot was kept of a state that had these files.
+    /// Records that a snapshot was kept of a state that had these files.
     pub(super) fn note_written(&self, before: OwnFiles) {
         let outdated = |files: OwnFiles| files.bytes.saturating_sub(files.needed_bytes);
         let (before, after) = (outdated(before), outdated(self.own_files()));
         let mut notes = self.snapshots.notes();
-        // The room that a snapshot has freed may let the next one free more.
+        // The space that a snapshot has freed may let the next one free more.
         notes.left_bytes = if after + GAIN_BYTES_MIN <= before { 0 } else { before.min(after) };
         notes.written_at = Some(Instant::now());
     }
 
-    /// Has the replica free what it can for a while.
+    /// Makes the replica reclaim all the space that it can, for a few seconds.
     pub(crate) fn want_room(&self) {
         self.snapshots.notes().wanted_at = Some(Instant::now());
     }
 
-    /// Has the replica free what it can during a pause, and no longer: afterwards, a peer may get a snapshot and need the log.
-    /// For the same reason, the wish doesn't count while another peer gets one.
+    /// Makes the replica reclaim space during a pause, and no longer: afterwards, a peer may get a snapshot and need the log.
+    /// For the same reason, the request is ignored while another peer gets a snapshot.
     pub(crate) async fn want_room_for(&self, pause: Duration) {
         let _paused = Arc::clone(&self.snapshots.notes().paused);
         sleep(pause).await;
     }
 
-    /// Notes that entries or a snapshot were refused for lack of room.
+    /// Records that entries or a snapshot were refused for lack of space.
     pub(crate) fn note_stall(&self) {
         if !is_recent(self.snapshots.notes().stalled_at.replace(Instant::now())) {
-            tracing::warn!("the disk has no room for the cluster's next changes; waiting for room");
+            tracing::warn!("the disk has no space for the cluster's next changes; waiting");
         }
     }
 
-    /// Returns whether that has just happened.
+    /// Returns whether entries or a snapshot were recently refused for lack of space.
     pub(crate) fn is_stalled(&self) -> bool {
         is_recent(self.snapshots.notes().stalled_at)
     }
 
-    /// Notes that the replica stops: no snapshot begins any more, and nothing waits for room.
+    /// Records that the replica stops: no snapshot begins any more, and nothing waits for space.
     pub(crate) fn end(&self) {
         self.snapshots.notes().is_stopped = true;
     }
@@ -169,8 +169,8 @@ impl MachineStore {
         self.snapshots.notes().is_stopped || self.failure.borrow().is_some()
     }
 
-    /// Waits until the machine's files can take another entry. A short entry may make the machine write much, so outdated files go
-    /// first if the disk is short.
+    /// Waits until the machine's files can take another entry. A short entry may make the machine write a lot, so outdated files
+    /// are deleted first if the disk is nearly full.
     pub(super) async fn wait_for_files(&self) -> io::Result<()> {
         loop {
             let stock = self.stock().filter(|it| it.headroom_bytes() < ENTRY_BYTES_MAX as u64);

@@ -1,5 +1,5 @@
-//! Tests of a replica that is offered a snapshot without having room for it, in virtual time. They hold the turn themselves,
-//! because a disk without threads never lets anybody wait for it.
+//! Tests of a replica that is offered a snapshot without having space for it, in virtual time. They hold the snapshot lock
+//! themselves, because with a disk without threads nobody ever waits for it.
 
 use std::{
     io,
@@ -170,7 +170,8 @@ async fn files_are_only_given_up_if_that_is_still_right_after_the_wait() {
     }
 }
 
-// Claims: a peer that declines doesn't cost another peer the log after its snapshot, and ends nobody else's wish for room.
+// Claims: a peer that declines doesn't cost another peer the log after its snapshot, and cancels nobody else's request for
+// space.
 #[tokio::test(start_paused = true)]
 async fn a_declined_offer_wants_no_room_during_another_transfer() {
     let (store, _disk) = on_a_full_disk();
