@@ -33,7 +33,7 @@ pub(crate) struct Codec;
 /// An error from encoding or decoding an item. After a failed encode, the buffer is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CodecError {
-    /// The datagram has no room left for the item.
+    /// The datagram has no space left for the item.
     #[error("the item doesn't fit into the datagram")]
     Full,
     /// The bytes end before the item does.

@@ -1,9 +1,8 @@
 //! Sends each datagram more than once, so that a lossy network doesn't make living members look dead.
 //!
-//! Where 30 % of the datagrams are lost, a probe or its answer is lost half the time; with a second
-//! copy of each, a sixth of the time. The copies are a few ms apart, because losses come in bursts.
-//! They are identical except for one mark bit, so the receiver's replay window drops all but the
-//! first.
+//! Where 30 % of the datagrams are lost, a probe or its response is lost half the time; with a second copy of each, a
+//! sixth of the time. The copies are a few ms apart, because losses come in bursts. They are identical except for one
+//! mark bit, so the receiver's replay window drops all but the first.
 
 use std::{collections::VecDeque, net::SocketAddr};
 
@@ -19,8 +18,8 @@ const TIMES_MAX: u32 = 5;
 /// The number of probes after which the number of copies is adjusted.
 const PROBES: u32 = 8;
 
-/// More copies are sent when this many of the last [`PROBES`] got no direct answer. One dead member
-/// causes that many failures only in the smallest clusters.
+/// More copies are sent when this many of the last [`PROBES`] got no direct response. One dead member causes that
+/// many failures only in the smallest clusters.
 const UNANSWERED_MAX: u32 = 3;
 
 /// The copies that are waiting to be sent.
@@ -37,7 +36,7 @@ pub(crate) struct Copies {
 }
 
 impl Copies {
-    /// Spaces the copies so that all of them fit into the time that an answer may take.
+    /// Spaces the copies so that all of them fit into the time that a response may take.
     pub(crate) fn new(timers: Timers) -> Self {
         let pause_us = 1_000 * timers.rtt_ms / u64::from(TIMES_MAX);
         Self { due: VecDeque::new(), pause_us, times: TIMES_MIN, probes: 0, unanswered: 0 }

@@ -1,22 +1,22 @@
-//! The round trips to the members that this one probes. A far member gets more time, and the others don't.
+//! The round-trip times to the members that this one probes. Only a distant member gets longer timeouts.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     net::SocketAddr,
 };
 
-/// The most probes whose answers are awaited, also after they have failed.
+/// The most probes whose responses are awaited, also after they have failed.
 const PROBES_MAX: usize = 16;
 /// A round trip is the shortest of this many. A member that was paused answers only a few probes late.
 const ANSWERS: usize = 8;
-/// The greatest factor for a member's timers, and that after a single answer, which may have met a pause.
+/// The greatest factor for a member's timers, and the greatest after a single sample, which may include a pause.
 const STRETCH_MAX: u64 = 30;
 const FIRST_STRETCH_MAX: u64 = 5;
 
-/// The distances from one member to the others.
+/// The round-trip times from one member to the others.
 #[derive(Debug)]
 pub(crate) struct Distances {
-    /// The profile's time for an answer, µs.
+    /// The profile's time for a response, µs.
     allowed_us: u64,
     /// The address, number and time of the last probes, µs.
     probes: VecDeque<(SocketAddr, u8, u64)>,
@@ -25,18 +25,18 @@ pub(crate) struct Distances {
 }
 
 impl Distances {
-    /// Creates the distances for a profile that allows `allowed_ms` for an answer, which must not be zero.
+    /// Creates the state for a profile that allows `allowed_ms` for a response, which must not be zero.
     pub(crate) fn new(allowed_ms: u64) -> Self {
         Self { allowed_us: 1_000 * allowed_ms, probes: VecDeque::new(), trips: BTreeMap::new() }
     }
 
-    /// Notes that a probe was sent.
+    /// Records that a probe was sent.
     pub(crate) fn on_probe(&mut self, to: SocketAddr, number: u8, now_us: u64) {
         self.probes.truncate(PROBES_MAX - 1);
         self.probes.push_front((to, number, now_us));
     }
 
-    /// Notes an answer, which may be too late for its probe.
+    /// Records a response, which may be too late for its probe.
     pub(crate) fn on_answer(&mut self, from: SocketAddr, number: u8, now_us: u64) {
         let probe = self.probes.iter().find(|probe| (probe.0, probe.1) == (from, number));
         if let Some((.., sent_us)) = probe {

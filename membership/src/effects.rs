@@ -1,4 +1,4 @@
-//! The requests that foca makes: datagrams to send, timers to set, and notices of changes.
+//! The side effects that foca requests: datagrams to send, timers to set, and events to report.
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -35,13 +35,13 @@ pub(crate) enum Notice {
     Up(Identity),
     /// A member is down, according to foca.
     Down(Identity),
-    /// A newer life took over an address. This doesn't say whether it is up.
+    /// A newer incarnation took over an address. This doesn't say whether it is up.
     Replaced { old: Identity, new: Identity },
     /// This member sees others again, after it saw nobody or was renewed.
     Joined,
-    /// This member was declared down and continues as a new life.
+    /// This member was declared down and continues as a new incarnation.
     Renewed,
-    /// A probe by this member got no answer.
+    /// A probe by this member got no response.
     ProbeFailed(Identity),
     /// This member sent a probe.
     Probed(Identity, u8),

@@ -29,7 +29,8 @@ use crate::{
 /// The time between two repeats of a member's own metadata, µs. The repeats reach members that missed every copy.
 const REPEAT_EVERY_US: u64 = 10_000_000;
 
-/// If this member has to renew itself twice within this time, µs, the others know a later life of it than its own.
+/// If this member has to renew itself twice within this time, µs, the others know a later incarnation of it than its
+/// own.
 const STRUGGLE_US: u64 = 10_000_000;
 
 /// The current time, read from both clocks of the member together.
@@ -84,14 +85,14 @@ pub(crate) struct Engine {
     renewal: (u64, u64),
     /// When this member last opened a datagram, µs.
     heard_us: u64,
-    /// Whether this member has concluded a death without hearing anybody. Then the fault may be its own, so it spreads
-    /// nothing until it hears somebody.
+    /// Whether this member has declared a death without hearing from anybody. Then the problem may be its own, so it
+    /// spreads nothing until it hears from somebody.
     is_deaf: bool,
     /// When a datagram last came that none of this member's keys opens, µs.
     unopened_us: Option<u64>,
     /// A bit for each of the last probes that found a member alive, set if only other members heard it.
     unanswered: u8,
-    /// Set once this member has begun to leave. From then on it only listens for acknowledgements of its goodbye.
+    /// Set once this member has begun to leave. From then on it only listens for acknowledgements of its leave.
     goodbye: Option<Goodbye>,
     figures: Figures,
 }
@@ -217,7 +218,7 @@ impl Engine {
     }
 
     /// Compares this member's address with the addresses to which its own name resolves. If it advertises a different
-    /// address, nobody can reach it there, so it continues as a later life at one of the resolved addresses.
+    /// address, nobody can reach it there, so it continues as a later incarnation at one of the resolved addresses.
     pub(crate) fn be_at(&mut self, addresses: &[SocketAddr], now: Now) {
         let me = self.foca.identity();
         let is_of_family = |address: &&SocketAddr| address.is_ipv4() == me.address().is_ipv4();
@@ -308,7 +309,7 @@ impl Engine {
         self.settle(now);
     }
 
-    /// Starts the goodbye, which `on_time` continues. From now on this member handles nothing else.
+    /// Starts a graceful leave, which `on_time` continues. From now on this member handles nothing else.
     pub(crate) fn leave(&mut self, now: Now) {
         let members = self.foca.iter_members().map(|member| member.id().clone());
         self.goodbye = Some(Goodbye::new(members, self.profile.timers(), now.us));
@@ -316,7 +317,7 @@ impl Engine {
         self.say_goodbye(now);
     }
 
-    /// Returns whether all members that were told of the goodbye have acknowledged it.
+    /// Returns whether all members that were notified of the leave have acknowledged it.
     pub(crate) fn has_left(&self) -> bool {
         self.goodbye.as_ref().is_some_and(Goodbye::is_understood)
     }
@@ -347,8 +348,8 @@ impl Engine {
         }
     }
 
-    /// Asks a random member for more members. Each answer lists only a few, so a newcomer keeps asking until it learns
-    /// of nobody new.
+    /// Asks a random member for more members. Each response lists only a few, so a newcomer keeps asking until it
+    /// learns of nobody new.
     fn ask_for_members(&mut self, now: Now) {
         if now.us < self.newcomer.due_us {
             return;
@@ -365,7 +366,7 @@ impl Engine {
     }
 
     /// Tells the members that this member's own probes suspect, so that they refute at once. A rumour may take too long
-    /// to reach them, and so may their answer (Lifeguard §IV-C).
+    /// to reach them, and so may their response (Lifeguard §IV-C).
     fn warn_suspects(&mut self, now: Now) {
         if now.us < self.warning_due_us {
             return;
@@ -378,7 +379,7 @@ impl Engine {
             let Some(member) = member.filter(|member| member.state() == State::Suspect) else {
                 continue;
             };
-            // The answer to a ping carries the incarnation that refutes the suspicion. No current probe has this
+            // The response to a ping carries the incarnation that refutes the suspicion. No current probe has this
             // number.
             let number = self.probe.as_ref().map_or(0, |probe| probe.number.wrapping_add(128));
             let mut gossip = message(self.foca.identity(), &suspect, Message::Ping(number));
@@ -407,7 +408,7 @@ impl Engine {
         }
     }
 
-    /// Gives foca this member's own metadata to spread, under its current life.
+    /// Gives foca this member's own metadata to spread, under its current incarnation.
     fn republish(&mut self, now: Now) {
         self.repeat_due_us = now.us + REPEAT_EVERY_US;
         let Some(item) = self.own_bulletin().map(|bulletin| bulletin.encode()) else {
@@ -519,7 +520,8 @@ impl Engine {
         write(&self.roster).on_up(identity, metadata, now.wall_ms);
     }
 
-    /// Marks a life as down. If other lives with the same name are alive, the latest of them is shown instead.
+    /// Marks an incarnation as down. If other incarnations with the same name are alive, the latest of them is shown
+    /// instead.
     fn on_down(&mut self, identity: &Identity, now: Now) {
         write(&self.roster).on_down(identity, now.wall_ms);
         let stretch = self.effects.distances.stretch(identity.address());
@@ -541,7 +543,7 @@ impl Engine {
         }
     }
 
-    /// Marks a suspect as refuted once foca considers it alive, because then its own answer to the suspicion has
+    /// Marks a suspect as refuted once foca considers it alive, because then its own response to the suspicion has
     /// arrived.
     fn look_at(&mut self, suspect: Identity, now: Now) {
         match self.state_of(&suspect) {
@@ -556,8 +558,8 @@ impl Engine {
         members.find(|member| member.id() == identity).map(foca::Member::state)
     }
 
-    /// Continues as a later life after this member was declared down. foca has already raised the incarnation by one.
-    /// If the clock behind the incarnations was set back, the others may know an even later life; so each further
+    /// Continues as a later incarnation after this member was declared down. foca has already raised the number by one.
+    /// If the clock behind the incarnations was set back, the others may know an even later one; so each further
     /// renewal within [`STRUGGLE_US`] takes a step twice as large.
     fn on_renewed(&mut self, now: Now) {
         self.figures.rejoins += 1;
@@ -568,14 +570,14 @@ impl Engine {
         if step > 1 {
             let later = self.foca.identity().later_by(step - 1);
             if let Err(error) = self.foca.change_identity(later, &mut self.effects) {
-                tracing::debug!(%error, "a longer step to a later life");
+                tracing::debug!(%error, "cannot skip ahead to a later incarnation");
             }
         }
         self.forget_the_dead();
         self.show_own_life(now);
     }
 
-    /// Announces the life that this member has just begun.
+    /// Announces the incarnation that this member has just begun.
     fn show_own_life(&mut self, now: Now) {
         let identity = self.foca.identity().clone();
         self.republish(now);
@@ -677,8 +679,8 @@ fn new_foca(identity: Identity, config: Config, seed: u64, bulletins: &Bulletins
     Foca::with_custom_broadcast(identity, config, rng, Codec, bulletins.clone())
 }
 
-/// Encodes the header of a message that this crate creates itself. foca doesn't reveal its incarnation within this
-/// life; 0 tells the receiver nothing new.
+/// Encodes the header of a message that this crate creates itself. foca doesn't reveal its own refutation counter; 0
+/// tells the receiver nothing new.
 fn message(from: &Identity, to: &Identity, message: Message<Identity>) -> Vec<u8> {
     let header = Header { src: from.clone(), src_incarnation: 0, dst: to.clone(), message };
     let mut bytes = Vec::with_capacity(PACKET_BYTES_MAX);

@@ -5,11 +5,10 @@
 //! plain    2 │ cluster u64 │ stream 16 │ number u64 │ gossip
 //! ```
 //!
-//! Integers are big-endian. The seal is XChaCha20-Poly1305; its nonce is the stream and the number, so it
-//! never repeats as long as no two lives share a stream. The associated data is the version, the key id
-//! and the name of the cluster. Both kinds are dropped if their stream and number were seen before.
-//! Copies have 128 added to their first byte. That bit isn't sealed, and only affects which counter a
-//! dropped datagram goes to.
+//! Integers are big-endian. The seal is XChaCha20-Poly1305; its nonce is the stream and the number, so it never
+//! repeats as long as no two incarnations share a stream. The associated data is the version, the key id and the name
+//! of the cluster. Both kinds are dropped if their stream and number were seen before. Copies have 128 added to their
+//! first byte. That bit isn't sealed, and only affects which counter a dropped datagram goes to.
 //!
 //! The highest 24 bits of the number are the mark of the sender's cluster (`lineage.rs`), or 0. The others count the
 //! datagrams. Releases that know no marks only see the number jump ahead once.
@@ -98,8 +97,8 @@ pub(crate) fn copy(datagram: &[u8]) -> Vec<u8> {
 }
 
 impl Envelope {
-    /// Creates the envelope for one life. `seed` and the life's identity determine the stream: lives that
-    /// differ in any of these use different nonces.
+    /// Creates the envelope for one incarnation. `seed` and the identity determine the stream: members that differ in
+    /// any of these use different nonces.
     pub(crate) fn new(
         cluster: &str,
         keyring: Option<&Keyring>,

@@ -1,4 +1,4 @@
-//! Counters of a member.
+//! Metrics of a member.
 
 /// Counters since the member was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -25,8 +25,8 @@ pub struct Figures {
     /// Received datagrams that were opened but not understood, or were for another member, or for another
     /// cluster with the same name and keys.
     pub dropped_refused: u64,
-    /// Probes by this member that got no answer.
+    /// Probes by this member that got no response.
     pub probes_failed: u64,
-    /// The number of times that this member was declared down and continued as a later life.
+    /// The number of times that this member was declared down and continued as a later incarnation.
     pub rejoins: u64,
 }

@@ -15,7 +15,7 @@ use crate::{
     roster::Roster,
 };
 
-/// The fewest bytes of a datagram that can tell of a member: an identity without a name.
+/// The fewest bytes of a datagram that can describe a member: an identity without a name.
 const MEMBER_BYTES_MIN: usize = 8 + 4 + 4 + 2 + 8;
 /// The most new datagrams that one datagram and one turn of the timers may cause, beyond the first to each address. A member
 /// that was declared down writes once to every member that it considers dead.
@@ -25,7 +25,7 @@ const TURNS_MAX: usize = 10;
 const PAUSE_US: u64 = 50_000;
 
 /// Passes datagrams to a member, each with its length (2 bytes) before it: as gossip of another member, and as a datagram
-/// without an envelope. The member must not learn of more members than the bytes can tell of, send only a few datagrams,
+/// without an envelope. The member must not learn of more members than the bytes can describe, send only a few datagrams,
 /// and be idle afterwards.
 pub fn datagrams(bytes: &[u8]) {
     let identity = |name, address: &str, incarnation| {

@@ -1,24 +1,24 @@
-//! Leaving the cluster, so that the others see this member down at once.
+//! Leaves the cluster gracefully, so that the others see this member down at once.
 
 use foca::{Codec as _, Message};
 
 use crate::{Identity, codec::Codec, profile::Timers};
 
-/// The number of members that are told directly. They tell the others.
+/// The number of members that are notified directly. They notify the others.
 const TOLD_MAX: usize = 16;
 
-/// The state of a goodbye: which members still have to acknowledge it.
+/// The state of a graceful leave: which members still have to acknowledge it.
 #[derive(Debug)]
 pub(crate) struct Goodbye {
-    /// Told members that haven't yet answered that they consider this member down.
+    /// Notified members that haven't yet replied that they consider this member down.
     untold: Vec<Identity>,
-    /// When the members that haven't acknowledged are told again, µs.
+    /// When the members that haven't acknowledged are notified again, µs.
     pub(crate) due_us: u64,
     pause_us: u64,
 }
 
 impl Goodbye {
-    /// Prepares a goodbye to the first [`TOLD_MAX`] of `members`, starting now.
+    /// Prepares to notify the first [`TOLD_MAX`] of `members`, starting now.
     pub(crate) fn new(
         members: impl Iterator<Item = Identity>,
         timers: Timers,
@@ -32,7 +32,7 @@ impl Goodbye {
         self.untold.is_empty()
     }
 
-    /// Returns the members to tell now.
+    /// Returns the members to notify now.
     pub(crate) fn take_due(&mut self, now_us: u64) -> Vec<Identity> {
         if now_us < self.due_us {
             return Vec::new();
@@ -41,8 +41,7 @@ impl Goodbye {
         self.untold.clone()
     }
 
-    /// Notes an acknowledgement. A member that considers this one down says so in reply to each
-    /// further datagram.
+    /// Records an acknowledgement. A member that considers this one down says so in reply to each further datagram.
     pub(crate) fn on_gossip(&mut self, mut gossip: &[u8]) {
         if let Ok(header) = Codec.decode_header(&mut gossip)
             && header.message == Message::TurnUndead

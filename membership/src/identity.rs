@@ -1,5 +1,4 @@
-//! The identity of a member: it distinguishes a member from all others, and from its own earlier
-//! lives.
+//! The identity of a member: it distinguishes a member from all others, and from its own earlier incarnations.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -11,10 +10,11 @@ use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 /// The longest name, in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 128;
 
-/// A member: one life of one node at one address.
+/// A member: one incarnation of one node at one address.
 ///
-/// Every datagram contains it, so it is small. SWIM refutes a suspicion with a counter of its own,
-/// inside one life; a member that was declared down comes back as a new life.
+/// Every datagram contains it, so it is small. SWIM refutes a suspicion with a separate counter, which foca also
+/// calls incarnation and which doesn't change the identity; a member that was declared down comes back with a new
+/// identity.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct Identity {
     name: Arc<str>,
@@ -34,8 +34,8 @@ pub enum InvalidIdentity {
 }
 
 impl Identity {
-    /// Creates a member's identity. `incarnation` must be greater than in every earlier life at this
-    /// address. The start time in ms since the Unix epoch works, and so does a persisted counter.
+    /// Creates a member's identity. `incarnation` must be greater than every earlier one at this address. The start
+    /// time in ms since the Unix epoch works, and so does a persisted counter.
     pub fn new(name: &str, address: SocketAddr, incarnation: u64) -> Result<Self, InvalidIdentity> {
         Self::check_name(name)?;
         // All members send to an address that any member gossips, so it must belong to one host.
@@ -74,7 +74,7 @@ impl Identity {
         Self { incarnation: self.incarnation.saturating_add(lives), ..self.clone() }
     }
 
-    /// Returns the next life of the same member, at another address.
+    /// Returns the next incarnation of the same member, at another address.
     pub(crate) fn moved_to(&self, address: SocketAddr) -> Result<Self, InvalidIdentity> {
         Self::new(&self.name, address, self.incarnation.saturating_add(1))
     }
@@ -85,7 +85,7 @@ impl Identity {
         self.address
     }
 
-    /// The number of this life of the node. A greater number is a later life.
+    /// The incarnation number of the node. A greater number is later.
     pub fn incarnation(&self) -> u64 {
         self.incarnation
     }
@@ -94,8 +94,8 @@ impl Identity {
 impl foca::Identity for Identity {
     type Addr = SocketAddr;
 
-    /// Returns the next life after this one was declared down. After the last number it returns
-    /// `None`, which makes the member defunct.
+    /// Returns the next incarnation after this one was declared down. After the last number it returns `None`, which
+    /// makes the member defunct.
     fn renew(&self) -> Option<Self> {
         let incarnation = self.incarnation.checked_add(1)?;
         Some(Self { incarnation, ..self.clone() })
@@ -105,8 +105,8 @@ impl foca::Identity for Identity {
         self.address
     }
 
-    /// Prefers the later life. Two names with the same incarnation are a configuration mistake; then
-    /// the name decides, so that all members decide alike.
+    /// Prefers the later incarnation. Two names with the same incarnation are a configuration mistake; then the name
+    /// decides, so that all members decide alike.
     fn win_addr_conflict(&self, adversary: &Self) -> bool {
         (self.incarnation, &self.name) > (adversary.incarnation, &adversary.name)
     }

@@ -38,7 +38,7 @@ pub enum KeyringError {
     Line {
         /// The line number, from 1.
         line: usize,
-        /// The fault in the line.
+        /// What is wrong with the line.
         fault: KeyFault,
     },
     /// No line contains a key.
@@ -49,7 +49,7 @@ pub enum KeyringError {
     TooMany,
 }
 
-/// The fault in a line of a keyring.
+/// The reason why a line of a keyring isn't a valid key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeyFault {
     /// The key doesn't have 64 characters.

@@ -13,7 +13,7 @@ pub(crate) const MARK_BITS: u32 = 24;
 /// a cluster that was restored in place of theirs.
 const SILENCE_MS: u64 = 5_000;
 
-/// The cluster whose datagrams a member accepts.
+/// Selects the cluster whose datagrams a member accepts.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) enum Lineage {
     /// The member has seen no mark yet.
@@ -21,7 +21,7 @@ pub(crate) enum Lineage {
     Unknown,
     /// The member has no cluster. It listens to only one at a time, or it would carry rumours from one to the other.
     Follows { mark: u64, heard_ms: u64 },
-    /// The member belongs to the cluster with this mark, for the rest of its life.
+    /// The member belongs to the cluster with this mark until it stops.
     Belongs { mark: u64 },
 }
 

@@ -1,4 +1,4 @@
-//! Looks up the addresses of the seeds repeatedly.
+//! Resolves the addresses of the seeds repeatedly.
 
 use std::{net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ pub(crate) const SEEDS_MAX: usize = 64;
 /// The most addresses that are used per seed.
 const ADDRESSES_MAX: usize = 8;
 
-/// The time limit for looking up one seed.
+/// The timeout for looking up one seed.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The pause between two rounds, while this member is alone and otherwise.

@@ -11,17 +11,17 @@ pub const METADATA_BYTES_MAX: usize = 768;
 /// A member as seen by this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// The member's name, address and life.
+    /// The member's name, address and incarnation.
     pub identity: Identity,
     /// The member's state.
     pub state: MemberState,
-    /// When `state` last changed, or when this life was first seen; ms since the Unix epoch by this
-    /// member's clock.
+    /// When `state` last changed, or when this incarnation was first seen; ms since the Unix epoch by this member's
+    /// clock.
     pub since_ms: u64,
-    /// The time between a probe and its answer, µs, smoothed over about the last eight. `None` until
-    /// the first answer. It includes the time that the datagrams wait in both tasks.
+    /// The time between a probe and its response, µs, smoothed over about the last eight. `None` until the first
+    /// response. It includes the time that the datagrams wait in both tasks.
     pub rtt_us: Option<u64>,
-    /// The metadata that this life of the member last published. `None` until it arrives.
+    /// The metadata that this incarnation of the member last published. `None` until it arrives.
     pub metadata: Option<Bytes>,
 }
 
@@ -61,10 +61,10 @@ pub enum Event {
     Suspect(Member),
     /// A member that this one suspected has proved that it is alive.
     Refuted(Member),
-    /// A member is down: another member declared it down, or it said goodbye.
+    /// A member is down: another member declared it down, or it left.
     Down(Member),
-    /// A known name is back as a later life, even if the end of the earlier life wasn't noticed. For
-    /// this member itself: it was declared down and continues as a later life.
+    /// A known name is back as a later incarnation, even if the end of the earlier incarnation wasn't noticed. For
+    /// this member itself: it was declared down and continues as a later incarnation.
     Rejoined(Member),
     /// A member published new metadata.
     Metadata(Member),

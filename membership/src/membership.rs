@@ -17,8 +17,8 @@ use crate::{
     task::{self, Command, Shared},
 };
 
-/// A running member: a cheap handle to the task that owns it. When the last handle is gone, the task
-/// ends without a goodbye.
+/// A running member: a cheap handle to the task that owns it. When the last handle is gone, the task ends without a
+/// graceful leave.
 #[derive(Clone)]
 pub struct Membership {
     shared: Arc<Shared>,
@@ -49,7 +49,7 @@ pub enum OpenError {
 
 impl Membership {
     /// Binds the socket and starts the member on the current tokio runtime. Returns at once; [`Membership::members`]
-    /// shows whether other members answer.
+    /// shows whether other members respond.
     #[expect(clippy::unused_async, reason = "it needs a runtime, and says so")]
     pub async fn open(options: Options, environment: Environment) -> Result<Self, OpenError> {
         if options.cluster.is_empty() || options.cluster.len() > CLUSTER_BYTES_MAX {
@@ -100,7 +100,7 @@ impl Membership {
 
     /// Sets the name, `host:port`, that resolved to [`Options::advertise`]. It is looked up again along with the seeds.
     /// When it resolves to another address, for example because a container got a new one, this member continues there
-    /// as a later life.
+    /// as a later incarnation.
     pub fn answers_to(&self, name: String) {
         self.shared.order(|orders| orders.own_name = Some(name));
     }
@@ -122,13 +122,13 @@ impl Membership {
         self.shared.figures()
     }
 
-    /// Says goodbye, so that the others see this member down at once, and ends the task. Returns when the members that
-    /// it tells have acknowledged, or after `patience`.
+    /// Leaves gracefully, so that the others see this member down at once, and ends the task. Returns when the members
+    /// that it notifies have acknowledged, or after `patience`.
     pub async fn leave(&self, patience: Duration) {
         self.command(|done| Command::Leave { patience, done }).await;
     }
 
-    /// Ends the task without a goodbye. The others have to find out by probing.
+    /// Ends the task without a graceful leave. The others have to find out by probing.
     pub async fn stop(&self) {
         self.command(Command::Stop).await;
     }

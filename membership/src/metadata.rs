@@ -4,8 +4,8 @@
 //! item     version u8 = 1 │ bincode of ItemV1: tag u32 │ fields
 //! ```
 //!
-//! Integers inside an item are fixed-width and little-endian. A new bulletin spreads like a rumour. A
-//! member that joins later or missed every copy asks the author, which sends it only to that member.
+//! Integers inside an item are fixed-width and little-endian. A new record spreads like a rumour. A member that joins
+//! later or missed every copy asks the author, which sends it only to that member.
 
 use std::{
     collections::BTreeMap,
@@ -30,13 +30,13 @@ const VERSION: u8 = 1;
 pub(crate) const ITEM_BYTES_MAX: usize =
     1 + 4 + (8 + NAME_BYTES_MAX) + 8 + 8 + (8 + METADATA_BYTES_MAX);
 
-/// The most bulletins that are kept. Beyond that, bulletins of unknown members are dropped.
+/// The most records that are kept. Beyond that, records of unknown members are dropped.
 const BULLETINS_MAX: usize = 4096;
 
 /// The most requests that are answered per turn. The other members ask again.
 const ASKED_MAX: usize = 64;
 
-/// The metadata that one life of a member published.
+/// The metadata that one incarnation of a member published.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Bulletin {
     pub(crate) name: Arc<str>,
@@ -44,12 +44,12 @@ pub(crate) struct Bulletin {
     pub(crate) bytes: Bytes,
 }
 
-/// The edition of a member's metadata. The greatest edition wins.
+/// The version of a member's metadata. The greatest version wins.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Edition {
-    /// The life that published it.
+    /// The incarnation that published it.
     pub(crate) incarnation: u64,
-    /// The version within that life, counted from 1; 0 means that nothing is known.
+    /// The version within that incarnation, counted from 1; 0 means that nothing is known.
     pub(crate) version: u64,
 }
 
@@ -77,7 +77,7 @@ enum ItemV1<'a> {
         version: u64,
         bytes: &'a [u8],
     },
-    /// "I have this edition of your metadata." The receiver answers if it has a later edition.
+    /// "I have this version of your metadata." The receiver answers if it has a later version.
     Request {
         incarnation: u64,
         version: u64,
@@ -120,21 +120,21 @@ fn options() -> impl bincode::Options {
     bincode::DefaultOptions::new().with_fixint_encoding().with_limit(limit).reject_trailing_bytes()
 }
 
-/// The latest bulletin of each name. foca has one handle and passes it each item that it receives.
+/// The latest record of each name. foca has one handle and passes it each item that it receives.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Bulletins(Arc<Mutex<Board>>);
 
 #[derive(Debug, Default)]
 struct Board {
     latest: BTreeMap<Arc<str>, Bulletin>,
-    /// The bulletins that arrived since they were last taken.
+    /// The records that arrived since they were last taken.
     fresh: Vec<Bulletin>,
-    /// The members that asked for this member's metadata, and the edition that they have.
+    /// The members that asked for this member's metadata, and the version that they have.
     asked: Vec<(Identity, Edition)>,
 }
 
 impl Bulletins {
-    /// Returns the metadata that exactly this life published last.
+    /// Returns the metadata that exactly this incarnation published last.
     pub(crate) fn of(&self, identity: &Identity) -> Option<Bytes> {
         let board = self.board();
         let bulletin = board.latest.get(identity.name())?;
@@ -142,7 +142,7 @@ impl Bulletins {
         is_its.then(|| bulletin.bytes.clone())
     }
 
-    /// Returns the latest known edition under this name, or the default edition if none is known.
+    /// Returns the latest known version under this name, or the default version if none is known.
     pub(crate) fn edition(&self, name: &str) -> Edition {
         self.board().latest.get(name).map_or_else(Edition::default, |bulletin| bulletin.edition)
     }
@@ -155,7 +155,7 @@ impl Bulletins {
         std::mem::take(&mut self.board().asked)
     }
 
-    /// Drops the bulletins of unknown members if there are too many bulletins.
+    /// Drops the records of unknown members if there are too many records.
     pub(crate) fn shrink(&self, is_known: impl Fn(&str) -> bool) {
         let mut board = self.board();
         if board.latest.len() > BULLETINS_MAX {
@@ -169,7 +169,7 @@ impl Bulletins {
 }
 
 impl Board {
-    /// Keeps the bulletin if it is later than the known one, and returns whether it was kept.
+    /// Keeps the record if it is later than the known one, and returns whether it was kept.
     fn on_bulletin(&mut self, bulletin: Bulletin) -> bool {
         let known = self.latest.get(&bulletin.name).map(|known| known.edition);
         let has_room = known.is_some() || self.latest.len() <= BULLETINS_MAX;
@@ -182,7 +182,7 @@ impl Board {
     }
 }
 
-/// The name and edition that identify a bulletin.
+/// The name and version that identify a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Key {
     name: Arc<str>,

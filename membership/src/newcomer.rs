@@ -1,12 +1,12 @@
-//! Decides when a newcomer asks for more members. Each answer has room for about twenty.
+//! Decides when a member that has just joined asks for more members. Each response lists about twenty.
 
 use crate::profile::Timers;
 
-/// A newcomer stops after this many answers in a row without a new member. Then it knows all or
-/// nearly all, and foca's periodic announcements find the rest.
+/// A newcomer stops after this many responses in a row without a new member. Then it knows all or nearly all, and
+/// foca's periodic announcements find the rest.
 const VAIN_MAX: u32 = 8;
 
-/// The schedule of a newcomer's questions.
+/// The schedule on which a new member asks for other members.
 #[derive(Debug)]
 pub(crate) struct Newcomer {
     /// When to ask next, µs.
@@ -29,7 +29,7 @@ impl Newcomer {
         self.due_us = now_us + self.pause_us;
     }
 
-    /// Notes that a member is being asked while `known` members are known.
+    /// Records that a member is being asked while `known` members are known.
     pub(crate) fn on_asked(&mut self, known: usize, now_us: u64) {
         self.vain = if known > self.known { 0 } else { self.vain + 1 };
         self.known = known;

@@ -10,7 +10,7 @@ pub const CLUSTER_BYTES_MAX: usize = 128;
 /// The options of a member.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// The member's name, unique in the cluster. If two members share a name, the later life is shown.
+    /// The member's name, unique in the cluster. If two members share a name, the later incarnation is shown.
     pub name: String,
     /// The cluster's name. Members of different clusters ignore each other. It must have 1 to
     /// [`CLUSTER_BYTES_MAX`] bytes.
@@ -31,8 +31,8 @@ pub struct Options {
     /// is alone and occasionally afterwards, so that a healed partition reunites. This member's own
     /// address may be among them.
     pub seeds: Vec<String>,
-    /// The number of this life. It must be greater than in every earlier life under this name. The
-    /// start time in ms since the Unix epoch works.
+    /// The incarnation number. It must be greater than every earlier one under this name. The start time in ms since
+    /// the Unix epoch works.
     pub incarnation: u64,
 }
 
@@ -43,9 +43,9 @@ pub struct Environment {
     pub net: Arc<dyn Datagrams>,
     /// The wall clock, for timestamps.
     pub clock: Arc<dyn Clock>,
-    /// The seed for the choice of members to probe and, together with the address and the incarnation,
-    /// for the nonces. A real node must take it from the operating system's random generator: two
-    /// lives with the same address, incarnation *and* seed would repeat nonces under one key.
+    /// The seed for the choice of members to probe and, together with the address and the incarnation, for the nonces.
+    /// A real node must take it from the operating system's random generator: two runs with the same address,
+    /// incarnation *and* seed would repeat nonces under one key.
     pub seed: u64,
 }
 

@@ -28,7 +28,7 @@ pub enum Profile {
 pub(crate) struct Timers {
     /// The time between two probes by a member, ms. A probe fails if it isn't answered before the next.
     pub(crate) period_ms: u64,
-    /// The time to wait for an answer before other members are asked to probe too, ms.
+    /// The time to wait for a response before other members are asked to probe too, ms.
     pub(crate) rtt_ms: u64,
     /// The time from a failed probe until the member is declared down, unless it refutes, ms. Clusters
     /// of more than 50 members wait longer.

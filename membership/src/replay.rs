@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// The random id of one life of a sender, chosen when that life starts.
+/// The random id of one incarnation of a sender, chosen when that incarnation starts.
 pub(crate) type Stream = [u8; 16];
 
 /// The largest allowed difference between the sender's clock and this member's, in either direction,

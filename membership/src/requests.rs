@@ -10,8 +10,8 @@ const ASKED_MAX: usize = 4;
 /// The longest pause between two rounds, µs. It limits the requests to members that never publish.
 const PAUSE_US_MAX: u64 = 8_000_000;
 
-/// The schedule of requests. Each round asks a few members, in the order of their names. The pauses
-/// double while nobody answers.
+/// The schedule of requests. Each round asks a few members, in the order of their names. The pauses double while
+/// nobody responds.
 #[derive(Debug)]
 pub(crate) struct Requests {
     /// When the next round is due, µs.

@@ -31,8 +31,8 @@ impl Roster {
         std::mem::take(&mut self.events)
     }
 
-    /// Notes that a life is up: a new member, or a later life of a known one. An earlier life is
-    /// ignored while a later life under the same name is up.
+    /// Records that an incarnation is up: a new member, or a later incarnation of a known one. An earlier incarnation
+    /// is ignored while a later incarnation under the same name is up.
     pub(crate) fn on_up(&mut self, identity: &Identity, metadata: Option<Bytes>, wall_ms: u64) {
         let known = self.members.get(identity.name());
         let is_known = known.is_some();
@@ -50,7 +50,7 @@ impl Roster {
         self.events.push(if is_known { Event::Rejoined(member) } else { Event::Up(member) });
     }
 
-    /// Marks exactly this life as down.
+    /// Marks exactly this incarnation as down.
     pub(crate) fn on_down(&mut self, identity: &Identity, wall_ms: u64) {
         let Some(member) = self.living(identity) else { return };
         member.state = MemberState::Down;
@@ -60,7 +60,7 @@ impl Roster {
         self.forget_all_but(DOWN_MAX);
     }
 
-    /// Notes that a probe of this life failed. Returns `true` if that made an alive member suspect.
+    /// Records that a probe of this incarnation failed. Returns `true` if that made an alive member suspect.
     pub(crate) fn on_probe_failed(&mut self, identity: &Identity, wall_ms: u64) -> bool {
         let alive = |member: &&mut Member| member.state == MemberState::Alive;
         let Some(member) = self.living(identity).filter(alive) else { return false };
@@ -71,7 +71,7 @@ impl Roster {
         true
     }
 
-    /// Marks this life as alive again if it was suspected.
+    /// Marks this incarnation as alive again if it was suspected.
     pub(crate) fn on_refuted(&mut self, identity: &Identity, wall_ms: u64) {
         let Some(member) = self.living(identity) else { return };
         if member.state == MemberState::Suspect {
@@ -82,9 +82,9 @@ impl Roster {
         }
     }
 
-    /// Stores metadata that a life published. Metadata of a life that isn't the shown one is ignored. A
-    /// life that is down keeps the metadata that it had: when it comes back, it may publish before it
-    /// starts its new life, and that would be mistaken for part of the old one.
+    /// Stores metadata that an incarnation published. Metadata of an incarnation that isn't the shown one is ignored.
+    /// An incarnation that is down keeps the metadata that it had: when it comes back, it may publish before it
+    /// starts its new incarnation, and that would be mistaken for part of the old one.
     pub(crate) fn on_metadata(&mut self, bulletin: &Bulletin) {
         let Some(member) = self.members.get_mut(&bulletin.name) else { return };
         let is_its = member.identity.incarnation() == bulletin.edition.incarnation;
@@ -103,7 +103,7 @@ impl Roster {
         member.rtt_us = Some(smoothed);
     }
 
-    /// Removes this life after foca has forgotten it.
+    /// Removes this incarnation after foca has forgotten it.
     pub(crate) fn on_forgotten(&mut self, identity: &Identity) {
         let is_it =
             |member: &Member| member.identity == *identity && member.state == MemberState::Down;
@@ -133,7 +133,7 @@ impl Roster {
     }
 }
 
-/// Returns whether a newly seen life replaces the known one of the same name.
+/// Returns whether a newly seen incarnation replaces the known one of the same name.
 fn gives_way(known: &Member, seen: &Identity) -> bool {
     known.state == MemberState::Down || seen.incarnation() > known.identity.incarnation()
 }

@@ -47,7 +47,7 @@ impl Seeds {
         }
     }
 
-    /// Notes whether this member is alone.
+    /// Records whether this member is alone.
     pub(crate) fn on_company(&mut self, is_alone: bool, now_us: u64) {
         if is_alone == self.is_alone {
             return;

@@ -43,7 +43,7 @@ pub(crate) struct Shared {
     is_ordered: Notify,
 }
 
-/// The requests of the handles. A later value replaces an earlier one.
+/// The pending updates from the handles. A later value replaces an earlier one.
 #[derive(Default)]
 pub(crate) struct Orders {
     pub(crate) metadata: Option<Bytes>,
@@ -131,7 +131,7 @@ struct Task {
     complaints: Complaints,
 }
 
-/// The reason why a turn begins.
+/// The reason why the task wakes up.
 enum Turn {
     Datagrams,
     Time,
@@ -181,8 +181,7 @@ impl Task {
 
     /// Runs everything that is due, then sends the resulting datagrams and events.
     fn work(&mut self) {
-        // Read the waiting datagrams first, so that their answers count before a probe is declared
-        // failed.
+        // Read the waiting datagrams first, so that their responses count before a probe is declared failed.
         let mut context = Context::from_waker(std::task::Waker::noop());
         let Self { engine, socket, clock, zero, .. } = self;
         let _ = take_batch(&mut context, engine, &**socket, &**clock, *zero);
@@ -239,7 +238,7 @@ impl Task {
         self.lookup.add(seeds);
     }
 
-    /// Says goodbye until it is acknowledged or `patience` has passed.
+    /// Announces that this member leaves, until that is acknowledged or `patience` has passed.
     async fn leave(&mut self, patience: Duration) {
         let end = Instant::now() + patience;
         self.engine.leave(self.now());

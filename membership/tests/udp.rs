@@ -17,7 +17,7 @@ use membership::{
 use test_support::{free_address, wait_for_async};
 use tokio::time::{sleep, timeout};
 
-/// The time limit for each step, long enough for a busy machine.
+/// The timeout for each step, long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn wall_ms() -> u64 {

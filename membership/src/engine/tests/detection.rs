@@ -250,8 +250,8 @@ fn curve() {
     }
 }
 
-// Situation: two of five members are far from all others, with the profile for one building. Claim: none is declared
-// down, and none is suspected once its distance is known. The death of a near member is still noticed soon.
+// Situation: two of five members are far from all others, with the profile for a LAN. Claim: none is declared down,
+// and none is suspected once its distance is known. The death of a near member is still noticed soon.
 #[test]
 fn far_members_get_more_time() {
     for (seed, round_trip_ms) in (0..30).zip([30, 80, 160].into_iter().cycle()) {

@@ -53,7 +53,7 @@ fn a_restarted_member_is_a_later_life_whether_or_not_its_death_was_seen() {
     }
 }
 
-// Incarnations come from a clock that was set back, so the others know a later life than the restarted member's own.
+// Incarnations come from a clock that was set back, so the others know a later one than the restarted member's own.
 #[test]
 fn a_member_whose_clock_was_set_back_is_back_within_seconds() {
     for hours in [1, 24 * 365] {
@@ -151,8 +151,8 @@ fn who_leaves_alone_has_left() {
     assert!(world.engine(place).has_left());
 }
 
-// All members show the later life, even the earlier one itself, and neither life makes the other flap. When the later
-// life is gone, the earlier one is shown again.
+// All members show the later incarnation, even the earlier one itself, and neither incarnation makes the other flap.
+// When the later incarnation is gone, the earlier one is shown again.
 #[test]
 fn of_two_members_under_one_name_the_later_is_seen() {
     let mut world = World::of(3, Profile::Lan, 1);

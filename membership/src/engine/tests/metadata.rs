@@ -69,7 +69,7 @@ fn who_comes_late_or_comes_back_asks() {
     }
 }
 
-// After a renewal, a member publishes its previous metadata again under the new life.
+// After a renewal, a member publishes its previous metadata again under the new incarnation.
 #[test]
 fn a_renewed_life_keeps_its_metadata() {
     let mut world = World::of(5, Profile::Lan, 1);
@@ -82,8 +82,7 @@ fn a_renewed_life_keeps_its_metadata() {
     world.run_until(8_000, |world| world.is_whole() && all_have(world, 4, "mine"));
 }
 
-// A restarted member that hasn't published anything yet doesn't show the metadata of its previous
-// life.
+// A restarted member that hasn't published anything yet doesn't show the metadata of its previous incarnation.
 #[test]
 fn a_later_life_does_not_inherit() {
     let mut world = World::of(3, Profile::Lan, 1);

@@ -123,7 +123,7 @@ fn members_that_start_in_any_order_find_each_other() {
     }
 }
 
-// An answer has room for about twenty members, so a newcomer has to ask several times.
+// A response lists about twenty members, so a newcomer has to ask several times.
 #[test]
 fn a_newcomer_to_many_knows_all_soon() {
     let mut world = World::of(100, Profile::Lan, 1);

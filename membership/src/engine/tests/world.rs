@@ -15,7 +15,7 @@ use crate::{
     roster::Roster,
 };
 
-/// The delay in one direction, µs, as in a network within a building.
+/// The delay in one direction, µs, as in a network within a data centre.
 const DELAY_US: std::ops::Range<u64> = 200..1_200;
 
 /// The number of datagrams that the operating system keeps for a paused process.
@@ -122,7 +122,7 @@ impl World {
         place
     }
 
-    /// Starts a new life of a member. Its wall clock provides the incarnation.
+    /// Starts a new incarnation of a member. Its wall clock provides the number.
     pub(super) fn start(&mut self, place: usize) {
         let now = self.now(place);
         let node = &self.nodes[place];
@@ -291,7 +291,7 @@ impl World {
         })
     }
 
-    /// Returns whether all running members see each other in their current lives.
+    /// Returns whether all running members see each other in their current incarnations.
     pub(super) fn is_whole(&self) -> bool {
         self.running().all(|viewer| {
             self.running().all(|seen| {
