@@ -32,7 +32,7 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 pub struct Options {
     /// The archive's directory, created if it is missing.
     pub directory: PathBuf,
-    /// The most jobs to keep. The oldest jobs are forgotten first.
+    /// The most jobs to keep. The oldest jobs are evicted first.
     pub jobs_max: u64,
     /// The approximate limit for the size of the files, bytes.
     pub bytes_max: u64,
@@ -251,7 +251,7 @@ impl Shared {
     /// Turns the archive off until the process restarts, and logs the reason once. Damaged files aren't
     /// opened again.
     pub(super) fn fail(&self, failure: &Failure) {
-        // Notes the damage first, so that the note exists once others see that the archive is off.
+        // Records the damage first, so that the note exists once others see that the archive is off.
         if let Failure::Damaged(reason) = failure {
             place::condemn(&self.options.directory, reason);
         }

@@ -33,7 +33,7 @@ struct Waiting {
 pub(super) enum Taken {
     /// Jobs, oldest first; empty if none came in time.
     Jobs(Vec<DepartedJob>),
-    /// The intake is closed, and no job is left.
+    /// The queue is closed, and no job is left.
     Closed,
 }
 
@@ -42,7 +42,7 @@ impl Intake {
         Self { waiting: Mutex::default(), changed: Condvar::new(), jobs_max, bytes_max }
     }
 
-    /// Accepts jobs as long as there is room. Returns the number of rejected jobs.
+    /// Accepts jobs as long as there is space. Returns the number of rejected jobs.
     pub(super) fn offer(&self, jobs: Vec<DepartedJob>) -> usize {
         let offered = jobs.len();
         let mut waiting = self.lock();

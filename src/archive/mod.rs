@@ -1,9 +1,9 @@
 //! Finished jobs that have left the replicated state, stored in sled, only on this node's disk.
 //!
 //! ```text
-//!   apply ─▶ offer ─▶ Intake (bounded) ─▶ writer thread ─▶ Store (sled) ─▶ find · history ─▶ readers
-//!              └─ full: dropped, counted        │             └─ error or panic: the archive is off
-//!                                               └─ place: a damaged directory goes aside
+//!   apply ─▶ offer ─▶ WriteQueue (bounded) ─▶ writer thread ─▶ Store (sled) ─▶ find · history ─▶ readers
+//!              └─ full: dropped, counted            │             └─ error or panic: the archive is off
+//!                                                   └─ directory: a damaged one is set aside
 //! ```
 //! **Architecture invariant:** no promise to clients depends on the archive. Its directory may be
 //! deleted, damaged, full or slow. Then the history is shorter, and the node says so and continues.

@@ -47,7 +47,7 @@ pub(super) fn open(
     }
 }
 
-/// Notes that the files must not be opened again.
+/// Records that the files must not be opened again.
 pub(super) fn condemn(directory: &Path, reason: &str) {
     // If this fails, the next opening detects the damage by itself.
     let _ = fs::write(directory.join(FAILED), reason);

@@ -22,7 +22,7 @@ use crate::queue::{
 /// The number of the format in which [`Record`] is written.
 const FORMAT: u16 = 1;
 const FORMAT_BYTES: usize = 2;
-/// The longest record: a job with the largest payload, result, progress and errors, and room to grow.
+/// The longest record: a job with the largest payload, result, progress and errors, and space to grow.
 pub(super) const RECORD_BYTES_MAX: usize = 32 << 20;
 
 /// The reason why bytes can't be read as a record.

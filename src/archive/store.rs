@@ -5,13 +5,12 @@
 //!   records   the same 16 bytes   │ part    u16   ─▶  up to 4 KiB of the record
 //!   ids       id                                  ─▶  the 16 bytes of its last job
 //! ```
-//! All numbers are big-endian. So `order` read backwards is the history, with the job that left the
-//! state last at the top, and read forwards it is the order in which jobs are forgotten. Filtering a
-//! history by state only reads `order`.
+//! All numbers are big-endian. So `order` read backwards is the history, with the job that left the state last at the
+//! top, and read forwards it is the order in which jobs are evicted. Filtering a history by state only reads `order`.
 //!
-//! A job is written in the order `order`, `ids`, `records`, and forgotten in the opposite order. So a
-//! crash can leave an entry in `order` without its record. Such an entry is skipped, and forgotten in
-//! its turn. Records are split into parts, because sled writes a leaf of up to 16 values as a whole.
+//! A job is written in the order `order`, `ids`, `records`, and evicted in the opposite order. So a crash can leave
+//! an entry in `order` without its record. Such an entry is skipped, and evicted in its turn. Records are split into
+//! parts, because sled writes a leaf of up to 16 values as a whole.
 
 use std::{
     fmt,
@@ -72,7 +71,7 @@ impl fmt::Debug for Store {
     }
 }
 
-/// The value in `order` for a job.
+/// A job's entry in the index `order`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Heading {
     state: u8,
@@ -178,7 +177,7 @@ impl Store {
         Ok(())
     }
 
-    /// Forgets the job that left the state first. Returns `false` if the store is empty.
+    /// Evicts the job that left the state first. Returns `false` if the store is empty.
     pub(super) fn remove_first(&self, totals: &mut Totals) -> Result<bool, Failure> {
         guarded(|| {
             let Some((key, heading)) = self.order.first()? else {
@@ -234,8 +233,8 @@ impl Store {
         })
     }
 
-    /// Reads a job's record. `None` if it can't be decoded, or if it is incomplete, because it is being
-    /// written or forgotten, or because of a crash.
+    /// Reads a job's record. `None` if it can't be decoded, or if it is incomplete, because it is being written or
+    /// evicted, or because of a crash.
     fn read(&self, key: &[u8], heading: &[u8]) -> sled::Result<Option<JobView>> {
         let whole = Heading::decode(heading).record_bytes as usize;
         let mut bytes = Vec::new();
@@ -280,7 +279,7 @@ impl Heading {
         [&[self.state][..], &length, &self.id].concat().into()
     }
 
-    /// A value that is too short becomes a heading without a state and without a record.
+    /// A value that is too short becomes an entry without a state and without a record.
     fn decode(bytes: &[u8]) -> Self {
         let Some(([state, length @ ..], id)) = bytes.split_first_chunk::<{ Self::BYTES }>() else {
             return Self { state: 0, record_bytes: 0, id: Vec::new() };

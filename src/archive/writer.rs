@@ -16,7 +16,7 @@ use crate::node::DepartedJob;
 
 /// The most jobs to write before the writer does anything else.
 const BATCH_JOBS: usize = 500;
-/// The most jobs to forget at once: more than are written at once, so that lowered limits are reached.
+/// The most jobs to evict at once: more than are written at once, so that lowered limits are reached.
 const FORGET_JOBS: usize = 4 * BATCH_JOBS;
 /// The most bytes that sled's files take for each byte of records, measured in `store/tests.rs`.
 const FILES_PER_RECORDS: u64 = 3;
@@ -107,14 +107,14 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Takes the room for a job from what the node allows.
+    /// Deducts the space for a job from what the node allows.
     fn is_allowed(&self, job: &DepartedJob) -> bool {
         let bytes = FILES_PER_RECORDS * (RECORD_BYTES + job.job.content_bytes() as u64);
         let take = |allowed: u64| allowed.checked_sub(bytes);
         self.shared.allowed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
-    /// Forgets the oldest jobs while there are too many.
+    /// Evicts the oldest jobs while there are too many.
     fn forget(&mut self) -> Result<(), Failure> {
         for _ in 0..FORGET_JOBS {
             if !self.is_over() || !self.store.remove_first(&mut self.totals)? {
@@ -129,8 +129,8 @@ impl Writer<'_> {
         self.totals.jobs > jobs_max || self.totals.bytes > bytes_max / FILES_PER_RECORDS
     }
 
-    /// Whether the disk has room for the archive, so that the Raft log never lacks the space. Logs a
-    /// warning when the room runs out.
+    /// Whether the disk has space for the archive, so that the Raft log never lacks the space. Logs a warning when
+    /// the space runs out.
     fn look_for_room(&mut self) -> bool {
         let Options { directory, reserve_bytes, space, .. } = &self.shared.options;
         let lacks_room = |free_bytes| free_bytes < *reserve_bytes;

@@ -1,4 +1,4 @@
-//! A certificate from a CA outside the cluster, which browsers trust.
+//! A certificate from an external CA, which browsers trust.
 
 use std::sync::Arc;
 
@@ -94,7 +94,7 @@ pub enum OutsideError {
 }
 
 impl OutsideError {
-    /// Whether the fault is in the key's file. Otherwise it is in the certificate's.
+    /// Whether the problem is in the key's file. Otherwise it is in the certificate's.
     pub fn is_of_key(self) -> bool {
         matches!(self, Self::NoKey | Self::EncryptedKey | Self::UnsupportedKey | Self::OtherKey)
     }

@@ -22,7 +22,7 @@ use crate::ClusterKey;
 const NODE_URI: &str = "quorate:node:";
 
 /// The time at which certificates of peers are checked, since the Unix epoch: the year 2020. They never expire, and a machine whose
-/// clock was reset to 1970 must not take the others for strangers.
+/// clock was reset to 1970 must not take the others for unknown peers.
 const CHECKED_AT: Duration = Duration::from_secs(1_600_000_000);
 
 pub(crate) fn uri_of(node: &str) -> String {

@@ -150,8 +150,8 @@ impl ServerIdentity {
     reason = "only aws-lc-rs has post-quantum key exchange, and it makes the build much larger"
 )]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    // Not P-384, which rustls would prefer. It costs a server over 1 ms for each stranger, and most clients another round
-    // trip. These two groups are as strong as the certificates, and TLS 1.3 requires P-256 of every client.
+    // Not P-384, which rustls would prefer. It costs a server over 1 ms for each unknown client, and most clients another
+    // round trip. These two groups are as strong as the certificates, and TLS 1.3 requires P-256 of every client.
     let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1];
     Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
@@ -173,7 +173,7 @@ impl ResolvesServerCert for Certificates {
     }
 }
 
-/// The cluster's certificates, and one from elsewhere.
+/// Chooses between the cluster's certificates and an external one.
 #[derive(Debug)]
 struct WithOutside {
     own: Arc<Certificates>,

@@ -93,8 +93,8 @@ impl Space for Slow {
     }
 }
 
-// Situation: the writer hangs at the disk. Claim: callers that offer jobs never wait for it. Jobs
-// without room are dropped and counted, and all others are written when the disk answers.
+// Situation: the writer hangs at the disk. Claim: callers that offer jobs never wait for it. Jobs without space are
+// dropped and counted, and all others are written when the disk responds.
 #[test]
 fn offers_return_at_once_while_the_writer_hangs_and_what_is_dropped_is_counted() {
     let parent = tempfile::tempdir().unwrap();
