@@ -23,7 +23,7 @@ const EXAMPLES: &str = "\
 Examples:
   queue add --payload '{\"n\": 1}'                add a job and print its id
   queue run -- make test                        run a command as a job and exit with its status
-Exit codes: 0 ok, 1 failed, 2 wrong usage, 3 not found, 4 conflict or lost lease, 5 unavailable or
+Exit codes: 0 ok, 1 failed, 2 usage error, 3 not found, 4 conflict or lost lease, 5 unavailable or
 timed out, 6 denied, 7 the awaited job didn't complete, 8 nothing to claim, 130 interrupted.";
 
 /// Returns the text of `queue --version`. Nodes of different builds can form a cluster if their log versions
@@ -59,7 +59,7 @@ pub(super) struct Global {
 /// The commands.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Start a server; without options, a single one, ready to use.
+    /// Start a server; without options, a ready-to-use single-node cluster.
     Serve(Box<serve::ServeArgs>),
     /// Set up this server: write its settings and the cluster's key, and start it.
     Setup(setup::SetupArgs),
@@ -77,7 +77,7 @@ pub(super) enum Command {
     Complete(complete::CompleteArgs),
     /// Report that a claimed job failed; it is retried while it has attempts left.
     Fail(fail::FailArgs),
-    /// Give a claimed job back without using up an attempt.
+    /// Release a claimed job to its queue without using an attempt.
     Release(release::ReleaseArgs),
     /// Extend the lease of a claimed job.
     Heartbeat(heartbeat::HeartbeatArgs),
@@ -89,7 +89,7 @@ pub(super) enum Command {
     Move(change::MoveArgs),
     /// Show a job, or wait until it has ended.
     Get(get::GetArgs),
-    /// Explain why a job, or the next one of a queue, isn't running.
+    /// Explain why a job, or a queue's next job, isn't running.
     Why(why::WhyArgs),
     /// List jobs, oldest first.
     List(list::ListArgs),
@@ -99,21 +99,22 @@ pub(super) enum Command {
     Errors(errors::ErrorsArgs),
     /// Show the latest output of a job's command.
     Logs(logs::LogsArgs),
-    /// Add jobs regularly, like cron: set, list, next, pause, run, …
+    /// Manage cron and interval schedules: set, list, next, pause, run, …
     Schedule(schedule::ScheduleArgs),
     /// Run failed or other finished jobs again.
     Retry(retry::RetryArgs),
-    /// Delete dead letters: jobs that failed for good.
+    /// Delete dead letters: jobs that failed permanently.
     Discard(discard::DiscardArgs),
     /// Show finished jobs, the latest first.
     History(history::HistoryArgs),
     /// Show problems and how to fix them, the state of the cluster, and job counts.
     Status(status::StatusArgs),
-    /// Show problems, errors, rates and queues, and keep them up to date.
+    /// Show a live view of problems, errors, rates and queues.
     Top(top::TopArgs),
-    /// Show the cluster in your browser.
+    /// Serve the cluster's dashboard to your browser.
     ///
-    /// Prints the address to open, and serves the dashboard there with the rights of your access token, until Ctrl-C.
+    /// Prints the address to open, and serves the dashboard there with the permissions of your access token, until
+    /// Ctrl-C.
     Dashboard(dashboard::DashboardArgs),
     /// Show which server is the leader.
     Leader(leader::LeaderArgs),
@@ -121,7 +122,7 @@ pub(super) enum Command {
     Members(members::MembersArgs),
     /// Follow events live: changes of jobs, members and the leader.
     Events(events::EventsArgs),
-    /// Make another server the leader.
+    /// Transfer leadership to another server.
     Transfer(transfer::TransferArgs),
     /// Add a voter to the cluster.
     AddVoter(voters::AddVoterArgs),
@@ -141,16 +142,16 @@ pub(super) enum Command {
     Open(close::OpenArgs),
     /// Show who changed the cluster, and which calls were refused.
     Audit(audit::AuditArgs),
-    /// Make a server read its configuration, access tokens and gossip keys again.
+    /// Reload a server's configuration, access tokens and gossip keys.
     ///
-    /// Run this on the server's own machine; no request fails meanwhile. If a file has a mistake, nothing changes.
+    /// Run this on the server's own machine; no request fails meanwhile. If a file has an error, nothing changes.
     /// Settings that only a restart can change are listed.
     Reload(reload::ReloadArgs),
     /// Back up all jobs, queues and schedules to a file.
     Backup(backup::BackupArgs),
     /// Create a new cluster from a backup.
     Restore(Box<restore::RestoreArgs>),
-    /// Measure the speed of a cluster.
+    /// Benchmark a cluster's throughput and latency.
     Bench(bench::BenchArgs),
     /// Show all queues with their limits, or one queue.
     Queues(queues::QueuesArgs),
@@ -174,7 +175,7 @@ pub(super) enum Command {
     Drain(workers::DrainArgs),
     /// Give a drained worker new jobs again.
     Undrain(workers::UndrainArgs),
-    /// Print the script that completes these commands in your shell.
+    /// Print the completion script for your shell.
     Completions(completions::CompletionsArgs),
     /// Gossip as a worker until stdin ends. Prints nothing.
     #[command(hide = true)]

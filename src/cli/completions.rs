@@ -18,7 +18,7 @@ Examples:
   queue completions fish >~/.config/fish/completions/queue.fish
   queue man-pages ~/.local/share/man/man1         # for `man queue-add`";
 
-/// Print the script that completes `queue` commands in your shell.
+/// Print the completion script for your shell.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct CompletionsArgs {

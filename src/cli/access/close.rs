@@ -15,8 +15,8 @@ use crate::{
 const CLOSE_NOTES: &str = "\
 Every server needs the cluster key first (`cluster_key_file`), and every client a token from
 `queue token create`. This command names the servers and clients that lack them, and then changes
-nothing. It also refuses while a server has run for less than 24 hours, because a restart makes
-a server forget its callers. `queue open` opens the cluster again.";
+nothing. It also refuses if a server has been up for less than 24 hours, because a restart clears
+the server's list of clients. `queue open` opens the cluster again.";
 
 /// Close the cluster: every call then requires encryption and an access token.
 #[derive(Debug, Args)]

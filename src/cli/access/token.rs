@@ -44,11 +44,11 @@ pub(crate) struct TokenArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Create an access token; prints its secret, which nothing shows again.
+    /// Create an access token; prints its secret, which is shown only once.
     Create(CreateArgs),
     /// List all access tokens, without their secrets; prints the names.
     List,
-    /// Revoke an access token: the servers refuse it from now on.
+    /// Revoke an access token: the servers reject it from now on.
     Revoke(NameArg),
     /// Print your own access token for the cluster's new key. Run it while the servers still have the old key, too.
     Repin,
@@ -67,19 +67,19 @@ struct NameArg {
 struct CreateArgs {
     #[command(flatten)]
     of: NameArg,
-    /// What the token allows; can be given several times, or with commas.
+    /// Grant these scopes; comma-separated or repeated.
     #[arg(long, required = true, value_enum, value_delimiter = ',', value_name = "SCOPE")]
     scope: Vec<Scope>,
-    /// Limit the token to jobs of this queue, or of all that match `mail*`; can be given several times, or with commas.
+    /// Limit the token to jobs of this queue, or of all that match `mail*`; comma-separated or repeated.
     #[arg(long, value_delimiter = ',', value_name = "QUEUE", value_parser = QueuePattern::parse)]
     queue: Vec<QueuePattern>,
-    /// Limit the token to this many requests each second at each server. Heartbeats and the ends of jobs always pass.
+    /// Rate-limit the token to this many requests per second on each server. Heartbeats and job results are exempt.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     requests_per_second: Option<u32>,
-    /// Limit the token to this many bytes each second at each server.
+    /// Rate-limit the token to this many bytes per second on each server.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     bytes_per_second: Option<u64>,
-    /// Let the token expire after this time, such as 90d [default: never].
+    /// Expire the token after this time, such as 90d [default: never].
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     expires: Option<Duration>,
 }
@@ -95,9 +95,9 @@ enum Scope {
     Claim,
     /// Cancel, retry and change jobs, and manage queues, schedules and workers.
     Manage,
-    /// What programs and workers usually need: read, add and claim, and change single jobs.
+    /// Read, add, claim and change single jobs, which is what most programs and workers need.
     Work,
-    /// Everything, from any machine.
+    /// Do everything, from any machine.
     Admin,
 }
 

@@ -29,7 +29,7 @@ Run this on a server's own machine, or with a token for `admin`.";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct AuditArgs {
-    /// Only calls since this time, such as 2h (ago), 03:00 or 2026-12-21.
+    /// Show only calls since this time, such as 2h (ago), 03:00 or 2026-12-21.
     #[arg(long, value_name = "TIME", value_parser = moment)]
     since: Option<u64>,
     /// Show at most this many calls.

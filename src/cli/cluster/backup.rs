@@ -29,7 +29,7 @@ const EXAMPLES: &str = "\
 Examples:
   queue backup monday.backup         write a backup; the file appears once it is complete
   queue backup - | gzip > a.gz       write to stdout; check the exit code
-  queue backup --stale last.backup   rescue a server's data after the majority was lost";
+  queue backup --stale last.backup   rescue a server's data after quorum was lost";
 
 /// Back up all jobs, queues and schedules to a file.
 ///

@@ -29,20 +29,20 @@ Examples:
   queue bench --rate 1000 --duration 1m          measure latencies at 1000 jobs per second
   queue bench fill --jobs 1000000 --queue big    add a million jobs and keep them
 
-Latency counts from when a request was due, even if a slow answer delayed it. The benchmark uses a
-new queue and removes it at the end, unless you name one with --queue.";
+Latency counts from when a request was due, even if a slow response delayed it. The benchmark uses
+a new queue and removes it at the end, unless you name one with --queue.";
 
 /// How long an interrupted run waits for the answers to its last adds.
 const LAST_ADDS: Duration = Duration::from_secs(5);
 
-/// Measure the speed of a cluster.
+/// Benchmark a cluster's throughput and latency.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BenchArgs {
-    /// What to measure.
+    /// Workload to run.
     #[arg(value_enum, default_value = "cycle")]
     work: Workload,
-    /// Start this many servers on this machine, in the temporary folder, and measure them, 1 to 5.
+    /// Start this many servers (1 to 5) on this machine, in a temporary directory, and benchmark them.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=5))]
     spawn: Option<u8>,
     /// Number of clients that add jobs [default: 64; `fill`: 8].
@@ -60,10 +60,10 @@ pub(crate) struct BenchArgs {
     /// Share one client among all callers, which sends their simultaneous calls in batches.
     #[arg(long, conflicts_with = "batch")]
     coalesce: bool,
-    /// Claim each job by itself, not with the completion of the last job.
+    /// Claim each job in a separate request, not with the completion of the previous job.
     #[arg(long)]
     claims_apart: bool,
-    /// How long to add jobs.
+    /// Add jobs for this long.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = config::duration)]
     duration: Duration,
     /// Add this many jobs per second [default: as many as possible].

@@ -42,7 +42,7 @@ use crate::{
 };
 
 const NOTES: &str = "\
-The page has the rights of your access token. Other users of this machine can't open it without the key in its address.
+The page has the permissions of your access token. Other users of this machine can't open it without the key in its address.
 
 Example:
   QUEUE_ADDR=10.0.0.1:8770 QUEUE_ACCESS_TOKEN_FILE=token queue dashboard";
@@ -74,11 +74,11 @@ const FORWARDED: [HeaderName; 5] = [
 
 type Body = Either<Incoming, Full<Bytes>>;
 
-/// Show the cluster in your browser.
+/// Serve the cluster's dashboard to your browser.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub(crate) struct DashboardArgs {
-    /// Port on this machine [default: a free one].
+    /// Listen on this local port [default: a free one].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
 }

@@ -23,17 +23,17 @@ Examples:
   queue events --types leader_elected,host_*    changes of the leader and of members
   queue events --queue mail --types job_failed -o jsonl
 
-Each server reports the events that it sees. If the server stops answering, the command switches
-to the next one in --addr and says so on stderr. An event `gap` means that events are missing.";
+Each server reports the events that it sees. If the server stops responding, the command fails
+over to the next server in --addr and says so on stderr. A `gap` event means that events are missing.";
 
 /// Follow events live: changes of jobs, members and the leader.
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub(crate) struct EventsArgs {
-    /// Only events of these types, comma-separated; `job_*` matches all types that begin so.
+    /// Show only events of these types, comma-separated; `job_*` matches all types with that prefix.
     #[arg(long, value_name = "TYPE,…", value_delimiter = ',')]
     types: Vec<String>,
-    /// Only job events of these queues, comma-separated.
+    /// Show only job events of these queues, comma-separated.
     #[arg(long = "queue", value_name = "QUEUE,…", value_delimiter = ',', value_parser = QueueName::parse)]
     queues: Vec<QueueName>,
     /// Continue after the event with this id.

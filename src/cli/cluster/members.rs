@@ -16,7 +16,7 @@ use crate::{
 };
 
 const NOTES: &str = "\
-Shows what the answering server learned by gossip. For the voters of the cluster, see `queue
+Shows what the responding server learned by gossip. For the voters of the cluster, see `queue
 status`. A dead member stays in the list for a while.";
 
 /// Show which servers and workers are alive; prints `name state kind`.

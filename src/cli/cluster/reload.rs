@@ -16,7 +16,7 @@ use crate::{
 
 /// Make the servers read their files again.
 ///
-/// Every server in `--addr` is asked. The command fails if one of them hasn't done it.
+/// Reloads every server in `--addr`, and fails if any of them doesn't reload.
 #[derive(Debug, Args)]
 pub(crate) struct ReloadArgs {}
 

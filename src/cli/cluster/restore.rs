@@ -44,9 +44,9 @@ voter. Start the other nodes with empty directories and `--join`, and add each w
 add-voter`. Other nodes will reach this one at `--peer-advertise` (default: `--peer-listen`), so
 set it correctly now.
 
-A backup doesn't contain the cluster key. With another key than the old cluster's, every client
+A backup doesn't contain the cluster key. If the key differs from the old cluster's, every client
 needs `queue token repin`. A backup that is compressed or comes from a pipe is first copied beside
-the data directory, so it needs room there once more.
+the data directory, which takes additional disk space.
 
 Examples:
   queue restore monday.backup                             use the default directory of `queue serve`

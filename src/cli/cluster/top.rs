@@ -36,7 +36,7 @@ Examples:
   queue top                 until you press q
   queue top > now.txt       without a terminal, prints the overview once";
 
-/// Show problems, errors, rates and queues, and keep them up to date.
+/// Show a live view of problems, errors, rates and queues.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct TopArgs {}

@@ -12,7 +12,7 @@ use crate::{
     wire::{TransferRequest, TransferResponse},
 };
 
-/// Make another server the leader; prints the new leader.
+/// Transfer leadership to another server; prints the new leader.
 #[derive(Debug, Args)]
 pub(crate) struct TransferArgs {
     /// Name of the voter that becomes the leader.

@@ -33,7 +33,7 @@ pub(crate) struct AddVoterArgs {
     /// Name of the node.
     #[arg(value_name = "NODE")]
     node: String,
-    /// Address at which the node listens for other nodes.
+    /// Peer address of the node.
     #[arg(long, value_name = "HOST:PORT")]
     peer_addr: String,
     #[command(flatten)]
@@ -82,7 +82,7 @@ pub(crate) struct ReplaceVoterArgs {
     /// Name of the node.
     #[arg(value_name = "NODE")]
     node: String,
-    /// Address at which the new node listens for other nodes [default: that of the old node].
+    /// Peer address of the new node [default: that of the old node].
     #[arg(long, value_name = "HOST:PORT")]
     peer_addr: Option<String>,
     #[command(flatten)]

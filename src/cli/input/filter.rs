@@ -14,37 +14,37 @@ use crate::{
 #[group(id = "filter", multiple = true)]
 #[command(next_help_heading = "Which jobs")]
 pub(crate) struct FilterArgs {
-    /// Only jobs in this queue.
+    /// Select jobs in this queue.
     #[arg(long, value_name = "QUEUE", value_parser = QueueName::parse)]
     pub(crate) queue: Option<QueueName>,
-    /// Only jobs of this type.
+    /// Select jobs of this type.
     #[arg(long = "type", value_name = "TYPE", value_parser = WorkType::parse)]
     work_type: Option<WorkType>,
-    /// Only jobs with this tag; may be repeated.
+    /// Select jobs with this tag; may be repeated.
     #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = values::tag)]
     tags: Vec<(String, String)>,
-    /// Only jobs that this worker holds or held last.
+    /// Select jobs that this worker holds or held last.
     #[arg(long, value_name = "WORKER", value_parser = WorkerId::parse)]
     worker: Option<WorkerId>,
-    /// Only jobs whose error contains this text; upper and lower case are the same.
+    /// Select jobs whose error contains this text; case-insensitive.
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
-    /// Only jobs whose error belongs to this group; `queue errors` shows the groups.
+    /// Select jobs whose error belongs to this group; `queue errors` shows the groups.
     #[arg(long, value_name = "ID", value_parser = group)]
     error_group: Option<ErrorGroupId>,
-    /// Only jobs whose payload contains this text; upper and lower case are the same.
+    /// Select jobs whose payload contains this text; case-insensitive.
     #[arg(long, value_name = "TEXT")]
     text: Option<String>,
-    /// Only jobs added before this time: `2h` (ago), `03:00`, `2026-12-21 03:00`.
+    /// Select jobs added before this time: `2h` (ago), `03:00`, `2026-12-21 03:00`.
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     added_before: Option<u64>,
-    /// Only jobs added since this time.
+    /// Select jobs added since this time.
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     added_since: Option<u64>,
-    /// Only jobs that ended since this time.
+    /// Select jobs that ended since this time.
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     ended_since: Option<u64>,
-    /// Only jobs that ended before this time.
+    /// Select jobs that ended before this time.
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     ended_before: Option<u64>,
 }

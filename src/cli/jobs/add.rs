@@ -39,11 +39,11 @@ pub(super) struct JobArgs {
     /// Wait this long before a worker may claim the job.
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     delay: Option<Duration>,
-    /// How long a worker holds the job without a heartbeat, unless the worker sets its own lease [default:
+    /// Set the lease (visibility timeout), unless the worker sets its own [default:
     /// 30s].
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     lease: Option<Duration>,
-    /// How often to try the job, 1 to 1000 [default: 3].
+    /// Try the job at most this many times, 1 to 1000 [default: 3].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_attempts: Option<u32>,
     /// Expire the job if no worker claims it within this time.
@@ -52,17 +52,17 @@ pub(super) struct JobArgs {
     /// Run at most one job of this group at a time.
     #[arg(long, value_name = "NAME", value_parser = GroupName::parse)]
     group: Option<GroupName>,
-    /// Add a tag, to find the job by; may be repeated.
+    /// Add a tag to filter by; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = input::tag)]
     tag: Vec<(String, String)>,
-    /// Require this of the worker: `cores=4`, `gpu=a100`; may be repeated.
+    /// Require a resource of the worker: `cores=4`, `gpu=a100`; may be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = needs::need)]
     need: Vec<(String, Need)>,
-    /// Time limit of each attempt, even if its worker keeps extending the lease.
+    /// Time out each attempt after this long, even if its worker keeps extending the lease.
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     run_max: Option<Duration>,
-    /// Owner of the job, such as `alice` or `tenant:7`: owners take turns, however many jobs each has, and
-    /// the queue can limit each of them.
+    /// Set the job's share (tenant key), such as `alice` or `tenant:7`. Shares take turns, however many jobs each has,
+    /// and the queue can limit each share.
     #[arg(long, value_name = "NAME", value_parser = ShareName::parse)]
     share: Option<ShareName>,
 }
@@ -72,7 +72,7 @@ pub(super) struct JobArgs {
 enum Duplicate {
     /// Add nothing.
     Skip,
-    /// Add the job only if the other one has started.
+    /// Add the job only if the existing job has started.
     Follow,
     /// Debounce: like `follow`, but a job that hasn't started gets this payload and this delay.
     Replace,
@@ -84,19 +84,19 @@ pub(crate) struct AddArgs {
     /// Queue to add the job to [default: default].
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse)]
     queue: Option<QueueName>,
-    /// The same argument, as other commands spell it.
+    /// The queue as a flag, as in other commands.
     #[arg(long = "queue", value_name = "QUEUE", value_parser = QueueName::parse, hide = true,
           conflicts_with = "queue")]
     named_queue: Option<QueueName>,
     #[command(flatten)]
     job: JobArgs,
-    /// Id of the job; adding the same job again under this id changes nothing [default: a new id].
+    /// Use this job id, which makes the add idempotent [default: a new id].
     #[arg(long, value_name = "ID", value_parser = JobId::parse)]
     id: Option<JobId>,
-    /// Avoid duplicates: if an unfinished job of this queue and type has this key, merge into that job and print its id.
+    /// Deduplicate: if an unfinished job of this queue and type has this key, merge into that job and print its id.
     #[arg(long, value_name = "KEY", value_parser = unique_key, conflicts_with = "after")]
     unique: Option<String>,
-    /// With `--unique`: what to do if an unfinished job has the key [default: skip].
+    /// With `--unique`: choose what happens if an unfinished job has the key [default: skip].
     #[arg(long, value_enum, value_name = "MODE", requires = "unique", conflicts_with = "after")]
     on_duplicate: Option<Duplicate>,
     /// Start only after this job has completed; may be repeated.
@@ -109,7 +109,7 @@ pub(crate) struct AddArgs {
     #[arg(long)]
     private: bool,
     /// Wait until the job has ended, and show it; `--wait=DURATION` limits the wait. Exit code 7 if the job
-    /// didn't complete, 5 if the time is up.
+    /// didn't complete, 5 on timeout.
     #[arg(long, value_name = "DURATION", value_parser = config::duration,
           num_args = 0..=1, require_equals = true, default_missing_value = get::FOREVER)]
     wait: Option<Duration>,

@@ -23,7 +23,7 @@ Examples:
 Without --all or --limit, it stops after 100 jobs. To cancel all jobs of a queue, `queue purge` is
 faster.";
 
-/// Cancel jobs; workers that run them are told at their next heartbeat.
+/// Cancel jobs; workers that run them are notified at their next heartbeat.
 #[derive(Debug, Args)]
 #[command(
     override_usage = "queue cancel <ID>...\n       queue cancel --queue <QUEUE>|--error <TEXT>|… [--all]"
@@ -32,7 +32,7 @@ faster.";
 pub(crate) struct CancelArgs {
     #[command(flatten)]
     selection: SelectionArgs,
-    /// Only jobs in this state; comma-separated or repeated [default: all unfinished].
+    /// Select jobs in this state; comma-separated or repeated [default: all unfinished].
     #[arg(long, value_name = "STATE", requires = "filter", conflicts_with = "work_id", value_parser = states::unfinished(),
           value_delimiter = ',')]
     state: Vec<JobState>,

@@ -37,7 +37,7 @@ Examples:
 struct ChangedJobsArgs {
     #[command(flatten)]
     selection: SelectionArgs,
-    /// Only jobs in this state; comma-separated or repeated [default: waiting jobs and dead letters].
+    /// Select jobs in this state; comma-separated or repeated [default: waiting jobs and dead letters].
     #[arg(long, value_name = "STATE", requires = "filter", conflicts_with = "work_id", value_parser = states::any(),
           value_delimiter = ',')]
     state: Vec<JobState>,
@@ -52,13 +52,13 @@ struct ChangedJobsArgs {
 #[command(group = ArgGroup::new("changes").required(true).multiple(true)
           .args(["priority", "delay", "to", "set_tag", "remove_tag", "payload"]))]
 pub(crate) struct ChangeArgs {
-    /// New priority from 0 to 100; higher runs first.
+    /// Set the priority, from 0 to 100; higher runs first.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=100))]
     priority: Option<u8>,
     /// Wait this long, from now, before a worker may claim the job; `0s` makes it ready at once.
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     delay: Option<Duration>,
-    /// Queue to move the jobs to.
+    /// Move the jobs to this queue.
     #[arg(long, value_name = "QUEUE", value_parser = QueueName::parse)]
     to: Option<QueueName>,
     /// Set a tag; may be repeated.
@@ -67,7 +67,7 @@ pub(crate) struct ChangeArgs {
     /// Remove a tag; may be repeated.
     #[arg(long, value_name = "KEY")]
     remove_tag: Vec<String>,
-    /// New data for the worker: JSON, `@file`, or `-` for stdin.
+    /// Replace the payload: JSON, `@file`, or `-` for stdin.
     #[arg(long, value_name = "JSON")]
     payload: Option<String>,
     #[command(flatten)]
@@ -81,7 +81,7 @@ pub(crate) struct ChangeArgs {
 )]
 #[command(after_help = EXAMPLES_OF_MOVE, group = job_or_filter())]
 pub(crate) struct MoveArgs {
-    /// Queue to move the jobs to.
+    /// Move the jobs to this queue.
     #[arg(long, value_name = "QUEUE", value_parser = QueueName::parse)]
     to: QueueName,
     #[command(flatten)]

@@ -24,10 +24,10 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct CountArgs {
-    /// Only jobs in this queue [default: all queues].
+    /// Select jobs in this queue [default: all queues].
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse, conflicts_with = "queue")]
     of_queue: Option<QueueName>,
-    /// Only jobs in this state; comma-separated or repeated.
+    /// Select jobs in this state; comma-separated or repeated.
     #[arg(long = "state", value_name = "STATE", value_parser = states::any(), value_delimiter = ',')]
     states: Vec<JobState>,
     /// Count the jobs of each state separately; prints `state count`.

@@ -25,7 +25,7 @@ Examples:
 `queue get` finds a deleted dead letter for another hour; after that only `queue history` shows
 it.";
 
-/// Delete dead letters (jobs that failed for good); prints how many.
+/// Delete dead letters (jobs that failed permanently); prints how many.
 #[derive(Debug, Args)]
 #[command(
     override_usage = "queue discard <ID>...\n       queue discard --queue <QUEUE>|--error <TEXT>|… [--all]"

@@ -32,7 +32,7 @@ Errors that differ only in words with digits form one group; `#` stands for thes
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ErrorsArgs {
-    /// Only jobs in this queue [default: all queues].
+    /// Select jobs in this queue [default: all queues].
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse, conflicts_with = "queue")]
     of_queue: Option<QueueName>,
     /// Show at most this many groups, 1 to 1000.
@@ -40,7 +40,7 @@ pub(crate) struct ErrorsArgs {
     limit: u32,
     #[command(flatten)]
     which: FilterArgs,
-    /// Only jobs in this state; comma-separated or repeated [default: failed].
+    /// Select jobs in this state; comma-separated or repeated [default: failed].
     #[arg(long = "state", value_name = "STATE", value_parser = states::any(), value_delimiter = ',')]
     states: Vec<JobState>,
 }

@@ -36,7 +36,7 @@ pub(crate) struct GetArgs {
     #[arg(value_name = "ID", value_parser = JobId::parse)]
     work_id: JobId,
     /// Wait until the job has ended; `--wait=DURATION` limits the wait. Exit code 7 if the job didn't complete,
-    /// 5 if the time is up.
+    /// 5 on timeout.
     #[arg(long, value_name = "DURATION", value_parser = config::duration,
           num_args = 0..=1, require_equals = true, default_missing_value = FOREVER)]
     wait: Option<Duration>,

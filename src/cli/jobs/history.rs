@@ -23,7 +23,7 @@ use crate::{
 /// Older jobs come from the archive of the server that answers, which may not have all of them.
 #[derive(Debug, Args)]
 pub(crate) struct HistoryArgs {
-    /// Only jobs that ended in this state; comma-separated or repeated.
+    /// Select jobs that ended in this state; comma-separated or repeated.
     #[arg(long = "status", visible_alias = "state", value_name = "STATUS",
           value_parser = states::terminal(), value_delimiter = ',')]
     states: Vec<JobState>,

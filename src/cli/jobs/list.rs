@@ -33,10 +33,10 @@ JSON output is always one object. To continue a list, pass the value of `next` t
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ListArgs {
-    /// Only jobs in this queue [default: all queues].
+    /// Select jobs in this queue [default: all queues].
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse, conflicts_with = "queue")]
     of_queue: Option<QueueName>,
-    /// Only jobs in this state; comma-separated or repeated.
+    /// Select jobs in this state; comma-separated or repeated.
     #[arg(long = "state", value_name = "STATE", value_parser = states::any(), value_delimiter = ',')]
     states: Vec<JobState>,
     /// List at most this many jobs.
@@ -48,7 +48,7 @@ pub(crate) struct ListArgs {
     /// List the newest jobs first.
     #[arg(long)]
     newest: bool,
-    /// Leave out payloads, results, output and earlier attempts.
+    /// Omit payloads, results, output and earlier attempts.
     #[arg(long)]
     brief: bool,
     /// Continue an earlier list: the value of its `next`.

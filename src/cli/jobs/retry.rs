@@ -34,7 +34,7 @@ Without --all or --limit, it stops after 100 jobs. `queue errors` shows the erro
 
 /// Run failed or other finished jobs again, with all their attempts.
 ///
-/// Scripts get the ids for one job or with only `--queue`, and for several ids or other conditions how many jobs. A terminal shows how many.
+/// Prints the job ids if you give one id or only `--queue`, and otherwise the number of jobs. A terminal shows the number.
 #[derive(Debug, Args)]
 #[command(
     override_usage = "queue retry <ID>...\n       queue retry --queue <QUEUE>|--error <TEXT>|… [--all]"
@@ -55,7 +55,7 @@ pub(crate) struct RetryArgs {
     dry_run: bool,
     #[command(flatten)]
     which: FilterArgs,
-    /// Only jobs in this state.
+    /// Select jobs in this state.
     #[arg(long, value_name = "STATE", requires = "filter", default_value = "failed",
           value_parser = states::terminal())]
     state: JobState,

@@ -36,7 +36,7 @@ Examples:
 Each run adds exactly one job, even after failures. Its id is like `nightly:2026-12-22T02:00:00Z`,
 its tag `schedule=nightly`.";
 
-/// Add jobs regularly, like cron.
+/// Manage cron and interval schedules.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ScheduleArgs {
@@ -80,18 +80,18 @@ struct NextArgs {
     limit: u32,
 }
 
-/// What to do about runs missed while no server was up.
+/// Choose what happens to runs that were missed while no server was up.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Missed {
     /// Skip them.
     None,
-    /// Make up for the latest one.
+    /// Run the latest one.
     Last,
-    /// Make up for all, but at most for the latest `--missed-max`.
+    /// Run all, up to the latest `--missed-max`.
     All,
 }
 
-/// What to do if the previous job is still unfinished.
+/// Choose what happens if the previous job is still unfinished.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Overlap {
     /// Add the job anyway.
@@ -108,7 +108,7 @@ struct SetArgs {
     /// Queue to add the jobs to [default: default].
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse)]
     queue: Option<QueueName>,
-    /// When to run, as a cron expression, `minute hour day month weekday`, or `@daily` and the like.
+    /// Run on this cron expression, `minute hour day month weekday`, or `@daily` and the like.
     #[arg(long, value_name = "EXPRESSION")]
     cron: Option<String>,
     /// Time zone of `--cron`, such as Europe/Berlin [default: UTC].
@@ -117,13 +117,13 @@ struct SetArgs {
     /// Run at this interval; `1h` runs at each full hour.
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     every: Option<Duration>,
-    /// What to do about runs missed while no server was up.
+    /// Choose what happens to runs that were missed while no server was up.
     #[arg(long, value_enum, default_value_t = Missed::Last)]
     missed: Missed,
-    /// With `--missed all`: make up for at most this many runs, 1 to 1000.
+    /// With `--missed all`: catch up on at most this many runs, 1 to 1000.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     missed_max: u32,
-    /// What to do if the previous job is still unfinished.
+    /// Choose what happens if the previous job is still unfinished.
     #[arg(long, value_enum, default_value_t = Overlap::Add)]
     overlap: Overlap,
     /// Create the schedule paused. A schedule that is already paused stays paused in any case.

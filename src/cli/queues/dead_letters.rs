@@ -17,8 +17,8 @@ Examples:
   queue dead-letters
   queue dead-letters --max-jobs 5000000 --max-bytes 2147483648
 
-A dead letter is a job that failed for good. Each is kept for at least an hour, then until you
-retry or delete it. Beyond these limits the oldest are dropped; `dropped` counts them.";
+A dead letter is a job that failed permanently. Each is kept for at least an hour, then until
+you retry or delete it. Beyond these limits the oldest are dropped; `dropped` counts them.";
 
 /// Show how many dead letters are kept, or change the limits.
 #[derive(Debug, Args)]

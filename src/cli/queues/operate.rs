@@ -25,7 +25,7 @@ pub(crate) struct PauseArgs {
     /// Pause only this share of the queue, for the time in `--for`.
     #[arg(long, value_name = "NAME", value_parser = ShareName::parse, requires = "duration")]
     share: Option<ShareName>,
-    /// With `--share`: how long the pause lasts. If the share is already paused, the later end holds.
+    /// With `--share`: pause for this long. A new pause never shortens an existing one.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration, requires = "share")]
     duration: Option<Duration>,
 }
@@ -67,7 +67,7 @@ impl ResumeArgs {
 }
 
 const PURGE_NOTES: &str = "\
-Workers that run one of the jobs are told at their next heartbeat. Jobs added later are not
+Workers that run one of the jobs are notified at their next heartbeat. Jobs added later are not
 affected. To undo it, run `queue retry --queue QUEUE --state cancelled --all`. While the
 cluster is short of disk or memory, cancelled jobs are removed at once, and that can't be undone.";
 

@@ -27,7 +27,7 @@ const COUNT_MAX: u64 = (1 << 53) - 1;
 const EXAMPLES: &str = "\
 Examples:
   queue set-queue mail --max-jobs 100000 --rate 50
-  queue set-queue mail --share-rate 100/1m         100 jobs a minute for each customer
+  queue set-queue mail --share-rate 100/1m         100 jobs per minute for each tenant
   queue set-queue mail --max-age 4d --dead-letters-to mail-dead --dead-letters-after 10
   queue set-queue mail --max-jobs none             remove the limit
   queue set-queue mail                             create the queue if it doesn't exist
@@ -41,44 +41,44 @@ pub(crate) struct SetQueueArgs {
     /// Name of the queue.
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse)]
     queue: QueueName,
-    /// Reject new jobs while the queue has this many unfinished ones.
+    /// Reject new jobs while the queue has this many unfinished jobs.
     #[arg(long, value_name = "N|none", value_parser = count)]
     max_jobs: Option<Setting<u64>>,
-    /// Reject new jobs while the payloads of unfinished ones have this many bytes.
+    /// Reject new jobs while the payloads of unfinished jobs total this many bytes.
     #[arg(long, value_name = "N|none", value_parser = count)]
     max_bytes: Option<Setting<u64>>,
-    /// Concurrency: how many jobs of the queue may run at once.
+    /// Limit concurrency: run at most this many jobs of the queue at once.
     #[arg(long, value_name = "N|none", value_parser = count)]
     max_leased: Option<Setting<u64>>,
-    /// Rate limit: how many jobs of the queue may start per second.
+    /// Limit the rate: start at most this many jobs of the queue per second.
     #[arg(long, value_name = "N|none", value_parser = rate)]
     rate: Option<Setting<u32>>,
-    /// Concurrency for each share, such as a customer: how many of its jobs may run at once.
+    /// Limit concurrency per share (tenant key): run at most this many of its jobs at once.
     #[arg(long, value_name = "N|none", value_parser = count)]
     share_max_leased: Option<Setting<u64>>,
-    /// Rate limit for each share: how many of its jobs may start per second (`5`), or in a period of 100ms to 1d
+    /// Limit the rate per share: start at most this many of its jobs per second (`5`), or per period of 100ms to 1d
     /// (`100/1m`).
     #[arg(long, value_name = "N[/DURATION]|none", value_parser = share_rate)]
     share_rate: Option<Setting<ShareRate>>,
-    /// How long workers hold a job without a heartbeat, if the job sets no lease; `none` is 30s.
+    /// Set the lease (visibility timeout) of jobs that don't set their own; `none` is 30s.
     #[arg(long, value_name = "DURATION|none", value_parser = lease)]
     default_lease: Option<Setting<u64>>,
     /// Give jobs only to workers that name this queue.
     #[arg(long, value_name = "true|false")]
     private: Option<bool>,
-    /// How long smaller jobs may overtake one that waits for a worker with enough resources.
+    /// Let smaller jobs overtake a job that waits for resources for at most this long.
     #[arg(long, value_name = "DURATION|none", value_parser = lease)]
     reserve_after: Option<Setting<u64>>,
-    /// How often to try a job that sets no number of attempts, 1 to 1000; `none` is 3.
+    /// Set the maximum attempts of jobs that don't set their own, 1 to 1000; `none` is 3.
     #[arg(long, value_name = "N|none", value_parser = attempts)]
     max_attempts: Option<Setting<u32>>,
     /// Instead of counting attempts, try jobs until they are this old; then they expire.
     #[arg(long, value_name = "DURATION|none", value_parser = age)]
     max_age: Option<Setting<u64>>,
-    /// Move jobs to this private queue instead of letting them fail; creates it if needed.
+    /// Move jobs to this dead-letter queue instead of failing them. It is private, and is created if needed.
     #[arg(long, value_name = "QUEUE|none", value_parser = target)]
     dead_letters_to: Option<Setting<QueueName>>,
-    /// Move jobs there after this many attempts, even if they have more.
+    /// Move jobs to the dead-letter queue after this many attempts, even if they have attempts left.
     #[arg(long, value_name = "N|none", value_parser = attempts)]
     dead_letters_after: Option<Setting<u32>>,
 }

@@ -28,13 +28,13 @@ Days are in UTC. A job counts on the day on which it ends.";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct UsageArgs {
-    /// Show a row for each of these.
+    /// Group the rows by this property.
     #[arg(long, default_value = "queue", value_parser = ["queue", "type", "share"])]
     by: String,
-    /// This many days including today, 1 to 400 [default: 30].
+    /// Show this many days including today, 1 to 400 [default: 30].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=400))]
     days: Option<u64>,
-    /// This many hours including this hour, 1 to 48.
+    /// Show this many hours including this hour, 1 to 48.
     #[arg(long, value_name = "N", conflicts_with = "days", value_parser = clap::value_parser!(u64).range(1..=48))]
     hours: Option<u64>,
     /// Print CSV for a spreadsheet, with a line for each day or hour and name.

@@ -20,11 +20,11 @@ use crate::{
 /// Claim jobs for a worker; prints `id token`, or exits with 8 if there are none.
 #[derive(Debug, Args)]
 pub(crate) struct ClaimArgs {
-    /// Queues to take jobs from: all of the first before any of the second [default: all queues, highest
+    /// Claim from these queues, in strict order [default: all queues, highest
     /// priority first].
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse)]
     queues: Vec<QueueName>,
-    /// The same argument, as other commands spell it.
+    /// The queues as a flag, as in other commands.
     #[arg(long = "queue", value_name = "QUEUE", value_parser = QueueName::parse, hide = true,
           conflicts_with = "queues")]
     named_queues: Vec<QueueName>,
@@ -37,14 +37,14 @@ pub(crate) struct ClaimArgs {
     /// Wait up to this long for a job.
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     wait: Option<Duration>,
-    /// How long to hold the jobs without a heartbeat [default: each job's own lease].
+    /// Lease the jobs for this long [default: each job's own lease].
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     lease: Option<Duration>,
-    /// Total resources of the worker, such as `cores=8,gpu=a100`. `cores` and `memory_mb` are measured if you
+    /// Declare the worker's total resources, such as `cores=8,gpu=a100`. `cores` and `memory_mb` are measured if you
     /// give no value.
     #[arg(long, value_name = "NAME=VALUE,…", value_delimiter = ',', value_parser = needs::has)]
     capacity: Vec<(String, Has)>,
-    /// Rank from 0 to 100; when several claims wait, the highest rank gets a job first [default: 0].
+    /// Set the rank, from 0 to 100; when several claims wait, the highest rank gets a job first [default: 0].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=100))]
     rank: Option<u8>,
     /// Claim up to this many jobs at once, 1 to 1000.

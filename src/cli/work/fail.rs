@@ -30,7 +30,7 @@ pub(crate) struct FailArgs {
     /// Retry the job after this time [default: the job's backoff].
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     retry_in: Option<Duration>,
-    /// Also pause the job's share: none of its jobs in this queue start for that long, at most 1d.
+    /// Also pause the job's share: start none of its jobs in this queue for this long, at most 1d.
     #[arg(long, value_name = "DURATION", value_parser = settle::share_pause)]
     pause_share: Option<Duration>,
 }

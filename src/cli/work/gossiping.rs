@@ -56,8 +56,8 @@ pub(super) struct GossipArgs {
     /// UDP port for gossip [default: a free port from 20000 to 31999].
     #[arg(long, value_name = "PORT", env = "QUEUE_GOSSIP_PORT", value_parser = gossip_port)]
     gossip_port: Option<GossipPort>,
-    /// Address at which servers and other workers reach that port, if it differs (NAT, a container's published
-    /// port); without a port, the same port is used [default: this machine's address].
+    /// Advertise this gossip address to servers and other workers (NAT, a container's published port); without a port, the same
+    /// port is used [default: this machine's address].
     #[arg(long, value_name = "HOST[:PORT]", env = "QUEUE_GOSSIP_ADVERTISE")]
     gossip_advertise: Option<String>,
 }

@@ -22,10 +22,10 @@ use crate::{
 pub(crate) struct HeartbeatArgs {
     #[command(flatten)]
     holding: settle::HoldingArgs,
-    /// How long to hold the job from now [default: as long as the claim did].
+    /// Extend the lease to this long from now [default: as long as the claim did].
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     lease: Option<Duration>,
-    /// Progress to show in `queue get`: JSON, `@file`, or `-` for stdin.
+    /// Report progress to show in `queue get`: JSON, `@file`, or `-` for stdin.
     #[arg(long, value_name = "JSON")]
     progress: Option<String>,
 }

@@ -19,8 +19,8 @@ pub(super) struct PostArgs {
     /// Post each job to this URL (a webhook), instead of running a command.
     #[arg(id = "post", long = "post", value_name = "URL", conflicts_with = "command")]
     url: Option<String>,
-    /// Sign requests as Standard Webhooks with each secret in this file, one a line. Required unless the URL is on this
-    /// machine.
+    /// Sign requests as Standard Webhooks with each secret in this file, one per line. Required unless the URL is on
+    /// this machine.
     #[arg(
         long = "post-secret-file",
         value_name = "FILE",
@@ -28,7 +28,7 @@ pub(super) struct PostArgs {
         conflicts_with = "command"
     )]
     secret_file: Option<String>,
-    /// How long the URL may take to reply; after that, the attempt has failed.
+    /// Fail the attempt if the URL doesn't respond within this time.
     #[arg(id = "post_timeout", long = "post-timeout", value_name = "DURATION", default_value = "30s",
           value_parser = config::duration, requires = "post", conflicts_with = "command")]
     timeout: Duration,

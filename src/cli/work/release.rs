@@ -1,4 +1,4 @@
-//! `queue release`: gives a claimed job back.
+//! `queue release`: releases a claimed job to its queue.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::{
     wire::ReleaseRequest,
 };
 
-/// Give a claimed job back without using up an attempt.
+/// Release a claimed job to its queue without using an attempt.
 #[derive(Debug, Args)]
 pub(crate) struct ReleaseArgs {
     #[command(flatten)]
@@ -24,7 +24,7 @@ pub(crate) struct ReleaseArgs {
     /// Snooze the job: wait this long before a worker may claim the job again.
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     delay: Option<Duration>,
-    /// Also pause the job's share: none of its jobs in this queue start for that long, at most 1d.
+    /// Also pause the job's share: start none of its jobs in this queue for this long, at most 1d.
     #[arg(long, value_name = "DURATION", value_parser = settle::share_pause)]
     pause_share: Option<Duration>,
 }

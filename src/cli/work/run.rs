@@ -70,7 +70,7 @@ pub(crate) struct RunArgs {
     /// Keep the command running this long if no server answers.
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = config::duration)]
     lease: Duration,
-    /// Always start an own server, and keep its data in this directory [default: a folder that is removed at
+    /// Always start an embedded server, and keep its data in this directory [default: a folder that is removed at
     /// the end].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,

@@ -56,23 +56,23 @@ lease lost, the command and its child processes are stopped. If this machine can
 another worker gets it, and the attempt isn't counted.
 
 With --post, the URL gets each job as JSON. A status of 2xx completes the job, with a JSON body as
-its result. 429 or 503 with Retry-After give it back for that long and pause its share. 410 and
-422 fail it for good, and any other reply fails the attempt. While the URL can't be reached, jobs
-are given back, and their attempts aren't counted.
+its result. 429 or 503 with Retry-After delays the job for that long and pauses its share. 410 and
+422 fail it permanently, and any other response fails the attempt. While the URL is unreachable,
+jobs are released, and their attempts aren't counted.
 
 After SIGTERM or Ctrl-C, the worker takes no new jobs and finishes the running ones; a second
-signal gives them back. Exit codes: 0 after a signal, 4 if a newer worker took over the name, 6
+signal releases them. Exit codes: 0 after a signal, 4 if a newer worker took over the name, 6
 if its access token is refused, 127 if the command doesn't exist, 126 if it can't be executed.";
 
 /// Run a command or call a URL for each job, until stopped.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct WorkerArgs {
-    /// Queues to take jobs from: all of the first before any of the second [default: all queues, highest
+    /// Claim from these queues, in strict order [default: all queues, highest
     /// priority first].
     #[arg(value_name = "QUEUE", value_parser = QueueName::parse)]
     queues: Vec<QueueName>,
-    /// The same argument, as other commands spell it.
+    /// The queues as a flag, as in other commands.
     #[arg(long = "queue", value_name = "QUEUE", value_parser = QueueName::parse, hide = true,
           conflicts_with = "queues")]
     named_queues: Vec<QueueName>,
@@ -80,27 +80,27 @@ pub(crate) struct WorkerArgs {
     /// and a random part].
     #[arg(long, value_name = "NAME", env = "QUEUE_WORKER", value_parser = WorkerId::parse)]
     worker: Option<WorkerId>,
-    /// Concurrency: how many jobs to run at once, 1 to 1000.
+    /// Set the concurrency: run this many jobs at once, 1 to 1000.
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=1000))]
     slots: u16,
-    /// Take only jobs of this type; may be repeated.
+    /// Claim only jobs of this type; may be repeated.
     #[arg(long = "type", value_name = "TYPE", value_parser = WorkType::parse)]
     work_types: Vec<WorkType>,
-    /// How long to hold a job without a heartbeat; heartbeats are sent while the command runs [default: each
+    /// Lease each job for this long; heartbeats extend the lease while the command runs [default: each
     /// job's own lease; 2 minutes while the servers would notice this worker's death at once].
     #[arg(long, value_name = "DURATION", value_parser = config::duration)]
     lease: Option<Duration>,
-    /// How long running jobs may take to finish after SIGTERM.
+    /// Wait this long for running jobs to finish after SIGTERM.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = config::duration)]
     drain: Duration,
     /// Add a label, shown by `queue workers`; may be repeated.
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = tag)]
     labels: Vec<(String, String)>,
-    /// Total resources for its jobs, such as `cores=8,gpu=a100`. `cores` and `memory_mb` are measured if you
-    /// give no value.
+    /// Declare the total resources for the worker's jobs, such as `cores=8,gpu=a100`. `cores` and `memory_mb` are
+    /// measured if you give no value.
     #[arg(long, value_name = "NAME=VALUE,…", value_delimiter = ',', value_parser = needs::has)]
     capacity: Vec<(String, Has)>,
-    /// Rank from 0 to 100; when several workers wait, the highest rank gets a job first [default: 0].
+    /// Set the rank, from 0 to 100; when several workers wait, the highest rank gets a job first [default: 0].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=100))]
     rank: Option<u8>,
     #[command(flatten)]

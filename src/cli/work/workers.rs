@@ -146,7 +146,7 @@ struct WorkerArg {
 const DRAIN_NOTES: &str = "\
 The worker finishes the jobs that it has; `queue workers WORKER` shows how many are left.";
 
-/// Stop giving a worker new jobs; it is told at its next heartbeat.
+/// Stop giving a worker new jobs; it is notified at its next heartbeat.
 #[derive(Debug, Args)]
 #[command(after_help = DRAIN_NOTES)]
 pub(crate) struct DrainArgs {

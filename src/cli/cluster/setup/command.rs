@@ -26,9 +26,9 @@ use crate::{
 };
 
 const NOTES: &str = "\
-Run the same command on every server. The first server in the list makes the cluster's key, and the
-others ask for it. Keys that are piped in are used instead, also on the first server. Then this
-command starts the service, and says which of the other servers answer.
+Run the same command on every server. The first server in the list creates the cluster key, and the
+others prompt for it. Keys that are piped in are used instead, also on the first server. Then this
+command starts the service, and reports which of the other servers respond.
 
 Examples:
   sudo queue setup                                 asks for the addresses
@@ -49,7 +49,7 @@ pub(crate) struct SetupArgs {
     /// Set up a single server, for programs on this machine only.
     #[arg(long)]
     alone: bool,
-    /// The one of these addresses at which the others reach this server, if it can't be found out (NAT).
+    /// Use this address from the list as this server's own, if it can't be detected (NAT).
     #[arg(long, value_name = "SERVER")]
     own_address: Option<String>,
     /// The server's name [default: the host name].
