@@ -1,14 +1,14 @@
-//! The HTTP server, a thin layer: it parses requests, calls the node's handle and writes answers.
+//! The HTTP server, a thin layer: it parses requests, calls the node's handle and writes responses.
 //!
 //! ```text
-//!   TcpStream ─▶ server (Host, access, rate limits) ─▶ call ─▶ api (one file a resource)
+//!   TcpStream ─▶ server (Host, access, rate limits) ─▶ call ─▶ api (one file per resource)
 //!                                                               └─▶ convert ─▶ node::Handle
 //!   TcpStream ◀─ connection (deadlines) ◀─ answer ◀─ convert ◀─────────────────────┘
 //! ```
 //! One table (`api/routes.rs`) lists all routes. The router and `GET /openapi.json` are built from it. `DESIGN.md` says which
 //! part may use which.
 //!
-//! **Invariant:** every error is answered with the JSON of [`crate::wire::ApiError`], except to calls of the SQS protocol (`sqs`).
+//! **Invariant:** every error response has the JSON of [`crate::wire::ApiError`], except in the SQS API (`sqs`).
 
 mod answer;
 mod api;

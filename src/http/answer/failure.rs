@@ -18,8 +18,8 @@ pub(crate) enum RequestShape {
     Batch(&'static str),
 }
 
-/// The answer as `read` returns it, and its revision; or the failure for a rejection. If `read` doesn't know the answer,
-/// the outcome is unknown.
+/// The response as `read` returns it, and its revision; or the failure for a rejection. If `read` doesn't know the
+/// response, the outcome is unknown.
 pub(crate) fn accepted<T>(
     outcome: Outcome,
     shape: RequestShape,

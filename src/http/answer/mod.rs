@@ -1,4 +1,4 @@
-//! The answers and failures of calls, their HTTP responses, and the encodings that a request may have.
+//! The results and failures of calls, their HTTP responses, and the encodings that a request may have.
 
 mod encoding;
 mod failure;

@@ -1,4 +1,4 @@
-//! The answers and failures that handlers return, and their HTTP responses.
+//! The replies and failures that handlers return, and their HTTP responses.
 
 use std::{io, sync::Arc};
 
@@ -29,7 +29,7 @@ const JSON: &str = "application/json";
 /// The HTTP response that hyper sends.
 pub(crate) type Response = hyper::Response<Body>;
 
-/// A successful answer: its JSON, and the revision at which it was applied or read.
+/// A successful reply: its JSON, and the revision at which it was applied or read.
 #[derive(Debug)]
 pub(crate) struct Answer {
     status: StatusCode,
@@ -40,11 +40,11 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// An answer with status 200 and this body as JSON.
+    /// A response with status 200 and this body as JSON.
     pub(crate) fn ok(body: &impl Serialize) -> Self {
         Self {
             status: StatusCode::OK,
-            json: serde_json::to_vec(body).expect("an answer has string keys and serializes"),
+            json: serde_json::to_vec(body).expect("a response has string keys and serializes"),
             rev: None,
             freshness: Freshness::Linearizable,
             delivery: None,
@@ -63,7 +63,7 @@ impl Answer {
         Self { freshness, ..self }
     }
 
-    /// Releases these granted jobs if the answer doesn't reach the kernel.
+    /// Releases these granted jobs if the response doesn't reach the kernel.
     pub(crate) fn delivering(self, activity: Arc<Activity>, grants: Grants) -> Self {
         Self { delivery: Some((activity, grants)), ..self }
     }
@@ -79,10 +79,10 @@ impl From<Answer> for Response {
     }
 }
 
-/// A failed answer: an entry of the error table, and the facts that its headers need.
+/// An error reply: an entry of the error table, and the facts that its headers need.
 #[derive(Debug)]
 pub(crate) struct Failure {
-    /// The answer's body.
+    /// The response's body.
     pub(crate) error: Box<ApiError>,
     /// The revision at which a replica rejected the request; `None` if no replica decided on it.
     pub(crate) rev: Option<Rev>,
@@ -147,7 +147,7 @@ fn failure_headers(failure: &Failure, status: StatusCode, headers: &mut HeaderMa
     }
 }
 
-/// The answer to `HEAD`: the headers that `GET` gets, without the body (RFC 9110 §9.3.2).
+/// The response to `HEAD`: the headers that `GET` gets, without the body (RFC 9110 §9.3.2).
 pub(crate) fn without_body(response: Response) -> Response {
     let (mut head, body) = response.into_parts();
     if let Some(bytes) = body.size_hint().exact() {
@@ -156,13 +156,13 @@ pub(crate) fn without_body(response: Response) -> Response {
     Response::from_parts(head, Either::Left(AnswerBody::none()))
 }
 
-/// A successful answer that isn't JSON.
+/// A successful response that isn't JSON.
 pub(crate) fn text(media_type: &'static str, text: impl Into<Bytes>) -> Response {
     let body = AnswerBody::new(text.into(), None);
     response(StatusCode::OK, media_type, Either::Left(body), None)
 }
 
-/// A successful answer whose length is unknown when it begins.
+/// A successful response whose length is unknown when it begins.
 pub(crate) fn stream(
     media_type: &'static str,
     pieces: impl hyper::body::Body<Data = Bytes, Error = io::Error> + Send + 'static,

@@ -34,7 +34,7 @@ pub(super) const OCTETS: &str = "application/octet-stream";
 /// writes the snapshot.
 const SNAPSHOT_PATIENCE: Duration = Duration::from_mins(1);
 
-/// Stops the process. The server sends this answer before it stops.
+/// Stops the process. The server sends this response before it stops.
 pub(super) async fn shutdown(call: LocalCall) -> Result<Answer, Failure> {
     call.0.no_query()?;
     let operator = call.operator()?;
@@ -95,7 +95,7 @@ pub(super) async fn backup(call: LocalCall) -> Result<Response, Failure> {
     Ok(response)
 }
 
-/// A backup as an answer's body of unknown length. An error ends the body early and closes the
+/// A backup as a response's body of unknown length. An error ends the body early and closes the
 /// connection.
 #[derive(Debug)]
 struct BackupBody(Backup);

@@ -32,9 +32,9 @@ use crate::{
 const LOOKS_MAX: usize = 100;
 /// The most jobs whose ids a dry run returns.
 const NAMED_MAX: usize = 10;
-/// The most different errors that an answer distinguishes. Errors that come after that many are left out.
+/// The most different errors that a response distinguishes. Errors that come after that many are left out.
 const GROUPS_MAX: usize = 10_000;
-/// The most queues that an answer names in a group of errors.
+/// The most queues that a response names in a group of errors.
 const QUEUES_MAX: usize = 20;
 
 pub(super) async fn change(mut call: Call) -> Result<Answer, Failure> {
@@ -201,7 +201,7 @@ async fn find(
         }
         yield_now().await;
     }
-    let rev = first.expect("there is at least one look");
+    let rev = first.expect("there is at least one read");
     Ok(Found { jobs, named, next: after, rev })
 }
 

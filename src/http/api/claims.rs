@@ -14,7 +14,7 @@ use crate::{
     wire::{ClaimBatchResponse, ClaimKind, ClaimRequest, ClaimResponse, Dependency, Done, Work},
 };
 
-/// The most bytes of dependencies' results in one answer.
+/// The most bytes of dependencies' results in one response.
 const RESULTS_BYTES_MAX: usize = 1 << 20;
 
 pub(super) async fn claim(call: Call) -> Result<Answer, Failure> {
@@ -41,7 +41,7 @@ struct Got {
     delivery: Delivery,
 }
 
-/// The granted jobs to release if the answer can't be written, and the answer's connection.
+/// The granted jobs to release if the response can't be written, and the response's connection.
 #[derive(Default)]
 struct Delivery(Option<(Arc<Activity>, Grants)>);
 
@@ -70,7 +70,8 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<Got, Failure> {
         // Only nodes with version 4 of the log can read a claim with a capacity or a rank.
         call.must_follow(4).await?;
     }
-    // Granted jobs are always sent, however much memory the answer takes. So there must be room before the claim.
+    // Granted jobs are always sent, however much memory the response takes. So the memory limit is checked before the
+    // claim.
     call.activity.has_room()?;
     call.claims_within(&claim.with.claim.queues)?;
     let handle = call.server.handle.clone();
@@ -95,7 +96,7 @@ async fn claimed(mut call: Call, kind: ClaimKind) -> Result<Got, Failure> {
     Ok(Got { work, rev, delivery: Delivery(delivery) })
 }
 
-/// The next jobs of a worker that has ended others. They are released if the answer can't be written.
+/// The next jobs of a worker that has ended others. They are released if the response can't be written.
 #[derive(Default)]
 pub(super) struct Next {
     pub(super) work: Vec<Work>,
@@ -105,7 +106,7 @@ pub(super) struct Next {
 }
 
 impl Next {
-    /// Sends the jobs with this answer.
+    /// Sends the jobs with this response.
     pub(super) fn carried_by(self, answer: Answer) -> Answer {
         self.delivery.carried_by(answer)
     }

@@ -124,7 +124,7 @@ pub(super) async fn status(Scoped { call, scopes }: Scoped) -> Result<Answer, Fa
     Ok(Answer::ok(&body).at(rev).seen(Freshness::Stale))
 }
 
-/// The queues that most need attention: those with a trouble, with failed jobs, with a long wait, and paused queues with
+/// The queues that most need attention: those with a problem, with failed jobs, with a long wait, and paused queues with
 /// pending jobs. Among equals, the queues with more such jobs come first.
 fn neediest(
     queues: BTreeMap<QueueName, QueueStatus>,
@@ -217,7 +217,7 @@ pub(super) async fn election(call: Call) -> Result<Answer, Failure> {
 
 /// The role's name in lower case: `Role::Follower` is `follower`. The type belongs to the consensus crate,
 /// which `src/http` doesn't import. A leader without an acknowledging quorum is shown as a candidate: it leads
-/// nobody until the quorum answers again or another leader is elected.
+/// nobody until the quorum responds again or another leader is elected.
 fn role(role: impl std::fmt::Debug, is_led: bool) -> String {
     let role = format!("{role:?}").to_lowercase();
     if role == "leader" && !is_led { "candidate".to_owned() } else { role }

@@ -47,7 +47,7 @@ impl FromRequest for Visit {
 }
 
 /// Sends browsers to the encrypted page if the cluster is closed. Behind a proxy, the browser's address is unknown: it may have
-/// another host or a path prefix, or already be encrypted. So the answer then says what to set.
+/// another host or a path prefix, or already be encrypted. So the response then says what to set.
 pub(super) async fn page(visit: Visit) -> Result<Response, Failure> {
     let Visit { headers, is_through_proxy, call } = visit;
     let mut page = PAGE.answer(&headers, &call)?;

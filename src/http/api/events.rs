@@ -1,8 +1,8 @@
 //! `GET /events`: streams the events of jobs, hosts and leaders as server-sent events (WHATWG HTML §9.2).
 //!
-//! Each stream has its own task, which listens and passes pieces to the answer's body through a channel with room for
-//! one piece. A client that reads nothing only blocks its own task. It falls behind in the node's ring of events, and
-//! is told so. Each piece has a deadline, as every answer does; a stream without new events has none.
+//! Each stream has its own task, which listens and passes chunks to the response's body through a channel that holds
+//! one chunk. A client that reads nothing only blocks its own task. It falls behind in the node's ring of events, and
+//! is notified of the gap. Each chunk has a deadline, as every response does; a stream without new events has none.
 
 use std::{
     io,
@@ -75,7 +75,7 @@ pub(super) async fn events(listening: Listening) -> Result<Response, Failure> {
         Err(failure) if failure.error.retryable && is_event_source(&headers) => {
             let pause = failure.error.retry_after_ms().unwrap_or(RETRY_MS);
             let piece = format!(": {}\nretry: {pause}\n\n", failure.error.error);
-            pieces.try_send(piece.into()).expect("it has room for one");
+            pieces.try_send(piece.into()).expect("the channel is empty");
         }
         Err(failure) => return Err(failure),
     }
@@ -247,7 +247,7 @@ fn of_job(transition: Transition, shown: Event) -> Event {
     }
 }
 
-/// An answer's body of unknown length, which ends when the channel closes.
+/// A response's body of unknown length, which ends when the channel closes.
 #[derive(Debug)]
 struct Stream(mpsc::Receiver<Bytes>);
 

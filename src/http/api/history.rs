@@ -14,7 +14,7 @@ use crate::{
     wire::{HistoryQuery, HistoryResponse, Job},
 };
 
-/// The most bytes of all jobs in an answer; a single job may have more.
+/// The most bytes of all jobs in a response; a single job may have more.
 const HISTORY_BYTES: usize = 8 << 20;
 
 pub(super) async fn history(call: Call) -> Result<Answer, Failure> {
@@ -38,7 +38,7 @@ pub(super) async fn history(call: Call) -> Result<Answer, Failure> {
     Ok(Answer::ok(&body).at(view.rev).seen(freshness))
 }
 
-/// The jobs that an answer has so far.
+/// The jobs that a response has so far.
 struct Page {
     jobs: Vec<Job>,
     shown: BTreeMap<JobNumber, JobId>,
@@ -87,7 +87,7 @@ impl Page {
     }
 }
 
-/// Looks for the complete job in the archive when the state has only a tombstone (`left`) or nothing.
+/// Searches for the complete job in the archive when the state has only a tombstone (`left`) or nothing.
 /// The tombstone says exactly how the job ended, so an archived job that ended otherwise is an earlier
 /// job with the same id.
 pub(super) async fn found_in_archive(call: &Call, id: &JobId, left: Option<Job>) -> Option<Job> {

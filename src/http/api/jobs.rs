@@ -64,7 +64,7 @@ async fn add_all_or_none(call: &Call, jobs: Vec<Wanted>) -> Result<Each, Failure
 }
 
 /// Adds each job with its own command, so that jobs fail independently. Jobs that were already
-/// refused keep their place in the result.
+/// refused keep their position in the result.
 async fn add_each(call: &Call, jobs: Vec<Result<Wanted, ApiError>>) -> Result<Each, Failure> {
     let commands = jobs.iter().filter_map(|job| job.as_ref().ok());
     let commands = commands.map(|job| command::add(vec![job.clone()])).collect();

@@ -68,7 +68,7 @@ async fn fill(
         }
         yield_now().await;
     }
-    Ok(first.expect("there is at least one look"))
+    Ok(first.expect("there is at least one read"))
 }
 
 /// The part of a page that is filled so far.
@@ -97,7 +97,7 @@ impl Page {
         self.is_full || self.is_at_end
     }
 
-    /// Adds the jobs of one read, as long as the page has room for their bytes.
+    /// Adds the jobs of one read, as long as the page has space for their bytes.
     fn take(&mut self, (seen, next): (Vec<(JobNumber, look::Seen)>, Option<JobNumber>)) {
         for (number, seen) in seen {
             let job = if self.form.brief { look::brief(seen) } else { look::job(seen) };

@@ -209,7 +209,7 @@ fn register_gossip(registry: &mut Registry, figures: &GossipFigures) {
     registry.register("gossip_unreadable_cards", help, unreadable);
 }
 
-/// Registers the processor time of this process, and its writes to the Raft log.
+/// Registers the CPU time of this process, and its writes to the Raft log.
 fn register_costs(registry: &mut Registry, figures: &Figures) {
     let processor = Counter::<f64, AtomicU64>::default();
     processor.inc_by(figures.processor.as_secs_f64());

@@ -1,4 +1,4 @@
-//! The handlers of the API, one file a resource. The table in `routes` lists them all.
+//! The handlers of the API, one file per resource. The table in `routes` lists them all.
 
 mod admin;
 mod audit;

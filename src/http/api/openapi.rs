@@ -17,7 +17,7 @@ use crate::{
 
 /// The name of the document's only security scheme.
 const ACCESS_TOKEN: &str = "AccessToken";
-/// The headers that every answer has.
+/// The headers that every response has.
 const ANSWER_HEADERS: [(&str, &str); 5] = [
     ("X-Queue-Node", "The node that answered."),
     ("X-Queue-Leader", "The leader's name; empty if the node knows no leader."),
@@ -206,7 +206,7 @@ fn header_references() -> Value {
     ANSWER_HEADERS.into_iter().map(reference).collect::<Map<_, _>>().into()
 }
 
-/// Describes the answer that all errors share.
+/// Describes the response that all errors share.
 fn failure(schemas: &mut SchemaGenerator) -> Value {
     let schema = schemas.subschema_for::<ApiError>();
     let codes = Code::ALL
@@ -226,7 +226,7 @@ fn failure(schemas: &mut SchemaGenerator) -> Value {
 }
 
 /// Removes `null` from the types of optional fields. In a request `null` means the same as an absent field,
-/// and answers never contain it.
+/// and responses never contain it.
 fn absent_is_not_null(schema: &mut Schema) {
     transform_subschemas(&mut absent_is_not_null, schema);
     let required = schema.get("required").cloned().unwrap_or_default();

@@ -47,7 +47,7 @@ pub(super) async fn gossip_keys(call: Call) -> Result<Answer, Failure> {
     };
     check()?;
     if keyring().is_some() {
-        // A server that is cut off would answer keys that the others no longer use.
+        // A server that is cut off would return keys that the others no longer use.
         handle.read(Consistency::Linearizable, call.hold, |_| ()).await?;
     }
     let keyring = keyring();

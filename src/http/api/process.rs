@@ -80,7 +80,7 @@ struct Times {
 }
 
 impl Times {
-    /// `proc_pid_stat(5)`: fields 14 and 15 are the processor time, field 22 is the start. The second field, the
+    /// `proc_pid_stat(5)`: fields 14 and 15 are the CPU time, field 22 is the start. The second field, the
     /// program's name, may contain spaces and parentheses; it ends at the last closing parenthesis.
     fn of(stat: &str) -> Option<Self> {
         let (_, rest) = stat.rsplit_once(')')?;

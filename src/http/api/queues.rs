@@ -103,7 +103,7 @@ async fn operate(
     answer(&call, name.clone(), status, request.request_id, action(name)).await
 }
 
-/// Carries out an action on a queue, and answers with its result.
+/// Applies an action on a queue, and responds with its result.
 async fn answer(
     call: &Call,
     queue: QueueName,

@@ -19,7 +19,7 @@ use crate::{
 
 /// How many queues and types monitoring reads at a time.
 pub(super) const QUEUES_A_READ: usize = 1000;
-/// The most dependents in an answer.
+/// The most dependents in a response.
 const DEPENDENTS_MAX: usize = 100;
 /// The most dependents that are checked for that, because the caller may not see all of them.
 const DEPENDENTS_CHECKED_MAX: usize = 10_000;

@@ -95,7 +95,7 @@ fn how_many(state: &State, jobs: &RetriedJobs) -> usize {
     usize::try_from(count).unwrap_or(usize::MAX)
 }
 
-/// The answer to a dry run. Proposes nothing.
+/// The response to a dry run. Proposes nothing.
 async fn dry_run_of(call: &Call, which: &Retried) -> Result<RetryResponse, Failure> {
     let looked = |state: &State| jobs_to_retry(state, which);
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, looked).await?;

@@ -40,7 +40,7 @@ pub(super) async fn heartbeat(mut call: Call) -> Result<Answer, Failure> {
     let ended_by = call.activity.mark_vital();
     let watch = call.server.handle.watch_leases(&worker, ended_by)?;
     let answered = beat_and_wait(&call, heartbeat, &watch, wait.unwrap_or_default()).await;
-    // The request got an answer, even if it is an error, so the worker doesn't count as gone.
+    // The request got a response, even if it is an error, so the worker doesn't count as gone.
     watch.end();
     answered
 }
@@ -56,7 +56,7 @@ async fn beat_and_wait(
     let news = if are_extended { watch.news(wait).await } else { watch.seen() };
     body.lost = Some(news.lost.into_iter().map(present::beaten).collect());
     // This replica may be behind the leader, which has already extended the leases. Then the
-    // leader's answer is newer.
+    // leader's response is newer.
     if news.rev >= body.rev {
         (body.drain, body.rev) = (news.drain, news.rev);
     }

@@ -85,7 +85,7 @@ async fn answer(
     }
 }
 
-/// Names the damaged payloads that keep a new node from getting its copy, and the way out.
+/// Names the damaged payloads that keep a new node from getting its copy, and the fix.
 fn damage(node: &Handle) -> Option<String> {
     let trouble = node.troubles().into_iter().find(|it| it.code == TroubleCode::PayloadDamaged)?;
     Some(format!("{} {}", trouble.text, trouble.mend))

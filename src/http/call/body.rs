@@ -89,7 +89,7 @@ impl Drop for RequestBody {
 }
 
 /// Reads a whole body within the limits of size and time, and decompresses it within the same limit of size. After
-/// an error the rest of the body may still arrive, so the answer closes the connection.
+/// an error the rest of the body may still arrive, so the response closes the connection.
 pub(crate) async fn read(
     headers: &HeaderMap,
     encoding: Option<Encoding>,

@@ -33,7 +33,7 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The longest time that a client can ask a request to wait for a leader, ms.
 pub(crate) const HOLD_MS_MAX: u64 = 60_000;
 
-/// A request that the gate admitted, and the server that received it.
+/// A request that the dispatcher admitted, and the server that received it.
 #[derive(Debug)]
 pub(crate) struct Arrival {
     pub(crate) request: Request<RequestBody>,
@@ -48,7 +48,7 @@ pub(crate) struct Arrival {
     pub(crate) details: Option<Arc<Details>>,
 }
 
-/// The argument of a handler, built from an arrival. If that fails, the failure is the answer.
+/// The argument of a handler, built from an arrival. If that fails, the failure is the response.
 pub(crate) trait FromRequest: Sized {
     fn of(arrival: Arrival) -> impl Future<Output = Result<Self, Failure>> + Send;
 }
@@ -72,7 +72,7 @@ pub(crate) struct Call {
     pub(crate) caller: Caller,
 }
 
-/// For handlers that answer failures in their own form.
+/// For handlers that report failures in their own format.
 impl FromRequest for Arrival {
     async fn of(arrival: Arrival) -> Result<Self, Failure> {
         Ok(arrival)
@@ -89,7 +89,7 @@ impl FromRequest for Call {
         // Reads the body even if nothing uses it, because hyper closes the connection otherwise.
         let body =
             body::read(&parts.headers, encoding, body, &server.limits, &server.budget).await?;
-        // The gate only counted the length that a request declares. A body may have none, or be compressed.
+        // The dispatcher only counted the length that a request declares. A body may have none, or be compressed.
         let declared =
             parts.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
         let more_bytes = (body.len() as u64).saturating_sub(declared.unwrap_or(0));
@@ -214,7 +214,7 @@ impl Call {
             if view.value >= version {
                 return Ok(());
             }
-            // If no server holds it up, the switch is under way, as in a new cluster's first moments.
+            // If no server holds it up, the switch is in progress, as in a new cluster's first moments.
             let waits_for = handle.log_version().waits_for;
             if waits_for.is_some() || tokio::time::Instant::now() >= deadline {
                 break (view, waits_for);
@@ -255,7 +255,7 @@ impl Call {
     }
 
     /// The revision after these outcomes. Without any outcome it is that of a new read, so that `rev` respects real
-    /// time even in an answer to an empty request (S12).
+    /// time even in a response to an empty request (S12).
     pub(crate) async fn rev_after(&self, outcomes: &[Outcome]) -> Result<Rev, Failure> {
         if let Some(last) = outcomes.last() {
             return Ok(last.rev);
@@ -270,7 +270,7 @@ impl Call {
         Ok(outcomes.into_iter().next().expect("one outcome a command"))
     }
 
-    /// Proposes a command for one job, and answers with its result.
+    /// Proposes a command for one job, and responds with its result.
     pub(crate) async fn settle(&self, job: JobId, command: Command) -> Result<Answer, Failure> {
         let outcome = self.submit_one(command).await?;
         let body = present::settled(job, outcome)?;

@@ -38,7 +38,7 @@ pub(crate) struct Route {
     /// Whether the header `Idempotency-Key` makes the call safe to retry.
     pub(crate) takes_idempotency_key: bool,
     pub(crate) answer: Content,
-    /// The possible statuses of a successful answer.
+    /// The possible statuses of a successful response.
     pub(crate) statuses: &'static [u16],
     /// The typical errors of the route. All routes can have others, such as `invalid_argument`.
     pub(crate) errors: &'static [Code],
@@ -47,7 +47,7 @@ pub(crate) struct Route {
     pub(crate) handler: Handler,
 }
 
-/// The function that answers a route's requests.
+/// The function that handles a route's requests.
 pub(crate) struct Handler(Box<dyn Fn(Arrival) -> Answering + Send + Sync>);
 
 type Answering = Pin<Box<dyn Future<Output = Response> + Send>>;
@@ -76,7 +76,7 @@ impl fmt::Debug for Handler {
     }
 }
 
-/// The body of a successful answer.
+/// The body of a successful response.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Content {
     /// JSON of this schema.
@@ -88,7 +88,7 @@ pub(crate) enum Content {
 }
 
 impl Route {
-    /// Creates a route whose requests this handler answers.
+    /// Creates a route with this handler.
     pub(crate) fn new<C, F, A>(
         method: Method,
         path: &'static str,
@@ -165,22 +165,22 @@ impl Route {
         Self { takes_idempotency_key: true, ..self }
     }
 
-    /// Answers with a `T` as JSON.
+    /// Responds with a `T` as JSON.
     pub(crate) fn answers<T: JsonSchema>(self) -> Self {
         Self { answer: Content::Json(schema_of::<T>), ..self }
     }
 
-    /// Answers with a stream of server-sent events, each of which has a `T` as its data.
+    /// Responds with a stream of server-sent events, each of which has a `T` as its data.
     pub(crate) fn streams<T: JsonSchema>(self) -> Self {
         Self { answer: Content::Events(schema_of::<T>), ..self }
     }
 
-    /// Answers with a body of this media type.
+    /// Responds with a body of this media type.
     pub(crate) fn answers_media(self, media_type: &'static str) -> Self {
         Self { answer: Content::Other(media_type), ..self }
     }
 
-    /// Sets the possible statuses of a successful answer, instead of 200.
+    /// Sets the possible statuses of a successful response, instead of 200.
     pub(crate) fn with_statuses(self, statuses: &'static [u16]) -> Self {
         Self { statuses, ..self }
     }

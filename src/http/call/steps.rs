@@ -1,8 +1,9 @@
 //! Operations on many jobs that would make too many bytes or too much work for one entry of the log.
 //!
-//! Such a call goes in steps. Each operation of a step has a request id that is derived from the call, and after the last step
-//! an empty operation takes the call's own id. So the state remembers how far the call has come, on every server: a repeat
-//! continues an unfinished call, and gets the answer of a finished one. A call that fits one entry is a single operation.
+//! Such a call is split into steps. Each operation of a step has a request id that is derived from the call, and after the
+//! last step an empty operation takes the call's own id. So the state remembers how far the call has come, on every server: a
+//! repeat continues an unfinished call, and gets the response of a finished one. A call that fits one entry is a single
+//! operation.
 
 use sha2::{Digest as _, Sha256};
 
@@ -57,13 +58,13 @@ pub(crate) struct Plan {
     pub(crate) steps: Vec<Vec<Action>>,
 }
 
-/// A call that may go in steps.
+/// A call that may be split into several log entries.
 pub(crate) struct Steps<'call> {
     call: &'call Call,
     request_id: RequestId,
     /// The start of the request ids of the steps. Their numbers follow it.
     prefix: RequestId,
-    /// The number and the answer of each operation that was applied, as far as this call knows.
+    /// The number and the response of each operation that was applied, as far as this call knows.
     done: Vec<(usize, Operated)>,
 }
 
@@ -80,7 +81,7 @@ impl<'call> Steps<'call> {
         Ok(Self { call, request_id, prefix, done: Vec::new() })
     }
 
-    /// The answers of the operations that were applied.
+    /// The responses of the operations that were applied.
     pub(crate) fn done(&self) -> impl DoubleEndedIterator<Item = &Operated> {
         self.done.iter().map(|(_, done)| done)
     }
@@ -90,7 +91,7 @@ impl<'call> Steps<'call> {
         self.done().map(|done| done.count.unwrap_or(done.jobs.len() as u64)).sum()
     }
 
-    /// Carries out a plan that was made after a linearizable read, and returns the answer to the whole call. `None` if another
+    /// Executes a plan that was made after a linearizable read, and returns the response to the whole call. `None` if another
     /// attempt of the call has come further: then the caller must plan again for what is left after [`Steps::done`].
     pub(crate) async fn carry_out(
         &mut self,
@@ -169,7 +170,7 @@ impl<'call> Steps<'call> {
         Ok(true)
     }
 
-    /// Takes the call's own request id, and adds up the answers of the steps.
+    /// Takes the call's own request id, and adds up the responses of the steps.
     async fn finish(&self) -> Result<(Operated, Rev), Failure> {
         let nothing = OnJobs {
             asked: self.prefix.as_str().into(),

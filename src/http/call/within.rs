@@ -1,7 +1,7 @@
-//! Keeps the calls of a token for some queues within these queues.
+//! Confines the calls of a queue-scoped token to the token's queues.
 //!
-//! The rules do that ([`crate::queue::Within`]). Until the cluster has switched to version 6 of the log, a job's queue is looked
-//! up before the command is proposed, and workers, groups and schedules aren't kept apart.
+//! The state machine enforces this ([`crate::queue::Within`]). Until the cluster has switched to version 6 of the log, a job's
+//! queue is looked up before the command is proposed, and workers, groups and schedules aren't kept apart.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -18,7 +18,7 @@ use crate::{
 
 /// Whether a token for some queues allows this route at all. All other routes concern jobs of all queues.
 pub(crate) fn is_about_single_jobs(path: &str) -> bool {
-    // The door checks the queues of its calls itself.
+    // The SQS API checks the queues of its calls itself.
     path.starts_with("/sqs/")
         || [
             "/aws-key",

@@ -26,8 +26,8 @@ use crate::{
     wire::{ApiError, Code},
 };
 
-/// The bytes that the answers of one connection may take before they count towards [`Limits::answers_bytes_max`]. So
-/// small answers touch no counter that connections share.
+/// The bytes that the responses of one connection may take before they count towards [`Limits::answers_bytes_max`]. So
+/// small responses touch no counter that connections share.
 const OWN_BYTES: usize = 64 << 10;
 
 /// The deadline that a connection missed.
@@ -39,7 +39,7 @@ pub(crate) enum Overdue {
     Idle,
     /// A write made no progress.
     Write,
-    /// The client read an answer more slowly than the minimum rate.
+    /// The client read a response more slowly than the minimum rate.
     Answer,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Activity {
     idle_timeout: Duration,
     write_timeout: Duration,
     answer_bytes_per_second_min: u32,
-    /// The bytes that the answers of all connections take, beyond [`OWN_BYTES`] for each connection, and their
+    /// The bytes that the responses of all connections take, beyond [`OWN_BYTES`] for each connection, and their
     /// limit.
     shared_bytes: Arc<AtomicUsize>,
     shared_bytes_max: usize,
@@ -63,15 +63,15 @@ pub(crate) struct Activity {
 
 #[derive(Debug)]
 struct Doing {
-    /// Requests whose answers are not written yet.
+    /// Requests whose responses are not written yet.
     in_flight: usize,
-    /// The deadline of each unwritten answer, with the answer's number. Over HTTP/2 a client can refuse answers
+    /// The deadline of each unwritten response, with the response's number. Over HTTP/2 a client can refuse responses
     /// through its flow-control windows without blocking any write, so writes don't show this.
     answers: BTreeSet<(Instant, u64)>,
     next_answer: u64,
-    /// The bytes that complete answers take; streams don't count.
+    /// The bytes that complete responses take; streams don't count.
     answers_bytes: usize,
-    /// Over HTTP/1: the answer whose available pieces hyper has all copied, while the kernel doesn't have all of
+    /// Over HTTP/1: the response whose available pieces hyper has all copied, while the kernel doesn't have all of
     /// them yet.
     copied: Option<(Instant, u64)>,
     /// The bytes of those pieces that the kernel doesn't have yet; 0 over HTTP/2. May be slightly too low, because
@@ -86,9 +86,9 @@ struct Doing {
     since: Instant,
     /// The time since which a write has made no progress.
     write_blocked: Option<Instant>,
-    /// Granted jobs whose answers hyper has taken, but the kernel hasn't taken completely.
+    /// Granted jobs whose responses hyper has taken, but the kernel hasn't taken completely.
     unflushed: Vec<Grants>,
-    /// Whether the socket must still be told to check that the client's machine is there.
+    /// Whether the socket still needs TCP keepalive to be enabled.
     is_vital: bool,
     end: End,
 }
@@ -97,7 +97,7 @@ struct Doing {
 #[derive(Debug)]
 enum End {
     Passed,
-    /// Not before the current request is answered. Then the task is woken that waits for the end.
+    /// Not before the current request has its response. Then the task is woken that waits for the end.
     Withheld(Option<Waker>),
 }
 
@@ -144,8 +144,8 @@ impl Activity {
         }
     }
 
-    /// Hides the end of the client's data from hyper, which would drop the current request, until the request is
-    /// answered. Some clients close their side as soon as they have sent a request (`nc -N`).
+    /// Hides the end of the client's data from hyper, which would drop the current request, until the request has
+    /// its response. Some clients close their side as soon as they have sent a request (`nc -N`).
     ///
     /// If the end comes in the middle of a body, the body's time limit ends the request.
     pub(crate) fn withhold_end(&self, version: hyper::Version) {
@@ -214,7 +214,7 @@ impl Activity {
         is_vital
     }
 
-    /// Notes that hyper has taken the answer with these granted jobs.
+    /// Notes that hyper has taken the response with these granted jobs.
     pub(crate) fn on_answer_taken(&self, grants: Grants) {
         self.doing().unflushed.push(grants);
     }
@@ -245,7 +245,7 @@ impl Activity {
     }
 
     /// Waits until the connection can be closed. Over HTTP/2 that is at once: a frame announces the end, and
-    /// requests sent before the client reads it are still answered. Over HTTP/1 the client may be sending its next
+    /// requests sent before the client reads it are still served. Over HTTP/1 the client may be sending its next
     /// request, so the connection must have been quiet for `farewell`.
     pub(crate) async fn may_close(&self, farewell: Duration) {
         loop {
@@ -258,7 +258,7 @@ impl Activity {
             };
             let now = Instant::now();
             let next_look = match in_flight {
-                // The answer to the request closes the connection, unless its head is already written.
+                // The response to the request closes the connection, unless its head is already written.
                 1.. => now + farewell.max(Duration::from_millis(1)),
                 0 if since + farewell <= now => return,
                 0 => since + farewell,
@@ -267,7 +267,7 @@ impl Activity {
         }
     }
 
-    /// Fails while answers that clients haven't read yet take more than [`Limits::answers_bytes_max`].
+    /// Fails while responses that clients haven't read yet take more than [`Limits::answers_bytes_max`].
     pub(crate) fn has_room(&self) -> Result<(), ApiError> {
         if self.shared_bytes.load(Ordering::Relaxed) <= self.shared_bytes_max {
             return Ok(());
@@ -276,7 +276,7 @@ impl Activity {
         Err(ApiError::new(Code::RateLimited, error).with("retry_after_ms", 1000))
     }
 
-    /// Sets how many bytes this connection's answers take. Fails if the number grew and all connections together
+    /// Sets how many bytes this connection's responses take. Fails if the number grew and all connections together
     /// exceed their limit; the bytes count even then.
     fn count(&self, doing: &mut Doing, answers_bytes: usize) -> Result<(), ApiError> {
         let before = doing.answers_bytes.saturating_sub(OWN_BYTES);
@@ -311,7 +311,7 @@ impl Activity {
     }
 }
 
-/// A request in flight, from its head until the last byte of its answer is written.
+/// A request in flight, from its head until the last byte of its response is written.
 #[derive(Debug)]
 pub(crate) struct InFlight {
     activity: Arc<Activity>,
@@ -319,7 +319,7 @@ pub(crate) struct InFlight {
     credentials: OnceLock<Use>,
 }
 
-/// The part of an answer that the client hasn't read yet.
+/// The part of a response that the client hasn't read yet.
 #[derive(Debug, Default)]
 struct Due {
     /// Its entry in [`Doing::answers`].
@@ -331,13 +331,13 @@ struct Due {
 }
 
 impl InFlight {
-    /// Cuts the connection if the cluster stops accepting these credentials before the answer is written.
+    /// Cuts the connection if the cluster stops accepting these credentials before the response is written.
     pub(crate) fn uses(&self, credentials: Credentials) {
         self.credentials.get_or_init(|| self.activity.in_use.note(credentials));
     }
 
-    /// Notes that an answer of this many bytes is ready, so that the client must now read it in time. Fails if there
-    /// is no room for the answer. The answer counts even then, until a smaller answer replaces it.
+    /// Notes that a response of this many bytes is ready, so that the client must now read it in time. Fails if there
+    /// is no memory left for the response. The response counts even then, until a smaller response replaces it.
     pub(crate) fn answered(&self, bytes: usize) -> Result<(), ApiError> {
         let (mut due, mut doing) = (self.due(), self.activity.doing());
         self.set_deadline(&mut due, &mut doing, bytes as u64);
@@ -345,7 +345,7 @@ impl InFlight {
         self.activity.count(&mut doing, others + bytes)
     }
 
-    /// Notes that another piece of the answer, of this many bytes, is ready and must be read in time.
+    /// Notes that another piece of the response, of this many bytes, is ready and must be read in time.
     /// [`InFlight::taken`] follows.
     ///
     /// Over HTTP/2 the client has then read all earlier pieces. Over HTTP/1 hyper asks for the next piece while it
@@ -426,7 +426,7 @@ mod tests {
         Activity::new(&Limits::default(), Arc::default())
     }
 
-    /// A request whose answer of this many bytes is ready.
+    /// A request whose response of this many bytes is ready.
     fn answered(activity: &Arc<Activity>, version: hyper::Version, bytes: usize) -> InFlight {
         let in_flight = activity.begin(version);
         in_flight.answered(bytes).unwrap();
@@ -598,9 +598,9 @@ mod tests {
         assert_eq!(seconds_until_overdue(&activity).await, (120, Overdue::Idle));
     }
 
-    // Situation: clients read nothing of their answers. Claim: all answers together have one limit, beyond a small
-    // allowance for each connection. Small answers only use the allowance, and an answer that was read frees its
-    // room.
+    // Situation: clients read nothing of their responses. Claim: all responses together have one limit, beyond a small
+    // allowance for each connection. Small responses only use the allowance, and a response that was read frees its
+    // memory.
     #[tokio::test]
     async fn answers_that_nobody_takes_share_one_bound() {
         let limits = Limits { answers_bytes_max: 8 << 20, ..Limits::default() };

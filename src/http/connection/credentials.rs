@@ -1,4 +1,4 @@
-//! Ends calls that last longer than the right to make them: streams, and calls that wait.
+//! Ends streams and long polls that outlive their credentials.
 //!
 //! A connection knows the credentials of its requests in flight. When a token is revoked or expires, or the cluster closes, the
 //! connections with requests that it would now refuse are cut.
@@ -16,7 +16,7 @@ use tokio::{
 
 use crate::queue::{AccessControl, SecretHash, WallMs};
 
-/// The longest time between two looks at the wall clock while a token will expire, because the clock may jump, ms.
+/// The longest time between two checks of the wall clock while a token will expire, because the clock may jump, ms.
 const LOOK_EVERY_MS: u64 = 60_000;
 
 /// The reason why the server accepted a request.
@@ -101,7 +101,7 @@ impl InUse {
         }
     }
 
-    /// Whether the token of a request in flight has expired. Sets the time of the next look.
+    /// Whether the token of a request in flight has expired. Sets the time of the next check.
     fn has_expired(&self, now: WallMs) -> bool {
         let mut noted = self.lock();
         noted.look_at = noted.all.iter().filter_map(|credentials| credentials.expires_at()).min();

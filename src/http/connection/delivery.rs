@@ -1,15 +1,15 @@
-//! Granted jobs on their way to a worker. If their answer can't be delivered, they are released at
+//! Granted jobs on their way to a worker. If their response can't be delivered, they are released at
 //! once and the attempt doesn't count. So a worker that vanishes during a long poll doesn't block a
 //! job until its lease ends.
 //!
-//! "Delivered" means that the kernel has the answer. The jobs are released if the request is dropped
-//! before hyper takes its answer, if the stream is reset, or if the connection fails before hyper's
+//! "Delivered" means that the kernel has the response. The jobs are released if the request is dropped
+//! before hyper takes its response, if the stream is reset, or if the connection fails before hyper's
 //! buffer is flushed. The server can't see whether the client reads the bytes that the kernel took, or
 //! the bytes that an HTTP/2 stream holds back for its client's window. If the client never reads them,
 //! the lease ends the grant.
 //!
 //! Only claims whose request id this server made are released. A client that named its request repeats
-//! the claim, and may already have an answer when the release arrives. Taking the job away then would
+//! the claim, and may already have a response when the release arrives. Taking the job away then would
 //! end a lease that its holder relies on (S8).
 
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl Grants {
         Self { handle, runtime: Runtime::current(), holdings }
     }
 
-    /// Keeps the jobs granted, because the kernel has the answer.
+    /// Keeps the jobs granted, because the kernel has the response.
     pub(crate) fn delivered(mut self) {
         self.holdings.clear();
     }
@@ -50,7 +50,10 @@ impl Drop for Grants {
         if holdings.is_empty() {
             return;
         }
-        tracing::info!(jobs = holdings.len(), "released jobs whose answer could not be delivered");
+        tracing::info!(
+            jobs = holdings.len(),
+            "released jobs whose response could not be delivered"
+        );
         let handle = self.handle.clone();
         self.runtime.spawn(async move {
             let releases = holdings.into_iter();

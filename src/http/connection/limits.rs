@@ -15,9 +15,9 @@ pub struct Limits {
     pub body_bytes_max: usize,
     /// The most memory that request bodies may take together while they are being read, bytes; 256 MiB.
     pub bodies_bytes_max: usize,
-    /// The most memory that answers may take together until their clients have read them, bytes, beyond 64 KiB for each
-    /// connection; 256 MiB. Above this limit, reads and claims are refused. A claim that is already under way is still
-    /// answered.
+    /// The most memory that responses may take together until their clients have read them, bytes, beyond 64 KiB for
+    /// each connection; 256 MiB. Above this limit, reads and claims are refused. A claim that is already in progress is
+    /// still completed.
     pub answers_bytes_max: usize,
     /// The largest request head (request line and headers), bytes; 16 KiB.
     pub header_bytes_max: usize,
@@ -30,8 +30,8 @@ pub struct Limits {
     pub body_bytes_per_second_min: u32,
     /// The longest time that a write may be blocked; 10 s.
     pub write_timeout: Duration,
-    /// The minimum average rate at which a client must read an answer, bytes per second; 16 KiB. The server disconnects
-    /// slower clients after [`Limits::write_timeout`].
+    /// The minimum average rate at which a client must read a response, bytes per second; 16 KiB. The server
+    /// disconnects slower clients after [`Limits::write_timeout`].
     pub answer_bytes_per_second_min: u32,
     /// The longest time that a connection may be open without a request; 2 min.
     pub idle_timeout: Duration,
@@ -42,8 +42,8 @@ pub struct Limits {
     /// How long a request waits while there is no leader, unless its `X-Queue-Hold-Ms` says otherwise; 5 s, and at most
     /// 60 s.
     pub hold: Hold,
-    /// How long a stopping server still listens and answers, with `connection: close`; 500 ms. So clients with kept
-    /// connections learn from an answer that it stops, and not from a reset.
+    /// How long a stopping server still listens and responds, with `connection: close`; 500 ms. So clients with kept
+    /// connections learn from a response that it stops, and not from a reset.
     pub farewell: Duration,
     /// How long requests in flight may then take to finish, after [`Limits::farewell`]; 10 s.
     pub drain_timeout: Duration,

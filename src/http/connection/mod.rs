@@ -1,4 +1,4 @@
-//! One connection of a client: its two ends, its limits and deadlines, and the answers on their way through it.
+//! One connection of a client: its two ends, its limits and deadlines, and the responses on their way through it.
 
 mod activity;
 mod credentials;

@@ -1,4 +1,4 @@
-//! Sends the bodies of answers piece by piece, and reports their progress to the connection.
+//! Sends the bodies of responses in chunks, and reports their progress to the connection.
 
 use std::{
     convert::Infallible,
@@ -18,14 +18,14 @@ use super::{
     delivery::Grants,
 };
 
-/// The body of an answer: complete, or a stream. An error ends the stream early and closes its connection.
+/// The body of a response: complete, or a stream. An error ends the stream early and closes its connection.
 pub(crate) type Body = Either<AnswerBody, UnsyncBoxBody<Bytes, io::Error>>;
 
-/// The size of the pieces in which hyper gets a complete answer, bytes. Over HTTP/1 hyper copies each piece into a
+/// The size of the pieces in which hyper gets a complete response, bytes. Over HTTP/1 hyper copies each piece into a
 /// buffer that its connection keeps, and then considers it written.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// The body of a complete answer, and the granted jobs to report to the connection with its last piece.
+/// The body of a complete response, and the granted jobs to report to the connection with its last piece.
 #[derive(Debug)]
 pub(crate) struct AnswerBody {
     bytes: Option<Bytes>,
@@ -71,7 +71,7 @@ impl hyper::body::Body for AnswerBody {
     }
 }
 
-/// Any answer's body. Its request counts as in flight until the last piece is written.
+/// Any response's body. Its request counts as in flight until the last piece is written.
 #[derive(Debug)]
 pub(crate) struct Tracked {
     body: Body,
@@ -115,8 +115,8 @@ impl hyper::body::Body for Tracked {
     }
 }
 
-/// A piece of an answer. An HTTP/2 stream accepts all pieces at once and holds back the pieces that don't fit into
-/// the client's window. So an answer is written when its last piece is dropped, not when its body is.
+/// A piece of a response. An HTTP/2 stream accepts all pieces at once and holds back the pieces that don't fit into
+/// the client's window. So a response is written when its last piece is dropped, not when its body is.
 #[derive(Debug)]
 pub(crate) struct Piece {
     bytes: Bytes,

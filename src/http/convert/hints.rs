@@ -1,8 +1,8 @@
-//! Copies hints from the jobs of a request to its answer.
+//! Copies hints from the jobs of a request to its response.
 
 use crate::wire::{AddRequest, AddedItem};
 
-/// The most jobs of an answer that have a hint, because a thousand lines of a file may have the same mistake.
+/// The most jobs of a response that have a hint, because a thousand lines of a file may have the same mistake.
 const HINTED_MAX: usize = 10;
 
 /// The hints for a request's jobs, each with the index of its job.
@@ -16,7 +16,7 @@ impl Hints {
         Self(hinted.take(HINTED_MAX).collect())
     }
 
-    /// Adds each hint to its job in the answer, which has the jobs in the same order; `None` is a refused
+    /// Adds each hint to its job in the response, which has the jobs in the same order; `None` is a refused
     /// job.
     pub(crate) fn tell<'answer>(self, added: impl Iterator<Item = Option<&'answer mut AddedItem>>) {
         let mut hints = self.0.into_iter().peekable();

@@ -1,4 +1,4 @@
-//! Converts between the wire and the queue: requests to commands, and the queue's answers and state to JSON.
+//! Converts between the wire and the queue: requests to commands, and the queue's results and state to JSON.
 
 pub mod command;
 mod hints;

@@ -1,4 +1,4 @@
-//! Converts the queue's answers to the types of the wire, with one function for each type.
+//! Converts the queue's results to the types of the wire, with one function for each type.
 
 pub(crate) mod look;
 mod lost;
@@ -27,7 +27,7 @@ fn is_duplicate(once: Once) -> bool {
     once == Once::Duplicate
 }
 
-// The functions that take an [`Answer`] return `None` for answers to other commands.
+// The functions that take an [`Answer`] return `None` for results of other commands.
 
 /// The jobs of an `add`.
 pub(crate) fn added(answer: Answer) -> Option<Vec<Added>> {
@@ -92,7 +92,7 @@ fn granted(grant: Grant) -> GrantedWork {
 }
 
 pub(crate) fn payload(payload: &Payload) -> Box<RawValue> {
-    // Whoever reads a job from the state also fills in its payload.
+    // The code that reads a job from the state also fills in its payload.
     json(payload.bytes.here().unwrap_or(&Bytes::new()))
 }
 
@@ -110,14 +110,14 @@ pub(crate) fn json(bytes: &Bytes) -> Box<RawValue> {
     }
 }
 
-/// The answer to a command for one job.
+/// The response to a command for one job.
 pub(crate) fn settled(job: JobId, outcome: Outcome) -> Result<SettleResponse, Failure> {
     let rev = outcome.rev;
     let read = |answer| settle_response(job, answer, rev);
     accepted(outcome, RequestShape::Batch("then"), read).map(|(body, _)| body)
 }
 
-/// The answer to `start`, `complete`, `fail`, `release` and `cancel`.
+/// The response to `start`, `complete`, `fail`, `release` and `cancel`.
 fn settle_response(work_id: JobId, answer: Answer, rev: Rev) -> Option<SettleResponse> {
     let (status, once, run_at, then) = match answer {
         Answer::Started(once) => (Done::Started, once, None, Vec::new()),

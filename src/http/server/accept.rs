@@ -35,14 +35,14 @@ use crate::{
     queue::WallMs,
 };
 
-/// The most bytes of a request's head that hyper accepts. This bounds memory. The gate already refuses heads above
-/// [`Limits::header_bytes_max`], with an answer that says so.
+/// The most bytes of a request's head that hyper accepts. This bounds memory. The dispatcher already refuses heads
+/// above [`Limits::header_bytes_max`], with a response that says so.
 const HEAD_BUFFER_BYTES: u32 = 64 << 10;
 /// The most reset streams of one HTTP/2 connection that the server hasn't handled yet (CVE-2023-44487).
 const RESETS_MAX: usize = 32;
 /// The most streams that the server resets for errors in the whole life of one HTTP/2 connection (RUSTSEC-2024-0003).
 const OWN_RESETS_MAX: usize = 1024;
-/// The time between HTTP/2 pings, and the time that a client has to answer a ping before it is disconnected.
+/// The time between HTTP/2 pings, and the time that a client has to respond to a ping before it is disconnected.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// How long a client's machine may leave sent data unacknowledged before the kernel ends the connection. Nothing
@@ -63,18 +63,18 @@ impl Server {
         self.local_addr
     }
 
-    /// Waits until the server has stopped: its port is free, and every request was answered or cut off after
+    /// Waits until the server has stopped: its port is free, and every request has completed or was cut off after
     /// [`Limits::drain_timeout`].
     pub async fn stopped(self) {
         if let Err(fault) = self.accepting.await {
-            tracing::error!(%fault, "the accept loop ended badly");
+            tracing::error!(%fault, "the accept loop failed");
         }
     }
 }
 
 /// Binds [`HttpOptions::listen`] and serves `handle` there until `shutdown` ends. Then it stops so that no client
-/// loses an answer. For [`Limits::farewell`] it still accepts requests, and each answer says that its connection
-/// will close. Then it stops listening, answers all calls that wait for something ([`Handle::end_waits`]), lets
+/// loses a response. For [`Limits::farewell`] it still accepts requests, and each response says that its connection
+/// will close. Then it stops listening, completes all calls that wait for something ([`Handle::end_waits`]), lets
 /// requests finish and closes idle connections.
 pub async fn serve(
     options: HttpOptions,
@@ -167,7 +167,7 @@ fn builder(limits: &Limits) -> Builder<TokioExecutor> {
 struct Front {
     gate: Gate,
     builder: Builder<TokioExecutor>,
-    /// The bytes that the answers of all connections take; see [`Activity::new`].
+    /// The bytes that the responses of all connections take; see [`Activity::new`].
     answers_bytes: Arc<AtomicUsize>,
 }
 
@@ -235,7 +235,7 @@ impl Front {
         let socket = match socket {
             Ok(socket) => socket,
             Err(fault) => {
-                tracing::debug!(%fault, %from, "a connection did not begin");
+                tracing::debug!(%fault, %from, "could not set up a connection");
                 return;
             }
         };
@@ -270,7 +270,7 @@ impl Front {
             }
             () = activity.in_use.refused(handle.access_changes(), || WallMs(handle.agreed_wall_ms())) => {
                 activity.on_end(ConnectionEnd::Refused);
-                tracing::debug!(from = %peer.from, "closed a connection whose access token has ended");
+                tracing::debug!(from = %peer.from, "closed a connection whose access token is no longer valid");
             }
             overdue = activity.overdue() => tracing::debug!(?overdue, "closed a connection that missed a deadline"),
         }
@@ -298,7 +298,7 @@ impl Connections {
         self.open.spawn(Arc::clone(front).serve(stream, place, self.closing.subscribe()));
     }
 
-    /// Accepts the connections in the listener's backlog, as far as there is room, and stops listening. Closing the
+    /// Accepts the connections in the listener's backlog, up to the connection limit, and stops listening. Closing the
     /// listener resets the connections that are left in its backlog.
     fn accept_backlog(&mut self, front: &Arc<Front>, listener: TcpListener) {
         let Ok(listener) = listener.into_std() else { return };
@@ -336,7 +336,7 @@ impl Connections {
 /// Sets the kernel's options for a connection. Ignores errors, because a connection that has already ended needs no
 /// options.
 fn prepare(stream: &TcpStream) {
-    // Answers are small and written at once, so Nagle's algorithm would only delay them.
+    // Responses are small and written at once, so Nagle's algorithm would only delay them.
     _ = stream.set_nodelay(true);
     #[cfg(target_os = "linux")]
     {
@@ -345,7 +345,7 @@ fn prepare(stream: &TcpStream) {
     }
 }
 
-/// Returns the next connection and its place. Waits for a free place first, so that further connections stay in the
+/// Returns the next connection and its slot. Waits for a free slot first, so that further connections stay in the
 /// listener's backlog. Safe to drop between two polls, because an accepted connection is returned at once.
 async fn accept(
     listener: &TcpListener,
@@ -376,8 +376,8 @@ mod tests {
     use super::*;
     use crate::http::connection::{AnswerBody, Tracked};
 
-    // Situation: over HTTP/1 a client reads a large answer at little more than the minimum rate, for much longer
-    // than a connection may be idle. Claim: it gets the whole answer.
+    // Situation: over HTTP/1 a client reads a large response at little more than the minimum rate, for much longer
+    // than a connection may be idle. Claim: it gets the whole response.
     #[tokio::test(start_paused = true)]
     async fn a_client_that_takes_a_large_answer_slowly_is_not_idle() {
         const ANSWER_BYTES: usize = 8 << 20;

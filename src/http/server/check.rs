@@ -1,8 +1,9 @@
 //! Checks the access token of a request.
 //!
-//! A server accepts the tokens in its access file, if it has one, the operator's, which follows from the cluster key, and those
-//! that the cluster keeps. In a closed cluster every request needs a token and TLS. Otherwise, and without a file, requests need
-//! none. But a request with a token of the cluster may do only what that token allows, and an unknown one is refused.
+//! A server accepts the tokens in its access file, if it has one, the operator's, which is derived from the cluster key, and
+//! those that the cluster keeps. In a closed cluster every request needs a token and TLS. Otherwise, and without a file,
+//! requests need none. But a request with a token of the cluster may do only what that token allows, and an unknown one is
+//! refused.
 
 use std::sync::Arc;
 

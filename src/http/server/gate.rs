@@ -1,4 +1,4 @@
-//! The checks that every request passes, and the headers that every answer gets.
+//! Dispatches requests: the checks that every request passes, and the headers that every response gets.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -35,7 +35,7 @@ const X_QUEUE_LEADER: HeaderName = HeaderName::from_static("x-queue-leader");
 const X_AMZN_REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// Checks each request, routes it to its handler, and adds the common headers to the answer.
+/// Checks each request, routes it to its handler, and adds the common headers to the response.
 #[derive(Debug)]
 pub(super) struct Gate {
     pub(super) server: Arc<ServerState>,
@@ -58,17 +58,17 @@ impl Gate {
         }
     }
 
-    /// Makes each further answer over HTTP/1 the last of its connection, as its header `Connection` then says.
+    /// Makes each further response over HTTP/1 the last of its connection, as its header `Connection` then says.
     pub(super) fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
     }
 
-    /// Answers all calls that wait for something to happen.
+    /// Ends all long polls.
     pub(super) fn end_waits(&self) {
         self.server.handle.end_waits();
     }
 
-    /// Answers one request of a connection. Never fails: an error is answered, too.
+    /// Handles one request of a connection. Never fails: an error becomes a response, too.
     pub(super) async fn answer(
         &self,
         activity: Arc<Activity>,
@@ -128,7 +128,7 @@ impl Gate {
             }
             Err(mut refusal) => {
                 Trace::begin(&self.server, &request, origin, Audited::Refusals).end(&refusal);
-                // A body that nobody reads makes hyper close the connection, so the answer must say so.
+                // A body that nobody reads makes hyper close the connection, so the response must say so.
                 if version < Version::HTTP_2 && !request.body().is_end_stream() {
                     refusal.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
@@ -141,8 +141,8 @@ impl Gate {
         if method == Method::HEAD {
             response = answer::without_body(response);
         }
-        // A call that may have changed something is answered however much memory that takes, because its client must
-        // learn the result.
+        // A call that may have changed something gets its response however much memory that takes, because its client
+        // must learn the result.
         if let Err(no_room) = in_flight.answered(whole_bytes(&response))
             && (method == Method::GET || sqs::only_reads(route))
         {
@@ -200,7 +200,7 @@ impl Gate {
     }
 }
 
-/// Whether a call revokes its own token. It must get its answer, although the token's other calls are cut.
+/// Whether a call revokes its own token. It must get its response, although the token's other calls are cut.
 fn revokes_itself(found: &Found<'_>, caller: &Caller) -> bool {
     let is_own = |named: &String| {
         caller.name().is_some_and(|own| percent_decoded(named).is_some_and(|it| it == own.as_str()))
@@ -208,7 +208,7 @@ fn revokes_itself(found: &Found<'_>, caller: &Caller) -> bool {
     found.route.path == "/tokens/{name}" && found.parameter.as_ref().is_some_and(is_own)
 }
 
-/// The bytes that an answer's body takes; 0 for a stream, which only holds one piece at a time.
+/// The bytes that a response's body takes; 0 for a stream, which only holds one piece at a time.
 fn whole_bytes(response: &Response) -> usize {
     let bytes = response.body().size_hint().exact().unwrap_or(0);
     usize::try_from(bytes).unwrap_or(usize::MAX)

@@ -19,7 +19,7 @@ pub struct HttpOptions {
     /// Further names that a server on loopback answers to, in lower case, such as the name of a proxy in front of it.
     /// Web pages under these names count as the server's own.
     pub host_names: Vec<String>,
-    /// Lets clients use TLS on the same port. `None`: the server only speaks HTTP in clear.
+    /// Lets clients use TLS on the same port. `None`: the server only speaks plain HTTP.
     pub tls: Option<Tls>,
     /// The limits.
     pub limits: Limits,

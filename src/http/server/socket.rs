@@ -1,4 +1,4 @@
-//! A client's socket, in clear or with TLS. One port speaks both.
+//! A client's socket, with or without TLS. One port speaks both.
 
 #[cfg(target_os = "linux")]
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::http::shared::Tls;
 const HANDSHAKE: u8 = 0x16;
 
 /// The kernel probes a vital connection after this much silence, and repeats the probe at this interval. The connection
-/// ends when the client's machine hasn't answered for [`GONE_AFTER`].
+/// ends when the client's machine hasn't responded for [`GONE_AFTER`].
 #[cfg(target_os = "linux")]
 const PROBE_AFTER: Duration = Duration::from_secs(2);
 #[cfg(target_os = "linux")]

@@ -1,5 +1,5 @@
 //! The socket that hyper uses. It reports to the connection's [`Activity`], replaces hyper's own
-//! error answers by the API's JSON, and closes in a way that lets the client read a refusal.
+//! error responses by the API's JSON, and closes in a way that lets the client read a refusal.
 
 use std::{
     io,
@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// How long a closing connection still reads the client's data. Closing with unread data resets the
-/// connection, and the client would lose the answer that explains the refusal (RFC 9112 §9.6).
+/// connection, and the client would lose the response that explains the refusal (RFC 9112 §9.6).
 const LINGER: Duration = Duration::from_secs(1);
 
 /// A byte stream between a client and hyper.
@@ -31,7 +31,7 @@ const LINGER: Duration = Duration::from_secs(1);
 pub(super) struct Stream<S> {
     inner: S,
     activity: Arc<Activity>,
-    /// An answer that replaces hyper's own.
+    /// A response that replaces hyper's own.
     substitute: Option<bytes::Bytes>,
     linger: Option<Pin<Box<Sleep>>>,
 }
@@ -132,8 +132,8 @@ impl<S: Socket> AsyncWrite for Stream<S> {
     }
 }
 
-/// The replacement for an error answer that hyper made on its own, to a request that it couldn't
-/// read. hyper's error answers have no body. The server's answers never look like them: they have a
+/// The replacement for an error response that hyper made on its own, to a request that it couldn't
+/// read. hyper's error responses have no body. The server's responses never look like them: they have a
 /// body, and no line within a JSON body can read `content-length: 0`.
 fn substitute(written: &[u8]) -> Option<bytes::Bytes> {
     let status = written.strip_prefix(b"HTTP/1.1 ").or(written.strip_prefix(b"HTTP/1.0 "))?;

@@ -1,8 +1,9 @@
-//! Follows a call from its arrival to its answer, for the audit: calls with which operators change the cluster, and refused calls.
+//! Follows a call from its arrival to its response, for the audit: calls with which operators change the cluster, and refused
+//! calls.
 //!
 //! ```text
-//!   gate ─▶ Trace ─▶ handler ─▶ answer ─▶ Recorder ─▶ the server's log
-//!                                            └─ in the background ─▶ the replicated state ─▶ GET /audit, events
+//!   request ─▶ handler ─▶ response ─▶ recorder ─▶ the server's log
+//!                                        └─ in the background ─▶ the replicated state ─▶ GET /audit, events
 //! ```
 //! The table of routes says which calls are audited.
 
@@ -27,7 +28,7 @@ use crate::{
 /// How `queue run` deletes the queue that it made for one command.
 const OF_RUN: &str = "DELETE /queues/run.";
 
-/// A call that is being answered. It enters the audit when this is dropped, so that a client that doesn't wait for its answer
+/// A call in progress. It enters the audit when this is dropped, so that a client that doesn't wait for its response
 /// hides nothing.
 #[derive(Debug)]
 pub(super) struct Trace {
@@ -72,7 +73,7 @@ impl Trace {
         Arc::clone(&self.details)
     }
 
-    /// Ends with the answer.
+    /// Ends with the response.
     pub(super) fn end(mut self, response: &Response) {
         if let Some(record) = &mut self.record {
             let rev = response.headers().get(X_QUEUE_REV).and_then(|rev| rev.to_str().ok());

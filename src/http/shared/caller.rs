@@ -15,7 +15,7 @@ pub(crate) struct Caller {
     pub(crate) reach: Reach,
     /// The caller's token, if the cluster keeps it.
     token: Option<Arc<TokenRecord>>,
-    /// What the server must go on accepting until the request is answered. `None`: nothing that can change.
+    /// The credentials that must stay valid until the request completes. `None`: nothing that can change.
     pub(crate) credentials: Option<Credentials>,
     /// The scope of the caller's token, if it is in the access file.
     file_scope: Option<Scope>,
@@ -85,7 +85,8 @@ impl Caller {
         }
     }
 
-    /// Whether the answer may have the keys of the gossip. With them, its holder could declare servers and workers dead.
+    /// Whether the response may have the keys of the gossip. With them, its holder could declare servers and workers
+    /// dead.
     pub(crate) fn may_gossip(&self, access: &AccessControl) -> bool {
         let may_claim_all = match &self.token {
             Some(token) => {

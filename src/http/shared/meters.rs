@@ -67,7 +67,7 @@ impl Meters {
         Open(Arc::clone(&self.connections))
     }
 
-    /// Counts an answered request under the path of its route. No label contains text from a client.
+    /// Counts a completed request under the path of its route. No label contains text from a client.
     pub(crate) fn answered(
         &self,
         method: &Method,
@@ -84,7 +84,7 @@ impl Meters {
         }
     }
 
-    /// Adds the counters to the registry of an answer.
+    /// Adds the counters to the registry of a response.
     pub(crate) fn register(&self, registry: &mut Registry) {
         let help = "Answered requests, by method, route and status class";
         registry.register("http_requests", help, self.requests.clone());

@@ -1,5 +1,5 @@
-//! The state that all calls of one server share: the node's handle, certificates, access tokens, rate limits, meters, and
-//! the audit's recorder.
+//! The state that all calls of one server share: the node's handle, certificates, access tokens, rate limits, metrics,
+//! and the audit's recorder.
 
 mod access_file;
 mod budget;

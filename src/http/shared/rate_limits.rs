@@ -1,6 +1,6 @@
-//! The rate limits of access tokens at one server: requests and bytes a second.
+//! The rate limits of access tokens at one server: requests and bytes per second.
 //!
-//! Both are counted as time: a request for a token with 100 requests a second uses up 10 ms. A token whose used time is more
+//! Both are counted as time: a request for a token with 100 requests per second uses up 10 ms. A token whose used time is more
 //! than [`BURST`] ahead of the clock has to wait. So an idle token can send what it may send in a second at once.
 //!
 //! Heartbeats and the ends of jobs pass even then, but bring no new work: `next` gets no job, and `then` waits for its turn.
@@ -76,7 +76,7 @@ impl RateLimits {
         })
     }
 
-    /// Counts further bytes of a request, or those of its answer.
+    /// Counts further bytes of a request, or those of its response.
     pub(crate) fn add_bytes(&self, caller: &Caller, path: &str, bytes: u64) {
         let Some(rates) = rates(caller) else { return };
         self.with(rates, |usage, now| usage.all.add(rates.cost(0, bytes), passes(path), now));

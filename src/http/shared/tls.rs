@@ -18,7 +18,7 @@ use crate::{
     wire::{AccessToken, for_people},
 };
 
-/// The most tokens that a trouble names.
+/// The most tokens that a problem names.
 const NAMED_MAX: usize = 5;
 
 /// Lets clients use TLS. Clones share the certificates.
@@ -217,7 +217,7 @@ fn shown(time: Duration) -> String {
     for_people(time.as_secs() * 1000)
 }
 
-/// The trouble of a certificate whose renewal is overdue.
+/// The problem of a certificate whose renewal is overdue.
 fn expiry(me: &str, certificate: &OutsideCertificate, now_ms: u64) -> Trouble {
     let (severity, end) = match certificate.expires_at_ms().checked_sub(now_ms) {
         Some(left_ms) => (Severity::Warning, format!("expires in {}", for_people(left_ms))),
@@ -233,7 +233,7 @@ fn expiry(me: &str, certificate: &OutsideCertificate, now_ms: u64) -> Trouble {
         .dated(Some(WallMs(certificate.renew_at_ms())), None)
 }
 
-/// The trouble of a certificate whose validity begins in `early_ms`.
+/// The problem of a certificate whose validity begins in `early_ms`.
 fn not_yet_valid(me: &str, early_ms: u64) -> Trouble {
     let text = format!(
         "By the servers' clocks, the certificate in `tls_cert_file` of {me} is valid only in {}.",

@@ -1,4 +1,4 @@
-//! Tells the cluster which access tokens are used: once an hour for each, so that a request costs no write.
+//! Reports to the cluster which access tokens are used: once an hour for each, so that a request costs no write.
 
 use std::{
     collections::BTreeSet,

@@ -65,7 +65,7 @@ impl FromRequest for Sqs {
 }
 
 impl Sqs {
-    /// Tells the audit that this call changes something.
+    /// Marks this call as a change for the audit.
     pub(super) fn note_change(&self) {
         self.details.iter().for_each(|details| details.is_change.store(true, Ordering::Relaxed));
     }
@@ -144,7 +144,8 @@ impl Sqs {
         self.call.hold
     }
 
-    /// Proposes the commands of the entries that have passed their checks, and returns each one's outcome in its place.
+    /// Proposes the commands of the entries that have passed their checks, and returns each one's outcome at its
+    /// position.
     pub(super) async fn submit_each<T>(
         &self,
         entries: Vec<Result<(Command, T), Failure>>,

@@ -22,7 +22,7 @@ pub(crate) fn named(name: &'static str, error: ApiError) -> Failure {
     error.with(NAME, name).into()
 }
 
-/// A fault of the request, with AWS's name for it.
+/// An error in the request, with AWS's name for it.
 pub(super) fn error(name: &'static str, text: impl Into<String>) -> Failure {
     named(name, ApiError::new(Code::InvalidArgument, text.into()))
 }
@@ -47,7 +47,7 @@ pub(super) fn no_queue(name: Option<&QueueName>) -> Failure {
     .into()
 }
 
-/// An error in the words of SQS.
+/// An error in the format of SQS.
 struct Shown<'error> {
     status: StatusCode,
     /// The name of its class in an SDK.

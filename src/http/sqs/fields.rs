@@ -186,7 +186,7 @@ fn text(name: &str, json: &[u8]) -> Result<String, Failure> {
     text.ok_or_else(|| invalid(format!("{name} must be a string of whole Unicode characters.")))
 }
 
-/// The answer to a batch: the result of each entry, with its id.
+/// The response to a batch: the result of each entry, with its id.
 pub(super) fn batch_answer<T: Serialize>(
     ids: &[String],
     results: Vec<Result<T, Failure>>,
@@ -215,6 +215,6 @@ pub(super) fn batch_answer<T: Serialize>(
     Answer::ok(&batch)
 }
 
-/// The answer of calls that have nothing to tell.
+/// The response of calls that have nothing to return.
 #[derive(Debug, Serialize)]
 pub(super) struct Nothing {}

@@ -1,4 +1,4 @@
-//! The fuzz target of the door. `fuzz/README.md` says how to run it.
+//! The fuzz target of the SQS API. `fuzz/README.md` says how to run it.
 
 use bytes::Bytes;
 use tls::{AwsKeyId, AwsRequest, AwsSignature};

@@ -1,6 +1,6 @@
 //! Receipt handles, and the calls with them: `DeleteMessage`, `ChangeMessageVisibility` and their batches.
 //!
-//! A handle is a queue, a job and its fencing token. Anybody can write one, so the rules decide what it may do.
+//! A handle is a queue, a job and its fencing token. Anybody can write one, so the state machine decides what it may do.
 
 use data_encoding::BASE64URL_NOPAD;
 

@@ -1,6 +1,7 @@
-//! The SQS door: Amazon SQS's JSON protocol on the server's port (docs/sqs.md). A message is a job.
+//! The SQS API: Amazon SQS's JSON protocol on the server's port (docs/sqs.md). A message is a job.
 //!
-//! Error codes are those of AWS; the texts are ours. The rules know nothing of SQS, and its JSON isn't in `wire`.
+//! Error codes are those of AWS; the texts are ours. The state machine knows nothing of SQS, and its JSON isn't in
+//! `wire`.
 
 mod attributes;
 mod call;

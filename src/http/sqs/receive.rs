@@ -123,7 +123,7 @@ pub(super) async fn receive(sqs: &Sqs, request: Fields) -> Result<Answer, Failur
 }
 
 /// Claims jobs. A retry with the same id gets the jobs of the first try while their leases last. Without an id, nobody can ask
-/// again, so the jobs are released if the answer can't be written.
+/// again, so the jobs are released if the response can't be written.
 async fn claim_once(
     sqs: &Sqs,
     claim: impl Fn(RequestId) -> Claim,
@@ -134,7 +134,7 @@ async fn claim_once(
     if !wait.is_zero() {
         activity.pass_end();
     }
-    // Granted jobs are always sent, however much memory the answer takes. So there must be room before the claim.
+    // Granted jobs are always sent, however much memory the response takes. So the memory limit is checked before the claim.
     activity.has_room()?;
     if let Some(request_id) = named {
         let outcome = handle.claim_named(claim(request_id), wait, sqs.hold()).await?;

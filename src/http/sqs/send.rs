@@ -44,7 +44,7 @@ struct Message {
     delay_seconds: Option<u64>,
 }
 
-/// The answer for one message.
+/// The response for one message.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Sent {
@@ -169,8 +169,8 @@ impl Message {
         Ok(())
     }
 
-    /// The command that adds the message, and most of its answer. Its id follows from the call and the entry's id, so an SDK's
-    /// retry adds nothing.
+    /// The command that adds the message, and most of its response. Its id follows from the call and the entry's id, so an
+    /// SDK's retry adds nothing.
     fn command(
         self,
         queue: &QueueView,

@@ -205,7 +205,7 @@ impl Change {
         Ok(())
     }
 
-    /// Tells the operator of attributes that seem to protect the queue's messages.
+    /// Warns the operator about attributes that seem to protect the queue's messages.
     pub(super) fn warn(&self) {
         let is_set = |name: &&str| {
             self.values.get(name).is_some_and(|text| !["", "false"].contains(&text.as_str()))

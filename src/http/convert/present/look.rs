@@ -1,4 +1,4 @@
-//! Reads the queue's state for the wire. The functions that take the state run under its lock, and
+//! Builds the API's views of the queue's state. The functions that take the state run under its lock, and
 //! `apply` waits for them. So they only copy the data to show (payloads are shared, not copied),
 //! and expensive steps come later.
 
@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// The most jobs of one worker that an answer shows.
+/// The most jobs of one worker that a response shows.
 const HELD_MAX: usize = 1000;
 /// The most bytes of the jobs that one read returns; a single job may have more.
 const READ_BYTES: usize = 8 << 20;
@@ -62,7 +62,7 @@ pub(crate) fn payload_of(seen: &mut Seen) -> Option<&mut PayloadBytes> {
     }
 }
 
-/// The number of jobs that a worker holds, and as many of these jobs as fit in one answer, oldest
+/// The number of jobs that a worker holds, and as many of these jobs as fit in one response, oldest
 /// lease first.
 pub(crate) fn held_by(state: &State, worker: &WorkerId) -> (usize, Vec<Seen>) {
     let held = state.for_name(worker, HELD_MAX);
@@ -70,7 +70,7 @@ pub(crate) fn held_by(state: &State, worker: &WorkerId) -> (usize, Vec<Seen>) {
     (held.count, seen.collect())
 }
 
-/// The first jobs that fit in one answer.
+/// The first jobs that fit in one response.
 fn fitting(jobs: Vec<JobView>) -> impl Iterator<Item = JobView> {
     let mut bytes = 0;
     let fits = move |(place, view): &(usize, JobView)| {
@@ -131,7 +131,7 @@ pub(crate) fn related(job: JobOutline) -> RelatedJob {
     RelatedJob { work_id: job.id, state: job.state, ended_at_ms }
 }
 
-/// The approximate size of a job in an answer, bytes: everything that clients wrote in it.
+/// The approximate size of a job in a response, bytes: everything that clients wrote in it.
 pub(crate) fn bytes_of(view: &JobView) -> usize {
     let errors = view.attempts.iter().filter_map(|attempt| attempt.error.as_ref());
     let errors = errors.chain(&view.error).map(|error| error.len());
@@ -239,7 +239,7 @@ fn queue_shown(view: QueueView, oldest_pending_ms: Option<u64>) -> Queue {
     }
 }
 
-/// One worker; `None` if it wasn't heard of lately.
+/// One worker; `None` if it wasn't seen recently.
 pub(crate) fn worker(
     state: &State,
     id: &WorkerId,
