@@ -1,10 +1,10 @@
 //! Quorate: a Raft-replicated work queue with SWIM membership.
 //!
-//! The rooms, and who may look into which (`ARCHITECTURE.md` draws it, `tests/tidy.rs` holds it):
-//! [`queue`] is the rules, pure; [`node`] composes them with `raft` and `membership` and owns time;
-//! [`archive`] keeps finished jobs longer, as far as it can;
-//! [`http`] and [`client`] speak [`wire`], the JSON of the public contract; [`mod@bench`] measures a cluster;
-//! [`worker`] is the agent that runs commands as jobs; [`cli`] is one file a verb.
+//! The modules (`ARCHITECTURE.md` shows which may import which, and `tests/tidy.rs` enforces it):
+//! [`queue`] is the deterministic state machine; [`node`] composes it with `raft` and `membership` and owns time;
+//! [`archive`] keeps finished jobs longer, on a best-effort basis;
+//! [`http`] and [`client`] use [`wire`], the JSON of the public contract; [`mod@bench`] measures a cluster;
+//! [`worker`] runs a command for each job; [`cli`] has one file per command.
 
 pub mod archive;
 pub mod bench;

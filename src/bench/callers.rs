@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{client::Dialer, wire::ApiError};
 
-/// How long a caller pauses after a refused or unanswered request, unless the answer names a time.
+/// How long a caller pauses after a request that was refused or timed out, unless the response names a time.
 pub(super) const REST: Duration = Duration::from_millis(20);
 /// A run gives up the jobs that it waits for after this long without progress.
 pub(super) const STALLED: Duration = Duration::from_secs(10);
@@ -45,7 +45,7 @@ pub(super) struct Scene {
     begun_adds: Cell<u64>,
     pub(super) added: Cell<u64>,
     pub(super) completed: Cell<u64>,
-    /// The number of answered claims, except those in completions.
+    /// The number of claims that got a response, except those in completions.
     pub(super) claims: Cell<u64>,
     /// Whether completions also claim the next jobs.
     completions_claim: Cell<bool>,
@@ -93,7 +93,7 @@ impl Scene {
         Connection::to(server, self.dialer.clone(), self.plan.access_token.as_ref())
     }
 
-    /// Sends a request and returns the body of a successful answer. After a failure, counts it and lets the caller
+    /// Sends a request and returns the body of a successful response. After a failure, counts it and lets the caller
     /// pause.
     async fn ask(
         &self,
@@ -135,7 +135,7 @@ impl Scene {
         (self.begun_wall + time.saturating_duration_since(self.begun)).as_micros()
     }
 
-    /// The pace at which the `number`th producer sends requests.
+    /// The throttle for the requests of the `number`th producer.
     pub(super) fn pace(&self, number: usize) -> Pace {
         #[expect(clippy::cast_precision_loss, reason = "a batch is small")]
         let requests = self.plan.rate.map(|rate| f64::from(rate) / self.plan.batch as f64);
@@ -162,7 +162,7 @@ impl Scene {
         self.last.set(Instant::now());
     }
 
-    /// Counts a claim when it is answered.
+    /// Counts a claim when its response arrives.
     pub(super) async fn counted<T>(&self, claim: impl Future<Output = T>) -> T {
         let answer = claim.await;
         self.claims.set(self.claims.get() + 1);
@@ -194,7 +194,7 @@ impl Scene {
 }
 
 /// Adds jobs for as long as the plan says. If the plan names a number of jobs, refused requests are repeated, so that
-/// all these jobs exist in the end. If an answer was lost, there are more.
+/// all these jobs exist in the end. If a response was lost, there are more.
 pub(super) async fn produce(scene: Rc<Scene>, number: usize) {
     let plan = &scene.plan;
     let mut connection = scene.connection(number);
@@ -263,7 +263,7 @@ pub(super) async fn consume(scene: Rc<Scene>, number: usize) {
     }
 }
 
-/// The jobs in a field of an answer: a job, a list of jobs, or `null`.
+/// The jobs in a field of a response: a job, a list of jobs, or `null`.
 fn granted<'a>(answer: &'a [u8], field: &str) -> Option<Vec<Held<'a>>> {
     let fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(answer).ok()?;
     let jobs = fields.get(field)?.get();
@@ -294,7 +294,7 @@ fn refuses_next(answer: &[u8]) -> bool {
         .is_ok_and(|refusal| refusal.details.get("field") == Some(&"next".into()))
 }
 
-/// The number of completed jobs, according to the answer to a completion.
+/// The number of completed jobs, according to the response to a completion.
 fn completed(answer: &[u8]) -> u64 {
     #[derive(Deserialize)]
     struct Answer {
@@ -319,7 +319,7 @@ fn due(payload: &RawValue) -> Option<u128> {
     payload.get().strip_prefix('"')?.get(..16)?.parse().ok()
 }
 
-/// The error code in the answer to a failed request, and how long to pause.
+/// The error code in the response to a failed request, and how long to pause.
 pub(super) fn refusal(status: StatusCode, body: &[u8]) -> (String, Duration) {
     match serde_json::from_slice::<ApiError>(body) {
         Ok(refusal) => {

@@ -13,7 +13,7 @@ use tokio::{task::spawn_local, time::timeout};
 
 use crate::{client::Dialer, wire::AccessToken};
 
-/// The longest time for an answer. It must be longer than a claim waits at its server.
+/// The longest time for a response. It must be longer than a claim waits at its server.
 pub(super) const LIMIT: Duration = Duration::from_secs(30);
 
 /// A caller's connection to one server.
@@ -35,10 +35,10 @@ impl Connection {
         Self { dialer, server: server.clone(), host, credentials, sender: None }
     }
 
-    /// Sends a request, and waits for the whole answer.
+    /// Sends a request, and waits for the whole response.
     ///
     /// # Errors
-    /// A text that says why there is no answer. The request may or may not have been applied.
+    /// A text that says why there is no response. The request may or may not have been applied.
     pub(super) async fn call(
         &mut self,
         method: Method,

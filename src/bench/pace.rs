@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// Sends requests at regular intervals, or each after the answer to the last.
+/// Sends requests at regular intervals, or each after the response to the last.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pace {
     /// The time at which the next request is due, and the interval to the request after it.
@@ -12,8 +12,8 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// The pace of the `number`th of `callers`, which together send `per_second` requests. `None`: each request
-    /// follows the answer to the last.
+    /// The throttle of the `number`th of `callers`, which together send `per_second` requests. `None`: each request
+    /// follows the response to the last.
     pub(super) fn new(
         begun: Instant,
         (number, callers): (usize, usize),
@@ -27,7 +27,7 @@ impl Pace {
         Self { schedule }
     }
 
-    /// Waits until the next request is due, and returns that time. After a slow answer the time is in the past, so
+    /// Waits until the next request is due, and returns that time. After a slow response the time is in the past, so
     /// the request's latency includes the time that a user would have waited (this avoids "coordinated omission").
     pub(super) async fn next(&mut self) -> Instant {
         let Some((due, between)) = &mut self.schedule else { return Instant::now() };

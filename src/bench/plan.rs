@@ -52,7 +52,7 @@ pub struct Plan {
     pub duration: Duration,
     /// The most jobs to add; `None`: no limit.
     pub jobs: Option<u64>,
-    /// The number of jobs that all producers together add each second; `None`: as fast as answers come.
+    /// The number of jobs that all producers together add each second; `None`: as fast as responses come.
     pub rate: Option<u32>,
 }
 

@@ -1,4 +1,4 @@
-//! One measurement, from its first request to its figures.
+//! One measurement, from its first request to its results.
 
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -26,10 +26,10 @@ const CLEARED: Duration = Duration::from_secs(5);
 const FILLERS: usize = 8;
 const FILL_BATCH: usize = 1_000;
 
-/// The reason why a run has no figures.
+/// The reason why a run has no results.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// A server gave no answer, or an unexpected answer.
+    /// A server gave no response, or an unexpected response.
     #[error("{server}: {why}")]
     Unreachable {
         /// The server's base URL.
@@ -58,7 +58,7 @@ pub struct Moment {
     pub completed: u64,
 }
 
-/// The figures of a run.
+/// The results of a run.
 #[derive(Debug, Clone)]
 pub struct Outcome {
     /// The jobs added and completed, from the first request to the last request that counts.
@@ -67,18 +67,18 @@ pub struct Outcome {
     pub adds: Option<Latencies>,
     /// The time from when a job was due to be added until a consumer had it.
     pub deliveries: Option<Latencies>,
-    /// The time from a request to complete jobs until its answer. A batch counts once.
+    /// The time from a request to complete jobs until its response. A batch counts once.
     pub completes: Option<Latencies>,
-    /// The number of claims that were answered, except those in completions.
+    /// The number of claims that got a response, except those in completions.
     pub claims: u64,
-    /// The number of requests that were refused or got no answer, by the error's code or text.
+    /// The number of requests that were refused or got no response, by the error's code or text.
     pub failures: BTreeMap<String, u64>,
     /// The resources that all servers together used for the run.
     pub spent: Spent,
 }
 
 /// Measures according to the plan. Calls `tell` each second with the progress. For a [`Work::Drain`], jobs
-/// are added first, and the figures don't include that. After `stop`, it ends once the adds in flight are answered.
+/// are added first, and the results don't include that. After `stop`, it ends once the adds in flight have completed.
 ///
 /// # Errors
 /// [`BenchError::Unreachable`], if a server's metrics can't be read before or after the measurement.

@@ -7,9 +7,9 @@ use super::{Plan, callers::refusal, connection::Connection, run::BenchError};
 /// The resources that all servers together have used so far, or between two readings.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Spent {
-    /// Processor time, s.
+    /// CPU time, s.
     pub cpu_seconds: f64,
-    /// Syncs of the Raft logs to the disk.
+    /// Fsyncs of the Raft logs.
     pub log_syncs: f64,
     /// Bytes written to the Raft logs.
     pub log_bytes: f64,

@@ -14,7 +14,7 @@ pub(super) struct Tally {
     /// The time from when a job was due to be added until a consumer had it.
     pub(super) deliveries: Histogram<u64>,
     pub(super) completes: Histogram<u64>,
-    /// The number of requests that were refused or got no answer, by the error's code or text.
+    /// The number of requests that were refused or got no response, by the error's code or text.
     pub(super) failures: BTreeMap<String, u64>,
 }
 

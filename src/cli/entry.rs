@@ -28,7 +28,7 @@ pub fn main() -> ExitCode {
     main_over(Platform::of_machine())
 }
 
-/// Does the same with another disk and other clocks beneath `serve`, for tests of their faults.
+/// Does the same with another disk and other clocks beneath `serve`, for fault injection.
 pub fn main_over(platform: Platform) -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let environment = ProcessEnvironment::of_this_process();
@@ -93,7 +93,7 @@ fn run(
         Command::Worker(args) => return args.run(&config, &session, environment),
         Command::Completions(args) => return args.run(&session),
         Command::ManPages(args) => return args.run(&session),
-        // Ctrl-C ends it also while it waits for an answer.
+        // Ctrl-C ends it also while it waits for a response.
         Command::Setup(args) => return block_on(args.run(&session, environment)),
         command => command,
     };

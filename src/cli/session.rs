@@ -82,8 +82,8 @@ impl Session {
         )
     }
 
-    /// Returns the first answer of a server that knows the leader; if none does, the first answer. A node
-    /// outside the cluster answers too, but knows nothing about the others.
+    /// Returns the first response of a server that knows the leader; if none does, the first response. A node
+    /// outside the cluster responds too, but knows nothing about the others.
     pub(super) async fn ask_one_that_knows<T>(
         &self,
         ask: impl AsyncFn(&Client) -> Result<Answer<T>, ClientError>,

@@ -23,7 +23,7 @@ impl Change {
     /// Checks values by key, in the format of flags.
     ///
     /// # Errors
-    /// The first fault. Then nothing may be changed.
+    /// The first error. Then nothing may be changed.
     pub fn resolve<'a>(
         values: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<Self, Fault> {

@@ -12,7 +12,7 @@ use crate::{client::address, wire::AccessToken};
 pub enum Format {
     /// A table for people.
     Table,
-    /// The HTTP answer, unchanged.
+    /// The HTTP response, unchanged.
     Json,
     /// One JSON object per line, for lists.
     Jsonl,
@@ -59,7 +59,7 @@ impl ClientConfig {
     /// Checks all values.
     ///
     /// # Errors
-    /// All faults.
+    /// All errors.
     pub fn resolve(raw: &Raw, environment: &ProcessEnvironment) -> Result<Self, Faults> {
         let mut faults = vec![];
         let addresses = take(raw, &mut faults, "addr", addresses);

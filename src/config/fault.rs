@@ -2,7 +2,7 @@
 
 use std::{fmt, path::PathBuf};
 
-/// The place where a value was set.
+/// Where a value was set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
     /// On the command line.
@@ -90,7 +90,7 @@ impl fmt::Display for Faults {
 impl std::error::Error for Faults {}
 
 impl Faults {
-    /// Creates a list with one fault without an origin.
+    /// Creates a list with one error without an origin.
     pub(super) fn one(key: impl Into<String>, reason: impl Into<String>) -> Self {
         Self(vec![Fault { key: key.into(), reason: reason.into(), origin: None }])
     }

@@ -309,7 +309,7 @@ mod tests {
         assert_eq!((value("gossip"), value("drain_ms")), ("false", "16"));
     }
 
-    // Situation: a file as editors of other systems save it. Claim: it is read, or the fault says how to save it.
+    // Situation: a file as editors of other systems save it. Claim: it is read, or the error says how to save it.
     #[test]
     fn a_file_is_read_as_it_was_saved() {
         let folder = tempfile::tempdir().unwrap();

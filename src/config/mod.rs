@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   flags ──▶┐
-//!   environment (QUEUE_*, then the older P2P_*) ──▶├─▶ Raw: one value a key, with its origin ──▶ Config
-//!   file (cluster.yaml or .toml) ──▶┘                                             (or all faults)
+//!   environment (QUEUE_*, then the older P2P_*) ──▶├─▶ Raw: one value per key, with its origin ──▶ Config
+//!   file (cluster.yaml or .toml) ──▶┘                                             (or all errors)
 //! ```
 //! A flag overrides an environment variable, which overrides the file, which overrides the default. Setting a
 //! key in several places is never an error. Only [`ProcessEnvironment`] reads the environment; checking is a

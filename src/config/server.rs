@@ -85,7 +85,7 @@ impl Config {
     /// Checks all values. Reads and writes nothing.
     ///
     /// # Errors
-    /// All faults.
+    /// All errors.
     pub fn resolve(raw: &Raw, environment: &ProcessEnvironment) -> Result<Self, Faults> {
         let mut resolver =
             Resolver { raw, environment, values: BTreeMap::new(), faults: Vec::new() };
@@ -95,17 +95,17 @@ impl Config {
     }
 }
 
-/// Resolves one setting after the other, and collects all faults.
+/// Resolves one setting after the other, and collects all errors.
 struct Resolver<'a> {
     raw: &'a Raw,
     environment: &'a ProcessEnvironment,
-    /// The checked texts; `None` if a setting has a fault.
+    /// The checked texts; `None` if a setting has an error.
     values: BTreeMap<&'static str, Option<Sourced<String>>>,
     faults: Vec<Fault>,
 }
 
 impl Resolver<'_> {
-    /// Every step runs before the first `?`, so that all faults are found.
+    /// Every step runs before the first `?`, so that all errors are found.
     fn resolve(&mut self) -> Option<Derived> {
         let name = self.node_id();
         let folder = nodes_folder(self.environment);
@@ -144,7 +144,7 @@ impl Resolver<'_> {
         })
     }
 
-    /// Returns the name of the node, or an empty text if it has a fault.
+    /// Returns the name of the node, or an empty text if it has an error.
     fn node_id(&mut self) -> String {
         self.take("node_id", None, Ok(fresh_name(self.environment)));
         let Some(Some(name)) = self.values.get_mut("node_id") else { return String::new() };
@@ -302,7 +302,7 @@ impl Resolver<'_> {
     }
 
     /// Resolves a setting, and returns its checked text. The value in the node's entry of the file overrides that of the
-    /// whole file. Without a value, `default` counts, or is the fault.
+    /// whole file. Without a value, `default` counts, or is the error.
     fn take(
         &mut self,
         key: &'static str,

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Fault, Faults, Origin, ProcessEnvironment, Raw, Sourced, parse};
 
-/// The place to look for the directory of a node without a `node_id`.
+/// Where to search for the data directory of a node without a `node_id`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unnamed {
     /// The directory in `data_dir`.
@@ -34,7 +34,7 @@ impl Unnamed {
         Some(Self::Folder { folder, fresh: fresh_name(environment) })
     }
 
-    /// Returns the fault for a folder with the directories of several nodes when none was chosen.
+    /// Returns the error for a folder with the directories of several nodes when none was chosen.
     pub fn several(folder: &Path, names: &[String]) -> Faults {
         let reason = format!(
             "is required: {} has the directories of {}; choose one with --node-id",

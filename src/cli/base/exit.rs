@@ -23,7 +23,7 @@ impl Exit {
     pub const NOT_FOUND: Self = Self(3);
     /// A conflict: another worker holds the job, or the state of the job or cluster doesn't allow this.
     pub const CONFLICT: Self = Self(4);
-    /// No server answered in time, or the cluster can't answer now: try again.
+    /// No server responded in time, or the cluster is unavailable: try again.
     pub const UNAVAILABLE: Self = Self(5);
     /// The server denies this to callers from here.
     pub const DENIED: Self = Self(6);

@@ -15,7 +15,7 @@ use crate::{
 pub struct Failure {
     /// The exit code.
     pub exit: Exit,
-    /// For people: one line per fault.
+    /// For people: one line per error.
     message: String,
     /// For programs, as JSON.
     body: ErrorBody,

@@ -101,7 +101,7 @@ pub(crate) struct Heir {
 }
 
 impl Heir {
-    /// Looks at the place before anything is made. Returns `None` unless root works in another user's folder.
+    /// Checks the path before anything is created. Returns `None` unless root works in another user's folder.
     pub(crate) fn of(directory: &Path) -> Option<Self> {
         let (directory, place) = (path::absolute(directory).ok()?, nearest(directory));
         let (metadata, known) = (place.metadata().ok()?, entries(&place).ok()?);

@@ -50,7 +50,7 @@ fn ignores_hangup(status: &str) -> bool {
     ignored.is_none_or(|mask| mask & 1 == 1)
 }
 
-/// Whether this shell ignores SIGHUP. A child inherits that, so it answers for a process that has no `/proc`, as on macOS. If the
+/// Whether this shell ignores SIGHUP. A child inherits that, so this works for a process that has no `/proc`, as on macOS. If the
 /// shell can't be started, assumes that it does.
 fn survives_hangup(shell: &mut Command) -> bool {
     shell.args(["-c", "kill -HUP $$"]).output().map_or(true, |ended| ended.status.success())

@@ -102,7 +102,7 @@ fn caller(call: &AuditedCall) -> &str {
     call.caller.as_deref().unwrap_or("-")
 }
 
-/// Returns the status; `?` if the client left before the answer.
+/// Returns the status; `?` if the client left before the response.
 fn status(call: &AuditedCall) -> String {
     call.status.map_or("?".to_owned(), |status| status.to_string())
 }

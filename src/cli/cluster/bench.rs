@@ -1,4 +1,4 @@
-//! `queue bench`: measures the speed of a cluster, and its use of processor and disk.
+//! `queue bench`: measures the speed of a cluster, and its use of CPU and disk.
 
 use std::{pin::pin, time::Duration};
 
@@ -32,7 +32,7 @@ Examples:
 Latency counts from when a request was due, even if a slow response delayed it. The benchmark uses
 a new queue and removes it at the end, unless you name one with --queue.";
 
-/// How long an interrupted run waits for the answers to its last adds.
+/// How long an interrupted run waits for the responses to its last adds.
 const LAST_ADDS: Duration = Duration::from_secs(5);
 
 /// Benchmark a cluster's throughput and latency.
@@ -214,7 +214,7 @@ fn so_far(moment: Moment) -> String {
     format!("{} s: {added} jobs added, {completed} completed", elapsed.as_secs())
 }
 
-/// Figures that all output formats share.
+/// Results that all output formats share.
 struct Figures<'a> {
     outcome: &'a Outcome,
     /// The number of jobs that went through all steps.
@@ -227,7 +227,7 @@ impl Figures<'_> {
         self.jobs / self.outcome.total.elapsed.as_secs_f64().max(1e-6)
     }
 
-    /// Processor time of all servers together, µs.
+    /// CPU time of all servers together, µs.
     fn cpu_per_job(&self) -> f64 {
         self.outcome.spent.cpu_seconds * 1e6 / self.jobs.max(1.0)
     }

@@ -138,7 +138,7 @@ async fn serve(listener: &TcpListener, proxy: &Arc<Proxy>) -> Infallible {
     }
 }
 
-/// Answers a browser with what a server says.
+/// Forwards a browser's requests to a server.
 struct Proxy {
     client: Client,
     port: u16,
@@ -248,7 +248,7 @@ fn error_in_json(status: StatusCode, error: &serde_json::Value) -> Response<Body
     response
 }
 
-/// Compares secrets. Hashes don't tell by the time that it takes how much of a guess is right.
+/// Compares secrets. Comparing their hashes prevents timing attacks.
 fn is_same(given: &str, secret: &str) -> bool {
     Sha256::digest(given) == Sha256::digest(secret)
 }

@@ -33,7 +33,7 @@ use crate::{
 
 /// How often the servers are asked and the screen is updated.
 const LOOK_EVERY: Duration = Duration::from_millis(150);
-/// How long a server may take to answer before it counts as unavailable.
+/// How long a server may take to respond before it counts as unavailable.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 
 const EXAMPLES: &str = "\
@@ -105,7 +105,7 @@ fn report(cluster: &LocalCluster) -> Report {
 /// The interactive screen and its cluster.
 struct Console {
     cluster: LocalCluster,
-    /// The last answer of each server.
+    /// The last response of each server.
     said: Vec<watch::Receiver<Option<Says>>>,
     work: Work,
     is_freezing: bool,

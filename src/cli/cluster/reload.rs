@@ -69,7 +69,7 @@ fn listed(applied: &[String]) -> Vec<String> {
     if applied.is_empty() { vec!["nothing".to_owned()] } else { applied.to_vec() }
 }
 
-/// Reports the answers of several servers. `applied` and `restart` have the settings of any of them.
+/// Reports the responses of several servers. `applied` and `restart` have the settings of any of them.
 fn report(done: &[(&str, ReloadResponse)]) -> Report {
     let of_any = |list: fn(&ReloadResponse) -> &Vec<String>| {
         let mut all = Vec::new();

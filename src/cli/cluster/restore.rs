@@ -172,7 +172,7 @@ fn copy(mut source: Source, folder: &Path) -> Result<File, RestoreError> {
     }
 }
 
-/// Tells faults of the compression from those of the disk.
+/// Distinguishes decompression errors from disk errors.
 fn of_source(error: io::Error) -> RestoreError {
     match error.kind() {
         io::ErrorKind::UnexpectedEof => BackupFault::Torn.into(),

@@ -1,4 +1,4 @@
-//! `queue status`: shows problems and how to fix them, the server that answers, and job counts.
+//! `queue status`: shows problems and how to fix them, the server that responds, and job counts.
 
 use clap::Args;
 
@@ -16,7 +16,7 @@ use crate::{
     wire::{NodeStatus, Trouble},
 };
 
-/// Show problems and how to fix them, the state of the server that answers, and job counts.
+/// Show problems and how to fix them, the state of the server that responds, and job counts.
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {}
 

@@ -87,7 +87,8 @@ async fn show(
     }
 }
 
-/// Asks the cluster again and again, as long as the receiver exists. Without an answer, the last overview stays and says so.
+/// Asks the cluster again and again, as long as the receiver exists. Without a response, the last overview stays and says
+/// so.
 fn follow(client: Client, mut overview: Overview) -> watch::Receiver<Overview> {
     let (tell, latest) = watch::channel(overview.clone());
     tokio::spawn(async move {

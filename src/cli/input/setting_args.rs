@@ -86,7 +86,7 @@ fn option(setting: &Setting, is_client: bool) -> Arg {
     let option = if setting.key == "output" { option.short('o') } else { option };
     match setting.kind {
         Kind::Switch => option.action(ArgAction::SetTrue),
-        // `Config` reports the faults of all server settings at once.
+        // `Config` reports the errors of all server settings at once.
         Kind::Word(name, words) if is_client => {
             option.value_name(name).value_parser(PossibleValuesParser::new(words()))
         }

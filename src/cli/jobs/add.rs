@@ -232,7 +232,7 @@ fn with_retry_hint(failure: Failure, work_id: &JobId) -> Failure {
         .with("work_id", work_id.as_str())
 }
 
-/// Reports the answer to the add of the job `sent`.
+/// Reports the response to the add of the job `sent`.
 fn report(answer: &Answer<AddResponse>, sent: &JobId) -> Report {
     let job = &answer.value;
     let mut pairs: Vec<(&'static str, Cell)> = vec![

@@ -1,7 +1,7 @@
 //! `queue add --file`: adds a file of jobs in batches, several at once.
 //!
 //! ```text
-//!   file ─▶ text ─▶ jobs, as JSON or a table ─▶ (bounded) ─▶ batches under way, oldest first ─▶ acknowledged
+//!   file ─▶ text ─▶ jobs, as JSON or a table ─▶ (bounded) ─▶ batches in flight, oldest first ─▶ acknowledged
 //!   └────────── a thread that reads ahead ──┘
 //! ```
 //! Ids are printed in the order of the lines, after the server acknowledged the jobs. A batch in which a job
@@ -86,21 +86,21 @@ pub(super) struct Import {
     read: Arc<AtomicU64>,
 }
 
-/// A batch that was sent and isn't answered yet.
+/// A batch that was sent and has no response yet.
 struct Sent {
     lines: Vec<u64>,
     ids: Vec<Option<JobId>>,
     answer: JoinHandle<Result<Answer<AddBatchResponse>, ClientError>>,
 }
 
-/// A batch with its answer.
+/// A batch with its response.
 struct Answered {
     lines: Vec<u64>,
     ids: Vec<Option<JobId>>,
     answer: Result<Result<Answer<AddBatchResponse>, ClientError>, JoinError>,
 }
 
-/// Waits for the answer to the oldest unanswered batch; returns `None` at once if there is none. Dropping the
+/// Waits for the response to the oldest batch in flight; returns `None` at once if there is none. Dropping the
 /// future loses nothing.
 async fn oldest_answer(under_way: &mut VecDeque<Sent>) -> Option<Answered> {
     let answer = (&mut under_way.front_mut()?.answer).await;
@@ -139,7 +139,7 @@ impl Import {
         }
     }
 
-    /// Sends all batches, and takes the answers in the same order. After an error it sends no more, but still
+    /// Sends all batches, and takes the responses in the same order. After an error it sends no more, but still
     /// waits for and counts the batches already sent.
     async fn send_all(
         &mut self,

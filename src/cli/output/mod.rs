@@ -1,4 +1,4 @@
-//! Prints answers for people and for scripts: reports, tables, pages, screens and times.
+//! Prints results for people and for scripts: reports, tables, pages, screens and times.
 
 pub(crate) mod job_table;
 pub(crate) mod moments;

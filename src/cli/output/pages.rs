@@ -1,6 +1,6 @@
-//! Prints long answers page by page as they arrive, so that they need the memory of only one page.
+//! Prints long responses page by page as they arrive, so that they need the memory of only one page.
 //!
-//! JSON output is one object, as if it came in one answer: `{"items":[…],"next":…,"rev":…}`. The other formats
+//! JSON output is one object, as if it came in one response: `{"items":[…],"next":…,"rev":…}`. The other formats
 //! print the pages one after the other.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use serde_json::{Value, value::RawValue};
 use super::report::{Look, Reader, Report, cannot_print, print, print_to_reader};
 use crate::{cli::base::Failure, config::Format, wire::PAGE_MAX};
 
-/// An answer that is being printed.
+/// A response that is being printed.
 #[derive(Debug)]
 pub(crate) struct Pages {
     look: Look,
@@ -34,7 +34,7 @@ impl Pages {
         print_to_reader(&text).map_err(|error| cannot_print(&error))
     }
 
-    /// Prints the last page, the other fields of the whole answer (an object), and a note for people. If it is
+    /// Prints the last page, the other fields of the whole response (an object), and a note for people. If it is
     /// also the first page, JSON is printed as it came.
     pub(crate) fn finish(
         mut self,
@@ -72,7 +72,7 @@ impl Pages {
     }
 }
 
-/// Returns the items of an answer unchanged, including fields that only a newer server knows.
+/// Returns the items of a response unchanged, including fields that only a newer server knows.
 pub(crate) fn items_of(body: &[u8], list: &str) -> Vec<String> {
     let fields: Option<BTreeMap<String, Box<RawValue>>> = serde_json::from_slice(body).ok();
     let items = fields.and_then(|fields| serde_json::from_str(fields.get(list)?.get()).ok());

@@ -29,9 +29,9 @@ const FOLDING_WIDTH_MIN: u16 = 60;
 /// The output of a command in all formats.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Report {
-    /// The HTTP answer.
+    /// The HTTP response.
     pub(crate) json: Bytes,
-    /// Its items, each as JSON; `None` if the answer isn't a list.
+    /// Its items, each as JSON; `None` if the response isn't a list.
     pub(crate) items: Option<Vec<String>>,
     /// The essentials for scripts, one per line.
     pub(crate) plain: Vec<String>,
@@ -411,7 +411,7 @@ mod tests {
         assert!(a_report().render(colored).contains('\x1b'));
     }
 
-    // Whoever writes a job's error does not write on the operator's terminal.
+    // A job's error text must not be able to control the operator's terminal.
     #[test]
     fn what_a_terminal_would_obey_is_text() {
         assert_eq!(readable("\x1b[31mno\x1b[0m disk\r\nhere"), "no disk\nhere");

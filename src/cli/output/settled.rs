@@ -1,4 +1,4 @@
-//! Formats the answer of a call that ends a claim or cancels a job.
+//! Formats the response of a call that ends a claim or cancels a job.
 
 use super::report::{Cell, Report, Table, serde_name};
 use crate::{client::Answer, wire::SettleResponse};

@@ -93,7 +93,7 @@ impl PurgeArgs {
     }
 }
 
-/// Reports what a purge would do now, in the format of its answer.
+/// Reports what a purge would do now, in the format of its response.
 fn dry(answer: &Answer<QueueResponse>) -> Report {
     let QueueResponse { queue, rev } = &answer.value;
     let would = json!({"status": "purged", "queue": queue.queue, "count": queue.jobs,
@@ -132,7 +132,7 @@ struct QueueArg {
     queue: QueueName,
 }
 
-/// Reports the answer of a call about a queue.
+/// Reports the response of a call about a queue.
 fn report(answer: &Answer<QueueOperated>) -> Report {
     let QueueOperated { status, queue, share, count, duplicate, rev } = &answer.value;
     let done = serde_name(status);

@@ -1,4 +1,4 @@
-//! Keeps a server's memory small. mimalloc holds on to freed memory for a while and asks for huge pages. Both save processor time,
+//! Keeps a server's memory small. mimalloc holds on to freed memory for a while and asks for huge pages. Both save CPU time,
 //! but a server with little memory can't afford them: its threads each touch a few huge pages, and Linux then hands out all of their
 //! 2 MiB.
 

@@ -55,7 +55,7 @@ impl CertificateFiles {
             self.tls.set_outside(self.files.parse(&files, &self.tls)?);
             self.served = Some(files);
             let file = self.files.certificate.display();
-            tracing::info!(%file, "serves this certificate for its names");
+            tracing::info!(%file, "serving this certificate for its host names");
         }
         Ok(())
     }

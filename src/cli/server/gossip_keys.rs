@@ -33,12 +33,12 @@ pub(super) enum KeySource {
 }
 
 impl KeySource {
-    /// Reads the configured source. Returns `None` if gossip is off or in clear.
+    /// Reads the configured source. Returns `None` if gossip is off or unencrypted.
     pub(super) fn of(config: &Config, keys: Vec<ClusterKey>) -> Result<Option<Self>, Failure> {
         match &config.gossip_key_file {
             _ if !config.gossip => Ok(None),
             Some(file) => Self::in_file(file, &keys).map(Some),
-            // Gossip that other machines reach always had a key, so no server of the cluster expects it in clear.
+            // Gossip that other machines reach always had a key, so no server of the cluster expects it unencrypted.
             None if !keys.is_empty() && !config.peer_listen.ip().is_loopback() => {
                 Ok(Some(Self::Cluster(keys)))
             }

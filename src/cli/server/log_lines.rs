@@ -78,7 +78,7 @@ impl LogLines {
     /// Waits until all queued lines are written or lost, but no longer than this.
     pub(super) fn flush(&self, patience: Duration) {
         let (written, is_written) = sync_channel(1);
-        // If there is no room for the mark, the writer is stuck, and waiting wouldn't help.
+        // If there is no space for the mark, the writer is stuck, and waiting wouldn't help.
         if self.waiting.try_send(Line::Mark(written)).is_ok() {
             _ = is_written.recv_timeout(patience);
         }
@@ -186,7 +186,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(20);
 
-    /// Takes what it is allowed to, one answer a write, and shows what it took.
+    /// A writer with a scripted result for each write. It records the bytes that it accepted.
     struct Scripted {
         answers: Receiver<io::Result<usize>>,
         taken: Arc<Mutex<Vec<u8>>>,
@@ -206,7 +206,7 @@ mod tests {
         }
     }
 
-    /// What a write answers.
+    /// The result of a write.
     type Answers = mpsc::Sender<io::Result<usize>>;
 
     fn scripted() -> (LogLines, Answers, Arc<Mutex<Vec<u8>>>) {
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(String::from_utf8_lossy(&taken.lock().unwrap()), expected);
     }
 
-    // Situation: a log file's disk is full in the middle of a line, and has room again later.
+    // Situation: a log file's disk is full in the middle of a line, and has space again later.
     #[test]
     fn a_line_that_failed_is_counted_and_the_next_one_begins_anew() {
         let (lines, answer, taken) = scripted();

@@ -36,7 +36,7 @@ impl NextStart {
         Self { console: Arc::clone(console), config: config.clone(), checked: None, fault: None }
     }
 
-    /// Tells the console about each fault and its end, until the future is dropped.
+    /// Reports each error, and its fix, as the server's problem, until the future is dropped.
     pub(super) async fn watch(mut self, handle: Handle) {
         loop {
             sleep(READ_EVERY).await;

@@ -86,7 +86,9 @@ impl Console {
         gossip: Option<KeyKeeper>,
         tls: Option<(TlsNet, Tls)>,
     ) {
-        self.served.set(Served { access, gossip, tls }).expect("one server has this console");
+        self.served
+            .set(Served { access, gossip, tls })
+            .expect("only one server uses these controls");
     }
 
     /// Returns how long the server holds requests while there is no leader.
@@ -111,7 +113,7 @@ impl Console {
 
     /// Reports why the next start would fail, or that it wouldn't.
     pub(super) fn set_trouble(&self, trouble: Option<Trouble>) {
-        *self.trouble.lock().expect("nothing panics while the trouble is locked") = trouble;
+        *self.trouble.lock().expect("nothing panics while the problem is locked") = trouble;
     }
 
     /// Waits until an operator stops the process.
@@ -145,7 +147,7 @@ impl Operator for Console {
     }
 
     fn troubles(&self) -> Vec<Trouble> {
-        let trouble = self.trouble.lock().expect("nothing panics while the trouble is locked");
+        let trouble = self.trouble.lock().expect("nothing panics while the problem is locked");
         trouble.iter().cloned().collect()
     }
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use crate::node::{Clock, FileSystem, MachineClock, MachineMemory, MemoryMeter, Space};
 
-/// Requests, answers and commands on their way may each take this part of the memory, a 32nd.
+/// Requests, responses and commands on their way may each take this part of the memory, a 32nd.
 const IN_FLIGHT_PART: u64 = 32;
 
-/// The disk, clocks, free space and memory of `serve`. Tests of their faults use their own.
+/// The disk, clocks, free space and memory of `serve`. Fault injection tests use their own.
 #[derive(Debug, Clone)]
 pub struct Platform {
     /// The disk for the log and snapshots.

@@ -34,9 +34,9 @@ use crate::{
 /// How long to wait for the archive when stopping; it is written a little later than the log.
 const ARCHIVE_PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long a server without the cluster key, whose data is closed, waits to hear that the cluster was opened since.
+/// How long a server without the cluster key, whose data is closed, waits to learn that the cluster was opened since.
 const OPENING_PATIENCE: Duration = Duration::from_secs(5);
-/// How often it looks meanwhile.
+/// How often it checks meanwhile.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// A running node that serves HTTP.
@@ -144,7 +144,7 @@ impl Server {
         self.handle.failed().await
     }
 
-    /// Waits until the server can answer nobody, because the cluster is closed and the server has no key.
+    /// Waits until the server can serve nobody, because the cluster is closed and the server has no key.
     pub(crate) async fn locked_out(&self) {
         let mut access = self.handle.access_changes();
         while !self.has_cluster_key && access.wait_for(|access| access.is_closed).await.is_ok() {
@@ -156,11 +156,11 @@ impl Server {
         std::future::pending::<()>().await;
     }
 
-    /// Hands over leadership, keeps serving until load balancers have noticed, answers pending requests, and
+    /// Hands over leadership, keeps serving until load balancers have noticed, completes pending requests, and
     /// stops. Requests are served until the last connection is closed, usually by forwarding them to the new
     /// leader.
     pub(crate) async fn stop(self) {
-        // From here on `/ready` answers that the node isn't ready.
+        // From here on `/ready` reports that the node isn't ready.
         let left = async { tokio::join!(self.handle.leave(), sleep(self.leave)) };
         left.await;
         let _ = self.stop_http.send(());
@@ -363,7 +363,7 @@ fn http_options(
     }
 }
 
-/// Returns exit code 2 if other options would help, and 1 if the disk or its content is at fault.
+/// Returns exit code 2 if other options would help, and 1 if the disk or its content is the cause.
 pub(crate) fn of_open_error(error: &OpenError, data_dir: &Path) -> Failure {
     let (exit, code) = match error {
         OpenError::Raft(error) => match error {
@@ -395,7 +395,7 @@ pub(crate) fn of_open_error(error: &OpenError, data_dir: &Path) -> Failure {
     failure.map_message(|reason| format!("{reason}: {advice}"))
 }
 
-/// Whether the directory's place or owner is at fault, and not the disk.
+/// Whether the directory's location or owner is the cause, and not the disk.
 fn is_wrong_place(kind: io::ErrorKind) -> bool {
     matches!(
         kind,
@@ -439,8 +439,8 @@ mod tests {
         assert_eq!(http_options(&not_accepted, None, None).exposure, Exposure::LoopbackOnly);
     }
 
-    // Situation: there is a cluster key and no gossip key. Claim: gossip stays in clear on loopback, where servers without the
-    // cluster key must be able to read it.
+    // Situation: there is a cluster key and no gossip key. Claim: gossip stays unencrypted on loopback, where servers without
+    // the cluster key must be able to read it.
     #[test]
     fn the_cluster_key_seals_only_gossip_that_other_machines_reach() {
         let key = || ClusterKey::derive(&[7; 32]);

@@ -110,7 +110,7 @@ pub(super) struct Gossiping {
 
 impl Gossiping {
     /// Starts to gossip as soon as a server says how, unless gossip is off. Until then, and if it fails, only
-    /// leases decide. `is_watched` is told whether the voters would notice this worker's death at once.
+    /// leases decide. `is_watched` receives whether the voters would notice this worker's death at once.
     pub(super) fn start(
         args: &GossipArgs,
         client: Client,
@@ -181,7 +181,7 @@ pub(super) async fn gossip_until(
     Ok(true)
 }
 
-/// Whether most voters answer this worker's probes. Then they probe it, too, and notice its death within a
+/// Whether most voters respond to this worker's probes. Then they probe it, too, and notice its death within a
 /// second.
 fn is_watched_by_voters(members: &[node::Member]) -> bool {
     let voters = || members.iter().filter(|member| member.kind == Some(Kind::Voter));
@@ -232,8 +232,8 @@ async fn begin(
     }
 }
 
-/// Asks for the keys of the gossip until a server answers. Servers give them only over TLS, and to tokens that may claim from all
-/// queues.
+/// Asks for the keys of the gossip until a server responds. Servers give them only over TLS, and to tokens that may claim from
+/// all queues.
 async fn keys_of_servers(client: &Client) -> Option<Keyring> {
     loop {
         match client.gossip_keys().await {
@@ -289,7 +289,7 @@ fn member(
     })
 }
 
-/// Returns the address that other members are told; without a port, adds that of `address`.
+/// Returns the address that is advertised to other members; without a port, adds that of `address`.
 fn advertised(named: Option<&str>, address: SocketAddr) -> String {
     let has_port = |name: &str| {
         let (host, port) = name.rsplit_once(':')?;

@@ -14,7 +14,7 @@ use crate::{
 /// The longest time between two heartbeats, however long the lease: a cancelled command should learn of it
 /// soon.
 const BEAT_MAX: Duration = Duration::from_secs(10);
-/// The longest time between an unanswered heartbeat and the next.
+/// The longest time between a heartbeat without a response and the next.
 const AGAIN_MAX: Duration = Duration::from_secs(3);
 
 /// The reason why a lease ended.
@@ -22,7 +22,7 @@ const AGAIN_MAX: Duration = Duration::from_secs(3);
 pub(super) enum Ended {
     /// The job was cancelled.
     Cancelled,
-    /// A server said that the lease is lost, or no server answered before it ran out.
+    /// A server said that the lease is lost, or no server responded before it ran out.
     Lost,
 }
 
@@ -96,7 +96,7 @@ pub(super) async fn keep(
             Ok(Some(item)) if item.status == BeatStatus::CancelRequested => {
                 return Ended::Cancelled;
             }
-            // No server answered: try again soon, until the lease ends.
+            // No server responded: try again soon, until the lease ends.
             Err(error) if error.may_be_answered_yet() && Instant::now() < term.until => {
                 next = Instant::now() + (term.length / 10).min(AGAIN_MAX);
             }

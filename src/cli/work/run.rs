@@ -36,7 +36,7 @@ use crate::{
     worker::{Orphans, find},
 };
 
-/// How quickly a server has to answer to be used: at the default address, and at one that the user named.
+/// How quickly a server has to respond to be used: at the default address, and at one that the user named.
 const PROBE: Duration = Duration::from_millis(500);
 const PROBE_OF_NAMED: Duration = Duration::from_secs(3);
 /// How long claiming the new job may take, including an election.
@@ -60,14 +60,14 @@ ended it, 127 if it wasn't found), 4 if the job was cancelled or its lease lost,
 
 /// Run a command as a job and exit with its status.
 ///
-/// Uses the server at `--addr`; if none answers, starts a temporary one.
+/// Uses the server at `--addr`; if none responds, starts a temporary one.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RunArgs {
     /// Type of the job.
     #[arg(long = "type", value_name = "TYPE", default_value = "run", value_parser = WorkType::parse)]
     work_type: WorkType,
-    /// Keep the command running this long if no server answers.
+    /// Keep the command running this long if no server responds.
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = config::duration)]
     lease: Duration,
     /// Always start an embedded server, and keep its data in this directory [default: a folder that is removed at

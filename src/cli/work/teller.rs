@@ -1,4 +1,4 @@
-//! Tells on stderr what a worker does.
+//! Prints a worker's events to stderr.
 
 use std::{
     thread,

@@ -251,7 +251,7 @@ fn generated_name(host: Option<&str>, process: u32) -> WorkerId {
     WorkerId::parse(&name).expect("it is short, of letters, digits and dashes")
 }
 
-/// Returns the earlier worker with this name, if a server knows one and answers soon.
+/// Returns the earlier worker with this name, if a server knows one and responds soon.
 async fn predecessor(client: &Client, name: &WorkerId) -> Option<Worker> {
     let asked = timeout(PREDECESSOR_PATIENCE, client.worker(name)).await;
     let worker = asked.ok()?.ok()?.value.worker;

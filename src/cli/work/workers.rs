@@ -175,7 +175,7 @@ impl UndrainArgs {
     }
 }
 
-/// Reports the answer of a call about a worker.
+/// Reports the response of a call about a worker.
 fn operated(answer: &Answer<WorkerOperated>) -> Report {
     let WorkerOperated { status, node_id, duplicate, rev } = &answer.value;
     let done = serde_name(status);

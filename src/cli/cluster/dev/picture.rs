@@ -24,17 +24,17 @@ pub(super) struct Picture {
     pub(super) is_freezing: bool,
 }
 
-/// A server: the state of its process, and its own answer.
+/// A server: the state of its process, and its own response.
 #[derive(Debug, Clone)]
 pub(super) struct Seen {
     pub(super) name: String,
     pub(super) address: String,
     pub(super) state: ProcessState,
-    /// `None` while it doesn't answer.
+    /// `None` while it doesn't respond.
     pub(super) says: Option<Says>,
 }
 
-/// The answer of a server about itself.
+/// The response of a server about itself.
 #[derive(Debug, Clone)]
 pub(super) struct Says {
     pub(super) status: NodeStatus,
@@ -43,19 +43,19 @@ pub(super) struct Says {
 }
 
 impl Seen {
-    /// Returns its answer, unless the process was killed or frozen since.
+    /// Returns its response, unless the process was killed or frozen since.
     fn says(&self) -> Option<&Says> {
         self.says.as_ref().filter(|_| self.state == ProcessState::Runs)
     }
 
-    /// Whether it answers.
+    /// Whether it responds.
     pub(super) fn answers(&self) -> bool {
         self.says().is_some()
     }
 }
 
 impl Picture {
-    /// Returns the leader's index and answer. A leader that was frozen takes a moment to learn that another was
+    /// Returns the leader's index and response. A leader that was frozen takes a moment to learn that another was
     /// elected.
     pub(super) fn leader(&self) -> Option<(usize, &Says)> {
         let says = self.voters.iter().enumerate();

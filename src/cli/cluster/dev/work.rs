@@ -24,7 +24,7 @@ const TASKS: usize = 6;
 /// The pause between two jobs of a task: finished jobs stay in memory for an hour, and a user may leave this
 /// on.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Time limit of a call. Within it a call waits for a majority, or for any server to answer.
+/// Time limit of a call. Within it a call waits for a majority, or for any server to respond.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The running load. Dropping it stops each task after its current job.
@@ -73,7 +73,7 @@ impl Work {
         self.begin()
     }
 
-    /// Spreads the calls over all servers again: after a failure, a client stays with the server that answered.
+    /// Spreads the calls over all servers again: after a failure, a client stays with the server that responded.
     pub(super) fn spread(&mut self) -> Result<(), Failure> {
         if self.running.is_some() { self.begin() } else { Ok(()) }
     }
@@ -156,7 +156,7 @@ impl Caller {
         self.ask(|| self.client.complete(&complete)).await.map(|_| ())
     }
 
-    /// Returns the answer to a call. Counts failed calls, and retries them unchanged, which is safe; returns
+    /// Returns the response to a call. Counts failed calls, and retries them unchanged, which is safe; returns
     /// `None` if a retry can't help.
     async fn ask<T, F: Future<Output = Result<Answer<T>, ClientError>>>(
         &self,

@@ -28,7 +28,7 @@ pub(super) const DIAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Cluster {
     pub(super) servers: Vec<String>,
-    /// The place of this server in the list.
+    /// The position of this server in the list.
     pub(super) own: usize,
 }
 
@@ -214,7 +214,7 @@ pub(super) fn peer_address(server: &str) -> String {
     }
 }
 
-/// How another server's peer port answers.
+/// The result of connecting to another server's peer port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Answer {
     Yes,

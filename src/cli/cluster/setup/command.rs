@@ -124,7 +124,7 @@ impl SetupArgs {
     }
 }
 
-/// Asks for the servers, where a person can answer.
+/// Prompts for the servers, if the session is interactive.
 fn ask_for_servers() -> Result<Vec<String>, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage(

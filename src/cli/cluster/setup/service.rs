@@ -21,9 +21,9 @@ use crate::{
 
 /// Where programs call a server on its own machine.
 const ADDRESS: &str = "http://127.0.0.1:8770";
-/// How long to wait for the cluster when all servers answer.
+/// How long to wait for the cluster when all servers respond.
 const FOUNDED: Duration = Duration::from_secs(15);
-/// How long to wait when some servers don't answer yet.
+/// How long to wait when some servers don't respond yet.
 const STARTED: Duration = Duration::from_secs(2);
 
 /// Whether systemd runs here and has the package's unit.
@@ -63,12 +63,12 @@ pub(super) struct Service {
     pub(super) is_ready: bool,
     /// What it says about itself.
     pub(super) detail: String,
-    /// How many servers answer over TCP and not over gossip.
+    /// How many servers respond over TCP and not over gossip.
     pub(super) silent: usize,
 }
 
 impl Service {
-    /// Waits until the server is ready and hears the others, or until the time is up.
+    /// Waits until the server is ready and sees the others, or until the time is up.
     pub(super) async fn look(
         cluster: Option<&Cluster>,
         others: &[(String, Answer)],
@@ -110,7 +110,7 @@ fn first_failed(error: &ApiError) -> String {
     failed.map_or_else(|| error.error.clone(), |check| check.detail)
 }
 
-/// How many other servers this one hears by gossip.
+/// How many other servers this one sees by gossip.
 async fn heard(client: &Client) -> usize {
     let members = client.peers().await.map(|answer| answer.value.peers).unwrap_or_default();
     let is_heard = |member: &&PeerMember| {

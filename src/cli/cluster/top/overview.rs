@@ -31,9 +31,9 @@ pub(super) struct Overview {
     /// `None` if the server has none.
     pub(super) rates: Option<RatesResponse>,
     pub(super) errors: Vec<ErrorGroup>,
-    /// When the server answered, in ms since the Unix epoch.
+    /// When the server responded, in ms since the Unix epoch.
     pub(super) at_ms: u64,
-    /// Why no server has answered since.
+    /// Why no server has responded since.
     pub(super) failure: Option<String>,
 }
 

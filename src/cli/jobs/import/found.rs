@@ -2,7 +2,7 @@
 
 use crate::wire::{AddRequest, PAYLOAD_BYTES_MAX};
 
-/// The longest text of one job: the largest payload, and room for all other fields.
+/// The longest text of one job: the largest payload, and space for all other fields.
 pub(super) const JOB_BYTES_MAX: usize = PAYLOAD_BYTES_MAX + (512 << 10);
 
 /// One job of a file.

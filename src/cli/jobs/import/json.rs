@@ -186,7 +186,7 @@ impl Extent {
 mod tests {
     use super::*;
 
-    /// The place and the payload of each job, and the fault that ends them.
+    /// The position and the payload of each job, and the error that ends them.
     fn read(text: &str) -> (Vec<(u64, u64, String)>, Option<String>) {
         let mut objects = Objects::new(text.as_bytes());
         let mut found = Vec::new();
@@ -241,7 +241,7 @@ mod tests {
             ("{\"priority\": 101}", 0, "line 1: `priority` must be"),
         ] {
             let (found, fault) = read(text);
-            let fault = fault.expect("a fault");
+            let fault = fault.expect("an error");
             assert_eq!(found.len(), before, "{text}: {fault}");
             assert!(fault.starts_with(complaint), "{text}: {fault}");
         }
