@@ -1,4 +1,4 @@
-//! How long an agent goes on while the servers refuse it.
+//! How long a worker goes on while the servers refuse it.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use crate::{
     wire::{AccessToken, Code},
 };
 
-/// How long an agent that servers accepted before keeps asking after a refusal. Somebody may be distributing new access
+/// How long a worker that servers accepted before keeps asking after a refusal. Somebody may be distributing new access
 /// tokens.
 const PATIENCE: Duration = Duration::from_mins(2);
-/// How long an agent without jobs waits for a new token in its file, after the cluster has ended the old token.
+/// How long a worker without jobs waits for a new token in its file, after the cluster has ended the old token.
 const IDLE_PATIENCE: Duration = Duration::from_secs(10);
-/// A refused agent asks every few seconds. After this time without a refusal, it counts as accepted again: a call that waits
-/// shows its success only much later.
+/// A refused worker asks every few seconds. After this time without a refusal, it counts as accepted again: a call that
+/// waits shows its success only much later.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(8);
 
 /// The first and the last of an unbroken series of refusals.
@@ -32,7 +32,7 @@ impl Refusals {
     }
 }
 
-/// How long an agent with this token and this many jobs keeps asking after this refusal.
+/// How long a worker with this token and this many jobs keeps asking after this refusal.
 pub(super) fn patience(error: &ClientError, token: Option<&AccessToken>, jobs: usize) -> Duration {
     match token.filter(|token| has_ended(error, token)) {
         Some(token) if !token.has_source() => Duration::ZERO,
@@ -46,8 +46,8 @@ pub(super) fn has_ended(error: &ClientError, token: &AccessToken) -> bool {
     error.is_unauthorized() && AccessToken::of_cluster(&token.credentials()).is_some()
 }
 
-/// Whether a refused call may succeed later, after a change of the access tokens or of the program that answers in
-/// the servers' place while they restart.
+/// Whether a refused call may succeed later, after a change of the access tokens or of a proxy that responds instead of the
+/// servers while they restart.
 pub fn may_pass(error: &ClientError) -> bool {
     let is_denied = matches!(error, ClientError::Api(error) if matches!(error.code, Code::Unauthorized | Code::Forbidden));
     error.may_be_answered_yet() || is_denied || matches!(error, ClientError::BadAnswer { .. })

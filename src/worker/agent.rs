@@ -1,4 +1,4 @@
-//! The agent's main loop: decides when to claim jobs, stop commands and give jobs back.
+//! The command worker's main loop: decides when to claim jobs, stop commands and release jobs.
 
 use std::{
     collections::BTreeMap,
@@ -31,28 +31,28 @@ use crate::{
 
 /// How long one claim waits for jobs.
 const CLAIM_WAIT_MS: u64 = 20_000;
-/// The pause after a claim that no server answered.
+/// The pause after a claim that no server responded.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
-/// How long the agent tries to give back jobs that it was granted when it began to drain.
+/// How long the worker tries to release jobs that it was granted when it began to drain.
 const GIVE_BACK_PATIENCE: Duration = Duration::from_secs(5);
-/// The lease of an agent whose death is noticed at once. Its jobs continue this long while no server is available. A
-/// longer lease would delay jobs when many agents die together: nothing tells their deaths from a network failure, so
-/// their jobs wait this long, too.
+/// The lease of a worker whose death is noticed at once. Its jobs continue this long while no server is available. A
+/// longer lease would delay jobs when many workers die together: their deaths can't be distinguished from a network
+/// failure, so their jobs wait this long, too.
 const LONG_LEASE: Duration = Duration::from_mins(2);
-/// An agent that is refused this soon after its start, and was never granted a job, ends at once: something is wrong
+/// A worker that is refused this soon after its start, and was never granted a job, ends at once: something is wrong
 /// with the way it was started.
 const AT_ONCE: Duration = Duration::from_secs(1);
-/// The pause between two claims while servers refuse the agent.
+/// The pause between two claims while servers refuse the worker.
 const REFUSED_PAUSE: Duration = Duration::from_secs(3);
-/// How much longer a draining agent waits for servers to accept its results than for its running commands.
+/// How much longer a draining worker waits for servers to accept its results than for its running commands.
 const LAST_SETTLING: Duration = Duration::from_mins(1);
 
-/// The options of an agent.
+/// The options of a worker.
 #[derive(Debug, Clone)]
 pub struct AgentOptions {
-    /// The worker's name, under which the agent claims jobs.
+    /// The worker's name, under which the worker claims jobs.
     pub worker: WorkerId,
-    /// The agent's first session. It must be greater than all earlier sessions under the same name.
+    /// The worker's first session. It must be greater than all earlier sessions under the same name.
     pub session: u64,
     /// The queues to serve, strictly in this order; empty: all queues.
     pub queues: Vec<QueueName>,
@@ -62,13 +62,13 @@ pub struct AgentOptions {
     pub lease_ms: Option<u64>,
     /// The number of jobs to run at once, at least 1.
     pub slots: usize,
-    /// Labels that describe the agent.
+    /// Labels that describe the worker.
     pub labels: BTreeMap<String, String>,
     /// The resources that all its jobs share.
     pub capacity: Capacity,
-    /// The agent's rank among waiting workers, 0 to 100. The highest rank gets a job first.
+    /// The worker's rank among waiting workers, 0 to 100. The highest rank gets a job first.
     pub rank: Option<u8>,
-    /// How long running jobs may take to finish when the agent drains.
+    /// How long running jobs may take to finish when the worker drains.
     pub drain: Duration,
     /// Environment variables that tell the commands how to reach the servers.
     pub servers: Vec<(&'static str, String)>,
@@ -78,7 +78,7 @@ pub struct AgentOptions {
     pub handler: Handler,
 }
 
-/// The way in which an agent has its jobs done.
+/// How a worker processes its jobs.
 #[derive(Debug, Clone)]
 pub enum Handler {
     /// Runs a command for each job.
@@ -109,16 +109,16 @@ impl AgentOptions {
     }
 }
 
-/// An order to a running agent.
+/// How a running worker shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Order {
     /// Claim no more jobs, and end when the running jobs have ended.
     Drain,
-    /// Stop the running commands, give their jobs back, and end.
+    /// Stop the running commands, release their jobs, and end.
     Stop,
 }
 
-/// An event that an agent reports.
+/// An event that a worker reports.
 #[derive(Debug, Clone)]
 pub enum Happening {
     /// A job's command is about to start.
@@ -135,7 +135,7 @@ pub enum Happening {
         /// The reason why the job failed or has no result.
         detail: Option<String>,
     },
-    /// A command has ended, but no server has accepted its result yet. The agent tries again.
+    /// A command has ended, but no server has accepted its result yet. The worker tries again.
     NotSettledYet {
         /// The job.
         work: Arc<GrantedWork>,
@@ -144,7 +144,7 @@ pub enum Happening {
         /// The error of the last try.
         error: ClientError,
     },
-    /// No server accepted a result before the agent had to end, or for too long.
+    /// No server accepted a result before the worker had to end, or for too long.
     GivenUp {
         /// The job.
         work: Arc<GrantedWork>,
@@ -157,7 +157,7 @@ pub enum Happening {
         work: Arc<GrantedWork>,
         /// `completed`, `failed` or `released`.
         how: &'static str,
-        /// The server's answer.
+        /// The server's response.
         error: ClientError,
     },
     /// A command was stopped early. No result was reported.
@@ -167,40 +167,40 @@ pub enum Happening {
         /// The reason.
         why: Lost,
     },
-    /// This machine could not run a job. The job was given back, and the attempt doesn't count.
+    /// This machine could not run a job. The job was released, and the attempt doesn't count.
     Hindered {
         /// The reason.
         why: Hindrance,
-        /// How long the agent claims nothing.
+        /// How long the worker claims nothing.
         pause: Duration,
     },
-    /// A claim or a heartbeat got no answer. The agent tries again.
+    /// A claim or a heartbeat got no response. The worker tries again.
     Unanswered {
         /// The error.
         error: ClientError,
     },
-    /// The agent was declared dead although it lives. It has lost its jobs, and continues under a new session.
+    /// The worker was declared dead although it lives. It has lost its jobs, and continues under a new session.
     Missed {
         /// The new session.
         session: u64,
     },
-    /// A server told the agent to claim no more jobs, or that it may claim again.
+    /// A server has drained the worker, or has ended the drain.
     Drained {
-        /// Whether the agent must claim nothing.
+        /// Whether the worker must claim nothing.
         is_drained: bool,
     },
 }
 
-/// Receives the events of an agent. Must not block, because the agent's tasks call it, its heartbeats included.
+/// Receives the events of a worker. Must not block, because the worker's tasks call it, its heartbeats included.
 pub trait Observer: Send + Sync + 'static {
     /// Handles an event.
     fn observe(&self, happening: &Happening);
 }
 
-/// The reason why an agent ended by itself. Its commands were stopped, and their jobs given back where possible.
+/// The reason why a worker ended by itself. Its commands were stopped, and their jobs released where possible.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AgentError {
-    /// A newer agent uses the same name.
+    /// A newer worker uses the same name.
     #[error("{0}")]
     Superseded(ClientError),
     /// The servers refuse its claims permanently.
@@ -221,9 +221,9 @@ pub struct Agent {
     outlets: Outlets,
     record: Arc<Record>,
     setbacks: Setbacks,
-    /// Whether the agent's death would be noticed at once, however long its leases are.
+    /// Whether the worker's death would be noticed at once, however long its leases are.
     is_watched: watch::Receiver<bool>,
-    /// The session under which the agent claims jobs.
+    /// The session under which the worker claims jobs.
     session: watch::Sender<u64>,
     leases: Leases,
     heartbeats: watch::Receiver<HeartbeatStatus>,
@@ -231,20 +231,20 @@ pub struct Agent {
     /// The claim in flight, and its result.
     claiming: Option<(ClaimRequest, JoinHandle<Claimed>)>,
     claim_at: Instant,
-    /// Gives back the jobs that the agent was granted when it began to drain.
+    /// Releases the jobs that the worker was granted when it began to drain.
     giving_back: JoinSet<()>,
-    /// Whether the agent can still receive orders.
+    /// Whether the worker can still receive shutdown requests.
     is_led: bool,
-    /// The time by which running commands must have ended; `None` until the agent drains.
+    /// The time by which running commands must have ended; `None` until the worker drains.
     stop_by: watch::Sender<Option<Instant>>,
-    /// The time by which servers must have accepted the results of all jobs; `None` until the agent drains.
+    /// The time by which servers must have accepted the results of all jobs; `None` until the worker drains.
     settle_by: watch::Sender<Option<Instant>>,
-    /// The time from which the agent counts as accepted by the servers, and their refusals since then.
+    /// The time from which the worker counts as accepted by the servers, and their refusals since then.
     welcome_at: Instant,
     refusals: Refusals,
-    /// Whether a server told the agent to claim nothing.
+    /// Whether a server has drained the worker.
     is_drained: bool,
-    /// The session for claiming the next job when a job ends; `None` while the agent claims by itself, or claims
+    /// The session for claiming the next job when a job ends; `None` while the worker claims by itself, or claims
     /// nothing.
     next_session: watch::Sender<Option<u64>>,
 }
@@ -256,7 +256,7 @@ struct Ended {
 }
 
 impl Agent {
-    /// Creates an agent without starting it. `is_watched` says whether the agent's death would be noticed at once. If
+    /// Creates a worker without starting it. `is_watched` says whether the worker's death would be noticed at once. If
     /// so, it asks for long leases, unless `options` set their length.
     pub fn new(
         client: Client,
@@ -295,7 +295,7 @@ impl Agent {
         }
     }
 
-    /// The session under which the agent claims jobs. It changes if the agent is declared dead although it lives.
+    /// The session under which the worker claims jobs. It changes if the worker is declared dead although it lives.
     pub fn session(&self) -> watch::Receiver<u64> {
         self.session.subscribe()
     }
@@ -352,7 +352,7 @@ impl Agent {
         self.stop_by.borrow().is_some()
     }
 
-    /// Claims jobs if there is a free place, unless the agent must wait.
+    /// Claims jobs if there is a free slot, unless the worker must wait.
     fn claim_if_due(&mut self) {
         let now = Instant::now();
         if self.setbacks.proven_at().is_some_and(|at| at <= now) {
@@ -376,7 +376,7 @@ impl Agent {
         self.next_session.send_replace(may_claim.then(|| *self.session.borrow()));
     }
 
-    /// The number of jobs that the agent could take now.
+    /// The number of jobs that the worker could take now.
     fn places(&self) -> usize {
         self.setbacks.places(self.options.slots.saturating_sub(self.attempts.len()))
     }
@@ -413,7 +413,7 @@ impl Agent {
             Verdict::Nothing => self.setbacks.forget_trial(),
             Verdict::Hindered(why) => {
                 let Some(pause) = self.setbacks.count(began, now) else { return Ok(()) };
-                // While the agent's other commands run, this command may still start later. An endpoint may always
+                // While the worker's other commands run, this command may still start later. An endpoint may always
                 // come back.
                 let is_command = matches!(self.options.handler, Handler::Command { .. });
                 if is_command && self.setbacks.are_lasting() && self.attempts.is_empty() {
@@ -447,7 +447,7 @@ impl Agent {
                 if !is_own {
                     return Err(AgentError::Superseded(ClientError::Api(error)));
                 }
-                // The agent was declared dead but lives. Other workers may have its jobs, so it begins a new session.
+                // The worker was declared dead but lives. Other workers may have its jobs, so it begins a new session.
                 self.session.send_replace(session + 1);
                 self.observer.observe(&Happening::Missed { session: session + 1 });
                 Ok(())
@@ -486,11 +486,11 @@ impl Agent {
         self.attempts.spawn(async move { Ended { began: now, verdict: attempt.run().await } });
     }
 
-    /// Notes a failed heartbeat, and whether the servers let the agent claim more jobs.
+    /// Notes a failed heartbeat, and whether the servers let the worker claim more jobs.
     fn on_heartbeat(&mut self) -> Result<(), AgentError> {
         let HeartbeatStatus { drain, error } = self.heartbeats.borrow_and_update().clone();
         if let Some(error) = error {
-            // An agent without a free place doesn't claim, so only its heartbeats show that its token has ended.
+            // A worker without a free slot doesn't claim, so only its heartbeats show that its token has ended.
             if self.client.access_token().is_some_and(|token| access::has_ended(&error, &token)) {
                 self.on_refusal(&error)?;
             }
@@ -503,7 +503,7 @@ impl Agent {
         Ok(())
     }
 
-    /// Fails if the servers have refused the agent for too long.
+    /// Fails if the servers have refused the worker for too long.
     fn on_refusal(&mut self, error: &ClientError) -> Result<(), AgentError> {
         let patience =
             access::patience(error, self.client.access_token().as_ref(), self.attempts.len());
@@ -519,8 +519,8 @@ impl Agent {
         self.settle_by.send_replace(Some(Instant::now() + SHUTDOWN_GRACE));
     }
 
-    /// Claims no more jobs, and lets running commands continue for `patience`. Withdraws the claim in flight and gives
-    /// back the jobs that it was granted, so that they don't wait until their leases end.
+    /// Claims no more jobs, and lets running commands continue for `patience`. Withdraws the claim in flight and
+    /// releases the jobs that it was granted, so that they don't wait until their leases end.
     fn drain(&mut self, patience: Duration) {
         let stop_by = Instant::now() + patience;
         for (time, by) in [(&self.stop_by, stop_by), (&self.settle_by, stop_by + LAST_SETTLING)] {
@@ -535,7 +535,7 @@ impl Agent {
         });
     }
 
-    /// Gives jobs back that the agent has no time for.
+    /// Releases jobs that the worker has no time for.
     fn give_back(&mut self, jobs: impl Future<Output = Vec<Work>> + Send + 'static) {
         let (client, observer) = (self.client.clone(), Arc::clone(&self.observer));
         let give_back = async move {
@@ -550,7 +550,7 @@ impl Agent {
                 }
             }
         };
-        // Runs in its own task, so that the agent still handles its running commands.
+        // Runs in its own task, so that the worker still handles its running commands.
         self.giving_back.spawn(async move {
             drop(timeout(GIVE_BACK_PATIENCE, give_back).await);
         });
@@ -584,7 +584,7 @@ mod tests {
         fn observe(&self, _: &Happening) {}
     }
 
-    /// An agent that never runs, so it calls no address.
+    /// A worker that never runs, so it calls no address.
     fn agent(handler: Handler) -> Agent {
         let client = Client::new(Options {
             addresses: vec!["http://127.0.0.1:1".parse().unwrap()],
@@ -615,7 +615,7 @@ mod tests {
         agent(Handler::Post(Box::new(Endpoint::new(url, None, Duration::from_secs(30)).unwrap())))
     }
 
-    /// The number of setbacks in a row after which an agent ends; `None` if it outlasts 100.
+    /// The number of local failures in a row after which a worker ends; `None` if it outlasts 100.
     fn ends_after(agent: &mut Agent) -> Option<u32> {
         (1..=100).find(|_| {
             let verdict = Verdict::Hindered(Hindrance::of_endpoint(String::new()));

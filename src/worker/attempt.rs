@@ -38,13 +38,13 @@ use crate::{
 /// job.
 const LOST_GRACE: Duration = Duration::from_millis(800);
 const _: () = assert!(LOST_GRACE.as_millis() < Lease::MARGIN.as_millis());
-/// How long a command may take to end when its agent stops, and how long the agent then waits for a server to accept
+/// How long a command may take to end when its worker stops, and how long the worker then waits for a server to accept
 /// its results.
 pub(super) const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// How long a command's output is passed on after the command has ended. It may have no reader, and processes that the
 /// command started may keep it open forever.
 const OUTPUT_PATIENCE: Duration = Duration::from_secs(1);
-/// How long the agent tries to report the result of a command. The job's token decides whether a late result still
+/// How long the worker tries to report the result of a command. The job's token decides whether a late result still
 /// counts.
 const SETTLE_PATIENCE: Duration = Duration::from_hours(1);
 /// How long a job that this machine could not run is held back after it was returned. Other machines may then run it.
@@ -61,11 +61,11 @@ pub(super) struct Attempt {
     pub(super) lease: Lease,
     pub(super) outlets: Outlets,
     pub(super) record: Arc<Record>,
-    /// The session for claiming the next job when this job ends; `None` while the agent must not, or claims by itself.
+    /// The session for claiming the next job when this job ends; `None` while the worker must not, or claims by itself.
     pub(super) next_session: watch::Receiver<Option<u64>>,
-    /// The time at which the agent stops the command; `None` while the agent works.
+    /// The time at which the worker stops the command; `None` while the worker works.
     pub(super) stop_by: watch::Receiver<Option<Instant>>,
-    /// The time at which the agent gives up results that no server has accepted; `None` while the agent works.
+    /// The time at which the worker gives up results that no server has accepted; `None` while the worker works.
     pub(super) settle_by: watch::Receiver<Option<Instant>>,
 }
 
@@ -148,7 +148,7 @@ impl Attempt {
         }
     }
 
-    /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the agent ends.
+    /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the worker ends.
     async fn on_stopped(&self, why: Option<Lost>) -> Verdict {
         if let Some(why) = why {
             self.observe(&Happening::Ended { work: Arc::clone(&self.work), why });
@@ -180,7 +180,7 @@ impl Attempt {
     ) -> Verdict {
         let both = Arc::clone(&streams.both);
         let (found, output, complaint) = streams.end().await;
-        let log = both.lock().expect("nothing panics while it looks").end();
+        let log = both.lock().expect("nothing panics while it is locked").end();
         let payload = self.work.payload.get();
         let hindrance = Hindrance::of_end(status, &complaint, arguments, payload);
         if let Some(hindrance) = hindrance
@@ -192,14 +192,14 @@ impl Attempt {
         self.settle_and_claim(Settlement::of(status, found, [&output, &complaint, &log])).await
     }
 
-    /// Reports the outcome of work that was done, and claims the agent's next job if the agent allows that.
+    /// Reports the outcome of work that was done, and claims the worker's next job if the worker allows that.
     async fn settle_and_claim(&self, settlement: Settlement) -> Verdict {
         let session = *self.next_session.borrow();
         let claim = session.map(|session| self.options.claim(session));
         Verdict::Worked { next: self.settle(settlement, claim, SETTLE_PATIENCE).await }
     }
 
-    /// Gives the job back. Its attempt doesn't count, because the machine was at fault.
+    /// Releases the job. Its attempt doesn't count, because the failure was local.
     async fn give_back(&self, hindrance: Hindrance) -> Verdict {
         let release = Settlement::Release { delay: GIVEN_BACK_FOR };
         self.settle(release, None, SETTLE_PATIENCE).await;
@@ -208,7 +208,7 @@ impl Attempt {
 
     /// Reports a result to the servers, repeatedly while that may help. This doesn't depend on the job's lease: the
     /// command has ended, and the servers refuse its token if another worker has the job. With a claim, returns the
-    /// agent's next job, if there is one.
+    /// worker's next job, if there is one.
     async fn settle(
         &self,
         mut settlement: Settlement,
@@ -279,7 +279,7 @@ impl Streams {
 
     /// The end of stdout and stderr together, as printed so far.
     fn output(&self) -> String {
-        self.both.lock().expect("nothing panics while it looks").end()
+        self.both.lock().expect("nothing panics while it is locked").end()
     }
 
     /// The result in the command's stdout, and the ends of its stdout and its stderr.
@@ -325,6 +325,6 @@ impl<L: Look + Send + 'static> Stream<L> {
             drop(timeout(OUTPUT_PATIENCE, &mut passing).await);
         }
         passing.abort();
-        take(&mut look.lock().expect("nothing panics while it looks"))
+        take(&mut look.lock().expect("nothing panics while it is locked"))
     }
 }

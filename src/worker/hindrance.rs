@@ -1,9 +1,9 @@
-//! Detects when this machine or its operator, and not the job, kept a command from working.
+//! Detects local failures: this machine or its operator, and not the job, kept a command from working.
 //!
 //! This is clear if the program can't be started. Shells, `env`, `timeout` and similar programs exit with 126 or 127 if
 //! they can't start a program, and print its name. But a command may exit like this for other reasons, and the name may
 //! come from the job. So such an exit counts against the machine only if the output names a program that isn't the
-//! job's. If other commands have worked before the same job comes back, the job was at fault after all.
+//! job's. If other commands have worked before the same job comes back, the job was the cause after all.
 
 use std::{collections::BTreeMap, ffi::OsString, process::ExitStatus, sync::Mutex};
 
@@ -39,7 +39,7 @@ impl Hindrance {
         Self { reason, is_not_found: false }
     }
 
-    /// Decides from a command's exit and output whether the machine was at fault.
+    /// Decides from a command's exit and output whether the failure was local.
     pub(super) fn of_end(
         status: ExitStatus,
         complaint: &str,
@@ -78,7 +78,7 @@ fn named(line: &str) -> Option<&str> {
     (!name.is_empty()).then_some(name)
 }
 
-/// The number of commands that worked on this machine, and the jobs that it gave back.
+/// The number of commands that worked on this machine, and the jobs that it released.
 #[derive(Debug, Default)]
 pub(super) struct Record(Mutex<Entries>);
 
@@ -86,7 +86,7 @@ pub(super) struct Record(Mutex<Entries>);
 struct Entries {
     /// The number of commands that have worked.
     worked: u64,
-    /// The jobs that were given back, and the number of commands that had worked by then.
+    /// The jobs that were released, and the number of commands that had worked by then.
     given_back: BTreeMap<JobId, u64>,
 }
 
@@ -96,8 +96,8 @@ impl Record {
         self.0.lock().expect("nothing panics while it is locked").worked += 1;
     }
 
-    /// Whether the machine may be at fault for a job's failure. It isn't if other commands have worked since the same
-    /// job was given back.
+    /// Whether a job's failure may be local. It isn't if other commands have worked since the same
+    /// job was released.
     pub(super) fn may_be_machines(&self, job: &JobId) -> bool {
         let mut entries = self.0.lock().expect("nothing panics while it is locked");
         let worked = entries.worked;

@@ -1,23 +1,23 @@
-//! The agent: claims jobs, runs a command for each or posts it to a URL, and reports their results.
+//! The command worker: claims jobs, runs a command for each or posts it to a URL, and reports their results.
 //!
 //! ```text
-//!            ┌────────────── agent ───────────────┐
-//!   claim ──▶│ a free place? ──▶ attempt ─┐       │
+//!            ┌────────── command worker ──────────┐
+//!   claim ──▶│ a free slot? ───▶ attempt ─┐       │
 //!            │                    │ child  │ ends  │──▶ complete · fail · release
 //!            └────────────────────┼────────┼───────┘
 //!   heartbeats ◀─▶ client::Leases ┘  lost ─┘
 //! ```
 //!
-//! The client keeps the leases, in a thread of its own. If a job is lost or its lease is about to end, the agent stops
+//! The client keeps the leases, in a thread of its own. If a job is lost or its lease is about to end, the worker stops
 //! the command's process group before the lease ends (guarantees S8), and continues with the next job. It never reports
 //! a result under a lost token. If a command ended by itself, its result is reported even after the lease, because the
 //! token decides whether it counts.
 //!
-//! With an [`Endpoint`], a request takes the place of the command, and is dropped where a command would be stopped.
+//! With an [`Endpoint`], a request replaces the command, and is dropped where a command would be stopped.
 //!
-//! This module talks to servers only through [`crate::client`]. It doesn't know whether the agent also gossips. The
-//! code that starts the agent handles that, and says whether the agent's death would be noticed at once. If this
-//! machine and not the job is at fault, the job loses no attempt ([`Hindrance`]).
+//! This module talks to servers only through [`crate::client`]. It doesn't know whether the worker also gossips. The
+//! code that starts the worker handles that, and says whether the worker's death would be noticed at once. If a failure
+//! is caused by this machine and not by the job, the job loses no attempt ([`Hindrance`]).
 
 mod access;
 mod agent;

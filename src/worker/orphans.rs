@@ -1,6 +1,6 @@
-//! Collects dead processes whose parents are gone. As the first process of a container, this process inherits them.
-//! Without collection they stay as zombies until the container can't start any more processes. The commands of this
-//! process itself aren't touched, because the code that started them needs their status.
+//! Reaps orphaned processes. As the first process of a container, this process inherits them.
+//! Unless they are reaped, they stay as zombies until the container can't start any more processes. The commands of
+//! this process itself aren't touched, because the code that started them needs their status.
 
 use std::{
     collections::BTreeSet,

@@ -100,7 +100,7 @@ pub(super) struct Beside<L> {
 impl<L: Look> Look for Beside<L> {
     fn look(&mut self, printed: &[u8], shown: &[u8]) {
         self.look.look(printed, shown);
-        self.both.lock().expect("nothing panics while it looks").take(shown);
+        self.both.lock().expect("nothing panics while it is locked").take(shown);
     }
 }
 
@@ -123,7 +123,7 @@ pub(super) async fn pass<L: Look>(
         };
         let printed = &piece[..read.unwrap_or(0)];
         let shown = if printed.is_empty() { mask.rest() } else { mask.take(printed) };
-        look.lock().expect("nothing panics while it looks").look(printed, &shown);
+        look.lock().expect("nothing panics while it is locked").look(printed, &shown);
         let passed_on = async {
             if shown.is_empty() {
                 return true;

@@ -144,7 +144,7 @@ impl Endpoint {
     /// Posts a job, and returns how to settle it. Dropping the future closes its connection.
     ///
     /// # Errors
-    /// A hindrance, if the endpoint can't be reached. The job wasn't sent then, and never will be.
+    /// A local failure, if the endpoint can't be reached. The job wasn't sent then, and never will be.
     pub(super) async fn post(
         &self,
         work: &GrantedWork,
@@ -226,7 +226,7 @@ fn tls(roots: RootCertStore) -> ClientConfig {
         .with_no_client_auth()
 }
 
-/// The first cause of an error, with the way out where it isn't obvious.
+/// The first cause of an error, with the fix where it isn't obvious.
 fn fault(error: &(dyn Error + 'static)) -> String {
     let causes = iter::successors(Some(error), |&cause| cause.source());
     let cause = causes.last().unwrap_or(error).to_string();

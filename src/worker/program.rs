@@ -28,7 +28,7 @@ pub struct StartError {
     hint: Hint,
 }
 
-/// The probable fault of a program that exists.
+/// The likely reason why a program that exists can't be started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Hint {
     Nothing,

@@ -1,4 +1,4 @@
-//! Masks the agent's own secrets in the output of its commands, which others can read in jobs and logs.
+//! Masks the worker's own secrets in the output of its commands, which others can read in jobs and logs.
 
 use std::{
     fmt, mem,
@@ -12,7 +12,7 @@ const MASK: &[u8] = b"***";
 /// The most secrets to remember. Beyond that, the oldest is forgotten.
 const SECRETS_MAX: usize = 64;
 
-/// The secrets that an agent's commands may print. Clones share them.
+/// The secrets that a worker's commands may print. Clones share them.
 #[derive(Clone, Default)]
 pub struct Secrets {
     known: Arc<Mutex<Vec<String>>>,
@@ -39,7 +39,7 @@ impl Secrets {
         Mask { secrets: self.clone(), held: Vec::new() }
     }
 
-    /// Reads the token's file each time, because a command may print a new token before the agent needs it.
+    /// Reads the token's file each time, because a command may print a new token before the worker needs it.
     fn current(&self) -> MutexGuard<'_, Vec<String>> {
         let token = self.token.as_ref().and_then(AccessToken::read_again);
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,5 +1,4 @@
-//! Decides when an agent continues after this machine could not run its jobs: after a growing pause, and with only one
-//! job at first.
+//! Exponential backoff after local failures: the worker pauses, and then tries a single job before it uses all slots.
 
 use std::time::Duration;
 
@@ -9,16 +8,16 @@ use tokio::time::Instant;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// After this many setbacks in a row, they count as permanent: 1 + 2 + 4 + 8 + 16 + 30 s have passed.
+/// After this many local failures in a row, they count as permanent: 1 + 2 + 4 + 8 + 16 + 30 s have passed.
 const LASTING: u32 = 7;
 /// A command that has run for this long counts as working.
 const PROVEN_AFTER: Duration = Duration::from_secs(2);
 
-/// The setbacks of an agent since a command last worked. Pure: time is an argument.
+/// The local failures of a worker since a command last worked. Pure: time is an argument.
 #[derive(Debug, Default)]
 pub(super) struct Setbacks {
     in_row: u32,
-    /// The time of the last counted setback. The failures of commands that began earlier say nothing new.
+    /// The time of the last counted failure. The failures of commands that began earlier say nothing new.
     counted_at: Option<Instant>,
     /// The start of the job that tests whether commands work again.
     trial: Option<Instant>,
@@ -31,7 +30,7 @@ impl Setbacks {
         Self { warm_up, ..Self::default() }
     }
 
-    /// The number of jobs that may be claimed when `free` places are free.
+    /// The number of jobs that may be claimed when `free` slots are free.
     pub(super) fn places(&self, free: usize) -> usize {
         match (self.in_row, self.trial) {
             (0, _) => free,
@@ -52,7 +51,7 @@ impl Setbacks {
         self.trial.map(|began| began + self.warm_up + PROVEN_AFTER)
     }
 
-    /// Notes that a command has worked, which ends the setbacks.
+    /// Notes that a command has worked, which resets the backoff.
     pub(super) fn end(&mut self) {
         *self = Self::new(self.warm_up);
     }
@@ -62,8 +61,8 @@ impl Setbacks {
         self.trial = None;
     }
 
-    /// Counts a setback: the machine kept a command that began at `began` from working. Returns how long to claim
-    /// nothing; `None` if an earlier setback already covers it.
+    /// Counts a local failure: the machine kept a command that began at `began` from working. Returns how long to claim
+    /// nothing; `None` if an earlier failure already covers it.
     pub(super) fn count(&mut self, began: Instant, now: Instant) -> Option<Duration> {
         if self.counted_at.is_some_and(|at| began < at) {
             return None;
@@ -75,7 +74,7 @@ impl Setbacks {
         Some(pause.min(PAUSE_MAX))
     }
 
-    /// Whether the setbacks count as permanent.
+    /// Whether the failures count as permanent.
     pub(super) fn are_lasting(&self) -> bool {
         self.in_row >= LASTING
     }

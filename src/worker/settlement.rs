@@ -122,8 +122,8 @@ impl Settlement {
         }
     }
 
-    /// Reports to the servers until one gives a final answer. Calls `retrying` after the first try that failed. With a
-    /// claim, returns the agent's next job, if there is one.
+    /// Reports to the servers until one gives a final response. Calls `retrying` after the first try that failed. With
+    /// a claim, returns the worker's next job, if there is one.
     pub(super) async fn tell(
         &mut self,
         client: &Client,
@@ -209,7 +209,7 @@ fn lacks_scope(error: &ClientError) -> bool {
 
 impl Remark {
     /// Stores the remark as the job's last progress, unless the command has reported its own progress. If the token
-    /// doesn't allow to find that out, only a remark with a note is stored: it tells of a lost result.
+    /// doesn't allow to find that out, only a remark with a note is stored: it reports a lost result.
     async fn leave(&self, client: &Client, work: &GrantedWork) -> Result<(), ClientError> {
         let Some(progress) = self.as_progress() else { return Ok(()) };
         let is_stored = match is_free(client, work).await {

@@ -9,7 +9,7 @@ use ring::hmac;
 pub const SECRET_PREFIX: &str = "whsec_";
 /// The shortest key that Standard Webhooks allows, bytes.
 const KEY_BYTES_MIN: usize = 24;
-/// The way out of each fault in a file of secrets.
+/// The fix for each error in a file of secrets.
 const ADVICE: &str = "make a secret with: echo \"whsec_$(head -c 32 /dev/urandom | base64)\"";
 
 /// The secrets that sign requests. Each of them signs each request, so that an endpoint can change its secret.
