@@ -1,4 +1,4 @@
-//! Sends requests of the same kind together in batches. Each request gets its own answer.
+//! Sends requests of the same kind together in batches. Each request gets its own response.
 
 use std::{
     collections::VecDeque,
@@ -24,13 +24,13 @@ const BATCH_BYTES: usize = 4 << 20;
 
 /// A request that can be sent in a batch.
 pub(super) trait Batched: Sized + Send + Sync + 'static {
-    /// The answer to one request.
+    /// The response to one request.
     type Answer: Send + 'static;
 
     /// The approximate length of the request's JSON, bytes.
     fn bytes(&self) -> usize;
 
-    /// Sends these requests as one batch. Returns an answer for each request, in the same order.
+    /// Sends these requests as one batch. Returns a response for each request, in the same order.
     fn send(
         client: &Client,
         requests: &[Self],
@@ -97,7 +97,7 @@ impl Batched for CompleteAndClaim {
         let batch = CompleteBatchRequest { items };
         let answer = client.end_and_claim("/work/complete_batch", &batch, claim).await?;
         let (CompleteBatchResponse { items, .. }, jobs): (_, Vec<Work>) = answer;
-        // A job that no caller gets is given back.
+        // A job that no caller gets is released.
         let mut grants =
             jobs.into_iter().map(|work| Grant::new(client, Some(work))).collect::<VecDeque<_>>();
         let answers = items.into_iter().zip(requests).map(|(item, request)| match item {
@@ -136,7 +136,7 @@ impl<R: Batched> std::fmt::Debug for Line<R> {
 }
 
 impl<R: Batched> Line<R> {
-    /// Sends a request with the next batch, and waits for the request's own answer.
+    /// Sends a request with the next batch, and waits for the request's own response.
     pub(super) async fn ask(
         self: &Arc<Self>,
         client: &Client,
@@ -189,7 +189,7 @@ async fn carry<R: Batched>(line: Arc<Line<R>>, client: Client) {
     }
 }
 
-/// Sends a batch. Returns an answer for each of its requests.
+/// Sends a batch. Returns a response for each of its requests.
 async fn send<R: Batched>(client: &Client, requests: &[R]) -> Vec<Result<R::Answer, ClientError>> {
     let error = match R::send(client, requests).await {
         Ok(items) if items.len() == requests.len() => {
@@ -204,7 +204,7 @@ async fn send<R: Batched>(client: &Client, requests: &[R]) -> Vec<Result<R::Answ
         return requests.iter().map(|_| Err(error.clone())).collect();
     }
     // One request may have caused the refusal of the whole batch. So send each request alone, to get its own
-    // answer.
+    // response.
     let mut answers = Vec::with_capacity(requests.len());
     for request in requests {
         answers.extend(Box::pin(send(client, slice::from_ref(request))).await);

@@ -37,7 +37,7 @@ pub(super) const NEWS_WITHIN: Duration = Duration::from_secs(30);
 const NEWS_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after a call for news that the servers refused.
 const NO_NEWS_PAUSE: Duration = Duration::from_mins(1);
-/// The pause after a call for news whose token was refused, or that a proxy answered. Both can change soon.
+/// The pause after a call for news whose token was refused, or that a proxy responded. Both can change soon.
 const RETRY_NEWS_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two long polls of one call.
 const POLL_PAUSE: Duration = Duration::from_millis(20);
@@ -48,20 +48,20 @@ pub struct Client {
     pub(super) transport: Transport,
     pub(super) separate_claims: SeparateClaims,
     pub(super) warning: Warning,
-    /// Has a receiver for each job that is being given back, because it reached no claimant.
+    /// Has a receiver for each job that is being released, because it reached no claimant.
     pub(super) giving_back: watch::Sender<()>,
 }
 
-/// An answer, parsed and as received.
+/// A response, parsed and as received.
 #[derive(Debug, Clone)]
 pub struct Answer<T> {
-    /// The parsed answer.
+    /// The parsed response.
     pub value: T,
-    /// The bytes of the HTTP answer, including fields of a newer server that `value` doesn't have.
+    /// The bytes of the HTTP response, including fields of a newer server that `value` doesn't have.
     pub body: Bytes,
 }
 
-/// The calls. Each call tries the addresses in turn, until a server answers or the call's time is up.
+/// The calls. Each call tries the addresses in turn, until a server responds or the call's time is up.
 /// [`ClientError`] says what is known after each failure.
 impl Client {
     /// Creates a client for these servers. Sends nothing yet.
@@ -91,7 +91,7 @@ impl Client {
         self.transport.options().access_token
     }
 
-    /// Adds a job. A job without `work_id` gets a new id. Use the `work_id` of the answer: if a job with `unique` is
+    /// Adds a job. A job without `work_id` gets a new id. Use the `work_id` of the response: if a job with `unique` is
     /// merged, that is the other job's id.
     pub async fn add(&self, mut job: AddRequest) -> Result<Answer<AddResponse>, ClientError> {
         job.work_id.get_or_insert_with(fresh_job_id);
@@ -170,7 +170,7 @@ impl Client {
         self.once(Method::POST, wait, Persistence::UntilDeadline, &render).await
     }
 
-    /// Extends leases, and waits until the worker loses a job or is told to drain. `None` if no server answered. Call
+    /// Extends leases, and waits until the worker loses a job or is drained. `None` if no server responded. Call
     /// this again and again while the worker holds jobs, because the connection also shows the servers that the worker
     /// lives. Waits for half a minute at most. Servers of release 0.2 don't support this; they are asked only once a
     /// minute.
@@ -194,7 +194,7 @@ impl Client {
         let answer = self.heartbeat(&HeartbeatRequest { node_id, items, wait_ms }).await;
         let pause = match &answer {
             Ok(answer) if answer.value.lost.as_ref().is_some_and(|lost| !lost.is_empty()) => None,
-            // A server that is shutting down answers at once.
+            // A server that is shutting down responds at once.
             Ok(_) => Some(NEWS_PAUSE).filter(|_| begun.elapsed() < wait / 2),
             Err(error) if error.may_be_answered_yet() => Some(NEWS_PAUSE),
             Err(error) if error.is_unauthorized() => Some(RETRY_NEWS_PAUSE),
@@ -228,7 +228,7 @@ impl Client {
         self.transport.open(&path).await
     }
 
-    /// Gives a job back. Its attempt doesn't count. Treats `pause_share_ms` like [`Client::fail`].
+    /// Releases a job to its queue. Its attempt doesn't count. Treats `pause_share_ms` like [`Client::fail`].
     pub async fn release(
         &self,
         request: &ReleaseRequest,
@@ -277,11 +277,11 @@ impl Client {
     }
 
     /// Forwards a request of somebody else, such as a browser: its method, its path with the query, its headers and its body.
-    /// Returns the answer as it is, also an error of the server. Only `GET` is repeated at another server, because other
+    /// Returns the response as it is, also an error of the server. Only `GET` is repeated at another server, because other
     /// requests may have no identity.
     ///
     /// # Errors
-    /// If no server answers: [`ClientError::Unknown`] if the request may have changed something.
+    /// If no server responds: [`ClientError::Unknown`] if the request may have changed something.
     pub async fn forward(
         &self,
         request: &Request<Bytes>,
@@ -289,22 +289,22 @@ impl Client {
         self.transport.forward(request).await
     }
 
-    /// The state of the node that answers.
+    /// The state of the node that responds.
     pub async fn status(&self) -> Result<Answer<NodeStatus>, ClientError> {
         self.read("/status", Persistence::OneRound).await
     }
 
-    /// The leader, as the node that answers sees it.
+    /// The leader, as the responding node sees it.
     pub async fn election_status(&self) -> Result<Answer<ElectionStatus>, ClientError> {
         self.read("/election/status", Persistence::OneRound).await
     }
 
-    /// The members that gossip knows, as the node that answers sees them.
+    /// The members that gossip knows, as the responding node sees them.
     pub async fn peers(&self) -> Result<Answer<PeersResponse>, ClientError> {
         self.read("/peers", Persistence::OneRound).await
     }
 
-    /// Checks whether a node answers at all. Tries each address once.
+    /// Checks whether a node responds at all. Tries each address once.
     pub async fn health(&self) -> Result<Answer<Health>, ClientError> {
         self.read("/health", Persistence::OneRound).await
     }
@@ -343,7 +343,7 @@ impl Client {
         self.once(Method::GET, Duration::ZERO, persistence, &render).await
     }
 
-    /// Repeats a long poll until its answer `is_over` or `wait` has passed. A node that is about to stop answers
+    /// Repeats a long poll until its response `is_over` or `wait` has passed. A node that is about to stop responds
     /// early. Another node then handles the rest of the wait, or the same node when it is back.
     async fn poll<T: DeserializeOwned>(
         &self,

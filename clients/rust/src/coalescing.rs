@@ -62,7 +62,7 @@ impl Coalescing {
     }
 
     /// Completes a job, and claims the next job like [`Client::complete_and_claim`]. Dropping the future doesn't cancel
-    /// the call, but the next job is given back.
+    /// the call, but the next job is released.
     ///
     /// # Errors
     /// As [`Client::complete`].
@@ -79,7 +79,7 @@ impl Coalescing {
 
     /// Claims a job, and waits for it like [`Client::claim`]; `None` if no job came. Claims are combined if they
     /// only differ in `wait_ms`. A claim with a `request_id` is sent alone. A job that was granted to a dropped
-    /// future is given back.
+    /// future is released.
     ///
     /// # Errors
     /// As [`Client::claim`].

@@ -20,7 +20,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct Dialer {
     connector: HttpsConnector<HttpConnector>,
-    /// Whether the access token must never be sent in clear.
+    /// Whether the access token must never be sent in plaintext.
     is_closed: bool,
     /// The pin that decides which servers are trusted.
     pin: Option<String>,

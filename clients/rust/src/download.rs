@@ -1,4 +1,4 @@
-//! An answer that is too long for memory, and is read piece by piece.
+//! A response that is too long for memory, and is read piece by piece.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::{
     transport::{Source, innermost},
 };
 
-/// An answer that is still arriving. Dropping it closes its connection.
+/// A response that is still arriving. Dropping it closes its connection.
 #[derive(Debug)]
 pub struct Download {
     source: Source,
@@ -26,7 +26,7 @@ impl Download {
         Self { source, body, patience }
     }
 
-    /// The server that sends the answer.
+    /// The server that sends the response.
     pub(super) fn address(&self) -> Uri {
         self.source.address()
     }
@@ -36,8 +36,8 @@ impl Download {
         Self { patience, ..self }
     }
 
-    /// The next piece; `None` at the end, which the server marks. Returns an error if the answer breaks off.
-    /// Also returns an error if the server answers no other request either, while the client has another
+    /// The next piece; `None` at the end, which the server marks. Returns an error if the response breaks off.
+    /// Also returns an error if the server responds to no other request either, while the client has another
     /// server.
     pub async fn next(&mut self) -> Option<Result<Bytes, ClientError>> {
         loop {

@@ -5,7 +5,7 @@ use crate::wire::{ApiError, Code};
 /// The reason why a call failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ClientError {
-    /// A server answered with an error, which says whether anything was applied.
+    /// A server responded with an error, which says whether anything was applied.
     #[error("{}", .0.error)]
     Api(Box<ApiError>),
     /// No server was reached. The call was certainly not applied.
@@ -16,19 +16,19 @@ pub enum ClientError {
         /// The error at the last server.
         reason: String,
     },
-    /// The request was sent at least once, and no answer came in time. It may have been applied,
+    /// The request was sent at least once, and no response came in time. It may have been applied,
     /// and still may be. You can safely repeat it with the same identity.
     #[error("the outcome is unknown: {reason}")]
     Unknown {
         /// The last error.
         reason: String,
     },
-    /// The answer doesn't follow this API.
+    /// The response doesn't follow this API.
     #[error("{address} answered with something that is not an answer: {reason}")]
     BadAnswer {
-        /// The address that answered.
+        /// The address that responded.
         address: String,
-        /// The fault in the answer.
+        /// What is wrong with the response.
         reason: String,
     },
 }

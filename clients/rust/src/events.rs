@@ -99,7 +99,7 @@ impl EventsRequest {
 }
 
 impl Client {
-    /// Listens to events at any address that answers. Sends nothing yet.
+    /// Listens to events at any address that responds. Sends nothing yet.
     pub fn events(&self, wanted: EventsRequest) -> Events {
         let options = self.transport.options();
         let trust = self.transport.trust.clone();
@@ -111,7 +111,7 @@ impl Events {
     /// The next message. Waits for it without a time limit.
     ///
     /// # Errors
-    /// [`ClientError`] if the request is refused, or if no server has answered for as long as a call may take
+    /// [`ClientError`] if the request is refused, or if no server has responded for as long as a call may take
     /// ([`Options::timeout`]; for the first connection, [`Options::patience`]).
     pub async fn next(&mut self) -> Result<Told, ClientError> {
         loop {
@@ -312,7 +312,7 @@ mod tests {
         assert_eq!(EventsRequest::default().path(), "/events");
     }
 
-    /// A server that begins one stream, sends a first id, and then answers nothing, like a frozen process.
+    /// A server that begins one stream, sends a first id, and then stops responding, like a frozen process.
     async fn frozen_under_a_stream() -> (JoinHandle<(TcpListener, TcpStream)>, Uri) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
@@ -327,8 +327,8 @@ mod tests {
         (serving, address)
     }
 
-    // Situation: the first of two servers freezes during a stream. Claim: the client leaves it because it answers no
-    // question, not because the stream was silent for long, and continues the stream at the next server.
+    // Situation: the first of two servers freezes during a stream. Claim: the client leaves it because it responds to
+    // no question, not because the stream was silent for long, and continues the stream at the next server.
     #[tokio::test]
     async fn a_server_that_freezes_under_a_stream_is_left_for_the_next() {
         let (first, second) = (frozen_under_a_stream().await, frozen_under_a_stream().await);
@@ -348,7 +348,7 @@ mod tests {
         assert_eq!(events.last_id(), Some("r-1"));
     }
 
-    // Situation: the server behind a proxy restarts, and the proxy answers 502 meanwhile. Claim: the listener asks
+    // Situation: the server behind a proxy restarts, and the proxy returns 502 meanwhile. Claim: the listener asks
     // again.
     #[tokio::test]
     async fn a_proxy_that_does_not_reach_its_server_does_not_end_a_stream() {

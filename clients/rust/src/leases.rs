@@ -27,7 +27,7 @@ mod table;
 use clock::now;
 use table::Table;
 
-/// How long the servers may take to answer a heartbeat.
+/// How long the servers may take to respond to a heartbeat.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// How often to check whether this machine has slept, and how late this check must be to count as sleep.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -44,7 +44,7 @@ pub enum Lost {
     Expired,
 }
 
-/// The servers' last answer to a worker's heartbeats.
+/// The servers' last response to a worker's heartbeats.
 #[derive(Debug, Clone, Default)]
 pub struct HeartbeatStatus {
     /// Whether the worker must claim no more jobs.
@@ -103,7 +103,7 @@ impl Leases {
 
     /// Keeps the lease of a job that was just claimed.
     pub fn hold(&self, work: &GrantedWork) -> Lease {
-        // The claim may have waited for a job for an unknown time, so the lease counts from the answer.
+        // The claim may have waited for a job for an unknown time, so the lease counts from the response.
         let lost = self.held.change(|table| table.hold(work, now()));
         Lease { leases: self.clone(), token: work.token, lost }
     }
@@ -126,7 +126,7 @@ impl Leases {
         *self.held.client.lock().expect("no holder of this lock panics") = for_heartbeats(client);
     }
 
-    /// The servers' last answer. While the worker holds no job, this only changes if the worker is drained.
+    /// The servers' last response. While the worker holds no job, this only changes if the worker is drained.
     pub fn status(&self) -> watch::Receiver<HeartbeatStatus> {
         self.held.status.subscribe()
     }
@@ -246,7 +246,7 @@ impl Held {
         }
     }
 
-    /// Updates the leases after an answer to a request that was sent at `asked`.
+    /// Updates the leases after a response to a request that was sent at `asked`.
     fn note(&self, answer: &HeartbeatResponse, asked: Duration) {
         self.change(|table| table.note(answer, asked));
         self.status.send_if_modified(|status| {

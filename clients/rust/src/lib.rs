@@ -56,7 +56,7 @@ pub use worker::{Claimed, Failure, Worker};
 
 /// The names of jobs, queues and workers.
 pub use queue;
-/// Requests, answers and errors, as they are on the wire.
+/// Requests, responses and errors, as they are on the wire.
 pub use wire;
 
 /// Checks that the programs in the README compile.

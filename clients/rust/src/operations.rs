@@ -83,7 +83,7 @@ impl Client {
     }
 
     /// Applies an action to the jobs that match a filter, or only counts them in a dry run. To continue, pass the
-    /// answer's `next` as `after` of another call. A call without `request_id` gets a new id.
+    /// response's `next` as `after` of another call. A call without `request_id` gets a new id.
     pub async fn bulk(&self, mut bulk: BulkRequest) -> Result<Answer<BulkResponse>, ClientError> {
         bulk.request_id.get_or_insert_with(fresh_request_id);
         self.post("/work/bulk", &bulk).await
@@ -316,13 +316,13 @@ impl Client {
         self.read("/tokens", Persistence::UntilDeadline).await
     }
 
-    /// Creates an access token. The answer has its secret, which no other call shows. A call without `secret` or
+    /// Creates an access token. The response has its secret, which no other call shows. A call without `secret` or
     /// `request_id` gets new ones. Only works on a server's machine, or with a token for `admin`.
     pub async fn create_token(
         &self,
         mut create: CreateTokenRequest,
     ) -> Result<Answer<CreateTokenResponse>, ClientError> {
-        // With a secret of the server, a retry after a lost answer would fail.
+        // With a secret of the server, a retry after a lost response would fail.
         create.secret.get_or_insert_with(AccessToken::generate);
         create.request_id.get_or_insert_with(fresh_request_id);
         self.post("/tokens", &create).await

@@ -1,8 +1,8 @@
-//! Sends one request to several servers. The next server is asked as soon as the last has refused, failed, or
-//! been silent for too long. Servers that were asked earlier may still answer.
+//! Hedged requests: sends one request to several servers. The next server is asked as soon as the last has refused,
+//! failed, or been silent for too long. Servers that were asked earlier may still respond.
 //!
-//! Every request is safe to repeat, so the first answer is as good as any other. All requests that are still in
-//! flight are then dropped with the race.
+//! Every request is safe to repeat, so the first response is as good as any other. All requests that are still in
+//! flight are then dropped.
 
 use std::{future::poll_fn, pin::Pin, task::Poll, vec};
 
@@ -13,7 +13,7 @@ pub(super) type Attempting<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>
 
 /// The attempts at one round of servers.
 pub(super) struct Race<'a, T> {
-    /// The places of the servers to ask next.
+    /// The indexes of the servers to ask next.
     left: vec::IntoIter<usize>,
     /// The attempts in flight, in the order in which they began.
     under_way: Vec<(usize, Attempting<'a, T>)>,
@@ -25,7 +25,7 @@ pub(super) struct Race<'a, T> {
 pub(super) struct Ended<T> {
     pub(super) place: usize,
     pub(super) outcome: T,
-    /// The servers that had been silent for too long before this server was asked, and haven't answered yet.
+    /// The servers that had been silent for too long before this server was asked, and haven't responded yet.
     pub(super) late: Vec<usize>,
 }
 
@@ -34,7 +34,7 @@ impl<'a, T> Race<'a, T> {
         Self { left: places.into_iter(), under_way: Vec::new(), help }
     }
 
-    /// Whether any server may still answer.
+    /// Whether any server may still respond.
     pub(super) fn is_under_way(&self) -> bool {
         !self.under_way.is_empty()
     }
@@ -106,7 +106,7 @@ mod tests {
         assert!(race.next(answers).await.is_none());
     }
 
-    // Situation: the first server is silent for too long. Claim: the next server is asked, too, its answer
+    // Situation: the first server is silent for too long. Claim: the next server is asked, too, its response
     // counts, and the first server is known to be late.
     #[tokio::test]
     async fn a_server_that_calls_for_help_is_not_waited_for() {

@@ -1,4 +1,4 @@
-//! Small servers for the client's tests. They answer, refuse, hang or drop the connection, as a
+//! Small servers for the client's tests. They respond, refuse, hang or drop the connection, as a
 //! script says.
 
 use std::{
@@ -24,7 +24,7 @@ use crate::wire::{AccessToken, ApiError, Code};
 /// The reaction of a test's server to one request.
 #[derive(Clone)]
 pub(super) enum Reply {
-    /// An answer, in which `"?"` stands for the id of the first job in the request.
+    /// A response, in which `"?"` stands for the id of the first job in the request.
     Json(Value),
     Refuse(Box<ApiError>),
     Text(u16, &'static str),
@@ -94,7 +94,7 @@ impl Server {
         }
     }
 
-    /// Whether a closed server got a request in clear, or without the token.
+    /// Whether a closed server got a request in plaintext, or without the token.
     pub(super) fn is_misused(&self) -> bool {
         self.is_misused.load(Ordering::Relaxed)
     }
@@ -103,7 +103,7 @@ impl Server {
         self.asked.lock().unwrap().clone()
     }
 
-    /// The requests without the questions whether the server is there, which a client asks after any stall.
+    /// The requests without the probes, which a client sends after any stall.
     pub(super) fn calls(&self) -> Vec<(String, Value)> {
         self.asked().into_iter().filter(|(path, _)| path != "/ready").collect()
     }

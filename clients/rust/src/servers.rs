@@ -1,9 +1,9 @@
-//! The client's knowledge of its servers: the server that answered last, the servers to avoid for a while, and
-//! whether a silent server is there at all.
+//! The client's knowledge of its servers: the server that responded last, the servers to avoid for a while, and
+//! whether a silent server is alive.
 //!
-//! A process that hangs, or a machine that is cut off, keeps its connections open. Nothing tells such a server
-//! from a server with a long poll in flight. So if a server has been silent for a while, the client asks it a
-//! question that any server answers at once, over another connection.
+//! A process that hangs, or a machine that is cut off, keeps its connections open. Such a server looks like a server
+//! with a long poll in flight. So if a server has been silent for a while, the client probes it over another
+//! connection, with a request to which any server responds at once.
 //!
 //! A name with several addresses counts as several servers, because the first address may hang or lead nowhere.
 
@@ -25,9 +25,9 @@ use tokio::{
 
 /// How long a server is avoided after a failure while there are other servers: about as long as a restart takes.
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
-/// How long after a request a silent server is first asked whether it is there.
+/// How long after a request a silent server is first probed.
 const FIRST_ASKED_AFTER: Duration = Duration::from_millis(150);
-/// How long the server may then take to say that it is well. After that the next server gets the request, too.
+/// How long the server may then take to report that it is healthy. After that the next server gets the request, too.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(150);
 
 /// How long the first call waits for the addresses of names. Without them, each connection looks up its own name.
@@ -41,15 +41,15 @@ pub(super) struct Servers {
     /// The addresses that the user gave.
     named: Vec<Uri>,
     known: RwLock<Known>,
-    /// The place of the server that answered last. The next call starts there.
+    /// The index of the server that responded last. The next call starts there.
     preferred: AtomicUsize,
 }
 
 #[derive(Debug)]
 struct Known {
-    /// All servers that were ever known, by place.
+    /// All servers that were ever known, by index.
     all: Vec<Arc<Server>>,
-    /// For each name, the places of its current servers.
+    /// For each name, the indexes of its current servers.
     by_name: Vec<Vec<usize>>,
     /// The time at which names were last looked up.
     looked_up: Option<Instant>,
@@ -62,7 +62,7 @@ pub(super) struct Server {
     /// The server's own address, if its name has several addresses.
     pub(super) socket: Option<SocketAddr>,
     signs: Mutex<Signs>,
-    /// Held by the call that asks whether the server is there. All other calls use the result.
+    /// Held by the call that probes the server. All other calls use the result.
     asking: tokio::sync::Mutex<()>,
 }
 
@@ -73,9 +73,9 @@ struct Signs {
     /// The last time at which the server did what it was asked, or said that it could.
     well: Option<Instant>,
     /// The last time at which the server failed a call, or said that it is about to stop; `None` after it has
-    /// answered again.
+    /// responded again.
     failed: Option<Instant>,
-    /// The time of the last question whether the server is there that got no answer.
+    /// The time of the last probe that got no response.
     was_silent: Option<Instant>,
 }
 
@@ -158,7 +158,7 @@ impl Servers {
         self.server(place).address.clone()
     }
 
-    /// The places of the current servers, in the order that the user gave.
+    /// The indexes of the current servers, in the order that the user gave.
     fn places(&self) -> Vec<usize> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known.by_name.iter().flatten().copied().collect()
@@ -174,7 +174,7 @@ impl Servers {
         addresses.join(",")
     }
 
-    /// The places of all servers, beginning with the server that answered last. Servers that failed recently come
+    /// The indexes of all servers, beginning with the server that responded last. Servers that failed recently come
     /// last.
     pub(super) fn by_preference(&self) -> Vec<usize> {
         let preferred = self.preferred.load(Ordering::Relaxed);
@@ -194,7 +194,7 @@ impl Servers {
         self.server(place).signs().well = Some(Instant::now());
     }
 
-    /// Notes that a server answered, and isn't about to stop.
+    /// Notes that a server responded, and isn't about to stop.
     pub(super) fn note_answer(&self, place: usize) {
         self.note_sign_of_life(place);
         self.server(place).signs().failed = None;
@@ -205,7 +205,7 @@ impl Servers {
         self.preferred.store(place, Ordering::Relaxed);
     }
 
-    /// Notes that a server did not answer, or said that it is about to stop.
+    /// Notes that a server did not respond, or said that it is about to stop.
     pub(super) fn note_failure(&self, place: usize) {
         self.server(place).signs().failed = Some(Instant::now());
     }
@@ -218,7 +218,7 @@ impl Servers {
         self.server(place).signs().heard = Some(Instant::now());
     }
 
-    /// Waits until a server hangs: it has sent nothing since `since` and for `quiet`, and doesn't answer `ask`
+    /// Waits until a server hangs: it has sent nothing since `since` and for `quiet`, and doesn't respond to `ask`
     /// either. Asks for the first time before `quiet` has passed. Never returns while there is no other server to
     /// use.
     pub(super) async fn hangs<F: Future<Output = bool>>(
@@ -261,7 +261,7 @@ impl Servers {
         }
     }
 
-    /// Waits until a server that got a request at `since` has not been well for so long that the next server must
+    /// Waits until a server that got a request at `since` has not been healthy for so long that the next server must
     /// be asked, too. `quiet` is how often [`Servers::hangs`] asks this server.
     pub(super) async fn needs_help(&self, place: usize, since: Instant, quiet: Duration) {
         let server = self.server(place);
@@ -363,8 +363,8 @@ mod tests {
         assert_eq!(of_each(&servers), [name("a:1", None), name("b:1", None)]);
     }
 
-    // Situation: two calls wait for a server that answers questions, and later answers nothing. Claim: only one
-    // call asks it, once after each silence, and both calls give up when it doesn't answer.
+    // Situation: two calls wait for a server that responds to probes, and later stops responding. Claim: only one
+    // call asks it, once after each silence, and both calls give up when it doesn't respond.
     #[tokio::test(start_paused = true)]
     async fn a_silent_server_is_asked_by_one_call_and_given_up_by_all() {
         let (servers, asked) = (three(), AtomicU32::new(0));
@@ -411,9 +411,9 @@ mod tests {
         timeout(QUIET * 3, &mut waiting).await.unwrap();
     }
 
-    // Situation: a server doesn't answer a request. It says that it is well when it is asked, and later says
+    // Situation: a server doesn't respond to a request. It reports that it is healthy when it is probed, and later says
     // nothing. Claim: another server must help after 0.3 s of silence, but not while the first says that it is
-    // well.
+    // healthy.
     #[tokio::test(start_paused = true)]
     async fn a_server_that_is_not_well_needs_help_soon() {
         let (servers, begun) = (three(), Instant::now());

@@ -39,7 +39,7 @@ struct Line {
 }
 
 impl Line {
-    /// Reserves a place for a request that is about to be made. It counts as not waiting until its wait is
+    /// Reserves a slot for a request that is about to be made. It counts as not waiting until its wait is
     /// known.
     fn open(&mut self) -> Instant {
         let now = Instant::now();
@@ -54,7 +54,7 @@ struct Claimant {
     reply: oneshot::Sender<Result<Option<Grant>, ClientError>>,
 }
 
-/// A job on its way to its claimant. If it is dropped on the way, it is given back.
+/// A job on its way to its claimant. If it is dropped on the way, it is released.
 #[derive(Debug)]
 pub(super) struct Grant {
     work: Option<Work>,
@@ -155,7 +155,7 @@ impl SharedClaims {
         self.lines.lock().expect("no holder of this lock panics")
     }
 
-    /// Adds a claimant to its line. Returns a place if another task must send the line's claims.
+    /// Adds a claimant to its line. Returns a slot if another task must send the line's claims.
     fn join(&self, key: &[u8], claimant: Claimant) -> Option<Instant> {
         let mut lines = self.lines();
         let line = lines.entry(key.to_vec()).or_default();
@@ -163,7 +163,7 @@ impl SharedClaims {
         (line.in_flight.len() < IN_FLIGHT).then(|| line.open())
     }
 
-    /// Reserves an extra place, if a claimant's time is up and no request in flight is about to end.
+    /// Reserves an extra slot, if a claimant's time is up and no request in flight is about to end.
     fn hurry(&self, key: &[u8]) -> Option<Instant> {
         let mut lines = self.lines();
         let line = lines.get_mut(key)?;
@@ -173,7 +173,7 @@ impl SharedClaims {
         is_stuck.then(|| line.open())
     }
 
-    /// The claimants for the next claim, and the claim's place, which replaces the place `last`. `None` if there
+    /// The claimants for the next claim, and the claim's slot, which replaces the slot `last`. `None` if there
     /// are no claimants, so that the task that sends claims must end.
     fn take(
         &self,

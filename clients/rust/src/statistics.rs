@@ -6,7 +6,7 @@ use super::{Answer, Client, ClientError, Download, list::encoded, transport::Per
 use crate::wire::{RatesQuery, RatesResponse, UsageQuery, UsageResponse};
 
 impl Client {
-    /// How many jobs were added, completed and failed in each step of time, as the node that answers has counted.
+    /// How many jobs were added, completed and failed in each step of time, as the responding node has counted.
     pub async fn rates(&self, query: &RatesQuery) -> Result<Answer<RatesResponse>, ClientError> {
         let mut path = format!("/rates?steps={}&step_ms={}", query.steps, query.step_ms);
         for queue in &query.queue {

@@ -1,4 +1,4 @@
-//! The reasons why a server isn't trusted, with the way out.
+//! The reasons why a server isn't trusted, and how to fix them.
 
 use std::{error::Error, io};
 
@@ -9,7 +9,7 @@ use crate::trust::NAME_END;
 /// The mean length of a year.
 const SECONDS_A_YEAR: u64 = 31_556_952;
 
-/// The fault of a connection that could not begin because of TLS, as a text that follows the address. `pin` is that of the
+/// The TLS error that prevented a connection, as a text that follows the address. `pin` is that of the
 /// token, if it decides which servers are trusted.
 pub(super) fn tls_fault(error: &(dyn Error + 'static), pin: Option<&str>) -> Option<String> {
     let Some(fault) = causes(error).find_map(|cause| cause.downcast_ref::<TlsError>()) else {
@@ -49,7 +49,7 @@ fn certificate_fault(fault: &CertificateError, is_pinned: bool) -> String {
         BadSignature, ExpiredContext, InvalidPurpose, InvalidPurposeContext, NotValidForName,
         NotValidForNameContext, NotValidYetContext, UnknownIssuer,
     };
-    // The crate with these faults isn't exposed.
+    // The crate with these errors isn't exposed.
     let is = |name: &str| format!("{fault:?}").contains(name);
     let text = match fault {
         // The certificates of a cluster last from 1975 to 4096.

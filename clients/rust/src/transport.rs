@@ -2,7 +2,7 @@
 //! identity.
 //!
 //! Every request here is safe to repeat, because the calls give each write its identity. So a server that doesn't
-//! answer, or that answers "not now", only costs one step to the next address.
+//! respond, or that is unavailable, only costs one step to the next address.
 
 use std::{
     convert::Infallible,
@@ -38,15 +38,15 @@ const HOLD_OF_ONE: Duration = Duration::from_secs(5);
 /// How long a server may hold a request while there is no leader, if there are other servers. Ten failovers fit
 /// into this time (guarantees L2: 500 ms).
 const HOLD_OF_MANY: Duration = Duration::from_secs(2);
-/// How long an answer may take after the request is sent, in addition to the time that the server was asked to
+/// How long a response may take after the request is sent, in addition to the time that the server was asked to
 /// wait.
 const GRACE: Duration = Duration::from_secs(1);
-/// How long a server may be silent during a long poll or a long answer, before it is asked whether it is there.
+/// How long a server may be silent during a long poll or a long response, before it is probed.
 const QUIET: Duration = Duration::from_secs(1);
-/// How long a server may be silent during a short call, before it is asked whether it is there. Short calls only
+/// How long a server may be silent during a short call, before it is probed. Short calls only
 /// take longer while there is no leader.
 const QUIET_AT_WORK: Duration = Duration::from_millis(300);
-/// How long a server may take to answer whether it is there. If it doesn't answer, it gets no calls for a while.
+/// How long a server may take to respond to a probe. If it doesn't respond, it gets no calls for a while.
 const ASKED_PATIENCE: Duration = Duration::from_millis(1500);
 /// The largest request that is sent to another server before the first server is given up, bytes. Sending a larger
 /// request twice would keep a slow link busy.
@@ -54,7 +54,7 @@ const SENT_TWICE_BYTES_MAX: usize = 64 << 10;
 /// The first pause between two rounds through the addresses. It doubles up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The longest answer that is accepted, bytes. 1000 payloads of the usual size are much smaller.
+/// The longest response that is accepted, bytes. 1000 payloads of the usual size are much smaller.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 
 /// One call. Its request depends on how much of the wait is left.
@@ -73,7 +73,7 @@ pub(super) struct Call<'a> {
 pub(super) enum Persistence {
     /// Pause, and try all addresses again. While no server listens, do so only for [`Options::patience`].
     UntilDeadline,
-    /// Pause, and try all addresses again, even while no server listens: a server has answered an earlier request
+    /// Pause, and try all addresses again, even while no server listens: a server has responded to an earlier request
     /// of the call.
     WhoeverListens,
     /// Return the error, because the call asks about the present.
@@ -86,14 +86,14 @@ pub(super) struct Rendered {
     pub(super) body: Bytes,
 }
 
-/// An answer with a successful status.
+/// A response with a successful status.
 #[derive(Debug)]
 pub(super) struct RawAnswer {
     pub(super) address: Uri,
     pub(super) body: Bytes,
 }
 
-/// Sends calls. Clones share the connections, and know which server answered last.
+/// Sends calls. Clones share the connections, and know which server responded last.
 #[derive(Debug, Clone)]
 pub(super) struct Transport {
     link: CurrentLink,
@@ -103,7 +103,7 @@ pub(super) struct Transport {
     servers: Arc<Servers>,
 }
 
-/// The server that sends a long answer.
+/// The server that sends a long response.
 #[derive(Debug)]
 pub(super) struct Source {
     transport: Transport,
@@ -118,7 +118,7 @@ enum Attempt {
     NotSent(String),
     /// The call may have been applied.
     Lost(String),
-    /// A proxy answered, because it didn't reach its server or lost the server's answer.
+    /// A proxy responded, because it didn't reach its server or lost the server's response.
     OfProxy(String),
     Nonsense(String),
 }
@@ -132,7 +132,7 @@ struct Story {
     retry_after: Duration,
     last_refusal: Option<Box<ApiError>>,
     last_reason: String,
-    /// The proxy that answered last, if no server has answered since.
+    /// The proxy that responded last, if no server has responded since.
     proxy: Option<Uri>,
 }
 
@@ -154,7 +154,7 @@ impl Transport {
         self.link.renew(used, &self.options, &self.trust)
     }
 
-    /// Makes a call at any address that answers, before the call's deadline.
+    /// Makes a call at any address that responds, before the call's deadline.
     pub(super) async fn call(&self, call: &Call<'_>) -> Result<RawAnswer, ClientError> {
         let start = Instant::now();
         self.servers.look_up().await;
@@ -194,8 +194,8 @@ impl Transport {
         }
     }
 
-    /// Tries each address once, beginning with the server that answered last. Servers that failed recently come
-    /// last. `None` if no answer ends the call.
+    /// Tries each address once, beginning with the server that responded last. Servers that failed recently come
+    /// last. `None` if no response ends the call.
     async fn round(
         &self,
         call: &Call<'_>,
@@ -224,7 +224,7 @@ impl Transport {
                     return Some(Ok(RawAnswer { address, body }));
                 }
                 Attempt::Refused(error) if error.retryable => story.on_refusal(error),
-                // Some calls are only answered on a node's own machine, and the server that was asked first may be
+                // Some calls are only accepted on a node's own machine, and the server that was asked first may be
                 // on it.
                 Attempt::Refused(error) if is_denial(&error) && race.is_under_way() => {
                     denial = Some(error);
@@ -259,7 +259,7 @@ impl Transport {
         let wait = call.wait.saturating_sub(start.elapsed());
         let hold = if self.servers.is_one() { HOLD_OF_ONE } else { HOLD_OF_MANY };
         let left = remaining.saturating_sub(wait);
-        // Less than the time that is left, because the server's answer that nothing was applied must arrive in
+        // Less than the time that is left, because the server's response that nothing was applied must arrive in
         // time.
         let hold = hold.min(left.saturating_sub(GRACE.min(left / 4)));
         let rendered = (call.render)(wait);
@@ -302,7 +302,7 @@ impl Transport {
         pending().await
     }
 
-    /// Waits until a server hangs: it takes no more of the request, and doesn't answer a question either.
+    /// Waits until a server hangs: it takes no more of the request, and doesn't respond to a probe either.
     async fn hangs(&self, place: usize, sending: &Sending, quiet: Duration) {
         loop {
             let since = sending.got_on();
@@ -313,7 +313,7 @@ impl Transport {
         }
     }
 
-    /// Whether a server answers at all. It need not be well, but if it says so, that is noted.
+    /// Probes whether a server responds at all. It need not be healthy, but if it is, that is recorded.
     async fn is_there(&self, place: usize) -> bool {
         let rendered = Rendered { path: "/ready".to_owned(), body: Bytes::new() };
         let Ok(request) = self.request(&Method::GET, place, rendered, Duration::ZERO) else {
@@ -321,7 +321,7 @@ impl Transport {
         };
         let asked = async {
             match self.begin(place, request).await {
-                // Reads the answer to its end, so that the connection can be used again.
+                // Reads the response to its end, so that the connection can be used again.
                 Ok(response) => match read(&self.servers.address(place), response).await {
                     Attempt::Lost(_) => false,
                     Attempt::Answered(_) => {
@@ -336,7 +336,7 @@ impl Transport {
         timeout(ASKED_PATIENCE, asked).await.unwrap_or(false)
     }
 
-    /// Opens an answer that is read piece by piece, at the first address that gives one. Asks each address once.
+    /// Opens a response that is read piece by piece, at the first address that gives one. Asks each address once.
     pub(super) async fn open(&self, path: &str) -> Result<Download, ClientError> {
         let used = self.link.get();
         match self.open_once(path).await {
@@ -382,7 +382,7 @@ impl Transport {
         Err(denial.map_or_else(|| self.end(story), ClientError::Api))
     }
 
-    /// Asks the servers one after the other, and returns the first answer as it is, whatever its status. A write goes to
+    /// Asks the servers one after the other, and returns the first response as it is, whatever its status. A write goes to
     /// the next server only if it was certainly not sent.
     pub(super) async fn forward(
         &self,
@@ -474,7 +474,7 @@ impl Transport {
         let server = self.servers.server(place);
         let address = &server.address;
         let link = self.link.get();
-        // A token with a pin is never sent in clear.
+        // A token with a pin is never sent in plaintext.
         let scheme =
             if link.pin().is_some() { "https" } else { address.scheme_str().unwrap_or("http") };
         let authority = match server.socket {
@@ -504,7 +504,7 @@ impl Transport {
             .map_err(|error| format!("{address}: {error}"))
     }
 
-    /// Sends a request for a long answer, and notes from its beginning whether the server is well.
+    /// Sends a request for a long response, and notes from its beginning whether the server is healthy.
     async fn begin_download(
         &self,
         place: usize,
@@ -524,7 +524,7 @@ impl Transport {
         Err(read(&self.servers.address(place), response).await)
     }
 
-    /// Sends a request and returns the head of its answer.
+    /// Sends a request and returns the head of its response.
     async fn begin(
         &self,
         place: usize,
@@ -547,7 +547,7 @@ impl Transport {
         })
     }
 
-    /// Sends a request, reads the answer, and notes whether the server is well.
+    /// Sends a request, reads the response, and notes whether the server is healthy.
     async fn exchange(&self, place: usize, request: Request<RequestBody>) -> Attempt {
         let (attempt, is_leaving) = match self.begin(place, request).await {
             Ok(response) => {
@@ -594,12 +594,12 @@ impl Source {
         self.transport.servers.address(self.place)
     }
 
-    /// Notes that more of the answer has arrived.
+    /// Notes that more of the response has arrived.
     pub(super) fn note_sign_of_life(&self) {
         self.transport.servers.note_sign_of_life(self.place);
     }
 
-    /// Waits until the server hangs: it has sent nothing since `since`, and doesn't answer a question either.
+    /// Waits until the server hangs: it has sent nothing since `since`, and doesn't respond to a probe either.
     /// Never returns while there is no other server to use.
     pub(super) async fn hangs(&self, since: Instant) {
         let Self { transport, place } = self;
@@ -617,7 +617,7 @@ impl Story {
         self.proxy = None;
     }
 
-    /// A server that is there but isn't trusted says more than one that is down, whichever was tried last.
+    /// A server that is up but isn't trusted says more than one that is down, whichever was tried last.
     fn on_unsent(&mut self, reason: String) {
         if crate::trust::is_distrust(&reason) || !crate::trust::is_distrust(&self.last_reason) {
             self.last_reason = reason;
@@ -636,13 +636,13 @@ impl Story {
     }
 }
 
-/// Whether the server closes the connection after this answer, usually because it is about to stop.
+/// Whether the server closes the connection after this response, usually because it is about to stop.
 fn says_goodbye(response: &Response<Incoming>) -> bool {
     let connection = response.headers().get(header::CONNECTION);
     connection.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"))
 }
 
-/// Reads an answer to its end.
+/// Reads a response to its end.
 async fn read(address: &Uri, response: Response<Incoming>) -> Attempt {
     let (head, body) = response.into_parts();
     let body = match Limited::new(body, ANSWER_BYTES_MAX).collect().await {
@@ -732,7 +732,7 @@ fn describe(status: StatusCode, body: &[u8]) -> String {
     format!("HTTP status {status} without an error in JSON{said}")
 }
 
-/// Whether the answer isn't HTTP at all.
+/// Whether the response isn't HTTP at all.
 fn is_no_http(error: &(dyn std::error::Error + 'static)) -> bool {
     let causes = std::iter::successors(Some(error), |error| error.source());
     let mut causes = causes.filter_map(|error| error.downcast_ref::<hyper::Error>());

@@ -2,7 +2,7 @@
 //!
 //! The access token of a closed cluster contains the *pin* of the cluster's certificate authority (CA). With such a token,
 //! a client needs no certificate: it trusts the servers of that cluster alone, at any address, and never sends the token in
-//! clear.
+//! plaintext.
 
 use std::{
     fmt,

@@ -62,7 +62,7 @@ impl Worker {
         Self { concurrency: jobs.max(1), ..self }
     }
 
-    /// Works until the process is told to end (SIGTERM, Ctrl-C), and finishes the running jobs.
+    /// Works until the process gets a signal (SIGTERM, Ctrl-C), and finishes the running jobs.
     ///
     /// # Errors
     /// If the servers refuse a claim permanently.
@@ -115,7 +115,7 @@ async fn told_to_end() {
     _ = signal::ctrl_c().await;
 }
 
-/// Whether something answered in the servers' place, as a proxy does while they restart.
+/// Whether something responded instead of the servers, as a proxy does while they restart.
 const fn is_of_proxy(error: &ClientError) -> bool {
     matches!(error, ClientError::BadAnswer { .. })
 }
@@ -181,7 +181,7 @@ impl Failure {
         Self { retry: Some(false), ..Self::new(error) }
     }
 
-    /// Gives the job back, to run again after this time (snooze). The attempt doesn't count, and the job gets no error.
+    /// Releases the job, to run again after this time (snooze). The attempt doesn't count, and the job gets no error.
     pub fn release(delay: Duration) -> Self {
         Self { is_release: true, ..Self::retry_in("", delay) }
     }
@@ -240,8 +240,8 @@ impl Claimed {
         Self { claimed: Arc::new(Inner { work, lease, client, is_decided, is_settled }) }
     }
 
-    /// Returns `true` once: either to the task that calls the function, or to the task that gives the job back. So a
-    /// job that has begun is never given back.
+    /// Returns `true` once: either to the task that calls the function, or to the task that releases the job. So a
+    /// job that has begun is never released.
     fn is_first_to_decide(&self) -> bool {
         !self.claimed.is_decided.swap(true, Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! Tests the client against small servers that answer, refuse, hang or drop the connection on purpose.
+//! Tests the client against small servers that respond, refuse, hang or drop the connection on purpose.
 
 use std::sync::Arc;
 
@@ -110,7 +110,7 @@ async fn items_of_a_batch_get_ids_of_their_own() {
     assert!(ids[0].len() == 26 && ids[2].len() == 26 && ids[0] != ids[2]);
 }
 
-// Situation: a batch without ids has a `request_id`. Its first answer is lost, and later the caller repeats the call.
+// Situation: a batch without ids has a `request_id`. Its first response is lost, and later the caller repeats the call.
 // Claim: all three requests are equal, and leave the ids to the server.
 #[tokio::test]
 async fn a_batch_repeated_under_its_request_id_is_the_same_request() {
@@ -182,14 +182,14 @@ async fn a_server_is_not_blamed_for_a_call_whose_own_time_was_short() {
     }
 }
 
-/// A port that accepts connections but never answers, like the port of a process that hangs.
+/// A port that accepts connections but never responds, like the port of a process that hangs.
 async fn hung() -> (TcpListener, Uri) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
     (listener, address)
 }
 
-// Situation: a node that is about to stop answers a long poll early. Claim: the poll continues for the rest of its
+// Situation: a node that is about to stop responds to a long poll early. Claim: the poll continues for the rest of its
 // wait, with the same request id.
 #[tokio::test]
 async fn a_poll_that_is_answered_early_goes_on() {
@@ -202,7 +202,7 @@ async fn a_poll_that_is_answered_early_goes_on() {
     assert!(asked[1].1["wait_ms"].as_u64().unwrap() < 60_000, "{asked:?}");
 }
 
-// Situation: the only server answers a long poll early and stops, and nothing listens until it is back. Claim: the
+// Situation: the only server responds to a long poll early and stops, and nothing listens until it is back. Claim: the
 // poll continues there for the rest of its wait, although the client doesn't wait for servers that refuse connections.
 #[tokio::test]
 async fn a_poll_outlives_the_restart_of_its_only_server() {
@@ -234,7 +234,7 @@ async fn a_poll_outlives_the_restart_of_its_only_server() {
 }
 
 // Situation: a slow link needs twice a call's timeout to send a large request. Claim: the request is sent once, and
-// answered.
+// succeeds.
 #[tokio::test]
 async fn a_large_request_arrives_over_a_slow_link() {
     const BYTES: usize = 16 << 20;
@@ -300,8 +300,8 @@ async fn a_server_that_hangs_is_left_for_another_and_not_asked_again() {
     }
 }
 
-// Situation: the first of two servers takes long to answer a poll, but says that it is there when it is asked. Claim:
-// the client stays with it.
+// Situation: the first of two servers takes long to respond to a poll, but responds to probes.
+// Claim: the client stays with it.
 #[tokio::test]
 async fn a_server_with_a_long_poll_is_asked_whether_it_is_there_and_kept() {
     let polled = Server::start(vec![Reply::Hang, Reply::Json(json!({"status": "ready"}))]).await;
@@ -315,7 +315,8 @@ async fn a_server_with_a_long_poll_is_asked_whether_it_is_there_and_kept() {
     polling.abort();
 }
 
-/// A server that answers a request only when it is told to. Until then it says that it isn't ready, or says nothing.
+/// A server that responds to a request only when it is notified. Until then it says that it isn't ready, or says
+/// nothing.
 async fn late(is_silent: bool, answer: Value, told: Arc<Notify>) -> Uri {
     let (listener, address) = hung().await;
     tokio::spawn(async move {
@@ -341,9 +342,9 @@ async fn late(is_silent: bool, answer: Value, told: Arc<Notify>) -> Uri {
     address
 }
 
-// Situation: the first of two servers hangs, or has no leader, and answers as soon as the client has asked the second
+// Situation: the first of two servers hangs, or has no leader, and responds as soon as the client has asked the second
 // server, which says nothing. Claim: the client asks the second server in addition to the first, and takes the first
-// server's answer.
+// server's response.
 #[tokio::test]
 async fn the_next_server_is_asked_besides_one_that_is_not_well() {
     for (is_silent, is_claim) in [(true, true), (true, false), (false, true), (false, false)] {
@@ -368,8 +369,8 @@ async fn the_next_server_is_asked_besides_one_that_is_not_well() {
     }
 }
 
-// Situation: only one machine can answer a call, but it takes long and isn't ready. The other server denies the call.
-// Claim: the denial doesn't end the call.
+// Situation: only one machine can respond to a call, but it takes long and isn't ready. The other server denies the
+// call. Claim: the denial doesn't end the call.
 #[tokio::test]
 async fn a_denial_does_not_speak_for_a_server_that_is_still_at_it() {
     let told = Arc::new(Notify::new());
@@ -383,10 +384,11 @@ async fn a_denial_does_not_speak_for_a_server_that_is_still_at_it() {
     calling.await.unwrap().unwrap();
 }
 
-/// A lost answer makes the outcome of the whole call unknown, although the last server said "certainly not applied".
+/// A lost response makes the outcome of the whole call unknown, although the last server said "certainly not applied".
 #[tokio::test]
 async fn a_lost_answer_is_not_forgotten_for_a_later_refusal() {
-    // The requested pause ends the call. Otherwise its deadline could cut the last attempt short, and lose that answer.
+    // The requested pause ends the call. Otherwise its deadline could cut the last attempt short, and lose that
+    // response.
     let not_now = || {
         Reply::Refuse(Box::new(ApiError::new(Code::NoLeader, "No.").with("retry_after_ms", 60_000)))
     };
@@ -457,7 +459,7 @@ async fn get_waits_in_the_query() {
     assert!((least..=60_000).contains(&wait_ms), "at most one long poll's wait: {asked:?}");
 }
 
-// Situation: the first answer is lost, and then the server says "not now". Claim: all three requests of a call have
+// Situation: the first response is lost, and then the server says "not now". Claim: all three requests of a call have
 // the same request id, and the next call has another id.
 #[tokio::test]
 async fn a_repeated_operation_keeps_its_request_id() {

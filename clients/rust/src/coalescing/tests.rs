@@ -109,7 +109,7 @@ async fn claimants_share_a_claim_and_who_gets_nothing_goes_on_waiting() {
     assert!(asked[0].1["wait_ms"].as_u64().unwrap() <= 8000, "the shortest wait: {asked:?}");
 }
 
-// Situation: all requests wait for a job for an hour, and another claimant waits for a place in them. Claim: a
+// Situation: all requests wait for a job for an hour, and another claimant waits for a slot in them. Claim: a
 // claimant with less time gets its own request when its time is up, and gets the job that is there.
 #[tokio::test]
 async fn a_claimant_whose_time_is_up_does_not_wait_for_the_polls_of_others() {
@@ -138,7 +138,7 @@ async fn claimants_whose_time_is_up_share_one_request_more() {
     assert_eq!(server.asked().len(), IN_FLIGHT + 1);
 }
 
-/// Fills all places for requests with long polls, and adds a claimant that finds no place.
+/// Fills all slots for requests with long polls, and adds a claimant that finds no slot.
 async fn wait_for_an_hour(server: &Server, client: &Coalescing) {
     for others in 0..=IN_FLIGHT {
         let client = client.clone();
@@ -166,7 +166,7 @@ async fn what_a_claimant_that_went_away_was_granted_is_given_back() {
     assert_eq!((&*asked[1].0, &asked[1].1["work_id"]), ("/work/release", &json!("a")));
 }
 
-// Situation: a worker ends while the answer to its claim is on its way. Claim: it learns of the job, so it can give the job back.
+// Situation: a worker ends while the response to its claim is on its way. Claim: it learns of the job, so it can release the job.
 #[tokio::test]
 async fn a_withdrawn_claim_still_brings_the_job_that_it_got() {
     let (server, client) = scripted(vec![Reply::Hang, granted(&["a"])]).await;
@@ -183,7 +183,7 @@ async fn a_withdrawn_claim_still_brings_the_job_that_it_got() {
 }
 
 // Situation: three tasks complete their jobs at once, and one of them wants another kind of job. Claim: one request does it,
-// with a claim for the two that agree; a job that none of them gets is given back.
+// with a claim for the two that agree; a job that none of them gets is released.
 #[tokio::test]
 async fn completions_at_the_same_time_share_a_claim() {
     let done = json!({"status": "completed", "work_id": "?", "rev": 7});

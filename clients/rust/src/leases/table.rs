@@ -13,8 +13,8 @@ use crate::{
     wire::{BATCH_ITEMS_MAX, Beat, BeatStatus, Beaten, GrantedWork, HeartbeatResponse},
 };
 
-/// The longest time between two heartbeats, even with long leases. A server that can't send news only tells in its
-/// answers that a job was cancelled.
+/// The longest time between two heartbeats, even with long leases. A server that can't send news only reports in its
+/// responses that a job was cancelled.
 const BEAT_MAX: Duration = Duration::from_secs(10);
 /// The time before a longer lease is requested. Jobs that end sooner don't need it.
 const LENGTHEN_AFTER: Duration = Duration::from_secs(1);
@@ -153,14 +153,14 @@ impl Table {
     }
 
     /// A heartbeat for each lease, for a call that waits for news. A job that was lost before the call ends it at once.
-    /// The leases stay due, because the answer to such a call may come too late to rely on.
+    /// The leases stay due, because the response to such a call may come too late to rely on.
     pub(super) fn all(&mut self) -> Vec<Beat> {
         (self.has_claimed, self.has_called) = (false, true);
         let beat = |(token, kept): (&Token, &Kept)| kept.beat(*token, self.extended_to, None);
         self.kept.iter().take(BATCH_ITEMS_MAX).map(beat).collect()
     }
 
-    /// Updates the leases after an answer to a request that was sent at `asked`.
+    /// Updates the leases after a response to a request that was sent at `asked`.
     pub(super) fn note(&mut self, answer: &HeartbeatResponse, asked: Duration) {
         self.is_drained = answer.drain;
         for beaten in answer.items.iter().chain(answer.lost.iter().flatten()) {

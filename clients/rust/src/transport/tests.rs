@@ -6,8 +6,8 @@ use tokio::{io::AsyncWriteExt as _, net::TcpListener};
 use super::*;
 use crate::scripted::{Reply, Server, client_of};
 
-// Situation: a name has two addresses. At the first address a process hangs: it accepts connections and answers
-// nothing. Claim: the second address answers the call, and is called by the name that the user gave.
+// Situation: a name has two addresses. At the first address a process hangs: it accepts connections and never responds.
+// Claim: the second address serves the call, and is called by the name that the user gave.
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs a second loopback address")]
 async fn a_name_is_called_at_each_of_its_addresses() {
@@ -46,7 +46,7 @@ async fn a_port_that_speaks_no_http_is_named_at_once() {
             }
         });
         let client = client_of(&[&address], 600_000);
-        // The second call must fail in the same way, because the client still hasn't heard from the server.
+        // The second call must fail in the same way, because the client still has no response from the server.
         for _ in 0..2 {
             let called = timeout(Duration::from_secs(30), client.health()).await.expect("at once");
             let Err(ClientError::BadAnswer { address: named, reason }) = called else {

@@ -1,7 +1,7 @@
-//! The places of a worker: each claims a job, has its function run, and reports the outcome.
+//! The slots of a worker: each claims a job, has its function run, and reports the outcome.
 //!
-//! The places run in a thread of their own, with their own connections. The functions run on the program's runtime. If
-//! they block all its threads, a job that arrives is still noticed, and goes back before its lease costs it an attempt.
+//! The slots run in a thread of their own, with their own connections. The functions run on the program's runtime. If
+//! they block all its threads, a job that arrives is still noticed, and is released before its lease costs it an attempt.
 
 use std::{
     future::pending,
@@ -26,17 +26,17 @@ use tokio::{
 use super::{Claimed, Ended, Failure, PAUSE, Worker, completed, is_of_proxy, panicked};
 use crate::{Client, ClientError, Coalescing, leases::Leases, wire::Work};
 
-/// How long a job may wait for a thread of the program's runtime before it is given back.
+/// How long a job may wait for a thread of the program's runtime before it is released.
 const BEGIN_WITHIN: Duration = Duration::from_millis(750);
-/// How long a free place waits for a thread of the program's runtime before it warns.
+/// How long a free slot waits for a thread of the program's runtime before it warns.
 const BLOCKED_AFTER: Duration = Duration::from_secs(5);
-/// How long an ending worker waits to learn whether its last claim got a job, and for jobs that no place got to go back.
+/// How long an ending worker waits to learn whether its last claim got a job, and for jobs that no slot got to be released.
 const WITHDRAW_WITHIN: Duration = Duration::from_secs(2);
 
-/// The data that the places of a worker share.
+/// The data that the slots of a worker share.
 pub(super) struct Crew<Function> {
     worker: Worker,
-    /// The client of the places. The connections of the worker's own client depend on the program's runtime.
+    /// The client of the slots. The connections of the worker's own client depend on the program's runtime.
     client: Coalescing,
     leases: Leases,
     /// The program's runtime.
@@ -44,9 +44,9 @@ pub(super) struct Crew<Function> {
     is_ending: watch::Sender<bool>,
     /// Whether nobody waits for the worker any more. Then its functions stop.
     is_abandoned: watch::Sender<bool>,
-    /// Places whose last job couldn't begin claim one at a time. Otherwise each thread that comes free would bring a job for all.
+    /// Slots whose last job couldn't begin claim one at a time. Otherwise each thread that comes free would bring a job for all.
     turn: Arc<Mutex<()>>,
-    /// Whether a server has answered a claim. Until then, an answer of something else means a wrong address.
+    /// Whether a server has responded to a claim. Until then, a response of something else means a wrong address.
     is_accepted: AtomicBool,
     function: Function,
 }
@@ -57,7 +57,7 @@ where
     Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
     Output: Serialize + Send + 'static,
 {
-    /// Creates a crew that runs the function on the current runtime.
+    /// Creates a pool that runs the function on the current runtime.
     pub(super) fn new(worker: &Worker, function: Function) -> Arc<Self> {
         let client = worker.client.client();
         let own = Client::trusting(client.transport.options(), client.transport.trust.clone());
@@ -74,8 +74,8 @@ where
         })
     }
 
-    /// Starts the places. The receiver gets the outcome when all have ended; dropping it stops the functions at once, and
-    /// leaves the places a moment for their last reports.
+    /// Starts the slots. The receiver gets the outcome when all have ended; dropping it stops the functions at once, and
+    /// leaves the slots a moment for their last reports.
     pub(super) fn start(self: &Arc<Self>) -> oneshot::Receiver<Result<(), ClientError>> {
         let (crew, (mut sender, outcome)) = (Arc::clone(self), oneshot::channel());
         let run = move || {
@@ -97,7 +97,7 @@ where
         outcome
     }
 
-    /// Claims no more jobs. The places end when their running jobs have ended.
+    /// Claims no more jobs. The slots end when their running jobs have ended.
     pub(super) fn end(&self) {
         self.is_ending.send_replace(true);
         self.client.withdraw_claims();
@@ -173,7 +173,7 @@ where
         outcome
     }
 
-    /// Waits for a place's turn; `None` if the worker ends.
+    /// Waits for a slot's turn; `None` if the worker ends.
     async fn turn(&self) -> Option<OwnedMutexGuard<()>> {
         tokio::select! {
             () = self.until_ending() => None,
