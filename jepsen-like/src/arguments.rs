@@ -27,27 +27,27 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Test which faults this machine can make, and say what the others need
+    /// Test which faults this machine can inject, and report what the others require
     Doctor {
         /// Output format
         #[arg(short, long, value_enum, default_value_t = Format::Table)]
         output: Format,
     },
-    /// Judge a recorded history
+    /// Check a recorded history
     Check {
         /// NDJSON history
         file: PathBuf,
     },
-    /// Make the page of a stored run or history again
+    /// Regenerate the HTML report of a stored run or history
     Report {
         /// Folder of a run, or an NDJSON history
         path: PathBuf,
     },
-    /// Inject one fault after another while clients work, and judge every promise
+    /// Inject one fault after another while clients work, and check every promise
     Run(RunArgs),
-    /// Test an upgrade before you make it
+    /// Test an upgrade before you roll it out
     ///
-    /// Each node changes to the new build, back, and for good, while clients work. No job may be lost or altered, and
+    /// Each node is upgraded, rolled back and upgraded again while clients work. No job may be lost or altered, and
     /// every promise of `run` must hold. With --no-faults no request may fail.
     Upgrade(UpgradeArgs),
     /// Measure how long a fault stops writes, and which requests fail
@@ -58,15 +58,15 @@ pub(crate) enum Verb {
     Mutants(MutantsArgs),
     /// Run full load for a long time: no node may start an election
     Soak(SoakArgs),
-    /// Lose a share of all datagrams: no vote, no leadership and almost no lease may be lost
+    /// Drop a percentage of all datagrams: no vote, no leadership and almost no lease may be lost
     Loss(LossArgs),
-    /// Let two voters refuse each other's TCP: at most one election may follow
+    /// Make two voters reject each other's TCP connections: at most one election may follow
     RefusePair(RefusePairArgs),
     /// Flood every node with forged datagrams: no member's state may change, and memory must stay bounded
     Garbage(GarbageArgs),
-    /// Kill leaders while callers add the same unique keys, and workers press against the limits of shares
+    /// Kill leaders while producers add the same unique keys and workers run into the limits of shares
     KeysAndShares(KeysAndSharesArgs),
-    /// Clean up when the harness has ended; it starts this itself
+    /// Clean up after the harness has exited; the harness starts this itself
     #[command(hide = true)]
     Sweep,
 }
@@ -90,13 +90,13 @@ pub(crate) struct ClusterArgs {
     /// Start every node with this flag of `queue serve`; repeatable
     #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
     pub(crate) serve_flag: Vec<String>,
-    /// Folder for the data directories, on the disk to test [default: the temporary folder]
+    /// Directory for the data directories, on the disk to test [default: the temporary directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
     /// Keep the data directories and logs
     #[arg(long)]
     pub(crate) keep: bool,
-    /// Folder for histories and reports
+    /// Directory for histories and reports
     #[arg(long, value_name = "DIR", default_value = "jepsen-like/store")]
     pub(crate) store: PathBuf,
     /// Seed for the random choices of the run [default: a new one]
@@ -144,7 +144,7 @@ pub(crate) struct MatrixArgs {
     /// Number of trials for each fault
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     pub(crate) trials: u16,
-    /// Make three trials of each fault
+    /// Run three trials of each fault
     #[arg(long)]
     pub(crate) quick: bool,
     /// Limits for the gaps: those of the table, `MEDIAN/MAX` in ms, or `none`
@@ -152,7 +152,7 @@ pub(crate) struct MatrixArgs {
     pub(crate) gap_goal: GapGoal,
 }
 
-/// A fault, or all.
+/// The value of `--fault`: one fault, or all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum FaultWord {
     /// `kill -9`.
@@ -163,23 +163,23 @@ pub(crate) enum FaultWord {
     Partition,
     /// The two one-way cuts in turn.
     Oneway,
-    /// Loses what it sends to the other nodes.
+    /// Drops the packets that it sends to the other nodes.
     OnewayOut,
-    /// Loses what the other nodes send to it.
+    /// Drops the packets that the other nodes send to it.
     OnewayIn,
-    /// Loses its TCP to and from the other nodes, but no UDP.
+    /// Drops its TCP traffic to and from the other nodes, but no UDP.
     TcpCut,
     /// SIGTERM.
     Term,
-    /// `kill -9` of the agent that holds a job.
+    /// `kill -9` of the command worker that holds a job.
     WorkerKill,
-    /// SIGSTOP of the agent that holds a job.
+    /// SIGSTOP of the command worker that holds a job.
     WorkerStop,
-    /// The agent that holds a job is cut off from everybody.
+    /// The command worker that holds a job is cut off from all nodes.
     WorkerCut,
-    /// `kill -9` of the agent that holds a job, which is started again at once.
+    /// `kill -9` of the command worker that holds a job, which is started again at once.
     WorkerRestart,
-    /// A second agent under the name of the one that holds a job.
+    /// A second command worker starts with the name of the one that holds a job.
     WorkerTwin,
     /// All faults, idle and under load.
     All,
@@ -212,7 +212,7 @@ impl FaultWord {
 /// The output format of a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// For people.
+    /// Human-readable tables.
     Table,
     /// One JSON object with every detail.
     Json,

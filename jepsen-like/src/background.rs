@@ -1,4 +1,4 @@
-//! A thread that works in the background until it is told to end.
+//! A background thread that runs until it is asked to stop.
 
 use std::{
     sync::{
@@ -15,7 +15,7 @@ use tokio::{
 
 use crate::exit::Failure;
 
-/// See the module. Dropping it ends it, too.
+/// The handle of a background thread. Dropping it stops the thread.
 pub(crate) struct Background<T = ()> {
     is_over: Arc<AtomicBool>,
     thread: Option<JoinHandle<T>>,

@@ -1,16 +1,16 @@
-//! Seeded choices.
+//! A seeded random number generator.
 
 /// `SplitMix64`: all random choices of a run depend only on its seed.
 #[derive(Debug, Clone)]
 pub struct Chance(u64);
 
 impl Chance {
-    /// The choices that follow from this seed.
+    /// Creates a generator from a seed.
     pub const fn of(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next number, any of them.
+    /// Returns the next random number.
     pub const fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -19,7 +19,7 @@ impl Chance {
         z ^ (z >> 31)
     }
 
-    /// Below `bound`, which is not 0.
+    /// Returns a number below `bound`, which must not be 0.
     pub const fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }

@@ -4,8 +4,8 @@
 //! not connected, or nothing sent                    fail   it cannot have happened
 //! sent; then timeout, reset, end of stream          info
 //! 2xx with the contract's JSON                      ok
-//! error answer, "applied":"no", of the table below  fail
-//! error answer, "applied":"unknown", status 504     info
+//! error response, "applied":"no", of the table below  fail
+//! error response, "applied":"unknown", status 504     info
 //! anything else                                     info, and the run is rejected: unexpected
 //! ```
 //!
@@ -33,9 +33,9 @@ pub enum Outcome {
     TimedOut(Sent),
     /// The connection was reset.
     Reset(Sent),
-    /// The connection ended before the answer was whole.
+    /// The connection ended before the response was whole.
     Closed(Sent),
-    /// A whole answer; `None` when its body is not JSON.
+    /// A whole response; `None` when its body is not JSON.
     Answered {
         /// The HTTP status.
         status: u16,
@@ -44,7 +44,7 @@ pub enum Outcome {
     },
 }
 
-/// The entry for the history.
+/// How a call is recorded in the history.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Class {
     /// A completion of this kind; with its failure unless it is [`Kind::Ok`].
@@ -53,10 +53,10 @@ pub enum Class {
     Dropped,
 }
 
-/// The kind under which an answer outside the contract is recorded; it rejects the run.
+/// The kind under which a response outside the contract is recorded; it rejects the run.
 pub const UNEXPECTED: &str = "unexpected_response";
 
-/// The kind of failed reads without an answer, for recorders that keep failed reads.
+/// The kind of failed reads without a response, for recorders that keep failed reads.
 pub const UNSERVED: &str = "not_served";
 
 /// The error table of the contract: codes that mean "certainly not applied", by status.
@@ -111,15 +111,16 @@ fn answered(status: u16, body: Option<&Value>) -> (Kind, Failure) {
     }
 }
 
-/// Whether the cluster didn't take the call: no node answered, or none could. (A call that its rules refuse was taken.)
+/// Whether the cluster didn't take the call: no node responded, or none could. (A call that its rules refuse was
+/// taken.)
 pub fn is_turned_away(failure: &Failure) -> bool {
     let is_busy = status_of(&failure.kind).is_some_and(|status| status >= 429);
     !failure.sent || failure.kind == UNSERVED || is_busy
 }
 
-/// Whether the client got no clear answer to a call.
+/// Whether the client got no clear response to a call.
 ///
-/// Not every `info` is such a call. When a server refuses a completion with `next`, the answer is clear. The claim is
+/// Not every `info` is such a call. When a server refuses a completion with `next`, the response is clear. The claim is
 /// still an `info`, because the server may have claimed a job and released it again.
 pub fn is_unanswered(completion: &Event) -> bool {
     let is_refused = completion.err.as_ref().is_some_and(|err| status_of(&err.kind).is_some());

@@ -1,4 +1,4 @@
-//! A time limit for work that may wait anywhere.
+//! A watchdog timer for work that may block anywhere.
 
 use std::{
     sync::mpsc::{self, RecvTimeoutError},

@@ -3,9 +3,8 @@
 //! ```text
 //! {"type":"write","t":990,"job":"j-1","tok":17,"by":"w3","req":"w3-9","taken":true}
 //! ```
-//! The store has one register a job, and so has its twin. The one looks at the token: it takes no write under
-//! one that is older than any that it has seen. The other takes whatever comes, so that these lines, in their
-//! order, are what it holds.
+//! There are two stores, each with one register per job. The fenced store rejects a write whose token is older than one
+//! that it has seen. The other accepts every write, so these lines, in their order, are its content.
 
 use serde::{Deserialize, Serialize};
 

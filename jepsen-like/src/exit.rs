@@ -43,7 +43,7 @@ impl Failure {
         self.to_string().lines().next().unwrap_or_default().to_owned()
     }
 
-    /// Adds the last answer that a failure of the cluster followed, if there was one.
+    /// Adds the last response that a failure of the cluster followed, if there was one.
     pub(crate) fn after(self, answer: &str) -> Self {
         match self {
             Self::Cluster(why) if !answer.is_empty() => {

@@ -5,9 +5,9 @@
 //! {"type":"final_end","node":"n1","rev":900,"jobs":1}
 //! ```
 //!
-//! The job is what `GET /work/get` answered; fields that no checker reads are skipped. A read without
-//! its end, or whose end counts other than its jobs, is not complete, and absence from it proves
-//! nothing. It resolves nearly every `info`: what had been unknown is in the log or is not.
+//! Each job is the response of `GET /work/get`, without the fields that no checker reads. A read is incomplete if it
+//! has no end record, or if that record's count differs from the number of jobs; then a missing job proves nothing. The
+//! final read resolves nearly every `info`: the operation is either in the attempt log or not.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +25,7 @@ pub const ATTEMPTS_KEPT: usize = 32;
 /// One job in a node's final read.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct JobLine {
-    /// The node that answered.
+    /// The node that responded.
     pub node: String,
     /// The job that it returned.
     pub job: JobView,
@@ -34,7 +34,7 @@ pub struct JobLine {
 /// The end of a node's final read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadEnd {
-    /// The node that answered.
+    /// The node that responded.
     pub node: String,
     /// The revision of the read.
     pub rev: u64,
@@ -112,7 +112,7 @@ impl JobView {
     }
 }
 
-/// The answers of one node.
+/// The responses of one node.
 #[derive(Debug, Clone, Default)]
 pub struct NodeRead {
     /// Its jobs by id.
@@ -132,7 +132,7 @@ impl NodeRead {
     }
 }
 
-/// The answers of all nodes.
+/// The responses of all nodes.
 #[derive(Debug, Clone, Default)]
 pub struct FinalRead {
     /// By node.
@@ -172,7 +172,7 @@ impl FinalRead {
         nodes.filter(move |(_, read)| !is_copy(read))
     }
 
-    /// Every job of the reads that tell something, and the node that answered.
+    /// Every job of the distinct reads, and the node that responded.
     pub fn jobs(&self) -> impl Iterator<Item = (&str, &JobView)> {
         self.distinct().flat_map(|(node, read)| read.jobs.values().map(move |job| (node, &**job)))
     }

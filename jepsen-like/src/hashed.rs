@@ -1,4 +1,4 @@
-//! Maps of very many names, most of which begin alike: a tree would compare them again and again.
+//! Hash maps for many names with common prefixes, which a tree would compare again and again.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -8,10 +8,10 @@ use std::{
 /// The hashes, and so the order, are the same in every process. The same history gives the same report.
 type Hasher = BuildHasherDefault<DefaultHasher>;
 
-/// See [`Hasher`].
+/// A hash map with a deterministic order. See [`Hasher`].
 pub(crate) type Hashed<K, V> = HashMap<K, V, Hasher>;
 
-/// By a name.
+/// A hash map keyed by name.
 pub(crate) type ByName<V> = Hashed<String, V>;
 
 /// Borrowed names.

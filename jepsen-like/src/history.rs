@@ -1,4 +1,4 @@
-//! The history format: one JSON record an event, one event a line.
+//! The history format: one JSON record per event, and one event per line.
 //!
 //! ```text
 //! {"i":1,"t":810,"proc":4,"node":"n1","type":"invoke","f":"claim","req":"r-9","args":{"node_id":"w1"}}
@@ -29,7 +29,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Event {
-    /// The line's place in the history; strictly grows.
+    /// The line's position in the history; strictly grows.
     pub i: u64,
     /// When, ns, by the one monotonic clock of the recording host; never goes back.
     pub t: u64,
@@ -55,13 +55,13 @@ pub struct Event {
     /// The fencing token: presented, or (of a claim) granted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tok: Option<u64>,
-    /// The revision of the answer.
+    /// The revision of the response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rev: Option<u64>,
     /// The other arguments of the request, as sent.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub args: Value,
-    /// The other fields of the answer, as received.
+    /// The other fields of the response, as received.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub res: Value,
     /// Why it is `fail` or `info`.
@@ -99,7 +99,7 @@ pub enum Function {
     Complete,
     /// The holder could not finish the job.
     Fail,
-    /// The holder gives the job back.
+    /// The holder releases the job.
     Release,
     /// Ends a job that is not finished.
     Cancel,
@@ -109,7 +109,7 @@ pub enum Function {
     Get,
     /// Reads many jobs.
     List,
-    /// Reads the counts: `res` is the whole answer.
+    /// Reads the counts: `res` is the whole response.
     Status,
     /// Pauses the queue `q`.
     Pause,
@@ -144,7 +144,7 @@ pub struct Failure {
 }
 
 impl Event {
-    /// Whether the answer says that an earlier call already did it (`"duplicate": true`).
+    /// Whether the response says that an earlier call already did it (`"duplicate": true`).
     pub fn is_duplicate(&self) -> bool {
         self.res.get("duplicate").and_then(Value::as_bool).unwrap_or(false)
     }
@@ -197,7 +197,7 @@ impl Operation {
         self.completion.kind
     }
 
-    /// The grant in the answer of a claim that got (or still holds) a job.
+    /// The grant in the response of a claim that got (or still holds) a job.
     pub fn grant(&self) -> Option<(&str, u64)> {
         let is_grant = self.invoke.f == Function::Claim
             && self.kind() == Kind::Ok
@@ -313,7 +313,7 @@ pub fn write_line(out: &mut impl Write, record: &impl Serialize) -> io::Result<(
     out.write_all(b"\n")
 }
 
-/// An event as the checkers need it.
+/// An event as the checkers get it: an invocation, or a completion paired with its invocation.
 #[derive(Debug, Clone)]
 pub enum Step {
     /// An operation begins.
@@ -322,7 +322,7 @@ pub enum Step {
     Completed(Operation),
 }
 
-/// Joins invocations and completions, and refuses what no sound recorder writes.
+/// Pairs invocations with completions, and rejects malformed histories.
 #[derive(Debug, Default)]
 pub struct Pairing {
     open: BTreeMap<u64, Arc<Event>>,

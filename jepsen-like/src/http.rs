@@ -1,4 +1,4 @@
-//! A kept-alive HTTP/1.1 connection, and what can become of a call on it.
+//! A keep-alive HTTP/1.1 connection, and the possible outcomes of a request.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -21,31 +21,31 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 /// The method, the path and the further headers of a request.
 pub(crate) type Head<'a> = (Method, &'a str, &'a [(&'a str, &'a str)]);
 
-/// One connection. It is unusable after a call without an answer.
+/// One connection. It is unusable after a call without a response.
 pub(crate) struct Connection {
     sender: http1::SendRequest<Full<Bytes>>,
     host: String,
     /// Sent with each call.
     token: Option<String>,
-    /// Whether the server will close the connection after its last answer.
+    /// Whether the server will close the connection after its last response.
     is_over: bool,
 }
 
-/// A whole answer.
+/// A whole response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) body: Bytes,
 }
 
-/// The reasons for a missing answer.
+/// The reason why a request got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum NoAnswer {
-    /// No connection came about.
+    /// The connection couldn't be opened.
     NotConnected,
     /// The connection ended first.
     Lost,
-    /// The deadline did.
+    /// The deadline passed first.
     TimedOut,
 }
 
@@ -81,7 +81,7 @@ impl Connection {
         self.is_over || self.sender.is_closed()
     }
 
-    /// Sends one request and returns its answer.
+    /// Sends one request and returns its response.
     pub(crate) async fn call(
         &mut self,
         method: Method,
@@ -136,7 +136,7 @@ async fn begin(
     Ok(sender)
 }
 
-/// Whether the server closes the connection after this answer.
+/// Whether the server closes the connection after this response.
 fn is_last(headers: &HeaderMap) -> bool {
     let connection = headers.get(header::CONNECTION);
     connection.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"))
@@ -191,7 +191,7 @@ mod tests {
         assert_eq!(failure_of(&Err(NoAnswer::TimedOut)).as_deref(), Some("timed out"));
     }
 
-    /// Serves one connection: answers as many requests as there are answers, then closes it.
+    /// Serves one connection: sends these responses, one per request, and then closes it.
     fn serve(answers: &'static [&'static str]) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -203,7 +203,7 @@ mod tests {
                 stream.write_all(answer.as_bytes()).unwrap();
             }
             if answers.is_empty() {
-                // Reads and never answers, until the client gives up.
+                // Reads and never responds, until the client gives up.
                 drop(stream.read_to_end(&mut vec![]));
             }
         });
@@ -243,7 +243,7 @@ mod tests {
                     tokio::task::yield_now().await;
                 }
             };
-            timeout(limit, ended).await.expect("the server closes it after one answer");
+            timeout(limit, ended).await.expect("the server closes it after one response");
         });
     }
 

@@ -1,4 +1,4 @@
-//! Feeds one history to every checker and says what it comes to.
+//! Feeds a history to every checker, and combines their verdicts.
 
 use std::{collections::BTreeSet, io::BufRead, sync::Mutex, thread};
 
@@ -19,11 +19,11 @@ const INFO_SHARE_PERCENT_MAX: u64 = 20;
 /// How many events of a recorded history are judged at once.
 const EVENTS_AT_ONCE: usize = 50_000;
 
-/// Judges a history as it comes.
+/// Checks a history incrementally.
 pub struct Judge {
     pairing: Pairing,
     checkers: Vec<Box<dyn Checker>>,
-    /// For what only the whole queue can show.
+    /// Checks the promises that concern the whole queue.
     replay: Option<Replay>,
     nodes: BTreeSet<String>,
     read: FinalRead,
@@ -211,7 +211,7 @@ impl Judge {
     }
 }
 
-/// Shows each of these checkers what has happened.
+/// Passes the events to each of these checkers.
 fn show(checkers: &mut [Box<dyn Checker>], steps: &[Step]) {
     for checker in checkers {
         for step in steps {

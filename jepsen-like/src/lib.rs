@@ -1,4 +1,4 @@
-//! Judges from what clients saw whether a cluster kept its promises.
+//! Checks from the clients' observations whether a cluster kept its promises.
 //!
 //! ```text
 //!   clients ──▶ classify ──▶ history (NDJSON) ──▶ pairing ──▶ one checker a promise ──▶ report

@@ -33,7 +33,7 @@ pub(crate) struct Setup {
     keeps_directories: bool,
 }
 
-/// The conditions of a run, for its report.
+/// The environment of a run, for its report.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Circumstances {
     pub(crate) seed: u64,

@@ -23,10 +23,10 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::{cluster::start_time, exit::Failure, network::run_tool};
 
-/// The hidden verb under which the binary is its own sweeper.
+/// The hidden subcommand that runs the binary as its own sweeper.
 pub(crate) const VERB: &str = "sweep";
 
-/// The way to the sweeper of this run. Dropping it has everything swept, and waits for that.
+/// The handle of this run's sweeper process. Dropping it starts the cleanup, and waits for it.
 pub(crate) struct Sweeper {
     pipe: Mutex<Option<ChildStdin>>,
     process: Child,
@@ -83,7 +83,7 @@ impl Drop for Sweeper {
     }
 }
 
-/// The sweeper's own life: reads until the end, then sweeps.
+/// The sweeper's main function: reads until the pipe closes, then cleans up.
 pub(crate) fn sweep(lines: impl BufRead) {
     let mut left = Left::default();
     for line in lines.lines().map_while(Result::ok) {

@@ -25,7 +25,7 @@ const STAMPS: u64 = 10_000_000;
 /// The history has longer texts only as their length and hash.
 pub(crate) const RECORDED_MAX: usize = 400;
 
-/// See the module.
+/// A long text, described by its stamp and its length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Text {
     stamp: u64,

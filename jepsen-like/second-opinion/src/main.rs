@@ -1,9 +1,9 @@
-//! Asks two checkers the same question: can these calls on one job be put in an order?
+//! Cross-checks our linearizability checker against Porcupine.
 //!
-//! `cargo run [-- HISTORIES]` makes up small histories (20,000) and gives each to our search
-//! (`jepsen-like/src/linear`) and to Porcupine's, over the same model of a job. They must agree on every one;
-//! the first on which they do not is printed, and the exit code is 1. So it is when hardly any history has an
-//! order, or nearly all have: then little was asked.
+//! `cargo run [-- HISTORIES]` generates small histories (20,000) and gives each to our search
+//! (`jepsen-like/src/linear`) and to Porcupine's, with the same model of a job. They must agree on every history;
+//! otherwise the first disagreement is printed, and the exit code is 1. The exit code is also 1 if almost none or
+//! almost all of the histories are linearizable, because the comparison then proves little.
 
 use std::process::ExitCode;
 

@@ -1,12 +1,12 @@
-//! Queues that hand out nothing, or nothing of what was in them.
+//! Checks that paused and purged queues hand out no jobs.
 //!
-//! A claim must not return a job of a queue whose `pause` had been answered, unless a `resume` was asked for
-//! since; nor a job whose add had been answered before a `purge` of its queue was asked for, once that was
-//! answered, unless a `retry` was ever asked for. The claim came after when it was invoked after that answer,
-//! or when its token is greater than the revision of it: a long poll may have waited through it.
+//! A claim must not return a job of a queue whose `pause` was acknowledged, unless a `resume` was invoked since. Nor
+//! may it return a job whose add was acknowledged before an acknowledged `purge` of its queue was invoked, unless a
+//! `retry` was ever invoked. A claim counts as later if it was invoked after that acknowledgement, or if its token is
+//! greater than the acknowledgement's revision: a long poll may have waited through it.
 //!
-//! An indeterminate pause or purge forbids nothing. An indeterminate resume allows everything from then on,
-//! until its repeat under the same request is answered.
+//! An indeterminate pause or purge forbids nothing. An indeterminate resume allows everything from then on, until a
+//! repeat with the same request id gets a response.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -15,11 +15,11 @@ use serde_json::Value;
 use super::Counts;
 use crate::history::{Event, Function, Kind, Operation};
 
-/// See the module.
+/// Tracks the pauses, resumes and purges of all queues.
 #[derive(Debug, Default)]
 pub(super) struct ClosedQueues {
     queues: HashMap<String, Queue>,
-    /// By job: its queue, and the place of the answer to its add in the history.
+    /// By job: its queue, and the position of the response to its add in the history.
     jobs: HashMap<String, (String, u64)>,
 }
 

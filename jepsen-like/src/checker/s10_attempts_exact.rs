@@ -7,7 +7,7 @@
 //! the job's `max_attempts`. After a `fail` with `retry_in_ms`, no grant is answered sooner than that after its
 //! invocation, less 200 ppm and 100 ms.
 //!
-//! A job that was put back by a `retry` counts anew, so it is left out; so is what a full log has forgotten.
+//! A `retry` restarts the count, so a retried job is skipped. So are attempts that a full attempt log has dropped.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,14 +23,14 @@ use crate::{
     history::{Event, Function, Kind, Operation},
 };
 
-/// See the module.
+/// Checks S10.
 #[derive(Debug, Default)]
 pub struct AttemptsExact {
-    /// By job and token: the first answer with that grant.
+    /// By job and token: the first response with that grant.
     grants: ByName<BTreeMap<u64, Operation>>,
-    /// The tokens in answers to claims, of grants and of lost jobs.
+    /// The tokens in responses to claims, of grants and of lost jobs.
     answered: BTreeSet<u64>,
-    /// By worker: its claims with no answer yet, or an indeterminate one.
+    /// By worker: its claims with no response yet, or an indeterminate one.
     unanswered: ByName<u64>,
     /// By worker: its claims that were refused because its session had ended.
     stale: ByName<u64>,
@@ -97,7 +97,7 @@ impl Checker for AttemptsExact {
         let retried = std::mem::take(&mut self.retried);
         let mut has_second = false;
         for (node, read) in read.distinct() {
-            // By worker: grants that no answer shows.
+            // By worker: grants that no response shows.
             let mut unexplained: BTreeMap<&str, u64> = BTreeMap::new();
             // By worker: those that ended with its session.
             let mut orphaned: BTreeMap<&str, u64> = BTreeMap::new();

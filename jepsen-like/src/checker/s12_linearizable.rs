@@ -1,13 +1,12 @@
 //! S12: every operation and read on a job is linearizable; revisions respect real time.
 //!
-//! Two checks. An answer's `rev` is not below that of any answer that had come before its operation was
-//! invoked, whatever job each is about. And the operations on each job can be put in an order that real time
-//! allows and in which each answer is right ([`crate::linear`]), with no regard to revisions.
+//! There are two checks. First, the `rev` of a response is not below that of any response, about any job, that arrived
+//! before its operation was invoked. Second, the operations on each job have an order that real time allows and in
+//! which each response is correct ([`crate::linear`]), regardless of revisions.
 //!
-//! An indeterminate operation may stand anywhere after its invocation, or nowhere. A job that more orders
-//! would have to be tried for than there is time is left out and counted, and so is one that an add five
-//! minutes later may have made anew, or of which a completion was repeated that a `retry` may have undone, or whose
-//! attempt log is missing or full.
+//! An indeterminate operation may take effect at any point after its invocation, or never. A job is skipped and counted
+//! if its search would take too long, if an add five minutes later may have recreated it, if a completion was repeated
+//! that a `retry` may have undone, or if its attempt log is missing or full.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,11 +22,11 @@ use crate::{
     linear::{Call, Known, Order, calls, search},
 };
 
-/// See the module.
+/// Checks S12.
 #[derive(Debug, Default)]
 pub struct Linearizable {
     latest: Option<Latest>,
-    /// By process: its open operation, and the latest answer before it.
+    /// By process: its open operation, and the latest response before it.
     open: BTreeMap<u64, (Arc<Event>, Option<Latest>)>,
     /// The first invocation of each claim.
     claims: Hashed<Request, Arc<Event>>,
@@ -37,7 +36,7 @@ pub struct Linearizable {
     ledger: Ledger,
 }
 
-/// The greatest revision that was answered, and its answer.
+/// The greatest revision in any response, and that response.
 type Latest = (u64, Arc<Event>);
 
 impl Checker for Linearizable {
@@ -103,7 +102,7 @@ impl Linearizable {
         }
     }
 
-    /// Keeps an operation with the jobs that it is about.
+    /// Files an operation under the jobs that it affects.
     fn know(&mut self, invoke: &Arc<Event>, answer: Option<Arc<Event>>, job: Option<&str>) {
         let first = match invoke.f {
             Function::Claim => self.claims.get(&Request::of(invoke)).unwrap_or(invoke),
@@ -129,7 +128,7 @@ fn judge(job: &str, known: &[Known], calls: &[(Call, Option<usize>)], ledger: &m
         let answer = known.answer.as_ref();
         known.invoke.f == Function::Complete && answer.is_some_and(|answer| answer.is_duplicate())
     });
-    // A repeated completion after a retry gets the old answer.
+    // A repeated completion after a retry gets the old response.
     if is_retried && is_repeated {
         ledger.counts.add("jobs_left_out");
         return;

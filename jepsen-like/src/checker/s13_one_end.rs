@@ -1,12 +1,11 @@
 //! S13: each job ends in exactly one terminal state, and stays there until an explicit retry.
 //!
-//! No two nodes' final reads show a job in two terminal states, and one that has ended has no attempt under
-//! way. A job whose `complete` or `cancel` was answered is in that state in every read, and a grant of it that
-//! was asked for after that answer is a violation.
+//! No two nodes' final reads show a job in different terminal states, and a finished job has no open attempt. A job
+//! whose `complete` or `cancel` was acknowledged is in that state in every read, and granting it to a claim invoked
+//! after that acknowledgement is a violation.
 //!
-//! An indeterminate end may have come or not: the reads decide, and must agree. A job that was put back by a
-//! `retry`, or may have been made anew by an add five minutes later, is left out of what follows from an
-//! answer.
+//! An indeterminate completion or cancel may or may not have happened: the reads decide, and must agree. The checks
+//! based on acknowledgements skip a job that was retried, or that an add five minutes later may have recreated.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,12 +19,12 @@ use crate::{
 
 const TERMINAL: [&str; 4] = ["completed", "failed", "cancelled", "expired"];
 
-/// See the module.
+/// Checks S13.
 #[derive(Debug, Default)]
 pub struct OneEnd {
-    /// By job: the first answer that shows its end, and the state in it.
+    /// By job: the first response that shows its end, and the state in it.
     ended: ByName<(Operation, &'static str)>,
-    /// Put back, or made again.
+    /// The jobs that were retried or recreated.
     reopened: BTreeSet<String>,
     ledger: Ledger,
 }

@@ -1,8 +1,8 @@
 //! S15: after an acknowledged cancel, pause or purge no later claim returns the job.
 //!
-//! A claim that was invoked after a `cancel` of a job had been answered must not return it, unless a `retry`
-//! may have put the job back meanwhile, or an add five minutes later may have made it anew. What follows from a
-//! pause or purge of the job's queue, [`ClosedQueues`] says.
+//! A claim that was invoked after a job's `cancel` was acknowledged must not return the job, unless a `retry` may have
+//! requeued it meanwhile, or an add five minutes later may have recreated it. [`ClosedQueues`] checks pauses and purges
+//! of the job's queue.
 //!
 //! An indeterminate cancel forbids nothing, and neither does one during which a retry was answered: that may have come
 //! after it. An indeterminate retry allows everything from then on.
@@ -17,14 +17,14 @@ use crate::{
     history::{Event, Function, Kind, Operation},
 };
 
-/// See the module.
+/// Checks S15.
 #[derive(Debug, Default)]
 pub struct CancelHolds {
     /// By job: the acknowledged cancel.
     cancelled: ByName<Operation>,
-    /// By job: its retries with no answer yet, or an indeterminate one.
+    /// By job: its retries with no response yet, or an indeterminate one.
     retries: ByName<u64>,
-    /// By job: the place of the answer to its last retry in the history.
+    /// By job: the position of the response to its last retry in the history.
     retried_at: ByName<u64>,
     queues: ClosedQueues,
     claims_since: bool,

@@ -18,10 +18,10 @@ use crate::{
     history::{Event, Function, Operation},
 };
 
-/// See the module.
+/// Checks S19.
 #[derive(Debug, Default)]
 pub struct FencedWrite {
-    /// By claim: its first invocation, and its first answer with a grant.
+    /// By claim: its first invocation, and its first response with a grant.
     claims: BTreeMap<Request, (Arc<Event>, Option<Arc<Event>>)>,
     /// By job, in order.
     writes: BTreeMap<String, Vec<StoreWrite>>,

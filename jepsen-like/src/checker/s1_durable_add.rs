@@ -1,9 +1,8 @@
 //! S1: an acknowledged add is never lost.
 //!
-//! `lost` = adds answered `ok` − jobs in the final read of every node, in whatever state. Where in its
-//! producer's sequence a lost add stood is counted apart: a lost *middle* is the damning one, because
-//! neither a slow start nor a cut tail explains it (`jepsen.nats`). The run must end within the
-//! server's retention, or finished jobs leave of their own accord.
+//! `lost` = acknowledged adds − jobs in the final read of every node, in any state. Lost adds are counted by their
+//! position in their producer's sequence: a loss in the *middle* is the worst, because neither a slow start nor a
+//! truncated tail explains it (`jepsen.nats`). The run must end within the server's retention, or finished jobs expire.
 //!
 //! A `complete` acknowledges the jobs of its `then`, unless it is a duplicate: then those of the first.
 //!
@@ -21,7 +20,7 @@ use crate::{
     history::{Event, Function, Kind, Operation},
 };
 
-/// See the module.
+/// Checks S1.
 #[derive(Debug, Default)]
 pub struct DurableAdd {
     /// By producer, in the order of their acknowledgement.

@@ -1,4 +1,4 @@
-//! S20: a job that waits for others is handed out after them, and one that is put back waits again for those that failed.
+//! S20: a job is handed out only after its dependencies, and a retried job waits again for those that failed.
 //!
 //! The dependencies of a job must have completed before its grant, or at least `depends_min` of them. There are two
 //! exceptions: the job runs anyway (`on_dependency_failure`), or a `retry` put it back, which drops cancelled and
@@ -19,14 +19,14 @@ use crate::{
     history::{Event, Function, Kind, Operation},
 };
 
-/// See the module.
+/// Checks S20.
 #[derive(Debug, Default)]
 pub struct InTurn {
     jobs: ByName<Job>,
     /// Whether there was a purge, or a retry without a job.
     is_purged: bool,
     is_retried: bool,
-    /// Whether to skip jobs that were put back.
+    /// Whether to skip jobs that were retried.
     is_lenient: bool,
     handed_out: u64,
     first: Ledger,
@@ -59,8 +59,8 @@ struct Job {
 }
 
 impl InTurn {
-    /// From now on nothing is said of jobs that were put back, also earlier: not every purge is in the history, or a
-    /// build was changed, and earlier ones had no job wait again.
+    /// Stops checking retried jobs, including earlier ones. Use this if not every purge is in the history, or after a
+    /// change of builds: in earlier builds a retried job didn't wait again.
     pub(crate) const fn be_lenient(&mut self) {
         self.is_lenient = true;
     }

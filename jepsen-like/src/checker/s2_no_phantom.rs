@@ -3,7 +3,7 @@
 //! Every job seen by a claim, a get or the final read must come from an add that had been *invoked* before (also of
 //! `then` in a `complete`) and wasn't refused, with the same payload. Every stored result must come from a `complete`
 //! of that job that wasn't refused. If a job appears although its add was answered as "certainly not applied", that
-//! answer was wrong.
+//! response was wrong.
 //!
 //! Indeterminate adds and completes are legal origins.
 
@@ -18,7 +18,7 @@ use crate::{
     history::{Event, Function, Kind, Operation},
 };
 
-/// See the module.
+/// Checks S2.
 #[derive(Debug, Default)]
 pub struct NoPhantom {
     /// By job: the requested payloads by invocation, without the refused ones so far.

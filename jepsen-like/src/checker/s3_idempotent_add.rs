@@ -4,8 +4,8 @@
 //! content; and the final read has it once. It may be created again only when the tombstone may be gone, at least 5
 //! minutes after the job's end.
 //!
-//! When no `ok` says that it created the job, nothing is wrong: an indeterminate add did, or the node
-//! repeated a call by itself, as every node may, and the answer is that of the repeat. Counted.
+//! When no `ok` says that it created the job, nothing is wrong: an indeterminate add did, or the node repeated a call
+//! by itself, as every node may, and the response is that of the repeat. Counted.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::{
     history::{Event, Function, Kind, Operation},
 };
 
-/// See the module.
+/// Checks S3.
 #[derive(Debug, Default)]
 pub struct IdempotentAdd {
     keys: ByName<Key>,
@@ -35,7 +35,7 @@ impl Checker for IdempotentAdd {
     fn on_invoke(&mut self, _invoke: &Arc<Event>) {}
 
     fn on_completion(&mut self, operation: &Operation) {
-        // The history doesn't have the answers for each job of `then` in a `complete`.
+        // The history doesn't have the responses for each job of `then` in a `complete`.
         let (Function::Add, Some(job)) = (operation.invoke.f, &operation.invoke.job) else {
             return;
         };

@@ -21,7 +21,7 @@ use crate::{
     history::{Event, Function, Kind, Operation},
 };
 
-/// See the module.
+/// Checks S4.
 #[derive(Debug, Default)]
 pub struct CompletedOnce {
     jobs: ByName<Completions>,

@@ -20,7 +20,7 @@ use crate::{
     history::{Event, Function, Operation},
 };
 
-/// See the module.
+/// Checks S5.
 #[derive(Debug, Default)]
 pub struct TokensGrow {
     /// By token: the first grant that returned it.

@@ -21,7 +21,7 @@ use crate::{
     history::{Event, Function, Kind, Operation},
 };
 
-/// See the module.
+/// Checks S6.
 #[derive(Debug, Default)]
 pub struct StaleTokenDead {
     /// By job and token: the first claim that returned that grant.

@@ -1,10 +1,9 @@
-//! S8: a lease is not taken before its time, less 200 ppm and 100 ms, by the worker's own clock.
+//! S8: a lease doesn't expire early by the worker's own clock, with a tolerance of 200 ppm and 100 ms.
 //!
-//! A lease of D counts from the invocation of its claim, or of the last heartbeat that was answered `ok`:
-//! it was granted then or later. That it was gone at some time shows in an answer: its job was granted under
-//! a newer token, or a call under its own token was refused. It is too early when that answer came sooner
-//! than D allows, and the attempt log says that the lease *ran out*: what its holder gave up, what was called
-//! off, and what was handed on because its worker was missed is not a lease taken.
+//! A lease of length D counts from the invocation of its claim, or of the last successful heartbeat: it was granted
+//! then or later. A response shows that the lease is gone if it grants the job under a newer token, or refuses a call
+//! with the lease's token. That is a violation if the response came sooner than D allows, and the attempt log says that
+//! the lease *expired*. A lease that was released or cancelled, or whose worker was declared down, doesn't count.
 //!
 //! Heartbeats of jobs with `run_max_ms` don't count. An indeterminate heartbeat is no renewal, because it may have had
 //! no effect. A repeated claim counts from the first invocation of its request, which may be the one that was granted.
@@ -24,7 +23,7 @@ use crate::{
     history::{Event, Function, Kind, Operation},
 };
 
-/// See the module.
+/// Checks S8.
 #[derive(Debug, Default)]
 pub struct LeaseNotEarly {
     /// The first invocation of each claim.
@@ -43,7 +42,7 @@ struct Lease {
     /// The event from which it counts, and the earliest time, ns, at which it can expire.
     from: Arc<Event>,
     not_before: u64,
-    /// The first answer that shows it gone.
+    /// The first response that shows it gone.
     gone: Option<Arc<Event>>,
 }
 

@@ -1,11 +1,11 @@
-//! S9: a delayed job is not handed out early, less 200 ppm and 100 ms.
+//! S9: a delayed job is not handed out early, with a tolerance of 200 ppm and 100 ms.
 //!
-//! A delay of D counts from the invocation of the add, or of the `complete` whose `then` it was, or of the
-//! `release` that asked for it: it began then or later. No grant of the job may be answered before D has
-//! passed; of a release, none under a newer token.
+//! A delay of D counts from the invocation of the add, of the `complete` with the job in its `then`, or of the
+//! `release` that requested the delay: it began then or later. No response may grant the job before D has passed; after
+//! a release, this applies to grants with a newer token.
 //!
 //! If a job has several adds, any of them may have created it, also an indeterminate one. So the job has the least
-//! delay of all adds that weren't refused, from the earliest invocation. A job that was put back by a `retry` is due at
+//! delay of all adds that weren't refused, from the earliest invocation. A job that was requeued by a `retry` is due at
 //! once and left out. A job with `run_at_ms` is left out, too, because no client knows the cluster's wall clock.
 
 use std::{
@@ -26,7 +26,7 @@ use crate::{
     history::{Event, Function, Kind, Operation},
 };
 
-/// See the module.
+/// Checks S9.
 #[derive(Debug, Default)]
 pub struct DelayNotEarly {
     jobs: ByName<Job>,
@@ -41,7 +41,7 @@ struct Job {
     has_run_at: bool,
     /// By token.
     releases: BTreeMap<u64, Wait>,
-    /// By token: the first answer with that grant.
+    /// By token: the first response with that grant.
     grants: BTreeMap<u64, Arc<Event>>,
 }
 

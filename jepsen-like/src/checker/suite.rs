@@ -15,7 +15,7 @@ use crate::{
 pub trait Checker: Send {
     /// An operation begins.
     fn on_invoke(&mut self, invoke: &Arc<Event>);
-    /// An operation ends. An operation that never does is not heard of again.
+    /// Called when an operation ends. It is never called for an operation that doesn't.
     fn on_completion(&mut self, operation: &Operation);
     /// Whether the promise is already broken. A checker that judges at the end returns `false` until then.
     fn is_violated(&self) -> bool {

@@ -45,7 +45,7 @@ pub enum Promise {
     S18,
     /// A downstream store that checks the token sees no stale write.
     S19,
-    /// A job that waits for others is handed out after them, also once it was put back.
+    /// A job that waits for others is handed out after them, also once it was retried.
     S20,
     /// Each time of a schedule has exactly one job.
     S21,
@@ -61,7 +61,7 @@ pub enum Promise {
     S27,
     /// No grant exceeds the limits of its share, or falls into its pause.
     S28,
-    /// A message of the SQS door arrives until it is deleted, and those of a group in order.
+    /// A message sent through the SQS API is delivered until it is deleted, and the messages of a group in order.
     S31,
     /// A leader that crashed is replaced.
     L1,
@@ -170,7 +170,7 @@ impl Counts {
         *self.0.entry(name).or_default() += 1;
     }
 
-    /// Says what it is.
+    /// Sets a count.
     pub fn set(&mut self, name: &'static str, count: u64) {
         self.0.insert(name, count);
     }
@@ -234,7 +234,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The state of a running checker: its counts, and the first proof of a violation.
+/// The state of a running checker: its counts, and the first proof of a violation. It becomes a [`Finding`].
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     pub(crate) counts: Counts,
@@ -258,7 +258,7 @@ impl Ledger {
         self.first.is_some()
     }
 
-    /// Closes the ledger: `untested` says why nothing was proved, if so.
+    /// Returns the finding. `untested` is the reason why nothing was proved, if so.
     pub(crate) fn close(self, promise: Promise, untested: Option<String>) -> Finding {
         let verdict = match (self.first, untested) {
             (Some(witness), _) => Verdict::Violated(witness),

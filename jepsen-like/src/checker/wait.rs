@@ -1,4 +1,4 @@
-//! A wait that a call asked for: the job must not be handed out before it is over.
+//! A delay that a call requested: the job must not be handed out before it has passed.
 
 use std::sync::Arc;
 

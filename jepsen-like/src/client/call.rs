@@ -1,4 +1,4 @@
-//! The meaning of answers to calls.
+//! The meaning of responses to calls.
 
 use jepsen_like::{
     classify::{Class, Outcome, Sent, UNSERVED, classify},
@@ -23,7 +23,7 @@ pub(super) fn judged(
         Err(NoAnswer::TimedOut) => Outcome::TimedOut(Sent::Perhaps),
     };
     let class = classify(f, &outcome);
-    // A refusal by the rules is an answer: there is no such job.
+    // A refusal by the rules is a response: there is no such job.
     let is_served = matches!(outcome, Outcome::Answered { status, .. } if status < 429);
     let body = match outcome {
         Outcome::Answered { body: Some(body), .. } => body,

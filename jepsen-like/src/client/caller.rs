@@ -33,17 +33,17 @@ const CALL_LIMIT: Duration = Duration::from_secs(8);
 const REPEATS: usize = 3;
 /// Before an address is tried again that took no connection.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long a client uses another node after its own one didn't answer. Otherwise all clients would end up at the same
+/// How long a client uses another node after its own one didn't respond. Otherwise all clients would end up at the same
 /// node, and its faults would look like those of the whole cluster.
 const AWAY: Duration = Duration::from_secs(2);
-/// How long an idle connection stays usable. A stopping node announces this in its answers for half a second before it
-/// closes idle connections, so an older idle connection may close during the next call.
+/// How long an idle connection stays usable. A stopping node announces this in its responses for half a second before
+/// it closes idle connections, so an older idle connection may close during the next call.
 const IDLE_MAX: Duration = Duration::from_millis(400);
 
 /// The queue of the writes through each node.
 const BARRIER: &str = "barrier";
 
-/// The data that all clients of a run share.
+/// The context that all clients of a run share.
 pub(crate) struct Scene {
     pub(crate) recorder: Arc<Recorder>,
     /// The names and addresses of the nodes.
@@ -99,8 +99,8 @@ impl Scene {
         Ok(connection.with_token(self.token.clone()))
     }
 
-    /// The counts with only the jobs of this run's clients. The history has no jobs of agents, schedules or other
-    /// users.
+    /// The counts with only the jobs of this run's clients. The history has no jobs of command workers, schedules or
+    /// other users.
     fn own_counts(&self, status: &Value) -> Value {
         let is_other = |name: &str| name == agents::QUEUE || monitor::QUEUES.contains(&name);
         let own = |counts: &str| -> Map<String, Value> {
@@ -128,11 +128,11 @@ impl Scene {
     }
 }
 
-/// See the module.
+/// A client that records its calls in the history.
 pub(crate) struct Caller {
     pub(super) scene: Arc<Scene>,
     pub(super) chance: Chance,
-    /// Unlike any other client's.
+    /// Unique among the clients.
     pub(super) name: String,
     /// The client's own node, its current node, and when it left its own.
     home: usize,
@@ -177,7 +177,7 @@ impl Caller {
         }
     }
 
-    /// Adds one job through this node and no other, and again until it is acknowledged; whether that came in
+    /// Adds one job through this node only, and retries until it is acknowledged. Returns whether that happened in
     /// time.
     pub(crate) async fn write_through(mut self, node: usize, limit: Duration) -> bool {
         let begun = Instant::now();
@@ -193,14 +193,14 @@ impl Caller {
         false
     }
 
-    /// Opens a connection to the node that it speaks to; whether that took it.
+    /// Connects to the client's current node. Returns whether the node accepted the connection.
     pub(super) async fn connect(&mut self) -> bool {
         let connection = self.scene.connect(self.at).await.ok();
         self.connection = connection.map(|connection| (connection, Instant::now()));
         self.connection.is_some()
     }
 
-    /// Adds and meddles with jobs until the run is over.
+    /// Runs as a producer until the run is over.
     pub(super) async fn produce(mut self) {
         self.token.clone_from(&self.scene.work_token);
         while self.rest().await {
@@ -360,7 +360,7 @@ impl Caller {
         Err(NoAnswer::NotConnected)
     }
 
-    /// Leaves a node that does not answer as it should, too.
+    /// Leaves a node that does not respond as it should, too.
     async fn send_over(
         &mut self,
         mut connection: Connection,
@@ -385,7 +385,7 @@ impl Caller {
     }
 }
 
-/// The end of a claim that was made with the end of a job. Takes the claimed job out of the answer.
+/// The end of a claim that was made with the end of a job. Takes the claimed job out of the response.
 fn claimed_next(invoke: Event, end: Kind, err: Option<&Failure>, body: &mut Value) -> Event {
     let work = body["next"].take();
     let failure = |kind: &str| Some(Failure { kind: kind.to_owned(), sent: true });
@@ -393,8 +393,8 @@ fn claimed_next(invoke: Event, end: Kind, err: Option<&Failure>, body: &mut Valu
         Kind::Ok if work.is_object() => {
             let tok = work["token"].as_u64();
             let job = work["work_id"].as_str().map(str::to_owned);
-            // The answer has the revision of the end. The claim came after it, and its token is its revision unless an
-            // earlier call had made the claim.
+            // The response has the revision of the end. The claim came after it, and its token is its revision unless
+            // an earlier call had made the claim.
             let rev = tok.max(body["rev"].as_u64());
             Event { kind: Kind::Ok, job, tok, rev, res: work, ..invoke }
         }
@@ -402,7 +402,7 @@ fn claimed_next(invoke: Event, end: Kind, err: Option<&Failure>, body: &mut Valu
         Kind::Fail if err.is_some_and(|err| !err.sent) => {
             Event { kind: Kind::Fail, err: err.cloned(), ..invoke }
         }
-        // The server gives back what it claimed with a refused end.
+        // The server releases the job that it claimed together with a refused completion.
         _ => Event { kind: Kind::Info, err: err.cloned(), ..invoke },
     }
 }

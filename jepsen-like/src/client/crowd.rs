@@ -15,7 +15,7 @@ const CLIENTS_A_PRODUCER: usize = 4;
 /// How often the operator reads the counts.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// See the module. Dropping it has them begin nothing more, and waits until each has given up what it had begun.
+/// The running clients. Dropping this stops them, and waits until each has finished its current call.
 pub(crate) struct Crowd {
     scene: Arc<Scene>,
     _thread: Background,
@@ -27,7 +27,7 @@ impl Crowd {
     /// The greatest number of clients. Greater process numbers belong to other parts of the harness.
     pub(crate) const SIZE_MAX: u16 = 1_000;
 
-    /// Starts this many clients and an operator, which together try `rate` operations a second.
+    /// Starts this many clients and an operator, which together try `rate` operations per second.
     pub(crate) fn start(scene: &Arc<Scene>, clients: u16, rate: u32) -> Result<Self, Failure> {
         let period = Duration::from_secs(1) * u32::from(clients) / rate;
         let clients = usize::from(clients);

@@ -1,5 +1,6 @@
-//! The load: clients that add a job, claim one and complete it, each as fast as it is answered (closed loop). The
-//! history is not told: it would hold little else. No id is repeated, so a job that two calls complete is one too many.
+//! A closed-loop load generator: each client adds a job, claims one and completes it, as fast as the cluster responds.
+//! These calls aren't recorded, because they would swamp the history. No id is repeated, so a job that two calls
+//! complete is a violation.
 
 use std::{
     collections::HashSet,
@@ -27,12 +28,12 @@ pub(crate) struct Completed {
     /// The number of the next job.
     next: AtomicU64,
     jobs: Mutex<HashSet<String>>,
-    /// Completions that were acknowledged of jobs of which one had been already.
+    /// How many acknowledged completions were of a job that was already completed.
     twice: AtomicU64,
 }
 
 impl Completed {
-    /// A call completed this job, and was not told that it had been completed before.
+    /// Records a completion that wasn't reported as a duplicate.
     fn on_completed(&self, job: &str) {
         let is_first =
             self.jobs.lock().expect("nobody panics under this lock").insert(job.to_owned());
@@ -78,14 +79,14 @@ impl Load {
         Ok(Some(Self { begun: Instant::now(), requests, crowd }))
     }
 
-    /// Requests that succeeded so far, a second.
+    /// The successful requests per second so far.
     pub(crate) fn rate(&self) -> f64 {
         let ok = self.requests.lock().expect("nobody panics under this lock").ok;
         let seconds = self.begun.elapsed().as_secs_f64();
         f64::from(u32::try_from(ok).unwrap_or(u32::MAX)) / seconds.max(0.001)
     }
 
-    /// Stops sending, waits for the answers, and returns the results of all requests.
+    /// Stops sending, waits for the responses, and returns the results of all requests.
     pub(crate) fn finish(self) -> Requests {
         drop(self.crowd);
         std::mem::take(&mut self.requests.lock().expect("nobody panics under this lock"))

@@ -1,12 +1,12 @@
 //! The clients of all scenarios.
 //!
 //! ```text
-//!   producers ──┐ add, repeat, read, call off, put back       (these and the workers: `jepsen_like::workload`)
-//!   workers ────┼─ claim; then finish, fail, give back, oversleep, vanish ──▶ caller ──▶ a node, and the recorder
+//!   producers ──┐ add, repeat, read, cancel, retry            (these and the workers: `jepsen_like::workload`)
+//!   workers ────┼─ claim; then complete, fail, release, oversleep, vanish ──▶ caller ──▶ a node, and the recorder
 //!   operators ──┘ read the counts, pause, resume, purge                         ▲
 //!   writer: an add every few ms, for the time without a write ──────────────────┤
-//!   load: add, claim, complete, as fast as can be; the history is not told ─────┘
-//!                     board: what they tell each other      downstream: the store that workers write to
+//!   load: add, claim, complete, as fast as possible; not recorded ──────────────┘
+//!                     shared jobs: what all clients know    downstream: the store that workers write to
 //! ```
 
 mod call;

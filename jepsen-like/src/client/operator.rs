@@ -1,5 +1,5 @@
-//! Operators: they read the counts, stop queues for a while, and empty them. What they have emptied once they ask for
-//! again, under the same request id: it must not happen again.
+//! Operators: they read the counts, pause queues for a while, and purge them. They repeat old purges with the same
+//! request id, which must have no effect.
 
 use std::{
     collections::BTreeMap,

@@ -1,13 +1,13 @@
-//! When a client's next operation is due.
+//! Limits the rate of a client's operations.
 
 use std::time::{Duration, Instant};
 
 use jepsen_like::chance::Chance;
 
-/// Time without answers beyond this isn't made up for.
+/// Time without responses beyond this isn't made up for.
 const BEHIND_MAX: Duration = Duration::from_secs(5);
 
-/// Operations come at a rate, however long each takes: one that was slow is made up for.
+/// Schedules operations at a fixed average rate, and catches up after slow ones.
 #[derive(Debug)]
 pub(super) struct Pace {
     period: Duration,

@@ -24,16 +24,16 @@ use crate::{
     texts::shorten,
 };
 
-/// How long a node may take to answer correctly after healing.
+/// How long a node may take to respond correctly after healing.
 const PATIENCE: Duration = Duration::from_mins(1);
 /// Longer than a node holds a request.
 const CALL_LIMIT: Duration = Duration::from_secs(8);
-/// Before it is asked again.
+/// The pause before a retry.
 const PAUSE: Duration = Duration::from_millis(50);
 /// How many jobs are read at once.
 const PAGE: usize = 500;
 
-/// Asks the nodes of a scene.
+/// Makes the final writes and reads at each node.
 pub(crate) struct Questions {
     scene: Arc<Scene>,
     runtime: Runtime,
@@ -102,7 +102,7 @@ impl Questions {
         Ok(count)
     }
 
-    /// Repeats a call until the node answers it.
+    /// Repeats a call until the node responds.
     pub(crate) fn ask(&mut self, node: usize, path: &str) -> Result<Value, Failure> {
         Ok(self.ask_until(node, path, Answer::is_ok)?.json())
     }

@@ -1,5 +1,5 @@
-//! The writer that measures: one add every few milliseconds, sent when it is due, whether or not those before are
-//! answered (open loop). So a stall is as long in its record as it was.
+//! An open-loop writer that measures availability: it sends an add every few milliseconds, without waiting for earlier
+//! responses. So its record shows the true length of a stall.
 
 use std::{
     cell::RefCell,
@@ -90,12 +90,12 @@ impl Writer {
         Ok(Self { node: label, writes, background })
     }
 
-    /// Looks at the writes so far.
+    /// Calls a function with the writes so far.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&[Write]) -> T) -> T {
         look(&self.writes.lock().expect("the writer does not panic under this lock"))
     }
 
-    /// Sends nothing more, waits for the answers, and gives all writes.
+    /// Sends nothing more, waits for the responses, and gives all writes.
     pub(crate) fn finish(self) -> Vec<Write> {
         self.background.finish();
         std::mem::take(&mut self.writes.lock().expect("the writer does not panic under this lock"))

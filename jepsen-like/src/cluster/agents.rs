@@ -1,24 +1,24 @@
-//! Agents, `queue worker`, among the nodes.
+//! The command workers (`queue worker`) of a cluster under test.
 
 use std::{fs, net::Ipv4Addr, process::Stdio};
 
 use super::{Cluster, Process};
 use crate::{exit::Failure, network::Network};
 
-/// The first agent's leg of the hub; the nodes' are below.
+/// The number of the first command worker's link to the hub. The nodes have lower numbers.
 const FIRST_LEG: u8 = 101;
 
-/// One agent: its address, and its process while it runs.
+/// One command worker: its address, and its process while it runs.
 pub(crate) struct Agent {
     pub(crate) name: String,
     pub(crate) address: Ipv4Addr,
     pub(crate) process: Option<Process>,
-    /// Another one under its name.
+    /// A second process with the same name.
     twin: Option<Process>,
     orders: Orders,
 }
 
-/// The settings of an agent.
+/// The settings of a command worker.
 #[derive(Debug, Clone)]
 pub(crate) struct Orders {
     pub(crate) queue: &'static str,
@@ -29,12 +29,12 @@ pub(crate) struct Orders {
 }
 
 impl Cluster {
-    /// Starts one more agent.
+    /// Starts one more command worker.
     pub(crate) fn add_agent(&mut self, orders: Orders) -> Result<(), Failure> {
         if !self.binary.has_agents {
             return Err(Failure::Unable("this `queue` has no agents (`queue worker`)".to_owned()));
         }
-        let number = u8::try_from(self.agents.len()).expect("agents are few") + 1;
+        let number = u8::try_from(self.agents.len()).expect("workers are few") + 1;
         let name = format!("w{number}");
         let address = match &mut self.network {
             Network::Hub(hub) => hub.add_leg(&name, FIRST_LEG - 1 + number)?,
@@ -44,22 +44,22 @@ impl Cluster {
         self.start_agent(self.agents.len() - 1)
     }
 
-    /// Starts an agent again, under its name.
+    /// Starts a command worker again, under its name.
     pub(crate) fn start_agent(&mut self, index: usize) -> Result<(), Failure> {
         self.agents[index].process = Some(self.agent_process(index)?);
         Ok(())
     }
 
-    /// Starts another agent under the name of one that lives.
+    /// Starts a second process with the name of a running command worker.
     pub(crate) fn start_twin(&mut self, victim: Victim) -> Result<(), Failure> {
-        let Victim::Agent(index) = victim else { unreachable!("only agents have twins") };
+        let Victim::Agent(index) = victim else { unreachable!("only workers have twins") };
         self.agents[index].twin = Some(self.agent_process(index)?);
         Ok(())
     }
 
-    /// The twin takes the place of the agent.
+    /// Replaces the command worker's process by the second one.
     pub(crate) fn keep_twin(&mut self, victim: Victim) {
-        let Victim::Agent(index) = victim else { unreachable!("only agents have twins") };
+        let Victim::Agent(index) = victim else { unreachable!("only workers have twins") };
         let agent = &mut self.agents[index];
         agent.process = agent.twin.take();
     }
@@ -88,12 +88,12 @@ impl Cluster {
     }
 }
 
-/// The victim of a fault.
+/// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Victim {
-    /// A node, by its place.
+    /// A node, by its index.
     Node(usize),
-    /// An agent, by its place.
+    /// A command worker, by its index.
     Agent(usize),
 }
 
@@ -144,7 +144,7 @@ impl Cluster {
         }
     }
 
-    /// All addresses, of nodes and agents.
+    /// All addresses, of nodes and command workers.
     pub(crate) fn addresses(&self) -> Vec<Ipv4Addr> {
         let nodes = (0..self.nodes.len()).map(Victim::Node);
         let agents = (0..self.agents.len()).map(Victim::Agent);

@@ -1,4 +1,4 @@
-//! The server's binary: where it is, and what it can do as far as it says so itself.
+//! Finds the server's binary, and detects its features from its help texts.
 
 use std::{
     env,
@@ -8,7 +8,7 @@ use std::{
 
 use crate::exit::Failure;
 
-/// A `queue` to put under test.
+/// The `queue` binary under test.
 #[derive(Debug, Clone)]
 pub(crate) struct Binary {
     pub(crate) path: PathBuf,
@@ -18,7 +18,7 @@ pub(crate) struct Binary {
     pub(crate) has_gossip_keys: bool,
     /// Whether `serve` takes a cluster key, as from release 0.3 on.
     pub(crate) has_cluster_keys: bool,
-    /// Whether the binary has agents (`queue worker`).
+    /// Whether the binary has command workers (`queue worker`).
     pub(crate) has_agents: bool,
 }
 
@@ -74,8 +74,8 @@ fn beside_this_program() -> Result<PathBuf, Failure> {
     Ok(folder.join("queue"))
 }
 
-/// Builds something when `cargo run` started this program: it sets variables for what it runs. `folder` is
-/// seen from this package's; the answer is where it was built.
+/// Builds a package if `cargo run` started this program, which its environment variables show. `folder` is relative to
+/// this package. Returns the output directory.
 fn build(folder: &str, what: &[&str]) -> Result<Option<PathBuf>, Failure> {
     let (Some(cargo), Some(manifests)) = (env::var_os("CARGO"), env::var_os("CARGO_MANIFEST_DIR"))
     else {

@@ -1,4 +1,4 @@
-//! The harness's own questions to the nodes, one at a time, outside any measurement.
+//! The harness's own requests to the nodes, one at a time and outside any measurement.
 
 use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -13,12 +13,12 @@ use crate::{
     http::{Answer, Connection, Head, NoAnswer},
 };
 
-/// A node that does not answer within this is taken for one that cannot.
+/// A node that does not respond within this is taken for one that cannot.
 const LIMIT: Duration = Duration::from_millis(700);
 /// A read that takes longer has failed.
 const READ_LIMIT: Duration = Duration::from_secs(5);
 
-/// Connections to every node that was ever asked, for one thread.
+/// An HTTP client for one thread, with a connection to each node that it has called.
 pub(crate) struct Control {
     runtime: Runtime,
     connections: RefCell<BTreeMap<SocketAddr, Connection>>,
@@ -76,7 +76,7 @@ impl Control {
         self.post_within(address, path, body, LIMIT)
     }
 
-    /// For what takes its time.
+    /// Like `post`, with a timeout for slow calls.
     pub(crate) fn post_within(
         &self,
         address: SocketAddr,

@@ -1,4 +1,4 @@
-//! The harness's own jobs: added, looked at, waited for.
+//! Adds, reads and waits for the harness's own jobs.
 
 use serde_json::{Value, json};
 
@@ -41,7 +41,7 @@ impl Cluster {
         })
     }
 
-    /// Waits until every node sees every agent alive, if there is gossip.
+    /// Waits until every node sees every command worker alive, if there is gossip.
     pub(crate) fn wait_gossip(&self) -> Result<(), Failure> {
         self.eventually("every node's gossip has all agents alive", || {
             let sees_all = |node: &super::Node| {

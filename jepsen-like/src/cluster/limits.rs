@@ -22,7 +22,7 @@ use crate::{
 /// The files in which control groups of version 2 and 1 have their limit.
 const LIMIT_FILES: [&str; 2] = ["memory.max", "memory/memory.limit_in_bytes"];
 
-/// The sizes of a cluster's machines.
+/// The disk sizes and the memory limit of a cluster's nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Sizes {
     /// The disks of the nodes in turn, bytes. Empty: the nodes use the machine's disk.
@@ -31,7 +31,7 @@ pub(crate) struct Sizes {
     pub(crate) memory: Option<u64>,
 }
 
-/// See the module. Dropping it removes the disks.
+/// The mounts that enforce the limits. Dropping this removes the disks.
 pub(crate) struct Limits {
     folder: PathBuf,
     pub(crate) sizes: Sizes,

@@ -1,4 +1,4 @@
-//! A cluster of real processes: where they stand, how they are started, signalled and watched.
+//! A cluster of real processes: assigns their addresses, starts them, sends them signals and monitors them.
 
 mod agents;
 mod binary;

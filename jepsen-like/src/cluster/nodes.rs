@@ -1,4 +1,4 @@
-//! The nodes of one cluster under test: started, asked for their status, waited for.
+//! The nodes of a cluster under test: starts them, reads their status and waits for them.
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +26,7 @@ use crate::{
 pub(super) const HTTP_PORT: u16 = 8770;
 /// How long a cluster may take to start or recover.
 const PATIENCE: Duration = Duration::from_mins(1);
-/// Between two looks at the nodes.
+/// The interval for polling the nodes.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The settings of a cluster.
@@ -227,7 +227,7 @@ impl Cluster {
         terms.max().unwrap_or(0)
     }
 
-    /// The election status of a node; `None` if it doesn't answer.
+    /// The election status of a node; `None` if it doesn't respond.
     pub(crate) fn election(&self, index: usize) -> Option<Value> {
         self.control.get(self.nodes[index].http, "/election/status")
     }
@@ -267,8 +267,8 @@ impl Cluster {
         })
     }
 
-    /// Waits until every node is ready, all agree on the leader, and all have applied the same. Without
-    /// traffic that comes to pass.
+    /// Waits until every node is ready, all agree on the leader, and all have the same applied index. That happens once
+    /// there is no traffic.
     pub(crate) fn wait_settled(&self, what: &str) -> Result<usize, Failure> {
         self.wait_ready(what)?;
         self.eventually(what, || {
@@ -283,7 +283,7 @@ impl Cluster {
         })
     }
 
-    /// Asks until there is an answer, for at most a minute.
+    /// Retries until there is a result, for at most a minute.
     pub(crate) fn eventually<T>(
         &self,
         what: &str,

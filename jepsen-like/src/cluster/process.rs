@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::{background::Background, exit::Failure, sweeper::Sweeper};
 
-/// Between two looks at the memory of a process with a limit.
+/// The interval for polling the memory of a process with a limit.
 const MEMORY_EVERY: Duration = Duration::from_millis(20);
 
 /// A child in a process group of its own. Dropping it kills and reaps it.
@@ -157,7 +157,7 @@ pub(crate) fn resident_bytes(pid: u32) -> Option<u64> {
     resident_bytes_of(&fs::read_to_string(format!("/proc/{pid}/status")).ok()?)
 }
 
-/// The processor time that a process has used, in clock ticks.
+/// The CPU time that a process has used, in clock ticks.
 pub(crate) fn cpu_ticks(pid: u32) -> Option<u64> {
     cpu_ticks_of(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }

@@ -48,7 +48,7 @@ impl Cluster {
         Ok(key)
     }
 
-    /// The flags with the key for nodes and agents.
+    /// The flags with the key for nodes and command workers.
     pub(super) fn gossip_key_flags(&self) -> Vec<&OsStr> {
         let flags = |key| vec![OsStr::new("--gossip-key-file"), key];
         self.gossip_key.as_ref().map(|key| flags(key.as_os_str())).unwrap_or_default()
@@ -92,7 +92,7 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);
-        // Before it can answer: whoever asks meanwhile must not take it for the one before.
+        // Before it can respond: whoever asks meanwhile must not take it for the one before.
         self.nodes[index].lives.started.fetch_add(1, Ordering::SeqCst);
         let mut process = Process::start(&mut command, &self.sweeper)?;
         if let Some(bytes) = self.limits.as_ref().and_then(|limits| limits.sizes.memory) {

@@ -6,11 +6,11 @@ use std::{fs, net::Ipv4Addr, process::Stdio};
 use super::{Cluster, Process, nodes::HTTP_PORT};
 use crate::{exit::Failure, network::Network};
 
-/// Its name, and its place on the hub.
+/// Its name, and the number of its link to the hub.
 const NAME: &str = "stranger";
 const LEG: u8 = 200;
 
-/// The stranger runs until this is dropped.
+/// A node with the wrong key. It runs until this is dropped.
 pub(crate) struct Stranger {
     pub(crate) name: &'static str,
     pub(crate) address: Ipv4Addr,
@@ -18,7 +18,7 @@ pub(crate) struct Stranger {
 }
 
 impl Cluster {
-    /// Starts the one there may be. Needs the hub, for without it gossip is not sealed.
+    /// Starts the node; there can be only one. It requires the hub, because gossip isn't encrypted without it.
     pub(crate) fn add_stranger(&mut self) -> Result<Stranger, Failure> {
         if !self.binary.has_gossip_keys {
             let why = "this `queue` can't encrypt its gossip (serve --gossip-key-file)";

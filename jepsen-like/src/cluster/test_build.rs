@@ -1,23 +1,23 @@
-//! The server's test build (`sim/faulty`): what it is told while it runs, and what it says that it did. Each node
-//! has a folder of orders, small files with a number each.
+//! Controls the fault injection of the server's test build (`sim/faulty`), and reads what it has injected. Each node
+//! has a directory of fault settings: small files with a number each.
 
 use std::{fs, path::PathBuf};
 
 use super::Cluster;
 use crate::exit::Failure;
 
-/// The orders that a node follows.
+/// A fault setting of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
     /// Sets the wall clock off by this time, ms.
     WallOffset,
     /// Sets the rate of the monotonic clock; 1000 is normal.
     Rate,
-    /// Each sync of a file takes so much longer, ms.
+    /// Each fsync takes this much longer, ms.
     SyncDelay,
     /// Reports this much free space on the disk, bytes.
     FreeBytes,
-    /// The next sync fails; the node takes the order away.
+    /// The next fsync fails, and the node removes the setting.
     FailSync,
 }
 
@@ -34,12 +34,12 @@ impl Order {
 }
 
 impl Cluster {
-    /// The folder of a node's orders.
+    /// The directory of a node's fault settings.
     pub(super) fn orders_of(&self, node: usize) -> PathBuf {
         self.directory().join(format!("{}.orders", self.nodes[node].label))
     }
 
-    /// Orders something of a node, until it is withdrawn.
+    /// Applies a fault setting to a node, until it is withdrawn.
     pub(crate) fn order(&self, node: usize, order: Order, number: i64) -> Result<(), Failure> {
         let folder = self.orders_of(node);
         let (file, new) = (folder.join(order.file()), folder.join("new"));
@@ -47,24 +47,24 @@ impl Cluster {
         written.map_err(Failure::harness(file.display().to_string()))
     }
 
-    /// Takes an order back, if it is still there.
+    /// Removes a fault setting, if it is still there.
     pub(crate) fn withdraw(&self, node: usize, order: Order) {
         self.withdrawal(node, order)();
     }
 
-    /// Returns a function that takes an order back, for another thread.
+    /// Returns a function that removes a fault setting, for another thread.
     pub(crate) fn withdrawal(&self, node: usize, order: Order) -> impl Fn() + Send + use<> {
         let file = self.orders_of(node).join(order.file());
         move || drop(fs::remove_file(&file))
     }
 
-    /// How often an order took effect since the node started; `None` if the node follows no orders.
+    /// How often a fault setting took effect since the node started; `None` if the node isn't a test build.
     pub(crate) fn effects(&self, node: usize, order: Order) -> Option<u64> {
         effects(&fs::read_to_string(self.orders_of(node).join("seen")).ok()?, order)
     }
 }
 
-/// Each line: an order, its number, how often it has had an effect.
+/// Each line has a setting's name, its value, and how often it took effect.
 fn effects(seen: &str, order: Order) -> Option<u64> {
     let mut lines = seen.lines().map(|line| line.split(' ').collect::<Vec<_>>());
     lines.find_map(|line| match line[..] {

@@ -1,4 +1,4 @@
-//! Nodes that come, go and lose their directories while the cluster lives.
+//! Adds and removes nodes, and deletes their data directories, while the cluster runs.
 
 use std::{
     fs, io,

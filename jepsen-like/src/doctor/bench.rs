@@ -1,4 +1,4 @@
-//! Two places with the harness between them, to try faults on.
+//! A network of two endpoints with the harness between them, for trying out faults.
 
 use std::{
     io::{self, Read as _, Write as _},
@@ -13,7 +13,7 @@ use crate::{
 };
 
 const LEGS: [&str; 2] = ["here", "there"];
-/// How long to wait for an answer.
+/// How long to wait for a response.
 const LIMIT: Duration = Duration::from_millis(500);
 /// The delay of packets in a trial, one way.
 const LATE: Duration = Duration::from_millis(50);
@@ -21,13 +21,13 @@ const LATE: Duration = Duration::from_millis(50);
 const DATAGRAMS: u64 = 300;
 const LOST_PERCENT: u8 = 60;
 
-/// Two places with the harness between them, and a stream from one to the other and back.
+/// Two endpoints with the harness between them, and a TCP connection from one to the other.
 pub(super) struct Bench {
     network: Network,
     addresses: [Ipv4Addr; 2],
     near: TcpStream,
     far: TcpStream,
-    /// Sends datagrams to where the other place is found.
+    /// Sends datagrams to the other endpoint's advertised address.
     sender: UdpSocket,
     _receiver: UdpSocket,
 }

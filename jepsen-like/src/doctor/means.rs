@@ -1,4 +1,4 @@
-//! The means that a class of faults needs.
+//! The capabilities that the classes of faults require.
 
 use super::bench::Bench;
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     network::{self, Way},
 };
 
-/// An ability of a machine.
+/// A capability of the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Means {
     /// Signals to the harness's own processes: every machine has these.
@@ -17,7 +17,7 @@ pub(crate) enum Means {
     Mounts,
     /// Links are cut.
     Rules,
-    /// Datagrams are dropped by chance.
+    /// Datagrams are dropped at random.
     Chance,
     /// Packets are read, held and sent on by the harness. Takes namespaces.
     Switch,
@@ -29,7 +29,8 @@ impl Means {
         !matches!(self, Self::Signals | Self::TestBuild | Self::Mounts)
     }
 
-    /// Tries it: how it was seen to work, or why it does not. For namespaces this process has to be in one.
+    /// Tries the capability. Returns the evidence that it works, or the reason why it doesn't. To test namespaces, this
+    /// process must be in one.
     pub(crate) fn try_out(self, way: Way) -> Result<String, String> {
         match self {
             Self::Signals => return Ok("works everywhere".to_owned()),

@@ -1,7 +1,7 @@
-//! `doctor`: which faults this machine can make, each found out by making it.
+//! `doctor`: finds out which faults this machine can inject, by injecting each.
 //!
 //! ```text
-//!   leg ── hub ── leg       a stream and datagrams between two namespaces: cut, thinned out, held back
+//!   leg ── hub ── leg       a stream and datagrams between two namespaces: cut, dropped, delayed
 //! ```
 //! Without namespaces, a proxy replaces the hub and can't delay packets. `run` makes the same checks before it starts.
 //! It leaves out a class of faults that doesn't work here, or refuses it if the user named it.

@@ -1,7 +1,7 @@
-//! From a history to the calls on one job.
+//! Extracts the calls on one job from a history.
 //!
-//! Some changes of a job are missing from the history: a grant in the attempt log that no answer shows, and the end of
-//! a cancelled job, which may come from a purge of its queue. They are added as indeterminate calls from the very
+//! Some changes of a job are missing from the history: a grant in the attempt log that no response shows, and the end
+//! of a cancelled job, which may come from a purge of its queue. They are added as indeterminate calls from the very
 //! start. A lease may end at any time if the log says that it ended for another reason than its time (its worker was
 //! declared down or had disconnected).
 
@@ -19,7 +19,7 @@ use crate::{
     history::{Event, Function, Kind},
 };
 
-/// One known operation on the job.
+/// One recorded operation on the job.
 #[derive(Debug, Clone)]
 pub(crate) struct Known {
     pub(crate) invoke: Arc<Event>,
@@ -37,7 +37,7 @@ pub(crate) fn calls(job: &str, known: &[Known], log: &JobView) -> Vec<(Call, Opt
         let answered = known.answer.as_ref().filter(|answer| !is_doubtful(answer));
         let call = Call {
             did,
-            // A claim that is sent again is told what its first sending was granted.
+            // A repeated claim returns the grant of the original.
             invoked: known.first.i,
             answered: answered.map(|answer| answer.i),
             until: answered.map_or(u64::MAX, |answer| answer.t),
@@ -127,7 +127,7 @@ fn did(job: &str, known: &Known, leases: &Leases) -> Option<Did> {
     }
 }
 
-/// Whether the effect may come from this operation, its repeat by the node, or an earlier one. Then the answer is as
+/// Whether the effect may come from this operation, its repeat by the node, or an earlier one. Then the response is as
 /// good as indeterminate.
 fn is_doubtful(answer: &Event) -> bool {
     let is_doubtful = matches!(answer.f, Function::Fail | Function::Release | Function::Retry);
@@ -156,7 +156,7 @@ fn would_do(invoke: &Event) -> Option<Did> {
     })
 }
 
-/// The state that a repeat shows. Nodes repeat calls like clients do, so this may be the only answer.
+/// The state that a repeat shows. Nodes repeat calls like clients do, so this may be the only response.
 fn found(invoke: &Event) -> Option<Did> {
     Some(match invoke.f {
         Function::Add => Did::CreateOrFind,

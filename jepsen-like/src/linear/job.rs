@@ -1,7 +1,7 @@
-//! A job as its callers may know it: a small state, and what each call does to it.
+//! The model of a job as clients observe it: a small state, and the effect of each call on it.
 //!
-//! A lease may expire by itself, but not before its earliest time (see `crate::bounds`). No answer announces this, so a
-//! call may find the job leased or free. For a job without a holder this model doesn't distinguish ready, waiting and
+//! A lease may expire by itself, but not before its earliest time (see `crate::bounds`). No response announces this, so
+//! a call may find the job leased or free. For a job without a holder this model doesn't distinguish ready, waiting and
 //! failed: other promises cover that.
 
 use std::hash::Hash;
@@ -28,25 +28,25 @@ enum Phase {
     Cancelled,
 }
 
-/// One call and its answer.
+/// One call and its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Call {
     pub(crate) did: Did,
-    /// Its place in the history, and the place of its answer (`None`: indeterminate).
+    /// Its position in the history, and the position of its response (`None`: indeterminate).
     pub(crate) invoked: u64,
     pub(crate) answered: Option<u64>,
     /// When it was over at the latest, ns.
     pub(crate) until: u64,
 }
 
-/// The effect in the answer, or the possible effect of an indeterminate call.
+/// The effect that a response shows, or the possible effect of an indeterminate call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Did {
-    /// Made the job.
+    /// Created the job.
     Create,
-    /// Made it, or found that it is there.
+    /// Created the job, or found that it exists.
     CreateOrFind,
-    /// Was granted the job, or told again that it holds it. The lease cannot run out before this, ns.
+    /// Was granted the job, or got the same grant again. The lease can't expire before this time, ns.
     Claim {
         token: u64,
         not_before: u64,
@@ -67,7 +67,7 @@ pub(crate) enum Did {
     FindCompleted {
         token: u64,
     },
-    /// Failed, or gave it back.
+    /// Failed or released it.
     Free {
         token: u64,
     },
@@ -89,8 +89,8 @@ impl Job {
         Self { phase: Phase::Absent, token: 0 }
     }
 
-    /// The job after a call, if its answer is right here. An indeterminate call is always right: where it
-    /// could do nothing, it did nothing.
+    /// The job after a call, if its response is right here. An indeterminate call is always right: where it could do
+    /// nothing, it did nothing.
     pub(crate) fn after(self, call: &Call) -> Option<Self> {
         let after = self.step(call.did, call.until);
         if call.answered.is_none() { Some(after.unwrap_or(self)) } else { after }

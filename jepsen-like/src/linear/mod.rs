@@ -1,4 +1,4 @@
-//! Searches for an order of the operations on one job that real time allows and in which each answer is right.
+//! Searches for an order of the operations on one job that real time allows and in which each response is right.
 //!
 //! ```text
 //!   operations and attempt log of a job ──▶ calls ──▶ search ──▶ an order, none, or too many to try

@@ -1,9 +1,9 @@
-//! The search for an order: Wing & Gong's, with Lowe's memory of where it was before.
+//! The linearizability search: Wing & Gong's algorithm, with Lowe's memoization of visited states.
 //!
-//! Calls and answers stand in a list, in the order of the history. Whatever call stands before the first
-//! answer may be the next in the order; it is taken out of the list with its answer, and the search goes on
-//! from the front. At an answer whose call is still there, the last choice was wrong and is taken back. An
-//! indeterminate call has no answer: it may be taken at any time, or never.
+//! Calls and responses form a list, in the order of the history. Any call before the first response may come next in
+//! the linearization: it is removed from the list with its response, and the search restarts at the front. If the
+//! search reaches a response whose call is still in the list, it backtracks. An indeterminate call has no response: it
+//! may be linearized at any time, or never.
 
 use std::collections::HashSet;
 
@@ -17,9 +17,9 @@ const STATES_MAX: usize = 200_000;
 pub(crate) enum Order {
     /// There is one.
     Found,
-    /// There is no order. `blocked` is the index of the call whose answer stopped the longest attempt.
+    /// There is no order. `blocked` is the index of the call whose response stopped the longest attempt.
     None { blocked: usize },
-    /// There may be one: too many were tried.
+    /// The search gave up after too many states.
     Unknown,
 }
 
@@ -32,7 +32,7 @@ struct Entry {
     after: usize,
 }
 
-/// The list: linked both ways, so that what was taken out can be put back. Entry 0 is its head.
+/// A doubly linked list, so that removed entries can be restored. Entry 0 is its head.
 struct List(Vec<Entry>);
 
 const HEAD: usize = 0;
@@ -57,7 +57,7 @@ impl List {
         Self(std::iter::once(head).chain(entries).collect())
     }
 
-    /// The place of each call's answer; `HEAD` if there is none.
+    /// The position of each call's response; `HEAD` if there is none.
     fn answers(&self, calls: usize) -> Vec<usize> {
         let mut answers = vec![HEAD; calls];
         for (at, entry) in self.0.iter().enumerate().skip(1).filter(|(_, entry)| entry.is_answer) {
@@ -79,7 +79,7 @@ impl List {
     }
 }
 
-/// The set of calls that already have a place in the order.
+/// The set of calls that are already linearized.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Ordered(Box<[u64]>);
 
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn what_had_to_be_tried_too_often_is_unknown() {
-        // Each may have been first, and none explains the last answer.
+        // Each may have been first, and none explains the last response.
         let mut calls: Vec<Call> = (0..40)
             .map(|token| unknown(Did::Claim { token: token + 1, not_before: 0 }, 2 * token + 1))
             .collect();

@@ -1,4 +1,4 @@
-//! The machine that a figure was taken on. A figure without it says little.
+//! Describes the machine on which a measurement was taken.
 
 use std::{
     fmt, fs,
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Distribution;
 use crate::exit::Failure;
 
-/// How many syncs are timed before a run.
+/// How many fsyncs are timed before a run.
 const SYNCS: usize = 40;
 
 /// The facts about the machine before the first node starts.
@@ -29,7 +29,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Looks at it, and at the disk under `folder`.
+    /// Inspects the machine, and the disk of `folder`.
     pub(crate) fn look(folder: &Path) -> Result<Self, Failure> {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let load_average = read("/proc/loadavg");

@@ -1,4 +1,4 @@
-//! Figures: how they are distributed, and the machine that they were taken on.
+//! Measurements: their distributions, and the machine on which they were taken.
 
 mod distribution;
 mod machine;

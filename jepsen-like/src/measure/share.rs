@@ -1,4 +1,4 @@
-//! Counts and shares as numbers with a fraction.
+//! Converts counts and ratios to floating-point numbers.
 
 /// A count, or a time, as a plot or a share needs it.
 #[expect(clippy::cast_precision_loss, reason = "a run has fewer than 2^53 of anything")]

@@ -1,4 +1,4 @@
-//! A caller besides the clients, which asks the next node when one doesn't answer.
+//! An HTTP client for the monitors, which fails over to the next node when one doesn't respond.
 
 use std::{
     net::SocketAddr,
@@ -13,11 +13,11 @@ use crate::cluster::Control;
 /// How long one node may take.
 pub(super) const LIMIT: Duration = Duration::from_secs(3);
 
-/// See the module.
+/// An HTTP client that fails over between nodes.
 pub(super) struct Asker {
     control: Control,
     nodes: Vec<SocketAddr>,
-    /// The node that answered last.
+    /// The node that responded last.
     at: usize,
 }
 
@@ -27,7 +27,7 @@ impl Asker {
         Self { control, at: first % nodes.len(), nodes }
     }
 
-    /// Asks the nodes in turn until one answers. Returns whether it accepted, and the answer.
+    /// Tries the nodes in turn until one responds. Returns whether it accepted the call, and the response.
     pub(super) fn ask(&mut self, path: &str, body: &Value) -> Option<(bool, Value)> {
         self.ask_with(path, &[], body)
     }

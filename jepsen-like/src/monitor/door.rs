@@ -1,5 +1,6 @@
-//! Clients of the SQS door beside the others (S31): senders to a standard and a FIFO queue, and receivers that delete most
-//! messages. They leave some, return some, and delete some late. Each call is retried at the next node, as by an SDK behind a proxy.
+//! SQS API clients that run beside the others (S31): senders to a standard and a FIFO queue, and receivers that delete
+//! most messages. They leave some, return some, and delete some late. Each call is retried at the next node, as by an
+//! SDK behind a proxy.
 
 use std::{
     collections::BTreeMap,
@@ -60,7 +61,8 @@ struct Client {
 }
 
 impl Door {
-    /// Creates the queues and starts the threads, which send this access token. Returns `None` for a release without the door.
+    /// Creates the queues and starts the threads, which send this access token. Returns `None` for a release without
+    /// the SQS API.
     pub(crate) fn start(
         cluster: &Cluster,
         recorder: &Arc<Recorder>,
@@ -106,7 +108,7 @@ impl Door {
 
     /// Ends the threads.
     pub(crate) fn stop(&mut self) {
-        let ended = "no client of the door panics";
+        let ended = "no SQS client panics";
         self.sent.extend(self.senders.drain(..).map(|sender| sender.finish().expect(ended)));
         self.calls.extend(self.receivers.drain(..).map(|receiver| receiver.finish().expect(ended)));
     }
@@ -134,7 +136,7 @@ impl Door {
 }
 
 impl Client {
-    /// Makes a new call. Returns whether it succeeded, and the answer.
+    /// Makes a new call. Returns whether it succeeded, and the response.
     fn call(&mut self, action: &str, body: &Value) -> Option<(bool, Value)> {
         self.made += 1;
         self.retry(action, body)

@@ -13,14 +13,14 @@ pub(crate) struct Elections {
     latest: u64,
     /// By term: its leader, and the reason for the change if a node reported it.
     leaders: BTreeMap<u64, (String, Option<String>)>,
-    /// How many answers had no leader.
+    /// How many responses had no leader.
     pub(crate) leaderless: u64,
     /// Every set of voters that a node named.
     pub(crate) voters: BTreeSet<Vec<String>>,
 }
 
 impl Elections {
-    /// An answer of `GET /status`.
+    /// A response of `GET /status`.
     pub(super) fn on_status(&mut self, status: &Value) {
         let Some(term) = status["term"].as_u64() else { return };
         self.latest = self.latest.max(term);
@@ -36,7 +36,7 @@ impl Elections {
         }
     }
 
-    /// An answer of `GET /election/status`, which has the changes between two looks, and their causes.
+    /// A response of `GET /election/status`, which has the changes between two polls, and their causes.
     pub(crate) fn on_changes(&mut self, election: &Value) {
         for change in election["changes"].as_array().into_iter().flatten() {
             let (term, leader) = (change["term"].as_u64(), change["leader_id"].as_str());

@@ -8,7 +8,7 @@ use std::{
 /// The jobs are stuck when no new one has come for this long.
 const STUCK: Duration = Duration::from_secs(30);
 
-/// The jobs that a worker got while it emptied a queue.
+/// Tracks whether a worker that drains a queue still gets new jobs.
 pub(super) struct Leftovers {
     seen: BTreeSet<String>,
     /// When the last new job came.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-/// A member as a node sees it: its state, which life of it that is, and since when.
+/// A member as a node sees it: its state, its incarnation, and the time of its last change.
 type View = (String, u64, u64);
 
 /// The views of all nodes, and how they changed.
@@ -18,7 +18,7 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// An answer of `GET /peers`, and whether each of `all` is alive in it.
+    /// A response of `GET /peers`, and whether each of `all` is alive in it.
     pub(crate) fn on_peers(&mut self, node: &str, answer: &Value, all: &[String]) -> bool {
         let Some(peers) = answer["peers"].as_array() else { return false };
         let mut seen = BTreeSet::new();
@@ -61,7 +61,7 @@ impl Members {
         *self = Self { views: std::mem::take(&mut self.views), ..Self::default() };
     }
 
-    /// How many changes there were since the start. A change that was undone between two looks counts too, because the
+    /// How many changes there were since the start. A change that was undone between two polls counts too, because the
     /// member's state has a new start time.
     pub(crate) const fn count(&self) -> u64 {
         self.count

@@ -1,15 +1,15 @@
-//! Watches a cluster besides the requests of its clients.
+//! Monitors a cluster, independently of its clients' requests.
 //!
 //! ```text
 //!   GET /status of every node ─▶ sampler ─┬─▶ the history (S16, S17)
-//!   GET /peers, where it matters ─────────┴─▶ elections, members, and whether the nodes answered (presence)
+//!   GET /peers, where it matters ─────────┴─▶ elections, members, and whether the nodes responded (presence)
 //!   a schedule beside the clients ─▶ the history (S21)
 //!   a worker that is never empty ─▶ the history (S22)
 //!   access tokens that are revoked ─▶ the history (S23)
 //!   the audit of the harness's own calls ─▶ the history (S24)
 //!   pressure on unique keys and on the limits of shares ─▶ the history (S27, S28)
-//!   clients of the SQS door ─▶ the history (S31)
-//!   processes and logs ─▶ the history (S18)          metrics, memory: single figures of a node
+//!   clients of the SQS API ─▶ the history (S31)
+//!   processes and logs ─▶ the history (S18)          metrics, memory: single measurements of a node
 //! ```
 
 mod asker;

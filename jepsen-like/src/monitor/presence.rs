@@ -1,13 +1,13 @@
-//! For how much of a run something was seen at each node.
+//! Measures for how much of a run a condition was observed at each node.
 
 use std::{collections::BTreeMap, time::Duration};
 
-/// Looks at every node, each as long as it took: one that ends at its deadline stands for more of the run than one that
-/// is answered at once.
+/// The samples of every node, weighted by their duration: a sample that times out covers more of the run than a quick
+/// one.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Presence(BTreeMap<String, Share>);
 
-/// The looks at one node, and those that saw it.
+/// The samples of one node, and those that showed the condition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Share {
     looks: u64,
@@ -17,7 +17,7 @@ struct Share {
 }
 
 impl Presence {
-    /// Adds a look at a node that stands for this much time, and whether it showed the expected state.
+    /// Adds a sample of a node that covers this much time, and whether it showed the expected state.
     pub(crate) fn on_look(&mut self, node: &str, lasted: Duration, is_hit: bool) {
         let share = self.0.entry(node.to_owned()).or_default();
         share.looks += 1;
@@ -28,7 +28,7 @@ impl Presence {
         }
     }
 
-    /// How many looks at each node showed the state, in words.
+    /// How many samples of each node showed the state, in words.
     pub(crate) fn story(&self) -> String {
         let told = self.0.iter();
         let told =

@@ -34,7 +34,7 @@ pub(crate) fn finish(cluster: &Cluster, recorder: &Recorder) -> Result<(), Failu
     for node in &cluster.nodes {
         for name in NAMES {
             let status = cluster.eventually("a revoked token is tried", || {
-                // A node that answers this has applied both revocations.
+                // A node that responds to this has applied both revocations.
                 cluster.control.get(node.http, READ)?;
                 let status = cluster.control.status_with(node.http, READ, secret(name)).ok()?;
                 (status < 300 || status == REFUSED).then_some(status)

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   small job ─ small job ─ small job ─ …      the next is claimed before the last is completed
-//!        a great job that needs all of the worker waits meanwhile, until the queue keeps the worker free for it
-//!   a job that may be held for so long only, and whose holder never lets go
+//!        a large job that needs the whole worker waits meanwhile, until the queue reserves the worker for it
+//!   a job with a maximum run time, whose holder never releases it
 //! ```
 
 use std::{
@@ -33,13 +33,13 @@ const RESERVE_AFTER_MS: u64 = 1_000;
 const RUN_MAX_MS: u64 = 1_500;
 /// Longer than both.
 const LEASE_MS: u64 = 10_000;
-/// The most time that one round counts for. While no node answers, the cluster's clock may stand still.
+/// The most time that one round counts for. While no node responds, the cluster's clock may stand still.
 const ROUND_MAX: Duration = Duration::from_millis(250);
 const BETWEEN_ROUNDS: Duration = Duration::from_millis(40);
-/// For how long a great job is waited for once all is well.
+/// How long to wait for a large job after all faults are healed.
 const CATCHING_UP: Duration = Duration::from_secs(10);
 
-/// The worker at work.
+/// The handle of the worker's thread.
 pub(crate) struct Tenant(Background<Option<(Vec<u64>, Vec<u64>)>>);
 
 impl Tenant {
@@ -66,7 +66,7 @@ impl Tenant {
         Background::start("room", work).map(Self)
     }
 
-    /// Waits until the great job that still waits has its room, and writes down how it went.
+    /// Waits until the pending large job has been granted, and records the results.
     pub(crate) fn finish(self, recorder: &Recorder) {
         let Some((passed_ms, held_ms)) = self.0.finish().flatten() else { return };
         recorder.watch(|t| {
@@ -76,14 +76,14 @@ impl Tenant {
     }
 }
 
-/// A job, and for how long smaller ones went before it, or it was held.
+/// A job, and how long smaller jobs overtook it or how long it was held.
 struct Timed {
     id: String,
     token: u64,
     time: Duration,
 }
 
-/// The repeated steps of the worker.
+/// The state of the worker.
 struct Rounds {
     asker: Asker,
     made: u64,
@@ -174,7 +174,7 @@ impl Rounds {
             (job["work_type"], job["run_max_ms"]) = ("long".into(), RUN_MAX_MS.into());
             job["max_attempts"] = 1.into();
         } else {
-            // A grant whose answer is lost uses one up.
+            // A grant whose response is lost uses one up.
             job["max_attempts"] = 100.into();
             (job["work_type"], job["needs"]) = ("small".into(), json!({"cores": cores}));
         }
@@ -195,7 +195,7 @@ impl Rounds {
         self.asker.ask("/work/complete", &json!({"work_id": id, "token": token}));
     }
 
-    /// For how long smaller jobs went before each great one, and for how long each long one was held, ms.
+    /// How long smaller jobs overtook each large one, and how long each long job was held, ms.
     fn finish(mut self) -> (Vec<u64>, Vec<u64>) {
         if let Some((id, token)) = self.held.take() {
             self.complete(&id, token);

@@ -1,4 +1,4 @@
-//! Looks at every node, ten times a second, while clients work and things go wrong.
+//! Polls every node ten times per second, while clients work and faults are injected.
 
 use std::{
     net::SocketAddr,
@@ -28,14 +28,14 @@ use crate::{
     recorder::Recorder,
 };
 
-/// Between two looks at a node. What happened in between is in its answers.
+/// The interval between two polls of a node. Its responses include what happened in between.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// A node that does not answer within this is asked anew.
+/// A node that does not respond within this is asked anew.
 const LIMIT: Duration = Duration::from_secs(1);
 /// How long replicas may differ after the last write.
 const AGREEMENT: Duration = Duration::from_secs(20);
 
-/// A running sampler. What it sees goes into the history, and is counted here.
+/// A running sampler. Its samples go into the history, and are counted here.
 pub(crate) struct Sampler {
     seen: Arc<Mutex<Seen>>,
     nodes: UnboundedSender<Sampled>,
@@ -48,13 +48,13 @@ pub(crate) struct Seen {
     pub(crate) elections: Elections,
     /// The nodes' views of each other, if requested.
     pub(crate) members: Members,
-    /// The nodes that answered.
+    /// The nodes that responded.
     pub(crate) answered: Presence,
     /// The nodes that saw all nodes alive.
     pub(crate) whole_views: Presence,
 }
 
-/// A node that is looked at.
+/// A node that is polled.
 struct Sampled {
     label: String,
     address: SocketAddr,
@@ -64,13 +64,12 @@ struct Sampled {
 }
 
 impl Sampler {
-    /// Looks at all nodes that there are.
+    /// Polls all current nodes.
     pub(crate) fn start(cluster: &Cluster, recorder: &Arc<Recorder>) -> Result<Self, Failure> {
         Self::of(cluster, recorder, &[])
     }
 
-    /// Looks at how they see each other, too. When this returns it has had a first look, and counts what changes from
-    /// then on.
+    /// Also polls the nodes' views of each other. Returns after the first poll, and counts changes from then on.
     pub(crate) fn with_members(
         cluster: &Cluster,
         recorder: &Arc<Recorder>,
@@ -119,7 +118,7 @@ impl Sampler {
         self.seen.lock().expect("nobody panics under this lock").clone()
     }
 
-    /// Takes a last look, and gives all that was seen.
+    /// Polls once more, and returns all observations.
     pub(crate) fn finish(self) -> Seen {
         let Self { seen, nodes, background } = self;
         drop(nodes);
@@ -140,7 +139,7 @@ async fn look_at(
         let is_last = is_over.load(Ordering::Relaxed);
         let (begun, life) = (Instant::now(), lives.now());
         let status = get(&mut kept, address, "/status").await;
-        // A process that was replaced meanwhile is not the one that answered, or may not be.
+        // A process that was replaced meanwhile is not the one that responded, or may not be.
         if let Some(status) = status.as_ref().filter(|_| life == lives.now()) {
             recorder.watch(|t| sample(status, t, &label, life).map(Record::Sample));
         }
@@ -173,7 +172,7 @@ async fn get(kept: &mut Option<Connection>, address: SocketAddr, path: &str) -> 
     timeout(LIMIT, asked).await.ok().flatten()
 }
 
-/// Reads an answer of `GET /status`; `None` if a field is missing.
+/// Reads a response of `GET /status`; `None` if a field is missing.
 fn sample(status: &Value, t: u64, node: &str, (home, life): (u32, u32)) -> Option<Sample> {
     Some(Sample {
         t,

@@ -1,4 +1,4 @@
-//! A schedule that adds a job a second during the run, and the check of its times (S21).
+//! A schedule that adds a job per second during the run, and the check of its times (S21).
 
 use std::{
     collections::BTreeSet,
@@ -24,16 +24,16 @@ const SCHEDULE: &str = "/schedules/tick";
 /// Its jobs stay in a queue that no client claims from.
 pub(crate) const QUEUE: &str = "times";
 const PERIOD_MS: u64 = 1_000;
-/// Between two looks at the time that it waits for.
+/// The interval for polling the schedule's next run time.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LIMIT: Duration = Duration::from_millis(700);
-/// For how long the times that have come are waited for once all is well.
+/// How long to wait for due runs after all faults are healed.
 const CATCHING_UP: Duration = Duration::from_secs(10);
 const NOT_FOUND: u16 = 404;
 
-/// A schedule at work.
+/// Monitors a running schedule.
 pub(crate) struct Timetable {
-    /// When it was first asked for, and its next time in the answer. It may have had times between the two.
+    /// When it was first asked for, and its next time in the response. It may have had times between the two.
     asked_at: u64,
     first_ms: u64,
     /// The longest time by which a job was early, ms.

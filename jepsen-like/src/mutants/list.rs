@@ -15,7 +15,7 @@ pub(super) struct Mutant {
     pub(super) seconds: u32,
 }
 
-/// The place of a bug.
+/// Where a bug is planted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Host {
     /// In every node: a promise must be broken.

@@ -1,6 +1,6 @@
-//! Agents to be hit: two of them, each with room for one job, whose command runs until the harness ends it. It goes on
-//! when its agent is killed or stopped, so that a stopped agent, once it goes on, tries to settle under a token that
-//! is spent.
+//! Two command workers as targets of faults. Each has one slot, and its command runs until the harness ends it. The
+//! command keeps running when its worker is killed or stopped, so a stopped worker that resumes tries to report the
+//! result with a stale token.
 
 use std::{
     fs,
@@ -21,7 +21,7 @@ pub(crate) const QUEUE: &str = "handover";
 const LEASE: &str = "30s";
 /// A job that is not handed on by then waits for its lease, and some.
 pub(crate) const LIMIT: Duration = Duration::from_secs(45);
-/// Between two looks at the job.
+/// The interval for polling the job.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Starts the two.

@@ -1,4 +1,4 @@
-//! A bit that flips in the log of a node that is down.
+//! Flips a bit in the log of a node that is down.
 //!
 //! The node must refuse to start and say why, or work correctly, which the promises check. If it refused, it gets its
 //! old file back.

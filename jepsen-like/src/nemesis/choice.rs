@@ -26,7 +26,7 @@ pub(crate) struct Choice {
     pub(crate) left_out: BTreeMap<String, String>,
 }
 
-/// The classes by the means that they need, in the order of the command line.
+/// The classes by the capability that they require, in the order of the command line.
 pub(crate) fn classes_by_means() -> BTreeMap<Means, Vec<String>> {
     let mut by_means = BTreeMap::<Means, Vec<String>>::new();
     for class in Class::value_variants() {
@@ -64,7 +64,7 @@ pub(crate) struct Site {
     has_test_build: bool,
     /// Whether the nodes have small disks.
     has_disks: bool,
-    /// The means that were tried, with the reason if one doesn't work.
+    /// The capabilities that were tried, with the reason if one doesn't work.
     tried: BTreeMap<Means, Option<String>>,
 }
 

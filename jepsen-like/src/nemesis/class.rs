@@ -22,9 +22,9 @@ pub(crate) enum Class {
 
     /// A node and the others are cut off from each other.
     Partition,
-    /// A node loses what it sends to the others.
+    /// The packets that a node sends to the others are dropped.
     OnewayOut,
-    /// A node loses what the others send to it.
+    /// The packets that the others send to a node are dropped.
     OnewayIn,
     /// A node loses its TCP, but no datagrams.
     TcpCut,
@@ -54,13 +54,13 @@ pub(crate) enum Class {
     Membership,
     /// Nodes get forged and old datagrams.
     Gossip,
-    /// An agent (`queue worker`) is killed or hangs while it holds a job.
+    /// A command worker (`queue worker`) is killed or hangs while it holds a job.
     Worker,
     /// A wall clock jumps by up to an hour, or a monotonic clock runs at half to double speed.
     Clock,
-    /// Each sync of a disk takes up to a second longer.
+    /// Each fsync takes up to a second longer.
     DiskSlow,
-    /// A sync fails, and the node must stop by itself.
+    /// An fsync fails, and the node must stop by itself.
     DiskError,
     /// Another program fills all disks. Adds are refused, but held jobs can be completed.
     DiskFull,
@@ -85,7 +85,7 @@ impl Class {
         }
     }
 
-    /// The means that the fault needs.
+    /// The capability that the fault requires.
     pub(crate) const fn means(self) -> Means {
         match self {
             Self::Kill

@@ -19,7 +19,7 @@ const JUMPS_MS: [i64; 6] = [-3_600_000, -2_000, -100, 100, 2_000, 3_600_000];
 /// The rates of a slow clock; 1000 is normal.
 const SLOW: [i64; 2] = [500, 900];
 const FAST: [i64; 2] = [1_100, 2_000];
-/// Between two looks at a node whose clock is fast.
+/// The interval for polling a node whose clock is fast.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {

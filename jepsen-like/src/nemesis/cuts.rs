@@ -1,4 +1,4 @@
-//! Cuts between groups of nodes, and cuts that come and go.
+//! Network partitions between groups of nodes, and flapping links.
 
 use std::{
     net::Ipv4Addr,
@@ -18,10 +18,10 @@ const FLAP: Duration = Duration::from_millis(150);
 /// The least number of cuts.
 const FLAPS_MIN: usize = 3;
 
-/// Two nodes that do not hear each other, by their numbers.
+/// Two nodes that can't reach each other, by their numbers.
 type Pair = (usize, usize);
 
-/// Halves that do not hear each other; the greater one has the odd node.
+/// Two halves that can't reach each other. With an odd number of nodes, one half is larger.
 pub(super) fn split(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
     cut(cluster, drawn, |order| {
         let (few, many) = order.split_at(order.len() / 2);
@@ -29,7 +29,7 @@ pub(super) fn split(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failu
     })
 }
 
-/// Halves that do not hear each other, and one node that hears both.
+/// Two halves that can't reach each other, and one node that reaches both.
 pub(super) fn bridge(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
     cut(cluster, drawn, |order| {
         let (few, many) = order[1..].split_at((order.len() - 1) / 2);
@@ -37,7 +37,7 @@ pub(super) fn bridge(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Fail
     })
 }
 
-/// Every node hears a majority, and no two the same one.
+/// Every node reaches a majority, and no two the same one.
 pub(super) fn ring(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
     cut(cluster, drawn, |order| (order.to_vec(), far_in_a_ring(order)))
 }
@@ -59,7 +59,7 @@ pub(super) fn gossip(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Fail
     Ok(Begun::new(cluster, &nodes, Cut))
 }
 
-/// A node is cut off and heard again in quick turns.
+/// A node is cut off and reconnected in quick succession.
 pub(super) fn flap(cluster: &Cluster, drawn: &Drawn) -> Begun {
     let victim = drawn.victim(cluster);
     let pairs = with_others(cluster, victim);
@@ -124,7 +124,7 @@ fn heal(cluster: &mut Cluster) -> Result<[u64; 2], Failure> {
     Ok([there.iter().sum(), back.iter().sum()])
 }
 
-/// The lost packets between nodes, counted and healed at the end.
+/// A partition. At its end, the dropped packets are counted and the links healed.
 pub(super) struct Cut;
 
 impl Fault for Cut {

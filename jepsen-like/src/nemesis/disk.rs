@@ -9,12 +9,12 @@ use crate::{
 };
 use jepsen_like::chance::Chance;
 
-/// The delays of a sync, ms.
+/// The delays of an fsync, ms.
 const DELAYS_MS: [i64; 4] = [20, 100, 300, 1_000];
-/// How long a node may run after a failed sync.
+/// How long a node may run after a failed fsync.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
-/// Each sync takes longer.
+/// Each fsync takes longer.
 pub(super) fn slow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
     let node = drawn.victim(cluster);
     let before = cluster.effects(node, Order::SyncDelay).unwrap_or(0);
@@ -39,7 +39,7 @@ impl Fault for Slow {
     }
 }
 
-/// A sync fails: the node must stop by itself and say why.
+/// An fsync fails: the node must stop by itself and say why.
 pub(super) fn error(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
     let node = drawn.victim(cluster);
     let address = cluster.nodes[node].http;

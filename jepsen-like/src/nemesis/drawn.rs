@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::Evidence;
 use crate::{cluster::Cluster, exit::Failure};
 
-/// The random choices for a fault.
+/// The randomly chosen parameters of a fault.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Drawn {
     /// Whether it should hit the leader, if it hits one node.
@@ -16,7 +16,7 @@ pub(crate) struct Drawn {
     pub(crate) epoch: Instant,
 }
 
-/// A fault that was made.
+/// A fault that was injected, and the nodes that it hits.
 pub(crate) struct Begun {
     /// The names of the nodes that it hits.
     pub(crate) nodes: Vec<String>,
@@ -33,7 +33,7 @@ pub(crate) trait Fault {
         Ok(())
     }
 
-    /// Looks whether it was in force, and undoes it.
+    /// Checks whether the fault was in force, and undoes it.
     fn end(self: Box<Self>, cluster: &mut Cluster) -> Result<Evidence, Failure>;
 }
 
@@ -50,7 +50,7 @@ impl Begun {
     }
 }
 
-/// The node that the first one to answer says leads.
+/// The leader, according to the first node that responds.
 pub(crate) fn leader(cluster: &Cluster) -> Option<usize> {
     (0..cluster.nodes.len()).find_map(|index| {
         let election = cluster.election(index)?;
@@ -65,12 +65,12 @@ impl Drawn {
         leader(cluster).filter(|_| self.hits_leader).unwrap_or_else(|| self.any_of(cluster))
     }
 
-    /// A node by chance, whoever leads.
+    /// A random node, regardless of which one leads.
     pub(super) fn any_of(&self, cluster: &Cluster) -> usize {
         usize::try_from(self.number % cluster.nodes.len() as u64).expect("few")
     }
 
-    /// Heads or tails, whoever was drawn.
+    /// A coin toss that is independent of the chosen node.
     pub(super) const fn coin(&self) -> bool {
         self.number >> 32 & 1 == 0
     }

@@ -36,7 +36,7 @@ pub(crate) struct Orders {
     pub(crate) nodes: Vec<SocketAddrV4>,
     /// The address of the node with another key, if there is one.
     pub(crate) stranger: Option<Ipv4Addr>,
-    /// A second, to each node.
+    /// Datagrams per second to each node.
     pub(crate) rate: u32,
     pub(crate) seed: u64,
 }

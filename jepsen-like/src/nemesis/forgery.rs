@@ -11,7 +11,7 @@ const LENGTH_MAX: u64 = 1400;
 /// The kinds of forged datagrams.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Forgery {
-    /// Bytes by chance.
+    /// Random bytes.
     Garbage,
     /// A recorded one, cut short.
     Truncated,
@@ -21,7 +21,7 @@ pub(crate) enum Forgery {
     Replayed,
     /// A recorded one, sent to another receiver.
     Redirected,
-    /// One that a stranger encrypted with another key.
+    /// One that a node encrypted with the wrong key.
     WrongKey,
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Material {
     pub(super) own: Vec<Datagram>,
     /// Those sent to other nodes.
     pub(super) of_others: Vec<Datagram>,
-    /// Those that a stranger encrypted.
+    /// Those that the node with the wrong key encrypted.
     pub(super) strange: Vec<Datagram>,
 }
 

@@ -1,7 +1,7 @@
 //! Another program fills the disks.
 //!
-//! It first leaves a little room on all disks: adds must be refused, and a held job can be completed. Then it takes the
-//! last byte of one disk. A node may stop when a write fails, but it must start again once there is room.
+//! It first leaves a little space on all disks: adds must be refused, and a held job can be completed. Then it takes
+//! the last byte of one disk. A node may stop when a write fails, but it must start again once there is free space.
 
 use std::{
     fs::{self, File},
@@ -21,8 +21,8 @@ use crate::{
 const QUEUE: &str = "no-room";
 /// The other program's file on each disk.
 const FILE: &str = "taken";
-/// The room that it leaves at first, bytes: with the harness's small reserve, and with the default one. Both are less than the
-/// reserve, and more than the sixteenth of it at which a node takes no entries.
+/// The space that it leaves at first, bytes: with the harness's small reserve, and with the default one. Both are less
+/// than the reserve, and more than the sixteenth of it at which a node takes no entries.
 const LEFT_BYTES: (u64, u64) = (16 << 20, 32 << 20);
 /// How long the nodes may take to notice that.
 const NOTICE_LIMIT: Duration = Duration::from_secs(20);
@@ -64,7 +64,7 @@ fn try_calls(cluster: &Cluster, completion: &Value) -> Result<Evidence, Failure>
             return Ok(Evidence::Misbehaved("no add was refused on full disks".to_owned()));
         }
         std::thread::sleep(Duration::from_millis(50));
-        // The nodes reclaim room, and the other program takes that, too.
+        // The nodes reclaim space, and the other program takes that, too.
         take_all()?;
     }
     let answer = cluster.eventually("a completion is answered on full disks", || {
@@ -140,7 +140,7 @@ fn fill(disk: &Path, left_bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// The answer of the first node that gives one.
+/// The response of the first node that gives one.
 fn post(cluster: &Cluster, path: &str, body: &Value) -> Option<Value> {
     let mut nodes = cluster.nodes.iter();
     let answer =

@@ -10,7 +10,7 @@ use crate::{
     network::Tap,
 };
 
-/// Datagrams a second to each node.
+/// Datagrams per second to each node.
 const RATE: u32 = 500;
 /// How long to record datagrams before the flood.
 const LISTEN: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Links that carry everything, only not well: late, out of order, twice, damaged, or slowly.
+//! Impaired links: they deliver packets late, out of order, twice, corrupted or slowly.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::{
 const LATE: [Duration; 2] = [Duration::from_millis(30), Duration::from_millis(70)];
 /// The same for links that reorder packets.
 const OVERTAKEN: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(10)];
-/// Bytes a second of a slow link: 1 Mbit/s.
+/// Bytes per second of a slow link: 1 Mbit/s.
 const SLOW: u32 = 125_000;
 /// How many packets must pass the link as evidence.
 const PACKETS_MIN: usize = 20;
@@ -65,10 +65,10 @@ pub(super) fn slow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failur
     })
 }
 
-/// Returns the reason if the evidence isn't enough.
+/// Checks the packet counts. Returns the reason if they don't prove that the fault was in force.
 type Doubt = fn(&Handled) -> Option<String>;
 
-/// Agents have addresses too, and no place among the nodes.
+/// Command workers have addresses too, but aren't nodes.
 fn every_node(cluster: &Cluster) -> Vec<usize> {
     (0..cluster.nodes.len()).collect()
 }

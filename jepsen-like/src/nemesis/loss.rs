@@ -1,4 +1,4 @@
-//! Datagrams that are lost by chance.
+//! Datagrams that are lost at random.
 
 use super::{Begun, Evidence, Fault};
 use crate::{

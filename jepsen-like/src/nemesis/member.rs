@@ -1,4 +1,4 @@
-//! The faults of a single node or agent: how to inject, prove and heal them.
+//! The faults of a single node or command worker: how to inject, prove and heal them.
 
 use std::{
     process::ExitStatus,
@@ -19,10 +19,10 @@ const SIGNAL_LIMIT: Duration = Duration::from_secs(5);
 /// How long a node may take to exit after SIGTERM: 10 s for its drain, and some more.
 const LEAVE_LIMIT: Duration = Duration::from_secs(15);
 
-/// The exit code of an agent that another one with its name replaced.
+/// The exit code of a command worker that was replaced by another with its name.
 const SUPERSEDED: i32 = 4;
 
-/// A fault of a node or an agent.
+/// A fault of a node or a command worker.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum MemberFault {
@@ -41,13 +41,13 @@ pub(crate) enum MemberFault {
     TcpCut,
     /// SIGTERM: it leaves in order.
     Term,
-    /// `kill -9` of an agent that is started again at once, under its name.
+    /// `kill -9` of a command worker that is started again at once, under its name.
     Restart,
-    /// A second agent is started under the name of one that lives.
+    /// A second command worker is started under the name of one that lives.
     Twin,
 }
 
-/// A fault that was made.
+/// A fault that was injected.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Injected {
     pub(crate) fault: MemberFault,
@@ -93,12 +93,12 @@ impl MemberFault {
         }
     }
 
-    /// Whether it needs the hub.
+    /// Whether the fault requires the hub.
     pub(crate) const fn is_of_the_network(self) -> bool {
         matches!(self, Self::Partition | Self::OneWayOut | Self::OneWayIn | Self::TcpCut)
     }
 
-    /// Makes it.
+    /// Injects the fault.
     pub(crate) fn inject(
         self,
         cluster: &mut Cluster,
@@ -138,7 +138,7 @@ impl MemberFault {
 }
 
 impl Injected {
-    /// Looks whether it is in force, at the end of the observation and before it is healed.
+    /// Checks whether the fault is in force, at the end of the observation and before healing.
     pub(crate) fn evidence(&self, cluster: &mut Cluster) -> Result<Evidence, Failure> {
         match self.fault {
             MemberFault::Kill => {

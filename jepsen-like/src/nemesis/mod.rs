@@ -1,11 +1,11 @@
-//! The nemesis: what goes wrong in a cluster, one family of faults a file.
+//! The nemesis injects faults into a cluster. Each file has one family of faults.
 //!
 //! ```text
 //!   seed ─▶ schedule: a fault, its victim, how long, then a rest
 //!             └─▶ Class ─▶ begin(Drawn) ─▶ Begun { the nodes it hits, a Fault in force } ─▶ end: evidence, and healed
 //! ```
-//! A new class is a variant of [`Class`], an arm in its `begin`, and a file here that makes the fault,
-//! looks whether it is in force, and undoes it. [`MemberFault`] is what can happen to one node or agent of choice.
+//! A new class is a variant of [`Class`], an arm in its `begin`, and a file here that makes the fault, looks whether it
+//! is in force, and undoes it. [`MemberFault`] is what can happen to one node or command worker of choice.
 
 pub(crate) mod agents;
 mod at_rest;

@@ -44,7 +44,8 @@ pub(super) fn kill_many(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, F
     kill(cluster, drawn, killed)
 }
 
-/// The power of one, of a majority or of all. In a test build nothing outlives the process that was not synced.
+/// Cuts the power of one node, a majority or all. In a test build, data that wasn't fsynced doesn't survive the
+/// process.
 pub(super) fn cut_power(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
     let count = cluster.nodes.len();
     if (0..count).any(|node| cluster.effects(node, Order::FailSync).is_none()) {
@@ -76,7 +77,7 @@ impl Fault for Injected {
     }
 }
 
-/// Several at once.
+/// Several nodes that were killed at once.
 struct Killed(Vec<usize>);
 
 impl Fault for Killed {

@@ -14,7 +14,7 @@ const LONGEST_MS: u64 = 5_000;
 /// The possible pauses after a fault, ms. One of four is long.
 const REST_MS: [u64; 4] = [700, 1_500, 2_500, 6_000];
 
-/// See the module.
+/// Schedules and injects the faults of a run.
 pub(crate) struct Nemesis<'a> {
     classes: &'a [Class],
     recorder: &'a Recorder,

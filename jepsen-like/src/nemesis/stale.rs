@@ -1,5 +1,5 @@
-//! A follower does not hear the leader and falls behind, and then the leader dies. An election must not take the follower
-//! for as good as the others (Raft §5.4.1), which it has heard all the time.
+//! A follower is cut off from the leader and falls behind, and then the leader is killed. The follower stays connected
+//! to the other nodes, but must not win the election (Raft §5.4.1).
 
 use std::time::Instant;
 

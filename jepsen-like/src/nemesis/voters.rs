@@ -29,7 +29,7 @@ fn grow(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
 }
 
 struct Grown {
-    /// The place of the first of the two.
+    /// The position of the first of the two.
     first: usize,
     /// Whether to remove the leader.
     leads: bool,

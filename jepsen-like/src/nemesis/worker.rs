@@ -1,4 +1,4 @@
-//! Agents that hold jobs are killed and hung; their jobs must be the next one's (L5).
+//! Kills or stops command workers that hold a job. The job must move to another worker (L5).
 
 use super::{Begun, Drawn, Evidence, Fault, Injected, MemberFault, agents};
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     exit::Failure,
 };
 
-/// The agent that holds a job is killed, or hung, and another one waits for work.
+/// The command worker that holds a job is killed, or hung, and another one waits for work.
 pub(super) fn begin(cluster: &mut Cluster, drawn: &Drawn) -> Result<Begun, Failure> {
     if cluster.agents.is_empty() {
         agents::start(cluster)?;

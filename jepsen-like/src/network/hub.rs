@@ -1,4 +1,4 @@
-//! The hub's legs, and the table of faults in it.
+//! The hub: the namespace that routes between the nodes, with its links (legs) and its firewall rules.
 
 use std::{
     io::Write as _,
@@ -31,8 +31,8 @@ impl Hub {
         Self { rules: vec![], legs: vec![], switch: None, long_links: vec![], delays: vec![] }
     }
 
-    /// A namespace of this name with one leg to the hub; the answer is its address. No two legs share a
-    /// name or a number (1–250).
+    /// Creates a namespace with this name and one link to the hub. Returns its address. Names and numbers (1–250) must
+    /// be unique.
     pub(crate) fn add_leg(&mut self, name: &str, number: u8) -> Result<Ipv4Addr, Failure> {
         let (address, gateway) = (address_of(number), Ipv4Addr::new(10, 77, number, 254));
         let (inner, outer) = (format!("{address}/24"), format!("{gateway}/24"));

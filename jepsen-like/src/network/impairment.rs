@@ -24,7 +24,7 @@ pub(crate) struct Impairment {
     pub(crate) doubled: u8,
     /// This many of 100 packets have one bit changed, after the checksum was made.
     pub(crate) corrupted: u8,
-    /// Bytes a second that pass; `None`: as many as there are.
+    /// Bytes per second that pass; `None`: as many as there are.
     pub(crate) rate: Option<u32>,
 }
 
@@ -50,7 +50,7 @@ impl Handled {
     }
 }
 
-/// The links between some addresses, and what was decided for them so far.
+/// The impaired links, and the state of each.
 pub(super) struct Links {
     impairment: Impairment,
     chance: Chance,

@@ -1,4 +1,4 @@
-//! The network between the nodes, where faults of the network can be made.
+//! The network between the nodes, in which the harness injects faults.
 //!
 //! ```text
 //!   n1 ──veth── ┌──────────────┐ ──veth── n2        each node: a network namespace of its own

@@ -28,7 +28,7 @@ pub(crate) enum Effect {
     DropUdp,
     /// Each TCP segment is answered with a reset to its sender, and dropped.
     ResetTcp,
-    /// This many of 100 datagrams are dropped, by chance.
+    /// This many of 100 datagrams are dropped, at random.
     LoseUdp(u8),
     /// Datagrams are counted, and go on to the rules that follow.
     CountUdp,

@@ -40,7 +40,7 @@ struct Shared {
     news: Condvar,
 }
 
-/// The packets that are on their way.
+/// The queue of delayed packets, with its counts.
 #[derive(Default)]
 struct Desk {
     held: BinaryHeap<Reverse<Held>>,
@@ -51,7 +51,7 @@ struct Desk {
     cut: Vec<Rule>,
 }
 
-/// A packet that waits; the earliest is the least.
+/// A delayed packet, ordered by its due time.
 struct Held {
     due: Instant,
     number: u64,

@@ -1,11 +1,11 @@
-//! The three ways in which nodes reach each other, and what each can do to their packets.
+//! The three network modes, and the faults that each supports.
 
 use std::io;
 
 use super::{Handled, Hub, Impairment, Proxies, Rule};
 use crate::exit::Failure;
 
-/// The network between the nodes of a run.
+/// How the nodes of a run are connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Way {
     /// The loopback interface, without network faults.

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::states::States;
 
-/// When a job was added: after this revision, and by that one. Known exactly, they are neighbours.
+/// The revisions between which a job was added: after the first, and by the second. They are adjacent if it is known
+/// exactly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Added {
     pub(super) after: u64,

@@ -26,7 +26,7 @@ pub(super) struct Content {
     does_expire: bool,
 }
 
-/// The names that jobs are added with.
+/// The interned names that jobs are added with.
 #[derive(Debug, Default)]
 pub(super) struct Labels {
     pub(super) queues: Names,
@@ -37,7 +37,7 @@ pub(super) struct Labels {
     groups: Names,
 }
 
-/// See the module.
+/// What the history says about one job.
 #[derive(Debug)]
 pub(super) struct JobNotes {
     content: Content,
@@ -52,7 +52,7 @@ pub(super) struct JobNotes {
     is_made_anew: bool,
     /// How many calls may have created it.
     makers: u64,
-    /// Adds, cancels and retries without an answer that says at which revision they took effect.
+    /// Adds, cancels and retries without a response that says at which revision they took effect.
     untold_cancels: u64,
     untold_retries: u64,
     marks: Vec<Mark>,
@@ -185,7 +185,7 @@ impl JobNotes {
         self.mark(completion, what);
     }
 
-    /// A claim was told again that it holds the job.
+    /// Notes that a repeated claim got the same grant again.
     pub(super) fn on_held(&mut self, completion: &Event) {
         self.mark(completion, What::Seen(States::LEASED));
     }
@@ -254,7 +254,7 @@ impl JobNotes {
     }
 }
 
-/// When a queue was purged.
+/// The revisions at which a queue was purged.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Purges<'a> {
     /// The revisions, in order.
@@ -263,13 +263,13 @@ pub(super) struct Purges<'a> {
     pub(super) is_untold: bool,
 }
 
-/// The result for a job's notes.
+/// The timeline of a job, as far as it can be derived.
 #[derive(Debug)]
 pub(super) enum Life {
     Known(Vec<Span>),
     /// Too little is known of it.
     Unclear,
-    /// Its answers fit no order of their revisions.
+    /// Its responses fit no order of their revisions.
     Impossible,
 }
 

@@ -9,7 +9,7 @@ pub(super) struct Mark {
     pub(super) what: What,
 }
 
-/// An event or an observation.
+/// A change or an observation of a job's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum What {
     /// The revision is its own: it went from one of these states to one of those.
@@ -52,19 +52,20 @@ impl What {
     }
 }
 
-/// From this revision on, up to the next span's, it may be one of these.
+/// The possible states of a job from this revision up to the next span's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) from: u64,
     pub(super) states: States,
 }
 
-/// The spans of a life with these marks, in their order; `None` when no life has them all. It begins absent.
+/// Returns the spans that fit these observations, in order; `None` if no timeline fits them all. The job begins absent.
 ///
-/// Once forward, for what each mark allows after it, and once back, for what it asks of the time before it.
+/// It makes a forward pass for the states that each observation allows after it, and a backward pass for those that it
+/// requires before it.
 pub(super) fn spans(marks: &[Mark], untold: Untold) -> Option<Vec<Span>> {
     let mut spans = Vec::with_capacity(marks.len() + 1);
-    // Before the first mark, and then after each of them: what may have become of it untold.
+    // Before the first observation, and after each: the states that unobserved changes may have led to.
     let mut untold = Untold { unleased: States::NONE, ..untold };
     let mut untolds = Vec::with_capacity(marks.len() + 1);
     untolds.push(untold);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::queue::Traits;
 
-/// See the module. Names are numbers.
+/// The last grant of each share and job. Names are numbers.
 #[derive(Debug, Default)]
 pub(super) struct Line {
     /// Whether any job has a share.

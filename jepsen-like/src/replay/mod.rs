@@ -1,15 +1,15 @@
-//! The history once more, in the order that the cluster itself gave it: every answer against a model of the
-//! whole queue at that answer's revision.
+//! Replays the history in the cluster's own order, and checks every response against a model of the whole queue at that
+//! response's revision.
 //!
 //! ```text
 //!   operations ──▶ notes ──▶ a life of each job ──▶ replay, revision by revision ──▶ S11, S14
 //!   attempt logs ──┘         (marks, spans)         └── queue: who is ready, how many there are
 //! ```
 //!
-//! A revision belongs to one change. Answers show some revisions exactly. The others (an expired lease, a delay that
-//! ended, an indeterminate operation that took effect) lie somewhere between two answers about the same job. There the
-//! job *may be* in one of several states, and this proves no violation. Where only one state fits the answers before
-//! and after, the judgement is exact.
+//! A revision belongs to one change. Responses show some revisions exactly. The others (an expired lease, a delay that
+//! ended, an indeterminate operation that took effect) lie somewhere between two responses about the same job. There
+//! the job *may be* in one of several states, and this proves no violation. Where only one state fits the responses
+//! before and after, the judgement is exact.
 //!
 //! The model knows the contract, and nothing of the server. It has no limits of queues and no drained workers:
 //! a history has none.

@@ -1,8 +1,8 @@
-//! Names as small numbers, in the order in which they came.
+//! Interns names as small numbers, in order of appearance.
 
 use std::{collections::HashMap, sync::Arc};
 
-/// See the module.
+/// The interned names.
 #[derive(Debug, Default)]
 pub(super) struct Names {
     numbers: HashMap<Arc<str>, u32>,

@@ -20,7 +20,7 @@ use crate::{
 /// A run takes at most this many revisions before its history begins, for tokens and settings. They are no past with jobs.
 const SET_UP_REVS: u64 = 8;
 
-/// Takes a history and judges what only the whole queue can show: S7, S11 and S14.
+/// Collects a history, and checks the promises that concern the whole queue: S7, S11 and S14.
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
     pub(super) names: Names,
@@ -35,7 +35,7 @@ pub(crate) struct Replay {
     latest: u64,
     pub(super) claims: Vec<Claim>,
     pub(super) uses: Vec<Use>,
-    /// The answers with the counts, and their revisions.
+    /// The responses with the counts, and their revisions.
     pub(super) counts: Vec<(u64, Operation)>,
     /// How many changes the calls could have made when the first revision was answered.
     asked: u64,
@@ -45,10 +45,10 @@ pub(crate) struct Replay {
     pub(super) counts_others: bool,
 }
 
-/// An answered claim, by its first answer.
+/// An answered claim, by its first response.
 #[derive(Debug)]
 pub(super) struct Claim {
-    /// The revision of the grant, or of the answer without a job.
+    /// The revision of the grant, or of the response without a job.
     pub(super) rev: u64,
     pub(super) job: Option<u32>,
     pub(super) operation: Operation,

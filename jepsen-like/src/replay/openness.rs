@@ -2,7 +2,7 @@
 //!
 //! A pause or resume that was answered as new decides the state at its revision. An indeterminate one may take effect
 //! at any time, and one that was answered as a repeat took effect earlier. From their invocation on nothing is certain,
-//! until the next answer after them.
+//! until the next response after them.
 
 use serde_json::Value;
 
@@ -28,7 +28,7 @@ struct Call {
     request: Option<String>,
     /// The greatest revision that had been answered when it was first asked.
     asked_after: u64,
-    /// Its tries without a definite answer.
+    /// Its tries without a definite response.
     open: u64,
     /// The revision at which it took effect, if that was answered.
     at: Option<u64>,

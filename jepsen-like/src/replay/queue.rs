@@ -56,7 +56,7 @@ impl Wish {
     }
 }
 
-/// See the module.
+/// The model of the whole queue.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     pub(super) jobs: Vec<Job>,

@@ -7,7 +7,7 @@ use std::{
 
 use super::groups::Added;
 
-/// A job's place: the higher priority first, then the older.
+/// A job's position in claim order: higher priority first, then older first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
     priority: Reverse<u64>,
@@ -32,7 +32,7 @@ impl Rank {
     }
 }
 
-/// Jobs that a claim can have all of, or none. Names are numbers.
+/// A class of jobs: a claim accepts either all of them or none. Names are numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Lane {
     /// `None`: the history does not say.
@@ -52,7 +52,7 @@ pub(super) struct Needs {
     pub(super) cores: u64,
 }
 
-/// See the module.
+/// The ready jobs, by class.
 #[derive(Debug, Default)]
 pub(super) struct Ready(BTreeMap<Lane, BTreeSet<Rank>>);
 

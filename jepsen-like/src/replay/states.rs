@@ -1,6 +1,6 @@
-//! The possible states of a job, and the changes that no answer shows.
+//! The possible states of a job, and the changes that no response shows.
 
-/// Some of the states, as a set. What is certain has one.
+/// A set of possible states. It has one member if the state is certain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct States(u16);
 
@@ -66,13 +66,13 @@ impl States {
         self.0 & !others.0 == 0 && self.0 != 0
     }
 
-    /// The places of its members.
+    /// The positions of its members.
     pub(super) fn places(self) -> impl Iterator<Item = usize> {
         (0..STATES).filter(move |place| self.0 & (1 << place) != 0)
     }
 }
 
-/// The possible changes of a job whose revision no answer shows.
+/// The possible changes of a job whose revision no response shows.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Untold {
     /// Its first state, if it may have been created.
@@ -119,7 +119,7 @@ impl Untold {
         ))
     }
 
-    /// All that may have become of it, from one of these on.
+    /// All states that are reachable from these.
     pub(super) fn after(self, from: States) -> States {
         let mut all = from;
         loop {
@@ -131,7 +131,7 @@ impl Untold {
         }
     }
 
-    /// All that may have become one of these.
+    /// All states from which one of these is reachable.
     pub(super) fn before(self, to: States) -> States {
         let mut all = to;
         loop {

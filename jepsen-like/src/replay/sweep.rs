@@ -1,4 +1,4 @@
-//! The replay: the queue from revision to revision, and each answer against it.
+//! Advances the model from revision to revision, and checks each response against it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -102,7 +102,7 @@ fn grants(claims: &[Claim], logs: &[Option<&JobView>], workers: &mut Names) -> V
             grants.push(Grant { job, token: attempt.token, claim: None, worker });
         }
     }
-    // The first answer of a claim comes before its repeats, and an answer before the log.
+    // The first response of a claim comes before its repeats, and a response before the log.
     grants.sort_by_key(|grant| (grant.job, grant.token, grant.claim.is_none(), grant.claim));
     grants.dedup_by_key(|grant| (grant.job, grant.token));
     grants
@@ -136,7 +136,7 @@ fn judge_holders(uses: &[Use], grants: &[Grant], replay: &Replay) -> Finding {
 
 /// The facts that the history leaves open.
 struct Doubts {
-    /// A job whose answers fit no order.
+    /// A job whose responses fit no order.
     impossible: Option<u32>,
     /// Whether grants may be missing that decide the turns of shares or the free cores of workers.
     is_unclear: bool,
@@ -197,7 +197,7 @@ fn changes(
     (changes, jobs, Doubts { impossible, is_unclear })
 }
 
-/// See the module.
+/// The state of a running replay.
 struct Sweep {
     replay: Replay,
     queue: Queue,
@@ -294,7 +294,7 @@ impl Sweep {
         }
     }
 
-    /// The error in an answer of `GET /work/status`, if any.
+    /// The error in a response of `GET /work/status`, if any.
     fn wrong_count(&self, res: &Value) -> Option<String> {
         let (queue, labels) = (&self.queue, &self.replay.labels);
         let number = |value: &Value| value.as_u64().unwrap_or(0);

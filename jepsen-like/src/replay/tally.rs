@@ -1,10 +1,10 @@
-//! Counts the jobs in each state, with a least and a greatest number.
+//! Lower and upper bounds for the number of jobs in each state.
 
 use serde_json::Value;
 
 use super::states::{NAMES, STATES, States};
 
-/// See the module.
+/// The bounds for one set of jobs.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Tally {
     least: [u64; STATES],

@@ -15,14 +15,14 @@ pub(crate) struct Check {
     pub(crate) value: Option<f64>,
     /// The result in words.
     pub(crate) seen: String,
-    /// The goal; absent for a mere figure.
+    /// The goal; absent for a mere measurement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) asked: Option<String>,
     pub(crate) verdict: Verdict,
 }
 
 impl Check {
-    /// A figure without a goal.
+    /// A measurement without a goal.
     pub(crate) fn figure(what: impl Into<String>, value: f64, seen: impl fmt::Display) -> Self {
         Self { asked: None, value: Some(value), ..Self::must(what, seen, "", true) }
     }

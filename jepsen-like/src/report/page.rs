@@ -91,7 +91,7 @@ fn violations(results: &Results, pictures: &[String]) -> String {
     })
 }
 
-/// The figures of a scenario that measures, and the steps of an upgrade.
+/// The measurements of a scenario that measures, and the steps of an upgrade.
 fn figures(results: &Results) -> String {
     let tables = each(tables::figures(results), |figures| table(&figures));
     tables + &each(scenario::notes(&results.rows), |note| format!("<p>{}</p>", escape(note)))

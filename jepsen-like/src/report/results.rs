@@ -174,7 +174,7 @@ pub(crate) struct Step {
     pub(crate) gap_max_ms: f64,
 }
 
-/// A leader in its term.
+/// A leader and its term.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reign {
     pub(crate) term: u64,

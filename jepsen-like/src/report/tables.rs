@@ -7,10 +7,10 @@ use super::{
 };
 use crate::{measure::as_number, scenario, table::Table};
 
-/// Stands where there is no figure.
+/// Stands where there is no measurement.
 const NONE: &str = "–";
 
-/// The goals and figures of a scenario that measures, and the steps of an upgrade.
+/// The goals and measurements of a scenario that measures, and the steps of an upgrade.
 pub(super) fn figures(results: &Results) -> Vec<Table> {
     [vec![checks(results)], scenario::tables(&results.rows), vec![steps(results)]].concat()
 }

@@ -3,7 +3,7 @@
 use super::{html::each, results::Results, tables};
 use crate::{scenario, verdict::Verdict};
 
-/// Promises or figures, the tables, and the conditions of the run.
+/// Promises or measurements, the tables, and the conditions of the run.
 pub(crate) fn text(results: &Results) -> String {
     let promises = each(&results.promises, |promise| {
         let witness = each(&promise.witness, |event| format!("    {event}\n"));

@@ -1,4 +1,4 @@
-//! The timeline: who led, which faults were in force, how long operations took, and how many ended a second.
+//! The timeline: who led, which faults were in force, how long operations took, and how many ended per second.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -181,7 +181,7 @@ fn boxes<'a>(kinds: impl Iterator<Item = &'a (Outcome, String)>) -> String {
     format!(r#"<p class="boxes">{boxes}</p>"#)
 }
 
-/// How many operations ended a second: a curve for each outcome.
+/// How many operations ended per second: a curve for each outcome.
 fn rates(operations: &[Operation], time: Time, top: f64) -> String {
     let step = (time.total / STEPS_MAX).max(1_000.0);
     let steps = (0..).map(|number| as_number(number) * step);

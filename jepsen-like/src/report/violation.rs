@@ -142,7 +142,7 @@ impl Operation {
         [Some(&*self.invoke), self.completion.as_deref()].into_iter().flatten()
     }
 
-    /// Its bar between two columns, with the call above and the answer below.
+    /// Its bar between two columns, with the call above and the response below.
     fn draw(&self, row: usize, proof: &BTreeSet<u64>, columns: &Columns) -> String {
         let outcome = self.completion.as_deref().map_or(Outcome::Unknown, Outcome::of);
         let is_proof = self.events().any(|event| proof.contains(&event.i));
@@ -230,7 +230,7 @@ mod tests {
 {"type":"final_job","node":"n2","job":{"work_id":"a","state":"leased"}}
 "#;
 
-    // Claim: a claim is found by the job that it got, a call without an answer is shown, and other jobs are not.
+    // Claim: a claim is found by the job that it got, a call without a response is shown, and other jobs are not.
     #[test]
     fn the_picture_has_the_operations_on_the_jobs_of_the_violation() {
         let witness = vec![json!({"i": 5, "job": "a"})];

@@ -30,22 +30,22 @@ pub(crate) struct RunArgs {
     /// Connect the nodes through proxies, which need no namespaces but can only cut links and lose datagrams
     #[arg(long, conflicts_with = "netns")]
     pub(crate) proxies: bool,
-    /// Operations a second of all clients together
+    /// Operations per second of all clients together
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) rate: u32,
-    /// Leave these hardships out, comma-separated
+    /// Disable these stressors, comma-separated
     #[arg(
         long,
         value_enum,
         value_delimiter = ',',
-        value_name = "HARDSHIP",
+        value_name = "STRESSOR",
         conflicts_with = "addr"
     )]
     pub(crate) without: Vec<Hardship>,
     /// Keep the server's default sizes of segments, snapshots and the disk's reserve; the disks are larger
     #[arg(long, conflicts_with = "addr")]
     pub(crate) default_settings: bool,
-    /// Exit with 2 (unknown) if the run never met a condition that it can set up on this machine
+    /// Exit with code 2 (unknown) if the run never met a condition that it can set up on this machine
     #[arg(long, conflicts_with = "addr")]
     pub(crate) require_conditions: bool,
 }

@@ -28,7 +28,7 @@ pub(super) enum Condition {
     Command(&'static str),
 }
 
-/// Each condition, its name, and the hardships that it needs.
+/// Each condition, its name, and the stressors that it needs.
 const CONDITIONS: [(Condition, &str, &[Hardship]); 19] = {
     use Condition as C;
     use Hardship as H;
@@ -98,7 +98,7 @@ const LOGGED: [(Condition, &str); 4] = [
     (Condition::Mended, "mended a payload"),
 ];
 
-/// See the module.
+/// How often the run has met each condition.
 #[derive(Debug, Default)]
 pub(super) struct Conditions(BTreeMap<Condition, u64>);
 

@@ -1,4 +1,4 @@
-//! The hardships of production that `run` sets up besides its faults, and the sizes and settings for them.
+//! The production stressors that `run` sets up besides its faults, with their sizes and settings.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -31,14 +31,14 @@ const OPERATION_BYTES: u64 = 2_000;
 /// The most that they grow. The disks take the machine's memory.
 const GROWTH_MAX: u64 = 2_048 * MIB;
 
-/// See the module.
+/// A stressor that `run` sets up by default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Hardship {
     /// A closed cluster: TLS, and a `work` token for producers and workers.
     Encryption,
     /// Long payloads, tags, results, errors and progress during the faults.
     LongTexts,
-    /// Wrong bytes in the files of payloads.
+    /// Corrupted bytes in payload files.
     Damage,
     /// Small disks of different sizes, which a client fills.
     DiskLimit,
@@ -66,7 +66,7 @@ const ALL: [Hardship; 8] = [
     Hardship::Filling,
 ];
 
-/// The hardships of one run.
+/// The stressors of one run.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Hardships {
     /// The reason for each one that is left out.
@@ -74,7 +74,7 @@ pub(super) struct Hardships {
 }
 
 impl Hardships {
-    /// Decides which hardships the arguments and this machine allow.
+    /// Decides which stressors the arguments and this machine allow.
     pub(super) fn choose(arguments: &RunArgs) -> Self {
         use Hardship::{AbsentFollower, Damage, DiskLimit, MemoryLimit, SmallSettings};
         let mut chosen = Self::default();
@@ -108,7 +108,7 @@ impl Hardships {
         self.why_not(hardship).is_none()
     }
 
-    /// The reason why a hardship is left out.
+    /// The reason why a stressor is left out.
     pub(super) fn why_not(&self, hardship: Hardship) -> Option<&str> {
         self.left_out.get(&hardship).map(String::as_str)
     }
@@ -123,7 +123,7 @@ impl Hardships {
         if self.has(Hardship::SmallSettings) { SMALL_DISK } else { DEFAULT_DISK }
     }
 
-    /// Adds the hardships to the plan of the cluster, and prints those that are left out.
+    /// Adds the stressors to the plan of the cluster, and prints those that are left out.
     pub(super) fn add_to(&mut self, plan: &mut Plan, arguments: &RunArgs, seed: u64) {
         if !plan.binary.has_cluster_keys {
             self.leave_out(&ALL, "this `queue` is older than release 0.3");
@@ -147,7 +147,7 @@ impl Hardships {
     }
 }
 
-/// The room for the jobs of the clients, bytes.
+/// The space for the jobs of the clients, bytes.
 fn growth(time: Duration, rate: u32) -> u64 {
     time.as_secs().saturating_mul(u64::from(rate) * OPERATION_BYTES)
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   run        one fault after another, and every promise judged          attached: the same on a running cluster
-//!              hardships: limits, long texts, damage    filling: until it refuses    conditions: what was met
+//!              stressors: limits, long texts, damage    filling: until it refuses    conditions: what was met
 //!   upgrade    the nodes change their build
 //!   failover   one fault, repeated: how long writes stop, or a job has no worker
 //!   steady     one condition for minutes: soak, loss, refuse-pair, garbage

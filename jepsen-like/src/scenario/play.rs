@@ -1,4 +1,4 @@
-//! The runner of all scenarios: it starts a cluster, keeps what the run leaves behind, and reports.
+//! The runner of all scenarios: it starts a cluster, stores the run's artifacts, and reports.
 
 use std::{fs, path::Path, sync::Arc, time::Instant};
 
@@ -11,7 +11,7 @@ use crate::{
     setup::{Setup, print, tell},
 };
 
-/// The tools of a scenario that measures, besides its cluster.
+/// The context of a scenario that measures, besides its cluster.
 pub(super) struct Stage {
     pub(super) recorder: Arc<Recorder>,
     pub(super) seed: u64,
@@ -37,7 +37,7 @@ pub(super) fn play(
     keep(Results { circumstances, ..results }, folder)
 }
 
-/// Like [`play`], for a scenario that has figures and no verdict on the promises.
+/// Like [`play`], for a scenario that has measurements and no verdict on the promises.
 pub(super) fn measure(
     setup: &Setup,
     folder: &Path,

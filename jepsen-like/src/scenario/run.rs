@@ -154,7 +154,7 @@ impl Run<'_> {
         let scene = Arc::new(Scene {
             workload: self.arguments.workload,
             knows_next: true,
-            // Otherwise they would claim the jobs of the agents.
+            // Otherwise they would claim the jobs of the command workers.
             is_alone: !self.choice.classes.contains(&Class::Worker),
             work_token,
             has_long_texts: self.hardships.has(Hardship::LongTexts),
@@ -162,7 +162,7 @@ impl Run<'_> {
         });
         let crowd = Crowd::start(&scene, Crowd::SIZE, self.arguments.rate)?;
         std::thread::sleep(BASELINE);
-        // The answers so far have shown that the cluster is new (S14). From now on others may use it.
+        // The responses so far have shown that the cluster is new (S14). From now on others may use it.
         let timetable = Timetable::start(cluster)?;
         // Releases without schedules can't reserve a worker.
         let tenant = timetable.as_ref().map(|_| Tenant::start(cluster)).transpose()?;
@@ -327,7 +327,7 @@ pub(super) fn drain(
     }
 }
 
-/// Counts the leased jobs in an answer of `GET /work/status`.
+/// Counts the leased jobs in a response of `GET /work/status`.
 fn leased(status: &Value, others: Option<&str>) -> u64 {
     let is_own = |name: &str| others.is_none_or(|others| !name.starts_with(others));
     let queues = status["queues"].as_object().into_iter().flatten();

@@ -60,7 +60,7 @@ impl Span {
     }
 }
 
-/// The pauses between acknowledged writes.
+/// The gaps between acknowledged writes.
 #[derive(Debug, Default)]
 pub struct Pauses {
     last: Option<u64>,
@@ -110,7 +110,7 @@ impl Pauses {
     }
 }
 
-/// The course of one fault.
+/// The impact of one fault on writes.
 #[derive(Debug, Clone)]
 pub(super) struct Passed<'a> {
     pub(super) fault: &'a Fault,
@@ -119,7 +119,7 @@ pub(super) struct Passed<'a> {
     pub(super) recovery: Span,
 }
 
-/// The course of every fault that was in force. Clients wrote until `end`.
+/// The impact of every fault that was in force. Clients wrote until `end`.
 pub(super) fn passed<'a>(faults: &'a [Fault], pauses: &Pauses, end: u64) -> Vec<Passed<'a>> {
     let healthy = healthy(faults, end);
     let longest = |spans: &mut dyn Iterator<Item = Span>, from| {

@@ -12,7 +12,7 @@ use crate::{
 /// How long the effects of a fault may last after healing, ns.
 const AFTERMATH: u64 = 1_000_000_000;
 
-/// The requests of clients that no node served.
+/// Checks L4. It collects the requests that no node served.
 #[derive(Debug, Default)]
 pub(super) struct SlowNotFailed {
     errors: Vec<Operation>,
@@ -53,7 +53,7 @@ impl SlowNotFailed {
     }
 }
 
-/// Whether no node could answer. A refusal by the queue's rules is an answer, and a node that refuses connections is
+/// Whether no node could respond. A refusal by the queue's rules is a response, and a node that refuses connections is
 /// down.
 fn is_unserved(failure: &Failure) -> bool {
     matches!(failure.kind.as_str(), "no_leader" | "not_ready")

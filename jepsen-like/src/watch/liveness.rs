@@ -1,6 +1,6 @@
 //! L1 to L3 and L5 to L9, as far as the clients of a run can see them.
 //!
-//! These are only figures, because the limits of the promises hold on an otherwise idle machine, where `failover`
+//! These are only measurements, because the limits of the promises hold on an otherwise idle machine, where `failover`
 //! measures them. Only a standstill of the cluster is a violation.
 
 use super::{
@@ -16,12 +16,12 @@ use crate::{
 /// as a node holds a request without a leader, and enough for some fifty elections.
 const STANDSTILL: u64 = 15_000_000_000;
 
-/// How long the job of a dead agent may have no worker, ns: its lease and a second.
+/// How long the job of a dead worker may have no worker, ns: its lease and a second.
 const HANDED_ON: u64 = 31_000_000_000;
 /// How long a change of voters may take (L9), ns.
 const CHANGED: u64 = 30_000_000_000;
 
-/// The facts for these promises.
+/// Checks the liveness promises.
 #[derive(Debug, Default)]
 pub(super) struct Liveness {
     pub(super) pauses: Pauses,

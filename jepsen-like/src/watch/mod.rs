@@ -1,23 +1,23 @@
-//! Judges the records of a run besides the calls of its clients.
+//! Checks the records that a history has besides the calls of its clients.
 //!
 //! ```text
 //!   GET /status of every node ──▶ samples ──▶ S16 replicas agree, S17 one leader a term
-//!   processes and their logs ───▶ ends, complaints ──▶ S18 nobody panics or ends by itself
+//!   processes and their logs ───▶ exits, errors ──▶ S18 no node panics or exits by itself
 //!   the faults ─────────────────▶ faults ┐
 //!   the clients' acknowledged writes ────┼──▶ gaps ──▶ L1 to L3, L6, L7; a table by fault
 //!   their requests that failed ──────────┴──▶ L4 slow and not failed, U3 none fails in an upgrade
 //!   the jobs of a schedule ─────▶ times ──▶ S21 each time has one job
-//!   a worker that is never empty ▶ waits ──▶ S22 what waits for room gets it, what is held too long is taken
-//!   revoked access tokens ──────▶ answers ──▶ S23 no node accepts them
+//!   a worker that is never empty ▶ waits ──▶ S22 a large job gets its worker, a job held too long is taken back
+//!   revoked access tokens ──────▶ responses ──▶ S23 no node accepts them
 //!   the audit before and after ▶ calls ───▶ S24 no node loses one
 //!   a client that fills the cluster ─▶ expected, ends ──▶ S25 the servers stay up
 //!   callers that add the same keys ─▶ keys ──▶ S27 an add merges when it must
 //!   workers that press against limits ─▶ shares ──▶ S28 no grant exceeds them
-//!   clients of the SQS door ────▶ messages ──▶ S31 each arrives until it is deleted, groups in order
-//!   what was there before an upgrade ─▶ stock, heirs ──▶ U1 it stands, U2 it can be used
+//!   clients of the SQS API ────▶ messages ──▶ S31 each arrives until it is deleted, groups in order
+//!   data from before an upgrade ─▶ fixture, carry-over ──▶ U1 it is preserved, U2 it can be used
 //! ```
-//! All of it stands in the history as lines of its own, so that `check` judges it again. A history
-//! without such lines is judged without these promises.
+//! All these records are lines of the history, so that `check` can check them again. A history without such lines is
+//! checked without these promises.
 
 mod gaps;
 mod l4_slow_not_failed;

@@ -43,7 +43,7 @@ pub enum Record {
     Key(Key),
     /// The grants of one share with limits.
     Share(Share),
-    /// The messages of one sender to the SQS door.
+    /// The messages of one sender to the SQS API.
     Messages(Messages),
 }
 
@@ -74,13 +74,13 @@ impl Record {
 /// A node's status (`GET /status`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
-    /// When the answer was there.
+    /// When the response was there.
     pub t: u64,
-    /// The node that answered.
+    /// The node that responded.
     pub node: String,
     /// The number of its data directory, from 1.
     pub home: u32,
-    /// The how manieth process of that name it is, from 1.
+    /// The number of this process among those with the node's name, from 1.
     pub life: u32,
     /// Its Raft term.
     pub term: u64,
@@ -150,7 +150,7 @@ pub struct Ended {
     pub how: String,
 }
 
-/// A line of a log.
+/// A panic or an error in a node's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Complaint {
     /// When it was found.
@@ -166,11 +166,11 @@ pub struct Complaint {
 /// The state of the leases after all clients had stopped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drained {
-    /// When the clients were told to begin nothing more.
+    /// When the clients were asked to stop.
     pub asked: u64,
     /// When the last client had stopped.
     pub t: u64,
-    /// When no job was leased any more, or patience ended.
+    /// When no job was leased any more, or the wait timed out.
     pub until: u64,
     /// How many jobs were still leased.
     pub leased: u64,
@@ -179,9 +179,9 @@ pub struct Drained {
 /// A job, a queue or a worker that was there before an upgrade, as a node showed it before or after that.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stock {
-    /// When the answer was there.
+    /// When the response was there.
     pub t: u64,
-    /// The node that answered.
+    /// The node that responded.
     pub node: String,
     /// Whether the upgrade was over. Otherwise it hadn't begun.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -190,7 +190,7 @@ pub struct Stock {
     pub kind: StockKind,
     /// Its name.
     pub name: String,
-    /// The answer; `None` if there is nothing with this name.
+    /// The response; `None` if there is nothing with this name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<Value>,
 }
@@ -207,18 +207,19 @@ pub enum StockKind {
     Worker,
 }
 
-/// Something that was begun before an upgrade and tried after it: a token, a repeat, a limit.
+/// The result of a call that carries work over an upgrade: it uses a token, repeats a call or tests a limit from
+/// before.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heir {
-    /// When the answer was there.
+    /// When the response was there.
     pub t: u64,
-    /// The node that answered.
+    /// The node that responded.
     pub node: String,
     /// The expected result, in words.
     pub what: String,
-    /// Whether the answer was right.
+    /// Whether the response was right.
     pub is_right: bool,
-    /// The answer.
+    /// The response.
     pub answer: String,
 }
 
@@ -256,12 +257,12 @@ pub struct Waits {
     pub held_ms: Vec<u64>,
 }
 
-/// A node's answer to a revoked access token.
+/// A node's response to a revoked access token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revoked {
-    /// When the answer was there.
+    /// When the response was there.
     pub t: u64,
-    /// The node that answered.
+    /// The node that responded.
     pub node: String,
     /// The name of the token.
     pub token: String,
@@ -272,9 +273,9 @@ pub struct Revoked {
 /// How much of the audit a node has kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Audited {
-    /// When the answer was there.
+    /// When the response was there.
     pub t: u64,
-    /// The node that answered.
+    /// The node that responded.
     pub node: String,
     /// The number of calls in the audit before the faults.
     pub calls: usize,
@@ -298,11 +299,11 @@ pub struct Expected {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Expectation {
-    /// The cluster answers every valid call of one step of the run, in time and correctly.
+    /// The cluster responds to every valid call of one step of the run, in time and correctly.
     Serves,
     /// All nodes start again after they were killed.
     Starts,
-    /// A call that frees room or keeps a lease isn't refused.
+    /// A call that frees space or keeps a lease isn't refused.
     Passes,
     /// An add is accepted after a purge.
     TakesJobs,

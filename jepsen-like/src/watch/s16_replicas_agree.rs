@@ -1,8 +1,8 @@
 //! S16: equal applied index means equal state on every replica.
 //!
-//! The state is known by the hash chain over entries, answers and changes. Chains that have parted never
-//! meet again by themselves, so replicas that differed once and end up the same are a riddle (an answer that was
-//! not of one moment, or a snapshot that mended a replica): that is unknown, and never valid.
+//! The state is identified by the hash chain over entries, results and changes. Chains that have diverged never
+//! converge by themselves. So replicas that differed once and end up equal are unexplained (a response that wasn't
+//! atomic, or a snapshot that repaired a replica): the verdict is then unknown, never valid.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::{
 /// How many of the latest indexes are remembered.
 const KEPT: usize = 200_000;
 
-/// See the module.
+/// Checks S16.
 #[derive(Debug, Default)]
 pub(super) struct ReplicasAgree {
     /// By applied index: the first node that reached it, and its hash.

@@ -1,8 +1,7 @@
-//! S17: one leader a term; term, commit and applied index never go back.
+//! S17: one leader per term; term, commit index and applied index never decrease.
 //!
-//! The term is durable: it may not go back in a data directory, whatever process has that. What is committed
-//! and applied is durable as well, but a node that starts anew learns of it a moment later: those two
-//! may not go back while a process lives.
+//! The term is durable: it must not decrease in a data directory, even across restarts. The commit and applied indexes
+//! are durable as well, but a restarted node learns them a moment later, so they must not decrease within one process.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,7 @@ use crate::{
     checker::{Finding, Ledger, Promise},
 };
 
-/// See the module.
+/// Checks S17.
 #[derive(Debug, Default)]
 pub(super) struct OneLeader {
     /// By term: its leader, and the node that reported it.

@@ -8,7 +8,7 @@ use crate::{
     checker::{Finding, Ledger, Promise},
 };
 
-/// Errors in logs are only counted, because nodes also report lost peers.
+/// Checks S18. Errors in logs are only counted, because nodes also report lost peers.
 #[derive(Debug, Default)]
 pub(super) struct NoPanic {
     seen: BTreeSet<String>,

@@ -1,7 +1,7 @@
-//! S21: each time of a schedule has exactly one job, and none has it before it has come.
+//! S21: each run of a schedule has exactly one job, and no job is early.
 //!
-//! A schedule adds a job a second all through a run. Then it is paused, and the times of its jobs have to be all that
-//! there were, in a row: leaders have died meanwhile, and the wall clocks of some nodes have jumped.
+//! A schedule adds one job per second during the whole test. Then it is paused, and its jobs must cover every run time
+//! without a gap, although leaders have died and the wall clocks of some nodes have jumped.
 
 use super::Times;
 use crate::checker::{Finding, Ledger, Promise};
@@ -11,7 +11,7 @@ const AHEAD_MS: u64 = 1_500;
 /// How late the last job may be after healing, ms.
 const LATE_MS: u64 = 3_000;
 
-/// See the module.
+/// Checks S21.
 #[derive(Debug, Default)]
 pub(super) struct EachTimeOnce {
     ledger: Ledger,

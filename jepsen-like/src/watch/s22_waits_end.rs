@@ -1,8 +1,8 @@
 //! S22: smaller jobs don't delay a larger one for longer than its queue allows, and no worker holds a job beyond its
 //! `run_max_ms`.
 //!
-//! All through a run one worker always holds something, while a job that needs all of it waits; and another extends
-//! its lease as often as it can. The time counts that the cluster answered in.
+//! During the whole run one worker always holds a job, while a job that needs its whole capacity waits. Another worker
+//! extends its lease as often as it can. Only the time in which the cluster responded counts.
 
 use super::Waits;
 use crate::checker::{Finding, Ledger, Promise};
@@ -10,7 +10,7 @@ use crate::checker::{Finding, Ledger, Promise};
 /// An allowance for new leaders, ms, whose clock continues from the last entry.
 const ALLOWANCE_MS: u64 = 4_000;
 
-/// See the module.
+/// Checks S22.
 #[derive(Debug, Default)]
 pub(super) struct WaitsEnd {
     ledger: Ledger,

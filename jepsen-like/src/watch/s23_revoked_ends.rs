@@ -5,7 +5,7 @@
 use super::Revoked;
 use crate::checker::{Finding, Ledger, Promise};
 
-/// See the module.
+/// Checks S23.
 #[derive(Debug, Default)]
 pub(super) struct RevokedEnds {
     ledger: Ledger,

@@ -5,7 +5,7 @@
 use super::Audited;
 use crate::checker::{Finding, Ledger, Promise};
 
-/// See the module.
+/// Checks S24.
 #[derive(Debug, Default)]
 pub(super) struct AuditStays {
     ledger: Ledger,

@@ -1,12 +1,12 @@
 //! S25: no accepted request stops a server or keeps it from starting. A cluster that is short of disk or memory goes on
-//! with calls that free them, and takes jobs again when there is room.
+//! with calls that free them, and takes jobs again when there is free space.
 //!
 //! The harness records no end of a process that one of its faults justifies, so each recorded end is a violation.
 
 use super::{Ended, Expectation, Expected};
 use crate::checker::{Finding, Ledger, Promise};
 
-/// See the module.
+/// Checks S25.
 #[derive(Debug, Default)]
 pub(super) struct StaysUp {
     ledger: Ledger,

@@ -8,8 +8,8 @@
 //!   the others  │◀── is merged ─▶│
 //! ```
 //! Times are ms since the Unix epoch. The nodes and the callers read one machine's wall clock, and a leader stamps its
-//! entries in their order. So a smaller time proves an earlier step, and equal times prove nothing. An add without an
-//! answer may explain a job or a payload, but never proves a violation.
+//! entries in their order. So a smaller time proves an earlier step, and equal times prove nothing. An add without a
+//! response may explain a job or a payload, but never proves a violation.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ pub struct KeyAdd {
     /// When it was first answered; `None` if its outcome is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answered_ms: Option<u64>,
-    /// The `work_id` of each answer, or the code of a conflict.
+    /// The `work_id` of each response, or the code of a conflict.
     #[serde(default)]
     pub answers: Vec<String>,
 }
@@ -100,7 +100,7 @@ impl Mode {
 struct Lookup<'a> {
     adds: BTreeMap<&'a str, &'a KeyAdd>,
     jobs: BTreeMap<&'a str, &'a KeyJob>,
-    /// For each job: the add that was sent last, of those whose answer names it.
+    /// For each job: the add that was sent last, of those whose response names it.
     last_adds: BTreeMap<&'a str, &'a KeyAdd>,
 }
 
@@ -120,7 +120,7 @@ impl<'a> Lookup<'a> {
     }
 }
 
-/// See the module.
+/// Checks S27.
 #[derive(Debug, Default)]
 pub(super) struct OneForEachKey {
     ledger: Ledger,
@@ -179,7 +179,7 @@ impl OneForEachKey {
 
     fn on_job(&mut self, key: &Key, lookup: &Lookup<'_>, KeyJob { id, payload, .. }: &KeyJob) {
         self.ledger.counts.add(key.mode.counts().1);
-        // The add of this id, unless its answer names another job.
+        // The add of this id, unless its response names another job.
         let find = |wanted: &str| {
             let add = *lookup.adds.get(wanted)?;
             add.answers.first().is_none_or(|answer| answer == id).then_some(add)

@@ -3,8 +3,9 @@
 //! The grants are those that the cluster lists as the attempts of its jobs. Times are ms since the Unix epoch, on the
 //! wall clock of the one machine that the nodes and the workers run on.
 //!
-//! Periods and pauses go by the cluster clock, which no answer shows. It may stand still, but never runs faster than the
-//! wall clock. So the grants must split into periods of at most `rate` grants whose first grants are a period apart:
+//! Periods and pauses go by the cluster clock, which no response shows. It may stand still, but never runs faster than
+//! the wall clock. So the grants must split into periods of at most `rate` grants whose first grants are a period
+//! apart:
 //!
 //! ```text
 //!   rate 3   │x x  x        │x   x       │x x x
@@ -52,7 +53,7 @@ pub struct ShareGrant {
     pub token: u64,
     /// When its job was added.
     pub added_ms: u64,
-    /// When its claim was first sent; 0 if no worker got the answer.
+    /// When its claim was first sent; 0 if no worker got the response.
     #[serde(default)]
     pub asked_ms: u64,
     /// When it was granted.
@@ -72,7 +73,7 @@ impl Share {
     }
 }
 
-/// See the module.
+/// Checks S28.
 #[derive(Debug, Default)]
 pub(super) struct WithinShareLimits {
     ledger: Ledger,
@@ -130,7 +131,7 @@ impl WithinShareLimits {
         }
     }
 
-    /// Counts by the wall clock, which is close enough for a figure.
+    /// Counts by the wall clock, which is close enough for a measurement.
     fn count_full_periods(&mut self, share: &Share) {
         let (mut end_ms, mut count) = (0, 0);
         for (place, grant) in share.grants.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! S31: a message that was sent through the SQS door arrives once for each visibility timeout, until it is deleted. The messages of
-//! a FIFO group arrive in order.
+//! S31: a message sent through the SQS API is delivered once per visibility timeout, until it is deleted. The messages
+//! of a FIFO group are delivered in order.
 //!
 //! Times are ns on the clock of the events.
 
@@ -26,7 +26,7 @@ pub struct Messages {
 pub struct Message {
     /// Its body, which no other has.
     pub body: String,
-    /// The id in the answer to its send; `None` if there was no answer.
+    /// The id in the response to its send; `None` if there was no response.
     pub id: Option<String>,
     /// The receives that got it.
     #[serde(default)]
@@ -49,7 +49,7 @@ pub struct MessageCall {
     pub answered: Option<u64>,
 }
 
-/// See the module.
+/// Checks S31.
 #[derive(Debug, Default)]
 pub(super) struct MessagesArrive {
     ledger: Ledger,

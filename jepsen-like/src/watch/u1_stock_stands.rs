@@ -1,9 +1,8 @@
-//! U1: what stood in a cluster before an upgrade stands in it afterwards.
+//! U1: an upgrade preserves all data.
 //!
-//! A node shows each job, queue and worker before the first node is changed, and every node does after the last one
-//! was. Each field that was shown has the value that it had; a newer build may show more of them. (An `expires_in_ms`
-//! or a backoff is in no answer: that these are kept shows in what comes of them.) A job that has ended may have left
-//! its tombstone.
+//! One node returns each job, queue and worker before the first node is upgraded, and every node does after the last.
+//! Each field must keep its value; a newer build may return more fields. (No response has `expires_in_ms` or a backoff,
+//! so only their effects show that they are kept.) A finished job may be reduced to its tombstone.
 //!
 //! No client has touched these jobs, so only time may have changed them: a scheduled job becomes pending when it is
 //! due, and an expired lease has ended. A job that is half a minute late was forgotten.
@@ -18,7 +17,7 @@ use crate::{
     checker::{Finding, Ledger, Promise},
 };
 
-/// Fields that differ at each look, such as remaining times, and counts of jobs that time changes.
+/// Fields that differ at each read, such as remaining times, and counts of jobs that time changes.
 const FLEETING: [&str; 9] = [
     "lease_expires_in_ms",
     "ready_in_ms",
@@ -33,14 +32,14 @@ const FLEETING: [&str; 9] = [
 /// The fields of a job that time may change. Its attempts stay and can grow.
 const MOVED: [&str; 7] =
     ["state", "run_at_ms", "token", "node_id", "attempts_lost", "error", "ended_at_ms"];
-/// A job may seem to be moved on so much too early: S8 and S9 are more exact.
+/// How much too early a job may seem to change its state, ms. S8 and S9 are more exact.
 const EARLY_MS: u64 = 2_000;
 /// After this delay a job was forgotten.
 const LATE_MS: u64 = 30_000;
-/// A value that is longer is cut where it is told.
+/// Longer values are truncated in messages.
 const TOLD: usize = 60;
 
-/// See the module.
+/// Checks U1.
 #[derive(Debug, Default)]
 pub(super) struct StockStands {
     /// When each was shown, ns, and how: as text, for there may be very many.

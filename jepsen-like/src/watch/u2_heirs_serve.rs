@@ -1,12 +1,12 @@
-//! U2: what was begun before an upgrade can be ended after it.
+//! U2: work that began before an upgrade can be finished after it.
 //!
-//! The harness uses tokens from the older build, repeats calls that it answered, and tests its limits. This covers
-//! properties that no answer shows.
+//! The harness uses tokens from the older build, repeats calls that it acknowledged, and tests its limits. This covers
+//! properties that no response shows.
 
 use super::Heir;
 use crate::checker::{Finding, Ledger, Promise};
 
-/// See the module.
+/// Checks U2.
 #[derive(Debug, Default)]
 pub(super) struct HeirsServe {
     ledger: Ledger,

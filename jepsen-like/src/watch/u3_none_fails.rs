@@ -10,7 +10,7 @@ use crate::{
     history::Operation,
 };
 
-/// See the module.
+/// Checks U3.
 #[derive(Debug, Default)]
 pub(super) struct NoneFails {
     requests: u64,

@@ -1,4 +1,4 @@
-//! Everything that is watched, with its judges.
+//! The checkers of all records besides the clients' calls.
 
 use super::{
     GapRow, Record, l4_slow_not_failed::SlowNotFailed, liveness::Liveness,

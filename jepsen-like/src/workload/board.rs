@@ -1,4 +1,4 @@
-//! Shared knowledge of the clients of a run: the jobs that they can use, and how many are waiting.
+//! What the clients of a run know about their jobs: which ones they can use, and how many are unfinished.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -11,7 +11,7 @@ use crate::chance::Chance;
 /// How many adds of each workload are remembered.
 const RECENT: usize = 100;
 
-/// See the module.
+/// The recent jobs and the counts that all clients share.
 #[derive(Debug, Default)]
 pub struct Board(Mutex<Inner>);
 

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::history::Function;
 
-/// See the module.
+/// A call to the API.
 #[derive(Debug, Clone)]
 pub struct Call {
     /// The operation.
@@ -73,14 +73,14 @@ impl Call {
         Self { job: Some(job.to_owned()), ..call }
     }
 
-    /// Calls a job off.
+    /// Cancels a job.
     pub fn cancel(job: &str) -> Self {
         let body = json!({"work_id": job});
         let call = Self::new(Function::Cancel, "/work/cancel".to_owned(), body);
         Self { job: Some(job.to_owned()), ..call }
     }
 
-    /// Puts a job back.
+    /// Retries a job.
     pub fn retry(job: &str, request: &str) -> Self {
         let body = json!({"work_id": job, "request_id": request});
         let call = Self::new(Function::Retry, "/work/retry".to_owned(), body);

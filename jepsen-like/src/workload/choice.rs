@@ -37,7 +37,7 @@ const ALL: [&Habits; 7] = [
 ];
 
 impl Workload {
-    /// Picks the habits for a client's next operation.
+    /// Picks the profile for a client's next operation.
     pub fn habits(self, chance: &mut Chance) -> &'static Habits {
         let own = match self {
             Self::Mixed => None,

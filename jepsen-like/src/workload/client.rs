@@ -7,30 +7,30 @@ use serde_json::Value;
 use super::{Board, Call};
 use crate::chance::Chance;
 
-/// See the module.
+/// A client that sends the calls of a workload.
 pub trait Client {
     /// The source of its random choices.
     fn chance(&mut self) -> &mut Chance;
     /// The shared knowledge of all clients.
     fn board(&self) -> Arc<Board>;
-    /// Unlike any other client's.
+    /// A name that is unique among the clients.
     fn name(&self) -> &str;
-    /// A name that nothing has had.
+    /// Returns a new unique name.
     fn fresh(&mut self) -> String;
-    /// Before the name of every queue, kind and group of the run.
+    /// The prefix of every queue, type and group of the run.
     fn prefix(&self) -> &str;
     /// Whether only this run uses the cluster.
     fn is_alone(&self) -> bool;
     /// The wall clock, ms since the Unix epoch.
     fn now_ms(&self) -> u64;
-    /// Makes a call, and repeats it under the same identity while its outcome is unknown. Returns the answer of a
+    /// Makes a call, and repeats it under the same identity while its outcome is unknown. Returns the response of a
     /// success.
     fn answer_to(&mut self, call: &Call) -> impl Future<Output = Option<Value>>;
     /// Whether to claim the next job with the completion of this one.
     fn claims_next(&mut self) -> bool {
         false
     }
-    /// Makes a call that ends a job, together with a claim. Returns the answer to the claim.
+    /// Makes a call that ends a job, together with a claim. Returns the response to the claim.
     fn answer_to_both(
         &mut self,
         _end: &Call,
@@ -38,7 +38,7 @@ pub trait Client {
     ) -> impl Future<Output = Option<Value>> {
         ready(None)
     }
-    /// Lets so much time pass.
+    /// Sleeps.
     fn sleep(&self, time: Duration) -> impl Future<Output = ()>;
     /// Is about to complete a job, under this token, that it was granted for this request.
     fn on_result(&self, _job: &str, _token: u64, _request: &str) {}

@@ -1,4 +1,4 @@
-//! Jobs that wait for others, some of which fail or are called off.
+//! Jobs that depend on others, some of which fail or are cancelled.
 
 use std::collections::BTreeSet;
 

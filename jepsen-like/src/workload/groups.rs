@@ -1,4 +1,4 @@
-//! Jobs of a few groups, of each of which one may be held at a time, in the order in which they came.
+//! Jobs in a few groups. Each group runs one job at a time, in FIFO order.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The parts of a workload.
+//! The profile of a workload: its actions and their weights.
 
 use std::collections::BTreeSet;
 
@@ -18,9 +18,9 @@ pub struct Habits {
     pub open_max: u64,
     /// How many of its last jobs its producers use again.
     pub memory: usize,
-    /// The steps of producers.
+    /// The actions of producers.
     pub steps: Shares<Step>,
-    /// The steps of workers with a job.
+    /// The actions of workers that hold a job.
     pub deeds: Shares<Deed>,
     /// Makes the content of a job without its payload, from up to two other jobs of the workload and the wall clock,
     /// ms.
@@ -29,7 +29,7 @@ pub struct Habits {
     pub claim: fn(&mut Chance) -> Value,
 }
 
-/// The next step of a producer.
+/// An action of a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     /// Adds a new job.
@@ -40,44 +40,44 @@ pub enum Step {
     AddOther,
     /// Reads an old one.
     Get,
-    /// Calls an old one off.
+    /// Cancels an old one.
     Cancel,
-    /// Puts an old one back.
+    /// Retries an old one.
     Retry,
 }
 
-/// A worker's step with a job.
+/// An action of a worker that holds a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Deed {
     /// Completes it.
     Complete,
-    /// Completes it, and says so again.
+    /// Completes it, and repeats the call.
     CompleteTwice,
-    /// Completes it, and has another follow.
+    /// Completes it with a follow-up job.
     CompleteThen,
     /// Repeats its claim, and completes what it still holds.
     ClaimAgain,
     /// Claims a second job, and completes both. The first completion shows that the worker held both at once.
     ClaimAnother,
-    /// Fails, and says when the next may try.
+    /// Fails it with an explicit retry delay.
     Fail,
-    /// Fails, and leaves that to the job.
+    /// Fails it, so that the job's own backoff applies.
     BackOff,
-    /// Fails for good.
+    /// Fails it permanently.
     GiveUp,
-    /// Gives it back.
+    /// Releases it.
     Release,
-    /// Gives it back for later.
+    /// Releases it with a delay.
     Postpone,
     /// Starts, extends the lease, completes.
     Renew,
-    /// Lets the lease run out, and goes on as if it had not.
+    /// Lets the lease expire, and continues as if it hadn't.
     Oversleep,
-    /// Is not heard of again.
+    /// Makes no further call for the job.
     Vanish,
 }
 
-/// The default steps of producers.
+/// The default actions of producers.
 pub(super) const STEPS: Shares<Step> = Shares(&[
     (11, Step::Add),
     (3, Step::AddAgain),
@@ -87,7 +87,7 @@ pub(super) const STEPS: Shares<Step> = Shares(&[
     (3, Step::Get),
 ]);
 
-/// The default steps of workers with a job.
+/// The default actions of workers that hold a job.
 pub(super) const DEEDS: Shares<Deed> = Shares(&[
     (10, Deed::Complete),
     (1, Deed::CompleteTwice),

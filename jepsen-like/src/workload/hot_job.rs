@@ -1,5 +1,5 @@
-//! Many workers, and hardly a job: short leases, jobs given back at once, and tokens that are old before they
-//! are used.
+//! Many workers and few jobs: short leases, jobs that are released at once, and tokens that are stale before they are
+//! used.
 
 use serde_json::json;
 

@@ -1,5 +1,5 @@
-//! The workloads of the clients, for real processes and for the simulation (`sim/`). Each file has one workload as a
-//! list of shares.
+//! The workloads of the clients, for real processes and for the simulation (`sim/`). Each file defines one workload as
+//! a list of weighted actions.
 //!
 //! `mixed` takes all of them in turn. A workload that the user names gets four fifths of the operations, and `mixed`
 //! the rest, so that every run tests every promise.

@@ -1,4 +1,4 @@
-//! Producers: they add jobs, add them again, look at them, call them off and put them back.
+//! Producers: they add jobs, repeat adds, and read, cancel and retry jobs.
 
 use std::collections::BTreeSet;
 

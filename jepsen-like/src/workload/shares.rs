@@ -1,4 +1,4 @@
-//! Choices of which some come more often.
+//! Weighted random choices.
 
 use crate::chance::Chance;
 

@@ -1,4 +1,4 @@
-//! Workers: they claim a job, and then finish it, fail, give it back, oversleep or vanish.
+//! Workers: they claim a job, and then complete, fail or release it, oversleep or vanish.
 
 use std::time::Duration;
 

@@ -19,7 +19,7 @@ const REPEAT_WITHIN_MS: u64 = 120_000;
 /// An add, with its key and mode.
 pub(super) type Sent = (String, Mode, KeyAdd);
 
-/// See the module.
+/// A producer that adds jobs with `unique` keys.
 pub(super) struct Caller {
     pub(super) asker: Asker,
     pub(super) chance: Chance,

@@ -34,12 +34,12 @@ use crate::{
 /// The most jobs of a claim: few with a key, so that the others wait, and more with a share than the limits allow.
 const FEW: usize = 5;
 const MANY: usize = 200;
-/// The pause of a caller that may not add, or got no answer.
+/// The pause of a caller that may not add, or got no response.
 const IDLE: Duration = Duration::from_millis(20);
 /// How long a new cluster may take to switch to its latest log version. Until then it refuses limits with 409.
 const SWITCH: Duration = Duration::from_secs(10);
 
-/// The size of the traffic.
+/// The settings of the traffic.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Orders {
     /// The callers that add keys, their pause between two adds, and the keys of each mode.
@@ -79,7 +79,7 @@ pub(crate) struct Pressure {
     grants: Grants,
 }
 
-/// What all threads know.
+/// The state that all threads share.
 struct Shared {
     orders: Orders,
     nodes: Vec<SocketAddr>,

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::SHARES;
 use crate::monitor::asker::{Asker, now_ms};
 
-/// A grant whose answer is lost comes back after this time.
+/// A grant whose response is lost comes back after this time.
 const LEASE_MS: u64 = 10_000;
 /// How long it holds the jobs of a claim, and how long it pauses a share.
 const HOLD_MS: [u64; 3] = [20, 50, 100];
@@ -28,7 +28,7 @@ pub(super) struct Granted {
     pub(super) pause_until_ms: Option<u64>,
 }
 
-/// See the module.
+/// A worker that claims jobs in batches.
 pub(super) struct Worker {
     pub(super) asker: Asker,
     pub(super) grants: Grants,

@@ -14,7 +14,7 @@ pub(crate) enum GapGoal {
     Table,
     /// The same limits for every fault.
     Given(Goal),
-    /// No limits, only figures.
+    /// No limits, only measurements.
     None,
 }
 

@@ -1,4 +1,5 @@
-//! A trial on a worker: a fault hits the agent that holds a job, and the gap ends when another agent has the job.
+//! A trial on a worker: a fault hits the command worker that holds a job, and the gap ends when another worker has the
+//! job.
 
 use std::{fs, thread::sleep, time::Duration};
 
@@ -16,13 +17,13 @@ use crate::{
 };
 use jepsen_like::chance::Chance;
 
-/// A hanging agent stays stopped for at least this long. The cluster notices it much earlier.
+/// A hanging worker stays stopped for at least this long. The cluster notices it much earlier.
 const STOPPED_FOR: Duration = Duration::from_secs(3);
-/// How long the next agent has to ask for work, and a random addition.
+/// How long the next worker has to ask for work, and a random addition.
 const ASKS_WITHIN: Duration = Duration::from_millis(300);
 const JITTER_MS: u64 = 250;
 
-/// Runs one trial, from two idle agents to a completed job.
+/// Runs one trial, from two idle workers to a completed job.
 pub(crate) fn run(
     cluster: &mut Cluster,
     setting: &Setting<'_>,
@@ -51,7 +52,7 @@ pub(crate) fn run(
     let told = if has_ended { cluster.await_completion(asked, &job)? } else { Value::Null };
     injected.heal(cluster)?;
     let calls = load.map(Load::finish).unwrap_or_default();
-    // When the agent works again, it has already tried to use its old lease.
+    // When the command worker works again, it has already tried to use its old lease.
     let (last_look, lost) =
         if has_ended { is_back(cluster, setting, number, &job)? } else { (told, None) };
     let comes_back = has_ended && matches!(fault, MemberFault::Stop | MemberFault::Partition);
@@ -94,7 +95,7 @@ fn outcome(evidence: Evidence, has_ended: bool, complaint: Option<String>) -> Ou
     }
 }
 
-/// Whether the log of the returned agent says that it lost the job.
+/// Whether the log of the returned worker says that it lost the job.
 fn says_lost(cluster: &Cluster, agent: usize, job: &str) -> Result<bool, Failure> {
     let path = cluster.log_path(&cluster.agents[agent].name);
     let log = fs::read_to_string(&path).map_err(Failure::harness(path.display().to_string()))?;
@@ -107,8 +108,8 @@ fn is_lost_by(log: &str, job: &str) -> bool {
     log.lines().filter(of_job).any(|line| tells.iter().any(|tell| line.contains(tell)))
 }
 
-/// Gives each agent a job, which shows that both work. Then ends the job of the agent that will take over, and returns
-/// the other job.
+/// Gives each worker a job, which shows that both work. Then ends the job of the command worker that will take over,
+/// and returns the other job.
 fn one_holds_a_job(
     cluster: &Cluster,
     setting: &Setting<'_>,
@@ -125,7 +126,7 @@ fn one_holds_a_job(
     Ok(std::mem::take(&mut ids[held]))
 }
 
-/// Adds two jobs, and waits until each agent holds one. Returns the jobs and their holders.
+/// Adds two jobs, and waits until each worker holds one. Returns the jobs and their holders.
 fn both_hold(
     cluster: &Cluster,
     setting: &Setting<'_>,
@@ -142,8 +143,8 @@ fn both_hold(
     Ok((ids, holders))
 }
 
-/// Lets both agents do a job after healing, so the faulted agent has dropped its old job. Returns the final state of
-/// the trial's job, and a new job that lost its lease although both agents live.
+/// Lets both workers do a job after healing, so the faulted worker has dropped its old job. Returns the final state of
+/// the trial's job, and a new job that lost its lease although both workers live.
 fn is_back(
     cluster: &Cluster,
     setting: &Setting<'_>,

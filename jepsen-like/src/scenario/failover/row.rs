@@ -21,7 +21,7 @@ pub(crate) enum Target {
     Leader,
     /// A random follower.
     Follower,
-    /// The agent that holds the job, for faults of workers.
+    /// The command worker that holds the job, for faults of workers.
     #[value(skip)]
     Worker,
 }
@@ -80,7 +80,7 @@ impl Row {
         self.trials.iter().filter(|trial| trial.outcome == Outcome::Measured)
     }
 
-    /// One figure of all measured trials.
+    /// One measurement of all measured trials.
     pub(super) fn of_trials(&self, figure: impl Fn(&Trial) -> Option<f64>) -> Distribution {
         let seconds = |ms: f64| Duration::from_secs_f64(ms / 1000.0);
         self.measured().filter_map(|trial| figure(trial).map(seconds)).collect()

@@ -57,7 +57,7 @@ fn matrix_apart(arguments: &MatrixArgs, distance: Option<Distance>) -> Result<u8
     });
     let of_nodes = of_nodes.map(|(faults, target, load)| row(faults, target, load));
     let of_workers = OF_WORKERS.iter().map(|fault| row(&[*fault], Target::Worker, 0));
-    // All rows use the same network, so that their figures are comparable.
+    // All rows use the same network, so that their measurements are comparable.
     let cluster = ClusterArgs { netns: true, ..cluster.clone() };
     run(&cluster, distance, of_nodes.chain(of_workers).collect(), if *quick { 3 } else { *trials })
 }

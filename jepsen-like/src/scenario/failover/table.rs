@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Outcome, Row, Target, Trial, row::voids};
 use crate::{table::Table, verdict::Verdict};
 
-/// All figures, and for several rows a second table by goal.
+/// All measurements, and for several rows a second table by goal.
 pub(crate) fn tables(rows: &[Row]) -> Vec<Table> {
     match rows.len() {
         0 => vec![],
@@ -107,7 +107,7 @@ fn told_as(row: &Row) -> String {
     }
 }
 
-/// Failed requests, void trials, and other remarks on the figures.
+/// Failed requests, void trials, and other remarks on the measurements.
 pub(crate) fn notes(rows: &[Row]) -> Vec<String> {
     let mut notes = vec![];
     for row in rows {

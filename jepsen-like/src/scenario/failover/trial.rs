@@ -43,7 +43,7 @@ pub(crate) struct Setting<'a> {
     /// Clients of the load; 0: none.
     pub(crate) load: u16,
     pub(crate) completed: Arc<Completed>,
-    /// Whether to wait until gossip shows all agents alive.
+    /// Whether to wait until gossip shows all command workers alive.
     pub(crate) waits_for_gossip: bool,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct Trial {
     pub(crate) writer_at: String,
     pub(crate) outcome: Outcome,
     /// The longest interval between two acknowledgements that overlaps the fault. For a worker: from the fault until
-    /// another agent had the job.
+    /// another worker had the job.
     pub(crate) gap_ms: Option<f64>,
     /// From the fault to the first acknowledgement of a later write.
     pub(crate) first_write_ms: Option<f64>,
@@ -68,7 +68,7 @@ pub(crate) struct Trial {
     pub(crate) gap_before_ms: Option<f64>,
     /// The longest delay of the writer itself under the fault.
     pub(crate) writer_late_ms: Option<f64>,
-    /// Successful calls of the load before the fault, a second.
+    /// Successful calls of the load before the fault, per second.
     pub(crate) load_rate: f64,
     /// Calls of the writer and the load.
     pub(crate) calls: Requests,
@@ -94,7 +94,7 @@ pub(crate) enum Outcome {
     Void(String),
 }
 
-/// The course of a fault. Times are ns of the history.
+/// The timeline of a fault. Times are ns of the history.
 struct Passed {
     begun: u64,
     in_force: u64,
@@ -216,7 +216,7 @@ fn record(recorder: &Recorder, passed: &Passed, hit: (MemberFault, &str), hits_l
     recorder.watch(|_| Some(Record::Fault(fault)));
 }
 
-/// Adds the writer's figures to the trial.
+/// Adds the writer's measurements to the trial.
 fn measured(
     mut trial: Trial,
     passed: Passed,

@@ -261,7 +261,7 @@ impl Filler<'_> {
         job.with(json!({"result": result.json()}))
     }
 
-    /// Completes a job with a result of this length. If that is refused for lack of room, it returns `false`, and a
+    /// Completes a job with a result of this length. If that is refused for lack of space, it returns `false`, and a
     /// short result must pass.
     pub(super) fn complete(
         &mut self,

@@ -1,4 +1,4 @@
-//! The client that fills the cluster. It makes one call at a time, and repeats it until the answer is clear.
+//! The client that fills the cluster. It makes one call at a time, and repeats it until the response is clear.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -25,10 +25,11 @@ use crate::{
 
 /// Longer than a node holds a request, with time for a large one.
 const CALL_LIMIT: Duration = Duration::from_secs(15);
-/// The statuses of answers after which a call is repeated: the node is busy, has no leader, or doesn't know the outcome.
+/// The statuses of responses after which a call is repeated: the node is busy, has no leader, or doesn't know the
+/// outcome.
 const UNCLEAR: [u16; 3] = [429, 503, 504];
 
-/// See the module.
+/// The client that fills the cluster.
 pub(in crate::scenario) struct Filler<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) recorder: &'a Recorder,
@@ -50,7 +51,7 @@ pub(in crate::scenario) struct Filler<'a> {
     names: u64,
 }
 
-/// A clear answer.
+/// A clear response.
 #[derive(Debug)]
 pub(super) enum Reply {
     Done(Value),
@@ -101,7 +102,7 @@ impl<'a> Filler<'a> {
         self.call(kind, (Method::POST, path), body)
     }
 
-    /// Sends a command of this kind to one node after the other until the answer is clear, for at most a minute.
+    /// Sends a command of this kind to one node after the other until the response is clear, for at most a minute.
     pub(super) fn call(
         &mut self,
         kind: &'static str,

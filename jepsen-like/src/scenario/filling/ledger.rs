@@ -1,4 +1,4 @@
-//! What the filler's jobs may hold, and the check of what a node shows.
+//! The expected content of the filler's jobs, and the check of what a node returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::texts::{Text, shorten};
 
 const FINISHED: [&str; 4] = ["completed", "failed", "cancelled", "expired"];
 
-/// What the filler knows about the end of a job.
+/// The state in which the filler expects a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     /// Its add was acknowledged, and no call has tried to end it. Every node must list it as unfinished.
@@ -19,7 +19,7 @@ pub(super) enum Fate {
     Ended,
 }
 
-/// One job.
+/// The expectations for one job.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) queue: &'static str,

@@ -38,7 +38,7 @@ const BESIDE: [Class; 7] = [
 const BULK_JOBS: usize = 300;
 /// How much a round adds without small disks, bytes.
 const UNLIMITED_BYTES: u64 = 12 * MIB;
-/// The memory limit of the last round, and the further room on the disks for its snapshots, bytes.
+/// The memory limit of the last round, and the further space on the disks for its snapshots, bytes.
 const LOW_MEMORY: u64 = 320 * MIB;
 const MORE_DISK: u64 = 1_024 * MIB;
 /// How long a cluster may take to accept adds after a purge, and to compact its files.
@@ -149,7 +149,7 @@ impl Filler<'_> {
         Ok(())
     }
 
-    /// Repeats an add until the cluster has made room for it.
+    /// Repeats an add until the cluster has freed space for it.
     fn insist(
         &mut self,
         mut add: impl FnMut(&mut Self) -> Result<Reply, Failure>,
@@ -298,7 +298,7 @@ impl Filler<'_> {
     fn fill_disks(&mut self) -> Result<String, Failure> {
         let disks = self.cluster.limits.as_ref().map(|limits| limits.sizes.disks.clone());
         let disks = disks.unwrap_or_default();
-        // The smallest disk stays, or the others could take more than the absent node has room for.
+        // The smallest disk stays, or the others could accept more than fits on the absent node.
         let mut by_size: Vec<usize> = (0..self.cluster.nodes.len()).collect();
         by_size.sort_by_key(|node| disks.get(node % disks.len().max(1)));
         let absent = by_size.get(1).filter(|_| self.hardships.has(Hardship::AbsentFollower));
@@ -365,7 +365,7 @@ impl Filler<'_> {
 
     /// Damages payloads before and after a kill of all nodes. Then claims and reads must get the right payloads.
     fn restart_damaged(&mut self, is_full: bool) -> Result<String, Failure> {
-        // Without a snapshot, a start would write the payloads again from the log. A node may lack the room for one.
+        // Without a snapshot, a start would write the payloads again from the log. A node may lack the space for one.
         for node in
             self.cluster.nodes.iter().filter(|_| !self.hardships.has(Hardship::SmallSettings))
         {

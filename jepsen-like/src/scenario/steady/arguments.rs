@@ -28,19 +28,19 @@ pub(crate) struct SoakArgs {
 pub(crate) struct LossArgs {
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
-    /// Share of datagrams to lose, in percent
+    /// Percentage of datagrams to drop
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=100))]
     pub(crate) udp: u8,
     /// Length of the run in minutes, such as 10 or 0.5
     #[arg(long, default_value = "10", value_parser = minutes)]
     pub(crate) minutes: Duration,
-    /// Number of clients that keep the cluster busy, besides the writer and the agents
+    /// Number of clients that keep the cluster busy, besides the writer and the command workers
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(0..=1000))]
     pub(crate) load: u16,
-    /// Number of agents that hold leases all the time
+    /// Number of command workers that hold leases all the time
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=40))]
     pub(crate) agents: u16,
-    /// Number of leases that each of these agents holds
+    /// Number of leases that each of these command workers holds
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub(crate) slots: u16,
 }
@@ -73,7 +73,7 @@ pub(crate) enum Pair {
 pub(crate) struct GarbageArgs {
     #[command(flatten)]
     pub(crate) cluster: ClusterArgs,
-    /// Datagrams a second to each node
+    /// Datagrams per second to each node
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) rate: u32,
     /// Length of the run in seconds

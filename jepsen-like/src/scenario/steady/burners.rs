@@ -13,7 +13,7 @@ use crate::{
     sweeper::Sweeper,
 };
 
-/// Clock ticks a second in `/proc` (`USER_HZ`), the same on every supported Linux.
+/// Clock ticks per second in `/proc` (`USER_HZ`), the same on every supported Linux.
 const TICKS: f64 = 100.0;
 /// The least share of a core that each process must get.
 const SHARE_MIN: f64 = 0.1;
@@ -39,7 +39,7 @@ impl Burners {
         Ok(Self { processes, since: Instant::now() })
     }
 
-    /// Checks how much processor time they got.
+    /// Checks how much CPU time they got.
     pub(super) fn check(&self) -> Option<Check> {
         if self.processes.is_empty() {
             return None;

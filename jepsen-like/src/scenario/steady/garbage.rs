@@ -31,7 +31,7 @@ const WRITE_EVERY: Duration = Duration::from_millis(40);
 /// The limits for recording datagrams before the flood.
 const LISTEN_LIMIT: Duration = Duration::from_secs(20);
 const HEARD_MIN: usize = 100;
-/// How long traffic runs before the first look at memory.
+/// How long traffic runs before the first reading of memory.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// The least share of datagrams that must arrive, in percent.
 const ARRIVED_MIN: f64 = 90.0;
@@ -161,7 +161,7 @@ fn changes(observed: &Observed) -> Check {
         .if_tested(observed.seen.whole_views.covers(&observed.labels))
 }
 
-/// Checks that no node listed the stranger.
+/// Checks that no node listed the node with the wrong key.
 fn strangers(observed: &Observed, stranger: &str) -> Check {
     let is_known = observed.seen.members.names().contains(stranger);
     Check::at_most("views with the stranger in them", u64::from(is_known), 0)
@@ -211,7 +211,7 @@ fn kinds(sent: &Sent) -> Check {
     Check::evidence("kinds", told.join(", "), "some of each", is_there)
 }
 
-/// Checks that the stranger ran to the end.
+/// Checks that the node with the wrong key ran to the end.
 fn lives(stranger: &Stranger) -> Check {
     let is_there = stranger.lives();
     let told = if is_there { "lives" } else { "is dead" };

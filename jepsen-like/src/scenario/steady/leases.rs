@@ -1,4 +1,4 @@
-//! Agents that hold leases all the time, and the end of each lease.
+//! Command workers that hold leases all the time, and the end of each lease.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -18,7 +18,7 @@ const HOLD: Duration = Duration::from_secs(5);
 /// The least number of leases for a meaningful share.
 const LEASES_MIN: u64 = 100;
 
-/// The names of the agents, and their jobs.
+/// The names of the command workers that hold leases, and their jobs.
 pub(super) struct Leases {
     agents: BTreeSet<String>,
     places: u16,
@@ -26,7 +26,7 @@ pub(super) struct Leases {
 }
 
 impl Leases {
-    /// Starts this many agents with `slots` leases each.
+    /// Starts this many command workers with `slots` leases each.
     pub(super) fn start(cluster: &mut Cluster, agents: u16, slots: u16) -> Result<Self, Failure> {
         let before = cluster.agents.len();
         let script = format!("sleep {}; echo {{}}", HOLD.as_secs());
@@ -40,7 +40,7 @@ impl Leases {
         Ok(Self { agents, places, ids: vec![] })
     }
 
-    /// Adds more jobs than the agents can do in this time.
+    /// Adds more jobs than the command workers can do in this time.
     pub(super) fn feed(
         &mut self,
         cluster: &Cluster,
@@ -77,7 +77,7 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Counts the leases of one job that these living agents held.
+    /// Counts the leases of one job that these living workers held.
     fn add(&mut self, job: &JobView, living: &BTreeSet<String>) {
         for attempt in job.attempts.iter().filter(|attempt| living.contains(&attempt.node_id)) {
             self.leases += 1;
@@ -95,7 +95,7 @@ impl Tally {
         self.worker_down + self.expired
     }
 
-    /// Checks the share of leases that living agents lost, in percent.
+    /// Checks the share of leases that living workers lost, in percent.
     pub(super) fn lost_check(&self, below_percent: Option<f64>) -> Check {
         let share = percent(self.lost(), self.leases);
         let told = format!(

@@ -1,4 +1,4 @@
-//! `loss`: a share of all datagrams is lost, but no TCP. No node may lose its vote or the leadership. Living agents
+//! `loss`: a share of all datagrams is lost, but no TCP. No node may lose its vote or the leadership. Living workers
 //! keep their leases, and the cluster still notices dead ones.
 
 use std::{
@@ -31,7 +31,7 @@ use jepsen_like::chance::Chance;
 const WRITE_EVERY: Duration = Duration::from_millis(20);
 /// The time between the handover of a job and the next kill.
 const KILL_EVERY: Duration = Duration::from_secs(5);
-/// Up to this loss, in percent, living agents keep 99 % of their leases, and the cluster notices a dead agent.
+/// Up to this loss, in percent, living workers keep 99 % of their leases, and the cluster notices a dead worker.
 const BOUNDED_UP_TO: u8 = 60;
 /// The least number of datagrams for a meaningful share.
 const DATAGRAMS_MIN: u64 = 300;
@@ -88,7 +88,7 @@ fn run(cluster: &mut Cluster, stage: &Stage, arguments: &LossArgs) -> Result<Pla
     Ok(Played { name, nodes: cluster.labels(), from, until, checks })
 }
 
-/// Kills agents that hold a job, one after another, and measures how long each job has no holder.
+/// Kills command workers that hold a job, one after another, and measures how long each job has no holder.
 fn kill_again_and_again(
     cluster: &mut Cluster,
     stage: &Stage,
@@ -132,7 +132,7 @@ fn loss_check(all: u64, lost: u64, asked: u8) -> Check {
     Check::evidence("datagrams lost", told, asked, is_there).valued(share)
 }
 
-/// Checks that the other agents live.
+/// Checks that the other workers live.
 fn living(cluster: &mut Cluster, first: usize) -> Check {
     let agents = &cluster.agents[first..];
     let lives = |agent: &&Agent| agent.process.as_ref().is_some_and(Process::lives);
@@ -141,7 +141,7 @@ fn living(cluster: &mut Cluster, first: usize) -> Check {
     Check::evidence("agents that live", count, asked, count == agents.len())
 }
 
-/// Checks that the job of each killed agent was handed over, and before the end of its lease if `is_bounded`.
+/// Checks that the job of each killed worker was handed over, and before the end of its lease if `is_bounded`.
 fn detection(trials: &[Trial], is_bounded: bool) -> Check {
     let measured: Vec<&Trial> =
         trials.iter().filter(|trial| trial.outcome == Outcome::Measured).collect();

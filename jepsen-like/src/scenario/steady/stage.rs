@@ -16,7 +16,7 @@ use crate::{
     verdict::Verdict,
 };
 
-/// The intervals for looking at the cluster, and for printing progress.
+/// The intervals for polling the cluster and for printing progress.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const TELL_EVERY: Duration = Duration::from_secs(10);
 

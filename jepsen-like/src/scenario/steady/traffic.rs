@@ -99,7 +99,7 @@ impl Observed {
         Check::must("voters", told.join("; then "), all.join(", "), holds)
     }
 
-    /// Checks how often the nodes answered the sampler.
+    /// Checks how often the nodes responded to the sampler.
     pub(super) fn looks(&self) -> Check {
         let (answered, leaderless) = (&self.seen.answered, self.seen.elections.leaderless);
         let told = format!("answered {}; {leaderless} named no leader", answered.story());

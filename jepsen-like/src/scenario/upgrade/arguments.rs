@@ -15,12 +15,12 @@ use crate::{
 const STEPS: &str = "\
 Steps:
   1. Fill a cluster on OLD with jobs in every state, and start clients.
-  2. Restart each node on NEW, one after the other, in its own data directory. The new rules are held back
-     (QUEUE_HOLD_UPGRADE=true), so that the nodes can go back.
-  3. Change each node back to OLD.
-  4. Change each node to NEW for good.
-  5. Release the new rules, and wait until every node follows them.
-  6. Let clients work on. Then read every node, and compare its jobs with those before step 2.
+  2. Restart each node on NEW, one after the other, in its own data directory. The new log version is held back
+     (QUEUE_HOLD_UPGRADE=true), so that the nodes can be rolled back.
+  3. Roll each node back to OLD.
+  4. Upgrade each node to NEW again.
+  5. Activate the new log version, and wait until every node follows it.
+  6. Let clients continue. Then read every node, and compare its jobs with those before step 2.
 
 Exit codes: 0 the upgrade works; 1 a promise was broken, a request failed without faults, or a node did not
 start; 2 unknown, not everything was tested; 254 bad arguments; 255 harness error.
@@ -52,7 +52,7 @@ pub(crate) struct UpgradeArgs {
     /// Number of clients that work all the time
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u16).range(2..=i64::from(Crowd::SIZE_MAX)))]
     pub(super) clients: u16,
-    /// Operations a second of all clients together
+    /// Operations per second of all clients together
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(super) rate: u32,
     /// Classes of faults during and between the changes, comma-separated: those of `run`, such as kill, kill-many,
@@ -68,7 +68,7 @@ pub(crate) struct UpgradeArgs {
     /// Inject no faults; then no request may fail
     #[arg(long, conflicts_with = "faults")]
     pub(super) no_faults: bool,
-    /// Stop one voter while the new rules come into force; it must catch up by itself
+    /// Stop one voter while the new log version comes into force; it must catch up by itself
     #[arg(long)]
     pub(super) away: bool,
     #[command(flatten)]

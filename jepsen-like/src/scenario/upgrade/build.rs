@@ -1,4 +1,5 @@
-//! Nodes that change their build: each is stopped in order, and started again on another one in the same place.
+//! Changes the build of nodes: each is stopped gracefully, and restarted with another binary on the same data
+//! directory.
 
 use std::time::Duration;
 
@@ -19,11 +20,11 @@ pub(super) struct Build {
     pub(super) binary: Binary,
 }
 
-/// A node that was told to leave, and has.
+/// A node that has exited after SIGTERM.
 pub(super) struct Gone {
     pub(super) index: usize,
     leads: bool,
-    /// When it was told, and when its process had ended, ns.
+    /// When it got the signal, and when its process had exited, ns.
     told: u64,
     ended: u64,
     stopped: Injected,
@@ -57,7 +58,7 @@ impl Stage<'_> {
         ))
     }
 
-    /// Tells a node to leave, and waits until it has.
+    /// Sends SIGTERM to a node, and waits until it has exited.
     pub(super) fn stop(&mut self, index: usize) -> Result<Gone, Failure> {
         let leads = nemesis::leader(self.cluster) == Some(index);
         let told = self.recorder.now();

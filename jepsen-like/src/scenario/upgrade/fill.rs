@@ -1,4 +1,4 @@
-//! Fills a cluster with the stock, in batches.
+//! Fills a cluster with the fixture, in batches.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const LIMIT: Duration = Duration::from_secs(10);
 const SHORT_MS: u64 = 500;
 const FEW: usize = 20;
 
-/// The workers of the stock.
+/// The workers of the fixture.
 pub(super) const WORKER: &str = "stock-worker";
 pub(super) const LOSER: &str = "stock-loser";
 /// The identity of the purge of the cancelled jobs.
@@ -133,7 +133,7 @@ fn report(cluster: &Cluster, job: Value, how: &Value) -> Result<(), Failure> {
     ask(cluster, 0, &Method::POST, "/work/fail", &merged(job, how)).map(drop)
 }
 
-/// The first node's answer to a successful call.
+/// The first node's response to a successful call.
 pub(super) fn done(cluster: &Cluster, path: &str, body: &Value) -> Result<Value, Failure> {
     succeeded(&ask(cluster, 0, &Method::POST, path, body)?, path)
 }
@@ -146,7 +146,7 @@ fn succeeded(answer: &Answer, what: &str) -> Result<Value, Failure> {
     Err(Failure::Cluster(format!("{what}: {} {said}", answer.status)))
 }
 
-/// Repeats a call until the answer is final.
+/// Repeats a call until the response is final.
 pub(super) fn ask(
     cluster: &Cluster,
     node: usize,

@@ -1,5 +1,5 @@
-//! Tests that work from before an upgrade can be ended after it: tokens, repeats and limits. This also covers
-//! properties that no answer shows, such as a job's backoff.
+//! Tests that work from before an upgrade carries over: tokens, repeated calls and limits. This also covers properties
+//! that no response shows, such as a job's backoff.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -17,7 +17,7 @@ use crate::{cluster::Cluster, exit::Failure, recorder::Recorder};
 pub(super) const QUEUES: [&str; 3] = ["stock-heirs", "stock-paused", "stock-full"];
 pub(super) const AGENT: &str = "stock-agent";
 pub(super) const DRAINED: &str = "stock-drained";
-/// The life of the agent that has claimed; there was another before.
+/// The session of the worker that has claimed. It had an earlier one.
 const SESSION: u64 = 7;
 
 const HELD: &str = "stock-held";
@@ -31,7 +31,7 @@ const HOUR_MS: u64 = 3_600_000;
 /// A node remembers an operation for five minutes. By then a repeat is another call.
 const REMEMBERED: Duration = Duration::from_secs(280);
 
-/// A call and its expected answer.
+/// A call and its expected response.
 struct Trial {
     what: &'static str,
     method: Method,

@@ -1,4 +1,4 @@
-//! The stock as a node shows it.
+//! Reads the fixture from a node.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::{client::Questions, exit::Failure, recorder::Recorder};
 const PAGE: usize = 1_000;
 const WORKERS: [&str; 4] = [WORKER, LOSER, heirs::AGENT, heirs::DRAINED];
 
-/// The names of all jobs of the stock.
+/// The names of all jobs of the fixture.
 pub(super) type Names = BTreeSet<String>;
 
 /// Reads everything from a node and adds it to the history. After an upgrade, `known` has the jobs from before. A job

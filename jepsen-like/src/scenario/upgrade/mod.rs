@@ -1,9 +1,9 @@
-//! `upgrade`: a cluster changes its build under load and faults, node by node, back, and for good.
+//! `upgrade`: upgrades a cluster node by node under load and faults, rolls it back, and upgrades it again.
 //!
 //! ```text
-//!   OLD ─▶ stock filled in ─▶ each node to NEW ─▶ back to OLD ─▶ to NEW again ─▶ new rules released ─▶ read whole
-//!            │                └──────────── the rules of OLD are held ───────┘    (one voter away)       │
-//!            └── jobs of every state, queues, workers, calls that are remembered ─▶ must stand, and serve ┘
+//!   OLD ─▶ fixture added ───▶ each node to NEW ─▶ back to OLD ─▶ to NEW again ─▶ new log version ────▶ read whole
+//!            │                └────── the log version of OLD is held ────────┘    (one voter down)       │
+//!            └── jobs of every state, queues, workers, calls that are remembered ─▶ must be intact, work ┘
 //! ```
 //! The clients, faults and checkers are those of `run`. The history lists a change of a node as a fault, because
 //! clients lose the node for a moment.

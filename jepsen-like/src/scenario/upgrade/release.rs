@@ -1,4 +1,4 @@
-//! The release of the new rules, and a voter that is not there.
+//! Activates the new log version, optionally while one voter is down.
 
 use std::time::{Duration, Instant};
 
@@ -11,20 +11,21 @@ use super::{
 };
 use crate::exit::Failure;
 
-/// The setting that holds them back, as a variable of a node's environment.
+/// The environment variable that holds the upgrade back.
 pub(super) const HOLD: (&str, &str) = ("QUEUE_HOLD_UPGRADE", "true");
 /// The history's word for a voter that is away.
 const AWAY: &str = "away";
-/// How long the new rules may take to come into force.
+/// How long the new log version may take to come into force.
 const PATIENCE: Duration = Duration::from_mins(1);
-/// Between two looks.
+/// The polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The leader goes by the last answer that a voter has given. By then a released one has said that it is.
+/// The leader uses a voter's last response. After this time, a voter that no longer holds the upgrade has reported
+/// that.
 const HEARD: Duration = Duration::from_secs(5);
 
 impl Stage<'_> {
-    /// Lets each node follow the newest rules as soon as all can, and waits until they do. With `is_away` the first
-    /// voter is down at that moment.
+    /// Lets each node switch to the newest log version as soon as all can, and waits until they do. With `is_away` the
+    /// first voter is down at that moment.
     pub(super) fn release(
         &mut self,
         held: u64,
@@ -69,7 +70,7 @@ impl Stage<'_> {
         self.cluster.change("/admin/config", &json!({"hold_upgrade": "false"}), index)
     }
 
-    /// Starts a voter that was away while the others went on to these rules.
+    /// Starts a voter that was down while the others switched to this log version.
     fn catch_up(&mut self, gone: Gone, ahead: u64) -> Result<Said, Failure> {
         let (index, label) = (gone.index, self.cluster.nodes[gone.index].label.clone());
         let (away, _) = self.bring_back(gone, "NEW", AWAY, false)?;
@@ -86,7 +87,7 @@ impl Stage<'_> {
         ))
     }
 
-    /// Why a node does not follow these rules in time; `None`: it does.
+    /// Waits until a node follows this log version. Returns the reason if it doesn't in time.
     fn wait_for_rules(&self, index: usize, newest: u64, since: Instant) -> Option<String> {
         let node = &self.cluster.nodes[index];
         loop {

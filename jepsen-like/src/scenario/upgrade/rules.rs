@@ -1,20 +1,20 @@
-//! The rules that the replicated state follows, as a node reports them.
+//! The log version of the replicated state, as a node reports it.
 
 use serde_json::Value;
 
 /// `"log_version": {"in_force": 1, "known": 2, "waits_for": "n3 holds it"}` of `GET /status`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Rules {
-    /// The rules in force.
+    /// The log version in force.
     pub(super) in_force: u64,
     /// The newest that the node's build knows.
     pub(super) known: u64,
-    /// The reason why the newest rules aren't in force, as the node reports it.
+    /// The reason why the newest version isn't in force, as the node reports it.
     waits_for: Option<String>,
 }
 
 impl Rules {
-    /// A build that says nothing of them is of the first version.
+    /// A build that reports no log version has version 1.
     pub(super) fn of(status: &Value) -> Self {
         let told = &status["log_version"];
         let version = |field: &str| told[field].as_u64().unwrap_or(1);
@@ -22,7 +22,7 @@ impl Rules {
         Self { in_force: version("in_force"), known: version("known"), waits_for }
     }
 
-    /// Why it does not follow these yet; `None`: it does.
+    /// Why the node doesn't follow this version yet; `None` if it does.
     pub(super) fn lack(&self, newest: u64) -> Option<String> {
         let waits = self.waits_for.as_ref().map(|what| format!(", and waits for {what}"));
         let (in_force, waits) = (self.in_force, waits.unwrap_or_default());

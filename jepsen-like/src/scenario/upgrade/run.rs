@@ -82,7 +82,7 @@ fn work(
     builds: (&Build, &Build),
     seed: u64,
 ) -> Result<Results, Failure> {
-    // The clients don't touch the jobs of the stock.
+    // The clients don't touch the jobs of the fixture.
     let nodes = cluster.addressed(0..cluster.nodes.len());
     let scene = Scene::new(recorder, nodes, seed);
     let scene = Arc::new(Scene { prefix: CLIENTS.to_owned(), is_alone: false, ..scene });

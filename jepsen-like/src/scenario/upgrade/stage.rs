@@ -12,7 +12,7 @@ use jepsen_like::chance::Chance;
 /// How long clients work after a change without faults.
 const QUIET: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// The context of the steps of an upgrade.
 pub(super) struct Stage<'a> {
     pub(super) cluster: &'a mut Cluster,
     pub(super) recorder: &'a Recorder,
@@ -31,7 +31,7 @@ pub(super) struct Stage<'a> {
 pub(super) enum Said {
     /// It succeeded.
     Done(String),
-    /// Something else.
+    /// It failed.
     Wrong(String),
 }
 
@@ -84,7 +84,7 @@ impl Stage<'_> {
         self.steps.push(step);
     }
 
-    /// Lets clients work for a moment, and the next thing go wrong, if anything is to.
+    /// Lets clients work for a moment, and injects the next fault, if any.
     pub(super) fn go_on(&mut self) -> Result<(), Failure> {
         if self.nemesis.is_wanted() {
             self.cluster.wait_up("every node serves before the next fault")?;
@@ -96,7 +96,7 @@ impl Stage<'_> {
         self.processes.look(self.cluster, self.recorder)
     }
 
-    /// The rules that each node follows, and knows.
+    /// The log version that each node follows, and the newest that it knows.
     pub(super) fn rules(&self) -> Result<Vec<Rules>, Failure> {
         self.cluster.eventually("every node says which rules it follows", || {
             let nodes = self.cluster.nodes.iter();
@@ -106,7 +106,7 @@ impl Stage<'_> {
         })
     }
 
-    /// The result, unless a node follows newer rules than `held`.
+    /// The result, unless a node follows a newer log version than `held`.
     pub(super) fn unless_strayed(&self, done: String, held: u64) -> Result<Said, Failure> {
         let rules = self.rules()?;
         let stray = rules.iter().zip(&self.cluster.nodes).find(|(rules, _)| rules.in_force != held);

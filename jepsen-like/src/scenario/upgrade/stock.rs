@@ -1,18 +1,18 @@
-//! The stock: jobs in every state from before an upgrade. Clients don't touch them until it is over.
+//! The fixture: jobs in every state from before an upgrade. Clients don't touch them until the upgrade is over.
 
 use serde_json::{Value, json};
 
-/// Before the name of every queue, job and worker of it.
+/// The prefix of the fixture's queues, jobs and workers.
 pub(super) const PREFIX: &str = "stock-";
 /// A lease and a delay that outlast any run: the longest lease that there is.
 pub(super) const LONG_MS: u64 = 43_200_000;
-/// When jobs of the stock end by themselves: while nodes change.
+/// When jobs of the fixture end by themselves: while nodes change.
 pub(super) const SOON_MS: u64 = 15_000;
 const TYPES: [&str; 3] = ["mail", "bill", "scan"];
 /// One of this many jobs has a payload that is this much larger, in bytes.
 const LARGE: (u32, usize) = (487, 20_000);
 
-/// The final state of a job of the stock. Each has a queue.
+/// The final state of a job of the fixture. Each has a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Shelf {
     Pending,
@@ -97,7 +97,7 @@ impl Shelf {
     }
 }
 
-/// The limits of the stock's queues. Its jobs never reach them.
+/// The limits of the fixture's queues. Its jobs never reach them.
 pub(super) fn settings() -> Value {
     json!({
         "max_jobs": 2_000_000, "max_bytes": 1_u64 << 40, "default_lease_ms": 45_000, "max_attempts": 7,
