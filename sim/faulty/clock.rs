@@ -1,4 +1,4 @@
-//! Clocks that are off, and run at another rate, when that is ordered.
+//! Clocks whose offset and rate the harness can set.
 
 use std::sync::{Arc, Mutex};
 
@@ -6,7 +6,7 @@ use quorate::node::{Clock, MachineClock};
 
 use super::orders::Orders;
 
-/// The machine's clocks, bent.
+/// The machine's clocks, with the configured offset and rate.
 #[derive(Debug)]
 pub struct BentClock {
     machine: MachineClock,
@@ -14,7 +14,7 @@ pub struct BentClock {
     bend: Mutex<Bend>,
 }
 
-/// Since when the monotonic clock has run at its rate. At each change of the rate it goes on from where it stood.
+/// The last change of the monotonic clock's rate. The clock continues from its value at that moment.
 #[derive(Debug, Clone, Copy)]
 struct Bend {
     real_ms: u64,
@@ -23,7 +23,7 @@ struct Bend {
 }
 
 impl BentClock {
-    /// Runs as the machine's until it is told otherwise.
+    /// Follows the machine's clocks until a fault is set.
     pub fn new(orders: Arc<Orders>) -> Self {
         let bend = Mutex::new(Bend { real_ms: 0, shown_ms: 0, rate_permille: 1000 });
         Self { machine: MachineClock::start(), orders, bend }

@@ -1,8 +1,8 @@
-//! The server's test build: `queue` on a platform that a harness breaks while it runs.
+//! The server's test build: `queue` on a platform into which the harness injects faults while it runs.
 //!
-//! What is not synced stays in this process's memory, so `kill -9` is a power cut: at the kill it is lost, kept in
-//! part, or torn, whichever the process id has it. `QUORATE_FAULTS` names a folder of orders (`orders.rs`) for its
-//! disk and its clocks.
+//! Data that isn't fsynced stays in this process's memory, so `kill -9` is a power cut: that data is lost, partly kept
+//! or torn, depending on the process id. `QUORATE_FAULTS` names a directory of fault settings (`orders.rs`) for the
+//! disk and the clocks.
 
 mod clock;
 mod orders;

@@ -1,14 +1,14 @@
-//! What a harness orders: small files with a number each. A file that is not there orders nothing.
+//! The fault settings that the harness writes: small files with a number each. A missing file means no fault.
 //!
 //! | file | what happens while it is there |
 //! |---|---|
-//! | `wall-offset-ms` | the wall clock is off by so much |
-//! | `rate-permille` | the monotonic clock runs at this rate: 1000 is right |
-//! | `sync-delay-ms` | each sync of a file takes so much longer |
-//! | `free-bytes` | the disk says that so much is free |
-//! | `fail-sync` | the next sync fails, and what it was to save is lost |
+//! | `wall-offset-ms` | the wall clock is off by this much |
+//! | `rate-permille` | the monotonic clock runs at this rate: 1000 is normal |
+//! | `sync-delay-ms` | each fsync takes this much longer |
+//! | `free-bytes` | the disk reports this much free space |
+//! | `fail-sync` | the next fsync fails, and its data is lost |
 //!
-//! `seen` says what was done: a line for each order, with its number and how often it has had an effect.
+//! The file `seen` reports what was injected: a line for each setting, with its value and how often it took effect.
 
 use std::{
     fmt::Write as _,
@@ -23,12 +23,12 @@ use std::{
 
 use raft::disk::{HangingDisk, StagedDisk};
 
-/// Between two looks at the files.
+/// The interval for polling the files.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// What an order holds that nobody gave.
+/// The value of a setting that isn't set.
 const NONE: i64 = i64::MIN;
 
-/// One number that may be ordered, and how often it was asked for.
+/// One fault setting, and how often it was used.
 #[derive(Debug)]
 pub struct Order {
     value: AtomicI64,
@@ -42,7 +42,7 @@ impl Default for Order {
 }
 
 impl Order {
-    /// The number, when there is one; that counts as an effect.
+    /// Returns the value, if it is set. That counts as an effect.
     pub fn take(&self) -> Option<i64> {
         let value = Some(self.value.load(Ordering::Relaxed)).filter(|value| *value != NONE);
         if value.is_some() {
@@ -58,7 +58,7 @@ impl Order {
     }
 }
 
-/// The orders that somebody else looks at.
+/// The fault settings that the clocks and the disk read.
 #[derive(Debug, Default)]
 pub struct Orders {
     /// How far the wall clock is off, ms.
@@ -70,7 +70,7 @@ pub struct Orders {
     sync_delay_ms: Order,
 }
 
-/// Looks at the files until the process ends.
+/// Polls the files until the process exits.
 pub fn follow(folder: PathBuf, orders: Arc<Orders>, drive: HangingDisk, disk: Arc<StagedDisk>) {
     std::thread::spawn(move || {
         let (mut said, mut failed) = (String::new(), 0);
@@ -84,7 +84,7 @@ pub fn follow(folder: PathBuf, orders: Arc<Orders>, drive: HangingDisk, disk: Ar
             }
             let text = orders.seen(delayed, failed);
             if text != said && fs::write(folder.join("seen.new"), &text).is_ok() {
-                // Whoever reads it reads all of it; one that could not be written is written at the next look.
+                // The file is replaced atomically. If it can't be written, the next poll tries again.
                 drop(fs::rename(folder.join("seen.new"), folder.join("seen")));
                 said = text;
             }

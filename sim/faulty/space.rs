@@ -1,4 +1,4 @@
-//! A disk that says that it is full, when that is ordered.
+//! A disk that reports being full when the harness says so.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -6,7 +6,7 @@ use quorate::node::{FileSystem, Space};
 
 use super::orders::Orders;
 
-/// The machine's file system, with as much room as is ordered.
+/// The machine's file system, with the free space that the harness has set.
 #[derive(Debug)]
 pub struct OrderedSpace(pub Arc<Orders>);
 

@@ -1,4 +1,4 @@
-//! A host's two clocks, made from simulated time: wrong by a seeded amount, as real ones are.
+//! A host's two clocks, derived from simulated time. Like real clocks they are inaccurate, by a seeded amount.
 
 use std::sync::{
     Arc,
@@ -37,7 +37,7 @@ impl SimClock {
         }
     }
 
-    /// From now on the wall clock is off by so much more.
+    /// Adds this offset to the wall clock.
     pub fn jump(&self, ms: i64) {
         self.jump_ms.store(ms, Ordering::Relaxed);
     }

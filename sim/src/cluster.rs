@@ -1,4 +1,4 @@
-//! The hosts, the links between them, and what is done to them.
+//! The simulated hosts, the links between them, and the injection of faults.
 
 use std::{
     path::PathBuf,
@@ -35,7 +35,7 @@ use crate::{
 
 mod disks;
 
-/// How much time passes between two looks at the hosts.
+/// The simulated time between two checks of the hosts.
 const STEP: Duration = Duration::from_millis(1);
 /// A simulation that is not stopped before is stuck.
 const LONGEST: Duration = Duration::from_mins(4);
@@ -51,7 +51,7 @@ const AMBUSH: Duration = Duration::from_millis(20);
 const STALE: Duration = Duration::from_secs(1);
 /// How long a host is down whose process has ended.
 const RESTART: Duration = Duration::from_millis(100);
-/// How much later than one host's late answers the next one's arrive.
+/// How much later than one host's delayed responses the next host's arrive.
 const BETWEEN_ANSWERS: Duration = Duration::from_millis(5);
 /// No bit is flipped in a log that is shorter.
 const FLIP_BYTES_MIN: u64 = 4 << 10;
@@ -75,9 +75,10 @@ struct Host {
     disk_bytes: u64,
     /// Others have taken space on its disk until this time.
     taken_until: Option<Duration>,
-    /// How many of its writes had lacked room at the last step.
+    /// How many of its writes had lacked space at the last step.
     refused_writes: u64,
-    /// Whether a fault justifies that its process ends: a sync is to fail, or a write lacked room that others had taken.
+    /// Whether a fault justifies that its process ends: an fsync is to fail, or a write lacked space that others had
+    /// taken.
     may_stop: bool,
     /// A bit of its log that was flipped.
     flipped: Option<Flip>,
@@ -102,14 +103,14 @@ impl Host {
     }
 }
 
-/// A byte of a file, and the bits of it that are not what they were.
+/// A byte of a file, and the bits that were flipped in it.
 struct Flip {
     file: PathBuf,
     offset: u64,
     mask: u8,
 }
 
-/// How often what was done to the hosts.
+/// How often each fault was injected.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Counts {
     /// Power cuts.
@@ -128,9 +129,9 @@ pub struct Counts {
     pub jumps: u64,
     /// Leaders that crashed as a follower came back that was behind.
     pub stale: u64,
-    /// Leaders whose answers were late.
+    /// Leaders whose responses were late.
     pub late_answers: u64,
-    /// Syncs made to fail.
+    /// Fsyncs made to fail.
     pub failed_syncs: u64,
     /// Disks that were slow.
     pub slow_disks: u64,
@@ -166,7 +167,7 @@ pub struct Cluster<'a> {
     deliveries: Deliveries,
     weather: Weather,
     departed: Arc<Departed>,
-    /// Until when the weather is bad.
+    /// Until when datagrams are lost, duplicated and reordered.
     bad_until: Option<Duration>,
     recorder: Recorder,
     /// See [`Counts`].
@@ -310,7 +311,7 @@ impl Cluster<'_> {
         })
     }
 
-    /// The room that each host's files take, and the size of its disk: `n1=9.5/24.0 MiB`.
+    /// The space that each host's files use, and the size of its disk: `n1=9.5/24.0 MiB`.
     pub fn disks(&self) -> String {
         let mib = |bytes: u64| format!("{}.{}", bytes >> 20, (bytes % (1 << 20) * 10) >> 20);
         let disk = |Host { body, disk_bytes, .. }: &Host| {
@@ -334,7 +335,7 @@ impl Cluster<'_> {
         self.sim.elapsed()
     }
 
-    /// Looks at the node of a host that is up: what Raft says, and the queue's hash chain.
+    /// Inspects the node of a host that is up: its Raft status, and the queue's hash chain.
     pub fn glance<T>(
         &self,
         place: HostIndex,
@@ -413,8 +414,8 @@ impl Cluster<'_> {
         }
     }
 
-    /// Heals all but a minority, which stays broken in one way or another: down, cut off, or heard or
-    /// hearing by nobody. The places of the others.
+    /// Heals all hosts but a minority, which stays down or cut off in one or both directions. Returns the indexes of
+    /// the healed hosts.
     pub fn heal_a_core(&mut self) -> Vec<HostIndex> {
         self.heal();
         let mut places: Vec<HostIndex> = (0..self.size()).collect();
@@ -438,7 +439,7 @@ impl Cluster<'_> {
         core
     }
 
-    /// Lets a fault begin.
+    /// Injects a fault.
     pub fn begin(&mut self, planned: Planned) {
         let Planned { lasts, fault, .. } = planned;
         let leader = self.leader();
@@ -535,7 +536,7 @@ impl Cluster<'_> {
         }
     }
 
-    /// Has the answers to the leader arrive late, and one after the other.
+    /// Delays the responses to the leader, so that they arrive one after the other.
     fn delay_answers(&mut self, leader: HostIndex, lasts: Duration) {
         self.note(&format!("answers to {} take {lasts:?}", HOSTS[leader]));
         self.counts.late_answers += 1;
@@ -571,7 +572,7 @@ impl Cluster<'_> {
         }
     }
 
-    /// A host is gone, with all that it had not synced.
+    /// A host is gone, with all that it had not fsynced.
     pub fn crash(&mut self, place: HostIndex, downtime: Duration) {
         self.note(&format!("{} crashes for {downtime:?}", HOSTS[place]));
         self.counts.crashes += 1;
@@ -691,8 +692,8 @@ impl Cluster<'_> {
         self.lost = Some((place, id));
     }
 
-    /// A host crashes, and a bit of its log is another afterwards: of the half that was written first, if what follows
-    /// shows that the log had promised to hold it.
+    /// Crashes a host and flips a bit in the first half of its log, provided that later entries show that this part was
+    /// durable.
     fn flip(&mut self, place: HostIndex, downtime: Duration) {
         if self.hosts[place].flipped.is_some() {
             return;
@@ -720,7 +721,7 @@ impl Cluster<'_> {
         }
     }
 
-    /// What was flipped is as it was.
+    /// Restores the flipped bit.
     fn mend(&mut self, place: HostIndex) {
         let host = &mut self.hosts[place];
         if let Some(Flip { file, offset, mask }) = host.flipped.take() {

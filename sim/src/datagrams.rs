@@ -1,5 +1,4 @@
-//! Gossip's datagrams, inside the simulation: in bad weather some are lost, some come twice, and some are
-//! overtaken by what was sent after them.
+//! Simulated gossip datagrams. While faults are on, some are lost, some duplicated and some reordered.
 
 use std::{
     fmt, io,
@@ -16,13 +15,13 @@ use membership::{DatagramSocket, Datagrams, Resolved};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use turmoil::net::UdpSocket;
 
-/// In bad weather, of a hundred datagrams so many are lost, so many come twice, and so many are held back
-/// until the next one is gone.
+/// While faults are on: the percentages of datagrams that are lost, duplicated, and held back until the next one is
+/// sent.
 const LOST: u32 = 30;
 const REPEATED: u32 = 15;
 const OVERTAKEN: u32 = 15;
 
-/// What datagrams of all hosts go through.
+/// The fault injector that the datagrams of all hosts pass through.
 #[derive(Debug, Clone, Default)]
 pub struct Weather(Arc<Conditions>);
 
@@ -33,7 +32,7 @@ struct Conditions {
     received: AtomicU64,
 }
 
-/// What became of a datagram.
+/// A fault of one datagram.
 #[derive(Debug, Clone, Copy)]
 enum Fate {
     Lost,
@@ -42,7 +41,7 @@ enum Fate {
 }
 
 impl Weather {
-    /// It turns.
+    /// Turns the faults on or off.
     pub fn set_bad(&self, is_bad: bool) {
         self.0.is_bad.store(is_bad, Ordering::Relaxed);
     }
@@ -72,12 +71,12 @@ impl Weather {
     }
 }
 
-/// Where one host's sockets come from.
+/// Creates the sockets of one host.
 #[derive(Debug, Clone)]
 pub struct SimDatagrams {
-    /// What they go through.
+    /// The shared fault injector.
     pub weather: Weather,
-    /// What becomes of each follows from it.
+    /// The seed that decides the fault of each datagram.
     pub seed: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Finished jobs that left the state early, because a voter was short of memory or disk space.
+//! Finished jobs that were evicted from the state early, because a voter was short of memory or disk space.
 //!
 //! All hosts share this archive, so it has every such job, also for a host that got only the tombstone in a snapshot. The
 //! final read takes a job from here only if the host has a tombstone that agrees with it. So the checkers still see every
@@ -16,7 +16,7 @@ use quorate::{
 
 use crate::workload::is_checked;
 
-/// The jobs of the checked history that have left the state.
+/// The evicted jobs of the checked history.
 #[derive(Debug, Default)]
 pub struct Departed(Mutex<BTreeMap<JobId, JobView>>);
 

@@ -53,7 +53,7 @@ const KEPT_ENTRIES: u64 = 10;
 /// How long the final read may wait for a leader.
 const READ_HOLD: Duration = Duration::from_secs(20);
 
-/// What the clients of all hosts are to do.
+/// The phase of a run, which tells the clients of all hosts what to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// Work.
@@ -66,7 +66,7 @@ pub enum Phase {
     Read,
 }
 
-/// Which hosts have done what a phase asked of them.
+/// Which hosts have finished each phase.
 #[derive(Debug, Clone, Default)]
 pub struct Progress(Arc<Mutex<BTreeSet<(Phase, HostIndex)>>>);
 
@@ -82,10 +82,10 @@ impl Progress {
     }
 }
 
-/// What a host is made of; it is the same at every start.
+/// The parts of a host that outlive its process, and are the same at every start.
 #[derive(Clone)]
 pub struct Body {
-    /// Its place among them.
+    /// Its index among the hosts.
     pub place: HostIndex,
     /// The names of those that found the cluster.
     pub founders: &'static [&'static str],
@@ -101,19 +101,19 @@ pub struct Body {
     pub key: Option<Arc<ClusterKey>>,
     /// Its gossip's network.
     pub datagrams: SimDatagrams,
-    /// Whether it gossips, and has agents.
+    /// Whether it gossips, and has workers that do.
     pub has_gossip: bool,
     /// Its disk, which outlives it.
     pub disk: Arc<MemoryDisk>,
     /// The memory limit of its process, bytes.
     pub memory_limit_bytes: u64,
-    /// Where finished jobs go: the same for all.
+    /// The archive of evicted jobs, shared by all hosts.
     pub departed: Arc<Departed>,
     /// What the heavy clients do: the same for all.
     pub rounds: Arc<Rounds>,
     /// Its clocks.
     pub clock: SimClock,
-    /// What its choices follow from.
+    /// The seed of its random choices.
     pub seed: u64,
     /// How often it was started.
     pub lives: Arc<AtomicU64>,
@@ -121,15 +121,15 @@ pub struct Body {
     pub exit: Arc<Mutex<Option<String>>>,
     /// Whether a bit of its log is not what it was.
     pub is_flipped: Arc<AtomicBool>,
-    /// Where it shows its node.
+    /// The handle of its running node.
     pub handle: Arc<Mutex<Option<Handle>>>,
     /// Where its clients record.
     pub recorder: Recorder,
     /// What changes of voters are asked for.
     pub orders: watch::Receiver<Option<Order>>,
-    /// What its clients are to do.
+    /// The current phase of the run.
     pub phase: watch::Receiver<Phase>,
-    /// Where it says what it has done.
+    /// Where it reports the phases that it has finished.
     pub progress: Progress,
 }
 
@@ -153,7 +153,7 @@ impl Body {
                 self.end(format!("{} does not start: {error}", self.name));
                 return std::future::pending().await;
             }
-            // A disk that only lost what was not synced must not look corrupt.
+            // A disk that only lost what was not fsynced must not look corrupt.
             Err(error) => return Err(error.into()),
         };
         if self.is_flipped.load(Ordering::Relaxed) {
@@ -260,7 +260,7 @@ fn all_jobs(state: &State) -> Vec<queue::JobView> {
 }
 
 impl Body {
-    /// What the members on this host stand on, its agents among them.
+    /// The environment of the gossip members on this host, including its workers.
     fn member(&self, seed: u64) -> MemberEnvironment {
         MemberEnvironment {
             datagrams: Arc::new(self.datagrams.clone()),

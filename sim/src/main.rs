@@ -6,16 +6,13 @@
 //!                                                 applied index ⇒ equal hash, nothing goes back
 //! ```
 //!
-//! `--seed N` runs one seed and says what held, and the command that replays it. `--seeds N` runs so many
-//! from 1 on, or from `--from M`, each in a process of its own, because some libraries keep counters a
-//! process; `--hours H` goes on until so many simulated hours are full. With `--require-conditions`, the seeds
-//! together must meet every condition of `conditions.rs`.
-//! `--seed N --shrink` leaves out of a seed that is violated whatever fault is not needed for that, and
-//! prints what is left of its story.
-//! `--mutants all` plants one bug after the other and shows which seed catches it, and by what.
-//! Everything that decides anything comes from the seed: run a seed twice and its traces are equal
-//! to the byte (`tests/repeat.rs`). Run it from this folder, whose `.cargo/config.toml` sets a flag that
-//! cargo reads by the current directory only.
+//! `--seed N` runs one seed, and prints the verdicts and the command that replays it. `--seeds N` runs N seeds from 1,
+//! or from `--from M`, each in its own process, because some libraries keep per-process counters; `--hours H` runs
+//! until H hours have been simulated. With `--require-conditions`, the seeds together must meet every condition of
+//! `conditions.rs`. `--seed N --shrink` removes from a failing seed every fault that the violation doesn't need, and
+//! prints the remaining faults. `--mutants all` plants one bug after the other, and shows which seed and which check
+//! catch it. Every decision comes from the seed: two runs of a seed have identical traces (`tests/repeat.rs`). Run it
+//! from this directory, because cargo finds the flag in `.cargo/config.toml` only there.
 
 mod clock;
 mod cluster;
@@ -59,11 +56,11 @@ use serde_json::json;
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// Everything held, and was put to the test.
+/// Every promise was tested and held.
 const VALID: u8 = 0;
 /// Something was broken.
 const VIOLATED: u8 = 1;
-/// Nothing was broken, and something was not put to the test.
+/// Nothing was broken, but not everything was tested.
 const UNKNOWN: u8 = 2;
 /// The command line makes no sense.
 const BAD_ARGUMENTS: u8 = 254;
@@ -81,14 +78,14 @@ enum Arguments {
     Mutants { names: Vec<String>, seeds: u64 },
 }
 
-/// One run.
+/// The arguments of a single run.
 #[derive(Default)]
 struct One {
     seed: u64,
-    /// The faults, by their places in the story, that are left out.
+    /// The faults to leave out, by their indexes in the seed's plan.
     without: BTreeSet<usize>,
     trace: Option<PathBuf>,
-    /// Whether to say first, for another process, how much was simulated.
+    /// Whether to print the run's statistics first, for the parent process.
     tells_size: bool,
 }
 

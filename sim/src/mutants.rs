@@ -1,4 +1,4 @@
-//! Whether this harness finds what it is for: bugs are planted, and each must be caught.
+//! Tests the simulation itself: it plants bugs, and each must be caught.
 
 use std::{io, process::Command, thread, time::Instant};
 

@@ -1,8 +1,8 @@
-//! The transport's network, inside the simulation.
+//! The simulated network under the Raft transport.
 //!
-//! turmoil refuses a connection at once when its first packet is lost, and keeps the socket of every
-//! connection that was refused. So what the plan knows to be down or cut is not asked for: a host
-//! that is down refuses, and a cut link stays silent until the caller's deadline, as outside.
+//! turmoil refuses a connection at once when its first packet is lost, and leaks the socket of every refused
+//! connection. So connections to a host that is down, or over a cut link, never reach turmoil: a host that is down
+//! refuses, and a cut link stays silent until the caller's deadline, as in a real network.
 
 use std::{
     collections::BTreeMap,
@@ -36,7 +36,7 @@ const REFUSAL: Duration = Duration::from_millis(1);
 /// The first bytes of a TLS handshake.
 const HANDSHAKE: [u8; 3] = [0x16, 3, 1];
 
-/// Who can reach whom.
+/// Which hosts can reach each other.
 #[derive(Debug, Clone, Default)]
 pub struct Reach(Arc<Mutex<Links>>);
 
@@ -44,11 +44,11 @@ pub struct Reach(Arc<Mutex<Links>>);
 struct Links {
     cuts: Cuts,
     is_down: [bool; HOSTS.len()],
-    /// Until when the answers of one host to another are under way, in simulated time.
+    /// Until when the responses of one host to another are under way, in simulated time.
     late: BTreeMap<(HostIndex, HostIndex), Duration>,
 }
 
-/// What becomes of a connection that is asked for.
+/// The outcome of a connection attempt.
 enum Fate {
     Open,
     Refused,
@@ -66,12 +66,12 @@ impl Reach {
         self.0.lock().expect("nothing panics in here").is_down[place] = is_down;
     }
 
-    /// What a host answers to another arrives at this time, and not before.
+    /// Delays one host's responses to another until this time.
     pub fn delay_answers(&self, from: HostIndex, to: HostIndex, until: Duration) {
         self.0.lock().expect("nothing panics in here").late.insert((from, to), until);
     }
 
-    /// How long the answers of one host to another are still under way.
+    /// How long the responses of one host to another are still under way.
     fn answers_arrive_in(&self, from: HostIndex, to: HostIndex) -> Option<Duration> {
         let until = *self.0.lock().expect("nothing panics in here").late.get(&(from, to))?;
         let left = until.saturating_sub(turmoil::sim_elapsed()?);
@@ -103,7 +103,7 @@ pub struct SimNet {
     pub recorder: Recorder,
 }
 
-/// Counts what arrives.
+/// Counts deliveries of bytes.
 pub type Deliveries = Arc<AtomicU64>;
 
 impl Net for SimNet {
@@ -168,10 +168,10 @@ fn counted(
     Box::new(Counted { stream, deliveries: Arc::clone(deliveries), answers, first_write })
 }
 
-/// What comes back over a connection to whoever dialled it.
+/// Delays the responses on a connection to the host that opened it.
 struct Answers {
     reach: Reach,
-    /// Who answers, and whom.
+    /// The host that responds, and the one that it responds to.
     ends: (HostIndex, HostIndex),
     arrival: Option<Pin<Box<Sleep>>>,
 }

@@ -1,4 +1,4 @@
-//! What must hold inside the replicas after every step, whatever the clients see (guarantees S16, S17).
+//! The invariants that must hold inside the replicas after every step, whatever the clients see (guarantees S16, S17).
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use raft::{PeerId, Role, Status};
 
 use crate::schedule::{HOSTS, HostIndex};
 
-/// What has been seen of the replicas so far.
+/// Checks the invariants against the earlier observations of the replicas.
 #[derive(Debug, Default)]
 pub struct Oracle {
     /// How many voters there always are; `None` where they change.
@@ -24,16 +24,16 @@ pub struct Oracle {
     pub snapshot_index: u64,
 }
 
-/// Whether what a host writes is kept.
+/// Whether a host's writes are durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disk {
-    /// It is, once synced.
+    /// It is, once fsynced.
     Works,
     /// The power is off, and the host does not know it yet.
     Dead,
 }
 
-/// One replica as it was last seen.
+/// The last observed state of a replica.
 #[derive(Debug, Clone, Copy, Default)]
 struct Last {
     life: u64,
@@ -46,7 +46,7 @@ struct Last {
     /// The applied index and its hash that were compared last.
     compared: Option<(u64, u128)>,
     /// The term it showed while its disk worked: it survives a crash. A term beyond it was never on the
-    /// disk, and so was never told to anyone.
+    /// disk, and so was never sent to a peer.
     stored_term: u64,
 }
 
@@ -182,7 +182,7 @@ mod tests {
         let mut oracle = Oracle::default();
         let follower = |term| status(11, Role::Follower, term, 0);
         oracle.on_status(0, 1, &follower(3), Disk::Works).unwrap();
-        // Shown after the power was cut: never stored, and never told.
+        // Shown after the power was cut: never stored, and never sent.
         oracle.on_status(0, 1, &follower(4), Disk::Dead).unwrap();
         assert_eq!(oracle.on_status(0, 2, &follower(3), Disk::Works), Ok(()));
         assert!(oracle.on_status(0, 3, &follower(2), Disk::Works).is_err());

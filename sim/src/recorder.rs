@@ -1,4 +1,4 @@
-//! What the clients saw, judged as it happens, and the trace of the run.
+//! Records the clients' operations, checks them as they happen, and writes the trace of the run.
 
 use std::{
     collections::BTreeMap,
@@ -60,7 +60,7 @@ pub enum RecorderError {
     Trace(#[from] io::Error),
 }
 
-/// What an operation is about; the rest of an event is the recorder's.
+/// The arguments of an operation. The recorder adds the rest of the event.
 #[derive(Debug, Clone, Default)]
 pub struct Asked {
     /// See [`Event::q`].
@@ -88,7 +88,7 @@ impl Asked {
 pub enum Ending {
     /// It happened.
     Ok {
-        /// The revision of the answer.
+        /// The revision of the response.
         rev: u64,
         /// The job and token of a grant.
         grant: Option<(String, u64)>,

@@ -1,4 +1,4 @@
-//! One seed from its first tick to its final read, and what is checked at every step.
+//! Runs one seed from its first tick to its final read, with the checks of every step.
 
 use std::{
     collections::BTreeSet,
@@ -46,7 +46,7 @@ const READ: Duration = Duration::from_secs(20);
 /// How long the last leader is down.
 const LAST_CRASH: Duration = Duration::from_millis(500);
 
-/// What became of a run.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
     /// What broke inside the replicas, or that nothing did.
@@ -58,12 +58,13 @@ pub struct Outcome {
     /// How much happened: bytes that arrived at a host, calls of a disk, and the beginnings and ends of what
     /// clients asked for. Timers, and what a host does with all that, are not counted.
     pub events: u64,
-    /// What was to go wrong, and its place in the seed's story.
+    /// The planned faults, with their indexes in the seed's plan.
     pub story: Vec<(usize, schedule::Planned)>,
 }
 
-/// What only many runs together must have seen: a log may be too short to flip a bit in it, a disk that is full is
-/// not written to before a segment is, a story of a minute may have no bad weather, and no leader in its cuts.
+/// Events that only many runs together must have seen: a log may be too short to flip a bit in it, a full disk isn't
+/// written to before a segment is, and a plan of one minute may have no datagram faults and no partition that hits the
+/// leader.
 pub const RARE: [&str; 8] = [
     REFUSED_WRITES,
     FLIPS_REFUSED,
@@ -82,9 +83,9 @@ const SWITCHES: &str = "switches of the log's version";
 const REFUSED_WRITES: &str = "writes to full disks";
 /// Leaders that were cut off.
 const LEADER_PARTITIONS: &str = "leader partitions";
-/// Leaders that were replaced while answers to them were under way.
+/// Leaders that were replaced while responses to them were under way.
 const LATE_ANSWERS: &str = "late answers";
-/// What bad weather did to gossip.
+/// The datagram faults that hit gossip.
 const DATAGRAMS_LOST: &str = "datagrams lost";
 const DATAGRAMS_REPEATED: &str = "datagrams repeated";
 const DATAGRAMS_OVERTAKEN: &str = "datagrams overtaken";
@@ -123,8 +124,8 @@ impl Outcome {
     }
 }
 
-/// Runs one seed to its end, without these faults of its story. Nothing but the seed, and what is left out
-/// of it, decides what happens.
+/// Runs one seed to its end, without these faults of its plan. Only the seed and the omitted faults decide what
+/// happens.
 pub fn run(seed: u64, without: &BTreeSet<usize>, recorder: &Recorder) -> Outcome {
     let panicked = note_panics();
     let _logs = tracing::subscriber::set_default(Logs::new(recorder));
@@ -140,7 +141,7 @@ pub fn run(seed: u64, without: &BTreeSet<usize>, recorder: &Recorder) -> Outcome
     Outcome { inside, coverage, simulated, events, story }
 }
 
-/// How many faults the story of a seed has.
+/// The number of faults in a seed's plan.
 pub fn faults(seed: u64) -> usize {
     plan_of(&mut StdRng::seed_from_u64(seed), seed).len()
 }
@@ -250,7 +251,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Enlarges the disks that the queue has outgrown, once, at this time. Nothing is promised unless a majority has room.
+    /// Enlarges the disks that the queue has outgrown, once, at this time. Nothing is promised unless a majority has
+    /// free space.
     fn look_at_disks(&mut self, at: &mut Option<Duration>) {
         if at.take_if(|at| *at <= self.cluster.elapsed()).is_some() {
             self.cluster.enlarge_outgrown_disks();
@@ -277,7 +279,7 @@ impl Run<'_> {
         limit: Duration,
     ) -> Result<(), String> {
         let deadline = self.cluster.elapsed() + limit;
-        // Later phases have all hosts, and a majority of them has room.
+        // Later phases have all hosts, and a majority of them has free space.
         let is_minority_away = hosts.len() < self.cluster.size();
         let mut looks_at = is_minority_away.then(|| self.cluster.elapsed() + OPERATOR_LOOKS);
         loop {

@@ -1,4 +1,4 @@
-//! What goes wrong, and when: drawn from the seed before the run, so that a seed is one story.
+//! The plan of faults. It is drawn from the seed before the run, so a seed always has the same faults.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -7,7 +7,7 @@ use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
 
 use crate::resources::RESERVE_BYTES;
 
-/// The names of hosts, by place. A run has the first three, or four, or all five.
+/// The names of hosts, by index. A run has the first three, or four, or all five.
 pub const HOSTS: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
 /// How many hosts the run of a seed has.
@@ -65,15 +65,15 @@ pub fn has_near_pair(seed: u64) -> bool {
     seed.is_multiple_of(2) && !round_trip(seed).is_zero()
 }
 
-/// Whether the hosts of a seed gossip, and have agents; of four seeds one has neither.
+/// Whether the hosts of a seed gossip, and have command workers; of four seeds one has neither.
 pub fn has_gossip(seed: u64) -> bool {
     seed % 4 != 1
 }
 
-/// A host, by its place in [`HOSTS`].
+/// A host, by its index in [`HOSTS`].
 pub type HostIndex = usize;
 
-/// Who is hit.
+/// The target of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Victim {
     /// Whoever leads then; the first host when nobody does.
@@ -82,10 +82,10 @@ pub enum Victim {
     Host(HostIndex),
 }
 
-/// What goes wrong.
+/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The power of one host is cut: what was not synced is lost, kept in part, or torn.
+    /// The power of one host is cut: what was not fsynced is lost, kept in part, or torn.
     Crash(Victim),
     /// The power of all hosts is cut.
     CrashAll,
@@ -99,7 +99,7 @@ pub enum Fault {
     Split(Side),
     /// The same, and one host still reaches both sides.
     Bridge(Side, HostIndex),
-    /// The wall clock of one host is off by so many ms.
+    /// The wall clock of one host is off by this many ms.
     Jump(Victim, i64),
     /// The leader crashes, and the power of one of the others (the next, or the one after it) is cut for
     /// a moment as soon as it has come to a newer term: a vote that it gave then must be on its disk.
@@ -108,23 +108,24 @@ pub enum Fault {
     /// it is back: whoever stands then, its log is behind, and it must not win. Without this fault an election that
     /// looks at no log (mutant M10) passes many seeds.
     Stale(HostIndex),
-    /// What the others answer the leader is under way until this is over, one host's a moment longer than the
-    /// next one's. Cut off meanwhile, it gets them when another leads: they confirm nothing that it was asked since.
+    /// The responses to the leader are delayed until this fault ends, each host's a moment longer than the next one's.
+    /// The leader is cut off meanwhile, so it gets them when another host leads: they must not confirm any request that
+    /// it received since.
     LateAnswers,
-    /// The next sync of one host fails: it must stop, and is started again.
+    /// The next fsync of one host fails: it must stop, and is started again.
     FailSync(Victim),
-    /// The log of one host waits for its disk, so many ms for each write.
+    /// The log of one host waits for its disk, this many ms for each write.
     SlowDisk(Victim, u64),
-    /// Every log waits for its disk, each host's so many ms for each write: acknowledgements come in any order, and
+    /// Every log waits for its disk, each host's this many ms for each write: acknowledgements come in any order, and
     /// the leader's own may be the last. Without this fault a quorum that is counted wrongly (mutant M13) passes many.
     SlowDisks([u64; HOSTS.len()]),
-    /// Other programs take the free space on the disk of one host, except for so many bytes. It may stop if a write lacks
-    /// room, and must start again when they give the space back.
+    /// Other programs take the free space on the disk of one host, except for this many bytes. It may stop if a write
+    /// lacks space, and must start again when they give the space back.
     FullDisk(Victim, u64),
     /// Bits flip in payloads on the disk of one host. It must go on, and no client may get a wrong payload.
     DamagePayloads(Victim),
-    /// One host crashes, and a bit of what its log had promised to hold is another afterwards: it must refuse to
-    /// start, until that is mended.
+    /// One host crashes, and a bit flips in the durable part of its log: it must refuse to start until that is
+    /// repaired.
     Flip(HostIndex),
     /// Every link is slow.
     Slow,
@@ -133,11 +134,11 @@ pub enum Fault {
     /// The host that is so many places after the leader crashes and loses its disk, and a fresh directory
     /// takes its place.
     Replace(HostIndex),
-    /// Of gossip's datagrams many are lost, come twice or are overtaken.
+    /// Many gossip datagrams are lost, duplicated or reordered.
     Weather,
 }
 
-/// Some of the hosts: a bit for each place.
+/// One side of a partition: a bit for each host's index.
 pub type Side = u8;
 
 /// One fault and its time.
@@ -162,7 +163,7 @@ const CHANGES: [Fault; 6] = [
     Fault::Change(Victim::Host(1)),
 ];
 
-/// The whole story of a seed, in order of time. Each hits the leader in each way.
+/// All faults of a seed, in order of time. Each plan hits the leader in each way.
 pub fn plan(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec<Planned> {
     let size = size(seed);
     let mut certain = vec![
@@ -209,7 +210,7 @@ pub fn plan(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec
 /// Gives each of these faults, in their order, a share of the time.
 fn spread(rng: &mut StdRng, faults: &[Fault], from: Duration, until: Duration) -> Vec<Planned> {
     let share =
-        until.saturating_sub(from) / u32::try_from(faults.len()).expect("a story has few faults");
+        until.saturating_sub(from) / u32::try_from(faults.len()).expect("a plan has few faults");
     let mut begins = from;
     let mut planned = Vec::new();
     for fault in faults {
@@ -221,15 +222,15 @@ fn spread(rng: &mut StdRng, faults: &[Fault], from: Duration, until: Duration) -
     planned
 }
 
-/// How long a leader is cut off after the first of its late answers have come.
+/// How long a leader is cut off after the first of its late responses have come.
 const AFTER_ANSWERS: Duration = Duration::from_millis(100);
 
-/// Twice, a leader is replaced while answers to it are under way, and gets them before it hears of its successor.
+/// Twice, a leader is replaced while responses to it are under way, and gets them before it hears of its successor.
 fn late_answers(rng: &mut StdRng, seed: u64, from: Duration, until: Duration) -> Vec<Planned> {
     let lease = Duration::from_millis(timers(seed).0.election_max_ms);
-    // Without answers it takes no write once its lease is over: by then the others have its whole log.
+    // Without responses it takes no write once its lease is over: by then the others have its whole log.
     let before_cut = lease.mul_f64(1.1);
-    // Time for an election and for writes; a connection without an answer is given up after four leases.
+    // Time for an election and for writes; a connection without a response is given up after four leases.
     let lasts = lease.mul_f64(3.6);
     let half = until.saturating_sub(from) / 2;
     let pair = |begins: Duration| {

@@ -1,4 +1,4 @@
-//! Many seeds, each in a process of its own, as many at a time as there are cores.
+//! Runs many seeds, each in its own process, with one process per core.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +23,7 @@ use crate::{
 /// How a process ends whose main thread panics.
 const PANICKED: i32 = 101;
 
-/// Which seeds, one after the other.
+/// The settings of a batch of consecutive seeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Order {
     /// The first.
@@ -34,16 +34,16 @@ pub struct Order {
     pub requires_conditions: bool,
 }
 
-/// When no further seed is begun.
+/// When to stop starting seeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Enough {
-    /// After so many.
+    /// After this many seeds.
     Seeds(u64),
-    /// After so much simulated time.
+    /// After this much simulated time.
     Simulated(Duration),
 }
 
-/// What a run was worth: the first line that a process prints for whoever started it.
+/// The statistics of a run: the first line that its process prints for the parent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Size {
     /// How much time passed in the simulation, ms.
@@ -54,7 +54,7 @@ pub struct Size {
     pub coverage: BTreeMap<String, u64>,
 }
 
-/// What became of one seed.
+/// The result of one seed.
 struct Ended {
     code: u8,
     size: Size,
@@ -152,7 +152,7 @@ pub fn has_panicked(status: ExitStatus) -> bool {
     status.code().is_none_or(|code| code == PANICKED)
 }
 
-/// All seeds so far.
+/// The totals of all seeds so far.
 #[derive(Default)]
 struct Total {
     /// How many were valid, violated, and unknown.

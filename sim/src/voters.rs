@@ -1,4 +1,4 @@
-//! Changes of the voters: what is asked for, by whom, and what came of it.
+//! Submits changes of the voters, and records their results.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The pause before a change that was refused is asked for again.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A change that somebody wants.
+/// A requested change of the voters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Order {
     /// The host through whose node it is asked for.
@@ -24,7 +24,7 @@ pub struct Order {
     pub change: Change,
 }
 
-/// Asks for whatever is ordered of this host until it is made, or something else is ordered.
+/// Submits the change that is requested of this host, until it is made or another one is requested.
 pub async fn obey(
     place: HostIndex,
     handle: Handle,

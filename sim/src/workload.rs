@@ -1,6 +1,6 @@
-//! What the clients of one host do: producers add, repeat and cancel; workers claim and then finish,
-//! fail, give back, oversleep or vanish, as the workloads of `jepsen-like` have it; an operator (`operate.rs`) gets in the
-//! way of both, and a heavy client (`heavy.rs`) fills the cluster. Everything is drawn from the host's seed.
+//! The clients of one host. Producers add, repeat and cancel jobs. Workers claim jobs and then complete, fail or
+//! release them, oversleep or vanish, as in the workloads of `jepsen-like`. An operator (`operate.rs`) interferes with
+//! both, and a heavy client (`heavy.rs`) fills the cluster. Every choice is drawn from the host's seed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -65,14 +65,14 @@ const WORKERS: u64 = 3;
 /// Since this version of the log jobs have conditions.
 const CONDITIONS_SINCE: u32 = 3;
 
-/// Whether the history knows of a job of this queue. A retry in bulk puts back jobs that nobody names,
-/// and their completions begin anew: S4 and S6 would have to know which, also when the answer is lost.
-/// So it has a queue of its own. (S4 and S6 leave out a job that was put back by its name.) So have the heavy clients.
+/// Whether the history knows of a job of this queue. A retry in bulk puts back jobs that nobody names, and their
+/// completions begin anew: S4 and S6 would have to know which, also when the response is lost. So it has a queue of its
+/// own. (S4 and S6 leave out a job that was retried by its name.) So have the heavy clients.
 pub fn is_checked(queue: &QueueName) -> bool {
     queue.as_str() != AGAIN && !heavy::has_queue(queue)
 }
 
-/// The reason why a command has no answer.
+/// The reason why a command has no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum NoAnswer {
     /// A voter is short of disk space or memory.
@@ -95,7 +95,7 @@ struct Client {
     made: u64,
 }
 
-/// What the clients of one life of a host have in common.
+/// The context that the clients of one process of a host share.
 #[derive(Clone)]
 pub struct Clients {
     /// The host's name.
@@ -110,9 +110,9 @@ pub struct Clients {
     pub seed: u64,
     /// What they are to do.
     pub phase: watch::Receiver<Phase>,
-    /// What they tell each other.
+    /// The jobs that they all know.
     pub board: Arc<Board>,
-    /// What the heavy clients of all hosts tell each other.
+    /// The stage that the heavy clients of all hosts share.
     pub rounds: Arc<Rounds>,
 }
 
@@ -136,7 +136,7 @@ impl Clients {
         StdRng::seed_from_u64(self.seed.wrapping_mul(31).wrapping_add(number))
     }
 
-    /// Runs them while the phase is [`Phase::Run`]; where there is gossip, with agents among them.
+    /// Runs them while the phase is [`Phase::Run`]; where there is gossip, with command workers among them.
     pub async fn run(&self, gossip: Option<(MemberEnvironment, Option<Keyring>)>) {
         let mut tasks = vec![tokio::task::spawn_local(self.client(0).produce())];
         for number in 1..=WORKERS {
@@ -337,7 +337,7 @@ async fn claim(handle: &Handle, call: &Call) -> Ending {
     ending(time::timeout(PATIENCE, handle.claim_named(claim, wait, HOLD)).await)
 }
 
-/// Reads a job. A read that finds none, or that nobody answers, saw nothing.
+/// Reads a job. A read that finds no job, or gets no response, observed nothing.
 async fn read(handle: &Handle, call: &Call) -> Ending {
     let id = named_job(call);
     let read = handle.read(Consistency::Linearizable, HOLD, move |state: &State| state.job(&id));

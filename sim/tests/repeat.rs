@@ -1,4 +1,4 @@
-//! A simulation that cannot be repeated proves little: what it finds could not be found again.
+//! Tests that the simulation is deterministic. Otherwise a bug that it finds couldn't be reproduced.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on should stop where it is")]
 

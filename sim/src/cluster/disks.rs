@@ -74,7 +74,7 @@ impl Host {
         Some(handle.as_ref()?.state_bytes())
     }
 
-    /// Checks that no write has lacked room since the last call, unless others had taken it.
+    /// Checks that no write has lacked space since the last call, unless others had taken it.
     pub(super) fn check_room(&mut self) -> Result<(), String> {
         let refused = self.body.disk.refused();
         if std::mem::replace(&mut self.refused_writes, refused) == refused {

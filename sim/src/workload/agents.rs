@@ -1,5 +1,5 @@
-//! Agents: workers that gossip, hold long leases, and die without a word. Gossip finds out, and the log hands
-//! on what they held (guarantees, rule 7) long before the lease would.
+//! Workers that gossip like `queue worker`, hold long leases, and crash silently. Gossip detects the crash, and the log
+//! requeues their jobs (guarantees, rule 7) long before the leases expire.
 
 use std::{
     collections::BTreeMap,
@@ -15,12 +15,12 @@ use tokio::{sync::watch, time};
 use super::{Client, Clients, workload};
 use crate::host::{Phase, gossip_addresses};
 
-/// How often an agent has died.
+/// How often a worker has crashed.
 pub const DEATHS: &str = "agent deaths";
-/// How often a job was handed on because its agent was declared down.
+/// How often a job was requeued because its worker was declared down.
 pub const HANDED_ON: &str = "handed on by gossip";
 
-/// The port of a host's first agent; each later one has the next.
+/// The port of a host's first worker; each later one has the next.
 const FIRST_PORT: u16 = 9_000;
 /// Its number among the clients of its host.
 const FIRST: u16 = 100;
@@ -29,7 +29,7 @@ const LEASE: Duration = Duration::from_mins(5);
 /// Each has a name of its own, and so a first session.
 const SESSION: u64 = 1;
 
-/// One agent after the other, each under a name of its own, while the phase is [`Phase::Run`].
+/// Runs one worker after the other, each with its own name, while the phase is [`Phase::Run`].
 pub async fn run(clients: Clients, (environment, keyring): (MemberEnvironment, Option<Keyring>)) {
     for number in 0.. {
         let client = clients.client((FIRST + number).into());

@@ -62,7 +62,7 @@ pub const COMMANDS: [&str; 43] = [
     "a late cancel",
 ];
 
-/// The answer to one attempt.
+/// The response to one attempt.
 pub(super) type Answered = Result<Result<Outcome, Unavailable>, Elapsed>;
 
 impl Client {

@@ -142,8 +142,8 @@ impl Client {
         held.collect()
     }
 
-    /// Carries an operation out. Once it is answered, its repeat must answer the same and do nothing,
-    /// whoever leads by then.
+    /// Submits an operation. Once it has a result, a repeat must return the same result and have no effect, whichever
+    /// host leads by then.
     pub(super) async fn act(&mut self, what: &'static str, action: Action) {
         let command = self.operation(action);
         let Ok(answer) = self.answer(command.clone()).await else { return };
@@ -159,7 +159,7 @@ impl Client {
     }
 }
 
-/// What the repeat of an operation answers that answered this.
+/// The result that a repeat must get, given the result of the original operation.
 fn as_duplicate(mut answer: Answer) -> Answer {
     match &mut answer {
         Answer::Retried { once, .. }
@@ -167,7 +167,7 @@ fn as_duplicate(mut answer: Answer) -> Answer {
         | Answer::Purged { once, .. }
         | Answer::QueueDeleted(once)
         | Answer::DrainSet(once) => *once = Once::Duplicate,
-        other => panic!("{other:?} is the answer to no operation"),
+        other => panic!("{other:?} is the result of no operation"),
     }
     answer
 }

@@ -52,7 +52,7 @@ impl Client {
         self.serve_messages().await;
     }
 
-    /// Does what the SQS door does: adds with a key, moves the ends of leases, and cancels late.
+    /// Does what the SQS API does: adds with a key, moves the ends of leases, and cancels late.
     async fn serve_messages(&mut self) {
         let queue = name(AGAIN, QueueName::parse);
         self.made += 1;

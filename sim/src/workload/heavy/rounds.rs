@@ -18,8 +18,9 @@ const CALM: Duration = Duration::from_secs(9);
 const FILLING: Duration = Duration::from_secs(12);
 /// How long they press on when it is full.
 const FULL: Duration = Duration::from_secs(4);
-/// How long servers may take to notice that others have given disk space back. A voter measures its disk each second, a leader that
-/// is then cut off trusts its last report for three seconds, and it draws up its budget each second.
+/// How long servers may take to notice that other programs have freed disk space. A voter measures its disk every
+/// second, a leader that is then cut off trusts its last report for three seconds, and it computes its budget every
+/// second.
 const NOTICING: Duration = Duration::from_secs(5);
 
 /// The part of the cluster that a round fills.
@@ -27,7 +28,7 @@ const NOTICING: Duration = Duration::from_secs(5);
 pub enum Target {
     /// The disks, with payloads.
     Disk,
-    /// The memory, with tags. They take room in snapshots, too.
+    /// The memory, with tags. They take space in snapshots, too.
     Memory,
 }
 
@@ -44,7 +45,7 @@ pub enum Stage {
     Emptying,
 }
 
-/// The knowledge that the heavy clients share.
+/// The state that the heavy clients share.
 #[derive(Debug)]
 pub struct Rounds(Mutex<Inner>);
 
@@ -113,7 +114,7 @@ impl Rounds {
         inner.crowded_until = inner.crowded_until.max(until + NOTICING);
     }
 
-    /// Returns whether a log may lack room for any entry, because others have filled its disk.
+    /// Returns whether a log may lack space for any entry, because others have filled its disk.
     pub(in crate::workload) fn is_crowded(&self) -> bool {
         now() < self.inner().crowded_until
     }

@@ -39,7 +39,7 @@ impl Client {
         }
     }
 
-    /// Claims jobs that nobody may end, and gives them back.
+    /// Claims jobs that must stay unfinished, and releases them.
     pub(super) async fn borrow_kept_jobs(&mut self) {
         for holding in self.claim_from(&[KEPT], 4).await {
             // With the delay, the next claim gets other jobs.
