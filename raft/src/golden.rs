@@ -18,8 +18,8 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     Peer,
     bootstrap::{
-        message::{Greeting, Message, Reply, Stance},
-        promise::{BootstrapState, Declined, Fate, Record, Set},
+        message::{Availability, Greeting, Message, Reply},
+        promise::{BootstrapRecord, BootstrapState, DeclineReason, ProposalStatus, VoterSet},
     },
     codec,
     consensus::{
@@ -45,7 +45,7 @@ fn hex(bytes: &[u8]) -> String {
 // These types are only ever encoded as part of others.
 impl Layout for u8 {}
 impl Layout for Channel {}
-impl Layout for Stance {}
+impl Layout for Availability {}
 impl<T: Layout, const N: usize> Layout for [T; N] where [T; N]: Serialize {}
 
 /// Checks that the value encodes to the expected bytes, and that they decode and encode to the same
@@ -119,8 +119,8 @@ fn joint() -> Entry {
     Entry { log_id: id(8), payload: EntryPayload::Membership(membership) }
 }
 
-fn set() -> Set {
-    Set { proposer: 2, attempt: 1, cluster_id: 9, voters: vec![peer()] }
+fn set() -> VoterSet {
+    VoterSet { proposer: 2, attempt: 1, cluster_id: 9, voters: vec![peer()] }
 }
 
 fn meta() -> SnapshotMeta {
@@ -317,22 +317,25 @@ fn the_bootstraps_messages_keep_their_bytes() {
     golden(
         &Message::Greet(Greeting {
             me: peer(),
-            stance: Stance::Free,
+            availability: Availability::Free,
             known: vec![peer()],
             machine: 1,
         }),
         "0000000002000000000000000100000000000000620300000000000000683a3100000000010000000000000002000000000000000100000000000000620300000000000000683a3101000000",
     );
-    golden(&[Stance::Free, Stance::Bound, Stance::InCluster], "00000000 01000000 02000000");
+    golden(
+        &[Availability::Free, Availability::Bound, Availability::InCluster],
+        "00000000 01000000 02000000",
+    );
     golden(
         &Message::Propose(set()),
         "01000000020000000000000001000000000000000900000000000000010000000000000002000000000000000100000000000000620300000000000000683a31",
     );
-    golden(&Message::AskFate { attempt: 1 }, "020000000100000000000000");
+    golden(&Message::AskStatus { attempt: 1 }, "020000000100000000000000");
     golden(
         &Reply::Greeting(Greeting {
             me: peer(),
-            stance: Stance::InCluster,
+            availability: Availability::InCluster,
             known: vec![],
             machine: 1,
         }),
@@ -340,12 +343,18 @@ fn the_bootstraps_messages_keep_their_bytes() {
     );
     golden(&Reply::Promised, "01000000");
     golden(
-        &[Declined::Bound, Declined::InCluster, Declined::Barred, Declined::Unwanted]
-            .map(Reply::Declined),
+        &[
+            DeclineReason::Bound,
+            DeclineReason::InCluster,
+            DeclineReason::Barred,
+            DeclineReason::Unwanted,
+        ]
+        .map(Reply::Declined),
         "0200000000000000020000000100000002000000020000000200000003000000",
     );
     golden(
-        &[Fate::Open, Fate::Abandoned, Fate::Founded].map(Reply::Fate),
+        &[ProposalStatus::Open, ProposalStatus::Abandoned, ProposalStatus::Founded]
+            .map(Reply::Status),
         "030000000000000003000000010000000300000002000000",
     );
 }
@@ -365,25 +374,31 @@ fn what_is_on_disk_keeps_its_bytes() {
         lay_out,
         "00 00 0000000000000000 0000000000000000 0000000000000000",
     );
-    golden(&Record::default(), "010000000000000000000000");
+    golden(&BootstrapRecord::default(), "010000000000000000000000");
     golden(
-        &Record { next_attempt: 2, state: BootstrapState::Proposing(set()) },
+        &BootstrapRecord { next_attempt: 2, state: BootstrapState::Proposing(set()) },
         "020000000000000001000000020000000000000001000000000000000900000000000000010000000000000002000000000000000100000000000000620300000000000000683a31",
     );
     golden(
-        &Record { next_attempt: 2, state: BootstrapState::Promised(set()) },
+        &BootstrapRecord { next_attempt: 2, state: BootstrapState::Promised(set()) },
         "020000000000000002000000020000000000000001000000000000000900000000000000010000000000000002000000000000000100000000000000620300000000000000683a31",
     );
-    golden(&Record { next_attempt: 2, state: BootstrapState::Barred }, "020000000000000003000000");
     golden(
-        &Record {
+        &BootstrapRecord { next_attempt: 2, state: BootstrapState::Barred },
+        "020000000000000003000000",
+    );
+    golden(
+        &BootstrapRecord {
             next_attempt: 2,
             state: BootstrapState::Member { cluster_id: 9, founded: Some(set()) },
         },
         "020000000000000004000000090000000000000001020000000000000001000000000000000900000000000000010000000000000002000000000000000100000000000000620300000000000000683a31",
     );
     golden(
-        &Record { next_attempt: 2, state: BootstrapState::Member { cluster_id: 9, founded: None } },
+        &BootstrapRecord {
+            next_attempt: 2,
+            state: BootstrapState::Member { cluster_id: 9, founded: None },
+        },
         "0200000000000000 04000000 0900000000000000 00",
     );
     let stored = entries().map(|entry| hex(&log_store::encode_entry(&entry).bytes));

@@ -16,7 +16,7 @@ use tokio::{
 
 use crate::{
     LogIndex, PeerId, Status, Stood,
-    bootstrap::{Bootstrapper, Ended},
+    bootstrap::{BootstrapOutcome, Bootstrapper},
     consensus::{
         Raft, observe, spawn,
         types::{LogId, TypeConfig, Vote, VoteRequest},
@@ -177,8 +177,8 @@ pub(crate) fn bootstrap(
 ) -> JoinHandle<()> {
     spawn(async move {
         let founded = match bootstrapper.run(&callers, seed).await {
-            Ok(Ended::Founder(set)) => set,
-            Ok(Ended::Follower) => return stand_if_alone(&raft).await,
+            Ok(BootstrapOutcome::Founder(set)) => set,
+            Ok(BootstrapOutcome::Follower) => return stand_if_alone(&raft).await,
             // The bootstrapper has already reported why this replica must stop.
             Err(_) => return,
         };

@@ -22,10 +22,10 @@ use tokio::{
 use crate::{
     Bootstrap, OpenError, Peer, PeerId,
     bootstrap::{
-        message::{Greeting, Message, Reply, Stance},
+        message::{Availability, Greeting, Message, Reply},
         obstacle::Obstacle,
-        promise::{BootstrapState, Declined, Fate, Record, Set},
-        reminder::Reminder,
+        promise::{BootstrapRecord, BootstrapState, DeclineReason, ProposalStatus, VoterSet},
+        stuck_warning::StuckPromiseWarning,
     },
     codec,
     consensus::blocking::Blocking,
@@ -42,18 +42,18 @@ use crate::{
 /// lockstep.
 const PAUSE: Duration = Duration::from_millis(100);
 /// The timeout for a response: a dial, two frames and an fsync.
-const ANSWER: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a proposer waits for all promises before it abandons its set.
-const ROUND: Duration = Duration::from_secs(2);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node stays a candidate after its last message.
-const HEARD: Duration = Duration::from_secs(2);
+const CANDIDATE_TTL: Duration = Duration::from_secs(2);
 /// The time after which a node that sends nothing is forgotten.
-const FORGOTTEN: Duration = Duration::from_secs(30);
+const PEER_TTL: Duration = Duration::from_secs(30);
 /// How often a node that founds nothing asks the others: whether the cluster that it met still exists, or
 /// whether the addresses in its settings are right.
 const BARRED_PAUSE: Duration = Duration::from_secs(1);
 /// How long a node with the same name is reported after its last message.
-const NAMESAKE: Duration = Duration::from_mins(1);
+const NAME_CONFLICT_TTL: Duration = Duration::from_mins(1);
 /// The most nodes and addresses that are remembered, so that unknown peers can't use up memory.
 const KNOWN_MAX: usize = 64;
 
@@ -63,10 +63,10 @@ pub(crate) struct Bootstrapper {
     directory: Arc<std::sync::Mutex<Option<DataDirectory>>>,
     blocking: Blocking,
     how: Bootstrap,
-    record: Mutex<Record>,
+    record: Mutex<BootstrapRecord>,
     /// Addresses to ask in addition to those in `how`, learned while running; at most [`KNOWN_MAX`].
     learned: std::sync::Mutex<BTreeSet<String>>,
-    heard: std::sync::Mutex<BTreeMap<PeerId, Heard>>,
+    heard: std::sync::Mutex<BTreeMap<PeerId, KnownPeer>>,
     /// Whether this run has asked all its initial addresses. Before that, it makes no new promise,
     /// because one of the addresses may belong to a cluster.
     has_greeted: AtomicBool,
@@ -75,7 +75,7 @@ pub(crate) struct Bootstrapper {
     /// The last node whose set doesn't suit this node's options, or the other way round, and when that was noticed.
     disagrees: std::sync::Mutex<Option<(Peer, Instant)>>,
     /// See [`crate::Replica::obstacle`].
-    obstacle: std::sync::Mutex<Option<Met>>,
+    obstacle: std::sync::Mutex<Option<TrackedObstacle>>,
     /// Set when a promise can't be written. The write isn't tried again.
     failure: watch::Sender<Option<String>>,
 }
@@ -87,24 +87,24 @@ impl std::fmt::Debug for Bootstrapper {
 }
 
 /// An obstacle, and whether it was logged.
-struct Met {
+struct TrackedObstacle {
     obstacle: Obstacle,
     since: Instant,
-    is_told: bool,
+    is_logged: bool,
 }
 
 /// A node that has sent a message to this one, or that others have mentioned.
-struct Heard {
+struct KnownPeer {
     peer: Peer,
-    stance: Stance,
+    availability: Availability,
     at: Instant,
 }
 
 /// The outcome of the bootstrap.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum BootstrapOutcome {
     /// This node is in a cluster and has to initialise it with these voters.
-    Founder(Set),
+    Founder(VoterSet),
     /// This node is in a cluster that another node has initialised.
     Follower,
 }
@@ -127,7 +127,7 @@ impl Bootstrapper {
                 offset: 0,
                 reason: error.to_string(),
             })?,
-            None => Record::default(),
+            None => BootstrapRecord::default(),
         };
         if record.cluster_id() != 0 {
             // A crash may have happened after the record was written and before the identity was.
@@ -161,7 +161,7 @@ impl Bootstrapper {
     /// See [`crate::Replica::namesake`].
     pub(crate) fn namesake(&self) -> Option<Peer> {
         let namesake = self.namesake.lock().expect("no holder of this lock panics");
-        let lately = namesake.as_ref().filter(|(_, at)| at.elapsed() < NAMESAKE);
+        let lately = namesake.as_ref().filter(|(_, at)| at.elapsed() < NAME_CONFLICT_TTL);
         lately.map(|(peer, _)| peer.clone())
     }
 
@@ -180,8 +180,8 @@ impl Bootstrapper {
         let mut met = self.obstacle.lock().expect("no holder of this lock panics");
         match &mut *met {
             Some(met) if met.obstacle == obstacle => {
-                if !met.is_told && met.since.elapsed() > ROUND {
-                    met.is_told = true;
+                if !met.is_logged && met.since.elapsed() > ROUND_TIMEOUT {
+                    met.is_logged = true;
                     if let Obstacle::HttpPort(_) | Obstacle::Distrusted(..) = obstacle {
                         tracing::warn!("this node isn't in a cluster yet: {obstacle}");
                     } else {
@@ -189,7 +189,7 @@ impl Bootstrapper {
                     }
                 }
             }
-            _ => *met = Some(Met { obstacle, since: Instant::now(), is_told: false }),
+            _ => *met = Some(TrackedObstacle { obstacle, since: Instant::now(), is_logged: false }),
         }
     }
 
@@ -198,7 +198,7 @@ impl Bootstrapper {
         let heard = self.heard();
         match (state, &self.how) {
             (BootstrapState::Barred, _) => {
-                let in_cluster = |heard: &&Heard| heard.stance == Stance::InCluster;
+                let in_cluster = |heard: &&KnownPeer| heard.availability == Availability::InCluster;
                 let member = heard.values().find(in_cluster).map(|heard| heard.peer.clone());
                 member.map_or(Obstacle::ClusterGone, Obstacle::ClusterExists)
             }
@@ -207,18 +207,18 @@ impl Bootstrapper {
                 Obstacle::Unconfirmed(proposer.cloned().unwrap_or_default())
             }
             (_, Bootstrap::Expect { voters, .. }) => {
-                let lately = disagrees.filter(|(_, at)| at.elapsed() < 2 * ROUND);
+                let lately = disagrees.filter(|(_, at)| at.elapsed() < 2 * ROUND_TIMEOUT);
                 if let Some((peer, _)) = lately {
                     return Obstacle::Disagrees(peer);
                 }
-                let labels = |wanted: fn(Stance) -> bool| {
-                    let others = heard.values().filter(|heard| heard.at.elapsed() < HEARD);
-                    let others = others.filter(|heard| wanted(heard.stance));
+                let labels = |wanted: fn(Availability) -> bool| {
+                    let others = heard.values().filter(|heard| heard.at.elapsed() < CANDIDATE_TTL);
+                    let others = others.filter(|heard| wanted(heard.availability));
                     others.map(|heard| heard.peer.label.clone()).collect::<BTreeSet<_>>()
                 };
                 let mut known = labels(|_| true);
                 known.insert(self.identity.me.label.clone());
-                let mut bound = labels(|stance| stance != Stance::Free);
+                let mut bound = labels(|availability| availability != Availability::Free);
                 bound.remove(&self.identity.me.label);
                 drop(heard); // `candidates` locks it, too.
                 if known.len() >= *voters && !bound.is_empty() {
@@ -270,10 +270,10 @@ impl Bootstrapper {
     ///
     /// # Errors
     /// If a promise can't be written. This node must stop then.
-    pub(crate) async fn run(&self, callers: &Callers, seed: u64) -> io::Result<Ended> {
+    pub(crate) async fn run(&self, callers: &Callers, seed: u64) -> io::Result<BootstrapOutcome> {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut open_since = Instant::now();
-        let mut reminder = Reminder::default();
+        let mut reminder = StuckPromiseWarning::default();
         loop {
             let state = self.record.lock().await.state.clone();
             if !matches!(state, BootstrapState::Member { .. }) {
@@ -281,9 +281,9 @@ impl Bootstrapper {
             }
             match state {
                 BootstrapState::Member { founded: Some(set), .. } => {
-                    return Ok(Ended::Founder(set));
+                    return Ok(BootstrapOutcome::Founder(set));
                 }
-                BootstrapState::Member { .. } => return Ok(Ended::Follower),
+                BootstrapState::Member { .. } => return Ok(BootstrapOutcome::Follower),
                 BootstrapState::Barred => {
                     self.greet(callers).await?;
                     sleep(BARRED_PAUSE).await;
@@ -294,7 +294,7 @@ impl Bootstrapper {
                 }
                 BootstrapState::Promised(set) => {
                     reminder.waits_for(&set);
-                    self.ask_fate(callers, &set).await?;
+                    self.ask_proposal_status(callers, &set).await?;
                 }
                 BootstrapState::Proposing(set) => {
                     self.collect(callers, &set, open_since).await?;
@@ -358,7 +358,7 @@ impl Bootstrapper {
                     self.disagree(proposer);
                 }
                 if !is_wanted || (is_free && !has_looked) {
-                    return Ok(Reply::Declined(Declined::Unwanted));
+                    return Ok(Reply::Declined(DeclineReason::Unwanted));
                 }
                 match record.promise(&set) {
                     Ok(promised) => {
@@ -368,13 +368,15 @@ impl Bootstrapper {
                     Err(declined) => Ok(Reply::Declined(declined)),
                 }
             }
-            Message::AskFate { attempt } => Ok(Reply::Fate(self.record.lock().await.fate(attempt))),
+            Message::AskStatus { attempt } => {
+                Ok(Reply::Status(self.record.lock().await.proposal_status(attempt)))
+            }
         }
     }
 
     /// Returns whether this node's own options allow a set. The set must include this node and match
     /// its settings for size and labels.
-    fn is_wanted(&self, set: &Set) -> bool {
+    fn is_wanted(&self, set: &VoterSet) -> bool {
         match &self.how {
             Bootstrap::Alone | Bootstrap::Join { .. } => false,
             Bootstrap::Expect { voters, only, .. } => {
@@ -388,7 +390,7 @@ impl Bootstrapper {
         }
     }
 
-    async fn save(&self, record: &mut Record, next: Record) -> io::Result<()> {
+    async fn save(&self, record: &mut BootstrapRecord, next: BootstrapRecord) -> io::Result<()> {
         if *record != next {
             tracing::info!(state = ?next.state, "bootstrap");
             let (directory, written) = (self.directory.clone(), next.clone());
@@ -414,27 +416,28 @@ impl Bootstrapper {
 
     async fn greeting(&self) -> Greeting {
         let is_candidate = matches!(self.how, Bootstrap::Expect { .. });
-        let stance = match self.record.lock().await.state {
-            BootstrapState::Free if is_candidate => Stance::Free,
+        let availability = match self.record.lock().await.state {
+            BootstrapState::Free if is_candidate => Availability::Free,
             BootstrapState::Free
             | BootstrapState::Proposing(_)
             | BootstrapState::Promised(_)
-            | BootstrapState::Barred => Stance::Bound,
-            BootstrapState::Member { .. } => Stance::InCluster,
+            | BootstrapState::Barred => Availability::Bound,
+            BootstrapState::Member { .. } => Availability::InCluster,
         };
         let known = self.heard().values().map(|heard| heard.peer.clone()).collect();
         let machine = self.identity.log_version.spoken();
-        Greeting { me: self.identity.me.clone(), stance, known, machine }
+        Greeting { me: self.identity.me.clone(), availability, known, machine }
     }
 
-    fn heard(&self) -> std::sync::MutexGuard<'_, BTreeMap<PeerId, Heard>> {
+    fn heard(&self) -> std::sync::MutexGuard<'_, BTreeMap<PeerId, KnownPeer>> {
         self.heard.lock().expect("no holder of this lock panics")
     }
 
     async fn hear(&self, greeting: Greeting) -> io::Result<()> {
-        let Greeting { me: peer, stance, known, machine } = greeting;
-        let is_other = machine != self.identity.log_version.spoken() && stance == Stance::Free;
-        let stance = if is_other { Stance::Bound } else { stance };
+        let Greeting { me: peer, availability, known, machine } = greeting;
+        let is_other =
+            machine != self.identity.log_version.spoken() && availability == Availability::Free;
+        let availability = if is_other { Availability::Bound } else { availability };
         if peer.id == self.identity.me.id {
             return Ok(());
         }
@@ -442,19 +445,20 @@ impl Bootstrapper {
         {
             let mut heard = self.heard();
             let at = Instant::now();
-            heard.retain(|_, heard| heard.at + FORGOTTEN > at);
+            heard.retain(|_, heard| heard.at + PEER_TTL > at);
             // Nodes that were only mentioned by others are greeted, but aren't candidates yet.
             for other in known {
                 if other.id != self.identity.me.id && heard.len() < KNOWN_MAX {
-                    let hearsay = Heard { peer: other.clone(), stance: Stance::Bound, at };
+                    let hearsay =
+                        KnownPeer { peer: other.clone(), availability: Availability::Bound, at };
                     heard.entry(other.id).or_insert(hearsay);
                 }
             }
             if heard.len() < KNOWN_MAX || heard.contains_key(&peer.id) {
-                heard.insert(peer.id, Heard { peer, stance, at });
+                heard.insert(peer.id, KnownPeer { peer, availability, at });
             }
         }
-        if stance == Stance::InCluster {
+        if availability == Availability::InCluster {
             let mut record = self.record.lock().await;
             if let Some(barred) = record.bar() {
                 self.save(&mut record, barred).await?;
@@ -515,7 +519,10 @@ impl Bootstrapper {
         let mut candidates = BTreeMap::from([(me.id, me)]);
         for heard in self.heard().values() {
             let is_allowed = only.as_ref().is_none_or(|only| only.contains(&heard.peer.label));
-            if heard.stance == Stance::Free && heard.at + HEARD > now && is_allowed {
+            if heard.availability == Availability::Free
+                && heard.at + CANDIDATE_TTL > now
+                && is_allowed
+            {
                 candidates.insert(heard.peer.id, heard.peer.clone());
             }
         }
@@ -530,19 +537,19 @@ impl Bootstrapper {
 
     /// Asks every voter of this node's set for its promise. Founds the set if all have promised.
     /// Abandons it if one of them is already in a cluster or the round is over.
-    async fn collect(&self, callers: &Callers, set: &Set, since: Instant) -> io::Result<()> {
+    async fn collect(&self, callers: &Callers, set: &VoterSet, since: Instant) -> io::Result<()> {
         let others: Vec<_> = set.voters.iter().filter(|voter| voter.id != set.proposer).collect();
         let message = Message::Propose(set.clone());
         let replies = join_all(others.iter().map(|voter| ask(callers, voter, &message))).await;
         // A node that has only just started declines, too. It accepts in the next round.
-        let unwanted = Some(Reply::Declined(Declined::Unwanted));
+        let unwanted = Some(Reply::Declined(DeclineReason::Unwanted));
         let declines = others.iter().zip(&replies).find(|(_, reply)| **reply == unwanted);
-        if let Some((voter, _)) = declines.filter(|_| since.elapsed() > ROUND / 2) {
+        if let Some((voter, _)) = declines.filter(|_| since.elapsed() > ROUND_TIMEOUT / 2) {
             self.disagree(voter);
         }
         let have_all_promised = replies.iter().all(|reply| *reply == Some(Reply::Promised));
-        let has_met_cluster = replies.contains(&Some(Reply::Declined(Declined::InCluster)));
-        let is_over = Instant::now() > since + ROUND;
+        let has_met_cluster = replies.contains(&Some(Reply::Declined(DeclineReason::InCluster)));
+        let is_over = Instant::now() > since + ROUND_TIMEOUT;
         let mut record = self.record.lock().await;
         // Another task may have changed the state meanwhile, because it met a cluster.
         if record.state != BootstrapState::Proposing(set.clone()) {
@@ -565,27 +572,30 @@ impl Bootstrapper {
 
     /// Asks the proposer of the set that this node is promised to whether the set was founded or
     /// abandoned.
-    async fn ask_fate(&self, callers: &Callers, set: &Set) -> io::Result<()> {
+    async fn ask_proposal_status(&self, callers: &Callers, set: &VoterSet) -> io::Result<()> {
         let Some(proposer) = set.voters.iter().find(|voter| voter.id == set.proposer) else {
             return Ok(());
         };
-        let message = Message::AskFate { attempt: set.attempt };
-        let fate = match ask(callers, proposer, &message).await {
-            Some(Reply::Fate(fate)) => fate,
-            _ => Fate::Open,
+        let message = Message::AskStatus { attempt: set.attempt };
+        let proposal_status = match ask(callers, proposer, &message).await {
+            Some(Reply::Status(proposal_status)) => proposal_status,
+            _ => ProposalStatus::Open,
         };
         let mut record = self.record.lock().await;
-        match record.learn(set.proposer, set.attempt, fate) {
+        match record.learn(set.proposer, set.attempt, proposal_status) {
             Some(next) => self.save(&mut record, next).await,
             None => Ok(()),
         }
     }
 }
 
-/// The name of the cell that stores the [`Record`].
+/// The name of the cell that stores the [`BootstrapRecord`].
 pub(super) const CELL: &str = "bootstrap";
 
-fn write(directory: &std::sync::Mutex<Option<DataDirectory>>, record: &Record) -> io::Result<()> {
+fn write(
+    directory: &std::sync::Mutex<Option<DataDirectory>>,
+    record: &BootstrapRecord,
+) -> io::Result<()> {
     let mut directory = directory.lock().expect("no holder of this lock panics");
     let directory =
         directory.as_mut().ok_or_else(|| io::Error::other("this replica has stopped"))?;
@@ -600,7 +610,7 @@ fn write(directory: &std::sync::Mutex<Option<DataDirectory>>, record: &Record) -
 
 async fn ask(callers: &Callers, to: &Peer, message: &Message) -> Option<Reply> {
     let body = Bytes::from(codec::encode(message));
-    let deadline = Instant::now() + ANSWER;
+    let deadline = Instant::now() + REPLY_TIMEOUT;
     let reply = callers.ask(to, Channel::Bootstrap, Kind::Bootstrap, body, deadline).await;
     codec::decode(&reply.ok()?).ok()
 }

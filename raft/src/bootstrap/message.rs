@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Peer,
-    bootstrap::promise::{Declined, Fate, Set},
+    bootstrap::promise::{DeclineReason, ProposalStatus, VoterSet},
 };
 
 /// Whether a node is available for a new cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Stance {
+pub(crate) enum Availability {
     /// Fresh and not bound to a set: a candidate.
     Free,
     /// Fresh, but bound to a set or barred from founding one.
@@ -24,9 +24,9 @@ pub(crate) enum Message {
     /// "This is me, and these are the nodes I know." The reply is [`Reply::Greeting`].
     Greet(Greeting),
     /// "Promise yourself to this set." The reply is [`Reply::Promised`] or [`Reply::Declined`].
-    Propose(Set),
-    /// "Was your set founded or abandoned?" The reply is [`Reply::Fate`].
-    AskFate {
+    Propose(VoterSet),
+    /// "Was your set founded or abandoned?" The reply is [`Reply::Status`].
+    AskStatus {
         /// The set's attempt number.
         attempt: u64,
     },
@@ -36,7 +36,7 @@ pub(crate) enum Message {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Greeting {
     pub(crate) me: Peer,
-    pub(crate) stance: Stance,
+    pub(crate) availability: Availability,
     /// Other nodes that were heard of recently. They help nodes that have other seeds.
     pub(crate) known: Vec<Peer>,
     /// The version of the node's machine. Nodes with different versions aren't candidates for each
@@ -50,6 +50,6 @@ pub(crate) enum Reply {
     Greeting(Greeting),
     /// The promise is on disk.
     Promised,
-    Declined(Declined),
-    Fate(Fate),
+    Declined(DeclineReason),
+    Status(ProposalStatus),
 }

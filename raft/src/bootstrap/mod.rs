@@ -13,7 +13,7 @@
 //!    └─ met a cluster ─▶ Barred ──────── added as a learner ────────────┘
 //! ```
 //!
-//! Every transition is on disk before any other node learns of it ([`promise::Record`]).
+//! Every transition is on disk before any other node learns of it ([`promise::BootstrapRecord`]).
 //!
 //! **Claim.** No node is a founding voter of two clusters. With fewer than 2·N fresh nodes, at most one
 //! cluster of N is founded.
@@ -38,15 +38,15 @@
 //! **Not covered.** 2·N or more fresh nodes that can't see each other may found two clusters with the
 //! same name. The clusters' ids differ, so they never mix.
 
-mod copied;
 mod driver;
+mod from_copy;
 pub(crate) mod message;
 mod obstacle;
 pub(crate) mod promise;
-mod reminder;
-mod unused;
+mod stuck_warning;
+mod unused_cluster;
 
-pub use copied::begin_with_copy;
-pub(crate) use driver::{Bootstrapper, Ended};
+pub(crate) use driver::{BootstrapOutcome, Bootstrapper};
+pub use from_copy::begin_with_copy;
 pub use obstacle::Obstacle;
-pub use unused::leave_unused_cluster;
+pub use unused_cluster::leave_unused_cluster;

@@ -1,4 +1,4 @@
-//! The durable part of the bootstrap, as a pure state machine. [`Record`] is the state that a node has on disk. Each
+//! The durable part of the bootstrap, as a pure state machine. [`BootstrapRecord`] is the state that a node has on disk. Each
 //! method returns the record that must be written *before* the node responds.
 
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,7 @@ use crate::{Peer, PeerId};
 
 /// A set of voters that one node proposes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Set {
+pub(crate) struct VoterSet {
     /// The node that proposes the set, and initialises it if it is founded.
     pub(crate) proposer: PeerId,
     /// The set's number among this proposer's sets. A later number means that all earlier sets were
@@ -19,7 +19,7 @@ pub(crate) struct Set {
     pub(crate) voters: Vec<Peer>,
 }
 
-impl Set {
+impl VoterSet {
     pub(crate) fn has(&self, id: PeerId) -> bool {
         self.voters.iter().any(|voter| voter.id == id)
     }
@@ -31,27 +31,27 @@ pub(crate) enum BootstrapState {
     /// Not bound to any set.
     Free,
     /// Bound to the set that it proposes itself.
-    Proposing(Set),
+    Proposing(VoterSet),
     /// Bound to another node's set, until that node says that it abandoned the set.
-    Promised(Set),
+    Promised(VoterSet),
     /// The node has met a cluster with its name that it isn't a member of. It never founds another
     /// cluster, but can still be added to the existing one.
     Barred,
     /// In a cluster. `founded` is set if this node proposed the founding set, and so has to initialise the cluster.
-    /// Initialising twice does no harm. The field is kept forever, so that [`Record::fate`] can always report it.
-    Member { cluster_id: u64, founded: Option<Set> },
+    /// Initialising twice does no harm. The field is kept forever, so that [`BootstrapRecord::proposal_status`] can always report it.
+    Member { cluster_id: u64, founded: Option<VoterSet> },
 }
 
 /// The persistent part of a node's bootstrap state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct BootstrapRecord {
     /// The number of the next set that this node proposes. It never decreases.
     pub(crate) next_attempt: u64,
     /// The node's current state.
     pub(crate) state: BootstrapState,
 }
 
-impl Default for Record {
+impl Default for BootstrapRecord {
     fn default() -> Self {
         Self { next_attempt: 1, state: BootstrapState::Free }
     }
@@ -59,7 +59,7 @@ impl Default for Record {
 
 /// The reason why a node refuses to promise itself to a set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Declined {
+pub(crate) enum DeclineReason {
     /// The node is bound to another set.
     Bound,
     /// The node is in a cluster.
@@ -73,7 +73,7 @@ pub(crate) enum Declined {
 
 /// The status of a proposed set, as its proposer reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Fate {
+pub(crate) enum ProposalStatus {
     /// The proposer is still collecting promises for the set.
     Open,
     /// The set was never initialised and never will be.
@@ -82,7 +82,7 @@ pub(crate) enum Fate {
     Founded,
 }
 
-impl Record {
+impl BootstrapRecord {
     /// Returns the id of the node's cluster, or 0 if it isn't in one.
     pub(crate) fn cluster_id(&self) -> u64 {
         match &self.state {
@@ -97,7 +97,7 @@ impl Record {
             return None;
         }
         let attempt = self.next_attempt;
-        let set = Set { proposer: me, attempt, cluster_id, voters };
+        let set = VoterSet { proposer: me, attempt, cluster_id, voters };
         Some(Self { next_attempt: attempt + 1, state: BootstrapState::Proposing(set) })
     }
 
@@ -118,27 +118,32 @@ impl Record {
     ///
     /// # Errors
     /// If the node's state doesn't allow it. The record is unchanged then.
-    pub(crate) fn promise(&self, set: &Set) -> Result<Self, Declined> {
+    pub(crate) fn promise(&self, set: &VoterSet) -> Result<Self, DeclineReason> {
         match &self.state {
             BootstrapState::Free => Ok(self.with(BootstrapState::Promised(set.clone()))),
             BootstrapState::Promised(promised) if promised == set => Ok(self.clone()),
-            BootstrapState::Promised(_) | BootstrapState::Proposing(_) => Err(Declined::Bound),
-            BootstrapState::Barred => Err(Declined::Barred),
-            BootstrapState::Member { .. } => Err(Declined::InCluster),
+            BootstrapState::Promised(_) | BootstrapState::Proposing(_) => Err(DeclineReason::Bound),
+            BootstrapState::Barred => Err(DeclineReason::Barred),
+            BootstrapState::Member { .. } => Err(DeclineReason::InCluster),
         }
     }
 
     /// Handles the proposer's response about the set that this node is promised to. Returns `None` if that changes
     /// nothing.
-    pub(crate) fn learn(&self, proposer: PeerId, attempt: u64, fate: Fate) -> Option<Self> {
+    pub(crate) fn learn(
+        &self,
+        proposer: PeerId,
+        attempt: u64,
+        proposal_status: ProposalStatus,
+    ) -> Option<Self> {
         let BootstrapState::Promised(set) = &self.state else { return None };
         if (set.proposer, set.attempt) != (proposer, attempt) {
             return None;
         }
-        match fate {
-            Fate::Open => None,
-            Fate::Abandoned => Some(self.with(BootstrapState::Free)),
-            Fate::Founded => {
+        match proposal_status {
+            ProposalStatus::Open => None,
+            ProposalStatus::Abandoned => Some(self.with(BootstrapState::Free)),
+            ProposalStatus::Founded => {
                 let cluster_id = set.cluster_id;
                 Some(self.with(BootstrapState::Member { cluster_id, founded: None }))
             }
@@ -146,14 +151,14 @@ impl Record {
     }
 
     /// Returns the status of this node's own set with the number `attempt`.
-    pub(crate) fn fate(&self, attempt: u64) -> Fate {
+    pub(crate) fn proposal_status(&self, attempt: u64) -> ProposalStatus {
         match &self.state {
-            BootstrapState::Proposing(set) if set.attempt == attempt => Fate::Open,
+            BootstrapState::Proposing(set) if set.attempt == attempt => ProposalStatus::Open,
             BootstrapState::Member { founded: Some(set), .. } if set.attempt == attempt => {
-                Fate::Founded
+                ProposalStatus::Founded
             }
             // An earlier set, or a number that this node never used.
-            _ => Fate::Abandoned,
+            _ => ProposalStatus::Abandoned,
         }
     }
 
@@ -213,9 +218,9 @@ mod tests {
         Peer { id, label: format!("node-{id}"), address: format!("10.0.0.{id}:7000") }
     }
 
-    fn proposing(id: PeerId, members: &[PeerId]) -> (Record, Set) {
+    fn proposing(id: PeerId, members: &[PeerId]) -> (BootstrapRecord, VoterSet) {
         let voters = members.iter().map(|id| peer(*id)).collect();
-        let record = Record::default().propose(id, id * 100, voters).unwrap();
+        let record = BootstrapRecord::default().propose(id, id * 100, voters).unwrap();
         let BootstrapState::Proposing(set) = &record.state else { unreachable!() };
         (record.clone(), set.clone())
     }
@@ -224,19 +229,19 @@ mod tests {
     fn a_promised_node_declines_every_other_set() {
         let (_, first) = proposing(1, &[1, 2, 3]);
         let (_, second) = proposing(4, &[2, 3, 4]);
-        let promised = Record::default().promise(&first).unwrap();
-        assert_eq!(promised.promise(&second), Err(Declined::Bound));
+        let promised = BootstrapRecord::default().promise(&first).unwrap();
+        assert_eq!(promised.promise(&second), Err(DeclineReason::Bound));
         assert_eq!(promised.promise(&first), Ok(promised.clone()), "asking again changes nothing");
     }
 
     #[test]
     fn only_the_proposers_own_word_on_that_very_set_releases_a_promise() {
         let (_, set) = proposing(1, &[1, 2, 3]);
-        let promised = Record::default().promise(&set).unwrap();
-        assert_eq!(promised.learn(4, set.attempt, Fate::Abandoned), None);
-        assert_eq!(promised.learn(1, set.attempt + 1, Fate::Abandoned), None);
-        assert_eq!(promised.learn(1, set.attempt, Fate::Open), None);
-        let released = promised.learn(1, set.attempt, Fate::Abandoned).unwrap();
+        let promised = BootstrapRecord::default().promise(&set).unwrap();
+        assert_eq!(promised.learn(4, set.attempt, ProposalStatus::Abandoned), None);
+        assert_eq!(promised.learn(1, set.attempt + 1, ProposalStatus::Abandoned), None);
+        assert_eq!(promised.learn(1, set.attempt, ProposalStatus::Open), None);
+        let released = promised.learn(1, set.attempt, ProposalStatus::Abandoned).unwrap();
         assert_eq!(released.state, BootstrapState::Free);
     }
 
@@ -244,28 +249,32 @@ mod tests {
     fn an_abandoned_set_can_never_be_founded() {
         let (record, set) = proposing(1, &[1, 2, 3]);
         let free = record.abandon().unwrap();
-        assert_eq!(free.fate(set.attempt), Fate::Abandoned);
+        assert_eq!(free.proposal_status(set.attempt), ProposalStatus::Abandoned);
         assert_eq!(free.found(), None);
         let again = free.propose(1, 101, set.voters.clone()).unwrap();
-        assert_eq!(again.fate(set.attempt), Fate::Abandoned, "numbers are not used twice");
+        assert_eq!(
+            again.proposal_status(set.attempt),
+            ProposalStatus::Abandoned,
+            "numbers are not used twice"
+        );
     }
 
     #[test]
     fn a_founded_set_is_never_called_abandoned() {
         let (record, set) = proposing(1, &[1, 2, 3]);
-        assert_eq!(record.fate(set.attempt), Fate::Open);
+        assert_eq!(record.proposal_status(set.attempt), ProposalStatus::Open);
         let founded = record.found().unwrap();
-        assert_eq!(founded.fate(set.attempt), Fate::Founded);
+        assert_eq!(founded.proposal_status(set.attempt), ProposalStatus::Founded);
         assert_eq!(founded.abandon(), None);
         assert_eq!(founded.bar(), None);
     }
 
     #[test]
     fn a_node_that_met_a_cluster_founds_none_but_can_be_taken_in() {
-        let barred = Record::default().bar().unwrap();
+        let barred = BootstrapRecord::default().bar().unwrap();
         assert_eq!(barred.propose(1, 7, vec![peer(1)]), None);
         let (_, set) = proposing(2, &[1, 2, 3]);
-        assert_eq!(barred.promise(&set), Err(Declined::Barred));
+        assert_eq!(barred.promise(&set), Err(DeclineReason::Barred));
         assert_eq!(barred.join(9, 2, false), Err(0));
         assert_eq!(barred.join(9, 2, true).unwrap().unwrap().cluster_id(), 9);
     }
@@ -273,7 +282,7 @@ mod tests {
     #[test]
     fn a_promised_node_joins_only_the_cluster_it_promised_itself_to() {
         let (_, set) = proposing(1, &[1, 2, 3]);
-        let promised = Record::default().promise(&set).unwrap();
+        let promised = BootstrapRecord::default().promise(&set).unwrap();
         assert_eq!(promised.join(9, 1, true), Err(0), "another cluster");
         assert_eq!(promised.join(set.cluster_id, 4, true), Err(0), "a node outside the set");
         let member = promised.join(set.cluster_id, 3, false).unwrap().unwrap();
@@ -284,17 +293,17 @@ mod tests {
     /// One node of the model: its record on disk, and the promises to its current set that it has
     /// received. A crash loses the promises.
     #[derive(Default)]
-    struct Modelled {
-        record: Record,
+    struct ModelNode {
+        record: BootstrapRecord,
         promised: BTreeSet<PeerId>,
     }
 
     /// A message that may be delivered any number of times, at any time, or never.
     #[derive(Clone)]
-    enum Sent {
-        Propose { to: PeerId, set: Set },
-        Promised { from: PeerId, set: Set },
-        Fate { to: PeerId, of: PeerId, attempt: u64, fate: Fate },
+    enum ModelMessage {
+        Propose { to: PeerId, set: VoterSet },
+        Promised { from: PeerId, set: VoterSet },
+        Fate { to: PeerId, of: PeerId, attempt: u64, proposal_status: ProposalStatus },
     }
 
     // No node is in two founded sets, even when messages are lost, repeated or late, nodes restart,
@@ -305,8 +314,8 @@ mod tests {
         for seed in 0..400 {
             let mut rng = StdRng::seed_from_u64(seed);
             let count = rng.random_range(3..=7);
-            let mut nodes: BTreeMap<PeerId, Modelled> =
-                (1..=count).map(|id| (id, Modelled::default())).collect();
+            let mut nodes: BTreeMap<PeerId, ModelNode> =
+                (1..=count).map(|id| (id, ModelNode::default())).collect();
             let mut wire = Vec::new();
             for _ in 0..400 {
                 step(&mut rng, &mut nodes, &mut wire);
@@ -324,7 +333,11 @@ mod tests {
         assert!(founded_sets > 100, "{founded_sets} sets are too few to prove anything");
     }
 
-    fn step(rng: &mut StdRng, nodes: &mut BTreeMap<PeerId, Modelled>, wire: &mut Vec<Sent>) {
+    fn step(
+        rng: &mut StdRng,
+        nodes: &mut BTreeMap<PeerId, ModelNode>,
+        wire: &mut Vec<ModelMessage>,
+    ) {
         let id = rng.random_range(1..=nodes.len() as u64);
         let others: Vec<PeerId> = nodes.keys().copied().filter(|other| *other != id).collect();
         let node = nodes.get_mut(&id).unwrap();
@@ -336,39 +349,43 @@ mod tests {
                     .then(|| node.record.propose(id, rng.random(), voters))
                     .flatten()
                 {
-                    *node = Modelled { record: next, promised: BTreeSet::from([id]) };
+                    *node = ModelNode { record: next, promised: BTreeSet::from([id]) };
                 }
             }
             1 => {
                 let BootstrapState::Proposing(set) = &node.record.state else { return };
                 let to = set.voters.iter().map(|voter| voter.id);
-                wire.extend(to.map(|to| Sent::Propose { to, set: set.clone() }));
+                wire.extend(to.map(|to| ModelMessage::Propose { to, set: set.clone() }));
             }
             2 => node.record = node.record.abandon().unwrap_or(node.record.clone()),
             3 => node.promised.clear(),
             4 => {
                 let BootstrapState::Promised(set) = &node.record.state else { return };
                 let (of, attempt) = (set.proposer, set.attempt);
-                let fate = nodes[&of].record.fate(attempt);
-                wire.push(Sent::Fate { to: id, of, attempt, fate });
+                let proposal_status = nodes[&of].record.proposal_status(attempt);
+                wire.push(ModelMessage::Fate { to: id, of, attempt, proposal_status });
             }
             _ => deliver(rng, nodes, wire),
         }
     }
 
-    fn deliver(rng: &mut StdRng, nodes: &mut BTreeMap<PeerId, Modelled>, wire: &mut Vec<Sent>) {
+    fn deliver(
+        rng: &mut StdRng,
+        nodes: &mut BTreeMap<PeerId, ModelNode>,
+        wire: &mut Vec<ModelMessage>,
+    ) {
         if wire.is_empty() {
             return;
         }
         match wire[rng.random_range(0..wire.len())].clone() {
-            Sent::Propose { to, set } => {
+            ModelMessage::Propose { to, set } => {
                 let node = nodes.get_mut(&to).unwrap();
                 if let Ok(next) = node.record.promise(&set) {
                     node.record = next;
-                    wire.push(Sent::Promised { from: to, set });
+                    wire.push(ModelMessage::Promised { from: to, set });
                 }
             }
-            Sent::Promised { from, set } => {
+            ModelMessage::Promised { from, set } => {
                 let node = nodes.get_mut(&set.proposer).unwrap();
                 if node.record.state == BootstrapState::Proposing(set.clone()) {
                     node.promised.extend([from, set.proposer]);
@@ -377,9 +394,9 @@ mod tests {
                     }
                 }
             }
-            Sent::Fate { to, of, attempt, fate } => {
+            ModelMessage::Fate { to, of, attempt, proposal_status } => {
                 let node = nodes.get_mut(&to).unwrap();
-                if let Some(next) = node.record.learn(of, attempt, fate) {
+                if let Some(next) = node.record.learn(of, attempt, proposal_status) {
                     node.record = next;
                 }
             }

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     bootstrap::{
         message::{Message, Reply},
-        promise::Record,
+        promise::BootstrapRecord,
     },
     directory::Identity,
     lifeline::message::{Answer, Pong, Question},
@@ -33,7 +33,7 @@ impl Layout for LogId {}
 impl Layout for Entry {}
 impl Layout for BorrowedEntry<'_> {}
 impl Layout for SnapshotMeta {}
-impl Layout for Record {}
+impl Layout for BootstrapRecord {}
 impl Layout for Identity {}
 
 // The first frames of a connection.

@@ -10,7 +10,7 @@ use openraft::EntryPayload;
 
 use super::{
     driver::CELL,
-    promise::{BootstrapState, Record},
+    promise::{BootstrapRecord, BootstrapState},
 };
 use crate::{
     Disk, OpenError, Options, codec,
@@ -66,7 +66,7 @@ fn is_alone_and_unused(
 ) -> Result<bool, OpenError> {
     let dir = &options.data_dir;
     let record = read_cell(&**disk, &dir.join(CELL))?.unwrap_or_default();
-    let record = codec::decode::<Record>(&record).map(|record| record.state);
+    let record = codec::decode::<BootstrapRecord>(&record).map(|record| record.state);
     let Ok(BootstrapState::Member { founded: Some(set), .. }) = record else { return Ok(false) };
     let has_snapshot = disk.list(&dir.join("snapshots")).is_ok_and(|files| !files.is_empty());
     if set.voters.len() != 1 || has_snapshot {

@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::{PeerId, bootstrap::promise::Set};
+use crate::{PeerId, bootstrap::promise::VoterSet};
 
 /// The time between two warnings. A healthy proposer founds or abandons its set within seconds.
 const INTERVAL: Duration = Duration::from_mins(1);
 
 /// The set that this node is promised to, and when the promise was first seen or last reported.
 #[derive(Debug, Default)]
-pub(crate) struct Reminder {
+pub(crate) struct StuckPromiseWarning {
     since: Option<(PeerId, u64, Instant)>,
 }
 
-impl Reminder {
+impl StuckPromiseWarning {
     /// Warns once a minute while the node is promised to the same set.
-    pub(crate) fn waits_for(&mut self, set: &Set) {
+    pub(crate) fn waits_for(&mut self, set: &VoterSet) {
         if !self.is_due(set, Instant::now()) {
             return;
         }
@@ -33,7 +33,7 @@ impl Reminder {
         );
     }
 
-    fn is_due(&mut self, set: &Set, now: Instant) -> bool {
+    fn is_due(&mut self, set: &VoterSet, now: Instant) -> bool {
         let known = self
             .since
             .filter(|(proposer, attempt, _)| (*proposer, *attempt) == (set.proposer, set.attempt));
@@ -51,8 +51,8 @@ mod tests {
 
     #[test]
     fn a_promise_is_told_of_once_a_minute_and_a_new_one_not_for_the_age_of_the_old() {
-        let set = |attempt| Set { proposer: 7, attempt, cluster_id: 1, voters: vec![] };
-        let mut reminder = Reminder::default();
+        let set = |attempt| VoterSet { proposer: 7, attempt, cluster_id: 1, voters: vec![] };
+        let mut reminder = StuckPromiseWarning::default();
         let start = Instant::now();
         let mut is_due =
             |attempt, seconds| reminder.is_due(&set(attempt), start + Duration::from_secs(seconds));

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     driver::CELL,
-    promise::{BootstrapState, Record},
+    promise::{BootstrapRecord, BootstrapState},
 };
 use crate::{
     Environment, OpenError, Options, Peer, PeerId, codec,
@@ -63,7 +63,7 @@ pub fn begin_with_copy(
     let snapshot = writer.finish().map_err(failed)?;
     let state =
         BootstrapState::Member { cluster_id: rng.random_range(1..=u64::MAX), founded: None };
-    let record = Record { state, ..Record::default() };
+    let record = BootstrapRecord { state, ..BootstrapRecord::default() };
     directory.write_cell(CELL, &codec::encode(&record)).map_err(failed)?;
     snapshots.keep(&snapshot).map_err(failed)
 }
