@@ -52,7 +52,7 @@ pub mod who;
 
 pub use bootstrap::{Obstacle, begin_with_copy, leave_unused_cluster};
 pub use call::CallHandler;
-pub use change::{Change, ChangeError, ChangePhase, ChangeProgress, ChangeState, Changed};
+pub use change::{Change, ChangeError, ChangeOutcome, ChangePhase, ChangeProgress, ChangeState};
 pub use consensus::NOISY_LOG_TARGET;
 pub use directory::is_in_cluster;
 pub use disk::{Disk, File, Room, read_exact_at};

@@ -17,7 +17,7 @@ use crate::{
     CallHandler, Disk, Environment, Listener, LogIndex, Net, OpenError, Options, Peer, PeerId,
     Stood,
     bootstrap::Bootstrapper,
-    change::{self, Changer, Changes},
+    change::{self, ChangeRunner, ChangeTracker},
     consensus::{
         Raft, blocking::Blocking, config, log_store::LogStore, machine_store::MachineStore,
         network::Network, seeded, spawn, stretch, voted_logs::VotedLogs,
@@ -195,7 +195,7 @@ impl Parts {
         rng: &mut StdRng,
     ) -> Inner {
         let Self { identity, raft, callers, bootstrapper, log, recovery, keeper, .. } = self;
-        let (dialer, taken, changes) = (self.dialer, self.taken, Changes::default());
+        let (dialer, taken, changes) = (self.dialer, self.taken, ChangeTracker::default());
         let (failure, failed) = (self.failure, self.failed);
         let me = identity.me.clone();
         let directory = bootstrapper.directory();
@@ -229,7 +229,7 @@ impl Parts {
             tasks::bootstrap(bootstrapper.clone(), raft.clone(), callers.clone(), seed, failure),
             spawn(keeper.clone().run(raft.clone())),
         ];
-        let finisher = Changer {
+        let finisher = ChangeRunner {
             raft: raft.clone(),
             me: me.clone(),
             callers: callers.clone(),

@@ -32,7 +32,7 @@ use crate::{
     Obstacle, OpenError, Options, Peer, PeerId, ProposeError, Quorum, ReadError, Role,
     StateMachine, Status,
     bootstrap::Bootstrapper,
-    change::{ChangePermit, Changer, Changes},
+    change::{ChangePermit, ChangeRunner, ChangeTracker},
     codec,
     consensus::{
         Raft,
@@ -87,7 +87,7 @@ pub(crate) struct Inner {
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) taken: Arc<Taken>,
     /// The change of the voters that is in progress on this replica.
-    pub(crate) changes: Changes,
+    pub(crate) changes: ChangeTracker,
     /// The lifelines, or `None` if they are switched off.
     pub(crate) lifelines: Option<Arc<Lifelines>>,
     /// The times of the last appends and heartbeats.
@@ -502,7 +502,7 @@ impl Inner {
     fn begin_change(&self, change: Change, permit: ChangePermit) {
         let (raft, me) = (self.raft.clone(), self.me.clone());
         let (callers, dialer) = (self.callers.clone(), self.dialer.clone());
-        let changer = Changer { raft, me, callers, dialer, taken: self.taken.clone() };
+        let changer = ChangeRunner { raft, me, callers, dialer, taken: self.taken.clone() };
         let seed = self.seeds.fetch_add(1, Ordering::Relaxed);
         tokio::spawn(seeded(seed, changer.run(change, permit)));
     }

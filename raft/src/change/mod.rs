@@ -26,6 +26,6 @@ mod progress;
 mod step;
 
 pub use error::ChangeError;
-pub use progress::{Change, ChangePhase, ChangeProgress, ChangeState, Changed};
-pub(crate) use progress::{ChangePermit, Changes};
-pub(crate) use step::{Changer, finish_interrupted};
+pub use progress::{Change, ChangeOutcome, ChangePhase, ChangeProgress, ChangeState};
+pub(crate) use progress::{ChangePermit, ChangeTracker};
+pub(crate) use step::{ChangeRunner, finish_interrupted};

@@ -73,7 +73,7 @@ pub struct ChangeProgress {
 
 /// The result of a successful change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Changed {
+pub struct ChangeOutcome {
     /// Whether the change had been made before, so that nothing was done.
     pub is_duplicate: bool,
 }
@@ -84,15 +84,15 @@ pub enum ChangeState {
     /// The change is in progress.
     Underway(ChangeProgress),
     /// The change has ended.
-    Ended(Result<Changed, ChangeError>),
+    Ended(Result<ChangeOutcome, ChangeError>),
 }
 
 /// Tracks the change in progress on this replica, if there is one.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Changes(Arc<Mutex<Option<Running>>>);
+pub(crate) struct ChangeTracker(Arc<Mutex<Option<RunningChange>>>);
 
 #[derive(Debug)]
-struct Running {
+struct RunningChange {
     change: Change,
     state: watch::Receiver<ChangeState>,
 }
@@ -101,11 +101,11 @@ struct Running {
 /// dropped.
 #[derive(Debug)]
 pub(crate) struct ChangePermit {
-    changes: Changes,
+    changes: ChangeTracker,
     state: watch::Sender<ChangeState>,
 }
 
-impl Changes {
+impl ChangeTracker {
     /// Takes the only permit for `change`, or follows the change in progress if it is the same.
     ///
     /// # Errors
@@ -121,7 +121,7 @@ impl Changes {
             None => {
                 let (state, follower) =
                     watch::channel(ChangeState::Underway(ChangeProgress::default()));
-                *running = Some(Running { change: change.clone(), state: follower.clone() });
+                *running = Some(RunningChange { change: change.clone(), state: follower.clone() });
                 Ok((Some(ChangePermit { changes: self.clone(), state }), follower))
             }
         }
@@ -132,7 +132,7 @@ impl Changes {
         self.running().is_some()
     }
 
-    fn running(&self) -> std::sync::MutexGuard<'_, Option<Running>> {
+    fn running(&self) -> std::sync::MutexGuard<'_, Option<RunningChange>> {
         self.0.lock().expect("no holder of this lock panics")
     }
 }
@@ -143,7 +143,7 @@ impl ChangePermit {
     }
 
     /// Ends the change. The permit is released before the result is published.
-    pub(crate) fn end(self, ended: Result<Changed, ChangeError>) {
+    pub(crate) fn end(self, ended: Result<ChangeOutcome, ChangeError>) {
         *self.changes.running() = None;
         self.state.send_replace(ChangeState::Ended(ended));
     }
@@ -165,20 +165,20 @@ mod tests {
 
     #[test]
     fn one_change_has_the_place_and_the_same_one_follows_it() {
-        let changes = Changes::default();
+        let changes = ChangeTracker::default();
         let add = Change::Add { label: "n4".into(), address: "h:1".into() };
         let remove = Change::Remove { label: "n1".into() };
         let (permit, _state) = changes.begin(&add).unwrap();
         assert!(changes.begin(&add).unwrap().0.is_none());
         let refused = changes.begin(&remove).unwrap_err();
         assert_eq!(refused, ChangeError::InProgress { change: "add n4 at h:1".into() });
-        permit.unwrap().end(Ok(Changed { is_duplicate: false }));
+        permit.unwrap().end(Ok(ChangeOutcome { is_duplicate: false }));
         assert!(changes.begin(&remove).unwrap().0.is_some());
     }
 
     #[test]
     fn a_change_whose_task_ends_early_is_unknown_and_leaves_its_place() {
-        let changes = Changes::default();
+        let changes = ChangeTracker::default();
         let (permit, state) = changes.begin(&Change::Remove { label: "n1".into() }).unwrap();
         drop(permit);
         assert_eq!(*state.borrow(), ChangeState::Ended(Err(ChangeError::Unknown)));

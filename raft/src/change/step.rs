@@ -17,8 +17,8 @@ use tokio::{
 };
 
 use super::{
-    Change, ChangeError, ChangePhase, ChangeProgress, Changed,
-    progress::{ChangePermit, Changes},
+    Change, ChangeError, ChangeOutcome, ChangePhase, ChangeProgress,
+    progress::{ChangePermit, ChangeTracker},
 };
 use crate::{
     Peer, PeerId, Progress,
@@ -42,31 +42,32 @@ const COMMIT_PATIENCE: Duration = Duration::from_secs(10);
 /// The timeout for connecting to a new node.
 const MEET_PATIENCE: Duration = Duration::from_secs(3);
 /// A new node is given up if it hasn't answered any append within this time.
-const FIRST_ANSWER: Duration = Duration::from_secs(10);
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A new node is given up if it receives nothing more of the log or a snapshot within this time. It must exceed the 60
 /// s that installing a snapshot may take, during which the node doesn't respond.
-const STALL: Duration = Duration::from_secs(75);
+const STALL_TIMEOUT: Duration = Duration::from_secs(75);
 /// A new node has caught up when it receives all entries of a round within this time (Raft §4.2.1).
 const ROUND: Duration = Duration::from_secs(1);
 /// A new node is too slow if it hasn't caught up after this many rounds (Raft §4.2.1).
 const ROUNDS_MAX: usize = 60;
 /// A voter counts as responsive if it has acknowledged something within this time.
-const HEARD: Duration = Duration::from_secs(1);
+const LIVENESS_WINDOW: Duration = Duration::from_secs(1);
 /// How long to wait for a response from a voter. A new leader or a short hiccup may need that long.
 const HEARD_PATIENCE: Duration = Duration::from_secs(3);
 /// The time that a removed voter gets to learn of its removal.
-const FAREWELL: Duration = Duration::from_secs(1);
+const REMOVAL_GRACE: Duration = Duration::from_secs(1);
 /// The time that a leader that is being removed has to find a successor.
 const HAND_OVER_PATIENCE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(10);
 // A change ends within 30 s after the new node has caught up.
-const _: () =
-    assert!(2 * HEARD_PATIENCE.as_secs() + 2 * COMMIT_PATIENCE.as_secs() + FAREWELL.as_secs() < 30);
+const _: () = assert!(
+    2 * HEARD_PATIENCE.as_secs() + 2 * COMMIT_PATIENCE.as_secs() + REMOVAL_GRACE.as_secs() < 30
+);
 
-type Members = ChangeMembers<PeerId, Peer>;
+type MembershipChange = ChangeMembers<PeerId, Peer>;
 
 /// Runs the voter changes of one replica.
-pub(crate) struct Changer {
+pub(crate) struct ChangeRunner {
     pub(crate) raft: Raft,
     pub(crate) me: Peer,
     pub(crate) callers: Arc<Callers>,
@@ -74,7 +75,7 @@ pub(crate) struct Changer {
     pub(crate) taken: Arc<Taken>,
 }
 
-impl Changer {
+impl ChangeRunner {
     /// Makes a change and reports its result.
     pub(crate) async fn run(self, change: Change, permit: ChangePermit) {
         let made = match &change {
@@ -85,7 +86,7 @@ impl Changer {
             }
         };
         match &made {
-            Ok(Changed { is_duplicate: true }) => {}
+            Ok(ChangeOutcome { is_duplicate: true }) => {}
             Ok(_) => tracing::info!(%change, "the voters were changed"),
             Err(error) => tracing::warn!(%change, %error, "the voters were not changed"),
         }
@@ -97,11 +98,11 @@ impl Changer {
         label: &str,
         address: &str,
         permit: &ChangePermit,
-    ) -> Result<Changed, ChangeError> {
+    ) -> Result<ChangeOutcome, ChangeError> {
         self.settle().await?;
         let peers = self.peers()?;
         let voter = peers.iter().find(|known| known.is_voter && known.peer.label == label);
-        let newcomer = match (self.meet(label, address).await, voter) {
+        let newcomer = match (self.identify(label, address).await, voter) {
             (Ok(newcomer), Some(voter)) if newcomer.id == voter.peer.id => {
                 return self.renew(&voter.peer, &newcomer, permit).await;
             }
@@ -110,7 +111,7 @@ impl Changer {
                 return Err(ChangeError::LabelTaken { label, address });
             }
             (Err(_), Some(voter)) if voter.peer.address == address => {
-                return Ok(Changed { is_duplicate: true });
+                return Ok(ChangeOutcome { is_duplicate: true });
             }
             (met, _) => met?,
         };
@@ -118,7 +119,7 @@ impl Changer {
         if voters >= VOTERS_MAX {
             return Err(ChangeError::TooMany { limit: VOTERS_MAX });
         }
-        self.take_in(&newcomer, permit).await?;
+        self.add_learner(&newcomer, permit).await?;
         self.promote(&newcomer, permit).await
     }
 
@@ -127,13 +128,13 @@ impl Changer {
         &self,
         newcomer: &Peer,
         permit: &ChangePermit,
-    ) -> Result<Changed, ChangeError> {
+    ) -> Result<ChangeOutcome, ChangeError> {
         let promoted = async {
             self.must_have_quorum(|ids| ids.insert(newcomer.id)).await?;
             permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
-            self.commit(Members::AddVoterIds(BTreeSet::from([newcomer.id]))).await
+            self.commit(MembershipChange::AddVoterIds(BTreeSet::from([newcomer.id]))).await
         };
-        self.or_let_go(newcomer, promoted.await).await
+        self.or_remove_learner(newcomer, promoted.await).await
     }
 
     /// Makes a voter follow again that still has its known directory and is now at `found`. If it has moved or doesn't
@@ -145,20 +146,23 @@ impl Changer {
         known: &Peer,
         found: &Peer,
         permit: &ChangePermit,
-    ) -> Result<Changed, ChangeError> {
+    ) -> Result<ChangeOutcome, ChangeError> {
         if known.address == found.address && self.follows(known, permit).await? {
-            return Ok(Changed { is_duplicate: true });
+            return Ok(ChangeOutcome { is_duplicate: true });
         }
         if known.id == self.me.id {
             // No replica replicates to the leader, so its new address only has to be recorded in the configuration.
-            return self.tell_address(found).await.map(|()| Changed { is_duplicate: false });
+            return self
+                .record_address(found)
+                .await
+                .map(|()| ChangeOutcome { is_duplicate: false });
         }
         self.must_have_quorum(|ids| ids.remove(&known.id)).await?;
         permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
         let ids = BTreeSet::from([known.id]);
-        self.commit(Members::RemoveVoters(ids.clone())).await?;
+        self.commit(MembershipChange::RemoveVoters(ids.clone())).await?;
         // Removing the peer makes openraft forget its log position and its connection.
-        self.commit(Members::RemoveNodes(ids)).await?;
+        self.commit(MembershipChange::RemoveNodes(ids)).await?;
         let without_vote = |error| match error {
             ChangeError::Behind { label, reason } => {
                 let reason = format!("{reason}; it isn't a voter until you add it again");
@@ -166,7 +170,7 @@ impl Changer {
             }
             other => other,
         };
-        self.take_in(found, permit).await.map_err(without_vote)?;
+        self.add_learner(found, permit).await.map_err(without_vote)?;
         self.promote(found, permit).await
     }
 
@@ -198,7 +202,7 @@ impl Changer {
             let taken = (matched, self.taken.by(voter.id));
             if taken > moved.0 {
                 moved = (taken, Instant::now());
-            } else if moved.1.elapsed() > STALL {
+            } else if moved.1.elapsed() > STALL_TIMEOUT {
                 return Ok(false);
             }
             sleep(10 * PAUSE).await;
@@ -206,8 +210,8 @@ impl Changer {
     }
 
     /// Records this leader's address in the configuration.
-    async fn tell_address(&self, me: &Peer) -> Result<(), ChangeError> {
-        self.commit(Members::SetNodes(BTreeMap::from([(me.id, me.clone())]))).await
+    async fn record_address(&self, me: &Peer) -> Result<(), ChangeError> {
+        self.commit(MembershipChange::SetNodes(BTreeMap::from([(me.id, me.clone())]))).await
     }
 
     async fn replace(
@@ -215,42 +219,46 @@ impl Changer {
         label: &str,
         address: Option<&str>,
         permit: &ChangePermit,
-    ) -> Result<Changed, ChangeError> {
+    ) -> Result<ChangeOutcome, ChangeError> {
         self.settle().await?;
         let peers = self.peers()?;
         let no_such = || ChangeError::NoSuchVoter { label: label.to_owned() };
         let old = peers.iter().find(|known| known.is_voter && known.peer.label == label);
         let old = old.ok_or_else(no_such)?.peer.clone();
-        let newcomer = self.meet(label, address.unwrap_or(&old.address)).await?;
+        let newcomer = self.identify(label, address.unwrap_or(&old.address)).await?;
         if newcomer.id == old.id {
             // If an earlier leader failed between the two commits, the old voter is still there as a learner.
-            let had_one = self.let_namesakes_go(&newcomer).await?;
-            let Changed { is_duplicate } = self.renew(&old, &newcomer, permit).await?;
-            return Ok(Changed { is_duplicate: is_duplicate && !had_one });
+            let had_one = self.remove_same_label_learners(&newcomer).await?;
+            let ChangeOutcome { is_duplicate } = self.renew(&old, &newcomer, permit).await?;
+            return Ok(ChangeOutcome { is_duplicate: is_duplicate && !had_one });
         }
-        self.must_not_be_heard(&old).await?;
-        self.take_in(&newcomer, permit).await?;
+        self.must_be_unresponsive(&old).await?;
+        self.add_learner(&newcomer, permit).await?;
         let replaced = async {
             // Catching up may take minutes, and the old voter may have come back meanwhile.
-            self.must_not_be_heard(&old).await?;
+            self.must_be_unresponsive(&old).await?;
             self.must_have_quorum(|ids| {
                 ids.remove(&old.id);
                 ids.insert(newcomer.id)
             })
             .await?;
             permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
-            self.commit(Members::Batch(vec![
-                Members::AddVoterIds(BTreeSet::from([newcomer.id])),
-                Members::RemoveVoters(BTreeSet::from([old.id])),
+            self.commit(MembershipChange::Batch(vec![
+                MembershipChange::AddVoterIds(BTreeSet::from([newcomer.id])),
+                MembershipChange::RemoveVoters(BTreeSet::from([old.id])),
             ]))
             .await
         };
-        let changed = self.or_let_go(&newcomer, replaced.await).await?;
-        self.commit(Members::RemoveNodes(BTreeSet::from([old.id]))).await?;
+        let changed = self.or_remove_learner(&newcomer, replaced.await).await?;
+        self.commit(MembershipChange::RemoveNodes(BTreeSet::from([old.id]))).await?;
         Ok(changed)
     }
 
-    async fn remove(&self, label: &str, permit: &ChangePermit) -> Result<Changed, ChangeError> {
+    async fn remove(
+        &self,
+        label: &str,
+        permit: &ChangePermit,
+    ) -> Result<ChangeOutcome, ChangeError> {
         self.settle().await?;
         let peers = self.peers()?;
         let ids = |is_voter| {
@@ -261,7 +269,7 @@ impl Changer {
         };
         let (voters, mut gone) = (ids(true), ids(false));
         if voters.is_empty() && gone.is_empty() {
-            return Ok(Changed { is_duplicate: true });
+            return Ok(ChangeOutcome { is_duplicate: true });
         }
         if !voters.is_empty() {
             if peers.iter().filter(|known| known.is_voter).count() == voters.len() {
@@ -276,12 +284,12 @@ impl Changer {
                 return Err(self.hand_over().await);
             }
             permit.report(ChangeProgress { phase: ChangePhase::Committing, ..Default::default() });
-            self.commit(Members::RemoveVoters(voters.clone())).await?;
-            self.bid_farewell(&voters).await;
+            self.commit(MembershipChange::RemoveVoters(voters.clone())).await?;
+            self.notify_removed(&voters).await;
             gone.extend(voters);
         }
-        self.commit(Members::RemoveNodes(gone)).await?;
-        Ok(Changed { is_duplicate: false })
+        self.commit(MembershipChange::RemoveNodes(gone)).await?;
+        Ok(ChangeOutcome { is_duplicate: false })
     }
 
     /// Hands leadership to another voter, which can then remove this one.
@@ -297,7 +305,7 @@ impl Changer {
     }
 
     /// Asks the node at `address` for its identity. The node must be fresh or already in this cluster.
-    async fn meet(&self, label: &str, address: &str) -> Result<Peer, ChangeError> {
+    async fn identify(&self, label: &str, address: &str) -> Result<Peer, ChangeError> {
         let wanted = Peer { id: 0, label: label.to_owned(), address: address.to_owned() };
         let deadline = Instant::now() + MEET_PATIENCE;
         let unreachable = |error: &DialError| ChangeError::Unreachable {
@@ -330,16 +338,16 @@ impl Changer {
     }
 
     /// Adds a new node as a learner and waits until it has caught up. If it doesn't, it is removed again.
-    async fn take_in(&self, newcomer: &Peer, permit: &ChangePermit) -> Result<(), ChangeError> {
-        self.let_namesakes_go(newcomer).await?;
+    async fn add_learner(&self, newcomer: &Peer, permit: &ChangePermit) -> Result<(), ChangeError> {
+        self.remove_same_label_learners(newcomer).await?;
         let node = BTreeMap::from([(newcomer.id, newcomer.clone())]);
-        self.commit(Members::AddNodes(node)).await?;
+        self.commit(MembershipChange::AddNodes(node)).await?;
         let caught_up = self.wait_until_caught_up(newcomer, permit).await;
-        self.or_let_go(newcomer, caught_up).await.map(drop)
+        self.or_remove_learner(newcomer, caught_up).await.map(drop)
     }
 
     /// Removes all learners that have the label of `peer` but aren't `peer` itself. Returns whether there were any.
-    async fn let_namesakes_go(&self, peer: &Peer) -> Result<bool, ChangeError> {
+    async fn remove_same_label_learners(&self, peer: &Peer) -> Result<bool, ChangeError> {
         let stale: BTreeSet<PeerId> = self
             .peers()?
             .into_iter()
@@ -350,7 +358,7 @@ impl Changer {
         if stale.is_empty() {
             return Ok(false);
         }
-        self.commit(Members::RemoveNodes(stale)).await?;
+        self.commit(MembershipChange::RemoveNodes(stale)).await?;
         Ok(true)
     }
 
@@ -396,10 +404,10 @@ impl Changer {
                 if snapshots > SNAPSHOTS_MAX {
                     return Err(behind("it keeps receiving snapshots without installing them"));
                 }
-                if !was_heard && moved.1.elapsed() > FIRST_ANSWER {
+                if !was_heard && moved.1.elapsed() > FIRST_RESPONSE_TIMEOUT {
                     return Err(behind("it does not answer"));
                 }
-                if moved.1.elapsed() > STALL {
+                if moved.1.elapsed() > STALL_TIMEOUT {
                     return Err(behind("it has stopped receiving data"));
                 }
                 sleep(PAUSE).await;
@@ -413,23 +421,23 @@ impl Changer {
 
     /// Removes a new node after a definite failure, so that the failed change leaves nothing behind. If the outcome is
     /// unknown, the configuration stays unchanged.
-    async fn or_let_go(
+    async fn or_remove_learner(
         &self,
         newcomer: &Peer,
         went: Result<(), ChangeError>,
-    ) -> Result<Changed, ChangeError> {
+    ) -> Result<ChangeOutcome, ChangeError> {
         if let Err(
             ChangeError::Behind { .. }
             | ChangeError::NoQuorum { .. }
             | ChangeError::StillHeard { .. },
         ) = &went
         {
-            let gone = Members::RemoveNodes(BTreeSet::from([newcomer.id]));
+            let gone = MembershipChange::RemoveNodes(BTreeSet::from([newcomer.id]));
             if let Err(error) = self.commit(gone).await {
                 tracing::warn!(label = newcomer.label, %error, "cannot remove a node that didn't become a voter");
             }
         }
-        went.map(|()| Changed { is_duplicate: false })
+        went.map(|()| ChangeOutcome { is_duplicate: false })
     }
 
     /// Waits until a quorum of the current voters, and a quorum of the voters after `change`, have answered a message
@@ -467,15 +475,15 @@ impl Changer {
         }
     }
 
-    /// Waits until the voter has been unresponsive for [`HEARD`]. Fails if it keeps responding.
-    async fn must_not_be_heard(&self, old: &Peer) -> Result<(), ChangeError> {
+    /// Waits until the voter has been unresponsive for [`LIVENESS_WINDOW`]. Fails if it keeps responding.
+    async fn must_be_unresponsive(&self, old: &Peer) -> Result<(), ChangeError> {
         let deadline = Instant::now() + HEARD_PATIENCE;
         let mut silent_since = None;
         loop {
             let peers = self.peers()?;
             if peers.iter().any(|known| known.peer.id == old.id && is_heard(known)) {
                 silent_since = None;
-            } else if silent_since.get_or_insert_with(Instant::now).elapsed() >= HEARD {
+            } else if silent_since.get_or_insert_with(Instant::now).elapsed() >= LIVENESS_WINDOW {
                 return Ok(());
             }
             if Instant::now() >= deadline {
@@ -486,7 +494,7 @@ impl Changer {
     }
 
     /// Gives removed voters a moment to learn that they have no vote.
-    async fn bid_farewell(&self, removed: &BTreeSet<PeerId>) {
+    async fn notify_removed(&self, removed: &BTreeSet<PeerId>) {
         let Ok(peers) = self.peers() else { return };
         let Some(told) = self.raft.metrics().borrow_watched().last_log_index else { return };
         let heard: BTreeSet<PeerId> = peers
@@ -504,7 +512,7 @@ impl Changer {
             }
         };
         // A voter that doesn't learn of it in time does no harm; the module's documentation says why.
-        drop(timeout(FAREWELL, learned).await);
+        drop(timeout(REMOVAL_GRACE, learned).await);
     }
 
     /// Records this leader's address in the configuration if it can't be reached at the recorded address. If the
@@ -521,7 +529,7 @@ impl Changer {
             return;
         }
         let address = &self.me.address;
-        match self.tell_address(&self.me).await {
+        match self.record_address(&self.me).await {
             Ok(()) => tracing::info!(address, "the voters know this node's new address"),
             Err(error) => {
                 tracing::warn!(address, %error, "the voters don't know this node's new address");
@@ -532,11 +540,15 @@ impl Changer {
     /// Finishes a joint configuration that an earlier change left behind.
     async fn settle(&self) -> Result<(), ChangeError> {
         let is_joint = is_joint(&self.raft);
-        if is_joint { self.commit(Members::AddVoterIds(BTreeSet::new())).await } else { Ok(()) }
+        if is_joint {
+            self.commit(MembershipChange::AddVoterIds(BTreeSet::new())).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Commits a change of the configuration, in two steps if it needs a joint configuration.
-    async fn commit(&self, members: Members) -> Result<(), ChangeError> {
+    async fn commit(&self, members: MembershipChange) -> Result<(), ChangeError> {
         let deadline = Instant::now() + COMMIT_PATIENCE;
         loop {
             let changing = async {
@@ -585,7 +597,7 @@ impl Changer {
 }
 
 fn is_heard(known: &Progress) -> bool {
-    known.acknowledged_ms_ago.is_some_and(|ms| Duration::from_millis(ms) < HEARD)
+    known.acknowledged_ms_ago.is_some_and(|ms| Duration::from_millis(ms) < LIVENESS_WINDOW)
 }
 
 fn is_joint(raft: &Raft) -> bool {
@@ -596,7 +608,7 @@ fn is_joint(raft: &Raft) -> bool {
 
 /// Watches for this replica to become leader. It then finishes a joint configuration that an earlier leader left
 /// behind, and records its own address, which may have changed since.
-pub(crate) fn finish_interrupted(steps: Changer, changes: Changes) -> JoinHandle<()> {
+pub(crate) fn finish_interrupted(steps: ChangeRunner, changes: ChangeTracker) -> JoinHandle<()> {
     spawn(async move {
         let mut metrics = steps.raft.metrics();
         let mut led = false;
@@ -609,7 +621,7 @@ pub(crate) fn finish_interrupted(steps: Changer, changes: Changes) -> JoinHandle
                     }
                     Err(error) => {
                         tracing::warn!(%error, "cannot finish an interrupted change of the voters");
-                        sleep(HEARD).await;
+                        sleep(LIVENESS_WINDOW).await;
                     }
                 }
             }

@@ -2,7 +2,9 @@
 
 use std::{path::Path, time::Duration};
 
-use raft::{Bootstrap, Change, ChangeError, ChangePhase, ChangeState, Changed, Lag, Role, Timing};
+use raft::{
+    Bootstrap, Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, Lag, Role, Timing,
+};
 use test_support::free_port;
 use tokio::time::{Instant, timeout};
 
@@ -37,7 +39,7 @@ fn replace(label: &str, with: &Node) -> Change {
 }
 
 /// Requests a change from one node and waits for its result.
-async fn change_at(node: &Node, change: &Change) -> Result<Changed, ChangeError> {
+async fn change_at(node: &Node, change: &Change) -> Result<ChangeOutcome, ChangeError> {
     let mut state = node.replica().change_voters(change.clone())?;
     let is_over = |state: &ChangeState| matches!(state, ChangeState::Ended(_));
     let ended =
@@ -49,7 +51,7 @@ async fn change_at(node: &Node, change: &Change) -> Result<Changed, ChangeError>
 }
 
 /// Requests a change from the current leader, and again from the next one if the leader changes.
-pub(crate) async fn change(nodes: &[Node], change: &Change) -> Result<Changed, ChangeError> {
+pub(crate) async fn change(nodes: &[Node], change: &Change) -> Result<ChangeOutcome, ChangeError> {
     loop {
         let at = leader(nodes).await;
         match change_at(&nodes[at], change).await {
@@ -76,8 +78,8 @@ async fn all_have(nodes: &[Node], expected: &[&str]) {
     .await;
 }
 
-const MADE: Result<Changed, ChangeError> = Ok(Changed { is_duplicate: false });
-const MADE_BEFORE: Result<Changed, ChangeError> = Ok(Changed { is_duplicate: true });
+const MADE: Result<ChangeOutcome, ChangeError> = Ok(ChangeOutcome { is_duplicate: false });
+const MADE_BEFORE: Result<ChangeOutcome, ChangeError> = Ok(ChangeOutcome { is_duplicate: true });
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_node_becomes_a_voter_that_has_everything() {

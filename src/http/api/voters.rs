@@ -10,7 +10,8 @@ use crate::{
         call::LocalCall,
     },
     node::{
-        Change, ChangeError, ChangePhase, ChangeState, Changed, Handle, LaggingVoter, TroubleCode,
+        Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, Handle, LaggingVoter,
+        TroubleCode,
     },
     wire::{
         ApiError, Code, Freshness, TakesAddress, TransferRequest, TransferResponse, VoterRequest,
@@ -54,7 +55,7 @@ async fn answer(
     };
     let is_removal = matches!(change, Change::Remove { .. });
     match call.0.server.handle.change_voters(change, wait, call.0.hold).await? {
-        ChangeState::Ended(Ok(Changed { is_duplicate })) => {
+        ChangeState::Ended(Ok(ChangeOutcome { is_duplicate })) => {
             let node = &call.0.server.handle;
             let hint = match (is_removal, is_duplicate) {
                 (true, _) => Some(hint_of_removal(&voters(node), &request.node_id, is_duplicate)),
