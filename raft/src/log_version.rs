@@ -8,7 +8,8 @@ use std::sync::{
 use tokio::sync::watch;
 
 use crate::{
-    OpenError, consensus::blocking::Blocking, directory::DataDirectory, transport::link::Identity,
+    OpenError, consensus::blocking::BlockingExecutor, directory::DataDirectory,
+    transport::link::Identity,
 };
 
 /// The newest version that this build knows, and the cluster's version as far as this replica knows.
@@ -50,7 +51,7 @@ type Directory = Arc<Mutex<Option<DataDirectory>>>;
 pub(crate) async fn note(
     directory: &Directory,
     version: u32,
-    blocking: Blocking,
+    blocking: BlockingExecutor,
 ) -> Result<(), OpenError> {
     let directory = Arc::clone(directory);
     let note = move || {
@@ -68,7 +69,7 @@ pub(crate) async fn follow(
     mut version: watch::Receiver<u32>,
     identity: Arc<Identity>,
     directory: Directory,
-    blocking: Blocking,
+    blocking: BlockingExecutor,
     failure: watch::Sender<Option<String>>,
 ) {
     while version.changed().await.is_ok() {

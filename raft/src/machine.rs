@@ -5,7 +5,7 @@ use std::{any::Any, io};
 
 use bytes::Bytes;
 
-use crate::consensus::types::Answer;
+use crate::consensus::types::ApplyOutcome;
 
 /// A position in the replicated log. The first entry has index 1 (openraft's 0 is the initial
 /// configuration); 0 means "nothing applied yet".
@@ -138,7 +138,7 @@ pub(crate) trait AnyMachine: Send + Sync {
     fn version(&self) -> u32;
     fn decoder(&self) -> Decoder;
     /// Applies an entry that the machine's decoder returned.
-    fn apply(&mut self, entry: AnyEntry) -> Answer;
+    fn apply(&mut self, entry: AnyEntry) -> ApplyOutcome;
     fn freeze(&self) -> Box<dyn AnyImage>;
     fn stand_in(&self) -> Box<dyn AnyMachine>;
     fn restore(&self, source: &mut dyn io::Read) -> Result<Box<dyn AnyMachine>, MachineError>;
@@ -188,9 +188,9 @@ impl<S: StateMachine> AnyMachine for S {
         |index, bytes| S::decode(index, bytes).map(|entry| Box::new(entry) as AnyEntry)
     }
 
-    fn apply(&mut self, entry: AnyEntry) -> Answer {
+    fn apply(&mut self, entry: AnyEntry) -> ApplyOutcome {
         let entry = entry.downcast().expect("a machine is given what its decoder made");
-        Answer::new(StateMachine::apply(self, *entry))
+        ApplyOutcome::new(StateMachine::apply(self, *entry))
     }
 
     fn freeze(&self) -> Box<dyn AnyImage> {

@@ -19,8 +19,8 @@ use crate::{
     bootstrap::Bootstrapper,
     change::{self, ChangeRunner, ChangeTracker},
     consensus::{
-        Raft, blocking::Blocking, config, log_store::LogStore, machine_store::MachineStore,
-        network::Network, seeded, spawn, stretch, voted_logs::VotedLogs,
+        Raft, blocking::BlockingExecutor, config, log_hints::VoterLogHints, log_store::LogStore,
+        machine_store::MachineStore, network::Network, seeded, spawn, timer_scale,
     },
     directory::{self, DataDirectory},
     distance::Distance,
@@ -73,7 +73,7 @@ async fn begin(
     let listener = net.listen(address).await;
     let listener = listener.map_err(|source| OpenError::Listen { address, source })?;
     let mut rng = StdRng::seed_from_u64(seed);
-    let blocking = Blocking::on(&*disk);
+    let blocking = BlockingExecutor::on(&*disk);
     let fresh_id = rng.random_range(1..=PeerId::MAX);
     let newest = machine.newest_version();
     let stored = Stored::open(&options, disk, blocking, fresh_id, newest).await?;
@@ -104,7 +104,7 @@ async fn begin(
     let allow_log_reversion = Some(cfg!(not(feature = "simulation")));
     let config = Arc::new(Config { allow_log_reversion, ..(*config(&options)?).clone() });
     let raft = Raft::new(identity.me.id, config, network, log_store.clone(), machine.clone());
-    let raft = stretch::following(dialer.distance.clone(), Box::pin(raft)).await;
+    let raft = timer_scale::following(dialer.distance.clone(), Box::pin(raft)).await;
     let stopped = |fatal| cannot("recover", std::io::Error::other(format!("{fatal}")));
     let raft = raft.map_err(stopped)?;
     // Until openraft's task has run, its metrics have term 0 and no voters. It responds without waiting for the disk.
@@ -188,7 +188,7 @@ impl Parts {
     fn start(
         self,
         options: &Options,
-        blocking: Blocking,
+        blocking: BlockingExecutor,
         listener: Box<dyn Listener>,
         machine: MachineStore,
         calls: Arc<dyn CallHandler>,
@@ -299,7 +299,7 @@ impl Stored {
     async fn open(
         options: &Options,
         disk: Arc<dyn Disk>,
-        blocking: Blocking,
+        blocking: BlockingExecutor,
         fresh_id: PeerId,
         newest: u32,
     ) -> Result<Self, OpenError> {
@@ -344,7 +344,7 @@ fn network(
     net: Arc<dyn Net>,
     identity: Arc<Identity>,
     machine: MachineStore,
-    blocking: Blocking,
+    blocking: BlockingExecutor,
 ) -> Network {
     let election = Duration::from_millis(options.timing.election_max_ms);
     // The limit is twice the time after which a peer counts as silent. After a partition has healed, an old
@@ -355,8 +355,8 @@ fn network(
     let callers = Arc::new(Callers::new(dialer.clone()));
     let (stall, polls, taken) = (stall(options), Arc::default(), Arc::default());
     let fresh_for = Duration::from_millis(options.timing.election_max_ms / 4);
-    let voted_logs = Arc::new(VotedLogs::new(fresh_for));
-    Network { dialer, callers, stall, taken, machine, blocking, polls, voted_logs }
+    let log_hints = Arc::new(VoterLogHints::new(fresh_for));
+    Network { dialer, callers, stall, taken, machine, blocking, polls, log_hints }
 }
 
 /// Returns how long a peer may leave an append unanswered, without accepting more of its bytes, before the

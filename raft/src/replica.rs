@@ -36,7 +36,7 @@ use crate::{
     codec,
     consensus::{
         Raft,
-        blocking::Blocking,
+        blocking::BlockingExecutor,
         machine_store::MachineStore,
         observe, seeded,
         types::{Command, TypeConfig},
@@ -102,7 +102,7 @@ pub(crate) struct Inner {
     pub(crate) bootstrapper: Arc<Bootstrapper>,
     /// The data directory, kept to hold its lock.
     pub(crate) directory: Arc<Mutex<Option<DataDirectory>>>,
-    pub(crate) blocking: Blocking,
+    pub(crate) blocking: BlockingExecutor,
     /// The seed for the next caller, because a caller's task has none of its own (simulation).
     pub(crate) seeds: AtomicU64,
     /// The running tasks. The first call of [`Replica::stop`] takes them.

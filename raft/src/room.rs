@@ -30,7 +30,7 @@ use crate::{
     consensus::{
         Raft,
         log_store::LogStore,
-        machine_store::{MachineStore, Stock},
+        machine_store::{DiskUsage, MachineStore},
     },
     log::{BACKLOG_BYTES_MAX, Log},
 };
@@ -91,7 +91,7 @@ impl Drop for Entered {
 
 /// An estimate of the disk's space at one moment.
 struct Look {
-    stock: Stock,
+    usage: DiskUsage,
     /// See the module's documentation. 0 if even the next snapshot lacks space.
     headroom_bytes: u64,
     /// The size of the log, the machine's files and the entries on their way.
@@ -142,7 +142,7 @@ impl Keeper {
             return false;
         }
         let Some(look) = self.look(None) else { return true };
-        let Stock { room, .. } = look.stock;
+        let DiskUsage { room, .. } = look.usage;
         let fits = room.free_bytes >= entered_bytes / 2 + bytes + room.log_floor_bytes();
         let used_bytes_max = self.used_bytes_max.load(Ordering::Relaxed);
         if used_bytes_max != u64::MAX {
@@ -162,7 +162,7 @@ impl Keeper {
         // large for it keeps the space for its own snapshot, and waits until the leader sends it a smaller state.
         let is_too_large = source == Source::Committed
             && bytes > GAIN_BYTES_MIN
-            && look.stock.has_snapshot_room()
+            && look.usage.has_snapshot_room()
             && !look.is_purge_late;
         let has_room = fits && !is_too_large;
         if !has_room {
@@ -174,21 +174,21 @@ impl Keeper {
     /// Estimates the disk's space; `None` if its free space is unknown. `coming_bytes` is what the machine may be given next;
     /// by default, the entries in the log that it hasn't applied.
     fn look(&self, coming_bytes: Option<u64>) -> Option<Look> {
-        let stock = self.machine.stock()?;
-        let Stock { room, files, taken, applied, .. } = stock;
+        let usage = self.machine.usage()?;
+        let DiskUsage { room, files, taken, applied, .. } = usage;
         let (log_bytes, unapplied_bytes) = (self.log.disk_bytes(), self.log.bytes_since(applied));
         let entered_bytes: u64 =
             self.entered_bytes.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
         let coming_bytes = entered_bytes + coming_bytes.unwrap_or(unapplied_bytes);
-        let headroom_bytes = stock.headroom_bytes().saturating_sub(coming_bytes);
+        let headroom_bytes = usage.headroom_bytes().saturating_sub(coming_bytes);
         let short_bytes = room.reserve_bytes + ENTRY_BYTES_MAX as u64 + room.total_bytes / 4;
-        let is_short = stock.is_wanted || headroom_bytes < short_bytes;
-        let least_bytes = stock.least_gain_bytes(headroom_bytes);
+        let is_short = usage.is_wanted || headroom_bytes < short_bytes;
+        let least_bytes = usage.least_gain_bytes(headroom_bytes);
         let untaken_bytes = self.log.bytes_since(taken);
         // A peer that gets a copy of the snapshot needs the log after it. One that waits for space needs a smaller snapshot
         // instead.
         let is_needed =
-            stock.is_copied && !stock.is_wanted && headroom_bytes > room.reserve_bytes / 2;
+            usage.is_copied && !usage.is_wanted && headroom_bytes > room.reserve_bytes / 2;
         let can_purge = is_short && !is_needed;
         let has_taken_log = self.log.first_index() <= taken;
         let is_late =
@@ -204,9 +204,9 @@ impl Keeper {
             (true, true) => untaken_bytes.saturating_sub(unapplied_bytes),
         };
         let snapshot_helps =
-            is_short && stock.may_write && stock.gain_bytes + log_gain_bytes >= least_bytes;
+            is_short && usage.may_write && usage.gain_bytes + log_gain_bytes >= least_bytes;
         let used_bytes = log_bytes + files.bytes + entered_bytes;
-        Some(Look { stock, headroom_bytes, used_bytes, snapshot_helps, purge_helps, is_purge_late })
+        Some(Look { usage, headroom_bytes, used_bytes, snapshot_helps, purge_helps, is_purge_late })
     }
 
     fn purge_asked(&self) -> std::sync::MutexGuard<'_, Option<(LogIndex, Instant)>> {
@@ -223,7 +223,7 @@ impl Keeper {
         loop {
             let look = self.look(Some(ENTRY_BYTES_MAX as u64));
             if let Some(look) = look.filter(|look| look.headroom_bytes == 0) {
-                let Stock { taken, applied, files, .. } = look.stock;
+                let DiskUsage { taken, applied, files, .. } = look.usage;
                 let read_bytes =
                     self.log.bytes_since(taken).saturating_sub(self.log.bytes_since(applied));
                 if look.snapshot_helps && read_bytes >= files.snapshot_bytes.max(GAIN_BYTES_MIN) {
@@ -262,7 +262,7 @@ impl Keeper {
 
     fn is_due(&self) -> bool {
         let look = self.look(None);
-        if look.as_ref().is_some_and(|look| look.snapshot_helps || !look.stock.may_write) {
+        if look.as_ref().is_some_and(|look| look.snapshot_helps || !look.usage.may_write) {
             return look.is_some_and(|look| look.snapshot_helps);
         }
         let (files, snapshot_bytes) = (self.machine.own_files(), self.machine.snapshot_bytes());
@@ -277,8 +277,8 @@ impl Keeper {
     /// Writes a snapshot. Meanwhile entries may take half of the headroom. The other half is the machine's, to copy the last
     /// contents of files that are mostly outdated.
     async fn write_snapshot(&self) -> io::Result<bool> {
-        if let Some(Look { stock, headroom_bytes, used_bytes, .. }) = self.look(None) {
-            let bytes = (headroom_bytes / 2).max(stock.room.log_floor_bytes());
+        if let Some(Look { usage, headroom_bytes, used_bytes, .. }) = self.look(None) {
+            let bytes = (headroom_bytes / 2).max(usage.room.log_floor_bytes());
             self.used_bytes_max.store(used_bytes + bytes, Ordering::Relaxed);
         }
         let written = self.machine.write_snapshot().await;

@@ -28,7 +28,7 @@ use crate::{
         stuck_warning::StuckPromiseWarning,
     },
     codec,
-    consensus::blocking::Blocking,
+    consensus::blocking::BlockingExecutor,
     directory::DataDirectory,
     transport::{
         caller::Callers,
@@ -61,7 +61,7 @@ const KNOWN_MAX: usize = 64;
 pub(crate) struct Bootstrapper {
     identity: Arc<Identity>,
     directory: Arc<std::sync::Mutex<Option<DataDirectory>>>,
-    blocking: Blocking,
+    blocking: BlockingExecutor,
     how: Bootstrap,
     record: Mutex<BootstrapRecord>,
     /// Addresses to ask in addition to those in `how`, learned while running; at most [`KNOWN_MAX`].
@@ -117,7 +117,7 @@ impl Bootstrapper {
     pub(crate) fn new(
         identity: Arc<Identity>,
         mut directory: DataDirectory,
-        blocking: Blocking,
+        blocking: BlockingExecutor,
         how: Bootstrap,
         failure: watch::Sender<Option<String>>,
     ) -> Result<Self, OpenError> {

@@ -9,12 +9,12 @@ use crate::Disk;
 /// Runs blocking work on the runtime's blocking threads, or inline for a disk without threads
 /// (simulation).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Blocking {
+pub(crate) enum BlockingExecutor {
     Threads,
     Inline,
 }
 
-impl Blocking {
+impl BlockingExecutor {
     /// Returns where to run work on this disk.
     pub(crate) fn on(disk: &dyn Disk) -> Self {
         if disk.is_threaded() { Self::Threads } else { Self::Inline }

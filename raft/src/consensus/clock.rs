@@ -28,41 +28,41 @@ use tokio::{
     time::{self, Sleep, Timeout, error::Elapsed},
 };
 
-use super::stretch::{self, factor};
+use super::timer_scale::{self, factor};
 
 thread_local! {
-    /// The time that [`Moment::now`] returns instead of the real one, if set.
-    static INSTEAD: Cell<Option<time::Instant>> = const { Cell::new(None) };
+    /// The time that [`ScaledInstant::now`] returns instead of the real one, if set.
+    static NOW_OVERRIDE: Cell<Option<time::Instant>> = const { Cell::new(None) };
 }
 
 /// Calls `hand_out`. A request that openraft hands out during the call counts as sent at `since`, or now if that is
 /// `None`.
 pub(crate) fn counting_from<T>(since: Option<time::Instant>, hand_out: impl FnOnce() -> T) -> T {
     /// Restores the previous value, even after a panic.
-    struct Before(Option<time::Instant>);
+    struct OverrideGuard(Option<time::Instant>);
 
-    impl Drop for Before {
+    impl Drop for OverrideGuard {
         fn drop(&mut self) {
-            INSTEAD.set(self.0);
+            NOW_OVERRIDE.set(self.0);
         }
     }
 
-    let _before = Before(INSTEAD.replace(since));
+    let _before = OverrideGuard(NOW_OVERRIDE.replace(since));
     hand_out()
 }
 
 /// An instant in the type that openraft requires. Its arithmetic scales with the round-trip time between the voters
-/// ([`stretch`]).
+/// ([`timer_scale`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment(time::Instant);
+pub(crate) struct ScaledInstant(time::Instant);
 
-impl openraft::Instant for Moment {
+impl openraft::Instant for ScaledInstant {
     fn now() -> Self {
-        Self(INSTEAD.get().unwrap_or_else(time::Instant::now))
+        Self(NOW_OVERRIDE.get().unwrap_or_else(time::Instant::now))
     }
 }
 
-impl Add<Duration> for Moment {
+impl Add<Duration> for ScaledInstant {
     type Output = Self;
 
     fn add(self, duration: Duration) -> Self {
@@ -70,13 +70,13 @@ impl Add<Duration> for Moment {
     }
 }
 
-impl AddAssign<Duration> for Moment {
+impl AddAssign<Duration> for ScaledInstant {
     fn add_assign(&mut self, duration: Duration) {
         *self = *self + duration;
     }
 }
 
-impl Sub<Duration> for Moment {
+impl Sub<Duration> for ScaledInstant {
     type Output = Self;
 
     fn sub(self, duration: Duration) -> Self {
@@ -84,13 +84,13 @@ impl Sub<Duration> for Moment {
     }
 }
 
-impl SubAssign<Duration> for Moment {
+impl SubAssign<Duration> for ScaledInstant {
     fn sub_assign(&mut self, duration: Duration) {
         *self = *self - duration;
     }
 }
 
-impl Sub for Moment {
+impl Sub for ScaledInstant {
     type Output = Duration;
 
     fn sub(self, earlier: Self) -> Duration {
@@ -100,13 +100,13 @@ impl Sub for Moment {
 
 /// openraft's runtime on tokio, with this clock.
 #[derive(Debug)]
-pub(crate) struct ClockedRuntime(TokioRuntime);
+pub(crate) struct ScaledRuntime(TokioRuntime);
 
-impl AsyncRuntime for ClockedRuntime {
+impl AsyncRuntime for ScaledRuntime {
     type JoinError = JoinError;
     type JoinHandle<T: OptionalSend + 'static> = JoinHandle<T>;
     type Sleep = Sleep;
-    type Instant = Moment;
+    type Instant = ScaledInstant;
     type TimeoutError = Elapsed;
     type Timeout<R, F: Future<Output = R> + OptionalSend> = Timeout<F>;
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
@@ -120,8 +120,8 @@ impl AsyncRuntime for ClockedRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        match stretch::inherited() {
-            Some(distance) => task::spawn(stretch::following(distance, Box::pin(future))),
+        match timer_scale::inherited() {
+            Some(distance) => task::spawn(timer_scale::following(distance, Box::pin(future))),
             None => task::spawn(Box::pin(future)),
         }
     }
@@ -130,7 +130,7 @@ impl AsyncRuntime for ClockedRuntime {
         time::sleep(duration.saturating_mul(factor()))
     }
 
-    fn sleep_until(deadline: Moment) -> Sleep {
+    fn sleep_until(deadline: ScaledInstant) -> Sleep {
         time::sleep_until(deadline.0)
     }
 
@@ -142,7 +142,7 @@ impl AsyncRuntime for ClockedRuntime {
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
-        deadline: Moment,
+        deadline: ScaledInstant,
         future: F,
     ) -> Timeout<F> {
         time::timeout_at(deadline.0, future)

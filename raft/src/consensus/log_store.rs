@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use crate::{
     codec,
     consensus::{
-        blocking::Blocking,
+        blocking::BlockingExecutor,
         types::{Entry, LogId, TypeConfig, Vote},
     },
     layout::{self, Layout},
@@ -38,13 +38,13 @@ const ENTRY_FORMAT: u8 = 1;
 #[derive(Debug, Clone)]
 pub(crate) struct LogStore {
     log: Log,
-    marks: Arc<Mutex<Marks>>,
-    blocking: Blocking,
+    marks: Arc<Mutex<LogMetadata>>,
+    blocking: BlockingExecutor,
 }
 
 /// Metadata of the log that is available without reading it.
 #[derive(Debug, Default)]
-struct Marks {
+struct LogMetadata {
     /// The last saved vote.
     vote: Option<Vote>,
     /// The last saved commit. After a restart it may be older than the real one.
@@ -62,11 +62,15 @@ impl LogStore {
     ///
     /// # Errors
     /// If the log can't be read, or contains data in an unknown format.
-    pub(crate) fn new(log: Log, recovered: &Recovered, blocking: Blocking) -> io::Result<Self> {
+    pub(crate) fn new(
+        log: Log,
+        recovered: &Recovered,
+        blocking: BlockingExecutor,
+    ) -> io::Result<Self> {
         let purged = recovered.purged.as_ref().map(|(_, bytes)| bytes);
         let purged = decode_mark::<layout::LogId>(purged)?.map(LogId::from);
         let last = recovered.last.as_ref().map(decode_entry).transpose()?;
-        let marks = Marks {
+        let marks = LogMetadata {
             vote: decode_mark::<layout::Vote>(recovered.vote.as_ref())?.map(Vote::from),
             committed: decode_mark::<layout::LogId>(recovered.committed.as_ref())?.map(LogId::from),
             is_committed_news: false,
@@ -113,7 +117,7 @@ impl LogStore {
         Some(Record::Committed(codec::encode(&layout::LogId::from(committed)).into()))
     }
 
-    fn marks(&self) -> MutexGuard<'_, Marks> {
+    fn marks(&self) -> MutexGuard<'_, LogMetadata> {
         self.marks.lock().expect("no holder of this lock panics")
     }
 

@@ -1,7 +1,7 @@
 //! openraft's view of the state machine: applies entries and produces snapshots.
 
+mod disk_usage;
 mod snapshots;
-mod stock;
 
 use std::{
     any::Any,
@@ -17,14 +17,14 @@ use openraft::{
 };
 use tokio::sync::watch;
 
-use self::snapshots::{Builder, Snapshots};
-pub(crate) use self::{snapshots::Export, stock::Stock};
+use self::snapshots::{Builder, SnapshotManager};
+pub(crate) use self::{disk_usage::DiskUsage, snapshots::SnapshotExport};
 use crate::{
     LogIndex, MachineError,
     consensus::{
-        blocking::Blocking,
+        blocking::BlockingExecutor,
         types::{
-            Answer, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
+            ApplyOutcome, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
             command_bytes,
         },
     },
@@ -35,32 +35,32 @@ use crate::{
 /// The state machine, its position in the log, and its snapshots. Clones share them.
 #[derive(Clone)]
 pub(crate) struct MachineStore {
-    applied: Arc<RwLock<Applied>>,
+    applied: Arc<RwLock<AppliedState>>,
     /// The index of the last applied entry, for tasks that wait for an entry.
     index: Arc<watch::Sender<LogIndex>>,
     /// [`crate::StateMachine::version`].
     version: Arc<watch::Sender<u32>>,
-    snapshots: Arc<Snapshots>,
-    blocking: Blocking,
+    snapshots: Arc<SnapshotManager>,
+    blocking: BlockingExecutor,
     /// Receives the reason when the machine panics, which openraft would notice only at its next use of the
     /// machine; and when writing a snapshot fails.
     failure: watch::Sender<Option<String>>,
 }
 
 /// A state machine and its position in the log. They change together, under one lock.
-struct Applied {
+struct AppliedState {
     machine: Box<dyn AnyMachine>,
     last: Option<LogId>,
     membership: StoredMembership,
 }
 
 /// Exists while the machine is called, and reports a panic in that call.
-struct PanicWatch<'a> {
+struct PanicGuard<'a> {
     failure: &'a watch::Sender<Option<String>>,
     doing: &'static str,
 }
 
-impl Drop for PanicWatch<'_> {
+impl Drop for PanicGuard<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let reason = format!("the state machine panicked while it should {}", self.doing);
@@ -80,13 +80,13 @@ impl MachineStore {
     pub(crate) fn new(
         machine: Box<dyn AnyMachine>,
         snapshots: SnapshotStore,
-        blocking: Blocking,
+        blocking: BlockingExecutor,
         failure: watch::Sender<Option<String>>,
     ) -> Self {
         let version = Arc::new(watch::Sender::new(machine.version()));
-        let applied = Applied { machine, last: None, membership: StoredMembership::default() };
+        let applied = AppliedState { machine, last: None, membership: StoredMembership::default() };
         let applied = Arc::new(RwLock::new(applied));
-        let snapshots = Arc::new(Snapshots::new(snapshots));
+        let snapshots = Arc::new(SnapshotManager::new(snapshots));
         let index = Arc::new(watch::Sender::new(0));
         Self { applied, index, version, snapshots, blocking, failure }
     }
@@ -150,11 +150,11 @@ impl MachineStore {
         drop(old);
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, Applied> {
+    fn read(&self) -> RwLockReadGuard<'_, AppliedState> {
         self.applied.read().expect("the state machine panicked, so this replica has stopped")
     }
 
-    fn write(&self) -> RwLockWriteGuard<'_, Applied> {
+    fn write(&self) -> RwLockWriteGuard<'_, AppliedState> {
         self.applied.write().expect("the state machine panicked, so this replica has stopped")
     }
 }
@@ -188,12 +188,12 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
             let (id, change, responder) = next?;
             self.wait_for_files().await?;
             let answer = {
-                let _watch = PanicWatch { failure: &self.failure, doing: "apply an entry" };
+                let _watch = PanicGuard { failure: &self.failure, doing: "apply an entry" };
                 let mut applied = self.write();
                 applied.last = Some(id);
                 match change {
-                    Change::None => Answer::default(),
-                    Change::Machine(entry) => {
+                    DecodedEntry::None => ApplyOutcome::default(),
+                    DecodedEntry::Machine(entry) => {
                         let before = applied.machine.version();
                         let answer = applied.machine.apply(entry);
                         let version = applied.machine.version();
@@ -202,9 +202,9 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
                         }
                         answer
                     }
-                    Change::Membership(membership) => {
+                    DecodedEntry::Membership(membership) => {
                         applied.membership = membership;
-                        Answer::default()
+                        ApplyOutcome::default()
                     }
                 }
             };
@@ -245,7 +245,7 @@ impl RaftStateMachine<TypeConfig> for MachineStore {
 }
 
 /// A decoded entry: the change that it makes.
-enum Change {
+enum DecodedEntry {
     None,
     Machine(AnyEntry),
     Membership(StoredMembership),
@@ -259,18 +259,18 @@ const DECODED_ASIDE_BYTES: usize = 64 << 10;
 fn change_of(
     entry: Entry,
     decoder: Decoder,
-    blocking: Blocking,
-) -> impl Future<Output = io::Result<Change>> + Send {
+    blocking: BlockingExecutor,
+) -> impl Future<Output = io::Result<DecodedEntry>> + Send {
     let id = entry.log_id;
     let bytes = command_bytes(&entry);
     let read = move || match entry.payload {
-        EntryPayload::Blank => Ok(Change::None),
+        EntryPayload::Blank => Ok(DecodedEntry::None),
         EntryPayload::Membership(membership) => {
-            Ok(Change::Membership(StoredMembership::new(Some(id), membership)))
+            Ok(DecodedEntry::Membership(StoredMembership::new(Some(id), membership)))
         }
         EntryPayload::Normal(command) => {
             let entry = decoder(id.index, &command.0);
-            entry.map(Change::Machine).map_err(|error| cannot_apply(id.index, &error))
+            entry.map(DecodedEntry::Machine).map_err(|error| cannot_apply(id.index, &error))
         }
     };
     if bytes < DECODED_ASIDE_BYTES {

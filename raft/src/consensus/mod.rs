@@ -12,6 +12,7 @@
 pub(crate) mod blocking;
 pub(crate) mod clock;
 mod config;
+pub(crate) mod log_hints;
 pub(crate) mod log_store;
 pub(crate) mod machine_store;
 pub(crate) mod network;
@@ -19,9 +20,8 @@ pub(crate) mod observe;
 mod scope;
 #[cfg(all(test, feature = "faults"))]
 mod storage_suite;
-pub(crate) mod stretch;
+pub(crate) mod timer_scale;
 pub(crate) mod types;
-pub(crate) mod voted_logs;
 
 pub use config::NOISY_LOG_TARGET;
 pub(crate) use config::config;

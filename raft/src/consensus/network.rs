@@ -25,14 +25,14 @@ use tokio::time::{Instant, sleep};
 use crate::{
     CallError, Peer, PeerId, codec,
     consensus::{
-        blocking::Blocking,
+        blocking::BlockingExecutor,
         clock,
-        machine_store::{Export, MachineStore},
+        log_hints::VoterLogHints,
+        machine_store::{MachineStore, SnapshotExport},
         types::{
             AppendRequest, AppendResult, LogId, RpcError, Snapshot, SnapshotResponse,
             TransferRequest, TransferResponse, TypeConfig, Vote, VoteRequest, VoteResponse,
         },
-        voted_logs::VotedLogs,
     },
     layout::{self, Layout},
     lifeline::polls::Polls,
@@ -68,10 +68,10 @@ pub(crate) struct Network {
     pub(crate) taken: Arc<Taken>,
     /// Provides the snapshots to send.
     pub(crate) machine: MachineStore,
-    pub(crate) blocking: Blocking,
+    pub(crate) blocking: BlockingExecutor,
     /// Records the responses to vote requests.
     pub(crate) polls: Arc<Polls>,
-    pub(crate) voted_logs: Arc<VotedLogs>,
+    pub(crate) log_hints: Arc<VoterLogHints>,
 }
 
 /// The client of one peer. Appends, heartbeats and snapshots each have their own connection,
@@ -87,7 +87,7 @@ pub(crate) struct Client {
     /// The last log id that the peer has acknowledged.
     acknowledged: Option<LogId>,
     /// The snapshot that is being sent. Another attempt continues with it.
-    exported: Option<Arc<Export>>,
+    exported: Option<Arc<SnapshotExport>>,
     /// Whether a snapshot failed in this way since one arrived.
     has_failed_export: bool,
 }
@@ -166,12 +166,12 @@ impl NetVote<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse, RpcError> {
         let vote = rpc.vote;
-        self.network.voted_logs.on_request(self.target.id, &rpc);
+        self.network.log_hints.on_request(self.target.id, &rpc);
         let request = layout::VoteRequest::from(rpc);
         let response: layout::VoteResponse = self.ask(Kind::Vote, &request, &option).await?;
         let response = response.into();
         self.network.polls.on_response(&vote, self.target.id, &response);
-        self.network.voted_logs.on_response(self.target.id, &response);
+        self.network.log_hints.on_response(self.target.id, &response);
         Ok(response)
     }
 
@@ -233,20 +233,20 @@ impl NetStreamAppend<TypeConfig> for Client {
             // openraft waits for its backoff inside `input`. Polling it before dialling limits the
             // dials of an unreachable peer to the backoff's pace.
             let mut input = PiggybackedCommits::new(input);
-            let Network { voted_logs, dialer, .. } = &self.network;
+            let Network { log_hints, dialer, .. } = &self.network;
             let is_append = self.channel == Channel::Append;
             // A response that comes from the vote confirms the leader only for the time of the vote.
             let since =
-                voted_logs.known_since(target, dialer.distance.stretch()).filter(|_| is_append);
+                log_hints.known_since(target, dialer.distance.stretch()).filter(|_| is_append);
             let first = future::poll_fn(|context| {
                 clock::counting_from(since, || input.poll_next_unpin(context))
             });
             let first = first.await;
             if let Some(request) = first.as_ref().filter(|request| !request.entries.is_empty()) {
-                if let Some(answer) = since.and_then(|_| voted_logs.answer(target, request)) {
+                if let Some(answer) = since.and_then(|_| log_hints.answer(target, request)) {
                     return Ok(stream::iter([Ok(answer)]).boxed());
                 }
-                voted_logs.forget(target);
+                log_hints.forget(target);
             }
             lane.connect().await.map_err(to_rpc_error)?;
             let replies = lane.stream(stream::iter(first).chain(input));
@@ -271,7 +271,7 @@ impl NetSnapshot<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
-        self.network.voted_logs.forget(self.target.id);
+        self.network.log_hints.forget(self.target.id);
         let Network { dialer, taken, machine, blocking, .. } = &self.network;
         let Self { target, exported, has_failed_export, .. } = self;
         let Snapshot { meta, snapshot: file } = snapshot;
@@ -298,7 +298,7 @@ impl NetSnapshot<TypeConfig> for Client {
                     }
                     // `Other` is the machine's own reason. No error of the operating system has that kind.
                     if !matches!(error, SendError::Disk(it) if it.kind() == ErrorKind::Other) {
-                        machine.mend_snapshot(file).await;
+                        machine.repair_snapshot(file).await;
                     }
                     sleep(EXPORT_PAUSE).await;
                 }

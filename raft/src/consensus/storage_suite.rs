@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use crate::{
     Disk, LogIndex, MachineError, StateMachine,
     consensus::{
-        blocking::Blocking,
+        blocking::BlockingExecutor,
         log_store::{LogStore, encode_entry},
         machine_store::MachineStore,
         types::{Entry, LogId, TypeConfig, Vote},
@@ -35,13 +35,13 @@ use crate::{
 
 /// A machine that counts the entries it has applied.
 #[derive(Debug, Default)]
-struct Count {
+struct CountingMachine {
     applied: u64,
     /// The number of times that a restored machine has replaced another.
     installed: Arc<AtomicU64>,
 }
 
-impl StateMachine for Count {
+impl StateMachine for CountingMachine {
     const VERSION: u32 = 1;
 
     type Entry = ();
@@ -88,13 +88,14 @@ struct Builder;
 impl StoreBuilder<TypeConfig, LogStore, MachineStore, Arc<dyn Disk>> for Builder {
     async fn build(&self) -> Result<Stores, StorageError> {
         let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(Loss::Lose, 1));
-        let blocking = Blocking::on(&*disk);
+        let blocking = BlockingExecutor::on(&*disk);
         let options = LogOptions { segment_bytes: 4 << 10, cache_bytes: 1 << 10 };
         let (log, recovered) =
             Log::open(disk.clone(), Path::new("/log"), options).expect("a good disk");
         let snapshots = SnapshotStore::open(disk.clone(), Path::new("/snapshots"));
         let (snapshots, failure) = (snapshots.expect("a good disk"), watch::Sender::new(None));
-        let machine = MachineStore::new(Box::new(Count::default()), snapshots, blocking, failure);
+        let machine =
+            MachineStore::new(Box::new(CountingMachine::default()), snapshots, blocking, failure);
         Ok((disk, LogStore::new(log, &recovered, blocking).expect("an empty log"), machine))
     }
 }
@@ -110,7 +111,7 @@ fn openrafts_own_storage_suite_passes_over_the_real_log() {
 #[tokio::test]
 async fn a_read_for_a_follower_that_a_purge_overtook_gives_nothing_rather_than_a_hole() {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(Loss::Lose, 1));
-    let blocking = Blocking::on(&*disk);
+    let blocking = BlockingExecutor::on(&*disk);
     let options = LogOptions { segment_bytes: 4 << 10, cache_bytes: 1 << 10 };
     let (log, recovered) = Log::open(disk, Path::new("/log"), options).unwrap();
     let leader = Vote::new(1, 1).leader_id.to_committed();
@@ -127,9 +128,9 @@ async fn a_read_for_a_follower_that_a_purge_overtook_gives_nothing_rather_than_a
 #[tokio::test]
 async fn a_machine_from_a_snapshot_is_told_when_it_has_taken_its_place() {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(Loss::Lose, 1));
-    let blocking = Blocking::on(&*disk);
+    let blocking = BlockingExecutor::on(&*disk);
     let snapshots = SnapshotStore::open(disk, Path::new("/snapshots")).unwrap();
-    let count = Count::default();
+    let count = CountingMachine::default();
     let installed = Arc::clone(&count.installed);
     let mut store =
         MachineStore::new(Box::new(count), snapshots, blocking, watch::Sender::new(None));
@@ -142,10 +143,10 @@ async fn a_machine_from_a_snapshot_is_told_when_it_has_taken_its_place() {
 #[tokio::test]
 async fn a_snapshot_that_cannot_be_read_does_not_become_the_newest() {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(Loss::Lose, 1));
-    let blocking = Blocking::on(&*disk);
+    let blocking = BlockingExecutor::on(&*disk);
     let open = || SnapshotStore::open(disk.clone(), Path::new("/snapshots")).unwrap();
     let snapshots = open();
-    let (count, failure) = (Box::new(Count::default()), watch::Sender::new(None));
+    let (count, failure) = (Box::new(CountingMachine::default()), watch::Sender::new(None));
     let mut store = MachineStore::new(count, snapshots.clone(), blocking, failure);
     let good = store.get_snapshot_builder().await.build_snapshot().await.unwrap();
     let empty = snapshots.begin(good.snapshot.meta.clone(), None).unwrap().finish().unwrap();

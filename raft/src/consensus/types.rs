@@ -4,14 +4,14 @@ use std::{any::Any, fmt, sync::Mutex};
 
 use bytes::Bytes;
 
-use crate::{Peer, PeerId, consensus::clock::ClockedRuntime, snapshots::SnapshotFile};
+use crate::{Peer, PeerId, consensus::clock::ScaledRuntime, snapshots::SnapshotFile};
 
 /// The async runtime of openraft's tasks, and the source of its random choices.
 #[cfg(not(feature = "simulation"))]
-pub(crate) type Runtime = ClockedRuntime;
+pub(crate) type Runtime = ScaledRuntime;
 /// The runtime in simulation, where the seed determines every random choice.
 #[cfg(feature = "simulation")]
-pub(crate) type Runtime = openraft_rt::deterministic_rng::DeterministicRng<ClockedRuntime>;
+pub(crate) type Runtime = openraft_rt::deterministic_rng::DeterministicRng<ScaledRuntime>;
 
 openraft::declare_raft_types!(
     /// The types of the replicated data: opaque bytes, sent between [`Peer`]s. Each voter has one
@@ -19,7 +19,7 @@ openraft::declare_raft_types!(
     /// the same term (docs/adr/0004).
     pub(crate) TypeConfig:
         D = Command,
-        R = Answer,
+        R = ApplyOutcome,
         NodeId = PeerId,
         Node = Peer,
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, PeerId>,
@@ -56,9 +56,9 @@ impl fmt::Display for Command {
 /// An entry's outcome, on its way from `apply` to the proposer in the same process. It can be taken
 /// once.
 #[derive(Default)]
-pub(crate) struct Answer(Mutex<Option<Box<dyn Any + Send>>>);
+pub(crate) struct ApplyOutcome(Mutex<Option<Box<dyn Any + Send>>>);
 
-impl Answer {
+impl ApplyOutcome {
     pub(crate) fn new<T: Any + Send>(outcome: T) -> Self {
         Self(Mutex::new(Some(Box::new(outcome))))
     }
@@ -70,7 +70,7 @@ impl Answer {
     }
 }
 
-impl fmt::Debug for Answer {
+impl fmt::Debug for ApplyOutcome {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Answer")
     }

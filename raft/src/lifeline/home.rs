@@ -9,7 +9,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-use crate::consensus::{self, blocking::Blocking, in_scope};
+use crate::consensus::{self, blocking::BlockingExecutor, in_scope};
 
 /// Where the lifelines' tasks run.
 #[derive(Debug)]
@@ -34,8 +34,8 @@ impl Home {
     ///
     /// # Errors
     /// If the operating system can't start one.
-    pub(super) fn of(blocking: Blocking) -> io::Result<Self> {
-        if blocking == Blocking::Inline {
+    pub(super) fn of(blocking: BlockingExecutor) -> io::Result<Self> {
+        if blocking == BlockingExecutor::Inline {
             return Ok(Self::Inline);
         }
         let runtime = Builder::new_current_thread().enable_all().build()?;

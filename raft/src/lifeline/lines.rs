@@ -20,7 +20,7 @@ use tokio::{
 
 use crate::{
     Lifeline, Peer, PeerId, Stood, Timing,
-    consensus::{Raft, blocking::Blocking, in_scope, types::StoredMembership},
+    consensus::{Raft, blocking::BlockingExecutor, in_scope, types::StoredMembership},
     lifeline::{
         detector::Detector,
         home::Home,
@@ -69,7 +69,7 @@ pub(crate) struct Parts {
     pub(crate) last_heard: watch::Receiver<Sign>,
     /// Receives a report when this voter starts an election.
     pub(crate) stood: watch::Sender<Option<Stood>>,
-    pub(crate) blocking: Blocking,
+    pub(crate) blocking: BlockingExecutor,
 }
 
 impl Lifelines {

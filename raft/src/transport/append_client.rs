@@ -280,7 +280,7 @@ mod tests {
     use crate::{
         Connection, OsNet,
         consensus::{
-            clock::Moment,
+            clock::ScaledInstant,
             types::{Command, Entry, LogId, Vote},
         },
         transport::{
@@ -392,14 +392,14 @@ mod tests {
         let (requests, mut taken) = mpsc::unbounded_channel();
         let (notes, mut counted_from) = mpsc::unbounded_channel();
         let input = stream::poll_fn(move |context| taken.poll_recv(context));
-        let input = input.inspect(move |_| notes.send(Moment::now()).unwrap());
+        let input = input.inspect(move |_| notes.send(ScaledInstant::now()).unwrap());
         let answers = lane.stream(input).for_each(async |answer| {
             assert!(matches!(answer, Ok(Ok(None))), "{answer:?}");
         });
         let story = async {
             let mut hand_out = async |entries: Vec<Entry>| {
                 sleep(STALL / 20).await;
-                let now = Moment::now();
+                let now = ScaledInstant::now();
                 requests.send(AppendRequest { entries, ..append(1) }).unwrap();
                 (now, counted_from.recv().await.unwrap())
             };

@@ -28,8 +28,8 @@ use tokio::time::{Instant, sleep_until};
 use crate::{
     LogIndex, Peer, PeerId, codec,
     consensus::{
-        blocking::Blocking,
-        machine_store::Export,
+        blocking::BlockingExecutor,
+        machine_store::SnapshotExport,
         types::{SnapshotMeta, SnapshotResponse, Vote},
     },
     layout,
@@ -108,9 +108,9 @@ pub(crate) async fn send(
     dialer: &Dialer,
     target: &Peer,
     taken: &Taken,
-    blocking: Blocking,
+    blocking: BlockingExecutor,
     vote: Vote,
-    (meta, export): (&SnapshotMeta, &Arc<Export>),
+    (meta, export): (&SnapshotMeta, &Arc<SnapshotExport>),
 ) -> Result<SnapshotResponse, SendError> {
     let length = export.file.len;
     let index = meta.last_log_id.map_or(0, |id| id.index);
@@ -179,7 +179,11 @@ impl Progress {
     }
 }
 
-async fn read_chunk(export: &Arc<Export>, blocking: Blocking, offset: u64) -> io::Result<Bytes> {
+async fn read_chunk(
+    export: &Arc<SnapshotExport>,
+    blocking: BlockingExecutor,
+    offset: u64,
+) -> io::Result<Bytes> {
     let export = Arc::clone(export);
     blocking.run(move || export.file.read(offset, CHUNK)).await
 }

@@ -9,7 +9,7 @@ use crate::{
     PeerId, codec,
     consensus::{
         Raft,
-        blocking::Blocking,
+        blocking::BlockingExecutor,
         log_store::LogStore,
         machine_store::MachineStore,
         types::{Snapshot, SnapshotMeta},
@@ -30,7 +30,7 @@ pub(crate) struct SnapshotIntake {
     raft: Raft,
     machine: MachineStore,
     log: LogStore,
-    blocking: Blocking,
+    blocking: BlockingExecutor,
     /// The received part of a snapshot whose connection broke.
     partial: Mutex<Option<Partial>>,
 }
@@ -55,7 +55,7 @@ impl SnapshotIntake {
         raft: Raft,
         machine: MachineStore,
         log: LogStore,
-        blocking: Blocking,
+        blocking: BlockingExecutor,
     ) -> Self {
         Self { raft, machine, log, blocking, partial: Mutex::new(None) }
     }

@@ -14,11 +14,11 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Applied, MachineStore, PanicWatch, stock::Notes};
+use super::{AppliedState, MachineStore, PanicGuard, disk_usage::SpaceState};
 use crate::{
     codec,
     consensus::{
-        blocking::Blocking,
+        blocking::BlockingExecutor,
         types::{LogId, Snapshot, SnapshotMeta, TypeConfig},
     },
     layout,
@@ -32,26 +32,26 @@ const BYTES_PER_SECOND: Option<NonZeroU64> = NonZeroU64::new(64 << 20);
 /// How many bytes of a snapshot [`crate::StateMachine::exporter`] gets.
 const HEAD_BYTES: u64 = 64;
 /// For this long, a replica without space for a peer's snapshot only frees outdated data.
-const FREEING: Duration = Duration::from_secs(1);
+const RECLAIM_PERIOD: Duration = Duration::from_secs(1);
 
 /// Manages the snapshots of a state machine.
 #[derive(Debug)]
-pub(super) struct Snapshots {
+pub(super) struct SnapshotManager {
     pub(super) store: SnapshotStore,
     /// Held while a snapshot is written or installed.
     turn: Arc<AsyncMutex<()>>,
-    notes: Mutex<Notes>,
+    notes: Mutex<SpaceState>,
 }
 
 /// A snapshot that is being sent to a peer.
 #[derive(Debug)]
-pub(crate) struct Export {
+pub(crate) struct SnapshotExport {
     pub(crate) file: Outgoing,
-    /// Counts it in [`Notes::exports`].
+    /// Counts it in [`SpaceState::exports`].
     _counted: Arc<()>,
 }
 
-impl Snapshots {
+impl SnapshotManager {
     pub(super) fn new(store: SnapshotStore) -> Self {
         let (turn, notes) = Default::default();
         Self { store, turn, notes }
@@ -61,7 +61,7 @@ impl Snapshots {
         self.store.latest()
     }
 
-    pub(super) fn notes(&self) -> MutexGuard<'_, Notes> {
+    pub(super) fn notes(&self) -> MutexGuard<'_, SpaceState> {
         self.notes.lock().expect("no holder of this lock panics")
     }
 
@@ -103,7 +103,7 @@ impl MachineStore {
             return Err(io::Error::other("the replica has stopped"));
         }
         let (image, meta, files) = {
-            let _watch = PanicWatch { failure: &self.failure, doing: "freeze" };
+            let _watch = PanicGuard { failure: &self.failure, doing: "freeze" };
             let applied = self.read();
             let (last_log_id, last_membership) = (applied.last, applied.membership.clone());
             let meta = SnapshotMeta { last_log_id, last_membership };
@@ -158,7 +158,7 @@ impl MachineStore {
     }
 
     fn replace_machine(&self, meta: SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
-        let _watch = PanicWatch { failure: &self.failure, doing: "read a snapshot" };
+        let _watch = PanicGuard { failure: &self.failure, doing: "read a snapshot" };
         let (index, bytes) = (meta.last_log_id.map_or(0, |id| id.index), file.len);
         let is_newest = self.snapshots.newest().is_some_and(|it| it.path() == file.path());
         self.drop_state();
@@ -172,7 +172,7 @@ impl MachineStore {
             self.snapshots.write(machine.freeze(), &meta, None)?;
         }
         *self.write() =
-            Applied { machine, last: meta.last_log_id, membership: meta.last_membership };
+            AppliedState { machine, last: meta.last_log_id, membership: meta.last_membership };
         self.snapshots.notes().left_bytes = 0;
         self.note_version(self.read().machine.version());
         self.read().machine.installed();
@@ -200,7 +200,7 @@ impl MachineStore {
         if spare_bytes() < needed_bytes {
             self.want_room();
             self.note_stall();
-            if self.declined_for() >= FREEING {
+            if self.declined_for() >= RECLAIM_PERIOD {
                 // A snapshot that is being written may free enough, and another leader may send entries meanwhile.
                 let turn = Arc::clone(&self.snapshots.turn).lock_owned().await;
                 let lacking_bytes = needed_bytes.saturating_sub(spare_bytes());
@@ -249,20 +249,20 @@ impl MachineStore {
     ///
     /// # Errors
     /// `InvalidData` if the snapshot is damaged, and the errors of the machine's files.
-    pub(crate) async fn export(&self, file: SnapshotFile) -> io::Result<Arc<Export>> {
+    pub(crate) async fn export(&self, file: SnapshotFile) -> io::Result<Arc<SnapshotExport>> {
         let (store, counted) = (self.clone(), Arc::clone(&self.snapshots.notes().exports));
         let prepare = move || {
             let mut head = Vec::new();
             file.reader()?.take(HEAD_BYTES).read_to_end(&mut head)?;
             let exporter = store.read().machine.exporter(&head);
-            Ok(Arc::new(Export { file: Outgoing::new(file, exporter)?, _counted: counted }))
+            Ok(Arc::new(SnapshotExport { file: Outgoing::new(file, exporter)?, _counted: counted }))
         };
         self.blocking.run(prepare).await
     }
 
     /// Checks a snapshot, and writes a new one if this is the newest and is damaged. The machine has the complete
     /// state, and without a new snapshot a peer would be sent the same damaged bytes forever.
-    pub(crate) async fn mend_snapshot(&self, file: SnapshotFile) {
+    pub(crate) async fn repair_snapshot(&self, file: SnapshotFile) {
         let path = file.path();
         let read = move || io::copy(&mut file.reader()?, &mut io::sink());
         let Err(damage) = self.blocking.run(read).await else { return };
@@ -275,8 +275,8 @@ impl MachineStore {
 
     fn rate(&self) -> Option<NonZeroU64> {
         match self.blocking {
-            Blocking::Threads => BYTES_PER_SECOND,
-            Blocking::Inline => None,
+            BlockingExecutor::Threads => BYTES_PER_SECOND,
+            BlockingExecutor::Inline => None,
         }
     }
 }

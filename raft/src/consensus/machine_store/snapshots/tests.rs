@@ -16,10 +16,10 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use tokio::{sync::watch, time::sleep};
 
-use super::FREEING;
+use super::RECLAIM_PERIOD;
 use crate::{
     Disk, File, LogIndex, MachineError, OwnFiles, Room, StateMachine,
-    consensus::{blocking::Blocking, machine_store::MachineStore},
+    consensus::{blocking::BlockingExecutor, machine_store::MachineStore},
     disk::{Loss, MemoryDisk},
     snapshots::SnapshotStore,
 };
@@ -30,14 +30,14 @@ const FILE_BYTES: u64 = 2 * LENGTH;
 
 /// A disk whose free space a test sets.
 #[derive(Debug)]
-struct Gauged {
+struct AdjustableDisk {
     files: MemoryDisk,
     free_bytes: AtomicU64,
     /// Whether the machine has given up its files.
     is_shed: AtomicBool,
 }
 
-impl Disk for Gauged {
+impl Disk for AdjustableDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.files.open(path)
     }
@@ -69,9 +69,9 @@ impl Disk for Gauged {
 }
 
 /// A machine that has nothing but files.
-struct Files(Arc<Gauged>);
+struct FilesOnlyMachine(Arc<AdjustableDisk>);
 
-impl StateMachine for Files {
+impl StateMachine for FilesOnlyMachine {
     const VERSION: u32 = 1;
 
     type Entry = ();
@@ -109,12 +109,14 @@ impl StateMachine for Files {
     }
 }
 
-fn on_a_full_disk() -> (MachineStore, Arc<Gauged>) {
+fn on_a_full_disk() -> (MachineStore, Arc<AdjustableDisk>) {
     let (free_bytes, is_shed) = Default::default();
-    let disk = Arc::new(Gauged { files: MemoryDisk::new(Loss::Lose, 1), free_bytes, is_shed });
+    let disk =
+        Arc::new(AdjustableDisk { files: MemoryDisk::new(Loss::Lose, 1), free_bytes, is_shed });
     let snapshots = SnapshotStore::open(disk.clone(), Path::new("/snapshots")).unwrap();
-    let (machine, failure) = (Box::new(Files(Arc::clone(&disk))), watch::Sender::new(None));
-    (MachineStore::new(machine, snapshots, Blocking::Inline, failure), disk)
+    let (machine, failure) =
+        (Box::new(FilesOnlyMachine(Arc::clone(&disk))), watch::Sender::new(None));
+    (MachineStore::new(machine, snapshots, BlockingExecutor::Inline, failure), disk)
 }
 
 /// Offers a snapshot, and returns whether it is taken.
@@ -138,12 +140,12 @@ async fn files_are_given_up_although_the_offers_are_far_apart() {
 async fn an_applied_entry_restarts_the_time_before_files_are_given_up() {
     let (store, disk) = on_a_full_disk();
     assert!(!takes(&store, || true).await);
-    sleep(FREEING).await;
+    sleep(RECLAIM_PERIOD).await;
     store.index.send_replace(1);
     for _ in 0..2 {
         assert!(!takes(&store, || true).await);
         assert!(!disk.is_shed.load(SeqCst));
-        sleep(FREEING / 2).await;
+        sleep(RECLAIM_PERIOD / 2).await;
     }
     assert!(takes(&store, || true).await);
     assert!(disk.is_shed.load(SeqCst));
@@ -158,7 +160,7 @@ async fn files_are_only_given_up_if_that_is_still_right_after_the_wait() {
     {
         let (store, disk) = on_a_full_disk();
         assert!(!takes(&store, || true).await);
-        sleep(FREEING).await;
+        sleep(RECLAIM_PERIOD).await;
         let (turn, is_ahead) = (store.snapshots.turn.lock().await, AtomicBool::new(true));
         let mut offer = pin!(takes(&store, || is_ahead.load(SeqCst)));
         assert_eq!(offer.as_mut().now_or_never(), None);
@@ -175,10 +177,10 @@ async fn files_are_only_given_up_if_that_is_still_right_after_the_wait() {
 #[tokio::test(start_paused = true)]
 async fn a_declined_offer_wants_no_room_during_another_transfer() {
     let (store, _disk) = on_a_full_disk();
-    let is_wanted = || store.stock().unwrap().is_wanted;
+    let is_wanted = || store.usage().unwrap().is_wanted;
     let export = || Arc::clone(&store.snapshots.notes().exports);
     let (_declined, other) = (export(), export());
-    let mut pause = pin!(store.want_room_for(FREEING));
+    let mut pause = pin!(store.want_room_for(RECLAIM_PERIOD));
     assert_eq!(pause.as_mut().now_or_never(), None);
     assert!(!is_wanted());
     drop(other);

@@ -11,11 +11,11 @@ use crate::{
 };
 
 /// How long a request for space or a stall stays in effect, and the pause after a snapshot that didn't fit.
-const A_WHILE: Duration = Duration::from_secs(3);
+const RECENT_WINDOW: Duration = Duration::from_secs(3);
 
 /// The state of space management: earlier snapshots, exports and requests for space.
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct SpaceState {
     /// The last index in the newest snapshot, and its length in bytes.
     pub(super) taken: (LogIndex, u64),
     /// The outdated bytes of the machine's files that the last snapshot couldn't free.
@@ -36,7 +36,7 @@ pub(super) struct Notes {
 /// The state machine's disk usage at one moment.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(crate) struct Stock {
+pub(crate) struct DiskUsage {
     pub(crate) room: Room,
     pub(crate) files: OwnFiles,
     /// The last index in the newest snapshot.
@@ -54,7 +54,7 @@ pub(crate) struct Stock {
     was_just_written: bool,
 }
 
-impl Stock {
+impl DiskUsage {
     /// The free space beyond the machine's next writes and a quarter of the reserve, bytes.
     pub(crate) fn headroom_bytes(&self) -> u64 {
         self.room.beyond(self.files.unwritten_bytes + self.files.snapshot_bytes)
@@ -79,12 +79,12 @@ impl Stock {
 }
 
 fn is_recent(at: Option<Instant>) -> bool {
-    at.is_some_and(|at| at.elapsed() < A_WHILE)
+    at.is_some_and(|at| at.elapsed() < RECENT_WINDOW)
 }
 
 impl MachineStore {
     /// Measures the disk usage; `None` if the disk's free space is unknown.
-    pub(crate) fn stock(&self) -> Option<Stock> {
+    pub(crate) fn usage(&self) -> Option<DiskUsage> {
         let (room, files) = (self.snapshots.store.room()?, self.own_files());
         let (outdated_bytes, applied) = (self.outdated_bytes(files), *self.index.borrow());
         let notes = self.snapshots.notes();
@@ -97,7 +97,7 @@ impl MachineStore {
         let least_bytes = files.unwritten_bytes + files.snapshot_bytes / 2 + room.floor_bytes();
         let (exports, paused) =
             (Arc::strong_count(&notes.exports) - 1, Arc::strong_count(&notes.paused) - 1);
-        Some(Stock {
+        Some(DiskUsage {
             room,
             files,
             taken,
@@ -173,9 +173,9 @@ impl MachineStore {
     /// are deleted first if the disk is nearly full.
     pub(super) async fn wait_for_files(&self) -> io::Result<()> {
         loop {
-            let stock = self.stock().filter(|it| it.headroom_bytes() < ENTRY_BYTES_MAX as u64);
-            let helps = |it: Stock| it.gain_bytes >= it.least_gain_bytes(it.headroom_bytes());
-            if stock.is_some_and(|stock| stock.may_write && helps(stock)) {
+            let usage = self.usage().filter(|it| it.headroom_bytes() < ENTRY_BYTES_MAX as u64);
+            let helps = |it: DiskUsage| it.gain_bytes >= it.least_gain_bytes(it.headroom_bytes());
+            if usage.is_some_and(|usage| usage.may_write && helps(usage)) {
                 self.write_snapshot().await?;
             }
             if !self.read().machine.is_busy() {
@@ -184,7 +184,7 @@ impl MachineStore {
             if self.has_ended() {
                 return Err(io::Error::other("the replica has stopped"));
             }
-            if stock.is_some_and(|stock| stock.headroom_bytes() == 0) {
+            if usage.is_some_and(|usage| usage.headroom_bytes() == 0) {
                 self.note_stall();
             }
             sleep(WAITING_CHECK).await;

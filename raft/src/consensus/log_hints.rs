@@ -23,15 +23,15 @@ use crate::{
 
 /// The logs of the voters of this replica's last election, each until something is sent to that voter.
 #[derive(Debug)]
-pub(crate) struct VotedLogs {
+pub(crate) struct VoterLogHints {
     /// How long a vote response is used after its request, on a local network. Responses derived from it confirm the leader
     /// only for the time of that request, and a leader whose last confirmation is old stops sending.
     fresh_for: Duration,
-    asked: Mutex<BTreeMap<PeerId, Asked>>,
+    asked: Mutex<BTreeMap<PeerId, VoterLogHint>>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Asked {
+struct VoterLogHint {
     vote: Vote,
     at: Instant,
     /// The last entry of this replica, and that of the voter once it is known that this replica has it too.
@@ -39,14 +39,14 @@ struct Asked {
     theirs: Option<LogId>,
 }
 
-impl VotedLogs {
+impl VoterLogHints {
     pub(crate) fn new(fresh_for: Duration) -> Self {
         Self { fresh_for, asked: Mutex::default() }
     }
 
     pub(crate) fn on_request(&self, voter: PeerId, request: &VoteRequest) {
         let (vote, ours) = (request.vote, request.last_log_id);
-        self.lock().insert(voter, Asked { vote, at: Instant::now(), ours, theirs: None });
+        self.lock().insert(voter, VoterLogHint { vote, at: Instant::now(), ours, theirs: None });
     }
 
     pub(crate) fn on_response(&self, voter: PeerId, response: &VoteResponse) {
@@ -70,7 +70,7 @@ impl VotedLogs {
 
     /// The response that the voter would give to this request; `None` if that isn't known.
     pub(crate) fn answer(&self, voter: PeerId, request: &AppendRequest) -> Option<AppendResult> {
-        let Asked { vote, ours, theirs, .. } = self.lock().get(&voter).copied()?;
+        let VoterLogHint { vote, ours, theirs, .. } = self.lock().get(&voter).copied()?;
         let theirs = theirs.filter(|_| request.vote.leader_id == vote.leader_id)?;
         let last = request.entries.last()?.log_id;
         if let Some(missing) = request.prev_log_id.filter(|prev| prev.index > theirs.index) {
@@ -90,7 +90,7 @@ impl VotedLogs {
         self.lock().remove(&voter);
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, Asked>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, VoterLogHint>> {
         self.asked.lock().expect("no holder of this lock panics")
     }
 }
@@ -109,19 +109,19 @@ mod tests {
     const FRESH_FOR: Duration = Duration::from_mins(1);
 
     /// The candidate of term 5 has entries up to 20, of term 3. It has asked voter 2.
-    fn asked() -> VotedLogs {
-        let logs = VotedLogs::new(FRESH_FOR);
+    fn asked() -> VoterLogHints {
+        let logs = VoterLogHints::new(FRESH_FOR);
         logs.on_request(2, &VoteRequest::new(Vote::new(5, 1), Some(id(3, 20))));
         logs
     }
 
-    fn voted(logs: VotedLogs, last: LogId, is_granted: bool) -> VotedLogs {
+    fn voted(logs: VoterLogHints, last: LogId, is_granted: bool) -> VoterLogHints {
         logs.on_response(2, &VoteResponse::new(Vote::new(5, 1), Some(last), is_granted));
         logs
     }
 
     /// The response to a request of this term with the entries after `prev` up to `last`.
-    fn answer(logs: &VotedLogs, term: u64, prev: u64, last: u64) -> Option<Result<u64, u64>> {
+    fn answer(logs: &VoterLogHints, term: u64, prev: u64, last: u64) -> Option<Result<u64, u64>> {
         let entries = (prev + 1..=last).map(|index| Entry::new_blank(id(3, index))).collect();
         let (vote, prev_log_id) = (Vote::new_committed(term, 1), Some(id(3, prev)));
         let request = AppendRequest { vote, prev_log_id, entries, leader_commit: None };

@@ -32,9 +32,9 @@ pub(super) fn inherited() -> Option<Arc<Distance>> {
 /// start again; if the factor rose in between, the next tick could be hours away.
 pub(crate) async fn following<F: Future>(distance: Arc<Distance>, task: F) -> F::Output {
     /// Restores the previous factor, even after a panic.
-    struct Before(u32);
+    struct FactorGuard(u32);
 
-    impl Drop for Before {
+    impl Drop for FactorGuard {
         fn drop(&mut self) {
             FACTOR.set(self.0);
         }
@@ -42,7 +42,7 @@ pub(crate) async fn following<F: Future>(distance: Arc<Distance>, task: F) -> F:
 
     let mut task = pin!(task);
     let polled = poll_fn(|context| {
-        let _before = Before(FACTOR.replace(distance.stretch()));
+        let _before = FactorGuard(FACTOR.replace(distance.stretch()));
         task.as_mut().poll(context)
     });
     DISTANCE.scope(distance.clone(), polled).await
