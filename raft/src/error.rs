@@ -50,7 +50,7 @@ pub enum ReadError {
     Stopped,
     /// The disk has no space for a snapshot.
     #[error("the disk has no room for a snapshot")]
-    NoRoom,
+    NoSpace,
 }
 
 /// The reason why a call to a peer has no response.

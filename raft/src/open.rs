@@ -23,14 +23,14 @@ use crate::{
         machine_store::MachineStore, network::Network, seeded, spawn, timer_scale,
     },
     directory::{self, DataDirectory},
+    disk_space::SpaceManager,
     distance::Distance,
     lagging,
     lifeline::{self, Lifelines},
     log::{Log, LogOptions, Recovered},
     log_version::{self, LogVersion},
     machine::AnyMachine,
-    replica::{Inner, Running, room_kib},
-    room::Keeper,
+    replica::{BackgroundTasks, Inner, in_flight_kib},
     snapshots::SnapshotStore,
     tasks,
     transport::{
@@ -94,8 +94,8 @@ async fn begin(
 
     let log_store = LogStore::new(log.clone(), &recovered, blocking);
     let mut log_store = log_store.map_err(|source| cannot("read the log", source))?;
-    let keeper = Arc::new(Keeper::new(log.clone(), machine.clone(), &options));
-    keeper.replay(&mut log_store).await.map_err(|source| cannot("recover", source))?;
+    let space_manager = Arc::new(SpaceManager::new(log.clone(), machine.clone(), &options));
+    space_manager.replay(&mut log_store).await.map_err(|source| cannot("recover", source))?;
     let opened_in = log_store.voted_term();
     let tail = last_index(&recovered);
     // If a voter's disk was set back to an older copy, the leader no longer counts the entries that the voter
@@ -149,7 +149,7 @@ async fn begin(
         log,
         recovery,
         log_store,
-        keeper,
+        space_manager,
         failure,
         failed,
         lifelines,
@@ -172,7 +172,7 @@ struct Parts {
     log: Log,
     recovery: tasks::Recovery,
     log_store: LogStore,
-    keeper: Arc<Keeper>,
+    space_manager: Arc<SpaceManager>,
     /// Receives the reason when this replica must stop.
     failure: watch::Sender<Option<String>>,
     failed: watch::Receiver<Option<String>>,
@@ -194,7 +194,7 @@ impl Parts {
         calls: Arc<dyn CallHandler>,
         rng: &mut StdRng,
     ) -> Inner {
-        let Self { identity, raft, callers, bootstrapper, log, recovery, keeper, .. } = self;
+        let Self { identity, raft, callers, bootstrapper, log, recovery, space_manager, .. } = self;
         let (dialer, taken, changes) = (self.dialer, self.taken, ChangeTracker::default());
         let (failure, failed) = (self.failure, self.failed);
         let me = identity.me.clone();
@@ -215,7 +215,7 @@ impl Parts {
             calls,
             log: self.log_store.clone(),
             snapshots: SnapshotIntake::new(raft.clone(), machine.clone(), self.log_store, blocking),
-            keeper: keeper.clone(),
+            space_manager: space_manager.clone(),
             lanes: Lanes::default(),
             lifelines: lifelines.clone(),
             heard: heard.clone(),
@@ -227,7 +227,7 @@ impl Parts {
             observer,
             self.noting,
             tasks::bootstrap(bootstrapper.clone(), raft.clone(), callers.clone(), seed, failure),
-            spawn(keeper.clone().run(raft.clone())),
+            spawn(space_manager.clone().run(raft.clone())),
         ];
         let finisher = ChangeRunner {
             raft: raft.clone(),
@@ -242,8 +242,8 @@ impl Parts {
             lagging::watch(raft.clone(), callers.clone(), dialer.clone(), heard.latest());
         tasks.push(looking);
         let applied = machine.applied();
-        let room = Arc::new(Semaphore::new(room_kib(options)));
-        let running = Mutex::new(Some(Running { server, stop, tasks }));
+        let capacity = Arc::new(Semaphore::new(in_flight_kib(options)));
+        let running = Mutex::new(Some(BackgroundTasks { server, stop, tasks }));
         Inner {
             me,
             raft,
@@ -258,8 +258,8 @@ impl Parts {
             applied,
             lagging,
             log,
-            keeper,
-            room,
+            space_manager,
+            capacity,
             bootstrapper,
             directory,
             blocking,

@@ -42,12 +42,11 @@ use crate::{
         types::{Command, TypeConfig},
     },
     directory::DataDirectory,
+    disk_space::{EntrySource, SpaceManager, SpaceReservation},
     lagging,
     lifeline::Lifelines,
     log::{Log, LogFigures},
-    open,
-    room::{Entered, Keeper, Source},
-    tasks,
+    open, tasks,
     transport::{
         caller::{Callers, call_body},
         frame::Kind,
@@ -67,7 +66,7 @@ const TINY_BYTES: usize = 128;
 
 /// Returns how many KiB of entries may be proposed and unanswered at a time. They wait in the log for the disk, and a disk
 /// that falls too far behind counts as failed. There is always space for the largest entry.
-pub(crate) fn room_kib(options: &Options) -> usize {
+pub(crate) fn in_flight_kib(options: &Options) -> usize {
     options.in_flight_bytes.max(ENTRY_BYTES_MAX) / 1024 + 1
 }
 
@@ -96,9 +95,9 @@ pub(crate) struct Inner {
     pub(crate) applied: watch::Receiver<LogIndex>,
     pub(crate) lagging: watch::Receiver<Vec<Lagging>>,
     pub(crate) log: Log,
-    pub(crate) keeper: Arc<Keeper>,
+    pub(crate) space_manager: Arc<SpaceManager>,
     /// The remaining capacity for proposed entries, KiB. Further proposals wait for it.
-    pub(crate) room: Arc<Semaphore>,
+    pub(crate) capacity: Arc<Semaphore>,
     pub(crate) bootstrapper: Arc<Bootstrapper>,
     /// The data directory, kept to hold its lock.
     pub(crate) directory: Arc<Mutex<Option<DataDirectory>>>,
@@ -106,11 +105,11 @@ pub(crate) struct Inner {
     /// The seed for the next caller, because a caller's task has none of its own (simulation).
     pub(crate) seeds: AtomicU64,
     /// The running tasks. The first call of [`Replica::stop`] takes them.
-    pub(crate) running: Mutex<Option<Running>>,
+    pub(crate) running: Mutex<Option<BackgroundTasks>>,
 }
 
 /// The tasks of a replica besides openraft.
-pub(crate) struct Running {
+pub(crate) struct BackgroundTasks {
     pub(crate) server: JoinHandle<()>,
     /// Dropping it ends the server.
     pub(crate) stop: watch::Sender<()>,
@@ -160,19 +159,19 @@ impl<S: StateMachine> Replica<S> {
         }
         // openraft limits the number of queued entries but not their size, so this limits their total size.
         let weight = u32::try_from(entry.len() / 1024 + 1).expect("the limit is far below");
-        let room = self.inner.room.clone().acquire_many_owned(weight).await;
-        let room = room.map_err(|_| ProposeError::Stopped)?;
+        let capacity = self.inner.capacity.clone().acquire_many_owned(weight).await;
+        let capacity = capacity.map_err(|_| ProposeError::Stopped)?;
         let on_disk = match entry.len() {
             ..=TINY_BYTES => None,
-            bytes => Some(self.inner.keeper.enter(bytes as u64, Source::Own).await),
+            bytes => Some(self.inner.space_manager.enter(bytes as u64, EntrySource::Own).await),
         };
-        let room = Held { _in_memory: room, _on_disk: on_disk };
+        let capacity = ProposalReservation { _in_memory: capacity, _on_disk: on_disk };
         let (responder, answer) = ProgressResponder::complete_only();
         let sent = self.inner.raft.client_write_ff(Command(entry), Some(responder)).await;
         // openraft's queue is closed, so the entry never entered it.
         sent.map_err(|_| ProposeError::Stopped)?;
         // From here on, openraft either responds or stops, and then the outcome is unknown.
-        let Ok(answered) = (UnderWay { waits: Some((answer, room)) }).await else {
+        let Ok(answered) = (PendingProposal { waits: Some((answer, capacity)) }).await else {
             return Err(ProposeError::Unknown);
         };
         match answered {
@@ -416,8 +415,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// Frees what can be freed on the disk, for the next few seconds: outdated files of the machine, and the log up to the state.
     /// The replica does that unasked when its own disk is nearly full.
-    pub fn want_room(&self) {
-        self.inner.machine.want_room();
+    pub fn reclaim_space(&self) {
+        self.inner.machine.reclaim_space();
     }
 
     /// Returns whether this replica has just refused entries or a snapshot, because its disk has no space for them.
@@ -429,7 +428,7 @@ impl<S: StateMachine> Replica<S> {
     /// keeps. Returns the snapshot's last index.
     ///
     /// # Errors
-    /// [`ReadError::Stopped`], [`ReadError::NoRoom`], or [`ReadError::NoQuorum`] if nothing has been applied yet.
+    /// [`ReadError::Stopped`], [`ReadError::NoSpace`], or [`ReadError::NoQuorum`] if nothing has been applied yet.
     pub async fn snapshot(&self) -> Result<LogIndex, ReadError> {
         self.inner.snapshot().await
     }
@@ -437,9 +436,9 @@ impl<S: StateMachine> Replica<S> {
     /// Stops the replica. After this returns, no proposal is accepted, the log is synced, and the port is free.
     pub async fn stop(&self) {
         let running = self.inner.running.lock().expect("held for this only").take();
-        let Some(Running { server, stop, tasks }) = running else { return };
+        let Some(BackgroundTasks { server, stop, tasks }) = running else { return };
         drop(stop);
-        self.inner.room.close();
+        self.inner.capacity.close();
         self.inner.machine.end();
         self.inner.callers.close();
         for task in tasks {
@@ -496,7 +495,7 @@ impl Inner {
     }
 
     fn snapshot(&self) -> BoxFuture<'_, Result<LogIndex, ReadError>> {
-        self.in_scope(self.keeper.snapshot(&self.raft)).boxed()
+        self.in_scope(self.space_manager.snapshot(&self.raft)).boxed()
     }
 
     fn begin_change(&self, change: Change, permit: ChangePermit) {
@@ -516,37 +515,39 @@ impl Inner {
 /// A pending proposal, and the space reserved for its entry until the outcome arrives. The space stays reserved even if
 /// the caller gives up, because the entry is still being written. Otherwise, callers with short timeouts could fill the
 /// log's backlog.
-struct UnderWay<F: Future<Output: Send> + Unpin + Send + 'static> {
-    waits: Option<(F, Held)>,
+struct PendingProposal<F: Future<Output: Send> + Unpin + Send + 'static> {
+    waits: Option<(F, ProposalReservation)>,
 }
 
 /// The memory and disk space reserved for a proposed entry.
-struct Held {
+struct ProposalReservation {
     _in_memory: OwnedSemaphorePermit,
-    _on_disk: Option<Entered>,
+    _on_disk: Option<SpaceReservation>,
 }
 
-impl<F: Future<Output: Send> + Unpin + Send + 'static> Future for UnderWay<F> {
+impl<F: Future<Output: Send> + Unpin + Send + 'static> Future for PendingProposal<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let (answer, _room) = self.waits.as_mut().expect("it is not polled after it has completed");
+        let (answer, _capacity) =
+            self.waits.as_mut().expect("it is not polled after it has completed");
         let answer = ready!(Pin::new(answer).poll(context));
         self.waits = None;
         Poll::Ready(answer)
     }
 }
 
-impl<F: Future<Output: Send> + Unpin + Send + 'static> Drop for UnderWay<F> {
+impl<F: Future<Output: Send> + Unpin + Send + 'static> Drop for PendingProposal<F> {
     fn drop(&mut self) {
         // Without a runtime there is no pending entry any more.
-        let (Some((answer, room)), Ok(runtime)) = (self.waits.take(), Handle::try_current()) else {
+        let (Some((answer, capacity)), Ok(runtime)) = (self.waits.take(), Handle::try_current())
+        else {
             return;
         };
         // This doesn't need `consensus::spawn`, because it never calls openraft.
         runtime.spawn(async move {
             let _ = answer.await;
-            drop(room);
+            drop(capacity);
         });
     }
 }
@@ -570,15 +571,16 @@ mod tests {
 
     #[tokio::test]
     async fn an_entry_keeps_its_room_until_it_is_answered_though_its_caller_gave_up() {
-        let room = Arc::new(Semaphore::new(1));
-        let held = room.clone().acquire_owned().await.unwrap();
-        let held = Held { _in_memory: held, _on_disk: None };
+        let capacity = Arc::new(Semaphore::new(1));
+        let held = capacity.clone().acquire_owned().await.unwrap();
+        let held = ProposalReservation { _in_memory: held, _on_disk: None };
         let (answer, answered) = oneshot::channel::<()>();
-        let given_up = timeout(Duration::ZERO, UnderWay { waits: Some((answered, held)) }).await;
+        let given_up =
+            timeout(Duration::ZERO, PendingProposal { waits: Some((answered, held)) }).await;
         assert!(given_up.is_err());
         tokio::task::yield_now().await;
-        assert_eq!(room.available_permits(), 0);
+        assert_eq!(capacity.available_permits(), 0);
         answer.send(()).unwrap();
-        drop(timeout(PATIENCE, room.acquire()).await.expect("no capacity in time").unwrap());
+        drop(timeout(PATIENCE, capacity.acquire()).await.expect("no capacity in time").unwrap());
     }
 }

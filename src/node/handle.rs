@@ -407,7 +407,7 @@ impl Handle {
     pub async fn snapshot(&self) -> Result<u64, Unavailable> {
         let written = self.shared().replica.snapshot().await;
         written.map_err(|error| match error {
-            raft::ReadError::NoRoom => Unavailable::NotApplied(Reason::DiskFull),
+            raft::ReadError::NoSpace => Unavailable::NotApplied(Reason::DiskFull),
             _ => Unavailable::NotApplied(Reason::NotReady),
         })
     }

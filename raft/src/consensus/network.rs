@@ -303,7 +303,7 @@ impl NetSnapshot<TypeConfig> for Client {
                     sleep(EXPORT_PAUSE).await;
                 }
                 // A newer snapshot may be small enough for the peer.
-                Err(SendError::Declined(_)) => machine.want_room_for(EXPORT_PAUSE).await,
+                Err(SendError::Declined(_)) => machine.reclaim_space_for(EXPORT_PAUSE).await,
                 Err(SendError::Unreachable(_) | SendError::Lost(_)) => {}
                 Ok(_) => *has_failed_export = false,
             }

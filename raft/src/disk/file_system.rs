@@ -41,14 +41,14 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     }
     /// Returns the disk's free space, without blocking. With `None`, the replica writes without checking, and stops when the disk
     /// is full.
-    fn room(&self) -> Option<Room> {
+    fn space(&self) -> Option<DiskSpace> {
         None
     }
 }
 
 /// The size and free space of a disk at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Room {
+pub struct DiskSpace {
     /// The bytes that may still be written.
     pub free_bytes: u64,
     /// The free bytes and those of this replica's own files.
@@ -57,7 +57,7 @@ pub struct Room {
     pub reserve_bytes: u64,
 }
 
-impl Room {
+impl DiskSpace {
     /// The free space that entries must leave for votes and purges of the log, bytes.
     pub const fn log_floor_bytes(self) -> u64 {
         self.reserve_bytes / 16

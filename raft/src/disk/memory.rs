@@ -22,7 +22,7 @@ use super::{Disk, File, Loss, StagedDisk, staged::is_hidden};
 pub struct MemoryDisk {
     platter: Platter,
     staged: Mutex<Arc<StagedDisk>>,
-    room: Arc<Room>,
+    quota: Arc<DiskQuota>,
     loss: Loss,
     /// The number of calls before the last power cut.
     calls_before: AtomicU64,
@@ -36,8 +36,8 @@ impl MemoryDisk {
         let platter = Platter::default();
         let staged = StagedDisk::new(Arc::new(platter.clone()), loss, seed);
         let staged = Mutex::new(Arc::new(staged));
-        let (room, calls_before, delay_ms) = Default::default();
-        Self { platter, staged, room, loss, calls_before, delay_ms }
+        let (quota, calls_before, delay_ms) = Default::default();
+        Self { platter, staged, quota, loss, calls_before, delay_ms }
     }
 
     /// Cuts the power and restarts the machine. Unsynced changes are lost according to the loss
@@ -47,7 +47,7 @@ impl MemoryDisk {
         staged.cut_power_after(0);
         self.calls_before.fetch_add(staged.calls(), Ordering::Relaxed);
         *staged = Arc::new(StagedDisk::new(Arc::new(self.platter.clone()), self.loss, seed));
-        self.room.count_anew(&self.platter);
+        self.quota.count_anew(&self.platter);
     }
 
     /// Returns the number of calls to this disk and its files.
@@ -87,23 +87,23 @@ impl MemoryDisk {
     /// Makes every write fail that would increase the total size of all files above `bytes`. `None`
     /// removes the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
-        lock(&self.room.0).capacity = bytes;
+        lock(&self.quota.0).capacity = bytes;
     }
 
     /// Returns the total size of all files, bytes. That includes removed files that are still open.
     pub fn used(&self) -> u64 {
-        lock(&self.room.0).used()
+        lock(&self.quota.0).used()
     }
 
     /// Returns how many more bytes the files may take; `u64::MAX` without a limit.
     pub fn free(&self) -> u64 {
-        let ledger = lock(&self.room.0);
+        let ledger = lock(&self.quota.0);
         ledger.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(ledger.used()))
     }
 
     /// Returns the number of writes that failed because the disk was full.
     pub fn refused(&self) -> u64 {
-        lock(&self.room.0).refused
+        lock(&self.quota.0).refused
     }
 
     /// Flips the bits of `mask` in one durable byte.
@@ -130,12 +130,12 @@ impl MemoryDisk {
     /// Replaces the disk with an empty one. No file may be open.
     pub fn erase(&self) {
         self.platter.lock().clear();
-        self.room.count_anew(&self.platter);
+        self.quota.count_anew(&self.platter);
     }
 
     /// Puts a file directly into the durable storage, replacing any existing file.
     pub fn put(&self, path: &Path, bytes: Vec<u8>) {
-        lock(&self.room.0).name(path).set(bytes.len() as u64);
+        lock(&self.quota.0).name(path).set(bytes.len() as u64);
         self.platter.lock().insert(path.to_owned(), Arc::new(Mutex::new(bytes)));
     }
 
@@ -154,8 +154,8 @@ impl Disk for MemoryDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let staged = self.staged();
         let file = staged.open(path)?;
-        let extent = lock(&self.room.0).name(path);
-        Ok(Box::new(CountedFile { file, extent, room: Arc::clone(&self.room), staged }))
+        let extent = lock(&self.quota.0).name(path);
+        Ok(Box::new(QuotaFile { file, extent, quota: Arc::clone(&self.quota), staged }))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -167,15 +167,15 @@ impl Disk for MemoryDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.staged().rename(from, to).map(|()| lock(&self.room.0).rename(from, to))
+        self.staged().rename(from, to).map(|()| lock(&self.quota.0).rename(from, to))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.staged().remove(path).map(|()| lock(&self.room.0).remove(path))
+        self.staged().remove(path).map(|()| lock(&self.quota.0).remove(path))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        self.staged().sync_dir(dir).map(|()| _ = lock(&self.room.0).unsynced_removals.remove(dir))
+        self.staged().sync_dir(dir).map(|()| _ = lock(&self.quota.0).unsynced_removals.remove(dir))
     }
 
     fn is_threaded(&self) -> bool {
@@ -189,32 +189,32 @@ impl Disk for MemoryDisk {
 
 /// The space that the files take, and its limit.
 #[derive(Debug, Default)]
-struct Room(Mutex<Ledger>);
+struct DiskQuota(Mutex<QuotaState>);
 
 #[derive(Debug, Default)]
-struct Ledger {
+struct QuotaState {
     capacity: Option<u64>,
     refused: u64,
     /// The sum of all extents since the last power cut, bytes.
     used: Arc<AtomicU64>,
-    names: BTreeMap<PathBuf, Arc<Extent>>,
+    names: BTreeMap<PathBuf, Arc<FileAllocation>>,
     /// For each directory, the size of the removed files that a power cut could bring back, bytes.
     unsynced_removals: BTreeMap<PathBuf, u64>,
 }
 
 /// The space allocated to one file. It is free again when the file has neither a name nor a handle.
 #[derive(Debug)]
-struct Extent {
+struct FileAllocation {
     len: AtomicU64,
     used: Arc<AtomicU64>,
 }
 
-impl Room {
+impl DiskQuota {
     /// Forgets all handles, and counts the files that have a durable name.
     fn count_anew(&self, platter: &Platter) {
         let mut ledger = lock(&self.0);
-        let Ledger { capacity, refused, .. } = *ledger;
-        *ledger = Ledger { capacity, refused, ..Ledger::default() };
+        let QuotaState { capacity, refused, .. } = *ledger;
+        *ledger = QuotaState { capacity, refused, ..QuotaState::default() };
         for (path, content) in platter.lock().iter().filter(|(path, _)| !is_hidden(path)) {
             ledger.name(path).set(lock(content).len() as u64);
         }
@@ -238,14 +238,15 @@ impl Room {
     }
 }
 
-impl Ledger {
+impl QuotaState {
     fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
     }
 
     /// Returns the extent of the file with this name, which may be new.
-    fn name(&mut self, path: &Path) -> Arc<Extent> {
-        let empty = || Arc::new(Extent { len: AtomicU64::new(0), used: Arc::clone(&self.used) });
+    fn name(&mut self, path: &Path) -> Arc<FileAllocation> {
+        let empty =
+            || Arc::new(FileAllocation { len: AtomicU64::new(0), used: Arc::clone(&self.used) });
         Arc::clone(self.names.entry(path.to_owned()).or_insert_with(empty))
     }
 
@@ -263,7 +264,7 @@ impl Ledger {
     }
 }
 
-impl Extent {
+impl FileAllocation {
     fn len(&self) -> u64 {
         self.len.load(Ordering::Relaxed)
     }
@@ -274,7 +275,7 @@ impl Extent {
     }
 }
 
-impl Drop for Extent {
+impl Drop for FileAllocation {
     fn drop(&mut self) {
         self.set(0);
     }
@@ -282,22 +283,22 @@ impl Drop for Extent {
 
 /// An open file that grows only while the disk has space.
 #[derive(Debug)]
-struct CountedFile {
+struct QuotaFile {
     file: Box<dyn File>,
-    extent: Arc<Extent>,
-    room: Arc<Room>,
+    extent: Arc<FileAllocation>,
+    quota: Arc<DiskQuota>,
     staged: Arc<StagedDisk>,
 }
 
-impl CountedFile {
+impl QuotaFile {
     /// Makes a change after which the file has `len` bytes.
     fn resize(&self, len: u64, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        self.room.check(len.saturating_sub(self.extent.len()), &self.staged)?;
+        self.quota.check(len.saturating_sub(self.extent.len()), &self.staged)?;
         change().map(|()| self.extent.set(len))
     }
 }
 
-impl File for CountedFile {
+impl File for QuotaFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         self.file.read_at(buffer, offset)
     }

@@ -18,7 +18,7 @@ mod os;
 #[cfg(feature = "faults")]
 mod staged;
 
-pub use file_system::{DirectoryLock, Disk, File, Room, read_exact_at};
+pub use file_system::{DirectoryLock, Disk, DiskSpace, File, read_exact_at};
 #[cfg(feature = "faults")]
 pub use hanging::HangingDisk;
 #[cfg(feature = "faults")]

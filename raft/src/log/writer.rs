@@ -238,7 +238,7 @@ impl Writer {
         let (segment, begin) = create_segment(self.disk.as_ref(), &self.dir, &header)?;
         self.segment = Arc::new(segment);
         self.shared.add_segment(Arc::clone(&self.segment));
-        if self.disk.room().is_some() {
+        if self.disk.space().is_some() {
             let doublings = (self.shared.segment_count() / SEGMENTS_OF_A_SIZE).min(30);
             self.segment_bytes = (self.least_segment_bytes << doublings).min(SEGMENT_BYTES_MAX);
         }
@@ -259,8 +259,8 @@ impl Writer {
         self.end = self.next_offset();
         self.buffer.clear();
         if self.end > self.filled {
-            let room = usize::try_from(self.segment_bytes.saturating_sub(self.end));
-            let zeros = &ZEROS[..room.unwrap_or(usize::MAX).min(ZEROS.len())];
+            let space = usize::try_from(self.segment_bytes.saturating_sub(self.end));
+            let zeros = &ZEROS[..space.unwrap_or(usize::MAX).min(ZEROS.len())];
             self.segment.file.write_at(zeros, self.end)?;
             self.filled = self.end + zeros.len() as u64;
         }
@@ -296,7 +296,7 @@ impl Writer {
         self.state.extent.purged.is_some()
             && self.end > least_bytes
             && self.shared.segment_count() == 1
-            && self.disk.room().is_some_and(|room| room.free_bytes > 2 * least_bytes)
+            && self.disk.space().is_some_and(|space| space.free_bytes > 2 * least_bytes)
     }
 
     /// Records that the last fsync has succeeded. The mark itself becomes durable with the next fsync.

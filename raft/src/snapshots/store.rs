@@ -13,7 +13,7 @@ use super::{
     format::META_BYTES_MAX, pieces::Pieces, reader::SnapshotReader, receiver::SnapshotReceiver,
     writer::SnapshotWriter,
 };
-use crate::{Disk, File, OpenError, Room, disk::read_exact_at, error::REMEDY};
+use crate::{Disk, DiskSpace, File, OpenError, disk::read_exact_at, error::REMEDY};
 
 /// The snapshots of one replica. Clones share them.
 #[derive(Debug, Clone)]
@@ -162,8 +162,8 @@ impl SnapshotStore {
     }
 
     /// Returns the free space of the disk, if it is known.
-    pub fn room(&self) -> Option<Room> {
-        self.inner.disk.room()
+    pub fn space(&self) -> Option<DiskSpace> {
+        self.inner.disk.space()
     }
 
     /// Starts a snapshot with this metadata (at most 1 MiB). It is written at no more than

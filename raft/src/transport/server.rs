@@ -28,9 +28,9 @@ use crate::{
         log_store::LogStore,
         types::{AppendRequest, AppendResult, command_bytes},
     },
+    disk_space::{EntrySource, SpaceManager},
     layout::{self, Layout},
     lifeline::Lifelines,
-    room::{Keeper, Source},
     transport::{
         append_server::{self, Lanes},
         caller::CallBody,
@@ -58,7 +58,7 @@ const _: () = assert!(REQUEST_DEADLINE.as_secs() < SERVER_IDLE.as_secs());
 /// The timeout for writing a vote to disk.
 const VOTE_DEADLINE: Duration = Duration::from_secs(2);
 /// How long an append may wait for disk space. Its leader may be gone, and the next leader's appends wait behind it.
-const ROOM_DEADLINE: Duration = Duration::from_secs(2);
+const SPACE_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The time between two log messages about refused connections, and about connections beyond the limit.
 const REMINDER: Duration = Duration::from_mins(1);
@@ -71,7 +71,7 @@ pub(crate) struct Server {
     pub(crate) bootstrapper: Arc<Bootstrapper>,
     pub(crate) calls: Arc<dyn CallHandler>,
     pub(crate) snapshots: SnapshotIntake,
-    pub(crate) keeper: Arc<Keeper>,
+    pub(crate) space_manager: Arc<SpaceManager>,
     pub(crate) log: LogStore,
     pub(crate) lanes: Lanes,
     /// The lifelines, or `None` if they are switched off.
@@ -284,7 +284,7 @@ impl Server {
                     let requests = requests.inspect(move |_| {
                         heard.note(from, Instant::now());
                     });
-                    self.append_with_room(requests.boxed())
+                    self.append_with_reservation(requests.boxed())
                 })
                 .await
             }
@@ -318,16 +318,16 @@ impl Server {
 
     /// Passes appends to Raft, each once the disk has space for it. Its space stays reserved until Raft has responded. The
     /// stream ends if an append gets no space in time, and its leader sends it again.
-    fn append_with_room(
+    fn append_with_reservation(
         &self,
         requests: BoxStream<'static, AppendRequest>,
     ) -> impl Stream<Item = Option<AppendResult>> + Send {
         // No more appends are unanswered than the sender's window allows.
         let (entered, mut answered) = mpsc::unbounded_channel();
-        let (keeper, log) = (Arc::clone(&self.keeper), self.log.clone());
+        let (space_manager, log) = (Arc::clone(&self.space_manager), self.log.clone());
         let mut last_passed = None;
         let requests = requests.then(move |mut request| {
-            let (keeper, entered) = (Arc::clone(&keeper), entered.clone());
+            let (space_manager, entered) = (Arc::clone(&space_manager), entered.clone());
             // Entries that don't continue the log need no space. Only Raft's refusal makes their leader send a
             // snapshot.
             let (previous, end) = (request.prev_log_id, log.last_id().max(last_passed));
@@ -339,21 +339,23 @@ impl Server {
             let last = request.entries.last().map(|entry| entry.log_id);
             last_passed = last_passed.max(last);
             async move {
-                let mut room = None;
+                let mut reservation = None;
                 if last.is_some() {
                     let bytes = request.entries.iter().map(command_bytes).sum::<usize>();
                     let are_committed = request.leader_commit >= last;
-                    let source = if are_committed { Source::Committed } else { Source::Leader };
-                    let entering = timeout(ROOM_DEADLINE, keeper.enter(bytes as u64, source));
-                    room = Some(entering.await.ok()?);
+                    let source =
+                        if are_committed { EntrySource::Committed } else { EntrySource::Leader };
+                    let entering =
+                        timeout(SPACE_DEADLINE, space_manager.enter(bytes as u64, source));
+                    reservation = Some(entering.await.ok()?);
                 }
-                drop(entered.send((room, is_emptied)));
+                drop(entered.send((reservation, is_emptied)));
                 Some(request)
             }
         });
         let requests = requests.scan((), |(), request| ready(request));
         self.raft.stream_append(requests.boxed()).map(move |result| {
-            let is_emptied = answered.try_recv().is_ok_and(|(_room, is_emptied)| is_emptied);
+            let is_emptied = answered.try_recv().is_ok_and(|(_reservation, is_emptied)| is_emptied);
             // If the log has grown meanwhile, the leader must send the entries again.
             result.ok().filter(|result| !is_emptied || result.is_err())
         })

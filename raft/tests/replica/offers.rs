@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use raft::{
-    Disk, Environment, Exporter, File, LogIndex, MachineError, Options, Replica, Role, Room,
+    Disk, DiskSpace, Environment, Exporter, File, LogIndex, MachineError, Options, Replica, Role,
     StateMachine,
     disk::{Loss, MemoryDisk},
 };
@@ -29,7 +29,7 @@ const BALLAST_BYTES: usize = 3 << 20;
 /// Where the damage in a snapshot begins: after its first chunk, which each export reads.
 const DAMAGE_OFFSET: u64 = 2 << 20;
 /// Free space for everything, and for short entries but no snapshot, bytes.
-const ROOMY: u64 = 1 << 40;
+const AMPLE: u64 = 1 << 40;
 const SHORT: u64 = 1 << 20;
 /// Time for several offers, and for several checks of the disk.
 const A_WHILE: Duration = Duration::from_millis(1500);
@@ -148,9 +148,9 @@ impl Disk for Probed {
         false
     }
 
-    fn room(&self) -> Option<Room> {
+    fn space(&self) -> Option<DiskSpace> {
         let free_bytes = self.1.free_bytes.load(SeqCst);
-        Some(Room { free_bytes, total_bytes: free_bytes, reserve_bytes: 1 << 20 })
+        Some(DiskSpace { free_bytes, total_bytes: free_bytes, reserve_bytes: 1 << 20 })
     }
 }
 
@@ -225,7 +225,7 @@ impl Voter {
 async fn three() -> [Voter; 3] {
     let (switchboard, mut voters) = (Switchboard::default(), Vec::new());
     for (seed, node) in (1..).zip(fresh(3, 3, 3)) {
-        let probe = Arc::new(Probe { free_bytes: AtomicU64::new(ROOMY), ..Probe::default() });
+        let probe = Arc::new(Probe { free_bytes: AtomicU64::new(AMPLE), ..Probe::default() });
         let disk = Arc::new(Probed(MemoryDisk::new(Loss::Lose, seed), probe.clone()));
         let environment = Environment { disk, net: switchboard.net(node.options.listen), seed };
         let options = Options { kept_entries: 1, ..node.options.clone() };
@@ -275,7 +275,7 @@ async fn a_declined_snapshot_is_offered_again_without_another_export() {
     assert!(exports > 0);
     sleep(A_WHILE).await;
     assert!(late.applied() < leader.applied());
-    late.probe.free_bytes.store(ROOMY, SeqCst);
+    late.probe.free_bytes.store(AMPLE, SeqCst);
     late.catch_up_with(&leader).await;
     assert_eq!(leader.probe.exports.load(SeqCst), exports);
 }
@@ -292,7 +292,7 @@ async fn a_leader_frees_room_only_while_its_snapshot_is_declined() {
     leader.write_much().await;
     eventually("a newer snapshot", || leader.replica().status_now().snapshot_index > before).await;
     sleep(A_WHILE).await;
-    late.probe.free_bytes.store(ROOMY, SeqCst);
+    late.probe.free_bytes.store(AMPLE, SeqCst);
     late.catch_up_with(&leader).await;
     let snapshots = leader.probe.snapshots.load(SeqCst);
     leader.write_much().await;

@@ -1,7 +1,7 @@
 //! The disk budget: how large the queue may be on a voter's disk, and what is refused beyond that.
 //!
 //! The budget compares the state, which all voters share, with the space that a voter has in all: its free space and its own files.
-//! Outdated files don't count, because each replica deletes them by itself before they are in the way (`raft/src/room.rs`). With S
+//! Outdated files don't count, because each replica deletes them by itself before they are in the way (`raft/src/disk_space.rs`). With S
 //! for the next snapshot and P for the long payloads, a voter needs:
 //!
 //! | for | space |
@@ -183,6 +183,10 @@ mod tests {
         assert_eq!(short(&[roomy, roomy, tiny], 1), [0; 0]);
         assert_eq!(short(&[roomy, roomy, filled], 3), [3], "it leads");
         assert_eq!(short(&[roomy, filled], 1), [2], "the third is down");
-        assert_eq!(short(&[roomy, filled, tiny], 1), [3], "the one with more space makes the majority");
+        assert_eq!(
+            short(&[roomy, filled, tiny], 1),
+            [3],
+            "the one with more space makes the majority"
+        );
     }
 }

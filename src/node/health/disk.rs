@@ -84,7 +84,7 @@ pub(crate) struct Disk {
 
 #[derive(Debug, Clone, Copy)]
 struct Measured {
-    room: raft::Room,
+    room: raft::DiskSpace,
     archive_bytes: u64,
     lacks_files: Option<Files>,
 }
@@ -159,7 +159,7 @@ impl Disk {
     fn measure(&self) -> io::Result<()> {
         let archive_bytes = self.archive.disk_bytes();
         self.counts.measure(|| self.space.free_bytes(&self.directory))?;
-        let room = self.counts.room();
+        let room = self.counts.space();
         let lacks_inodes =
             self.space.free_inodes(&self.directory).is_some_and(|it| it < INODES_MIN);
         let lacks_files = match (lacks_inodes, self.counts.open_files() >= self.open_files_max) {
@@ -241,7 +241,7 @@ pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
         disk.keep_archive_out(health.footprint());
         let step = health.own_disk_step();
         if disk.room().is_some_and(|room| room.lacks_files.is_some()) {
-            replica.want_room();
+            replica.reclaim_space();
         }
         match (was_short, step >= Step::Short) {
             (false, true) => {

@@ -54,7 +54,7 @@ impl Room {
     async fn has_removed(&self) -> bool {
         if self.health.knows_stalled_voter() {
             // That voter can't work through the log, but it may have space for a snapshot of the state as it is now.
-            self.replica.want_room();
+            self.replica.reclaim_space();
         }
         let disk = if self.health.may_hand_over_for_disk() {
             Step::Roomy

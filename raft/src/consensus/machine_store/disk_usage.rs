@@ -6,8 +6,8 @@ use tokio::time::{Instant, sleep};
 
 use super::MachineStore;
 use crate::{
-    ENTRY_BYTES_MAX, LogIndex, OwnFiles, Room,
-    room::{GAIN_BYTES_MIN, WAITING_CHECK},
+    DiskSpace, ENTRY_BYTES_MAX, LogIndex, OwnFiles,
+    disk_space::{GAIN_BYTES_MIN, WAITING_CHECK},
 };
 
 /// How long a request for space or a stall stays in effect, and the pause after a snapshot that didn't fit.
@@ -37,7 +37,7 @@ pub(super) struct SpaceState {
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct DiskUsage {
-    pub(crate) room: Room,
+    pub(crate) space: DiskSpace,
     pub(crate) files: OwnFiles,
     /// The last index in the newest snapshot.
     pub(crate) taken: LogIndex,
@@ -57,13 +57,13 @@ pub(crate) struct DiskUsage {
 impl DiskUsage {
     /// The free space beyond the machine's next writes and a quarter of the reserve, bytes.
     pub(crate) fn headroom_bytes(&self) -> u64 {
-        self.room.beyond(self.files.unwritten_bytes + self.files.snapshot_bytes)
+        self.space.beyond(self.files.unwritten_bytes + self.files.snapshot_bytes)
     }
 
     /// Whether the next snapshot is sure to fit.
-    pub(crate) fn has_snapshot_room(&self) -> bool {
+    pub(crate) fn has_snapshot_space(&self) -> bool {
         let OwnFiles { unwritten_bytes, snapshot_bytes, .. } = self.files;
-        self.room.free_bytes >= unwritten_bytes + snapshot_bytes + self.room.floor_bytes()
+        self.space.free_bytes >= unwritten_bytes + snapshot_bytes + self.space.floor_bytes()
     }
 
     /// How many bytes a snapshot or purge must free on a nearly full disk with this headroom. The less space is left, the more
@@ -71,8 +71,8 @@ impl DiskUsage {
     pub(crate) fn least_gain_bytes(&self, headroom_bytes: u64) -> u64 {
         let least_bytes = match (self.is_wanted, self.was_just_written) {
             (true, false) => 0,
-            (true, true) => self.room.log_floor_bytes(),
-            (false, _) => self.room.log_floor_bytes().max(headroom_bytes / 4),
+            (true, true) => self.space.log_floor_bytes(),
+            (false, _) => self.space.log_floor_bytes().max(headroom_bytes / 4),
         };
         least_bytes.max(GAIN_BYTES_MIN)
     }
@@ -85,7 +85,7 @@ fn is_recent(at: Option<Instant>) -> bool {
 impl MachineStore {
     /// Measures the disk usage; `None` if the disk's free space is unknown.
     pub(crate) fn usage(&self) -> Option<DiskUsage> {
-        let (room, files) = (self.snapshots.store.room()?, self.own_files());
+        let (space, files) = (self.snapshots.store.space()?, self.own_files());
         let (outdated_bytes, applied) = (self.outdated_bytes(files), *self.index.borrow());
         let notes = self.snapshots.notes();
         let (taken, taken_bytes) = notes.taken;
@@ -94,16 +94,16 @@ impl MachineStore {
             bytes => taken_bytes.saturating_sub(bytes),
         };
         // The size of the snapshot is an upper bound, so it may fit into less.
-        let least_bytes = files.unwritten_bytes + files.snapshot_bytes / 2 + room.floor_bytes();
+        let least_bytes = files.unwritten_bytes + files.snapshot_bytes / 2 + space.floor_bytes();
         let (exports, paused) =
             (Arc::strong_count(&notes.exports) - 1, Arc::strong_count(&notes.paused) - 1);
         Some(DiskUsage {
-            room,
+            space,
             files,
             taken,
             applied,
             gain_bytes: outdated_bytes + shrunk_bytes,
-            may_write: room.free_bytes >= least_bytes && !is_recent(notes.lacked_at),
+            may_write: space.free_bytes >= least_bytes && !is_recent(notes.lacked_at),
             is_wanted: is_recent(notes.wanted_at) || paused >= exports.max(1),
             is_copied: exports > 0,
             was_just_written: is_recent(notes.written_at),
@@ -136,13 +136,13 @@ impl MachineStore {
     }
 
     /// Makes the replica reclaim all the space that it can, for a few seconds.
-    pub(crate) fn want_room(&self) {
+    pub(crate) fn reclaim_space(&self) {
         self.snapshots.notes().wanted_at = Some(Instant::now());
     }
 
     /// Makes the replica reclaim space during a pause, and no longer: afterwards, a peer may get a snapshot and need the log.
     /// For the same reason, the request is ignored while another peer gets a snapshot.
-    pub(crate) async fn want_room_for(&self, pause: Duration) {
+    pub(crate) async fn reclaim_space_for(&self, pause: Duration) {
         let _paused = Arc::clone(&self.snapshots.notes().paused);
         sleep(pause).await;
     }

@@ -196,9 +196,9 @@ impl MachineStore {
         // Besides the data read so far, the disk holds one piece of the file, and the machine's list of where the contents of its
         // own files are.
         let needed_bytes = length.saturating_add(length / 16);
-        let spare_bytes = || self.snapshots.store.room().map_or(u64::MAX, |room| room.beyond(0));
+        let spare_bytes = || self.snapshots.store.space().map_or(u64::MAX, |space| space.beyond(0));
         if spare_bytes() < needed_bytes {
-            self.want_room();
+            self.reclaim_space();
             self.note_stall();
             if self.declined_for() >= RECLAIM_PERIOD {
                 // A snapshot that is being written may free enough, and another leader may send entries meanwhile.
@@ -219,8 +219,8 @@ impl MachineStore {
     /// arrived, and an installation without space stops the replica. It asks for half of the margin of
     /// [`MachineStore::receive`].
     pub(crate) fn can_install(&self, length: u64) -> bool {
-        let room = self.snapshots.store.room();
-        room.is_none_or(|room| room.free_bytes >= room.floor_bytes() + length / 32)
+        let space = self.snapshots.store.space();
+        space.is_none_or(|space| space.free_bytes >= space.floor_bytes() + length / 32)
     }
 
     /// Records that a snapshot is declined. Returns the time since the first one that was declined at this applied

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use raft::{Disk, File, Room, disk::DirectoryLock};
+use raft::{Disk, DiskSpace, File, disk::DirectoryLock};
 
 /// Files in these folders leave the last free bytes to the log. Their writes fail with `StorageFull` before, and are tried again.
 const SPARING_FOLDERS: [&str; 2] = ["payloads", "snapshots"];
@@ -29,7 +29,7 @@ pub(super) struct CountedDisk {
 /// The totals of all files.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
-    /// [`Room::reserve_bytes`].
+    /// [`DiskSpace::reserve_bytes`].
     reserve_bytes: u64,
     is_measured: AtomicBool,
     free_bytes: AtomicI64,
@@ -59,11 +59,15 @@ impl Counts {
     }
 
     /// The current disk space; `None` before the first measurement.
-    pub(super) fn room(&self) -> Option<Room> {
+    pub(super) fn space(&self) -> Option<DiskSpace> {
         let bytes = |count: &AtomicI64| count.load(Relaxed).max(0).cast_unsigned();
         let (free_bytes, own_bytes) = (bytes(&self.free_bytes), bytes(&self.own_bytes));
         let (total_bytes, reserve_bytes) = (free_bytes + own_bytes, self.reserve_bytes);
-        self.is_measured.load(Relaxed).then_some(Room { free_bytes, total_bytes, reserve_bytes })
+        self.is_measured.load(Relaxed).then_some(DiskSpace {
+            free_bytes,
+            total_bytes,
+            reserve_bytes,
+        })
     }
 
     /// The number of file descriptors that the files take.
@@ -168,8 +172,8 @@ impl Disk for CountedDisk {
         self.disk.delay()
     }
 
-    fn room(&self) -> Option<Room> {
-        self.counts.room()
+    fn space(&self) -> Option<DiskSpace> {
+        self.counts.space()
     }
 }
 
@@ -181,8 +185,8 @@ impl File for CountedFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let (Length { bytes: length, counts }, end) = (&*self.length, offset + bytes.len() as u64);
         let growth = end.saturating_sub(length.load(Relaxed));
-        let lacks_room = |room: Room| room.free_bytes < growth + room.floor_bytes();
-        if self.is_sparing && growth > 0 && counts.room().is_some_and(lacks_room) {
+        let lacks_room = |space: DiskSpace| space.free_bytes < growth + space.floor_bytes();
+        if self.is_sparing && growth > 0 && counts.space().is_some_and(lacks_room) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.file.write_at(bytes, offset)?;
@@ -228,20 +232,20 @@ mod tests {
         below.open(Path::new("/payloads/old")).unwrap().set_len(50).unwrap();
         let counts = Arc::new(Counts::new(800));
         let disk = CountedDisk::new(below, Arc::clone(&counts));
-        assert_eq!(disk.room(), None);
+        assert_eq!(disk.space(), None);
         counts.measure(|| Ok(950)).unwrap();
-        let room = || disk.room().map(|room| (room.free_bytes, room.total_bytes)).unwrap();
+        let space = || disk.space().map(|space| (space.free_bytes, space.total_bytes)).unwrap();
         disk.remove(Path::new("/payloads/old")).unwrap();
-        assert_eq!(room(), (1000, 1000));
+        assert_eq!(space(), (1000, 1000));
         let file = disk.open(payloads).unwrap();
         file.write_at(&[1; 900], 0).unwrap();
         assert_eq!(file.write_at(&[1], 900).unwrap_err().kind(), io::ErrorKind::StorageFull);
         file.write_at(&[2; 900], 0).unwrap();
         disk.open(log).unwrap().write_at(&[1; 60], 0).unwrap();
-        assert_eq!((room(), counts.open_files()), ((40, 1000), 1), "the log may take the rest");
+        assert_eq!((space(), counts.open_files()), ((40, 1000), 1), "the log may take the rest");
         disk.remove(payloads).unwrap();
-        assert_eq!(room(), (40, 1000));
+        assert_eq!(space(), (40, 1000));
         drop(file);
-        assert_eq!((room(), counts.open_files()), ((940, 1000), 0));
+        assert_eq!((space(), counts.open_files()), ((940, 1000), 0));
     }
 }

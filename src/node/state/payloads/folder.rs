@@ -92,9 +92,9 @@ impl PayloadFolder {
 
     /// The size from which a file gets no more payloads, when there are this many files, bytes.
     pub(super) fn file_bytes_beside(&self, files: usize) -> u64 {
-        self.disk.room().map_or(self.file_bytes, |room| {
+        self.disk.space().map_or(self.file_bytes, |space| {
             let bytes = self.file_bytes << (files / FILES_OF_A_SIZE).min(30);
-            bytes.min(room.total_bytes / DISK_PART).min(FILE_BYTES_MAX)
+            bytes.min(space.total_bytes / DISK_PART).min(FILE_BYTES_MAX)
         })
     }
 

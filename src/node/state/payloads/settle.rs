@@ -90,15 +90,15 @@ impl PayloadStore {
     }
 
     fn allowance(&self, payload_bytes: u64, snapshot_bytes: u64) -> Allowance {
-        let Some(room) = self.folder.disk.room() else {
+        let Some(space) = self.folder.disk.space() else {
             return Allowance { copied_bytes: u64::MAX, outdated_bytes: u64::MAX };
         };
         // Outdated payloads mustn't take the space for a copy of the queue, which another server may need.
-        let wanted_bytes = 2 * payload_bytes + 3 * snapshot_bytes + room.reserve_bytes / 2;
+        let wanted_bytes = 2 * payload_bytes + 3 * snapshot_bytes + space.reserve_bytes / 2;
         Allowance {
             // New entries may take the other half meanwhile.
-            copied_bytes: room.beyond(snapshot_bytes) / 2,
-            outdated_bytes: room.total_bytes.saturating_sub(wanted_bytes) / 2,
+            copied_bytes: space.beyond(snapshot_bytes) / 2,
+            outdated_bytes: space.total_bytes.saturating_sub(wanted_bytes) / 2,
         }
     }
 

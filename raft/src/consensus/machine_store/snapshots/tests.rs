@@ -18,7 +18,7 @@ use tokio::{sync::watch, time::sleep};
 
 use super::RECLAIM_PERIOD;
 use crate::{
-    Disk, File, LogIndex, MachineError, OwnFiles, Room, StateMachine,
+    Disk, DiskSpace, File, LogIndex, MachineError, OwnFiles, StateMachine,
     consensus::{blocking::BlockingExecutor, machine_store::MachineStore},
     disk::{Loss, MemoryDisk},
     snapshots::SnapshotStore,
@@ -62,9 +62,9 @@ impl Disk for AdjustableDisk {
         self.files.sync_dir(dir)
     }
 
-    fn room(&self) -> Option<Room> {
+    fn space(&self) -> Option<DiskSpace> {
         let free_bytes = self.free_bytes.load(SeqCst);
-        Some(Room { free_bytes, total_bytes: 4 * LENGTH, reserve_bytes: 0 })
+        Some(DiskSpace { free_bytes, total_bytes: 4 * LENGTH, reserve_bytes: 0 })
     }
 }
 
@@ -180,12 +180,12 @@ async fn a_declined_offer_wants_no_room_during_another_transfer() {
     let is_wanted = || store.usage().unwrap().is_wanted;
     let export = || Arc::clone(&store.snapshots.notes().exports);
     let (_declined, other) = (export(), export());
-    let mut pause = pin!(store.want_room_for(RECLAIM_PERIOD));
+    let mut pause = pin!(store.reclaim_space_for(RECLAIM_PERIOD));
     assert_eq!(pause.as_mut().now_or_never(), None);
     assert!(!is_wanted());
     drop(other);
     assert!(is_wanted());
-    store.want_room();
+    store.reclaim_space();
     pause.await;
     assert!(is_wanted());
 }

@@ -49,7 +49,7 @@ pub(crate) const GAIN_BYTES_MIN: u64 = 512 << 10;
 
 /// Manages the disk space of one replica.
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct SpaceManager {
     log: Log,
     machine: MachineStore,
     /// [`Options::snapshot_log_bytes`].
@@ -59,18 +59,18 @@ pub(crate) struct Keeper {
     /// The last snapshot up to which the whole log was to be purged, and when.
     purge_asked: std::sync::Mutex<Option<(LogIndex, Instant)>>,
     /// Held by the first of the entries that wait, so they keep their order.
-    line: Mutex<()>,
+    waiters: Mutex<()>,
     /// Twice the size of the entries that hold a reservation and haven't completed yet: those that this replica has proposed, and
     /// those from a leader. The former may only complete once the latter have replaced them.
-    entered_bytes: [Arc<AtomicU64>; 2],
-    /// While a snapshot is written: the most that [`Look::used_bytes`] may grow to. Otherwise `u64::MAX`.
+    reserved_bytes: [Arc<AtomicU64>; 2],
+    /// While a snapshot is written: the most that [`SpaceEstimate::used_bytes`] may grow to. Otherwise `u64::MAX`.
     used_bytes_max: AtomicU64,
     wake: Notify,
 }
 
 /// Where entries come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum EntrySource {
     /// This replica proposes them.
     Own,
     /// A leader sends them, and needs this replica or another to commit them.
@@ -81,16 +81,16 @@ pub(crate) enum Source {
 
 /// Reserves disk space for entries on their way into the log, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Entered(Arc<AtomicU64>, u64);
+pub(crate) struct SpaceReservation(Arc<AtomicU64>, u64);
 
-impl Drop for Entered {
+impl Drop for SpaceReservation {
     fn drop(&mut self) {
         self.0.fetch_sub(self.1, Ordering::Relaxed);
     }
 }
 
 /// An estimate of the disk's space at one moment.
-struct Look {
+struct SpaceEstimate {
     usage: DiskUsage,
     /// See the module's documentation. 0 if even the next snapshot lacks space.
     headroom_bytes: u64,
@@ -104,7 +104,7 @@ struct Look {
     is_purge_late: bool,
 }
 
-impl Keeper {
+impl SpaceManager {
     pub(crate) fn new(log: Log, machine: MachineStore, options: &Options) -> Self {
         Self {
             log,
@@ -112,8 +112,8 @@ impl Keeper {
             log_bytes: options.snapshot_log_bytes,
             kept_entries: options.kept_entries,
             purge_asked: std::sync::Mutex::default(),
-            line: Mutex::default(),
-            entered_bytes: Default::default(),
+            waiters: Mutex::default(),
+            reserved_bytes: Default::default(),
             used_bytes_max: AtomicU64::new(u64::MAX),
             wake: Notify::new(),
         }
@@ -121,74 +121,74 @@ impl Keeper {
 
     /// Waits until entries of this size may be written to the log. It has no timeout: a disk that others have filled may never
     /// have space again.
-    pub(crate) async fn enter(&self, bytes: u64, source: Source) -> Entered {
-        let _first = self.line.lock().await;
-        while !self.has_room(bytes, source) && !self.machine.has_ended() {
+    pub(crate) async fn enter(&self, bytes: u64, source: EntrySource) -> SpaceReservation {
+        let _first = self.waiters.lock().await;
+        while !self.has_space(bytes, source) && !self.machine.has_ended() {
             sleep(WAITING_CHECK).await;
         }
-        let entered_bytes = Arc::clone(self.entered_from(source));
-        entered_bytes.fetch_add(2 * bytes, Ordering::Relaxed);
-        Entered(entered_bytes, 2 * bytes)
+        let reserved_bytes = Arc::clone(self.reserved_by(source));
+        reserved_bytes.fetch_add(2 * bytes, Ordering::Relaxed);
+        SpaceReservation(reserved_bytes, 2 * bytes)
     }
 
-    fn entered_from(&self, source: Source) -> &Arc<AtomicU64> {
-        &self.entered_bytes[usize::from(source != Source::Own)]
+    fn reserved_by(&self, source: EntrySource) -> &Arc<AtomicU64> {
+        &self.reserved_bytes[usize::from(source != EntrySource::Own)]
     }
 
-    fn has_room(&self, bytes: u64, source: Source) -> bool {
-        let entered_bytes = self.entered_from(source).load(Ordering::Relaxed);
+    fn has_space(&self, bytes: u64, source: EntrySource) -> bool {
+        let reserved_bytes = self.reserved_by(source).load(Ordering::Relaxed);
         // A slow disk takes no more than the log may keep in memory.
-        if entered_bytes > 0 && entered_bytes + 2 * bytes > BACKLOG_BYTES_MAX {
+        if reserved_bytes > 0 && reserved_bytes + 2 * bytes > BACKLOG_BYTES_MAX {
             return false;
         }
-        let Some(look) = self.look(None) else { return true };
-        let DiskUsage { room, .. } = look.usage;
-        let fits = room.free_bytes >= entered_bytes / 2 + bytes + room.log_floor_bytes();
+        let Some(estimate) = self.estimate(None) else { return true };
+        let DiskUsage { space, .. } = estimate.usage;
+        let fits = space.free_bytes >= reserved_bytes / 2 + bytes + space.log_floor_bytes();
         let used_bytes_max = self.used_bytes_max.load(Ordering::Relaxed);
         if used_bytes_max != u64::MAX {
-            return fits && look.used_bytes + 2 * bytes <= used_bytes_max;
+            return fits && estimate.used_bytes + 2 * bytes <= used_bytes_max;
         }
-        let can_free = look.snapshot_helps || look.purge_helps;
+        let can_free = estimate.snapshot_helps || estimate.purge_helps;
         if can_free {
             self.wake.notify_one();
         }
-        if 2 * bytes <= look.headroom_bytes {
+        if 2 * bytes <= estimate.headroom_bytes {
             return true;
         }
-        if can_free || entered_bytes > 0 {
+        if can_free || reserved_bytes > 0 {
             return false;
         }
         // Nothing can be freed, so only entries can make the state smaller. But a replica that catches up with a state that is too
         // large for it keeps the space for its own snapshot, and waits until the leader sends it a smaller state.
-        let is_too_large = source == Source::Committed
+        let is_too_large = source == EntrySource::Committed
             && bytes > GAIN_BYTES_MIN
-            && look.usage.has_snapshot_room()
-            && !look.is_purge_late;
-        let has_room = fits && !is_too_large;
-        if !has_room {
+            && estimate.usage.has_snapshot_space()
+            && !estimate.is_purge_late;
+        let has_space = fits && !is_too_large;
+        if !has_space {
             self.machine.note_stall();
         }
-        has_room
+        has_space
     }
 
     /// Estimates the disk's space; `None` if its free space is unknown. `coming_bytes` is what the machine may be given next;
     /// by default, the entries in the log that it hasn't applied.
-    fn look(&self, coming_bytes: Option<u64>) -> Option<Look> {
+    fn estimate(&self, coming_bytes: Option<u64>) -> Option<SpaceEstimate> {
         let usage = self.machine.usage()?;
-        let DiskUsage { room, files, taken, applied, .. } = usage;
+        let DiskUsage { space, files, taken, applied, .. } = usage;
         let (log_bytes, unapplied_bytes) = (self.log.disk_bytes(), self.log.bytes_since(applied));
-        let entered_bytes: u64 =
-            self.entered_bytes.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
-        let coming_bytes = entered_bytes + coming_bytes.unwrap_or(unapplied_bytes);
+        let reserved_bytes: u64 =
+            self.reserved_bytes.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
+        let coming_bytes = reserved_bytes + coming_bytes.unwrap_or(unapplied_bytes);
         let headroom_bytes = usage.headroom_bytes().saturating_sub(coming_bytes);
-        let short_bytes = room.reserve_bytes + ENTRY_BYTES_MAX as u64 + room.total_bytes / 4;
+        let short_bytes = space.reserve_bytes + ENTRY_BYTES_MAX as u64 + space.total_bytes / 4;
         let is_short = usage.is_wanted || headroom_bytes < short_bytes;
         let least_bytes = usage.least_gain_bytes(headroom_bytes);
         let untaken_bytes = self.log.bytes_since(taken);
         // A peer that gets a copy of the snapshot needs the log after it. One that waits for space needs a smaller snapshot
         // instead.
         let is_needed =
-            usage.is_copied && !usage.is_wanted && headroom_bytes > room.reserve_bytes / 2;
+            usage.is_copied && !usage.is_wanted && headroom_bytes > space.reserve_bytes / 2;
         let can_purge = is_short && !is_needed;
         let has_taken_log = self.log.first_index() <= taken;
         let is_late =
@@ -205,8 +205,15 @@ impl Keeper {
         };
         let snapshot_helps =
             is_short && usage.may_write && usage.gain_bytes + log_gain_bytes >= least_bytes;
-        let used_bytes = log_bytes + files.bytes + entered_bytes;
-        Some(Look { usage, headroom_bytes, used_bytes, snapshot_helps, purge_helps, is_purge_late })
+        let used_bytes = log_bytes + files.bytes + reserved_bytes;
+        Some(SpaceEstimate {
+            usage,
+            headroom_bytes,
+            used_bytes,
+            snapshot_helps,
+            purge_helps,
+            is_purge_late,
+        })
     }
 
     fn purge_asked(&self) -> std::sync::MutexGuard<'_, Option<(LogIndex, Instant)>> {
@@ -221,12 +228,13 @@ impl Keeper {
     pub(crate) async fn replay(&self, log_store: &mut LogStore) -> io::Result<()> {
         self.machine.restore_newest().await?;
         loop {
-            let look = self.look(Some(ENTRY_BYTES_MAX as u64));
-            if let Some(look) = look.filter(|look| look.headroom_bytes == 0) {
-                let DiskUsage { taken, applied, files, .. } = look.usage;
+            let estimate = self.estimate(Some(ENTRY_BYTES_MAX as u64));
+            if let Some(estimate) = estimate.filter(|estimate| estimate.headroom_bytes == 0) {
+                let DiskUsage { taken, applied, files, .. } = estimate.usage;
                 let read_bytes =
                     self.log.bytes_since(taken).saturating_sub(self.log.bytes_since(applied));
-                if look.snapshot_helps && read_bytes >= files.snapshot_bytes.max(GAIN_BYTES_MIN) {
+                if estimate.snapshot_helps && read_bytes >= files.snapshot_bytes.max(GAIN_BYTES_MIN)
+                {
                     self.machine.write_snapshot().await?;
                 }
                 log_store.purge_through(self.machine.snapshot_id()?).await?;
@@ -261,9 +269,12 @@ impl Keeper {
     }
 
     fn is_due(&self) -> bool {
-        let look = self.look(None);
-        if look.as_ref().is_some_and(|look| look.snapshot_helps || !look.usage.may_write) {
-            return look.is_some_and(|look| look.snapshot_helps);
+        let estimate = self.estimate(None);
+        if estimate
+            .as_ref()
+            .is_some_and(|estimate| estimate.snapshot_helps || !estimate.usage.may_write)
+        {
+            return estimate.is_some_and(|estimate| estimate.snapshot_helps);
         }
         let (files, snapshot_bytes) = (self.machine.own_files(), self.machine.snapshot_bytes());
         let (taken, applied) = self.machine.indexes();
@@ -277,8 +288,8 @@ impl Keeper {
     /// Writes a snapshot. Meanwhile entries may take half of the headroom. The other half is the machine's, to copy the last
     /// contents of files that are mostly outdated.
     async fn write_snapshot(&self) -> io::Result<bool> {
-        if let Some(Look { usage, headroom_bytes, used_bytes, .. }) = self.look(None) {
-            let bytes = (headroom_bytes / 2).max(usage.room.log_floor_bytes());
+        if let Some(SpaceEstimate { usage, headroom_bytes, used_bytes, .. }) = self.estimate(None) {
+            let bytes = (headroom_bytes / 2).max(usage.space.log_floor_bytes());
             self.used_bytes_max.store(used_bytes + bytes, Ordering::Relaxed);
         }
         let written = self.machine.write_snapshot().await;
@@ -291,7 +302,7 @@ impl Keeper {
         self.machine.last_applied().ok_or(ReadError::NoQuorum)?;
         match self.machine.write_snapshot().await {
             Ok(true) => {}
-            Ok(false) => return Err(ReadError::NoRoom),
+            Ok(false) => return Err(ReadError::NoSpace),
             Err(_) => return Err(ReadError::Stopped),
         }
         let (taken, _) = self.machine.indexes();
@@ -307,8 +318,8 @@ impl Keeper {
         }
         let own_bytes = self.machine.own_files().needed_bytes;
         let kept_bytes = self.machine.snapshot_bytes().max(self.log_bytes) + own_bytes / 4;
-        let index = match self.look(None) {
-            Some(look) if look.purge_helps => {
+        let index = match self.estimate(None) {
+            Some(estimate) if estimate.purge_helps => {
                 let mut asked = self.purge_asked();
                 *asked =
                     asked.filter(|(index, _)| *index == taken).or(Some((taken, Instant::now())));
@@ -350,14 +361,14 @@ async fn announce(raft: &Raft, taken: LogIndex) -> Option<()> {
 /// last snapshot, `taken`. Returns `None` if no purge is needed.
 fn last_to_purge(log: &Log, taken: LogIndex, bytes_max: u64) -> Option<LogIndex> {
     let behind = log.bytes_since(taken);
-    let has_room = |index| log.bytes_since(index).saturating_sub(behind) <= bytes_max;
-    if has_room(0) {
+    let has_space = |index| log.bytes_since(index).saturating_sub(behind) <= bytes_max;
+    if has_space(0) {
         return None;
     }
     let (mut too_low, mut least) = (0, taken);
     while least - too_low > 1 {
         let middle = too_low.midpoint(least);
-        *(if has_room(middle) { &mut least } else { &mut too_low }) = middle;
+        *(if has_space(middle) { &mut least } else { &mut too_low }) = middle;
     }
     Some(least)
 }
