@@ -4,14 +4,15 @@
 use std::{process::ExitCode, sync::Arc};
 
 use quorate::cli::Platform;
-use raft::disk::{Loss, OsDisk, StagedDisk};
+use raft::disk::{OsDisk, PowerLossMode, StagedDisk};
 
 fn main() -> ExitCode {
     let seed = std::env::var("QUORATE_FAULTY_DISK").ok().and_then(|text| text.parse().ok());
     let seed: u64 = seed.unwrap_or_default();
     // Each start differs, and each voter: the process id is drawn in.
     let seed = seed.wrapping_add(u64::from(std::process::id()));
-    let loss = [Loss::Lose, Loss::Keep, Loss::Tear][usize::try_from(seed % 3).unwrap_or_default()];
+    let loss = [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear]
+        [usize::try_from(seed % 3).unwrap_or_default()];
     let disk = Arc::new(StagedDisk::new(Arc::new(OsDisk), loss, seed));
     quorate::cli::main_over(Platform { disk, ..Platform::of_machine() })
 }

@@ -330,7 +330,7 @@ fn io_error(action: impl Into<String>, source: io::Error) -> OpenError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::{Loss, MemoryDisk, OsDisk};
+    use crate::disk::{MemoryDisk, OsDisk, PowerLossMode};
 
     fn identity(peer_id: PeerId, cluster: &str, label: &str) -> Identity {
         Identity {
@@ -348,7 +348,7 @@ mod tests {
 
     #[test]
     fn a_directory_keeps_its_first_id_and_its_cluster() {
-        let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         let mut directory = open(&disk, identity(7, "prod", "a")).unwrap();
         directory.bind_to_cluster(99).unwrap();
         assert!(matches!(directory.bind_to_cluster(98), Err(OpenError::WrongDirectory { .. })));
@@ -359,7 +359,7 @@ mod tests {
 
     #[test]
     fn a_log_is_taken_up_by_builds_that_know_its_version_alone() {
-        let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         let mut directory = open(&disk, identity(7, "prod", "a")).unwrap();
         directory.note_machine(4).unwrap();
         assert_eq!(directory.log_version(3).unwrap(), 0, "it was in no cluster: there is no log");
@@ -376,7 +376,7 @@ mod tests {
     /// api 1.token.group.stored, 5.fault.other-cluster
     #[test]
     fn another_clusters_or_nodes_directory_is_refused() {
-        let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         open(&disk, identity(7, "prod", "a")).unwrap();
         let another_group = Identity { group_id: 1, ..identity(8, "prod", "a") };
         for other in [identity(8, "test", "a"), identity(8, "prod", "b"), another_group] {
@@ -386,7 +386,7 @@ mod tests {
 
     #[test]
     fn a_log_without_an_identity_is_nobodys() {
-        let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         disk.put(Path::new("/data/log/0000000001.log"), vec![1]);
         let refused = open(&disk, identity(7, "prod", "a"));
         assert!(matches!(refused, Err(OpenError::WrongDirectory { .. })));
@@ -406,7 +406,7 @@ mod tests {
     #[test]
     fn a_cell_holds_the_old_body_or_the_new_one_after_a_crash() {
         let path = Path::new("/data/promise");
-        for loss in [Loss::Lose, Loss::Keep, Loss::Tear] {
+        for loss in [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear] {
             for calls in 0..12 {
                 let disk = MemoryDisk::new(loss, calls.into());
                 write_cell(&disk, path, b"old").unwrap();
@@ -422,7 +422,7 @@ mod tests {
     #[test]
     fn every_flipped_bit_of_a_cell_is_refused() {
         let path = Path::new("/data/promise");
-        let disk = MemoryDisk::new(Loss::Lose, 1);
+        let disk = MemoryDisk::new(PowerLossMode::Lose, 1);
         assert_eq!(read_cell(&disk, path).unwrap(), None);
         write_cell(&disk, path, b"promised").unwrap();
         for offset in 0..disk.durable(path).unwrap().len() as u64 {
@@ -435,7 +435,7 @@ mod tests {
 
     #[test]
     fn the_identity_file_is_these_bytes() {
-        let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         let expected = Identity { cluster_id: 5, group_id: 6, ..identity(7, "prod", "a") };
         open(&disk, expected).unwrap();
         let bytes = disk.durable(Path::new("/data/identity")).unwrap();

@@ -35,14 +35,14 @@ mod tests {
     use super::*;
     use crate::{
         directory::{DataDirectory, write_cell},
-        disk::{Loss, MemoryDisk},
+        disk::{MemoryDisk, PowerLossMode},
     };
 
     // Situation: a process has a directory open. Claim: another process can read its owner. If the directory doesn't
     // exist, it isn't created.
     #[test]
     fn a_directory_says_whose_it_is_without_being_opened() {
-        let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         let data = Path::new("/data");
         assert_eq!(label_of(&*disk, data).unwrap(), None);
         let identity = Identity {

@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use raft::{
     Disk, OpenError,
-    disk::{Loss, MemoryDisk, OsDisk, StagedDisk},
+    disk::{MemoryDisk, OsDisk, PowerLossMode, StagedDisk},
     log::{Log, LogOptions, Record, Recovered, StoredEntry},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -24,7 +24,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 const OPTIONS: LogOptions = LogOptions { segment_bytes: 600, cache_bytes: 200 };
 /// Options with segments of several 512-byte blocks, and batches that span some of them.
 const LARGE: LogOptions = LogOptions { segment_bytes: 9000, cache_bytes: 2000 };
-const MODES: [Loss; 3] = [Loss::Lose, Loss::Keep, Loss::Tear];
+const MODES: [PowerLossMode; 3] = [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear];
 
 fn dir() -> &'static Path {
     Path::new("/log")
@@ -203,7 +203,7 @@ fn open_after_crashes(
     }
 }
 
-fn survive_crashes(loss: Loss, seed: u64) {
+fn survive_crashes(loss: PowerLossMode, seed: u64) {
     let context = format!("{loss:?}, seed {seed}");
     let mut rng = StdRng::seed_from_u64(seed);
     let options = if seed.is_multiple_of(2) { OPTIONS } else { LARGE };
@@ -290,7 +290,7 @@ fn group_commits_on_a_thread_survive_power_cuts() {
 /// Returns the disk of a closed log with two votes, entries in several segments, a truncation and a
 /// purge, and the expected state.
 fn acknowledged_log(entries: u64) -> (Arc<MemoryDisk>, Shown) {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     let writes = [
         vec![vote("first vote")],
@@ -353,7 +353,7 @@ fn flip_every_byte(entries: u64) {
 fn good_records_of_one_torn_batch_prove_nothing_and_are_cut() {
     // The same bytes, once with a mark after them and once without. In both cases a valid record
     // follows an invalid one.
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     write_now(&log, vec![append(0, "acknowledged")]).unwrap();
     write_now(&log, vec![append(1, "first of a batch"), append(2, "second of a batch")]).unwrap();
@@ -379,7 +379,7 @@ fn good_records_of_one_torn_batch_prove_nothing_and_are_cut() {
 fn what_was_cut_does_not_come_back_behind_a_new_record() {
     // An interrupted batch: its first record is invalid, its second is valid, and there is no mark
     // after them.
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     write_now(&log, vec![append(0, "0")]).unwrap();
     write_now(&log, vec![append(1, "torn"), append(2, "whole")]).unwrap();
@@ -387,7 +387,7 @@ fn what_was_cut_does_not_come_back_behind_a_new_record() {
     let bad = torn.windows(4).position(|bytes| bytes == b"torn").unwrap();
     torn[bad] ^= 1;
     for seed in 0..30 {
-        let disk = Arc::new(MemoryDisk::new(Loss::Keep, seed));
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Keep, seed));
         disk.put(&segment(1), torn.clone());
         let (log, recovered) = open(&disk).unwrap();
         assert_eq!(recovered.last.unwrap().index, 0);
@@ -404,7 +404,7 @@ fn what_was_cut_does_not_come_back_behind_a_new_record() {
 fn what_a_start_after_a_process_death_shows_is_durable() {
     // The process dies between its write and its fsync, so the kernel has the record but the disk doesn't. The next
     // process reads the record and acts on it, so a power cut must not remove it any more.
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     disk.cut_power_after(1);
     assert!(write_now(&log, vec![vote("seen, not synced")]).is_err());
@@ -418,7 +418,7 @@ fn what_a_start_after_a_process_death_shows_is_durable() {
 #[test]
 fn what_a_start_after_a_failed_sync_shows_is_durable() {
     // The kernel failed to write the record to disk, reported that once, and still shows the record.
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     write_now(&log, vec![append(1, "durable")]).unwrap();
     disk.keep_unwritten();
@@ -469,7 +469,7 @@ fn a_missing_or_shortened_segment_is_refused() {
 
 #[test]
 fn a_segment_of_a_later_version_is_refused_not_removed() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     disk.put(&segment(1), b"RAFT-LOG\x02\0\0\0and what a later version writes".to_vec());
     let refused = open(&disk);
     assert!(matches!(refused, Err(OpenError::Corrupt { offset: 8, .. })), "{refused:?}");
@@ -478,7 +478,7 @@ fn a_segment_of_a_later_version_is_refused_not_removed() {
 
 #[test]
 fn a_failed_sync_poisons_the_log_for_ever() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     write_now(&log, vec![append(1, "durable")]).unwrap();
     disk.fail_sync_after(0);
@@ -495,7 +495,7 @@ fn a_failed_sync_poisons_the_log_for_ever() {
 
 #[test]
 fn a_full_disk_poisons_the_log_and_keeps_what_was_acknowledged() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     disk.set_capacity(Some(3000));
     let mut index = 0;
@@ -511,7 +511,7 @@ fn a_full_disk_poisons_the_log_and_keeps_what_was_acknowledged() {
 
 #[test]
 fn the_vote_outlives_the_segment_that_held_it() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     write_now(&log, vec![vote("for number one")]).unwrap();
     for index in 0..40 {
@@ -531,7 +531,7 @@ fn the_vote_outlives_the_segment_that_held_it() {
 #[test]
 fn records_that_just_fit_and_just_do_not_fit_a_segment_are_kept() {
     for len in 300..OPTIONS.segment_bytes + 20 {
-        let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         let (log, _) = open(&disk).unwrap();
         let text = "x".repeat(usize::try_from(len).unwrap());
         write_now(&log, vec![append(7, &text), append(8, "y")]).unwrap();
@@ -547,7 +547,7 @@ fn records_that_just_fit_and_just_do_not_fit_a_segment_are_kept() {
 
 #[test]
 fn entries_that_do_not_follow_are_refused_and_the_log_goes_on() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     write_now(&log, vec![append(1, "one")]).unwrap();
     let refused = write_now(&log, vec![append(2, "two"), append(4, "a hole")]).unwrap_err();
@@ -558,7 +558,7 @@ fn entries_that_do_not_follow_are_refused_and_the_log_goes_on() {
 
 #[test]
 fn reads_stop_before_the_limit_but_give_at_least_one_entry() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     write_now(&log, (0..10).map(|index| append(index, "ten bytes.")).collect()).unwrap();
     let indexes = |range, max_bytes| {

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use raft::{
     Disk, OpenError,
-    disk::{Loss, MemoryDisk},
+    disk::{MemoryDisk, PowerLossMode},
     snapshots::{Outgoing, SnapshotFile, SnapshotStore},
 };
 
@@ -44,7 +44,7 @@ fn large() -> Vec<u8> {
 
 #[test]
 fn what_was_written_is_read_after_a_power_cut() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     for data in [Vec::new(), b"small".to_vec(), vec![7; 1 << 20], large()] {
         write(&open(&disk).unwrap(), "meta", &data).unwrap();
         disk.crash(2);
@@ -56,7 +56,7 @@ fn what_was_written_is_read_after_a_power_cut() {
 
 #[test]
 fn a_power_cut_leaves_the_old_snapshot_or_the_new_one_whole() {
-    for loss in [Loss::Lose, Loss::Keep, Loss::Tear] {
+    for loss in [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear] {
         for calls in 0..16 {
             let disk = Arc::new(MemoryDisk::new(loss, calls.into()));
             let store = open(&disk).unwrap();
@@ -74,7 +74,7 @@ fn a_power_cut_leaves_the_old_snapshot_or_the_new_one_whole() {
 
 #[test]
 fn the_newest_replaces_the_older_which_stays_readable_where_it_is_open() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let store = open(&disk).unwrap();
     let old = write(&store, "old", b"old data").unwrap();
     let unfinished = store.begin(Bytes::from("unfinished"), None).unwrap();
@@ -87,7 +87,7 @@ fn the_newest_replaces_the_older_which_stays_readable_where_it_is_open() {
 
 #[test]
 fn the_last_to_be_complete_is_the_newest_after_a_start_too() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let store = open(&disk).unwrap();
     let early = store.begin(Bytes::from("begun first, complete last"), None).unwrap();
     write(&store, "begun last, complete first", b"").unwrap();
@@ -98,7 +98,7 @@ fn the_last_to_be_complete_is_the_newest_after_a_start_too() {
 
 #[test]
 fn every_flipped_bit_is_refused_at_the_start() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let snapshot = write(&open(&disk).unwrap(), "meta", b"some data").unwrap();
     for offset in 0..snapshot.len {
         disk.flip(&snapshot.path(), offset, 16).unwrap();
@@ -111,7 +111,7 @@ fn every_flipped_bit_is_refused_at_the_start() {
 
 #[test]
 fn a_shortened_lengthened_or_rearranged_snapshot_is_refused() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let snapshot = write(&open(&disk).unwrap(), "meta", &large()).unwrap();
     let whole = disk.durable(&snapshot.path()).unwrap();
     let longer = [whole.as_slice(), &[0]].concat();
@@ -128,7 +128,7 @@ fn a_shortened_lengthened_or_rearranged_snapshot_is_refused() {
 
 #[test]
 fn damage_while_it_is_open_is_an_error_before_a_damaged_byte_is_given_out() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let snapshot = write(&open(&disk).unwrap(), "meta", &large()).unwrap();
     disk.flip(&snapshot.path(), 1_500_000, 1).unwrap();
     let mut data = Vec::new();
@@ -139,10 +139,10 @@ fn damage_while_it_is_open_is_an_error_before_a_damaged_byte_is_given_out() {
 
 #[test]
 fn a_streamed_copy_is_equal_and_a_damaged_one_is_refused() {
-    let leader = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let leader = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let snapshot = write(&open(&leader).unwrap(), "meta", &large()).unwrap();
     for damaged in [None, Some(700_000)] {
-        let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         let store = open(&disk).unwrap();
         let mut receiver = store.receive(snapshot.meta.clone(), snapshot.len).unwrap();
         while receiver.received() < snapshot.len {
@@ -173,7 +173,7 @@ fn a_streamed_copy_is_equal_and_a_damaged_one_is_refused() {
 
 #[test]
 fn a_stream_of_another_snapshot_than_announced_is_refused() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let store = open(&disk).unwrap();
     let snapshot = write(&store, "meta", b"data").unwrap();
     let mut receiver = store.receive(Bytes::from("another"), snapshot.len).unwrap();
@@ -184,7 +184,7 @@ fn a_stream_of_another_snapshot_than_announced_is_refused() {
 
 #[test]
 fn a_finished_snapshot_that_is_not_kept_changes_nothing() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let store = open(&disk).unwrap();
     let ours = write(&store, "ours", b"data").unwrap();
     let mut receiver = store.receive(ours.meta.clone(), ours.len).unwrap();
@@ -201,7 +201,7 @@ fn a_finished_snapshot_that_is_not_kept_changes_nothing() {
 
 #[test]
 fn a_failed_sync_leaves_the_old_snapshot() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let store = open(&disk).unwrap();
     write(&store, "old", b"old data").unwrap();
     disk.fail_sync_after(0);
@@ -211,7 +211,7 @@ fn a_failed_sync_leaves_the_old_snapshot() {
 
 #[test]
 fn a_long_snapshot_is_synced_while_it_is_written_so_that_the_log_never_waits_for_all_of_it() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let store = open(&disk).unwrap();
     let mut writer = store.begin(Bytes::from("meta"), None).unwrap();
     disk.sync_dir(dir()).unwrap();
@@ -225,7 +225,7 @@ fn a_long_snapshot_is_synced_while_it_is_written_so_that_the_log_never_waits_for
 
 #[test]
 fn the_file_is_these_bytes() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let snapshot = write(&open(&disk).unwrap(), "meta", b"data").unwrap();
     assert_eq!(snapshot.path(), dir().join("00000000000000000002.snapshot"));
     let golden: [&[u8]; 6] = [
@@ -256,7 +256,7 @@ impl raft::Exporter for Repeating {
 
 #[test]
 fn a_file_that_is_made_while_it_is_sent_takes_no_room_and_can_be_read_from_anywhere() {
-    let disk = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let store = open(&disk).unwrap();
     let expected = write(&store, "meta", &large().repeat(9)).unwrap();
     let own = write(&store, "meta", &large()).unwrap();

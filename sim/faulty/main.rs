@@ -11,11 +11,12 @@ mod space;
 use std::{process::ExitCode, sync::Arc};
 
 use quorate::cli::Platform;
-use raft::disk::{HangingDisk, Loss, StagedDisk};
+use raft::disk::{HangingDisk, PowerLossMode, StagedDisk};
 
 fn main() -> ExitCode {
     let seed = u64::from(std::process::id());
-    let loss = [Loss::Lose, Loss::Keep, Loss::Tear][usize::try_from(seed % 3).unwrap_or_default()];
+    let loss = [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear]
+        [usize::try_from(seed % 3).unwrap_or_default()];
     let drive = HangingDisk::default();
     let disk = Arc::new(StagedDisk::new(Arc::new(drive.clone()), loss, seed));
     let orders = Arc::new(orders::Orders::default());

@@ -12,7 +12,7 @@ use std::{
 use quorate::node::{Change, Handle};
 use raft::{
     LogIndex, Peer, PeerId, Role, Status,
-    disk::{Disk as _, Loss, MemoryDisk},
+    disk::{Disk as _, MemoryDisk, PowerLossMode},
     log::notices_damage,
 };
 use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
@@ -203,7 +203,8 @@ impl Cluster<'_> {
         let memory_limit_bytes = resources::memory_limit_bytes(&mut rng);
         let mut hosts = Vec::new();
         for (place, name) in HOSTS.into_iter().take(size).enumerate() {
-            let loss = [Loss::Lose, Loss::Keep, Loss::Tear][rng.random_range(0..3)];
+            let loss = [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear]
+                [rng.random_range(0..3)];
             let body = Body {
                 place,
                 founders: &HOSTS[..schedule::founders(seed)],

@@ -28,7 +28,7 @@ use crate::{
         machine_store::MachineStore,
         types::{Entry, LogId, TypeConfig, Vote},
     },
-    disk::{Loss, MemoryDisk},
+    disk::{MemoryDisk, PowerLossMode},
     log::{Log, LogOptions, Record},
     snapshots::SnapshotStore,
 };
@@ -87,7 +87,7 @@ struct Builder;
 
 impl StoreBuilder<TypeConfig, LogStore, MachineStore, Arc<dyn Disk>> for Builder {
     async fn build(&self) -> Result<Stores, StorageError> {
-        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+        let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         let blocking = BlockingExecutor::on(&*disk);
         let options = LogOptions { segment_bytes: 4 << 10, cache_bytes: 1 << 10 };
         let (log, recovered) =
@@ -110,7 +110,7 @@ fn openrafts_own_storage_suite_passes_over_the_real_log() {
 
 #[tokio::test]
 async fn a_read_for_a_follower_that_a_purge_overtook_gives_nothing_rather_than_a_hole() {
-    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let blocking = BlockingExecutor::on(&*disk);
     let options = LogOptions { segment_bytes: 4 << 10, cache_bytes: 1 << 10 };
     let (log, recovered) = Log::open(disk, Path::new("/log"), options).unwrap();
@@ -127,7 +127,7 @@ async fn a_read_for_a_follower_that_a_purge_overtook_gives_nothing_rather_than_a
 
 #[tokio::test]
 async fn a_machine_from_a_snapshot_is_told_when_it_has_taken_its_place() {
-    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let blocking = BlockingExecutor::on(&*disk);
     let snapshots = SnapshotStore::open(disk, Path::new("/snapshots")).unwrap();
     let count = CountingMachine::default();
@@ -142,7 +142,7 @@ async fn a_machine_from_a_snapshot_is_told_when_it_has_taken_its_place() {
 
 #[tokio::test]
 async fn a_snapshot_that_cannot_be_read_does_not_become_the_newest() {
-    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let blocking = BlockingExecutor::on(&*disk);
     let open = || SnapshotStore::open(disk.clone(), Path::new("/snapshots")).unwrap();
     let snapshots = open();

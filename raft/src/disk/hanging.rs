@@ -15,11 +15,11 @@ use super::{DirectoryLock, Disk, File, OsDisk};
 /// The local disk, which a test can make hang or slow down. Clones share the gate.
 #[derive(Debug, Default, Clone)]
 pub struct HangingDisk {
-    gate: Arc<Gate>,
+    gate: Arc<FsyncGate>,
 }
 
 #[derive(Debug, Default)]
-struct Gate {
+struct FsyncGate {
     /// The extra time of each fsync, ms, and the number of fsyncs that were delayed.
     delay_ms: AtomicU64,
     delayed: AtomicU64,
@@ -31,7 +31,7 @@ struct Gate {
 const PATIENCE: Duration = Duration::from_mins(1);
 const UNPOISONED: &str = "nothing panics while the gate is locked";
 
-impl Gate {
+impl FsyncGate {
     fn pass(&self) -> io::Result<()> {
         let delay_ms = self.delay_ms.load(Ordering::Relaxed);
         if delay_ms > 0 {
@@ -96,7 +96,7 @@ impl Disk for HangingDisk {
 #[derive(Debug)]
 struct HangingFile {
     file: Box<dyn File>,
-    gate: Arc<Gate>,
+    gate: Arc<FsyncGate>,
 }
 
 impl File for HangingFile {

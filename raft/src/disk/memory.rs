@@ -15,15 +15,15 @@ use std::{
     time::Duration,
 };
 
-use super::{Disk, File, Loss, StagedDisk, staged::is_hidden};
+use super::{Disk, File, PowerLossMode, StagedDisk, staged::is_hidden};
 
 /// An in-memory disk. The log runs on it without a separate thread, so that simulations are
 /// repeatable.
 pub struct MemoryDisk {
-    platter: Platter,
+    storage: DurableStorage,
     staged: Mutex<Arc<StagedDisk>>,
     quota: Arc<DiskQuota>,
-    loss: Loss,
+    loss: PowerLossMode,
     /// The number of calls before the last power cut.
     calls_before: AtomicU64,
     delay_ms: AtomicU64,
@@ -32,12 +32,12 @@ pub struct MemoryDisk {
 impl MemoryDisk {
     /// Creates an empty disk. `seed` determines which unsynced changes survive a power cut, within
     /// the limits of `loss`.
-    pub fn new(loss: Loss, seed: u64) -> Self {
-        let platter = Platter::default();
-        let staged = StagedDisk::new(Arc::new(platter.clone()), loss, seed);
+    pub fn new(loss: PowerLossMode, seed: u64) -> Self {
+        let storage = DurableStorage::default();
+        let staged = StagedDisk::new(Arc::new(storage.clone()), loss, seed);
         let staged = Mutex::new(Arc::new(staged));
         let (quota, calls_before, delay_ms) = Default::default();
-        Self { platter, staged, quota, loss, calls_before, delay_ms }
+        Self { storage, staged, quota, loss, calls_before, delay_ms }
     }
 
     /// Cuts the power and restarts the machine. Unsynced changes are lost according to the loss
@@ -46,8 +46,8 @@ impl MemoryDisk {
         let mut staged = lock(&self.staged);
         staged.cut_power_after(0);
         self.calls_before.fetch_add(staged.calls(), Ordering::Relaxed);
-        *staged = Arc::new(StagedDisk::new(Arc::new(self.platter.clone()), self.loss, seed));
-        self.quota.count_anew(&self.platter);
+        *staged = Arc::new(StagedDisk::new(Arc::new(self.storage.clone()), self.loss, seed));
+        self.quota.count_anew(&self.storage);
     }
 
     /// Returns the number of calls to this disk and its files.
@@ -111,7 +111,7 @@ impl MemoryDisk {
     /// # Errors
     /// `NotFound` if the file or the byte doesn't exist. Nothing was changed then.
     pub fn flip(&self, path: &Path, offset: u64, mask: u8) -> io::Result<()> {
-        let content = self.platter.content(path)?;
+        let content = self.storage.content(path)?;
         let mut content = lock(&content);
         let byte = usize::try_from(offset).ok().and_then(|offset| content.get_mut(offset));
         *byte.ok_or(io::ErrorKind::NotFound)? ^= mask;
@@ -123,20 +123,20 @@ impl MemoryDisk {
     /// # Errors
     /// `NotFound` if the file doesn't exist.
     pub fn durable(&self, path: &Path) -> io::Result<Vec<u8>> {
-        let content = self.platter.content(path)?;
+        let content = self.storage.content(path)?;
         Ok(lock(&content).clone())
     }
 
     /// Replaces the disk with an empty one. No file may be open.
     pub fn erase(&self) {
-        self.platter.lock().clear();
-        self.quota.count_anew(&self.platter);
+        self.storage.lock().clear();
+        self.quota.count_anew(&self.storage);
     }
 
     /// Puts a file directly into the durable storage, replacing any existing file.
     pub fn put(&self, path: &Path, bytes: Vec<u8>) {
         lock(&self.quota.0).name(path).set(bytes.len() as u64);
-        self.platter.lock().insert(path.to_owned(), Arc::new(Mutex::new(bytes)));
+        self.storage.lock().insert(path.to_owned(), Arc::new(Mutex::new(bytes)));
     }
 
     fn staged(&self) -> Arc<StagedDisk> {
@@ -211,11 +211,11 @@ struct FileAllocation {
 
 impl DiskQuota {
     /// Forgets all handles, and counts the files that have a durable name.
-    fn count_anew(&self, platter: &Platter) {
+    fn count_anew(&self, storage: &DurableStorage) {
         let mut ledger = lock(&self.0);
         let QuotaState { capacity, refused, .. } = *ledger;
         *ledger = QuotaState { capacity, refused, ..QuotaState::default() };
-        for (path, content) in platter.lock().iter().filter(|(path, _)| !is_hidden(path)) {
+        for (path, content) in storage.lock().iter().filter(|(path, _)| !is_hidden(path)) {
             ledger.name(path).set(lock(content).len() as u64);
         }
     }
@@ -324,12 +324,12 @@ impl File for QuotaFile {
 /// The durable files. Clones share them. Directories aren't recorded, because every directory counts
 /// as existing.
 #[derive(Clone, Default)]
-struct Platter(Arc<Mutex<Files>>);
+struct DurableStorage(Arc<Mutex<Files>>);
 
 type Files = BTreeMap<PathBuf, Content>;
 type Content = Arc<Mutex<Vec<u8>>>;
 
-impl Platter {
+impl DurableStorage {
     fn lock(&self) -> MutexGuard<'_, Files> {
         lock(&self.0)
     }
@@ -339,16 +339,16 @@ impl Platter {
     }
 }
 
-impl fmt::Debug for Platter {
+impl fmt::Debug for DurableStorage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Platter")
     }
 }
 
-impl Disk for Platter {
+impl Disk for DurableStorage {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let content = Arc::clone(self.lock().entry(path.to_owned()).or_default());
-        Ok(Box::new(PlatterFile { content }))
+        Ok(Box::new(DurableFile { content }))
     }
 
     fn create_dir_all(&self, _: &Path) -> io::Result<()> {
@@ -382,11 +382,11 @@ impl Disk for Platter {
 
 /// A file in the durable storage.
 #[derive(Debug)]
-struct PlatterFile {
+struct DurableFile {
     content: Content,
 }
 
-impl File for PlatterFile {
+impl File for DurableFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let content = lock(&self.content);
         let start = position(offset)?.min(content.len());
@@ -440,7 +440,7 @@ mod tests {
     use super::*;
 
     fn disk_with_a_file_of_60_bytes() -> (MemoryDisk, Box<dyn File>) {
-        let disk = MemoryDisk::new(Loss::Lose, 1);
+        let disk = MemoryDisk::new(PowerLossMode::Lose, 1);
         disk.set_capacity(Some(100));
         let file = disk.open(Path::new("/d/a")).unwrap();
         file.write_at(&[1; 60], 0).unwrap();

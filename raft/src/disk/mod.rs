@@ -25,4 +25,4 @@ pub use hanging::HangingDisk;
 pub use memory::MemoryDisk;
 pub use os::OsDisk;
 #[cfg(feature = "faults")]
-pub use staged::{Loss, StagedDisk};
+pub use staged::{PowerLossMode, StagedDisk};

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! So `kill -9` of the process has the same effect as a power cut of a machine. A real kernel also writes some
-//! changes to disk without an fsync. [`Loss`] says how much of that is simulated; it happens as soon as a change is
+//! changes to disk without an fsync. [`PowerLossMode`] says how much of that is simulated; it happens as soon as a change is
 //! made.
 //!
 //! As on a real file system, a file and its name are separate. Until its name is synced, a new file is
@@ -33,7 +33,7 @@ const HIDDEN: &str = ".unlinked-";
 
 /// The unsynced changes that survive a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Loss {
+pub enum PowerLossMode {
     /// No unsynced changes survive.
     Lose,
     /// About half of the changes survive, each of them complete.
@@ -46,7 +46,7 @@ pub enum Loss {
 /// A disk that passes only synced changes on to an inner disk. See the module's documentation.
 pub struct StagedDisk {
     inner: Arc<dyn Disk>,
-    power: Arc<Power>,
+    power: Arc<FaultState>,
     directories: Mutex<BTreeMap<PathBuf, Directory>>,
     files_created: AtomicI64,
 }
@@ -58,8 +58,8 @@ impl fmt::Debug for StagedDisk {
 }
 
 /// The state that all files of one disk share: the loss mode, and whether the disk still has power.
-struct Power {
-    loss: Loss,
+struct FaultState {
+    loss: PowerLossMode,
     chance: Mutex<StdRng>,
     /// The number of all calls so far, including failed ones.
     calls: AtomicU64,
@@ -87,20 +87,20 @@ enum NameChange {
 /// One file, independent of its name.
 struct Inode {
     inner: Box<dyn File>,
-    power: Arc<Power>,
-    staged: Mutex<Staged>,
+    power: Arc<FaultState>,
+    staged: Mutex<UnsyncedChanges>,
 }
 
 /// A file's unsynced changes, on top of its durable content.
-struct Staged {
-    changes: Vec<Change>,
+struct UnsyncedChanges {
+    changes: Vec<FileChange>,
     /// The number of changes, from the first on, that count as written after a failed fsync. No later fsync writes
     /// them.
     clean: usize,
     len: u64,
 }
 
-enum Change {
+enum FileChange {
     Write { offset: u64, bytes: Vec<u8> },
     SetLen(u64),
 }
@@ -108,8 +108,8 @@ enum Change {
 impl StagedDisk {
     /// Creates a disk that stages all changes before they reach `inner`. `seed` determines which changes reach it
     /// without an fsync.
-    pub fn new(inner: Arc<dyn Disk>, loss: Loss, seed: u64) -> Self {
-        let power = Power {
+    pub fn new(inner: Arc<dyn Disk>, loss: PowerLossMode, seed: u64) -> Self {
+        let power = FaultState {
             loss,
             chance: Mutex::new(StdRng::seed_from_u64(seed)),
             calls: AtomicU64::new(0),
@@ -178,7 +178,8 @@ impl StagedDisk {
 
     fn inode(&self, inner_path: &Path) -> io::Result<Arc<Inode>> {
         let inner = self.inner.open(inner_path)?;
-        let staged = Mutex::new(Staged { changes: Vec::new(), clean: 0, len: inner.len()? });
+        let staged =
+            Mutex::new(UnsyncedChanges { changes: Vec::new(), clean: 0, len: inner.len()? });
         Ok(Arc::new(Inode { inner, power: Arc::clone(&self.power), staged }))
     }
 
@@ -262,7 +263,7 @@ impl Disk for StagedDisk {
     }
 }
 
-impl Power {
+impl FaultState {
     /// Counts one call. Fails if the power is cut.
     fn spend(&self) -> io::Result<()> {
         self.calls.fetch_add(1, Ordering::Relaxed);
@@ -285,7 +286,7 @@ impl Power {
     }
 
     fn passes_early(&self) -> bool {
-        self.loss != Loss::Lose && lock(&self.chance).random_bool(0.5)
+        self.loss != PowerLossMode::Lose && lock(&self.chance).random_bool(0.5)
     }
 }
 
@@ -319,11 +320,13 @@ impl File for StagedFile {
         self.0.power.spend()?;
         let mut staged = lock(&self.0.staged);
         staged.len = staged.len.max(offset + bytes.len() as u64);
-        staged.changes.push(Change::Write { offset, bytes: bytes.to_vec() });
+        staged.changes.push(FileChange::Write { offset, bytes: bytes.to_vec() });
         match self.0.power.loss {
-            Loss::Keep if self.0.power.passes_early() => self.0.inner.write_at(bytes, offset),
-            Loss::Lose | Loss::Keep => Ok(()),
-            Loss::Tear => self.0.write_some_blocks(bytes, offset),
+            PowerLossMode::Keep if self.0.power.passes_early() => {
+                self.0.inner.write_at(bytes, offset)
+            }
+            PowerLossMode::Lose | PowerLossMode::Keep => Ok(()),
+            PowerLossMode::Tear => self.0.write_some_blocks(bytes, offset),
         }
     }
 
@@ -344,8 +347,8 @@ impl File for StagedFile {
         }
         for change in &staged.changes[staged.clean..] {
             match change {
-                Change::Write { offset, bytes } => self.0.inner.write_at(bytes, *offset)?,
-                Change::SetLen(len) => self.0.inner.set_len(*len)?,
+                FileChange::Write { offset, bytes } => self.0.inner.write_at(bytes, *offset)?,
+                FileChange::SetLen(len) => self.0.inner.set_len(*len)?,
             }
         }
         // While unwritten changes are still visible, keep the later ones too, because they cover the
@@ -362,7 +365,7 @@ impl File for StagedFile {
         self.0.power.spend()?;
         let mut staged = lock(&self.0.staged);
         staged.len = len;
-        staged.changes.push(Change::SetLen(len));
+        staged.changes.push(FileChange::SetLen(len));
         if self.0.power.passes_early() { self.0.inner.set_len(len) } else { Ok(()) }
     }
 
@@ -391,7 +394,7 @@ impl Inode {
     }
 }
 
-impl Change {
+impl FileChange {
     /// Applies this change to `buffer`, which has the file's bytes from `start` on.
     fn lay_over(&self, buffer: &mut [u8], start: u64) {
         let end = start + buffer.len() as u64;

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     OpenError,
-    disk::{Loss, MemoryDisk},
+    disk::{MemoryDisk, PowerLossMode},
 };
 
 const OPTIONS: LogOptions = LogOptions { segment_bytes: 4096, cache_bytes: 0 };
@@ -22,7 +22,7 @@ const OPTIONS: LogOptions = LogOptions { segment_bytes: 4096, cache_bytes: 0 };
 /// ones. A log that opens must have all its entries, accept the next one, and be the same when it is opened again. A
 /// refused log must stay unchanged.
 pub fn log(bytes: &[u8]) {
-    let (dir, disk) = (Path::new("/log"), Arc::new(MemoryDisk::new(Loss::Lose, 0)));
+    let (dir, disk) = (Path::new("/log"), Arc::new(MemoryDisk::new(PowerLossMode::Lose, 0)));
     let starts = (1..bytes.len()).filter(|at| bytes[*at..].starts_with(MAGIC));
     let starts: Vec<usize> = [0].into_iter().chain(starts).chain([bytes.len()]).collect();
     let mut segments = Vec::new();

@@ -12,14 +12,14 @@ use super::{
 };
 use crate::{
     OpenError,
-    disk::{Loss, MemoryDisk},
+    disk::{MemoryDisk, PowerLossMode},
 };
 
 /// Opens a snapshot file with these bytes, and receives it from a peer. Checksums of 0 are replaced by the right ones.
 /// Both ways must accept the same files with the same data, and a file with that data must be accepted again. A refused
 /// file must stay unchanged.
 pub fn snapshot_files(bytes: &[u8]) {
-    let (dir, disk) = (Path::new("/snapshots"), Arc::new(MemoryDisk::new(Loss::Lose, 0)));
+    let (dir, disk) = (Path::new("/snapshots"), Arc::new(MemoryDisk::new(PowerLossMode::Lose, 0)));
     let mut bytes = bytes.to_vec();
     seal(&mut bytes);
     let path = dir.join(format!("{:020}.snapshot", 1));

@@ -5,14 +5,14 @@ use std::{sync::Arc, time::Duration};
 use raft::{
     Options, ProposeError, Timing,
     directory::{DataDirectory, Identity},
-    disk::{HangingDisk, Loss, MemoryDisk},
+    disk::{HangingDisk, MemoryDisk, PowerLossMode},
 };
 use tokio::time::{Instant, timeout};
 
 use crate::cluster::{Node, PATIENCE, converged, eventually, fresh, leader, write};
 
 /// Starts three voters, each with an in-memory disk.
-async fn three_in_memory(loss: Loss) -> (Vec<Node>, Vec<Arc<MemoryDisk>>) {
+async fn three_in_memory(loss: PowerLossMode) -> (Vec<Node>, Vec<Arc<MemoryDisk>>) {
     let mut nodes = fresh(3, 3, 3);
     let mut disks = Vec::new();
     for (seed, node) in (1..).zip(&mut nodes) {
@@ -29,7 +29,7 @@ async fn three_in_memory(loss: Loss) -> (Vec<Node>, Vec<Arc<MemoryDisk>>) {
 // Uses a single thread and disks without threads, as a simulation does.
 #[tokio::test(flavor = "current_thread")]
 async fn three_voters_run_on_one_thread() {
-    let (nodes, _disks) = three_in_memory(Loss::Lose).await;
+    let (nodes, _disks) = three_in_memory(PowerLossMode::Lose).await;
     let mut last = 0;
     for number in 0..50 {
         last = write(&nodes, &format!("{number}")).await.index;
@@ -41,7 +41,7 @@ async fn three_voters_run_on_one_thread() {
 
 #[tokio::test(flavor = "current_thread")]
 async fn a_power_cut_of_all_voters_loses_nothing_acknowledged() {
-    for loss in [Loss::Lose, Loss::Keep, Loss::Tear] {
+    for loss in [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear] {
         let (mut nodes, disks) = three_in_memory(loss).await;
         let mut acknowledged = 0;
         for round in 1..=4 {
@@ -72,7 +72,7 @@ async fn a_power_cut_of_all_voters_loses_nothing_acknowledged() {
 
 #[tokio::test(flavor = "current_thread")]
 async fn a_failed_sync_stops_the_replica_and_the_others_go_on() {
-    let (nodes, disks) = three_in_memory(Loss::Lose).await;
+    let (nodes, disks) = three_in_memory(PowerLossMode::Lose).await;
     write(&nodes, "before").await;
     let at = leader(&nodes).await;
     disks[at].fail_sync_after(0);
@@ -96,7 +96,7 @@ async fn a_failed_sync_of_a_promise_stops_the_replica() {
     let mut nodes = fresh(2, 2, 2);
     // The node with the lower id proposes. The other one promises, and its disk fails.
     for (peer_id, node) in (1..).zip(&mut nodes) {
-        let disk = Arc::new(MemoryDisk::new(Loss::Lose, peer_id));
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, peer_id));
         node.disk = disk.clone();
         let (cluster, label) = (node.options.cluster.clone(), node.options.label.clone());
         let identity = Identity { peer_id, cluster, cluster_id: 0, group_id: 0, label };

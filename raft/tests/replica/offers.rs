@@ -14,7 +14,7 @@ use bytes::Bytes;
 use raft::{
     Disk, DiskSpace, Environment, Exporter, File, LogIndex, MachineError, Options, Replica, Role,
     StateMachine,
-    disk::{Loss, MemoryDisk},
+    disk::{MemoryDisk, PowerLossMode},
 };
 use tokio::time::{sleep, timeout};
 
@@ -226,7 +226,7 @@ async fn three() -> [Voter; 3] {
     let (switchboard, mut voters) = (Switchboard::default(), Vec::new());
     for (seed, node) in (1..).zip(fresh(3, 3, 3)) {
         let probe = Arc::new(Probe { free_bytes: AtomicU64::new(AMPLE), ..Probe::default() });
-        let disk = Arc::new(Probed(MemoryDisk::new(Loss::Lose, seed), probe.clone()));
+        let disk = Arc::new(Probed(MemoryDisk::new(PowerLossMode::Lose, seed), probe.clone()));
         let environment = Environment { disk, net: switchboard.net(node.options.listen), seed };
         let options = Options { kept_entries: 1, ..node.options.clone() };
         let mut voter = Voter { options, environment, probe, replica: None };

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use raft::{
     Bootstrap, Net, Options, Role, Suspicion,
-    disk::{Loss, MemoryDisk},
+    disk::{MemoryDisk, PowerLossMode},
 };
 use test_support::free_port;
 use tokio::time::{Instant, sleep, timeout};
@@ -36,7 +36,7 @@ impl Wired {
         let switchboard = Switchboard::default();
         for (seed, node) in (1..).zip(&mut nodes) {
             change(&mut node.options);
-            node.disk = Arc::new(MemoryDisk::new(Loss::Lose, seed));
+            node.disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, seed));
             node.net = over(switchboard.net(node.options.listen));
             node.start().await;
         }
@@ -53,7 +53,7 @@ impl Wired {
         let mut node = Node::new(label);
         node.options.bootstrap = Bootstrap::Join { seeds: vec![] };
         node.options.lifeline = self.nodes[0].options.lifeline;
-        node.disk = Arc::new(MemoryDisk::new(Loss::Lose, 1 + self.nodes.len() as u64));
+        node.disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1 + self.nodes.len() as u64));
         node.net = self.switchboard.net(node.options.listen);
         node.start().await;
         self.nodes.push(node);

@@ -11,7 +11,7 @@ fn content(disk: &dyn Disk) -> Vec<u8> {
     bytes
 }
 
-fn durable_file(loss: Loss, seed: u64) -> MemoryDisk {
+fn durable_file(loss: PowerLossMode, seed: u64) -> MemoryDisk {
     let disk = MemoryDisk::new(loss, seed);
     disk.put(Path::new(FILE), b"durable".to_vec());
     disk
@@ -19,7 +19,7 @@ fn durable_file(loss: Loss, seed: u64) -> MemoryDisk {
 
 #[test]
 fn changes_are_seen_at_once_and_in_order() {
-    for loss in [Loss::Lose, Loss::Keep, Loss::Tear] {
+    for loss in [PowerLossMode::Lose, PowerLossMode::Keep, PowerLossMode::Tear] {
         let disk = durable_file(loss, 1);
         let file = disk.open(Path::new(FILE)).unwrap();
         file.write_at(b"xxxxx", 5).unwrap();
@@ -39,7 +39,7 @@ fn changes_are_seen_at_once_and_in_order() {
 
 #[test]
 fn a_cut_loses_what_was_not_synced() {
-    let disk = durable_file(Loss::Lose, 1);
+    let disk = durable_file(PowerLossMode::Lose, 1);
     disk.open(Path::new(FILE)).unwrap().write_at(b"changed", 0).unwrap();
     disk.remove(Path::new(FILE)).unwrap();
     let other = disk.open(Path::new("/dir/other")).unwrap();
@@ -53,7 +53,7 @@ fn a_cut_loses_what_was_not_synced() {
 
 #[test]
 fn a_synced_rename_brings_only_the_synced_content() {
-    let disk = durable_file(Loss::Lose, 1);
+    let disk = durable_file(PowerLossMode::Lose, 1);
     let other = disk.open(Path::new("/dir/other")).unwrap();
     other.write_at(b"synced", 0).unwrap();
     other.sync_data().unwrap();
@@ -69,7 +69,7 @@ fn a_synced_rename_brings_only_the_synced_content() {
 fn a_torn_write_survives_in_some_blocks_and_a_kept_one_whole_or_not_at_all() {
     let (mut torn, mut kept) = (0, 0);
     for seed in 0..40 {
-        for loss in [Loss::Keep, Loss::Tear] {
+        for loss in [PowerLossMode::Keep, PowerLossMode::Tear] {
             let disk = durable_file(loss, seed);
             disk.put(Path::new(FILE), vec![0; 2048]);
             disk.open(Path::new(FILE)).unwrap().write_at(&[1; 2048], 0).unwrap();
@@ -78,9 +78,9 @@ fn a_torn_write_survives_in_some_blocks_and_a_kept_one_whole_or_not_at_all() {
             let blocks = content.chunks(BLOCK).filter(|block| block == &[1; BLOCK]).count();
             let zeros = content.chunks(BLOCK).filter(|block| block == &[0; BLOCK]).count();
             assert_eq!(blocks + zeros, 4, "each block is old or new");
-            assert!(loss == Loss::Tear || blocks == 0 || blocks == 4);
-            torn += usize::from(loss == Loss::Tear && blocks % 4 != 0);
-            kept += usize::from(loss == Loss::Keep && blocks == 4);
+            assert!(loss == PowerLossMode::Tear || blocks == 0 || blocks == 4);
+            torn += usize::from(loss == PowerLossMode::Tear && blocks % 4 != 0);
+            kept += usize::from(loss == PowerLossMode::Keep && blocks == 4);
         }
     }
     assert!(torn > 10 && (10..30).contains(&kept), "{torn} torn, {kept} kept");
@@ -88,7 +88,7 @@ fn a_torn_write_survives_in_some_blocks_and_a_kept_one_whole_or_not_at_all() {
 
 #[test]
 fn after_a_failed_sync_the_data_is_gone_and_the_next_sync_succeeds() {
-    let disk = durable_file(Loss::Lose, 1);
+    let disk = durable_file(PowerLossMode::Lose, 1);
     let file = disk.open(Path::new(FILE)).unwrap();
     disk.fail_sync_after(0);
     file.write_at(b"changed", 0).unwrap();
@@ -100,7 +100,7 @@ fn after_a_failed_sync_the_data_is_gone_and_the_next_sync_succeeds() {
 
 #[test]
 fn handles_from_before_a_cut_are_dead() {
-    let disk = durable_file(Loss::Lose, 1);
+    let disk = durable_file(PowerLossMode::Lose, 1);
     let file = disk.open(Path::new(FILE)).unwrap();
     disk.crash(2);
     assert!(file.write_at(b"changed", 0).is_err());

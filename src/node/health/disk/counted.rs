@@ -218,13 +218,13 @@ impl Drop for CountedFile {
 
 #[cfg(test)]
 mod tests {
-    use raft::disk::{Loss, MemoryDisk};
+    use raft::disk::{MemoryDisk, PowerLossMode};
 
     use super::*;
 
     #[test]
     fn a_file_takes_room_until_it_is_removed_and_closed() {
-        let below = Arc::new(MemoryDisk::new(Loss::Lose, 1));
+        let below = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         let (log, payloads) = (Path::new("/log/1"), Path::new("/payloads/1"));
         for folder in ["/log", "/payloads"] {
             below.create_dir_all(Path::new(folder)).unwrap();

@@ -2,7 +2,7 @@ use std::{io::Read as _, path::Path};
 
 use raft::{
     Disk as _, Exporter as _,
-    disk::{Loss, MemoryDisk, OsDisk},
+    disk::{MemoryDisk, OsDisk, PowerLossMode},
 };
 
 use super::*;
@@ -34,7 +34,7 @@ fn payload(name: &str) -> Bytes {
 
 impl Node {
     fn new() -> Self {
-        let disk = Arc::new(MemoryDisk::new(Loss::Lose, 7));
+        let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 7));
         let store = store_on(&disk);
         let mut node =
             Self { disk, state: State::default(), store, snapshot: Vec::new(), clock: 1 };
@@ -124,7 +124,7 @@ fn store_with(disk: &Arc<MemoryDisk>, file_bytes: u64) -> Arc<PayloadStore> {
 
 /// A store without payloads.
 pub(in crate::node) fn empty_store() -> Arc<PayloadStore> {
-    store_on(&Arc::new(MemoryDisk::new(Loss::Lose, 1)))
+    store_on(&Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1)))
 }
 
 #[test]

@@ -20,7 +20,7 @@ use super::RECLAIM_PERIOD;
 use crate::{
     Disk, DiskSpace, File, LogIndex, MachineError, OwnFiles, StateMachine,
     consensus::{blocking::BlockingExecutor, machine_store::MachineStore},
-    disk::{Loss, MemoryDisk},
+    disk::{MemoryDisk, PowerLossMode},
     snapshots::SnapshotStore,
 };
 
@@ -111,8 +111,11 @@ impl StateMachine for FilesOnlyMachine {
 
 fn on_a_full_disk() -> (MachineStore, Arc<AdjustableDisk>) {
     let (free_bytes, is_shed) = Default::default();
-    let disk =
-        Arc::new(AdjustableDisk { files: MemoryDisk::new(Loss::Lose, 1), free_bytes, is_shed });
+    let disk = Arc::new(AdjustableDisk {
+        files: MemoryDisk::new(PowerLossMode::Lose, 1),
+        free_bytes,
+        is_shed,
+    });
     let snapshots = SnapshotStore::open(disk.clone(), Path::new("/snapshots")).unwrap();
     let (machine, failure) =
         (Box::new(FilesOnlyMachine(Arc::clone(&disk))), watch::Sender::new(None));
