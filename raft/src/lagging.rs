@@ -36,25 +36,25 @@ use crate::{
 /// The pause between two checks.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The timeout for a response.
-const ANSWER: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a voter may be unreachable or behind before it is reported. A restart takes less.
-const PATIENCE: Duration = Duration::from_secs(3);
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
 /// The time that a learner may have caught up without getting a vote. Normally it gets its vote long
 /// before; if it doesn't, the change that added it was interrupted.
-const VOTELESS: Duration = Duration::from_secs(15);
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A voter that is unreachable or lags behind, or a learner that was never promoted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Lagging {
+pub struct VoterLag {
     /// The peer as recorded in the configuration.
     pub voter: Peer,
     /// The problem with the peer.
-    pub lag: Lag,
+    pub lag: LagReason,
 }
 
 /// A problem with a voter.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Lag {
+pub enum LagReason {
     /// The voter doesn't respond at its configured address.
     #[error("{reason}")]
     Unreached {
@@ -95,10 +95,10 @@ pub(crate) fn watch(
     callers: Arc<Callers>,
     dialer: Arc<Dialer>,
     heard: watch::Receiver<Option<(PeerId, Instant)>>,
-) -> (watch::Receiver<Vec<Lagging>>, JoinHandle<()>) {
+) -> (watch::Receiver<Vec<VoterLag>>, JoinHandle<()>) {
     let (sender, receiver) = watch::channel(vec![]);
     let task = spawn(async move {
-        let mut seen = Seen::default();
+        let mut seen = LagHistory::default();
         loop {
             sleep(PAUSE).await;
             let me = &dialer.identity.me;
@@ -110,8 +110,8 @@ pub(crate) fn watch(
                 let voters: Vec<Peer> = membership.voter_ids().filter_map(peer).collect();
                 let learners: Vec<Peer> = membership.learner_ids().filter_map(peer).collect();
                 let committed = metrics.local_committed.map_or(0, |id| id.index);
-                let is_led = heard.borrow().is_some_and(|(_, at)| at.elapsed() < PATIENCE);
-                let own = Own {
+                let is_led = heard.borrow().is_some_and(|(_, at)| at.elapsed() < GRACE_PERIOD);
+                let own = LocalProgress {
                     last: metrics.last_log_index.unwrap_or(0),
                     committed,
                     is_reached: is_led || metrics.state == ServerState::Leader,
@@ -120,7 +120,7 @@ pub(crate) fn watch(
             };
             // A replica without a vote may have an outdated configuration.
             if !voters.iter().any(|voter| voter.id == me.id) {
-                seen = Seen::default();
+                seen = LagHistory::default();
                 sender.send_replace(vec![]);
                 continue;
             }
@@ -142,11 +142,11 @@ pub(crate) async fn last_index_of(
     voter: &Peer,
     callers: &Callers,
     dialer: &Dialer,
-) -> Result<LogIndex, Lag> {
+) -> Result<LogIndex, LagReason> {
     let vote = Vote { term: 0, voted_for: 0, committed: false };
     let request = VoteRequest { vote, last_log_id: None, leadership_transfer: false };
     let body = Bytes::from(codec::encode(&request));
-    let deadline = Instant::now() + ANSWER;
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
     let answer = callers.ask(voter, Channel::Control, Kind::PreVote, body, deadline).await;
     if let Ok(answer) = answer
         && let Ok(VoteResponse { last_log_id, .. }) = codec::decode(&answer)
@@ -157,19 +157,19 @@ pub(crate) async fn last_index_of(
     let reason = match dialer.dial(voter, Channel::Control).await {
         Ok(_) => "it doesn't answer in time".to_owned(),
         Err(DialError::Refused(Refusal::AnotherNode { label, .. })) => {
-            return Err(Lag::Replaced { label });
+            return Err(LagReason::Replaced { label });
         }
         Err(error) => match error.distrust() {
-            Some(distrust) => return Err(Lag::Distrusted(distrust)),
+            Some(distrust) => return Err(LagReason::Distrusted(distrust)),
             None => error.to_string(),
         },
     };
-    Err(Lag::Unreached { reason })
+    Err(LagReason::Unreached { reason })
 }
 
 /// The state of the replica that makes the check.
 #[derive(Debug, Clone, Copy)]
-struct Own {
+struct LocalProgress {
     last: LogIndex,
     committed: LogIndex,
     /// Whether the replica leads or hears from a leader.
@@ -178,8 +178,8 @@ struct Own {
 
 /// The results of earlier checks.
 #[derive(Debug, Default)]
-struct Seen {
-    /// The positions that a majority had reached, and when. The first is at least [`PATIENCE`] old once
+struct LagHistory {
+    /// The positions that a majority had reached, and when. The first is at least [`GRACE_PERIOD`] old once
     /// enough time has passed.
     majority: VecDeque<(Instant, LogIndex)>,
     /// When each missing voter was first found missing.
@@ -188,10 +188,10 @@ struct Seen {
     caught_up: BTreeMap<PeerId, Instant>,
 }
 
-impl Seen {
-    /// Returns the position that a majority had reached [`PATIENCE`] ago, or 0 if that isn't known yet.
+impl LagHistory {
+    /// Returns the position that a majority had reached [`GRACE_PERIOD`] ago, or 0 if that isn't known yet.
     fn due(&self, now: Instant) -> LogIndex {
-        let known = self.majority.front().filter(|(at, _)| now >= *at + PATIENCE);
+        let known = self.majority.front().filter(|(at, _)| now >= *at + GRACE_PERIOD);
         known.map_or(0, |(_, index)| *index)
     }
 
@@ -199,31 +199,33 @@ impl Seen {
     fn voteless(
         &mut self,
         learners: &[Peer],
-        ends: &BTreeMap<PeerId, Result<LogIndex, Lag>>,
+        ends: &BTreeMap<PeerId, Result<LogIndex, LagReason>>,
         now: Instant,
-    ) -> Vec<Lagging> {
+    ) -> Vec<VoterLag> {
         let due = self.due(now);
         let has_all = |id: &PeerId| matches!(ends.get(id), Some(Ok(end)) if *end >= due.max(1));
         let mut waits = learners.to_vec();
         waits.retain(|learner| has_all(&learner.id));
         self.caught_up.retain(|id, _| waits.iter().any(|learner| learner.id == *id));
-        waits.retain(|learner| now >= *self.caught_up.entry(learner.id).or_insert(now) + VOTELESS);
-        waits.into_iter().map(|voter| Lagging { voter, lag: Lag::Voteless }).collect()
+        waits.retain(|learner| {
+            now >= *self.caught_up.entry(learner.id).or_insert(now) + PROMOTION_TIMEOUT
+        });
+        waits.into_iter().map(|voter| VoterLag { voter, lag: LagReason::Voteless }).collect()
     }
 
     fn judge(
         &mut self,
         voters: &[Peer],
         me: &Peer,
-        own: Own,
-        ends: &BTreeMap<PeerId, Result<LogIndex, Lag>>,
+        own: LocalProgress,
+        ends: &BTreeMap<PeerId, Result<LogIndex, LagReason>>,
         now: Instant,
-    ) -> Vec<Lagging> {
+    ) -> Vec<VoterLag> {
         // A different address may be another name for the same host.
         let is_elsewhere = |voter: &Peer| voter.address != me.address && !own.is_reached;
         let end = |voter: &Peer| match ends.get(&voter.id) {
             Some(end) => end.clone(),
-            None if is_elsewhere(voter) => Err(Lag::Moved { address: me.address.clone() }),
+            None if is_elsewhere(voter) => Err(LagReason::Moved { address: me.address.clone() }),
             None => Ok(own.last),
         };
         let mut sorted: Vec<_> = voters.iter().map(|voter| end(voter).unwrap_or(0)).collect();
@@ -231,7 +233,7 @@ impl Seen {
         // A majority of the voters have logs that end here or later.
         let shared = sorted.get((voters.len() - 1) / 2).copied().unwrap_or(0);
         self.majority.push_back((now, shared.max(own.committed)));
-        let is_old = |at: &(Instant, LogIndex)| now >= at.0 + PATIENCE;
+        let is_old = |at: &(Instant, LogIndex)| now >= at.0 + GRACE_PERIOD;
         while self.majority.get(1).is_some_and(is_old) {
             self.majority.pop_front();
         }
@@ -241,15 +243,15 @@ impl Seen {
         let away: BTreeSet<PeerId> = away.collect();
         self.away.retain(|id, _| away.contains(id));
         let mut lag = |voter: &Peer| match end(voter) {
-            Ok(last) => (last < due).then_some(Lag::Behind { last, majority: due }),
+            Ok(last) => (last < due).then_some(LagReason::Behind { last, majority: due }),
             Err(lag) => {
                 let since = *self.away.entry(voter.id).or_insert(now);
-                (now >= since + PATIENCE).then_some(lag)
+                (now >= since + GRACE_PERIOD).then_some(lag)
             }
         };
         let lagging = voters.iter().filter_map(|voter| {
             let lag = lag(voter)?;
-            Some(Lagging { voter: voter.clone(), lag })
+            Some(VoterLag { voter: voter.clone(), lag })
         });
         lagging.collect()
     }
@@ -268,39 +270,42 @@ mod tests {
     }
 
     /// Returns the report of the first of three voters, whose own log ends at 15, after it has seen the same
-    /// responses for [`PATIENCE`].
-    fn judged(second: Result<LogIndex, Lag>, third: Result<LogIndex, Lag>) -> Vec<Lagging> {
-        let (mut seen, now) = (Seen::default(), Instant::now());
-        let own = Own { last: 15, committed: 15, is_reached: true };
+    /// responses for [`GRACE_PERIOD`].
+    fn judged(
+        second: Result<LogIndex, LagReason>,
+        third: Result<LogIndex, LagReason>,
+    ) -> Vec<VoterLag> {
+        let (mut seen, now) = (LagHistory::default(), Instant::now());
+        let own = LocalProgress { last: 15, committed: 15, is_reached: true };
         let ends = BTreeMap::from([(2, second), (3, third)]);
         let at_once = seen.judge(&three(), &voter(1), own, &ends, now);
         assert_eq!(at_once, [], "it may be a restart");
-        seen.judge(&three(), &voter(1), own, &ends, now + PATIENCE)
+        seen.judge(&three(), &voter(1), own, &ends, now + GRACE_PERIOD)
     }
 
     #[test]
     fn a_voter_that_ends_before_what_a_majority_has_had_for_a_while_is_behind() {
-        let lag = Lag::Behind { last: 12, majority: 15 };
-        assert_eq!(judged(Ok(15), Ok(12)), [Lagging { voter: voter(3), lag }]);
+        let lag = LagReason::Behind { last: 12, majority: 15 };
+        assert_eq!(judged(Ok(15), Ok(12)), [VoterLag { voter: voter(3), lag }]);
         assert_eq!(judged(Ok(15), Ok(15)), []);
     }
 
     #[test]
     fn a_voter_that_stays_away_is_named_with_what_came_instead() {
-        let away = Lag::Unreached { reason: "refused".to_owned() };
-        let replaced = Lag::Replaced { label: "n3".to_owned() };
+        let away = LagReason::Unreached { reason: "refused".to_owned() };
+        let replaced = LagReason::Replaced { label: "n3".to_owned() };
         let lagging = judged(Err(away.clone()), Err(replaced.clone()));
         let expected =
-            [Lagging { voter: voter(2), lag: away }, Lagging { voter: voter(3), lag: replaced }];
+            [VoterLag { voter: voter(2), lag: away }, VoterLag { voter: voter(3), lag: replaced }];
         assert_eq!(lagging, expected);
     }
 
     #[test]
     fn under_load_nobody_is_behind_for_being_a_moment_late() {
-        let (mut seen, now) = (Seen::default(), Instant::now());
+        let (mut seen, now) = (LagHistory::default(), Instant::now());
         for second in 0..10 {
             let last = 1_000 * (second + 1);
-            let own = Own { last, committed: last, is_reached: true };
+            let own = LocalProgress { last, committed: last, is_reached: true };
             let ends = BTreeMap::from([(2, Ok(last - 900)), (3, Ok(last - 900))]);
             let now = now + PAUSE * u32::try_from(second).unwrap();
             assert_eq!(seen.judge(&three(), &voter(1), own, &ends, now), []);
@@ -309,29 +314,29 @@ mod tests {
 
     #[test]
     fn a_learner_that_has_caught_up_and_gets_no_vote_is_named_in_the_end() {
-        let (mut seen, now, learner) = (Seen::default(), Instant::now(), voter(4));
+        let (mut seen, now, learner) = (LagHistory::default(), Instant::now(), voter(4));
         let ends = BTreeMap::from([(4, Ok(15))]);
         assert_eq!(seen.voteless(std::slice::from_ref(&learner), &ends, now), []);
-        let expected = Lagging { voter: learner.clone(), lag: Lag::Voteless };
-        assert_eq!(seen.voteless(&[learner], &ends, now + VOTELESS), [expected]);
-        assert_eq!(seen.voteless(&[], &ends, now + VOTELESS), []);
+        let expected = VoterLag { voter: learner.clone(), lag: LagReason::Voteless };
+        assert_eq!(seen.voteless(&[learner], &ends, now + PROMOTION_TIMEOUT), [expected]);
+        assert_eq!(seen.voteless(&[], &ends, now + PROMOTION_TIMEOUT), []);
     }
 
     // Claim: a replica reports itself if its log was set back or its address isn't the configured one.
     #[test]
     fn a_replica_finds_itself_behind_and_at_another_address() {
-        let (mut seen, now) = (Seen::default(), Instant::now());
-        let own = Own { last: 12, committed: 12, is_reached: true };
+        let (mut seen, now) = (LagHistory::default(), Instant::now());
+        let own = LocalProgress { last: 12, committed: 12, is_reached: true };
         let ends = BTreeMap::from([(2, Ok(15)), (3, Ok(15))]);
         seen.judge(&three(), &voter(1), own, &ends, now);
-        let lagging = seen.judge(&three(), &voter(1), own, &ends, now + PATIENCE);
-        let lag = Lag::Behind { last: 12, majority: 15 };
-        assert_eq!(lagging, [Lagging { voter: voter(1), lag }]);
+        let lagging = seen.judge(&three(), &voter(1), own, &ends, now + GRACE_PERIOD);
+        let lag = LagReason::Behind { last: 12, majority: 15 };
+        assert_eq!(lagging, [VoterLag { voter: voter(1), lag }]);
         let moved = Peer { address: "h9:1".to_owned(), ..voter(1) };
-        let lag = Lag::Moved { address: moved.address.clone() };
-        let cut_off = Own { is_reached: false, ..own };
-        seen.judge(&three(), &moved, cut_off, &ends, now + PATIENCE);
-        let lagging = seen.judge(&three(), &moved, cut_off, &ends, now + 2 * PATIENCE);
-        assert_eq!(lagging, [Lagging { voter: voter(1), lag }]);
+        let lag = LagReason::Moved { address: moved.address.clone() };
+        let cut_off = LocalProgress { is_reached: false, ..own };
+        seen.judge(&three(), &moved, cut_off, &ends, now + GRACE_PERIOD);
+        let lagging = seen.judge(&three(), &moved, cut_off, &ends, now + 2 * GRACE_PERIOD);
+        assert_eq!(lagging, [VoterLag { voter: voter(1), lag }]);
     }
 }

@@ -24,13 +24,13 @@ use crate::{
     },
     directory::{self, DataDirectory},
     disk_space::SpaceManager,
-    distance::Distance,
     lagging,
     lifeline::{self, Lifelines},
     log::{Log, LogOptions, Recovered},
     log_version::{self, LogVersion},
     machine::AnyMachine,
     replica::{BackgroundTasks, Inner, in_flight_kib},
+    rtt::RoundTripTimes,
     snapshots::SnapshotStore,
     tasks,
     transport::{
@@ -350,7 +350,8 @@ fn network(
     // The limit is twice the time after which a peer counts as silent. After a partition has healed, an old
     // connection or connection attempt would recover slowly, because TCP retransmits at ever longer intervals.
     let deadline = (2 * election).max(Duration::from_millis(250));
-    let distance = Arc::new(Distance::new(Duration::from_millis(options.timing.heartbeat_ms)));
+    let distance =
+        Arc::new(RoundTripTimes::new(Duration::from_millis(options.timing.heartbeat_ms)));
     let dialer = Arc::new(Dialer { net, identity, deadline, distance, spares: Spares::default() });
     let callers = Arc::new(Callers::new(dialer.clone()));
     let (stall, polls, taken) = (stall(options), Arc::default(), Arc::default());

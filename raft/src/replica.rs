@@ -28,9 +28,9 @@ use tokio::{
 };
 
 use crate::{
-    CallError, CallHandler, Change, ChangeError, ChangeState, Environment, Lagging, LogIndex,
-    Obstacle, OpenError, Options, Peer, PeerId, ProposeError, Quorum, ReadError, Role,
-    StateMachine, Status,
+    CallError, CallHandler, Change, ChangeError, ChangeState, Environment, LogIndex, Obstacle,
+    OpenError, Options, Peer, PeerId, ProposeError, Quorum, ReadError, Role, StateMachine, Status,
+    VoterLag,
     bootstrap::Bootstrapper,
     change::{ChangePermit, ChangeRunner, ChangeTracker},
     codec,
@@ -93,7 +93,7 @@ pub(crate) struct Inner {
     pub(crate) heard: Arc<Heard>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) applied: watch::Receiver<LogIndex>,
-    pub(crate) lagging: watch::Receiver<Vec<Lagging>>,
+    pub(crate) lagging: watch::Receiver<Vec<VoterLag>>,
     pub(crate) log: Log,
     pub(crate) space_manager: Arc<SpaceManager>,
     /// The remaining capacity for proposed entries, KiB. Further proposals wait for it.
@@ -292,7 +292,7 @@ impl<S: StateMachine> Replica<S> {
     /// Subscribes to the list of voters that haven't followed for some seconds, which may include this replica.
     /// Each replica finds that out by itself, whether it leads or not. The list is empty while this replica has
     /// no vote.
-    pub fn lagging(&self) -> watch::Receiver<Vec<Lagging>> {
+    pub fn lagging(&self) -> watch::Receiver<Vec<VoterLag>> {
         self.inner.lagging.clone()
     }
 

@@ -21,7 +21,7 @@ use crate::{
         Raft, observe, spawn,
         types::{LogId, TypeConfig, Vote, VoteRequest},
     },
-    distance::Distance,
+    rtt::RoundTripTimes,
     transport::{caller::Callers, link::Identity},
 };
 
@@ -70,7 +70,7 @@ pub(crate) struct Silence {
     /// because an acknowledgement is as old as its request, and so includes the wait for the disks of a quorum.
     quorum_limit: Duration,
     /// Scales both limits, as it does the time between heartbeats.
-    distance: Arc<Distance>,
+    distance: Arc<RoundTripTimes>,
     /// The term that this replica leads, and when it began to.
     leads: Option<(u64, Instant)>,
 }
@@ -81,7 +81,7 @@ impl Silence {
         last_heard: watch::Receiver<Option<(PeerId, Instant)>>,
         limit: Duration,
         quorum_limit: Duration,
-        distance: Arc<Distance>,
+        distance: Arc<RoundTripTimes>,
     ) -> Self {
         Self { last_heard, limit, quorum_limit, distance, leads: None }
     }

@@ -5,11 +5,11 @@
 
 use std::{cell::Cell, future::poll_fn, pin::pin, sync::Arc};
 
-use crate::distance::Distance;
+use crate::rtt::RoundTripTimes;
 
 tokio::task_local! {
     /// The round-trip times of the replica to which this task belongs.
-    static DISTANCE: Arc<Distance>;
+    static DISTANCE: Arc<RoundTripTimes>;
 }
 
 thread_local! {
@@ -22,7 +22,7 @@ pub(super) fn factor() -> u32 {
 }
 
 /// Returns the round-trip times that the current task uses, for the tasks that it spawns.
-pub(super) fn inherited() -> Option<Arc<Distance>> {
+pub(super) fn inherited() -> Option<Arc<RoundTripTimes>> {
     DISTANCE.try_with(Arc::clone).ok()
 }
 
@@ -30,7 +30,7 @@ pub(super) fn inherited() -> Option<Arc<Distance>> {
 ///
 /// The factor stays the same during one poll. openraft's tick subtracts its start from now and adds the result to that
 /// start again; if the factor rose in between, the next tick could be hours away.
-pub(crate) async fn following<F: Future>(distance: Arc<Distance>, task: F) -> F::Output {
+pub(crate) async fn following<F: Future>(distance: Arc<RoundTripTimes>, task: F) -> F::Output {
     /// Restores the previous factor, even after a panic.
     struct FactorGuard(u32);
 

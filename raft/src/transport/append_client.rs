@@ -140,7 +140,7 @@ impl AppendLane {
         let Peer { label, address, .. } = &self.target;
         match failure {
             Some(reason) if !was_away => {
-                // A restart takes a moment. If the absence lasts, `Lagging` reports it.
+                // A restart takes a moment. If the absence lasts, `VoterLag` reports it.
                 tracing::info!(peer = label, address, %reason, "a peer is unreachable");
             }
             None if was_away => tracing::info!(peer = label, address, "a peer is reachable again"),

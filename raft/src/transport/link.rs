@@ -11,9 +11,9 @@ use tokio::{
 
 use crate::{
     Connection, Net, Peer,
-    distance::Distance,
     log_version::LogVersion,
     net::Distrust,
+    rtt::RoundTripTimes,
     transport::{
         frame::{FrameError, FrameReader, FrameWriter, Kind},
         hello::{
@@ -85,7 +85,7 @@ pub(crate) struct Dialer {
     pub(crate) identity: Arc<Identity>,
     /// The timeout for a connection attempt.
     pub(crate) deadline: Duration,
-    pub(crate) distance: Arc<Distance>,
+    pub(crate) distance: Arc<RoundTripTimes>,
     pub(crate) spares: Spares,
 }
 

@@ -3,7 +3,8 @@
 use std::{path::Path, time::Duration};
 
 use raft::{
-    Bootstrap, Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, Lag, Role, Timing,
+    Bootstrap, Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, LagReason, Role,
+    Timing,
 };
 use test_support::free_port;
 use tokio::time::{Instant, timeout};
@@ -496,7 +497,7 @@ async fn a_voter_whose_disk_was_set_back_gets_again_what_it_forgot() {
 }
 
 /// Returns the problem that a node reports about a voter, if any.
-fn lag(at: &Node, label: &str) -> Option<Lag> {
+fn lag(at: &Node, label: &str) -> Option<LagReason> {
     let lagging = at.replica().lagging().borrow().clone();
     lagging.into_iter().find(|it| it.voter.label == label).map(|it| it.lag)
 }
@@ -512,8 +513,8 @@ async fn a_voter_at_another_address_is_told_of_and_follows_once_it_is_added_ther
     let label = nodes[moved].options.label.clone();
     eventually("the others look for it in vain, and it knows", || {
         nodes.iter().enumerate().all(|(at, node)| match lag(node, &label) {
-            Some(Lag::Moved { address }) => at == moved && address == node.options.advertise,
-            Some(Lag::Unreached { .. }) => at != moved,
+            Some(LagReason::Moved { address }) => at == moved && address == node.options.advertise,
+            Some(LagReason::Unreached { .. }) => at != moved,
             _ => false,
         })
     })
@@ -572,7 +573,9 @@ async fn leadership_is_not_handed_to_a_voter_that_does_not_answer() {
     assert_eq!((leader(&nodes).await, nodes[at].status().term), (at, term));
     eventually("the others say that it is away", || {
         let running = nodes.iter().filter(|node| node.is_running());
-        running.into_iter().all(|node| matches!(lag(node, &label), Some(Lag::Unreached { .. })))
+        running
+            .into_iter()
+            .all(|node| matches!(lag(node, &label), Some(LagReason::Unreached { .. })))
     })
     .await;
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use raft::{Lag, Lagging, Peer, PeerId, Replica};
+use raft::{LagReason, Peer, PeerId, Replica, VoterLag};
 
 use crate::node::{
     members::{Gossip, MemberState},
@@ -53,7 +53,7 @@ impl LaggingVoters {
     /// `None` means that there is no majority now, or that this node isn't in a cluster.
     pub(crate) fn to_spare(&self) -> Option<usize> {
         let voters = self.replica.status().borrow().voters.len();
-        let lagging = self.lagging().iter().filter(|it| it.lag != Lag::Voteless).count();
+        let lagging = self.lagging().iter().filter(|it| it.lag != LagReason::Voteless).count();
         to_spare(voters, voters.saturating_sub(lagging))
     }
 
@@ -85,25 +85,25 @@ impl LaggingVoters {
 
     /// The voters that don't keep up, limited to the current configuration. The last check may have seen an earlier
     /// one.
-    fn lagging(&self) -> Vec<Lagging> {
+    fn lagging(&self) -> Vec<VoterLag> {
         let mut lagging = self.replica.lagging().borrow().clone();
         let status = self.replica.status().borrow().clone();
         lagging.retain(|it| match it.lag {
-            Lag::Voteless => status.learners.contains(&it.voter),
+            LagReason::Voteless => status.learners.contains(&it.voter),
             _ => status.voters.contains(&it.voter),
         });
         lagging
     }
 
-    fn explain(&self, Lagging { voter, lag }: &Lagging) -> LaggingVoter {
+    fn explain(&self, VoterLag { voter, lag }: &VoterLag) -> LaggingVoter {
         let said = match lag {
-            Lag::Moved { address } => Some(address.clone()),
-            Lag::Unreached { .. } | Lag::Replaced { .. } => self.said_address(voter),
-            Lag::Distrusted(_) | Lag::Behind { .. } | Lag::Voteless => None,
+            LagReason::Moved { address } => Some(address.clone()),
+            LagReason::Unreached { .. } | LagReason::Replaced { .. } => self.said_address(voter),
+            LagReason::Distrusted(_) | LagReason::Behind { .. } | LagReason::Voteless => None,
         };
         let (reason, mend) = explained(voter, lag, said.as_deref());
         let Peer { label, address, .. } = voter.clone();
-        let has_other_key = matches!(lag, Lag::Distrusted(_));
+        let has_other_key = matches!(lag, LagReason::Distrusted(_));
         LaggingVoter { label, address, reason, mend, has_other_key }
     }
 
@@ -125,29 +125,29 @@ fn to_spare(voters: usize, follow: usize) -> Option<usize> {
 }
 
 /// The reason and the fix for a voter that doesn't keep up.
-fn explained(voter: &Peer, lag: &Lag, said: Option<&str>) -> (String, String) {
+fn explained(voter: &Peer, lag: &LagReason, said: Option<&str>) -> (String, String) {
     let Peer { label, address, .. } = voter;
     match (lag, said) {
         (_, Some(said)) => (
             format!("{label} listens on {said}, but the other voters expect it at {address}"),
             format!("`queue add-voter {label} --peer-addr {said}`"),
         ),
-        (Lag::Distrusted(reason), None) => {
+        (LagReason::Distrusted(reason), None) => {
             (format!("{label} runs at {address}, but {reason}"), SAME_KEY.to_owned())
         }
-        (Lag::Replaced { label: other }, None) if other == label => (
+        (LagReason::Replaced { label: other }, None) if other == label => (
             format!("{label} runs at {address}, but without the data directory of the voter"),
             format!(
                 "start it with its old data directory or, if that is lost, run `queue replace-voter {label}`"
             ),
         ),
-        (Lag::Replaced { label: other }, None) => (
+        (LagReason::Replaced { label: other }, None) => (
             format!("{other} answers at {address}, where the other voters expect {label}"),
             format!(
                 "start {label} and give its address: `queue add-voter {label} --peer-addr HOST:PORT`"
             ),
         ),
-        (Lag::Behind { last, majority }, None) => (
+        (LagReason::Behind { last, majority }, None) => (
             format!(
                 "{label} is behind: its log ends at entry {last}, and that of a majority at {majority}"
             ),
@@ -155,7 +155,7 @@ fn explained(voter: &Peer, lag: &Lag, said: Option<&str>) -> (String, String) {
                 "give it room if its disk is full; otherwise, if this lasts, run `queue replace-voter {label}`"
             ),
         ),
-        (Lag::Voteless, None) => (
+        (LagReason::Voteless, None) => (
             format!(
                 "{label} has caught up but isn't a voter yet, because adding it was interrupted"
             ),
@@ -163,7 +163,7 @@ fn explained(voter: &Peer, lag: &Lag, said: Option<&str>) -> (String, String) {
                 "`queue add-voter {label} --peer-addr {address}`, or `queue remove-voter {label}`"
             ),
         ),
-        (Lag::Unreached { .. } | Lag::Moved { .. }, None) => (
+        (LagReason::Unreached { .. } | LagReason::Moved { .. }, None) => (
             format!("{label} doesn't answer at {address}: {lag}"),
             format!(
                 "start it; if its data is lost, start it with an empty directory and run `queue replace-voter {label}`"
@@ -189,13 +189,13 @@ mod tests {
 
     #[test]
     fn each_fault_has_its_own_way_out() {
-        let mend = |lag: &Lag, said| explained(&n3(), lag, said).1;
-        let away = Lag::Unreached { reason: "refused".into() };
+        let mend = |lag: &LagReason, said| explained(&n3(), lag, said).1;
+        let away = LagReason::Unreached { reason: "refused".into() };
         assert_eq!(mend(&away, Some("h4:1")), "`queue add-voter n3 --peer-addr h4:1`");
         assert!(mend(&away, None).starts_with("start it; "));
-        let behind = Lag::Behind { last: 12, majority: 15 };
+        let behind = LagReason::Behind { last: 12, majority: 15 };
         assert!(mend(&behind, None).ends_with("run `queue replace-voter n3`"));
-        let replaced = |label: &str| Lag::Replaced { label: label.into() };
+        let replaced = |label: &str| LagReason::Replaced { label: label.into() };
         assert!(mend(&replaced("n3"), None).ends_with("`queue replace-voter n3`"));
         assert!(
             mend(&replaced("n4"), None).ends_with("`queue add-voter n3 --peer-addr HOST:PORT`")

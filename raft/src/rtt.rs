@@ -22,13 +22,13 @@ const KNOWN_FOR: Duration = Duration::from_secs(30);
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// The factor falls by one in this time. After a sudden fall, a leader would take the long pause before its next heartbeat for
 /// a lost quorum.
-const FALL: Duration = Duration::from_secs(1);
+const DECAY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The round-trip times from one replica to the other voters. Without lifelines they are always zero.
 #[derive(Debug)]
-pub(crate) struct Distance {
+pub(crate) struct RoundTripTimes {
     heartbeat: Duration,
-    peers: Mutex<BTreeMap<PeerId, Trips>>,
+    peers: Mutex<BTreeMap<PeerId, RttWindow>>,
     stretch: AtomicU32,
     /// When the factor last changed.
     changed: Mutex<Instant>,
@@ -36,7 +36,7 @@ pub(crate) struct Distance {
 
 /// The shortest round trips to one voter.
 #[derive(Debug, Clone, Copy)]
-struct Trips {
+struct RttWindow {
     /// The start of the current period.
     since: Instant,
     current: Duration,
@@ -45,13 +45,13 @@ struct Trips {
     is_known: bool,
 }
 
-impl Trips {
+impl RttWindow {
     fn least(&self) -> Option<Duration> {
         self.is_known.then(|| self.current.min(self.before).min(ROUND_TRIP_MAX))
     }
 }
 
-impl Distance {
+impl RoundTripTimes {
     /// Creates the state for a replica with this time between heartbeats, which must not be zero.
     pub(crate) fn new(heartbeat: Duration) -> Self {
         let (stretch, changed) = (AtomicU32::new(1), Mutex::new(Instant::now()));
@@ -61,10 +61,10 @@ impl Distance {
     /// Records how long a response of this voter took. Returns the round-trip time to it, from its second response on.
     pub(crate) fn note(&self, peer: PeerId, took: Duration, now: Instant) -> Option<Duration> {
         let mut peers = self.peers();
-        let first = Trips { since: now, current: took, before: took, is_known: false };
+        let first = RttWindow { since: now, current: took, before: took, is_known: false };
         let trips = peers.entry(peer).and_modify(|trips| trips.is_known = true).or_insert(first);
         if now >= trips.since + PERIOD {
-            *trips = Trips { before: trips.current, is_known: true, ..first };
+            *trips = RttWindow { before: trips.current, is_known: true, ..first };
         }
         trips.current = trips.current.min(took);
         let round_trip = trips.least();
@@ -75,7 +75,7 @@ impl Distance {
         let stretch = 1 + needed.as_micros() / self.heartbeat.as_micros();
         let (wanted, known) = (u32::try_from(stretch).expect("at most 1251"), self.stretch());
         let mut changed = self.changed.lock().expect("no holder of this lock panics");
-        if wanted > known || (wanted < known && now >= *changed + FALL) {
+        if wanted > known || (wanted < known && now >= *changed + DECAY_INTERVAL) {
             self.stretch.store(wanted.max(known - 1), Ordering::Relaxed);
             *changed = now;
         }
@@ -84,7 +84,7 @@ impl Distance {
 
     /// Returns the round trip to a voter; zero if it isn't known.
     pub(crate) fn to(&self, peer: PeerId) -> Duration {
-        self.peers().get(&peer).and_then(Trips::least).unwrap_or_default()
+        self.peers().get(&peer).and_then(RttWindow::least).unwrap_or_default()
     }
 
     /// Returns the round trip to the farthest voter.
@@ -97,20 +97,20 @@ impl Distance {
         self.stretch.load(Ordering::Relaxed)
     }
 
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<PeerId, Trips>> {
+    fn peers(&self) -> MutexGuard<'_, BTreeMap<PeerId, RttWindow>> {
         self.peers.lock().expect("no holder of this lock panics")
     }
 }
 
 #[cfg(test)]
-impl Default for Distance {
+impl Default for RoundTripTimes {
     fn default() -> Self {
         Self::new(Duration::from_millis(50))
     }
 }
 
-fn farthest(peers: &BTreeMap<PeerId, Trips>) -> Duration {
-    peers.values().filter_map(Trips::least).max().unwrap_or_default()
+fn farthest(peers: &BTreeMap<PeerId, RttWindow>) -> Duration {
+    peers.values().filter_map(RttWindow::least).max().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -120,8 +120,8 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     /// Returns the state of a replica that just got two responses of voter 1, each after `took`.
-    fn after(took: Duration, now: Instant) -> Distance {
-        let distance = Distance::default();
+    fn after(took: Duration, now: Instant) -> RoundTripTimes {
+        let distance = RoundTripTimes::default();
         assert_eq!((distance.note(1, took, now), distance.stretch()), (None, 1));
         distance.note(1, took, now);
         distance
@@ -153,7 +153,7 @@ mod tests {
             distance.stretch()
         };
         assert_eq!([KNOWN_FOR / 3, KNOWN_FOR / 2].map(stretch_at), [5, 5]);
-        let steps = [0, 0, 1, 2, 3, 4].map(|falls| stretch_at(KNOWN_FOR + falls * FALL));
+        let steps = [0, 0, 1, 2, 3, 4].map(|falls| stretch_at(KNOWN_FOR + falls * DECAY_INTERVAL));
         assert_eq!((steps, distance.farthest()), ([4, 4, 3, 2, 1, 1], MS));
     }
 }
