@@ -11,7 +11,7 @@ use crate::{
     codec::{self, LIMIT_BYTES},
     consensus::types,
     layout::{self, Layout},
-    lifeline::message::{Answer, Pong, Question},
+    lifeline::message::{LeaderQuery, LeaderQueryReply, Pong},
     transport::{
         caller::CallBody,
         frame::{Frame, FrameReader, FrameWriter, Kind},
@@ -74,7 +74,7 @@ fn check_body(frame: &Frame) {
             exact::<layout::VoteResponse>(body);
             exact::<layout::TransferResponse>(body);
             exact::<Reply>(body);
-            exact::<Answer>(body);
+            exact::<LeaderQueryReply>(body);
         }
         Kind::SnapshotBegin => {
             if let Ok(begin) = codec::decode::<SnapshotBegin>(body) {
@@ -88,7 +88,7 @@ fn check_body(frame: &Frame) {
         Kind::SnapshotInstalled => exact::<layout::SnapshotResponse>(body),
         Kind::Bootstrap => exact::<Message>(body),
         Kind::Pong => exact::<Pong>(body),
-        Kind::AskLeader => exact::<Question>(body),
+        Kind::AskLeader => exact::<LeaderQuery>(body),
         Kind::SnapshotChunk | Kind::Expired | Kind::Ping => {}
     }
 }

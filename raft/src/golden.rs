@@ -30,7 +30,7 @@ use crate::{
         },
     },
     layout::{self, Layout},
-    lifeline::message::{Answer, Pong, Question},
+    lifeline::message::{LeaderQuery, LeaderQueryReply, Pong},
     transport::{
         caller::CallBody,
         hello::{Channel, Hello, HelloReply, Refusal, Welcome},
@@ -190,11 +190,11 @@ fn a_hello_and_its_answers_keep_their_bytes() {
 fn what_is_said_on_a_lifeline_keeps_its_bytes() {
     golden(&Pong { opened_in: 3 }, "0300000000000000");
     golden(
-        &Question { term: 3, leader: 2, last_log_id: Some(id(4).into()) },
+        &LeaderQuery { term: 3, leader: 2, last_log_id: Some(id(4).into()) },
         "030000000000000002000000000000000103000000000000000400000000000000",
     );
     golden(
-        &Answer { hears: true, vote: vote().into(), last_log_id: None },
+        &LeaderQueryReply { hears: true, vote: vote().into(), last_log_id: None },
         "010300000000000000010200000000000000 0100",
     );
 }

@@ -87,7 +87,7 @@ async fn begin(
     let machine = MachineStore::new(machine, snapshots, blocking, failure.clone());
     let network = network(&options, net, identity.clone(), machine.clone(), blocking);
     let (callers, dialer) = (network.callers.clone(), network.dialer.clone());
-    let (polls, taken) = (network.polls.clone(), network.taken.clone());
+    let (vote_tally, taken) = (network.vote_tally.clone(), network.taken.clone());
     let how = options.bootstrap.clone();
     let bootstrapper =
         Bootstrapper::new(identity.clone(), directory, blocking, how, failure.clone())?;
@@ -124,11 +124,11 @@ async fn begin(
     let heard = Arc::new(Heard::new());
     let stood = watch::Sender::new(None);
     let lifelines = options.lifeline.map(|lifeline| {
-        Lifelines::start(lifeline::Parts {
+        Lifelines::start(lifeline::Dependencies {
             options: lifeline,
             raft: raft.clone(),
             dialer: dialer.clone(),
-            polls,
+            vote_tally,
             opened_in,
             timing: options.timing,
             last_heard: heard.latest(),
@@ -354,10 +354,10 @@ fn network(
         Arc::new(RoundTripTimes::new(Duration::from_millis(options.timing.heartbeat_ms)));
     let dialer = Arc::new(Dialer { net, identity, deadline, distance, spares: Spares::default() });
     let callers = Arc::new(Callers::new(dialer.clone()));
-    let (stall, polls, taken) = (stall(options), Arc::default(), Arc::default());
+    let (stall, vote_tally, taken) = (stall(options), Arc::default(), Arc::default());
     let fresh_for = Duration::from_millis(options.timing.election_max_ms / 4);
     let log_hints = Arc::new(VoterLogHints::new(fresh_for));
-    Network { dialer, callers, stall, taken, machine, blocking, polls, log_hints }
+    Network { dialer, callers, stall, taken, machine, blocking, vote_tally, log_hints }
 }
 
 /// Returns how long a peer may leave an append unanswered, without accepting more of its bytes, before the

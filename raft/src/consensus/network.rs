@@ -35,7 +35,7 @@ use crate::{
         },
     },
     layout::{self, Layout},
-    lifeline::polls::Polls,
+    lifeline::vote_tally::VoteTally,
     snapshots::SnapshotFile,
     transport::{
         append_client::{AppendError, AppendLane},
@@ -70,7 +70,7 @@ pub(crate) struct Network {
     pub(crate) machine: MachineStore,
     pub(crate) blocking: BlockingExecutor,
     /// Records the responses to vote requests.
-    pub(crate) polls: Arc<Polls>,
+    pub(crate) vote_tally: Arc<VoteTally>,
     pub(crate) log_hints: Arc<VoterLogHints>,
 }
 
@@ -170,7 +170,7 @@ impl NetVote<TypeConfig> for Client {
         let request = layout::VoteRequest::from(rpc);
         let response: layout::VoteResponse = self.ask(Kind::Vote, &request, &option).await?;
         let response = response.into();
-        self.network.polls.on_response(&vote, self.target.id, &response);
+        self.network.vote_tally.on_response(&vote, self.target.id, &response);
         self.network.log_hints.on_response(self.target.id, &response);
         Ok(response)
     }

@@ -12,7 +12,7 @@ use crate::{
         promise::BootstrapRecord,
     },
     directory::Identity,
-    lifeline::message::{Answer, Pong, Question},
+    lifeline::message::{LeaderQuery, LeaderQueryReply, Pong},
     transport::{
         caller::CallBody,
         hello::{Hello, HelloReply},
@@ -58,5 +58,5 @@ impl Layout for CallBody {}
 impl Layout for Message {}
 impl Layout for Reply {}
 impl Layout for Pong {}
-impl Layout for Question {}
-impl Layout for Answer {}
+impl Layout for LeaderQuery {}
+impl Layout for LeaderQueryReply {}

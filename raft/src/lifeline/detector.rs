@@ -18,7 +18,7 @@ const WITNESSED_TICKS: u32 = 2;
 /// was paused itself wakes up with only a few ticks, and doesn't mistake its own pause for a silent
 /// peer.
 #[derive(Debug)]
-pub(crate) struct Detector {
+pub(crate) struct FailureDetector {
     /// The number of ticks without a sign of life after which a peer counts as silent.
     limit: u32,
     /// The length of a tick.
@@ -28,12 +28,12 @@ pub(crate) struct Detector {
     /// The last append or heartbeat that was counted as a sign of life.
     last_counted: Sign,
     /// The liveness of the other voters.
-    peers: BTreeMap<PeerId, Ear>,
+    peers: BTreeMap<PeerId, PeerLiveness>,
 }
 
 /// The liveness of one peer: how long ago its last signs of life arrived.
 #[derive(Debug, Default, Clone, Copy)]
-struct Ear {
+struct PeerLiveness {
     /// Whether the peer has answered a ping since this voter began to listen. A peer that hasn't is never suspected,
     /// because it may not support lifelines.
     has_answered: bool,
@@ -57,7 +57,7 @@ struct Ear {
     opened_in: u64,
 }
 
-impl Detector {
+impl FailureDetector {
     /// Creates the detector of a voter that hasn't heard any peer yet.
     pub(crate) fn new(lifeline: Lifeline, last_heard: watch::Receiver<Sign>) -> Self {
         let limit = u32::try_from(lifeline.silence_ms.div_ceil(lifeline.ping_ms));
@@ -79,7 +79,7 @@ impl Detector {
     /// Records the round trip to a peer, and returns its ticks.
     pub(crate) fn on_round_trip(&mut self, to: PeerId, round_trip: Duration) -> u32 {
         let ticks = self.ticks_in(round_trip);
-        self.with(to, |ear| ear.trip_ticks = ticks);
+        self.with(to, |liveness| liveness.trip_ticks = ticks);
         ticks
     }
 
@@ -93,10 +93,11 @@ impl Detector {
 
     /// Counts one tick, the time between two pings.
     pub(crate) fn on_tick(&mut self) {
-        for ear in self.peers.values_mut() {
-            ear.silent_ticks = ear.silent_ticks.saturating_add(1);
-            ear.unanswered_ticks = ear.unanswered_ticks.saturating_add(1);
-            ear.witnessed_ticks = ear.witnessed_ticks.map(|ticks| ticks.saturating_add(1));
+        for liveness in self.peers.values_mut() {
+            liveness.silent_ticks = liveness.silent_ticks.saturating_add(1);
+            liveness.unanswered_ticks = liveness.unanswered_ticks.saturating_add(1);
+            liveness.witnessed_ticks =
+                liveness.witnessed_ticks.map(|ticks| ticks.saturating_add(1));
         }
         self.count_latest();
     }
@@ -104,54 +105,57 @@ impl Detector {
     /// Records that a peer answered a ping.
     pub(crate) fn on_pong(&mut self, from: PeerId, opened_in: u64) {
         self.on_sign(from);
-        self.with(from, |ear| {
-            (ear.has_answered, ear.is_refused, ear.opened_in) = (true, false, opened_in);
-            (ear.unanswered_ticks, ear.takes_connections) = (0, false);
+        self.with(from, |liveness| {
+            (liveness.has_answered, liveness.is_refused, liveness.opened_in) =
+                (true, false, opened_in);
+            (liveness.unanswered_ticks, liveness.takes_connections) = (0, false);
         });
     }
 
     /// Records that a peer, which has answered the last ping, wasn't pinged in this tick. The tick doesn't count as
     /// silence.
     pub(crate) fn on_rest(&mut self, of: PeerId) {
-        self.with(of, |ear| (ear.silent_ticks, ear.unanswered_ticks) = (0, 0));
+        self.with(of, |liveness| (liveness.silent_ticks, liveness.unanswered_ticks) = (0, 0));
     }
 
     /// Records that a peer refused a connection.
     pub(crate) fn on_refused(&mut self, by: PeerId) {
-        self.with(by, |ear| ear.is_refused = true);
+        self.with(by, |liveness| liveness.is_refused = true);
     }
 
     /// Records that a peer's machine accepted a connection.
     pub(crate) fn on_connected(&mut self, to: PeerId) {
-        self.with(to, |ear| ear.takes_connections = true);
+        self.with(to, |liveness| liveness.takes_connections = true);
     }
 
     /// Records that a peer has no lifelines, so that its silence means nothing.
     pub(crate) fn on_no_lifeline(&mut self, of: PeerId) {
-        self.with(of, |ear| *ear = Ear::default());
+        self.with(of, |liveness| *liveness = PeerLiveness::default());
     }
 
     /// Records that another detector of this node suspects a peer. This shortens the silence that is required for a
     /// suspicion. A later sign of life cancels it.
     pub(crate) fn on_witness(&mut self, against: PeerId) {
-        self.with(against, |ear| ear.witnessed_ticks = ear.witnessed_ticks.or(Some(0)));
+        self.with(against, |liveness| {
+            liveness.witnessed_ticks = liveness.witnessed_ticks.or(Some(0))
+        });
     }
 
     /// Returns why this voter no longer considers `leader` the live leader of `term`, or `None` if it does or can't
     /// tell. Signs of life since the last tick count too, so a silence that has just ended causes no suspicion.
     pub(crate) fn doubt(&mut self, leader: PeerId, term: u64) -> Option<Suspicion> {
         self.count_latest();
-        let ear = self.peers.get(&leader).filter(|ear| ear.has_answered)?;
-        let is_witnessed = ear.witnessed_ticks >= Some(WITNESSED_TICKS + ear.trip_ticks);
-        if ear.is_refused {
+        let liveness = self.peers.get(&leader).filter(|liveness| liveness.has_answered)?;
+        let is_witnessed = liveness.witnessed_ticks >= Some(WITNESSED_TICKS + liveness.trip_ticks);
+        if liveness.is_refused {
             Some(Suspicion::Refused)
-        } else if term <= ear.opened_in {
+        } else if term <= liveness.opened_in {
             Some(Suspicion::Restarted)
-        } else if ear.silent_ticks >= self.limit + ear.trip_ticks
-            || ear.unanswered_ticks >= self.deaf_limit(ear)
+        } else if liveness.silent_ticks >= self.limit + liveness.trip_ticks
+            || liveness.unanswered_ticks >= self.one_way_limit(liveness)
             || is_witnessed
         {
-            Some(Suspicion::Silent { takes_connections: ear.takes_connections })
+            Some(Suspicion::Silent { takes_connections: liveness.takes_connections })
         } else {
             None
         }
@@ -160,17 +164,19 @@ impl Detector {
     /// Returns the number of ticks without a pong after which a peer is suspected even though its appends arrive.
     /// Appends may come from a peer that no longer receives anything (a cut in one direction), and also from a healthy
     /// peer whose lifelines are delayed. So appends count as signs of life, but only for a limited time.
-    fn deaf_limit(&self, ear: &Ear) -> u32 {
-        self.limit + self.limit.div_ceil(2) + ear.trip_ticks
+    fn one_way_limit(&self, liveness: &PeerLiveness) -> u32 {
+        self.limit + self.limit.div_ceil(2) + liveness.trip_ticks
     }
 
     /// Returns the peers that currently answer pings. If one of them is the leader, this voter hears
     /// it.
     pub(crate) fn heard(&self) -> BTreeSet<PeerId> {
-        let is_heard = |ear: &Ear| {
-            ear.has_answered && !ear.is_refused && ear.unanswered_ticks < self.deaf_limit(ear)
+        let is_heard = |liveness: &PeerLiveness| {
+            liveness.has_answered
+                && !liveness.is_refused
+                && liveness.unanswered_ticks < self.one_way_limit(liveness)
         };
-        self.peers.iter().filter(|(_, ear)| is_heard(ear)).map(|(id, _)| *id).collect()
+        self.peers.iter().filter(|(_, liveness)| is_heard(liveness)).map(|(id, _)| *id).collect()
     }
 
     /// Counts the newest append or heartbeat as a sign of life, once.
@@ -186,15 +192,15 @@ impl Detector {
 
     fn on_sign(&mut self, from: PeerId) {
         // Don't reset `is_refused`, because messages that a dead process sent earlier may still arrive.
-        self.with(from, |ear| {
-            ear.silent_ticks = 0;
-            ear.witnessed_ticks = None;
+        self.with(from, |liveness| {
+            liveness.silent_ticks = 0;
+            liveness.witnessed_ticks = None;
         });
     }
 
-    fn with(&mut self, peer: PeerId, change: impl FnOnce(&mut Ear)) {
-        if let Some(ear) = self.peers.get_mut(&peer) {
-            change(ear);
+    fn with(&mut self, peer: PeerId, change: impl FnOnce(&mut PeerLiveness)) {
+        if let Some(liveness) = self.peers.get_mut(&peer) {
+            change(liveness);
         }
     }
 }
@@ -210,15 +216,16 @@ mod tests {
     const SILENT: Option<Suspicion> = Some(Suspicion::Silent { takes_connections: false });
 
     /// Returns a detector that has heard the leader of term 5, whose current run began in term 3.
-    fn detector() -> Detector {
+    fn detector() -> FailureDetector {
         with_appends().1
     }
 
     /// Returns a detector that has heard the leader of term 5, and the sender that simulates its
     /// appends.
-    fn with_appends() -> (watch::Sender<Sign>, Detector) {
+    fn with_appends() -> (watch::Sender<Sign>, FailureDetector) {
         let (appends, last_heard) = watch::channel(None);
-        let mut detector = Detector::new(Lifeline { ping_ms: 15, silence_ms: 120 }, last_heard);
+        let mut detector =
+            FailureDetector::new(Lifeline { ping_ms: 15, silence_ms: 120 }, last_heard);
         detector.listen_to(&BTreeSet::from([LEADER, 2]));
         detector.on_pong(LEADER, 3);
         (appends, detector)
@@ -228,7 +235,7 @@ mod tests {
         appends.send_replace(Some((leader, Instant::now())));
     }
 
-    fn tick(detector: &mut Detector, count: u32) {
+    fn tick(detector: &mut FailureDetector, count: u32) {
         for _ in 0..count {
             detector.on_tick();
         }

@@ -16,7 +16,7 @@ pub(crate) struct Pong {
 
 /// Asks a voter whether it still hears from this leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Question {
+pub(crate) struct LeaderQuery {
     /// The leader's term.
     pub(crate) term: u64,
     pub(crate) leader: PeerId,
@@ -26,7 +26,7 @@ pub(crate) struct Question {
 
 /// A voter's response about a leader, with its own state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct LeaderQueryReply {
     /// Whether the voter hears the leader, based only on its own evidence.
     pub(crate) hears: bool,
     /// The voter's own vote.

@@ -13,15 +13,15 @@
 //! Safety doesn't depend on it, and nothing waits for it. It only lets a voter start an election earlier than its
 //! timer would.
 
-mod answering;
+mod backoff;
+mod connection;
 pub(crate) mod detector;
-mod home;
-mod line;
-mod lines;
+mod executor;
+mod manager;
 pub(crate) mod message;
-mod patience;
-pub(crate) mod polls;
+mod responder;
 mod suspicion;
 mod verdict;
+pub(crate) mod vote_tally;
 
-pub(crate) use lines::{Lifelines, Parts};
+pub(crate) use manager::{Dependencies, Lifelines};

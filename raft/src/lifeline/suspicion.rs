@@ -20,31 +20,31 @@ use crate::{
     layout::LogId,
     lifeline::{
         Lifelines,
-        line::Ask,
-        message::{Answer, Question},
-        patience::Patience,
-        polls::Polls,
-        verdict::{Asker, Verdict, judge},
+        backoff::ElectionBackoff,
+        connection::PendingQuery,
+        message::{LeaderQuery, LeaderQueryReply},
+        verdict::{LeaderVerdict, LocalVoter, judge},
+        vote_tally::VoteTally,
     },
 };
 
 /// The timeout for asking near voters: a round trip, and the wait in openraft's queue before it. This limit and the next
 /// ones grow with the round-trip time between the voters.
-pub(super) const EXCHANGE: Duration = Duration::from_millis(100);
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_millis(100);
 /// The time that a voter waits for each better candidate before it starts an election itself.
-const RANK: Duration = Duration::from_millis(25);
+const RANK_DELAY: Duration = Duration::from_millis(25);
 /// The additional wait if a better candidate has already started an election. That candidate's vote request is then on
 /// its way: the candidate's fsync takes a few milliseconds, and then it is one network trip. An exchange has the same
 /// timeout for the same two steps, and a voter that doesn't answer an exchange in time doesn't count as better. The
 /// value doesn't depend on the election timers, because with a lifeline they are slow, and the wait would be as long if
 /// the better candidate failed.
-const CANDIDACY: Duration = EXCHANGE;
-/// The pause between two exchanges about a leader that others still hear. It doubles from [`PACE`] to
-/// [`PACE_MAX`].
-const PACE: Duration = Duration::from_millis(5);
-const PACE_MAX: Duration = Duration::from_millis(200);
+const CANDIDACY_DELAY: Duration = QUERY_TIMEOUT;
+/// The pause between two exchanges about a leader that others still hear. It doubles from [`BACKOFF_MIN`] to
+/// [`BACKOFF_MAX`].
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// The timeout of a failover attempt. After that, the election timers decide.
-const PURSUIT: Duration = Duration::from_secs(1);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The vote and last log id of this voter's own Raft.
 #[derive(Debug, Clone, Copy)]
@@ -55,13 +55,13 @@ pub(super) struct ElectionState {
 
 /// A leader that this voter suspects of having failed.
 #[derive(Debug, Clone)]
-struct Suspect {
+struct SuspectedLeader {
     vote: Vote,
     suspicion: Suspicion,
     configs: Vec<BTreeSet<PeerId>>,
 }
 
-impl Suspect {
+impl SuspectedLeader {
     fn term(&self) -> u64 {
         self.vote.leader_id.term
     }
@@ -73,21 +73,21 @@ impl Suspect {
 
 /// A voter's current suspicion of its leader.
 #[derive(Debug, Clone, Copy)]
-struct Doubt {
+struct ActiveSuspicion {
     /// The vote that elected the suspected leader.
     vote: Vote,
     since: Instant,
-    pace: Duration,
+    query_backoff: Duration,
     next_exchange: Instant,
     /// Requests from other voters to act are ignored before this time. Otherwise, two voters that are cut
     /// off from a leader that a quorum hears would alert each other endlessly.
-    heeds_at: Instant,
-    heed_pace: Duration,
+    accepts_alerts_at: Instant,
+    alert_backoff: Duration,
 }
 
 /// A suspicion that has caused an election and hasn't yet been proved right or wrong.
 #[derive(Debug, Clone, Copy)]
-struct OnTrial {
+struct UnconfirmedSuspicion {
     leader: PeerId,
     term: u64,
     /// The suspicion was right if the leader isn't heard before this time.
@@ -95,25 +95,25 @@ struct OnTrial {
 }
 
 /// The result of querying the other voters once.
-struct Found {
+struct QueryResult {
     mine: ElectionState,
-    verdict: Verdict,
+    verdict: LeaderVerdict,
     /// The voters that responded, and this voter.
     reached: BTreeSet<PeerId>,
 }
 
 /// The result of a failover attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Pursued {
+enum FailoverOutcome {
     /// The leader stays, as far as this voter can tell.
-    InVain,
+    LeaderKept,
     /// A quorum gave up the leader, and this voter started an election or voted for another candidate.
     Elected,
 }
 
 /// The result of one election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Attempt {
+enum ElectionOutcome {
     /// There is a leader or another candidate, or the decision is left to the election timers.
     Over,
     /// Too many voters refused, so the election is lost.
@@ -121,33 +121,33 @@ enum Attempt {
 }
 
 /// Monitors this voter's leader and acts on suspicions.
-pub(super) struct Watcher {
+pub(super) struct LeaderMonitor {
     lifelines: Arc<Lifelines>,
-    polls: Arc<Polls>,
+    vote_tally: Arc<VoteTally>,
     stood: watch::Sender<Option<Stood>>,
     /// The timeout for an election.
     election_min: Duration,
     /// The time after which the election timers would also have given up the leader.
     election_max: Duration,
-    patience: Patience,
-    on_trial: Option<OnTrial>,
+    delay: ElectionBackoff,
+    unconfirmed: Option<UnconfirmedSuspicion>,
 }
 
-impl Watcher {
+impl LeaderMonitor {
     pub(super) fn new(
         lifelines: Arc<Lifelines>,
-        polls: Arc<Polls>,
+        vote_tally: Arc<VoteTally>,
         timing: Timing,
         stood: watch::Sender<Option<Stood>>,
     ) -> Self {
         Self {
             lifelines,
-            polls,
+            vote_tally,
             stood,
             election_min: Duration::from_millis(timing.election_min_ms),
             election_max: Duration::from_millis(timing.election_max_ms),
-            patience: Patience::default(),
-            on_trial: None,
+            delay: ElectionBackoff::default(),
+            unconfirmed: None,
         }
     }
 
@@ -155,71 +155,72 @@ impl Watcher {
     pub(super) async fn watch(mut self) {
         let lifelines = self.lifelines.clone();
         let mut ticks = lifelines.ticks.subscribe();
-        let mut doubted: Option<Doubt> = None;
+        let mut doubted: Option<ActiveSuspicion> = None;
         loop {
             let next_exchange = doubted.map(|doubt| doubt.next_exchange);
             let is_summoned = tokio::select! { biased;
-                () = lifelines.summons.notified() => true,
+                () = lifelines.alert.notified() => true,
                 () = lifelines.wake.notified() => false,
                 ticked = ticks.changed() => if ticked.is_err() { return } else { false },
                 () = sleep_until(next_exchange.unwrap_or_else(Instant::now)),
                     if next_exchange.is_some() => false,
             };
-            self.try_suspicion();
+            self.review_suspicion();
             let Some(suspect) = self.suspect() else {
                 doubted = None;
                 continue;
             };
             let now = Instant::now();
-            let mut doubt = doubted.filter(|doubt| doubt.vote == suspect.vote).unwrap_or(Doubt {
-                vote: suspect.vote,
-                since: now,
-                pace: PACE,
-                next_exchange: now,
-                heeds_at: now,
-                heed_pace: PACE,
-            });
-            let acts_at = doubt.since + self.patience.wait(now);
+            let mut doubt =
+                doubted.filter(|doubt| doubt.vote == suspect.vote).unwrap_or(ActiveSuspicion {
+                    vote: suspect.vote,
+                    since: now,
+                    query_backoff: BACKOFF_MIN,
+                    next_exchange: now,
+                    accepts_alerts_at: now,
+                    alert_backoff: BACKOFF_MIN,
+                });
+            let acts_at = doubt.since + self.delay.wait(now);
             if is_summoned {
                 // Another voter suspects the leader and has already waited, so this voter doesn't wait
                 // again.
-                if now >= doubt.heeds_at {
-                    self.pursue(&suspect).await;
-                    doubt.heeds_at = Instant::now() + doubt.heed_pace;
-                    doubt.heed_pace = (2 * doubt.heed_pace).min(PACE_MAX);
+                if now >= doubt.accepts_alerts_at {
+                    self.try_failover(&suspect).await;
+                    doubt.accepts_alerts_at = Instant::now() + doubt.alert_backoff;
+                    doubt.alert_backoff = (2 * doubt.alert_backoff).min(BACKOFF_MAX);
                 }
             } else if now < acts_at {
                 doubt.next_exchange = acts_at;
             } else if now >= doubt.next_exchange {
-                if self.pursue(&suspect).await == Pursued::Elected {
-                    self.patience.on_election(now);
+                if self.try_failover(&suspect).await == FailoverOutcome::Elected {
+                    self.delay.on_election(now);
                     let until =
                         doubt.since + self.election_max * lifelines.dialer.distance.stretch();
                     let (leader, term) = (suspect.leader(), suspect.term());
-                    self.on_trial = Some(OnTrial { leader, term, until });
+                    self.unconfirmed = Some(UnconfirmedSuspicion { leader, term, until });
                 }
-                doubt.next_exchange = Instant::now() + doubt.pace;
-                doubt.pace = (2 * doubt.pace).min(PACE_MAX);
+                doubt.next_exchange = Instant::now() + doubt.query_backoff;
+                doubt.query_backoff = (2 * doubt.query_backoff).min(BACKOFF_MAX);
             }
             doubted = Some(doubt);
         }
     }
 
     /// Decides whether the last suspicion that caused an election was right, once that is known.
-    fn try_suspicion(&mut self) {
-        let Some(OnTrial { leader, term, until }) = self.on_trial else { return };
+    fn review_suspicion(&mut self) {
+        let Some(UnconfirmedSuspicion { leader, term, until }) = self.unconfirmed else { return };
         let is_heard = self.lifelines.detector().doubt(leader, term).is_none();
         let is_over = Instant::now() >= until;
         if is_over && !is_heard {
-            self.patience.on_proof();
+            self.delay.on_proof();
         }
         if is_over || is_heard {
-            self.on_trial = None;
+            self.unconfirmed = None;
         }
     }
 
     /// Returns the leader if this voter doesn't hear it. Returns `None` for replicas that aren't voters.
-    fn suspect(&self) -> Option<Suspect> {
+    fn suspect(&self) -> Option<SuspectedLeader> {
         let (vote, membership) = {
             let metrics = self.lifelines.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -232,34 +233,36 @@ impl Watcher {
         let suspicion = self.lifelines.detector().doubt(leader, vote.leader_id.term)?;
         let configs = membership.membership().get_joint_config();
         let is_voter = configs.iter().any(|config| config.contains(&self.lifelines.me));
-        is_voter.then(|| Suspect { vote, suspicion, configs: configs.clone() })
+        is_voter.then(|| SuspectedLeader { vote, suspicion, configs: configs.clone() })
     }
 
     /// Asks the other voters. If a quorum doesn't hear the leader either, makes sure that one of them starts an
     /// election.
-    async fn pursue(&self, suspect: &Suspect) -> Pursued {
+    async fn try_failover(&self, suspect: &SuspectedLeader) -> FailoverOutcome {
         let round_trip = self.lifelines.dialer.distance.farthest();
-        let until = Instant::now() + PURSUIT + 8 * round_trip;
+        let until = Instant::now() + FAILOVER_TIMEOUT + 8 * round_trip;
         let mut given_up_at = None;
         while Instant::now() < until {
-            let Some(Found { mine, verdict, reached }) = self.exchange(suspect).await else {
+            let Some(QueryResult { mine, verdict, reached }) = self.exchange(suspect).await else {
                 break;
             };
             let (rank, is_contested) = match verdict {
-                Verdict::GivenUp { rank, is_contested } => (rank, is_contested),
-                Verdict::Succeeded if given_up_at.is_some() => return Pursued::Elected,
-                Verdict::Succeeded | Verdict::Kept => break,
+                LeaderVerdict::GivenUp { rank, is_contested } => (rank, is_contested),
+                LeaderVerdict::Succeeded if given_up_at.is_some() => {
+                    return FailoverOutcome::Elected;
+                }
+                LeaderVerdict::Succeeded | LeaderVerdict::Kept => break,
             };
             let is_candidate =
                 !mine.vote.committed && mine.vote.leader_id.voted_for == self.lifelines.me;
             if mine.vote != suspect.vote && !is_candidate {
                 // There is a new leader, or this voter has voted for another candidate.
-                return Pursued::Elected;
+                return FailoverOutcome::Elected;
             }
             let since = *given_up_at.get_or_insert_with(Instant::now);
-            let turn = since + leaves_the_field_for(rank, is_contested, round_trip);
+            let turn = since + candidacy_delay(rank, is_contested, round_trip);
             if Instant::now() < turn {
-                self.vote_has_changed(mine.vote, turn.min(Instant::now() + RANK)).await;
+                self.vote_has_changed(mine.vote, turn.min(Instant::now() + RANK_DELAY)).await;
                 continue;
             }
             tracing::info!(
@@ -269,13 +272,13 @@ impl Watcher {
                 rank,
                 "a quorum doesn't hear the leader: standing for election"
             );
-            if self.stand(suspect, mine.vote, &reached).await == Attempt::Over {
-                return Pursued::Elected;
+            if self.stand(suspect, mine.vote, &reached).await == ElectionOutcome::Over {
+                return FailoverOutcome::Elected;
             }
             // The best remaining candidate may start an election at once.
             given_up_at = Some(Instant::now());
         }
-        Pursued::InVain
+        FailoverOutcome::LeaderKept
     }
 
     /// Waits until Raft's vote is later than `vote`, at most until `deadline`. The metrics may still show an earlier one.
@@ -293,10 +296,10 @@ impl Watcher {
 
     /// Asks all connected voters whether they hear the leader and where their logs end, then reads this voter's own
     /// state. Returns `None` if its Raft doesn't respond, or if it hears the leader after all.
-    async fn exchange(&self, suspect: &Suspect) -> Option<Found> {
+    async fn exchange(&self, suspect: &SuspectedLeader) -> Option<QueryResult> {
         let me = self.lifelines.me;
-        let before = self.lifelines.election_state(EXCHANGE).await?;
-        let question = Question {
+        let before = self.lifelines.election_state(QUERY_TIMEOUT).await?;
+        let question = LeaderQuery {
             term: suspect.term(),
             leader: suspect.leader(),
             last_log_id: before.last_log_id,
@@ -304,28 +307,33 @@ impl Watcher {
         let voters: BTreeSet<PeerId> = suspect.configs.iter().flatten().copied().collect();
         let others = voters.into_iter().filter(|id| *id != suspect.leader() && *id != me);
         let asked = others.map(|id| self.ask(id, question));
-        let answers: BTreeMap<PeerId, Answer> =
+        let answers: BTreeMap<PeerId, LeaderQueryReply> =
             join_all(asked).await.into_iter().flatten().collect();
         // Read the state again, because all voters keep processing messages that the leader had sent.
-        let mine = self.lifelines.election_state(EXCHANGE).await?;
+        let mine = self.lifelines.election_state(QUERY_TIMEOUT).await?;
         self.lifelines.detector().doubt(suspect.leader(), suspect.term())?;
-        let candidate = Asker { id: me, last_log_id: mine.last_log_id };
+        let candidate = LocalVoter { id: me, last_log_id: mine.last_log_id };
         let verdict = judge(candidate, suspect.term(), &answers, &suspect.configs);
         let reached = answers.into_keys().chain([me]).collect();
-        Some(Found { mine, verdict, reached })
+        Some(QueryResult { mine, verdict, reached })
     }
 
-    async fn ask(&self, id: PeerId, question: Question) -> Option<(PeerId, Answer)> {
+    async fn ask(&self, id: PeerId, question: LeaderQuery) -> Option<(PeerId, LeaderQueryReply)> {
         let asker = self.lifelines.asker(id)?;
         let (answer, answered) = oneshot::channel();
-        asker.try_send(Ask { question, answer }).ok()?;
-        let patience = EXCHANGE + self.lifelines.dialer.distance.to(id) * 3 / 2;
-        let answer = timeout(patience, answered).await.ok()?.ok()?;
+        asker.try_send(PendingQuery { question, answer }).ok()?;
+        let delay = QUERY_TIMEOUT + self.lifelines.dialer.distance.to(id) * 3 / 2;
+        let answer = timeout(delay, answered).await.ok()?.ok()?;
         Some((id, answer))
     }
 
     /// Starts an election if Raft's vote is still `vote`, and waits for the result.
-    async fn stand(&self, suspect: &Suspect, vote: Vote, reached: &BTreeSet<PeerId>) -> Attempt {
+    async fn stand(
+        &self,
+        suspect: &SuspectedLeader,
+        vote: Vote,
+        reached: &BTreeSet<PeerId>,
+    ) -> ElectionOutcome {
         let me = self.lifelines.me;
         // openraft intends this call for leadership transfers. It compares the vote and changes it in one
         // step, ends the old leader's lease on this voter, and tells the others to ignore theirs. Neither
@@ -333,13 +341,15 @@ impl Watcher {
         let request = TransferLeaderRequest::new(vote, me, None);
         let allowed = self.lifelines.raft.handle_transfer_leader(request).await;
         if !matches!(allowed, Ok(Ok(()))) {
-            return Attempt::Over;
+            return ElectionOutcome::Over;
         }
         // This responds once this replica's own vote is on disk.
-        let Some(mine) = self.lifelines.election_state(PURSUIT).await else { return Attempt::Over };
+        let Some(mine) = self.lifelines.election_state(FAILOVER_TIMEOUT).await else {
+            return ElectionOutcome::Over;
+        };
         let candidacy = mine.vote;
         if candidacy.leader_id.voted_for != me || candidacy.leader_id.term <= vote.leader_id.term {
-            return Attempt::Over;
+            return ElectionOutcome::Over;
         }
         self.stood.send_replace(Some(Stood {
             term: candidacy.leader_id.term,
@@ -349,18 +359,18 @@ impl Watcher {
         let deadline =
             Instant::now() + self.election_min * self.lifelines.dialer.distance.stretch();
         tokio::select! { biased;
-            () = self.vote_has_changed(candidacy, deadline) => Attempt::Over,
-            () = self.polls.lost(&candidacy, reached, &suspect.configs) => Attempt::Lost,
+            () = self.vote_has_changed(candidacy, deadline) => ElectionOutcome::Over,
+            () = self.vote_tally.lost(&candidacy, reached, &suspect.configs) => ElectionOutcome::Lost,
         }
     }
 }
 
 /// Returns how long this voter waits for better candidates. One that learns of the failure from this voter's question
 /// has to ask for itself, so its vote request arrives a round trip after its response.
-fn leaves_the_field_for(rank: usize, is_contested: bool, round_trip: Duration) -> Duration {
+fn candidacy_delay(rank: usize, is_contested: bool, round_trip: Duration) -> Duration {
     let rank = u32::try_from(rank).expect("a cluster has few voters");
-    let ranks = (RANK + round_trip * 3 / 2) * rank;
-    if is_contested { ranks + CANDIDACY + round_trip } else { ranks }
+    let ranks = (RANK_DELAY + round_trip * 3 / 2) * rank;
+    if is_contested { ranks + CANDIDACY_DELAY + round_trip } else { ranks }
 }
 
 #[cfg(test)]
@@ -369,9 +379,9 @@ mod tests {
 
     #[test]
     fn better_voters_go_first_and_one_that_stands_has_the_time_of_a_vote() {
-        assert_eq!(leaves_the_field_for(0, false, Duration::ZERO), Duration::ZERO);
-        assert_eq!(leaves_the_field_for(2, false, Duration::ZERO), Duration::from_millis(50));
-        assert_eq!(leaves_the_field_for(1, true, Duration::ZERO), Duration::from_millis(125));
+        assert_eq!(candidacy_delay(0, false, Duration::ZERO), Duration::ZERO);
+        assert_eq!(candidacy_delay(2, false, Duration::ZERO), Duration::from_millis(50));
+        assert_eq!(candidacy_delay(1, true, Duration::ZERO), Duration::from_millis(125));
     }
 
     // With a lifeline, the election timers wait for the lease and the minimum timeout. Claim: even the last of five
@@ -381,7 +391,7 @@ mod tests {
         let timing = Timing::lan_beside_lifeline();
         let timers = timing.election_max_ms + timing.election_min_ms;
         let silence = crate::Lifeline::lan().silence_ms;
-        let waits = leaves_the_field_for(3, true, Duration::ZERO).as_millis();
+        let waits = candidacy_delay(3, true, Duration::ZERO).as_millis();
         assert!(u128::from(silence) + waits < u128::from(timers));
     }
 }

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     PeerId,
     layout::{LogId, Vote},
-    lifeline::message::Answer,
+    lifeline::message::LeaderQueryReply,
 };
 
 /// The conclusion from one exchange about a leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum LeaderVerdict {
     /// The leader stays, because no quorum has given it up.
     Kept,
     /// Another voter leads a later term.
@@ -28,7 +28,7 @@ pub(crate) enum Verdict {
 
 /// This voter's id and log position, for comparison with the replies.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Asker {
+pub(crate) struct LocalVoter {
     pub(crate) id: PeerId,
     pub(crate) last_log_id: Option<LogId>,
 }
@@ -36,19 +36,19 @@ pub(crate) struct Asker {
 /// Judges the leader of `term`, which this voter doesn't hear. `configs` are the sets of voters,
 /// each of which must have a quorum. There is one set, or two during a change.
 pub(crate) fn judge(
-    me: Asker,
+    me: LocalVoter,
     term: u64,
-    answers: &BTreeMap<PeerId, Answer>,
+    answers: &BTreeMap<PeerId, LeaderQueryReply>,
     configs: &[BTreeSet<PeerId>],
-) -> Verdict {
+) -> LeaderVerdict {
     let is_later = |vote: &Vote| vote.term > term;
     if answers.values().any(|answer| is_later(&answer.vote) && answer.vote.committed) {
-        return Verdict::Succeeded;
+        return LeaderVerdict::Succeeded;
     }
     let deaf = || answers.iter().filter(|(_, answer)| !answer.hears);
     let gave_up: BTreeSet<PeerId> = deaf().map(|(id, _)| *id).chain([me.id]).collect();
     if configs.is_empty() || !configs.iter().all(|config| is_quorum(&gave_up, config)) {
-        return Verdict::Kept;
+        return LeaderVerdict::Kept;
     }
     let is_voter = |id: &PeerId| configs.iter().any(|config| config.contains(id));
     let better = || {
@@ -56,9 +56,10 @@ pub(crate) fn judge(
             is_voter(id) && (answer.last_log_id, **id) > (me.last_log_id, me.id)
         })
     };
-    let is_candidate =
-        |(id, answer): (&PeerId, &Answer)| is_later(&answer.vote) && answer.vote.voted_for == *id;
-    Verdict::GivenUp { rank: better().count(), is_contested: better().any(is_candidate) }
+    let is_candidate = |(id, answer): (&PeerId, &LeaderQueryReply)| {
+        is_later(&answer.vote) && answer.vote.voted_for == *id
+    };
+    LeaderVerdict::GivenUp { rank: better().count(), is_contested: better().any(is_candidate) }
 }
 
 /// Returns whether these voters include a quorum of `config`.
@@ -82,33 +83,33 @@ mod tests {
         Vote { term, voted_for, committed: true }
     }
 
-    fn me() -> Asker {
-        Asker { id: ME, last_log_id: Some(log(5, 10)) }
+    fn me() -> LocalVoter {
+        LocalVoter { id: ME, last_log_id: Some(log(5, 10)) }
     }
 
-    fn deaf(last_log_id: LogId) -> Answer {
+    fn deaf(last_log_id: LogId) -> LeaderQueryReply {
         let last_log_id = Some(last_log_id);
-        Answer { hears: false, vote: elected(TERM, LEADER), last_log_id }
+        LeaderQueryReply { hears: false, vote: elected(TERM, LEADER), last_log_id }
     }
 
-    fn verdict(answers: &[(PeerId, Answer)], configs: &[&[PeerId]]) -> Verdict {
+    fn verdict(answers: &[(PeerId, LeaderQueryReply)], configs: &[&[PeerId]]) -> LeaderVerdict {
         let configs: Vec<_> = configs.iter().map(|ids| ids.iter().copied().collect()).collect();
         judge(me(), TERM, &answers.iter().copied().collect(), &configs)
     }
 
-    fn given_up(rank: usize) -> Verdict {
-        Verdict::GivenUp { rank, is_contested: false }
+    fn given_up(rank: usize) -> LeaderVerdict {
+        LeaderVerdict::GivenUp { rank, is_contested: false }
     }
 
     #[test]
     fn a_leader_is_given_up_by_a_quorum_that_does_not_hear_it() {
         let three: &[PeerId] = &[1, ME, LEADER];
-        let hears = Answer { hears: true, ..deaf(log(5, 10)) };
-        assert_eq!(verdict(&[], &[three]), Verdict::Kept, "nobody answered");
-        assert_eq!(verdict(&[(1, hears)], &[three]), Verdict::Kept);
+        let hears = LeaderQueryReply { hears: true, ..deaf(log(5, 10)) };
+        assert_eq!(verdict(&[], &[three]), LeaderVerdict::Kept, "nobody answered");
+        assert_eq!(verdict(&[(1, hears)], &[three]), LeaderVerdict::Kept);
         assert_eq!(verdict(&[(1, deaf(log(5, 10)))], &[three]), given_up(0));
         let five: &[PeerId] = &[1, ME, 3, 4, LEADER];
-        assert_eq!(verdict(&[(1, deaf(log(1, 1))), (3, hears)], &[five]), Verdict::Kept);
+        assert_eq!(verdict(&[(1, deaf(log(1, 1))), (3, hears)], &[five]), LeaderVerdict::Kept);
         let two = [(1, deaf(log(1, 1))), (3, deaf(log(1, 1))), (4, hears)];
         assert_eq!(verdict(&two, &[five]), given_up(0), "who hears it only does not count");
     }
@@ -116,14 +117,14 @@ mod tests {
     #[test]
     fn learners_do_not_count_and_each_configuration_of_a_change_does() {
         let learner = [(7, deaf(log(5, 99)))];
-        assert_eq!(verdict(&learner, &[&[1, ME, LEADER]]), Verdict::Kept);
+        assert_eq!(verdict(&learner, &[&[1, ME, LEADER]]), LeaderVerdict::Kept);
         let both = [(1, deaf(log(1, 1))), (7, deaf(log(5, 99)))];
         assert_eq!(verdict(&both, &[&[1, ME, LEADER]]), given_up(0), "it is no rival either");
         let joint: [&[PeerId]; 2] = [&[1, ME, LEADER], &[3, 4, LEADER]];
-        assert_eq!(verdict(&both, &joint), Verdict::Kept);
+        assert_eq!(verdict(&both, &joint), LeaderVerdict::Kept);
         let all = [(1, deaf(log(1, 1))), (3, deaf(log(1, 1))), (4, deaf(log(1, 1)))];
         assert_eq!(verdict(&all, &joint), given_up(0));
-        assert_eq!(verdict(&all, &[]), Verdict::Kept);
+        assert_eq!(verdict(&all, &[]), LeaderVerdict::Kept);
     }
 
     #[test]
@@ -140,18 +141,18 @@ mod tests {
     fn a_better_voter_that_stands_already_is_left_the_field() {
         let stands = |id| {
             let vote = Vote { committed: false, ..elected(TERM + 1, id) };
-            Answer { vote, ..deaf(log(5, 11)) }
+            LeaderQueryReply { vote, ..deaf(log(5, 11)) }
         };
-        let contested = Verdict::GivenUp { rank: 1, is_contested: true };
+        let contested = LeaderVerdict::GivenUp { rank: 1, is_contested: true };
         assert_eq!(verdict(&[(1, stands(1))], &[&[1, ME, LEADER]]), contested);
         assert_eq!(verdict(&[(1, stands(7))], &[&[1, ME, LEADER]]), given_up(1), "it only voted");
-        let shorter = Answer { last_log_id: Some(log(5, 9)), ..stands(1) };
+        let shorter = LeaderQueryReply { last_log_id: Some(log(5, 9)), ..stands(1) };
         assert_eq!(verdict(&[(1, shorter)], &[&[1, ME, LEADER]]), given_up(0), "it cannot win");
     }
 
     #[test]
     fn a_later_leader_ends_it() {
-        let leads = Answer { vote: elected(TERM + 1, 1), ..deaf(log(6, 11)) };
-        assert_eq!(verdict(&[(1, leads)], &[&[1, ME, LEADER]]), Verdict::Succeeded);
+        let leads = LeaderQueryReply { vote: elected(TERM + 1, 1), ..deaf(log(6, 11)) };
+        assert_eq!(verdict(&[(1, leads)], &[&[1, ME, LEADER]]), LeaderVerdict::Succeeded);
     }
 }

@@ -13,23 +13,23 @@ use crate::consensus::{self, blocking::BlockingExecutor, in_scope};
 
 /// Where the lifelines' tasks run.
 #[derive(Debug)]
-pub(super) enum Home {
+pub(super) enum Executor {
     /// A separate thread with its own runtime.
-    Thread { runtime: Handle, stop: Mutex<Option<Stop>> },
+    Thread { runtime: Handle, stop: Mutex<Option<ShutdownHandle>> },
     /// The caller's runtime (simulation).
     Inline,
 }
 
-/// Ends the thread of a [`Home`] when dropped.
+/// Ends the thread of a [`Executor`] when dropped.
 #[derive(Debug)]
-pub(super) struct Stop {
+pub(super) struct ShutdownHandle {
     /// Dropping it ends the thread.
     _running: oneshot::Sender<()>,
     /// Closes when the thread has ended everything that ran on it.
     ended: oneshot::Receiver<()>,
 }
 
-impl Home {
+impl Executor {
     /// Starts a thread if this disk uses threads.
     ///
     /// # Errors
@@ -47,7 +47,7 @@ impl Home {
             drop(runtime);
             drop(closed);
         })?;
-        let stop = Mutex::new(Some(Stop { _running: running, ended }));
+        let stop = Mutex::new(Some(ShutdownHandle { _running: running, ended }));
         Ok(Self::Thread { runtime: handle, stop })
     }
 
@@ -66,7 +66,7 @@ impl Home {
     pub(super) async fn stop(&self) {
         let Self::Thread { stop, .. } = self else { return };
         let Some(stop) = stop.lock().expect("held for this only").take() else { return };
-        let Stop { _running: running, ended } = stop;
+        let ShutdownHandle { _running: running, ended } = stop;
         drop(running);
         // The channel only closes; no value is ever sent.
         let _ = ended.await;

@@ -15,12 +15,12 @@ use crate::{
 
 /// The voters that refused this replica's latest vote request.
 #[derive(Debug, Default)]
-pub(crate) struct Polls {
+pub(crate) struct VoteTally {
     latest: Mutex<Option<(Vote, BTreeSet<PeerId>)>>,
     changed: Notify,
 }
 
-impl Polls {
+impl VoteTally {
     /// Records a response to a request for `vote`.
     pub(crate) fn on_response(&self, vote: &Vote, from: PeerId, response: &VoteResponse) {
         if response.is_granted_to(vote) {
@@ -76,19 +76,19 @@ mod tests {
 
     #[test]
     fn an_election_is_lost_when_those_that_are_left_are_no_quorum() {
-        let polls = Polls::default();
+        let vote_tally = VoteTally::default();
         let (mine, other) = (Vote::new(3, 1), Vote::new(3, 2));
         let configs = [BTreeSet::from([1, 2, 3, 4, 5])];
         let reached = BTreeSet::from([1, 2, 3, 4]);
-        let is_lost = |vote| polls.is_lost(vote, &reached, &configs);
+        let is_lost = |vote| vote_tally.is_lost(vote, &reached, &configs);
         assert!(!is_lost(&mine));
-        polls.on_response(&mine, 2, &VoteResponse::new(mine, None, true));
-        polls.on_response(&mine, 3, &VoteResponse::new(other, None, false));
-        polls.on_response(&mine, 3, &VoteResponse::new(other, None, false));
+        vote_tally.on_response(&mine, 2, &VoteResponse::new(mine, None, true));
+        vote_tally.on_response(&mine, 3, &VoteResponse::new(other, None, false));
+        vote_tally.on_response(&mine, 3, &VoteResponse::new(other, None, false));
         assert!(!is_lost(&mine), "one refused, three are left");
-        polls.on_response(&Vote::new(2, 1), 4, &VoteResponse::new(other, None, false));
+        vote_tally.on_response(&Vote::new(2, 1), 4, &VoteResponse::new(other, None, false));
         assert!(!is_lost(&mine), "that was an earlier election");
-        polls.on_response(&mine, 4, &VoteResponse::new(other, None, false));
+        vote_tally.on_response(&mine, 4, &VoteResponse::new(other, None, false));
         assert!(is_lost(&mine));
         assert!(!is_lost(&Vote::new(4, 1)), "the next one is not");
     }

@@ -9,8 +9,8 @@ use crate::{
     consensus::in_scope,
     lifeline::{
         Lifelines,
-        message::{Answer, Pong, Question},
-        suspicion::EXCHANGE,
+        message::{LeaderQuery, LeaderQueryReply, Pong},
+        suspicion::QUERY_TIMEOUT,
     },
     transport::frame::{self, Frame, FrameError, FrameReader, FrameWriter, Kind, WRITE_BYTES},
 };
@@ -26,7 +26,8 @@ impl Lifelines {
         writer: FrameWriter,
     ) -> Result<(), FrameError> {
         let lifelines = self.clone();
-        let answering = self.home.spawn(async move { lifelines.answer_here(reader, writer).await });
+        let answering =
+            self.executor.spawn(async move { lifelines.answer_here(reader, writer).await });
         let mut answering = AbortOnDrop(answering);
         (&mut answering.0).await.unwrap_or(Err(FrameError::Closed))
     }
@@ -44,7 +45,7 @@ impl Lifelines {
             tokio::select! { biased;
                 flushed = writer.flush(), if has_queued => flushed?,
                 Some(done) = in_hand.join_next(), if !in_hand.is_empty() => {
-                    let Ok((id, answer)): Result<(u64, Option<Answer>), _> = done else { continue };
+                    let Ok((id, answer)): Result<(u64, Option<LeaderQueryReply>), _> = done else { continue };
                     match answer {
                         Some(answer) => writer.queue(Kind::Reply, id, &answer)?,
                         None => writer.queue_raw(Kind::Expired, id, &[])?,
@@ -60,7 +61,7 @@ impl Lifelines {
                             let question = codec::decode(&body)?;
                             let lifelines = self.clone();
                             in_hand.spawn(in_scope(async move {
-                                (id, lifelines.say(question).await)
+                                (id, lifelines.answer_query(question).await)
                             }));
                         }
                         other => return Err(FrameError::UnknownKind(other as u8)),
@@ -71,16 +72,16 @@ impl Lifelines {
     }
 
     /// Responds to a question about a leader. Returns `None` if the response isn't ready in time.
-    async fn say(&self, question: Question) -> Option<Answer> {
-        let Question { term, leader, last_log_id } = question;
-        let state = self.election_state(EXCHANGE).await?;
+    async fn answer_query(&self, question: LeaderQuery) -> Option<LeaderQueryReply> {
+        let LeaderQuery { term, leader, last_log_id } = question;
+        let state = self.election_state(QUERY_TIMEOUT).await?;
         let hears = leader == self.me || self.detector().doubt(leader, term).is_none();
         if !hears && state.last_log_id >= last_log_id {
             // This voter's log is at least as long as the asker's, so it is the better candidate,
             // and may not have noticed the failure yet.
-            self.summons.notify_one();
+            self.alert.notify_one();
         }
-        Some(Answer { hears, vote: state.vote.into(), last_log_id: state.last_log_id })
+        Some(LeaderQueryReply { hears, vote: state.vote.into(), last_log_id: state.last_log_id })
     }
 }
 

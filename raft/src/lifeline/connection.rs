@@ -11,7 +11,7 @@ use crate::{
     Peer, codec,
     lifeline::{
         Lifelines,
-        message::{Answer, Pong, Question},
+        message::{LeaderQuery, LeaderQueryReply, Pong},
     },
     transport::{
         frame::{FrameError, Kind},
@@ -23,23 +23,27 @@ use crate::{
 
 /// The minimum duration of a useful lifeline. If two processes claim to be the same voter, they close each other's
 /// lifelines; without this limit they would reconnect without a pause.
-const SHORT: Duration = Duration::from_millis(50);
+const USEFUL_LIFETIME_MIN: Duration = Duration::from_millis(50);
 /// The most unanswered pings. Without this limit, a peer that hangs would find thousands of pings when it resumes.
 const PINGS_MAX: u32 = 16;
 
 /// How many ticks pass between two pings to a peer that this voter doesn't follow. Only the silence of a leader counts, so
 /// the other connections just have to be ready.
-const REST_TICKS: u64 = 16;
+const IDLE_PING_TICKS: u64 = 16;
 
 /// A query for the peer at the other end, with the channel for its reply.
-pub(super) struct Ask {
-    pub(super) question: Question,
+pub(super) struct PendingQuery {
+    pub(super) question: LeaderQuery,
     /// Dropped if there will be no response.
-    pub(super) answer: oneshot::Sender<Answer>,
+    pub(super) answer: oneshot::Sender<LeaderQueryReply>,
 }
 
 /// Keeps a lifeline to `peer` open until the future is dropped.
-pub(super) async fn keep(lifelines: Arc<Lifelines>, peer: Peer, mut asks: mpsc::Receiver<Ask>) {
+pub(super) async fn keep(
+    lifelines: Arc<Lifelines>,
+    peer: Peer,
+    mut asks: mpsc::Receiver<PendingQuery>,
+) {
     let mut redial = Redial::new(&lifelines.dialer, &peer, Channel::Lifeline);
     loop {
         declining(&mut asks, sleep_until(redial.due())).await;
@@ -54,7 +58,7 @@ pub(super) async fn keep(lifelines: Arc<Lifelines>, peer: Peer, mut asks: mpsc::
                 let ended = ended.await;
                 lifelines.prepare_to_succeed(Some(peer.id));
                 tracing::debug!(peer = %peer.label, ?ended, "a lifeline ended");
-                if has_answered && opened.elapsed() >= SHORT {
+                if has_answered && opened.elapsed() >= USEFUL_LIFETIME_MIN {
                     redial.on_success();
                 } else {
                     redial.on_hang_up();
@@ -70,7 +74,7 @@ pub(super) async fn keep(lifelines: Arc<Lifelines>, peer: Peer, mut asks: mpsc::
 }
 
 /// Waits for `work`. Questions that arrive meanwhile are dropped unanswered.
-async fn declining<F: Future>(asks: &mut mpsc::Receiver<Ask>, work: F) -> F::Output {
+async fn declining<F: Future>(asks: &mut mpsc::Receiver<PendingQuery>, work: F) -> F::Output {
     let mut work = std::pin::pin!(work);
     loop {
         tokio::select! { biased;
@@ -97,7 +101,7 @@ async fn serve(
     lifelines: &Arc<Lifelines>,
     peer: &Peer,
     (mut link, dialled): (Link, Instant),
-    asks: &mut mpsc::Receiver<Ask>,
+    asks: &mut mpsc::Receiver<PendingQuery>,
     has_answered: &mut bool,
 ) -> Result<(), FrameError> {
     let limit = lifelines.detector().limit();
@@ -130,7 +134,7 @@ async fn serve(
                         (*has_answered, is_answered, unanswered) = (true, round_trip.is_some(), 0);
                     }
                     Kind::Reply => {
-                        let answer: Option<oneshot::Sender<Answer>> = asked.remove(&frame.id);
+                        let answer: Option<oneshot::Sender<LeaderQueryReply>> = asked.remove(&frame.id);
                         if let Some(answer) = answer {
                             // The asker may have given up.
                             let _ = answer.send(codec::decode(&frame.body)?);
@@ -140,7 +144,7 @@ async fn serve(
                     other => return Err(FrameError::UnknownKind(other as u8)),
                 }
             }
-            Some(Ask { question, answer }) = asks.recv() => {
+            Some(PendingQuery { question, answer }) = asks.recv() => {
                 asked.retain(|_, answer| !answer.is_closed());
                 link.writer.queue(Kind::AskLeader, next_id, &question)?;
                 asked.insert(next_id, answer);
@@ -149,7 +153,7 @@ async fn serve(
             flushed = link.writer.flush(), if has_queued => flushed?,
             ticked = ticks.changed() => {
                 ticked.map_err(|_| FrameError::Closed)?;
-                let rests = is_answered && !ticks.borrow().is_multiple_of(REST_TICKS);
+                let rests = is_answered && !ticks.borrow().is_multiple_of(IDLE_PING_TICKS);
                 let follows = lifelines.follows(peer.id);
                 if rests && !follows {
                     lifelines.detector().on_rest(peer.id);

@@ -22,17 +22,17 @@ use crate::{
     Lifeline, Peer, PeerId, Stood, Timing,
     consensus::{Raft, blocking::BlockingExecutor, in_scope, types::StoredMembership},
     lifeline::{
-        detector::Detector,
-        home::Home,
-        line::{self, Ask},
-        polls::Polls,
-        suspicion::{ElectionState, Watcher},
+        connection::{self, PendingQuery},
+        detector::FailureDetector,
+        executor::Executor,
+        suspicion::{ElectionState, LeaderMonitor},
+        vote_tally::VoteTally,
     },
     transport::{heard::Sign, link::Dialer},
 };
 
 /// The most questions that may wait for one lifeline.
-const ASKS_MAX: usize = 4;
+const QUERIES_MAX: usize = 4;
 
 /// All lifelines of one voter, and the state that they share.
 pub(crate) struct Lifelines {
@@ -41,7 +41,7 @@ pub(crate) struct Lifelines {
     pub(super) dialer: Arc<Dialer>,
     /// The term of the vote with which this replica's current run began.
     pub(super) opened_in: u64,
-    pub(super) home: Home,
+    pub(super) executor: Executor,
     /// The runtime of the replica's other tasks.
     runtime: Handle,
     /// The number of ticks so far.
@@ -51,17 +51,17 @@ pub(crate) struct Lifelines {
     /// Whether this replica must not lead. It then ignores all suspicions.
     is_aside: AtomicBool,
     /// Notified when a less suitable voter asks about a leader that this voter suspects, too.
-    pub(super) summons: Notify,
-    detector: Mutex<Detector>,
-    askers: Mutex<BTreeMap<PeerId, mpsc::Sender<Ask>>>,
+    pub(super) alert: Notify,
+    detector: Mutex<FailureDetector>,
+    askers: Mutex<BTreeMap<PeerId, mpsc::Sender<PendingQuery>>>,
 }
 
 /// The dependencies of the lifelines.
-pub(crate) struct Parts {
+pub(crate) struct Dependencies {
     pub(crate) options: Lifeline,
     pub(crate) raft: Raft,
     pub(crate) dialer: Arc<Dialer>,
-    pub(crate) polls: Arc<Polls>,
+    pub(crate) vote_tally: Arc<VoteTally>,
     /// The term of the vote with which this replica's current run began.
     pub(crate) opened_in: u64,
     pub(crate) timing: Timing,
@@ -78,32 +78,32 @@ impl Lifelines {
     ///
     /// # Errors
     /// If no thread can be started.
-    pub(crate) fn start(parts: Parts) -> io::Result<(Arc<Self>, JoinHandle<()>)> {
-        let Parts { options, raft, dialer, polls, opened_in, .. } = parts;
+    pub(crate) fn start(parts: Dependencies) -> io::Result<(Arc<Self>, JoinHandle<()>)> {
+        let Dependencies { options, raft, dialer, vote_tally, opened_in, .. } = parts;
         let lifelines = Arc::new(Self {
             me: dialer.identity.me.id,
             raft,
             dialer,
             opened_in,
-            home: Home::of(parts.blocking)?,
+            executor: Executor::of(parts.blocking)?,
             runtime: Handle::current(),
             ticks: watch::Sender::new(0),
             wake: Notify::new(),
             is_aside: AtomicBool::new(false),
-            summons: Notify::new(),
-            detector: Mutex::new(Detector::new(options, parts.last_heard)),
+            alert: Notify::new(),
+            detector: Mutex::new(FailureDetector::new(options, parts.last_heard)),
             askers: Mutex::default(),
         });
-        let watcher = Watcher::new(lifelines.clone(), polls, parts.timing, parts.stood);
+        let watcher = LeaderMonitor::new(lifelines.clone(), vote_tally, parts.timing, parts.stood);
         let period = Duration::from_millis(options.ping_ms);
         let running = lifelines.clone().run(watcher, period);
-        let task = lifelines.home.spawn(running);
+        let task = lifelines.executor.spawn(running);
         Ok((lifelines, task))
     }
 
     /// Ends everything that runs on the separate thread.
     pub(crate) async fn stop(&self) {
-        self.home.stop().await;
+        self.executor.stop().await;
     }
 
     /// Sets whether this replica must not lead.
@@ -136,13 +136,13 @@ impl Lifelines {
         self.detector().heard()
     }
 
-    async fn run(self: Arc<Self>, watcher: Watcher, period: Duration) {
+    async fn run(self: Arc<Self>, watcher: LeaderMonitor, period: Duration) {
         let mut tasks = JoinSet::new();
         tasks.spawn(in_scope(watcher.watch()));
         let mut lines = BTreeMap::new();
         let mut known = None;
         let mut ticks = interval(period);
-        // A pause of this process must count as one tick; see `Detector`.
+        // A pause of this process must count as one tick; see `FailureDetector`.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -151,7 +151,7 @@ impl Lifelines {
                 let others = self.others(&membership);
                 let is_other = |id: &PeerId| others.iter().any(|peer| peer.id == *id);
                 self.detector().listen_to(&membership.voter_ids().filter(is_other).collect());
-                self.redraw(&mut tasks, &mut lines, others);
+                self.reconcile(&mut tasks, &mut lines, others);
                 known = Some(membership);
             }
             self.detector().on_tick();
@@ -171,7 +171,7 @@ impl Lifelines {
     }
 
     /// Keeps exactly one lifeline to each of `peers`.
-    fn redraw(
+    fn reconcile(
         self: &Arc<Self>,
         tasks: &mut JoinSet<()>,
         lines: &mut BTreeMap<Peer, AbortHandle>,
@@ -188,9 +188,9 @@ impl Lifelines {
         });
         for peer in peers {
             if let Entry::Vacant(place) = lines.entry(peer) {
-                let (asker, asks) = mpsc::channel(ASKS_MAX);
+                let (asker, asks) = mpsc::channel(QUERIES_MAX);
                 askers.insert(place.key().id, asker);
-                let line = in_scope(line::keep(self.clone(), place.key().clone(), asks));
+                let line = in_scope(connection::keep(self.clone(), place.key().clone(), asks));
                 place.insert(tasks.spawn(line));
             }
         }
@@ -214,7 +214,7 @@ impl Lifelines {
     }
 
     /// Returns the channel for questions to a voter.
-    pub(super) fn asker(&self, id: PeerId) -> Option<mpsc::Sender<Ask>> {
+    pub(super) fn asker(&self, id: PeerId) -> Option<mpsc::Sender<PendingQuery>> {
         self.askers.lock().expect("no holder of this lock panics").get(&id).cloned()
     }
 
@@ -241,10 +241,10 @@ impl Lifelines {
                 lifelines.detector().on_connected(peer.id);
             }
         };
-        drop(self.home.spawn(probe));
+        drop(self.executor.spawn(probe));
     }
 
-    pub(super) fn detector(&self) -> MutexGuard<'_, Detector> {
+    pub(super) fn detector(&self) -> MutexGuard<'_, FailureDetector> {
         self.detector.lock().expect("no holder of this lock panics")
     }
 }

@@ -17,7 +17,7 @@ const QUIET: Duration = Duration::from_secs(10);
 
 /// One voter's backoff before it acts on a suspicion.
 #[derive(Debug, Default)]
-pub(crate) struct Patience {
+pub(crate) struct ElectionBackoff {
     /// The number of elections that count. At 0, a suspicion acts at once. Each election caused by a
     /// suspicion adds 1.
     level: u32,
@@ -25,7 +25,7 @@ pub(crate) struct Patience {
     since: Option<Instant>,
 }
 
-impl Patience {
+impl ElectionBackoff {
     /// Returns how long a suspicion must last before it acts.
     pub(crate) fn wait(&mut self, now: Instant) -> Duration {
         while self.level > 0
@@ -60,36 +60,36 @@ mod tests {
 
     #[test]
     fn each_election_doubles_the_wait_up_to_a_limit() {
-        let (mut patience, now) = (Patience::default(), Instant::now());
-        let mut waits = vec![patience.wait(now).as_millis()];
+        let (mut backoff, now) = (ElectionBackoff::default(), Instant::now());
+        let mut waits = vec![backoff.wait(now).as_millis()];
         for _ in 0..8 {
-            patience.on_election(now);
-            waits.push(patience.wait(now).as_millis());
+            backoff.on_election(now);
+            waits.push(backoff.wait(now).as_millis());
         }
         assert_eq!(waits, [0, 100, 200, 400, 800, 1600, 3200, 3200, 3200]);
     }
 
     #[test]
     fn a_suspicion_that_was_right_costs_nothing() {
-        let (mut patience, now) = (Patience::default(), Instant::now());
+        let (mut backoff, now) = (ElectionBackoff::default(), Instant::now());
         for _ in 0..3 {
-            patience.on_election(now);
-            assert_eq!(patience.wait(now), FIRST);
-            patience.on_proof();
-            assert_eq!(patience.wait(now), Duration::ZERO);
+            backoff.on_election(now);
+            assert_eq!(backoff.wait(now), FIRST);
+            backoff.on_proof();
+            assert_eq!(backoff.wait(now), Duration::ZERO);
         }
     }
 
     #[test]
     fn quiet_halves_the_wait_step_by_step() {
-        let (mut patience, now) = (Patience::default(), Instant::now());
-        patience.on_election(now);
-        patience.on_election(now);
-        assert_eq!(patience.wait(now + QUIET / 2), 2 * FIRST);
-        assert_eq!(patience.wait(now + QUIET), FIRST);
-        assert_eq!(patience.wait(now + QUIET.mul_f64(1.9)), FIRST);
-        assert_eq!(patience.wait(now + 2 * QUIET), Duration::ZERO);
-        patience.on_election(now + 9 * QUIET);
-        assert_eq!(patience.wait(now + 9 * QUIET), FIRST);
+        let (mut backoff, now) = (ElectionBackoff::default(), Instant::now());
+        backoff.on_election(now);
+        backoff.on_election(now);
+        assert_eq!(backoff.wait(now + QUIET / 2), 2 * FIRST);
+        assert_eq!(backoff.wait(now + QUIET), FIRST);
+        assert_eq!(backoff.wait(now + QUIET.mul_f64(1.9)), FIRST);
+        assert_eq!(backoff.wait(now + 2 * QUIET), Duration::ZERO);
+        backoff.on_election(now + 9 * QUIET);
+        assert_eq!(backoff.wait(now + 9 * QUIET), FIRST);
     }
 }
