@@ -63,6 +63,6 @@ pub use net::{Connection, Listener, Net};
 pub use options::{Bootstrap, Environment, Lifeline, Options, Timing};
 pub use peer::{Peer, PeerId};
 pub use replica::{ENTRY_BYTES_MAX, Replica};
-pub use status::{Progress, Quorum, Role, Status, Stood, Suspicion};
+pub use status::{EarlyElection, Progress, Quorum, Role, Status, Suspicion};
 pub use timings::{Timer, Timings};
 pub use transport::os_net::OsNet;

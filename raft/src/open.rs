@@ -14,8 +14,8 @@ use tokio::{
 };
 
 use crate::{
-    CallHandler, Disk, Environment, Listener, LogIndex, Net, OpenError, Options, Peer, PeerId,
-    Stood,
+    CallHandler, Disk, EarlyElection, Environment, Listener, LogIndex, Net, OpenError, Options,
+    Peer, PeerId,
     bootstrap::Bootstrapper,
     change::{self, ChangeRunner, ChangeTracker},
     consensus::{
@@ -122,7 +122,7 @@ async fn begin(
     let recovery = tasks::Recovery::up_to(tail.max(*machine.applied().borrow()));
     let bootstrapper = Arc::new(bootstrapper);
     let heard = Arc::new(Heard::new());
-    let stood = watch::Sender::new(None);
+    let early_election = watch::Sender::new(None);
     let lifelines = options.lifeline.map(|lifeline| {
         Lifelines::start(lifeline::Dependencies {
             options: lifeline,
@@ -132,7 +132,7 @@ async fn begin(
             opened_in,
             timing: options.timing,
             last_heard: heard.latest(),
-            stood: stood.clone(),
+            early_election: early_election.clone(),
             blocking,
         })
     });
@@ -154,7 +154,7 @@ async fn begin(
         failed,
         lifelines,
         heard,
-        stood,
+        early_election,
     };
     Ok(parts.start(&options, blocking, listener, machine, calls, &mut rng))
 }
@@ -181,7 +181,7 @@ struct Parts {
     heard: Arc<Heard>,
     /// The last time that this replica started an election because of a suspicion. The sender is kept so that the
     /// channel stays open.
-    stood: watch::Sender<Option<Stood>>,
+    early_election: watch::Sender<Option<EarlyElection>>,
 }
 
 impl Parts {
@@ -200,13 +200,13 @@ impl Parts {
         let me = identity.me.clone();
         let directory = bootstrapper.directory();
         let (stop, stops) = watch::channel(());
-        let (heard, stood) = (self.heard, self.stood.subscribe());
+        let (heard, early_election) = (self.heard, self.early_election.subscribe());
         let (lifelines, listening) = self.lifelines.unzip();
         let limit = Duration::from_millis(2 * options.timing.election_max_ms);
         let silence =
             tasks::Silence::new(heard.latest(), limit, stall(options), dialer.distance.clone());
         let (status, observer) =
-            tasks::observe(&raft, identity.clone(), recovery, silence, stood, failed);
+            tasks::observe(&raft, identity.clone(), recovery, silence, early_election, failed);
         let server = Server {
             identity,
             net: dialer.net.clone(),

@@ -46,7 +46,7 @@ pub struct Status {
     pub snapshot_index: LogIndex,
     /// The last time that the replica started an election before its timer expired, and the reason. `None` if that
     /// hasn't happened since it was opened.
-    pub stood: Option<Stood>,
+    pub early_election: Option<EarlyElection>,
     /// The reason why the replica stopped permanently, if it has.
     pub failure: Option<String>,
 }
@@ -54,7 +54,7 @@ pub struct Status {
 /// An election that began before the election timeout, because a quorum, including this replica, suspected the
 /// leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Stood {
+pub struct EarlyElection {
     /// The term of the election.
     pub term: u64,
     /// The leader that the replica suspected.

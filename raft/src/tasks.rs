@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    LogIndex, PeerId, Status, Stood,
+    EarlyElection, LogIndex, PeerId, Status,
     bootstrap::{BootstrapOutcome, Bootstrapper},
     consensus::{
         Raft, observe, spawn,
@@ -110,7 +110,7 @@ pub(crate) fn observe(
     identity: Arc<Identity>,
     mut recovery: Recovery,
     mut silence: Silence,
-    mut stood: watch::Receiver<Option<Stood>>,
+    mut early_election: watch::Receiver<Option<EarlyElection>>,
     mut failed: watch::Receiver<Option<String>>,
 ) -> (watch::Receiver<Status>, JoinHandle<()>) {
     // The full metrics change several times per entry, the server metrics very rarely.
@@ -136,7 +136,7 @@ pub(crate) fn observe(
                     .filter(|_| has_recovered && silence.is_leader_heard(&metrics, Instant::now()));
                 status
             };
-            status.stood = *stood.borrow_and_update();
+            status.early_election = *early_election.borrow_and_update();
             status.failure = status.failure.or_else(|| failed.borrow().clone());
             let is_without_leader = status.leader.is_none();
             sender.send_if_modified(|known| {
@@ -157,7 +157,7 @@ pub(crate) fn observe(
                 // Any change of the metrics may show that there is a leader again.
                 _ = metrics.changed(), if is_without_leader => {}
                 _ = cluster_id.changed() => {}
-                Ok(()) = stood.changed() => {}
+                Ok(()) = early_election.changed() => {}
                 Ok(()) = failed.changed() => {}
                 () = sleep(silence.limit / 2) => {}
             }

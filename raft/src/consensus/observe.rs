@@ -99,7 +99,7 @@ pub(crate) fn status(metrics: &RaftMetrics<TypeConfig>, cluster_id: u64, me: &Pe
         leader: metrics.current_leader.and_then(|id| membership.get_node(&id).cloned()),
         voters: peers(&mut membership.voter_ids()),
         learners: peers(&mut membership.learner_ids()),
-        stood: None,
+        early_election: None,
         failure,
         ..Status::default()
     };

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use crate::{
-    Lifeline, Peer, PeerId, Stood, Timing,
+    EarlyElection, Lifeline, Peer, PeerId, Timing,
     consensus::{Raft, blocking::BlockingExecutor, in_scope, types::StoredMembership},
     lifeline::{
         connection::{self, PendingQuery},
@@ -68,7 +68,7 @@ pub(crate) struct Dependencies {
     /// The sender and arrival time of the last append or heartbeat.
     pub(crate) last_heard: watch::Receiver<Sign>,
     /// Receives a report when this voter starts an election.
-    pub(crate) stood: watch::Sender<Option<Stood>>,
+    pub(crate) early_election: watch::Sender<Option<EarlyElection>>,
     pub(crate) blocking: BlockingExecutor,
 }
 
@@ -94,7 +94,8 @@ impl Lifelines {
             detector: Mutex::new(FailureDetector::new(options, parts.last_heard)),
             askers: Mutex::default(),
         });
-        let watcher = LeaderMonitor::new(lifelines.clone(), vote_tally, parts.timing, parts.stood);
+        let watcher =
+            LeaderMonitor::new(lifelines.clone(), vote_tally, parts.timing, parts.early_election);
         let period = Duration::from_millis(options.ping_ms);
         let running = lifelines.clone().run(watcher, period);
         let task = lifelines.executor.spawn(running);

@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    PeerId, Stood, Suspicion, Timing,
+    EarlyElection, PeerId, Suspicion, Timing,
     consensus::types::Vote,
     layout::LogId,
     lifeline::{
@@ -124,7 +124,7 @@ enum ElectionOutcome {
 pub(super) struct LeaderMonitor {
     lifelines: Arc<Lifelines>,
     vote_tally: Arc<VoteTally>,
-    stood: watch::Sender<Option<Stood>>,
+    early_election: watch::Sender<Option<EarlyElection>>,
     /// The timeout for an election.
     election_min: Duration,
     /// The time after which the election timers would also have given up the leader.
@@ -138,12 +138,12 @@ impl LeaderMonitor {
         lifelines: Arc<Lifelines>,
         vote_tally: Arc<VoteTally>,
         timing: Timing,
-        stood: watch::Sender<Option<Stood>>,
+        early_election: watch::Sender<Option<EarlyElection>>,
     ) -> Self {
         Self {
             lifelines,
             vote_tally,
-            stood,
+            early_election,
             election_min: Duration::from_millis(timing.election_min_ms),
             election_max: Duration::from_millis(timing.election_max_ms),
             delay: ElectionBackoff::default(),
@@ -351,7 +351,7 @@ impl LeaderMonitor {
         if candidacy.leader_id.voted_for != me || candidacy.leader_id.term <= vote.leader_id.term {
             return ElectionOutcome::Over;
         }
-        self.stood.send_replace(Some(Stood {
+        self.early_election.send_replace(Some(EarlyElection {
             term: candidacy.leader_id.term,
             leader: suspect.leader(),
             suspicion: suspect.suspicion,

@@ -130,7 +130,7 @@ async fn one_pair_of_voters_that_refuse_each_other_elect_nobody() {
         wired.nodes[at].replica().propose("during".into()).await.unwrap();
     }
     assert_eq!(wired.terms(), terms);
-    assert_eq!(wired.nodes[deaf].status().stood, None);
+    assert_eq!(wired.nodes[deaf].status().early_election, None);
     // When the leader does fail, the two others agree at once, although one of them has suspected it for a long time.
     wired.set(at, other, Link::Refused);
     wired.set(other, at, Link::Refused);
@@ -208,7 +208,7 @@ async fn a_witness_shortens_the_silence_of_a_leader_that_hangs() {
     wired.nodes[others(at)[0]].replica().witness(&label);
     sleep(Duration::from_secs(5)).await;
     assert!(
-        others(at).iter().all(|other| wired.nodes[*other].status().stood.is_none()),
+        others(at).iter().all(|other| wired.nodes[*other].status().early_election.is_none()),
         "one alone"
     );
     wired.nodes[others(at)[1]].replica().witness(&label);
@@ -311,7 +311,11 @@ async fn over_tcp_a_leader_whose_process_is_gone_is_replaced_without_its_timers(
     nodes[at].stop().await;
     let new = leader(&nodes).await;
     let status = nodes[new].status();
-    let stood = status.stood.filter(|stood| stood.term == status.term);
-    assert_eq!(stood.map(|stood| stood.suspicion), Some(Suspicion::Refused));
+    let early_election =
+        status.early_election.filter(|early_election| early_election.term == status.term);
+    assert_eq!(
+        early_election.map(|early_election| early_election.suspicion),
+        Some(Suspicion::Refused)
+    );
     write(&nodes, "after").await;
 }

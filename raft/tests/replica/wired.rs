@@ -102,8 +102,9 @@ impl Wired {
         };
         let at = timeout(PATIENCE, found).await.expect("not in time: a successor");
         let status = self.nodes[at].status();
-        let stood = status.stood.filter(|stood| stood.term == status.term);
-        (at, began.elapsed(), stood.map(|stood| stood.suspicion))
+        let early_election =
+            status.early_election.filter(|early_election| early_election.term == status.term);
+        (at, began.elapsed(), early_election.map(|early_election| early_election.suspicion))
     }
 
     /// Lets `time` pass. Panics if more than `limit` writes happen meanwhile, because virtual time

@@ -151,8 +151,8 @@ impl LeaderChanges {
 
     /// The reason why this replica stood for election in this term before its timer expired, if it did.
     fn stood_because(&self, term: u64) -> Option<Cause> {
-        let stood = self.replica.status().borrow().stood?;
-        (stood.term == term).then(|| stood.suspicion.into())
+        let early_election = self.replica.status().borrow().early_election?;
+        (early_election.term == term).then(|| early_election.suspicion.into())
     }
 
     async fn refuses_connections(&self, peer: &Peer) -> bool {
