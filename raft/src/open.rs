@@ -26,7 +26,7 @@ use crate::{
     disk_space::SpaceManager,
     lagging,
     lifeline::{self, Lifelines},
-    log::{Log, LogOptions, Recovered},
+    log::{Log, LogOptions, RecoveredState},
     log_version::{self, LogVersion},
     machine::AnyMachine,
     replica::{BackgroundTasks, Inner, in_flight_kib},
@@ -270,7 +270,7 @@ impl Parts {
 }
 
 /// Returns the last index that the log contains or has purged.
-fn last_index(recovered: &Recovered) -> LogIndex {
+fn last_index(recovered: &RecoveredState) -> LogIndex {
     let last = recovered.last.as_ref().map(|entry| entry.index);
     last.or(recovered.purged.as_ref().map(|(index, _)| *index)).unwrap_or(0)
 }
@@ -289,7 +289,7 @@ fn identity(options: &Options, id: PeerId, log_version: LogVersion) -> Identity 
 struct Stored {
     directory: DataDirectory,
     log: Log,
-    recovered: Recovered,
+    recovered: RecoveredState,
     snapshots: SnapshotStore,
     /// See [`DataDirectory::log_version`].
     log_version: u32,

@@ -45,7 +45,7 @@ use crate::{
     disk_space::{EntrySource, SpaceManager, SpaceReservation},
     lagging,
     lifeline::Lifelines,
-    log::{Log, LogFigures},
+    log::{Log, LogMetrics},
     open, tasks,
     transport::{
         caller::{Callers, call_body},
@@ -403,8 +403,8 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns the log's disk usage since this replica was opened.
-    pub fn log_figures(&self) -> LogFigures {
-        self.inner.log.figures()
+    pub fn log_metrics(&self) -> LogMetrics {
+        self.inner.log.metrics()
     }
 
     /// Ends this replica because its machine can't continue, for example because a file of the machine is damaged. The reason

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use raft::{
     Disk, OpenError,
     disk::{MemoryDisk, OsDisk, PowerLossMode, StagedDisk},
-    log::{Log, LogOptions, Record, Recovered, StoredEntry},
+    log::{Log, LogOptions, Record, RecoveredState, StoredEntry},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
@@ -34,11 +34,14 @@ fn segment(sequence: u32) -> PathBuf {
     dir().join(format!("{sequence:010}.log"))
 }
 
-fn open(disk: &Arc<MemoryDisk>) -> Result<(Log, Recovered), OpenError> {
+fn open(disk: &Arc<MemoryDisk>) -> Result<(Log, RecoveredState), OpenError> {
     open_as(disk, OPTIONS)
 }
 
-fn open_as(disk: &Arc<MemoryDisk>, options: LogOptions) -> Result<(Log, Recovered), OpenError> {
+fn open_as(
+    disk: &Arc<MemoryDisk>,
+    options: LogOptions,
+) -> Result<(Log, RecoveredState), OpenError> {
     Log::open(Arc::clone(disk) as Arc<dyn Disk>, dir(), options)
 }
 
@@ -77,7 +80,7 @@ struct Shown {
 }
 
 impl Shown {
-    fn of(log: &Log, recovered: &Recovered) -> Self {
+    fn of(log: &Log, recovered: &RecoveredState) -> Self {
         let entries = log.read(0..u64::MAX, u64::MAX).unwrap();
         assert_eq!(entries.last(), recovered.last.as_ref());
         assert_eq!(entries.last().map(|entry| entry.index), log.last_index());
@@ -189,7 +192,7 @@ fn open_after_crashes(
     options: LogOptions,
     rng: &mut StdRng,
     context: &str,
-) -> (Log, Recovered) {
+) -> (Log, RecoveredState) {
     loop {
         let is_cut = rng.random_bool(0.3);
         if is_cut {

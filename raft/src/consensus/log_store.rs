@@ -24,7 +24,7 @@ use crate::{
         types::{Entry, LogId, TypeConfig, Vote},
     },
     layout::{self, Layout},
-    log::{Log, Record, Recovered, StoredEntry},
+    log::{Log, Record, RecoveredState, StoredEntry},
 };
 
 /// The size up to which entries are added to one append request. A request contains at least one entry, even a
@@ -64,7 +64,7 @@ impl LogStore {
     /// If the log can't be read, or contains data in an unknown format.
     pub(crate) fn new(
         log: Log,
-        recovered: &Recovered,
+        recovered: &RecoveredState,
         blocking: BlockingExecutor,
     ) -> io::Result<Self> {
         let purged = recovered.purged.as_ref().map(|(_, bytes)| bytes);

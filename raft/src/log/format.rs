@@ -4,8 +4,8 @@
 use bytes::{Buf, Bytes};
 
 use super::{
-    extent::Extent,
     handle::{RECORD_BYTES_MAX, Record, StoredEntry},
+    index_range::IndexRange,
 };
 
 pub(super) const MAGIC: &[u8; 8] = b"RAFT-LOG";
@@ -23,7 +23,7 @@ pub(super) const RECORD_OVERHEAD: usize = RECORD_PREFIX + RECORD_FIXED;
 
 /// The kind of a record. The numbers are on disks and never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Tag {
+pub(super) enum RecordTag {
     Vote = 1,
     Committed = 2,
     Append = 3,
@@ -34,7 +34,7 @@ pub(super) enum Tag {
     Mark = 6,
 }
 
-impl Tag {
+impl RecordTag {
     fn parse(byte: u8) -> Option<Self> {
         [Self::Vote, Self::Committed, Self::Append, Self::TruncateFrom, Self::Purge, Self::Mark]
             .into_iter()
@@ -51,13 +51,13 @@ pub(super) struct RecordPosition {
 
 /// A record with a correct checksum.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Parsed<'a> {
-    pub(super) tag: Tag,
+pub(super) struct ParsedRecord<'a> {
+    pub(super) tag: RecordTag,
     pub(super) index: u64,
     pub(super) body: &'a [u8],
 }
 
-impl Parsed<'_> {
+impl ParsedRecord<'_> {
     /// Returns the record's size in the file, bytes.
     pub(super) fn size(&self) -> usize {
         RECORD_OVERHEAD + self.body.len()
@@ -67,12 +67,12 @@ impl Parsed<'_> {
     pub(super) fn to_record(&self) -> Option<Record> {
         let bytes = Bytes::copy_from_slice(self.body);
         match self.tag {
-            Tag::Vote => Some(Record::Vote(bytes)),
-            Tag::Committed => Some(Record::Committed(bytes)),
-            Tag::Append => Some(Record::Append(StoredEntry { index: self.index, bytes })),
-            Tag::TruncateFrom => Some(Record::TruncateFrom(self.index)),
-            Tag::Purge => Some(Record::Purge { upto: self.index, bytes }),
-            Tag::Mark => None,
+            RecordTag::Vote => Some(Record::Vote(bytes)),
+            RecordTag::Committed => Some(Record::Committed(bytes)),
+            RecordTag::Append => Some(Record::Append(StoredEntry { index: self.index, bytes })),
+            RecordTag::TruncateFrom => Some(Record::TruncateFrom(self.index)),
+            RecordTag::Purge => Some(Record::Purge { upto: self.index, bytes }),
+            RecordTag::Mark => None,
         }
     }
 }
@@ -82,20 +82,20 @@ pub(super) fn encoded_len(record: &Record) -> usize {
     RECORD_OVERHEAD + parts(record).2.len()
 }
 
-/// Appends `record` to `out`. `place` is its position in the log.
-pub(super) fn encode(record: &Record, place: RecordPosition, out: &mut Vec<u8>) {
+/// Appends `record` to `out`. `position` is its position in the log.
+pub(super) fn encode(record: &Record, position: RecordPosition, out: &mut Vec<u8>) {
     let (tag, index, body) = parts(record);
-    encode_parts(tag, index, body, place, out);
+    encode_parts(tag, index, body, position, out);
 }
 
 /// Appends a mark to `out` that says that the segment is durable up to `durable`.
-pub(super) fn encode_mark(durable: u64, place: RecordPosition, out: &mut Vec<u8>) {
-    encode_parts(Tag::Mark, durable, &[], place, out);
+pub(super) fn encode_mark(durable: u64, position: RecordPosition, out: &mut Vec<u8>) {
+    encode_parts(RecordTag::Mark, durable, &[], position, out);
 }
 
-/// Decodes the record at the start of `bytes`, which must come from `place`. Returns `None` if
+/// Decodes the record at the start of `bytes`, which must come from `position`. Returns `None` if
 /// there is no valid record.
-pub(super) fn decode(bytes: &[u8], place: RecordPosition) -> Option<Parsed<'_>> {
+pub(super) fn decode(bytes: &[u8], position: RecordPosition) -> Option<ParsedRecord<'_>> {
     let (prefix, rest) = bytes.split_at_checked(RECORD_PREFIX)?;
     let (length, checksum) = prefix.split_at(4);
     let length: [u8; 4] = length.try_into().expect("split at four");
@@ -104,31 +104,37 @@ pub(super) fn decode(bytes: &[u8], place: RecordPosition) -> Option<Parsed<'_>> 
         return None;
     }
     let covered = rest.get(..covered)?;
-    if record_checksum(place, length, covered).to_le_bytes() != *checksum {
+    if record_checksum(position, length, covered).to_le_bytes() != *checksum {
         return None;
     }
     let (mut fixed, body) = covered.split_at(RECORD_FIXED);
-    Some(Parsed { tag: Tag::parse(fixed.get_u8())?, index: fixed.get_u64_le(), body })
+    Some(ParsedRecord { tag: RecordTag::parse(fixed.get_u8())?, index: fixed.get_u64_le(), body })
 }
 
 /// Returns whether `bytes` may begin with a mark. This is a cheap check before the checksum.
 pub(super) fn looks_like_mark(bytes: &[u8]) -> bool {
     bytes.len() >= RECORD_OVERHEAD
         && bytes[..4] == length_u32(RECORD_FIXED).to_le_bytes()
-        && bytes[RECORD_PREFIX] == Tag::Mark as u8
+        && bytes[RECORD_PREFIX] == RecordTag::Mark as u8
 }
 
-fn parts(record: &Record) -> (Tag, u64, &[u8]) {
+fn parts(record: &Record) -> (RecordTag, u64, &[u8]) {
     match record {
-        Record::Vote(bytes) => (Tag::Vote, 0, bytes),
-        Record::Committed(bytes) => (Tag::Committed, 0, bytes),
-        Record::Append(entry) => (Tag::Append, entry.index, &entry.bytes),
-        Record::TruncateFrom(index) => (Tag::TruncateFrom, *index, &[]),
-        Record::Purge { upto, bytes } => (Tag::Purge, *upto, bytes),
+        Record::Vote(bytes) => (RecordTag::Vote, 0, bytes),
+        Record::Committed(bytes) => (RecordTag::Committed, 0, bytes),
+        Record::Append(entry) => (RecordTag::Append, entry.index, &entry.bytes),
+        Record::TruncateFrom(index) => (RecordTag::TruncateFrom, *index, &[]),
+        Record::Purge { upto, bytes } => (RecordTag::Purge, *upto, bytes),
     }
 }
 
-fn encode_parts(tag: Tag, index: u64, body: &[u8], place: RecordPosition, out: &mut Vec<u8>) {
+fn encode_parts(
+    tag: RecordTag,
+    index: u64,
+    body: &[u8],
+    position: RecordPosition,
+    out: &mut Vec<u8>,
+) {
     let length = length_u32(RECORD_FIXED + body.len()).to_le_bytes();
     let start = out.len();
     out.extend_from_slice(&length);
@@ -136,14 +142,14 @@ fn encode_parts(tag: Tag, index: u64, body: &[u8], place: RecordPosition, out: &
     out.push(tag as u8);
     out.extend_from_slice(&index.to_le_bytes());
     out.extend_from_slice(body);
-    let checksum = record_checksum(place, length, &out[start + RECORD_PREFIX..]);
+    let checksum = record_checksum(position, length, &out[start + RECORD_PREFIX..]);
     out[start + 4..start + RECORD_PREFIX].copy_from_slice(&checksum.to_le_bytes());
 }
 
-pub(super) fn record_checksum(place: RecordPosition, length: [u8; 4], covered: &[u8]) -> u32 {
+pub(super) fn record_checksum(position: RecordPosition, length: [u8; 4], covered: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
-    hasher.update(&place.segment.to_le_bytes());
-    hasher.update(&place.offset.to_le_bytes());
+    hasher.update(&position.segment.to_le_bytes());
+    hasher.update(&position.offset.to_le_bytes());
     hasher.update(&length);
     hasher.update(covered);
     hasher.finalize()
@@ -151,16 +157,16 @@ pub(super) fn record_checksum(place: RecordPosition, length: [u8; 4], covered: &
 
 /// The state that a segment's header repeats.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct State {
-    pub(super) extent: Extent,
+pub(super) struct HeaderState {
+    pub(super) extent: IndexRange,
     pub(super) vote: Option<Bytes>,
     pub(super) committed: Option<Bytes>,
     /// The encoded log id of `extent.purged`.
     pub(super) purged: Option<Bytes>,
 }
 
-impl State {
-    /// Applies one record; see [`Extent::apply`].
+impl HeaderState {
+    /// Applies one record; see [`IndexRange::apply`].
     pub(super) fn apply(&mut self, record: &Record) -> Result<(), String> {
         self.extent.apply(record)?;
         match record {
@@ -177,16 +183,16 @@ impl State {
 
 /// The header of a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Header {
+pub(super) struct SegmentHeader {
     pub(super) segment: u32,
     /// The end of the records in the previous segment; 0 for the first segment.
     pub(super) previous_end: u64,
     /// The total size of all previous segments, bytes.
     pub(super) base: u64,
-    pub(super) state: State,
+    pub(super) state: HeaderState,
 }
 
-impl Header {
+impl SegmentHeader {
     pub(super) fn encode(&self) -> Vec<u8> {
         let extent = self.state.extent;
         let mut body = Vec::new();
@@ -234,8 +240,8 @@ impl Header {
         let vote = take_part(&mut body).ok()?;
         let committed = take_part(&mut body).ok()?;
         let purged = take_part(&mut body).ok()?;
-        let extent = Extent { first, next, purged: purged.as_ref().map(|_| purged_index) };
-        let state = State { extent, vote, committed, purged };
+        let extent = IndexRange { first, next, purged: purged.as_ref().map(|_| purged_index) };
+        let state = HeaderState { extent, vote, committed, purged };
         body.is_empty().then_some(Self { segment, previous_end, base, state })
     }
 }
@@ -247,15 +253,15 @@ pub(super) fn unknown_version(bytes: &[u8]) -> Option<u32> {
 }
 
 /// The bytes end too early.
-struct TooShort;
+struct TruncatedError;
 
-fn take_part(body: &mut &[u8]) -> Result<Option<Bytes>, TooShort> {
-    let length = body.try_get_u32_le().map_err(|_| TooShort)?;
+fn take_part(body: &mut &[u8]) -> Result<Option<Bytes>, TruncatedError> {
+    let length = body.try_get_u32_le().map_err(|_| TruncatedError)?;
     if length == NONE {
         return Ok(None);
     }
-    let length = usize::try_from(length).map_err(|_| TooShort)?;
-    let (part, rest) = body.split_at_checked(length).ok_or(TooShort)?;
+    let length = usize::try_from(length).map_err(|_| TruncatedError)?;
+    let (part, rest) = body.split_at_checked(length).ok_or(TruncatedError)?;
     *body = rest;
     Ok(Some(Bytes::copy_from_slice(part)))
 }
@@ -276,7 +282,7 @@ fn length_u32(length: usize) -> u32 {
 mod tests {
     use super::*;
 
-    const PLACE: RecordPosition = RecordPosition { segment: 3, offset: 0x1234 };
+    const POSITION: RecordPosition = RecordPosition { segment: 3, offset: 0x1234 };
 
     fn entry() -> Record {
         Record::Append(StoredEntry { index: 0x0102, bytes: Bytes::from_static(b"entry") })
@@ -301,27 +307,27 @@ mod tests {
         ];
         for (record, bytes) in golden {
             let mut encoded = Vec::new();
-            encode(&record, PLACE, &mut encoded);
+            encode(&record, POSITION, &mut encoded);
             assert_eq!(encoded, bytes);
             assert_eq!(encoded.len(), encoded_len(&record));
-            assert_eq!(decode(bytes, PLACE).unwrap().to_record(), Some(record));
+            assert_eq!(decode(bytes, POSITION).unwrap().to_record(), Some(record));
         }
         let mut mark = Vec::new();
-        encode_mark(0x1000, PLACE, &mut mark);
+        encode_mark(0x1000, POSITION, &mut mark);
         assert_eq!(mark, b"\x09\0\0\0V\xb9\xae\xab\x06\0\x10\0\0\0\0\0\0");
         assert!(looks_like_mark(&mark));
     }
 
     #[test]
     fn the_header_is_these_bytes() {
-        let extent = Extent { first: 5, next: 8, purged: Some(4) };
-        let state = State {
+        let extent = IndexRange { first: 5, next: 8, purged: Some(4) };
+        let state = HeaderState {
             extent,
             vote: Some(Bytes::from_static(b"vote")),
             committed: None,
             purged: Some(Bytes::from_static(b"id")),
         };
-        let header = Header { segment: 3, previous_end: 0x1234, base: 0x5678, state };
+        let header = SegmentHeader { segment: 3, previous_end: 0x1234, base: 0x5678, state };
         let golden: [&[u8]; 6] = [
             b"RAFT-LOG\x01\0\0\0>\0\0\0\x126f\x14",
             b"\x03\0\0\x004\x12\0\0\0\0\0\0xV\0\0\0\0\0\0",
@@ -332,24 +338,24 @@ mod tests {
         ];
         let encoded = header.encode();
         assert_eq!(encoded, golden.concat());
-        assert_eq!(Header::decode(&encoded), Some((header, encoded.len())));
+        assert_eq!(SegmentHeader::decode(&encoded), Some((header, encoded.len())));
     }
 
     #[test]
     fn a_good_record_in_another_place_is_a_bad_record() {
         let mut encoded = Vec::new();
-        encode(&entry(), PLACE, &mut encoded);
-        assert!(decode(&encoded, PLACE).is_some());
-        assert_eq!(decode(&encoded, RecordPosition { offset: 0x1235, ..PLACE }), None);
-        assert_eq!(decode(&encoded, RecordPosition { segment: 4, ..PLACE }), None);
+        encode(&entry(), POSITION, &mut encoded);
+        assert!(decode(&encoded, POSITION).is_some());
+        assert_eq!(decode(&encoded, RecordPosition { offset: 0x1235, ..POSITION }), None);
+        assert_eq!(decode(&encoded, RecordPosition { segment: 4, ..POSITION }), None);
     }
 
     #[test]
     fn a_length_above_the_limit_is_a_bad_record() {
         let mut bytes = vec![0xff; 64];
-        assert_eq!(decode(&bytes, PLACE), None);
+        assert_eq!(decode(&bytes, POSITION), None);
         bytes[..4].fill(0);
-        assert_eq!(decode(&bytes, PLACE), None);
-        assert_eq!(decode(&[], PLACE), None);
+        assert_eq!(decode(&bytes, POSITION), None);
+        assert_eq!(decode(&[], POSITION), None);
     }
 }

@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc};
 use bytes::Bytes;
 
 use super::{
-    Log, LogOptions, Record, Recovered, StoredEntry,
+    Log, LogOptions, Record, RecoveredState, StoredEntry,
     format::{
         HEADER_PREFIX, MAGIC, RECORD_PREFIX, RecordPosition, header_checksum, record_checksum,
     },
@@ -59,7 +59,7 @@ pub fn log(bytes: &[u8]) {
     log.close().expect("this disk works");
     let (_, again) = open().expect("it was opened before");
     let first_index = if entries.is_empty() { index } else { recovered.first_index };
-    assert_eq!(again, Recovered { last: Some(next), first_index, ..recovered });
+    assert_eq!(again, RecoveredState { last: Some(next), first_index, ..recovered });
 }
 
 fn number(bytes: &[u8], at: usize) -> Option<u32> {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::{
     recovery,
-    shared::{Durable, Read, Shared},
+    shared::{ReadSource, Shared, WriteCallback},
     writer::{SEGMENT_BYTES_MAX, Writer},
 };
 use crate::{Disk, OpenError, Options, Timings};
@@ -58,7 +58,7 @@ pub enum Record {
 
 /// Metrics of the log's disk usage since it was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LogFigures {
+pub struct LogMetrics {
     /// How long the fsyncs of segments took.
     pub syncs: Timings,
     /// The bytes of records and marks. The zeros that are written ahead of them don't count.
@@ -84,7 +84,7 @@ impl LogOptions {
 
 /// The content of the log when it was opened.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveredState {
     /// The last vote in the log.
     pub vote: Option<Bytes>,
     /// The last commit hint that reached the disk.
@@ -105,11 +105,11 @@ pub struct Log {
 
 struct Inner {
     shared: Arc<Shared>,
-    drive: Drive,
+    drive: WriterMode,
 }
 
 /// Where the writer runs.
-enum Drive {
+enum WriterMode {
     /// A separate thread. `None` once it has been joined.
     Thread(Mutex<Option<JoinHandle<()>>>),
     /// The thread of the caller that writes, or a delayed task while the disk is slow.
@@ -127,7 +127,7 @@ impl Log {
         disk: Arc<dyn Disk>,
         dir: &Path,
         options: LogOptions,
-    ) -> Result<(Self, Recovered), OpenError> {
+    ) -> Result<(Self, RecoveredState), OpenError> {
         if options.segment_bytes > SEGMENT_BYTES_MAX {
             let reason = format!("a log segment of {} bytes exceeds 1 GiB", options.segment_bytes);
             return Err(OpenError::Options(reason));
@@ -144,9 +144,9 @@ impl Log {
                 .name("raft-log".to_owned())
                 .spawn(move || writer.run())
                 .map_err(|source| io_error("cannot start the log's thread", source))?;
-            Drive::Thread(Mutex::new(Some(thread)))
+            WriterMode::Thread(Mutex::new(Some(thread)))
         } else {
-            Drive::Inline { writer: Box::new(Mutex::new(writer)), disk }
+            WriterMode::Inline { writer: Box::new(Mutex::new(writer)), disk }
         };
         Ok((Self { inner: Arc::new(Inner { shared, drive }) }, recovered))
     }
@@ -164,12 +164,12 @@ impl Log {
         records: Vec<Record>,
         durable: impl FnOnce(io::Result<()>) + Send + 'static,
     ) {
-        let durable: Durable = Box::new(durable);
+        let durable: WriteCallback = Box::new(durable);
         if let Err((error, durable)) = self.inner.shared.enqueue(records, durable) {
             durable(Err(error));
             return;
         }
-        let Drive::Inline { disk, .. } = &self.inner.drive else { return };
+        let WriterMode::Inline { disk, .. } = &self.inner.drive else { return };
         let delay = disk.delay();
         if delay.is_zero() {
             self.inner.turn();
@@ -188,7 +188,7 @@ impl Log {
     /// # Errors
     /// If the disk fails, an entry on it is damaged, or the log has failed.
     pub fn read(&self, range: Range<u64>, max_bytes: u64) -> io::Result<Vec<StoredEntry>> {
-        self.inner.shared.plan_read(range, max_bytes)?.into_iter().map(Read::fetch).collect()
+        self.inner.shared.plan_read(range, max_bytes)?.into_iter().map(ReadSource::fetch).collect()
     }
 
     /// Returns the last entry's index, or `None` if the log is empty.
@@ -222,8 +222,8 @@ impl Log {
     }
 
     /// Returns the log's disk usage.
-    pub fn figures(&self) -> LogFigures {
-        self.inner.shared.figures()
+    pub fn metrics(&self) -> LogMetrics {
+        self.inner.shared.metrics()
     }
 
     /// Returns whether a write or an fsync has failed. This state is permanent, and the owner must end the process.
@@ -239,13 +239,13 @@ impl Log {
     pub fn close(&self) -> io::Result<()> {
         self.inner.shared.begin_closing();
         match &self.inner.drive {
-            Drive::Thread(thread) => {
+            WriterMode::Thread(thread) => {
                 let thread = thread.lock().expect("nothing panics while it holds this lock").take();
                 if let Some(thread) = thread {
                     thread.join().map_err(|_| io::Error::other("the log's thread panicked"))?;
                 }
             }
-            Drive::Inline { writer, .. } => {
+            WriterMode::Inline { writer, .. } => {
                 self.inner.turn();
                 lock_writer(writer).finish();
             }
@@ -266,7 +266,7 @@ impl fmt::Debug for Log {
 impl Inner {
     /// Writes all queued records if there is no separate thread.
     fn turn(&self) {
-        if let Drive::Inline { writer, .. } = &self.drive {
+        if let WriterMode::Inline { writer, .. } = &self.drive {
             let settled = lock_writer(writer).turn();
             settled.call_back();
         }
@@ -280,16 +280,16 @@ impl Drop for Inner {
     }
 }
 
-fn recovered(shared: &Shared, opened: &recovery::Opened) -> Result<Recovered, OpenError> {
+fn recovered(shared: &Shared, opened: &recovery::OpenedLog) -> Result<RecoveredState, OpenError> {
     let state = &opened.state;
     let last = match state.extent.last() {
         Some(index) => shared
             .plan_read(index..index + 1, 0)
-            .and_then(|reads| reads.into_iter().next().map(Read::fetch).transpose())
+            .and_then(|reads| reads.into_iter().next().map(ReadSource::fetch).transpose())
             .map_err(|source| io_error("cannot read the log's last entry", source))?,
         None => None,
     };
-    Ok(Recovered {
+    Ok(RecoveredState {
         vote: state.vote.clone(),
         committed: state.committed.clone(),
         purged: state.extent.purged.zip(state.purged.clone()),

@@ -38,18 +38,18 @@
 //! kernel has written the mark after it. Removing the invalid tail is made durable before anything
 //! new is written; otherwise records of the interrupted batch could reappear after new ones.
 
-mod extent;
+mod entry_index;
 mod format;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod handle;
-mod placed;
+mod index_range;
 mod recovery;
 mod shared;
 mod writer;
 
 pub use handle::{
-    BACKLOG_BYTES_MAX, Log, LogFigures, LogOptions, RECORD_BYTES_MAX, Record, Recovered,
+    BACKLOG_BYTES_MAX, Log, LogMetrics, LogOptions, RECORD_BYTES_MAX, Record, RecoveredState,
     StoredEntry,
 };
 #[cfg(feature = "faults")]

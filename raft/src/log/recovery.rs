@@ -9,17 +9,17 @@ use std::{
 };
 
 use super::{
-    format::{self, Header, Parsed, RecordPosition, State, Tag},
+    entry_index::{EntryIndex, EntryLocation, IndexUpdate, Segment},
+    format::{self, HeaderState, ParsedRecord, RecordPosition, RecordTag, SegmentHeader},
     handle::io_error,
-    placed::{Location, Move, Placed, Segment},
 };
 use crate::{Disk, File, OpenError, disk::read_exact_at, error::REMEDY};
 
 /// An open log, ready for writing.
 #[derive(Debug)]
-pub(super) struct Opened {
-    pub(super) state: State,
-    pub(super) placed: Placed,
+pub(super) struct OpenedLog {
+    pub(super) state: HeaderState,
+    pub(super) entry_index: EntryIndex,
     /// The segments, oldest first. There is at least one, and new records go to the last.
     pub(super) segments: Vec<Arc<Segment>>,
     /// The start of the records in the last segment.
@@ -31,7 +31,7 @@ pub(super) struct Opened {
 }
 
 /// Opens the log in `dir`, or creates it if it doesn't exist.
-pub(super) fn open(disk: &dyn Disk, dir: &Path) -> Result<Opened, OpenError> {
+pub(super) fn open(disk: &dyn Disk, dir: &Path) -> Result<OpenedLog, OpenError> {
     let in_dir = |source| io_error(format!("cannot open the log in {}", dir.display()), source);
     disk.create_dir_all(dir).map_err(in_dir)?;
     let mut files = Vec::new();
@@ -62,7 +62,7 @@ pub(super) fn segment_path(dir: &Path, sequence: u32) -> PathBuf {
 pub(super) fn create_segment(
     disk: &dyn Disk,
     dir: &Path,
-    header: &Header,
+    header: &SegmentHeader,
 ) -> io::Result<(Segment, u64)> {
     let file = disk.open(&segment_path(dir, header.segment))?;
     let bytes = header.encode();
@@ -74,12 +74,19 @@ pub(super) fn create_segment(
     Ok((segment, bytes.len() as u64))
 }
 
-fn create(disk: &dyn Disk, dir: &Path) -> io::Result<Opened> {
-    let state = State::default();
-    let header = Header { segment: 1, previous_end: 0, base: 0, state: state.clone() };
+fn create(disk: &dyn Disk, dir: &Path) -> io::Result<OpenedLog> {
+    let state = HeaderState::default();
+    let header = SegmentHeader { segment: 1, previous_end: 0, base: 0, state: state.clone() };
     let (segment, end) = create_segment(disk, dir, &header)?;
     let segments = vec![Arc::new(segment)];
-    Ok(Opened { state, placed: Placed::default(), segments, begin: end, end, is_marked: false })
+    Ok(OpenedLog {
+        state,
+        entry_index: EntryIndex::default(),
+        segments,
+        begin: end,
+        end,
+        is_marked: false,
+    })
 }
 
 fn sequence_of(path: &Path) -> Option<u32> {
@@ -127,7 +134,7 @@ impl SegmentFile {
         }
     }
 
-    fn place(&self, offset: usize) -> RecordPosition {
+    fn position(&self, offset: usize) -> RecordPosition {
         RecordPosition { segment: self.sequence, offset: offset as u64 }
     }
 }
@@ -139,12 +146,13 @@ struct SegmentBytes<'a> {
 }
 
 impl SegmentBytes<'_> {
-    fn header(&self) -> Option<(Header, usize)> {
-        Header::decode(&self.bytes).filter(|(header, _)| header.segment == self.file.sequence)
+    fn header(&self) -> Option<(SegmentHeader, usize)> {
+        SegmentHeader::decode(&self.bytes)
+            .filter(|(header, _)| header.segment == self.file.sequence)
     }
 
-    fn record(&self, offset: usize) -> Option<Parsed<'_>> {
-        format::decode(self.bytes.get(offset..)?, self.file.place(offset))
+    fn record(&self, offset: usize) -> Option<ParsedRecord<'_>> {
+        format::decode(self.bytes.get(offset..)?, self.file.position(offset))
     }
 
     /// Fails if the bytes from `bad` on had been durable.
@@ -164,9 +172,10 @@ impl SegmentBytes<'_> {
 /// Returns the position of a valid mark in a segment after `bad` that proves that byte `bad` had been durable.
 fn proof_of_durability(bytes: &[u8], segment: u32, bad: usize) -> Option<usize> {
     let proves = |offset: &usize| {
-        let place = RecordPosition { segment, offset: *offset as u64 };
+        let position = RecordPosition { segment, offset: *offset as u64 };
         format::looks_like_mark(&bytes[*offset..])
-            && format::decode(&bytes[*offset..], place).is_some_and(|mark| mark.index > bad as u64)
+            && format::decode(&bytes[*offset..], position)
+                .is_some_and(|mark| mark.index > bad as u64)
     };
     (bad..bytes.len()).find(proves)
 }
@@ -207,9 +216,9 @@ fn take_torn_creation(files: &mut Vec<SegmentFile>) -> Result<Option<PathBuf>, O
 }
 
 /// The combined content of the segments.
-struct Replayed {
-    state: State,
-    placed: Placed,
+struct ReplayState {
+    state: HeaderState,
+    entry_index: EntryIndex,
     bases: Vec<u64>,
     begin: usize,
     end: usize,
@@ -220,14 +229,14 @@ struct Replayed {
     unproven: Vec<u8>,
 }
 
-fn replay(files: &[SegmentFile]) -> Result<Option<Replayed>, OpenError> {
-    let mut replayed: Option<Replayed> = None;
+fn replay(files: &[SegmentFile]) -> Result<Option<ReplayState>, OpenError> {
+    let mut replayed: Option<ReplayState> = None;
     for file in files {
         let held = file.read()?;
         let (header, start) =
             held.header().ok_or_else(|| file.corrupt(0, "the segment's header is damaged"))?;
         let mut current = match replayed {
-            None => Replayed::new(&header),
+            None => ReplayState::new(&header),
             Some(previous) => previous.go_on(file, &header, files)?,
         };
         current.read_records(&held, start)?;
@@ -241,13 +250,13 @@ fn replay(files: &[SegmentFile]) -> Result<Option<Replayed>, OpenError> {
     Ok(replayed)
 }
 
-impl Replayed {
-    fn new(header: &Header) -> Self {
+impl ReplayState {
+    fn new(header: &SegmentHeader) -> Self {
         let state = header.state.clone();
         let bases = vec![header.base];
         Self {
             state,
-            placed: Placed::default(),
+            entry_index: EntryIndex::default(),
             bases,
             begin: 0,
             end: 0,
@@ -262,7 +271,7 @@ impl Replayed {
     fn go_on(
         mut self,
         file: &SegmentFile,
-        header: &Header,
+        header: &SegmentHeader,
         files: &[SegmentFile],
     ) -> Result<Self, OpenError> {
         if self.end as u64 != header.previous_end {
@@ -294,11 +303,11 @@ impl Replayed {
             if let Some(record) = parsed.to_record() {
                 let wrong = |reason| file.corrupt(self.end, reason);
                 self.state.apply(&record).map_err(wrong)?;
-                if let Some(change) = move_of(&parsed, file.place(self.end)) {
-                    self.placed.apply(&change);
+                if let Some(change) = index_update_of(&parsed, file.position(self.end)) {
+                    self.entry_index.apply(&change);
                 }
             }
-            self.is_marked = parsed.tag == Tag::Mark;
+            self.is_marked = parsed.tag == RecordTag::Mark;
             if self.is_marked {
                 self.durable =
                     usize::try_from(parsed.index).map_or(self.end, |to| to.min(self.end));
@@ -311,7 +320,7 @@ impl Replayed {
     /// Checks that every entry that the log should have is in one of the segments.
     fn check_complete(&self, oldest: &SegmentFile) -> Result<(), OpenError> {
         let extent = self.state.extent;
-        let held = self.placed.range().unwrap_or(extent.next..extent.next);
+        let held = self.entry_index.range().unwrap_or(extent.next..extent.next);
         if held == (extent.first..extent.next) {
             return Ok(());
         }
@@ -321,12 +330,17 @@ impl Replayed {
 }
 
 /// Returns how a record changes the table of positions.
-pub(super) fn move_of(parsed: &Parsed<'_>, place: RecordPosition) -> Option<Move> {
+pub(super) fn index_update_of(
+    parsed: &ParsedRecord<'_>,
+    position: RecordPosition,
+) -> Option<IndexUpdate> {
     match parsed.tag {
-        Tag::Append => Some(Move::Place(parsed.index, Location::new(place, parsed.body.len()))),
-        Tag::TruncateFrom => Some(Move::TruncateFrom(parsed.index)),
-        Tag::Purge => Some(Move::Purge(parsed.index)),
-        Tag::Vote | Tag::Committed | Tag::Mark => None,
+        RecordTag::Append => {
+            Some(IndexUpdate::Insert(parsed.index, EntryLocation::new(position, parsed.body.len())))
+        }
+        RecordTag::TruncateFrom => Some(IndexUpdate::TruncateFrom(parsed.index)),
+        RecordTag::Purge => Some(IndexUpdate::Purge(parsed.index)),
+        RecordTag::Vote | RecordTag::Committed | RecordTag::Mark => None,
     }
 }
 
@@ -337,8 +351,8 @@ fn settle(
     disk: &dyn Disk,
     dir: &Path,
     files: Vec<SegmentFile>,
-    replayed: Replayed,
-) -> Result<Opened, OpenError> {
+    replayed: ReplayState,
+) -> Result<OpenedLog, OpenError> {
     let end = replayed.end as u64;
     if let Some(last) = files.last() {
         let failed = |source| io_error(format!("cannot settle {}", last.path.display()), source);
@@ -353,7 +367,7 @@ fn settle(
     let segments = segments
         .map(|(file, base)| Arc::new(Segment { sequence: file.sequence, base, file: file.file }))
         .collect();
-    let Replayed { state, placed, is_marked, .. } = replayed;
+    let ReplayState { state, entry_index, is_marked, .. } = replayed;
     let begin = replayed.begin as u64;
-    Ok(Opened { state, placed, segments, begin, end, is_marked })
+    Ok(OpenedLog { state, entry_index, segments, begin, end, is_marked })
 }

@@ -2,8 +2,8 @@
 //! positions of the others.
 //!
 //! There are two views of the entries, because writing happens later than the call. `extent` and
-//! `recent` are the callers' view. `placed` is the writer's view, and follows record by record. An
-//! entry older than the recent ones has been written, and no queued record changes it, so `placed`
+//! `recent` are the callers' view. `entry_index` is the writer's view, and follows record by record. An
+//! entry older than the recent ones has been written, and no queued record changes it, so `entry_index`
 //! is correct for it.
 
 use std::{
@@ -18,28 +18,28 @@ use std::{
 };
 
 use super::{
-    extent::Extent,
+    entry_index::{EntryIndex, EntryLocation, IndexUpdate, Segment},
     format::{self, RECORD_OVERHEAD},
-    handle::{BACKLOG_BYTES_MAX, LogFigures, RECORD_BYTES_MAX, Record, StoredEntry},
-    placed::{Location, Move, Placed, Segment},
-    recovery::Opened,
+    handle::{BACKLOG_BYTES_MAX, LogMetrics, RECORD_BYTES_MAX, Record, StoredEntry},
+    index_range::IndexRange,
+    recovery::OpenedLog,
 };
 use crate::Timer;
 
 /// A callback that gets the result of a write, once.
-pub(super) type Durable = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub(super) type WriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The buckets for the durations of fsyncs, ms.
 const SYNC_BOUNDS_MS: [u64; 10] = [1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000, 30_000];
 
 /// One call of `Log::write` that waits in the queue.
-pub(super) struct Queued {
+pub(super) struct QueuedWrite {
     pub(super) records: Vec<Record>,
-    pub(super) durable: Durable,
+    pub(super) durable: WriteCallback,
 }
 
 /// An entry in memory, and the number of the `write` call that added it.
-struct Recent {
+struct CachedEntry {
     write: u64,
     entry: StoredEntry,
 }
@@ -55,14 +55,14 @@ pub(super) struct Shared {
 }
 
 struct State {
-    extent: Extent,
-    recent: VecDeque<Recent>,
+    extent: IndexRange,
+    recent: VecDeque<CachedEntry>,
     recent_bytes: u64,
-    placed: Placed,
+    entry_index: EntryIndex,
     segments: BTreeMap<u32, Arc<Segment>>,
     /// The total number of bytes written in all segments.
     end: u64,
-    queue: Vec<Queued>,
+    queue: Vec<QueuedWrite>,
     backlog_bytes: u64,
     /// The number of accepted `write` calls, and how many of them have been written.
     writes: u64,
@@ -72,12 +72,12 @@ struct State {
 }
 
 /// An entry to read. It is located under the lock and read outside it.
-pub(super) enum Read {
+pub(super) enum ReadSource {
     Memory(StoredEntry),
-    Disk { segment: Arc<Segment>, location: Location, index: u64 },
+    Disk { segment: Arc<Segment>, location: EntryLocation, index: u64 },
 }
 
-impl Read {
+impl ReadSource {
     pub(super) fn fetch(self) -> io::Result<StoredEntry> {
         match self {
             Self::Memory(entry) => Ok(entry),
@@ -87,7 +87,7 @@ impl Read {
 }
 
 impl Shared {
-    pub(super) fn new(opened: &mut Opened, cache_bytes: u64) -> Self {
+    pub(super) fn new(opened: &mut OpenedLog, cache_bytes: u64) -> Self {
         let segments: BTreeMap<u32, Arc<Segment>> =
             opened.segments.iter().map(|segment| (segment.sequence, Arc::clone(segment))).collect();
         let base = opened.segments.last().map_or(0, |segment| segment.base);
@@ -95,7 +95,7 @@ impl Shared {
             extent: opened.state.extent,
             recent: VecDeque::new(),
             recent_bytes: 0,
-            placed: mem::take(&mut opened.placed),
+            entry_index: mem::take(&mut opened.entry_index),
             segments,
             end: base + opened.end,
             queue: Vec::new(),
@@ -117,19 +117,19 @@ impl Shared {
     pub(super) fn enqueue(
         &self,
         records: Vec<Record>,
-        durable: Durable,
-    ) -> Result<(), (io::Error, Durable)> {
+        durable: WriteCallback,
+    ) -> Result<(), (io::Error, WriteCallback)> {
         let mut state = self.lock();
         if let Err(error) = state.take(&records) {
             return Err((error, durable));
         }
-        state.queue.push(Queued { records, durable });
+        state.queue.push(QueuedWrite { records, durable });
         self.wake.notify_one();
         Ok(())
     }
 
     /// Waits for queued writes. Returns `None` once the log is closing and the queue is empty.
-    pub(super) fn next_batch(&self) -> Option<Vec<Queued>> {
+    pub(super) fn next_batch(&self) -> Option<Vec<QueuedWrite>> {
         let mut state = self.lock();
         while state.queue.is_empty() {
             if state.is_closing {
@@ -141,11 +141,15 @@ impl Shared {
     }
 
     /// Removes and returns all queued writes.
-    pub(super) fn take_queue(&self) -> Vec<Queued> {
+    pub(super) fn take_queue(&self) -> Vec<QueuedWrite> {
         mem::take(&mut self.lock().queue)
     }
 
-    pub(super) fn plan_read(&self, range: Range<u64>, max_bytes: u64) -> io::Result<Vec<Read>> {
+    pub(super) fn plan_read(
+        &self,
+        range: Range<u64>,
+        max_bytes: u64,
+    ) -> io::Result<Vec<ReadSource>> {
         let state = self.lock();
         state.check_usable()?;
         let range = range.start.max(state.extent.first)..range.end.min(state.extent.next);
@@ -177,7 +181,7 @@ impl Shared {
         if from >= state.extent.next {
             return 0;
         }
-        match state.placed.get(from).and_then(|location| state.position(location)) {
+        match state.entry_index.get(from).and_then(|location| state.position(location)) {
             Some(position) => state.end.saturating_sub(position) + state.backlog_bytes,
             None => state.recent_bytes_from(from),
         }
@@ -200,11 +204,11 @@ impl Shared {
     pub(super) fn synced_index(&self) -> u64 {
         let state = self.lock();
         let purged = state.extent.first.saturating_sub(1);
-        state.placed.range().map_or(purged, |range| range.end - 1)
+        state.entry_index.range().map_or(purged, |range| range.end - 1)
     }
 
-    pub(super) fn figures(&self) -> LogFigures {
-        LogFigures {
+    pub(super) fn metrics(&self) -> LogMetrics {
+        LogMetrics {
             syncs: self.syncs.timings(),
             written_bytes: self.written_bytes.load(Ordering::Relaxed),
         }
@@ -233,7 +237,7 @@ impl Shared {
     }
 
     /// Makes every later call fail, and returns the queued writes, whose callbacks must still be called.
-    pub(super) fn poison(&self, error: &io::Error) -> Vec<Queued> {
+    pub(super) fn poison(&self, error: &io::Error) -> Vec<QueuedWrite> {
         let mut state = self.lock();
         state.fail(error.kind(), error.to_string());
         mem::take(&mut state.queue)
@@ -250,14 +254,20 @@ impl Shared {
     /// Returns the oldest open segment, and the oldest segment that still has a needed entry.
     pub(super) fn oldest_segments(&self) -> (Option<u32>, Option<u32>) {
         let state = self.lock();
-        (state.segments.keys().next().copied(), state.placed.oldest_segment())
+        (state.segments.keys().next().copied(), state.entry_index.oldest_segment())
     }
 
-    /// Records that `writes` calls with `bytes` bytes in total have been written, with the changes in `moves`.
-    pub(super) fn note_written(&self, moves: &[Move], writes: u64, bytes: u64, end: u64) {
+    /// Records that `writes` calls with `bytes` bytes in total have been written, with the changes in `index_updates`.
+    pub(super) fn note_written(
+        &self,
+        index_updates: &[IndexUpdate],
+        writes: u64,
+        bytes: u64,
+        end: u64,
+    ) {
         let mut state = self.lock();
-        for change in moves {
-            state.placed.apply(change);
+        for change in index_updates {
+            state.entry_index.apply(change);
         }
         state.written += writes;
         state.backlog_bytes -= bytes;
@@ -300,7 +310,7 @@ impl State {
             Record::Vote(_) | Record::Committed(_) => {}
             Record::Append(entry) => {
                 self.recent_bytes += size_in_memory(entry);
-                self.recent.push_back(Recent { write: self.writes, entry: entry.clone() });
+                self.recent.push_back(CachedEntry { write: self.writes, entry: entry.clone() });
             }
             Record::TruncateFrom(index) => {
                 while self.recent.back().is_some_and(|recent| recent.entry.index >= *index) {
@@ -333,15 +343,15 @@ impl State {
     }
 
     /// Locates an entry within the extent, and returns it with its size.
-    fn find(&self, index: u64) -> io::Result<(Read, u64)> {
+    fn find(&self, index: u64) -> io::Result<(ReadSource, u64)> {
         if let Some(entry) = self.recent(index) {
-            return Ok((Read::Memory(entry.clone()), entry.bytes.len() as u64));
+            return Ok((ReadSource::Memory(entry.clone()), entry.bytes.len() as u64));
         }
-        let location = self.placed.get(index);
+        let location = self.entry_index.get(index);
         let segment = location.and_then(|location| self.segments.get(&location.segment));
         match location.zip(segment.cloned()) {
             Some((location, segment)) => {
-                Ok((Read::Disk { segment, location, index }, location.body_len.into()))
+                Ok((ReadSource::Disk { segment, location, index }, location.body_len.into()))
             }
             None => Err(io::Error::other(format!("log entry {index} is missing"))),
         }
@@ -359,7 +369,7 @@ impl State {
     }
 
     /// Returns the number of bytes before a position, in all segments.
-    fn position(&self, location: Location) -> Option<u64> {
+    fn position(&self, location: EntryLocation) -> Option<u64> {
         let segment = self.segments.get(&location.segment)?;
         Some(segment.base + u64::from(location.offset))
     }

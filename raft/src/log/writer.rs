@@ -10,11 +10,11 @@ use std::{
 };
 
 use super::{
-    format::{self, Header, RecordPosition, State},
+    entry_index::{EntryLocation, IndexUpdate, Segment},
+    format::{self, HeaderState, RecordPosition, SegmentHeader},
     handle::{LogOptions, Record},
-    placed::{Location, Move, Segment},
-    recovery::{Opened, create_segment, segment_path},
-    shared::{Durable, Queued, Shared},
+    recovery::{OpenedLog, create_segment, segment_path},
+    shared::{QueuedWrite, Shared, WriteCallback},
 };
 use crate::Disk;
 
@@ -47,32 +47,32 @@ pub(super) struct Writer {
     /// The end of the zeros that were written from `end` on.
     filled: u64,
     /// The state after the last encoded record.
-    state: State,
+    state: HeaderState,
     /// Encoded records that aren't written yet. They begin at `end`.
     buffer: Vec<u8>,
     /// The changes that the encoded records make to the positions.
-    moves: Vec<Move>,
+    index_updates: Vec<IndexUpdate>,
     /// Whether a purge was written since the last time that segments were freed.
     may_free_segments: bool,
 }
 
 /// The results of a batch. The callbacks must be called outside all locks.
 #[derive(Default)]
-pub(super) struct Settled(VecDeque<(Durable, io::Result<()>)>);
+pub(super) struct Completions(VecDeque<(WriteCallback, io::Result<()>)>);
 
-impl Settled {
+impl Completions {
     pub(super) fn call_back(mut self) {
-        self.tell_all();
+        self.complete_all();
     }
 
-    fn tell_all(&mut self) {
+    fn complete_all(&mut self) {
         while let Some((durable, result)) = self.0.pop_front() {
             durable(result);
         }
     }
 
-    fn add(&mut self, batch: Vec<Queued>, error: Option<&io::Error>) {
-        for Queued { durable, .. } in batch {
+    fn add(&mut self, batch: Vec<QueuedWrite>, error: Option<&io::Error>) {
+        for QueuedWrite { durable, .. } in batch {
             let result = match error {
                 Some(error) => Err(io::Error::new(error.kind(), error.to_string())),
                 None => Ok(()),
@@ -83,9 +83,9 @@ impl Settled {
 }
 
 /// Calls the remaining callbacks even if one of them panics.
-impl Drop for Settled {
+impl Drop for Completions {
     fn drop(&mut self) {
-        self.tell_all();
+        self.complete_all();
     }
 }
 
@@ -94,7 +94,7 @@ impl Writer {
         disk: Arc<dyn Disk>,
         dir: &Path,
         options: LogOptions,
-        opened: Opened,
+        opened: OpenedLog,
         shared: Arc<Shared>,
     ) -> Self {
         let end = opened.end;
@@ -112,7 +112,7 @@ impl Writer {
             filled: end,
             state: opened.state,
             buffer: Vec::new(),
-            moves: Vec::new(),
+            index_updates: Vec::new(),
             may_free_segments: true,
         }
     }
@@ -129,7 +129,7 @@ impl Writer {
     }
 
     /// Writes all queued records. For logs without a separate thread.
-    pub(super) fn turn(&mut self) -> Settled {
+    pub(super) fn turn(&mut self) -> Completions {
         let batch = self.shared.take_queue();
         let settled = self.settle(batch);
         self.attempt(Self::tidy);
@@ -142,9 +142,9 @@ impl Writer {
         self.attempt(Self::sync);
     }
 
-    fn settle(&mut self, batch: Vec<Queued>) -> Settled {
-        let result = self.persist(&batch).map_err(|error| self.placed(&error));
-        let mut settled = Settled::default();
+    fn settle(&mut self, batch: Vec<QueuedWrite>) -> Completions {
+        let result = self.persist(&batch).map_err(|error| self.with_directory(&error));
+        let mut settled = Completions::default();
         settled.add(batch, result.as_ref().err());
         if let Err(error) = result {
             settled.add(self.shared.poison(&error), Some(&error));
@@ -153,7 +153,7 @@ impl Writer {
     }
 
     /// Adds the log's directory to an error, because the operator must know which disk is full.
-    fn placed(&self, error: &io::Error) -> io::Error {
+    fn with_directory(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("cannot write to {}: {error}", self.dir.display()))
     }
 
@@ -164,14 +164,14 @@ impl Writer {
             return;
         }
         if let Err(error) = task(self) {
-            let error = self.placed(&error);
-            let mut settled = Settled::default();
+            let error = self.with_directory(&error);
+            let mut settled = Completions::default();
             settled.add(self.shared.poison(&error), Some(&error));
             settled.call_back();
         }
     }
 
-    fn persist(&mut self, batch: &[Queued]) -> io::Result<()> {
+    fn persist(&mut self, batch: &[QueuedWrite]) -> io::Result<()> {
         let mut bytes = 0;
         let mut has_promises = false;
         for record in batch.iter().flat_map(|queued| &queued.records) {
@@ -184,8 +184,8 @@ impl Writer {
             self.sync()?;
         }
         let end = self.segment.base + self.end;
-        self.shared.note_written(&self.moves, batch.len() as u64, bytes, end);
-        self.moves.clear();
+        self.shared.note_written(&self.index_updates, batch.len() as u64, bytes, end);
+        self.index_updates.clear();
         Ok(())
     }
 
@@ -195,16 +195,18 @@ impl Writer {
             self.roll()?;
         }
         self.state.apply(record).map_err(io::Error::other)?;
-        let place = self.next_place();
-        format::encode(record, place, &mut self.buffer);
+        let position = self.next_position();
+        format::encode(record, position, &mut self.buffer);
         match record {
             Record::Append(entry) => {
-                let location = Location::new(place, entry.bytes.len());
-                self.moves.push(Move::Place(entry.index, location));
+                let location = EntryLocation::new(position, entry.bytes.len());
+                self.index_updates.push(IndexUpdate::Insert(entry.index, location));
             }
-            Record::TruncateFrom(index) => self.moves.push(Move::TruncateFrom(*index)),
+            Record::TruncateFrom(index) => {
+                self.index_updates.push(IndexUpdate::TruncateFrom(*index))
+            }
             Record::Purge { upto, .. } => {
-                self.moves.push(Move::Purge(*upto));
+                self.index_updates.push(IndexUpdate::Purge(*upto));
                 self.may_free_segments = true;
             }
             Record::Vote(_) | Record::Committed(_) => {}
@@ -220,7 +222,7 @@ impl Writer {
         self.end + self.buffer.len() as u64
     }
 
-    fn next_place(&self) -> RecordPosition {
+    fn next_position(&self) -> RecordPosition {
         RecordPosition { segment: self.segment.sequence, offset: self.next_offset() }
     }
 
@@ -229,7 +231,7 @@ impl Writer {
         self.flush()?;
         self.sync()?;
         let sequence = self.segment.sequence.checked_add(1);
-        let header = Header {
+        let header = SegmentHeader {
             segment: sequence.ok_or_else(|| io::Error::other("no segment number is left"))?,
             previous_end: self.end,
             base: self.segment.base + self.end,
@@ -304,8 +306,8 @@ impl Writer {
         if self.synced <= self.marked {
             return Ok(());
         }
-        let place = self.next_place();
-        format::encode_mark(self.synced, place, &mut self.buffer);
+        let position = self.next_position();
+        format::encode_mark(self.synced, position, &mut self.buffer);
         self.flush()?;
         self.marked = self.end;
         Ok(())
@@ -335,7 +337,7 @@ impl Drop for PoisonOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let error = io::Error::other("the log's thread panicked");
-            let mut settled = Settled::default();
+            let mut settled = Completions::default();
             settled.add(self.0.poison(&error), Some(&error));
             settled.call_back();
         }

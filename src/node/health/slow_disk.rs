@@ -28,11 +28,11 @@ fn slow_ms(syncs: &Timings) -> Option<u64> {
 
 /// Checks the fsyncs of the last minute until the future is dropped.
 pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
-    let mut looks = VecDeque::from([replica.log_figures().syncs]);
+    let mut looks = VecDeque::from([replica.log_metrics().syncs]);
     let mut was_slow = false;
     loop {
         sleep(LOOK_EVERY).await;
-        let now = replica.log_figures().syncs;
+        let now = replica.log_metrics().syncs;
         let slow = looks.front().and_then(|before| slow_ms(&now.since(before)));
         looks.push_back(now);
         if looks.len() >= LOOKS {

@@ -38,7 +38,7 @@ pub struct Figures {
     /// The memory that this node uses; `None` if the node doesn't check it.
     pub memory: Option<MemoryUse>,
     /// The fsyncs and the bytes written by this node's log.
-    pub log: raft::log::LogFigures,
+    pub log: raft::log::LogMetrics,
     /// How long adds took from their arrival at this node, while it led, to their outcome.
     pub adds: Timings,
     /// What happened to the jobs since the node started.
@@ -65,7 +65,7 @@ impl Figures {
             wall_clock: node.health.wall_clock(),
             disk_free_bytes: node.health.disk().free_bytes(),
             memory: node.health.memory().use_now(),
-            log: replica.log_figures(),
+            log: replica.log_metrics(),
             adds: node.requests.adds(),
             jobs: node.shared.observers.tallies().figures(),
             processor: processor_time(),

@@ -4,7 +4,7 @@ use super::handle::Record;
 
 /// The entries `first..next`, which follow the purged entries.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Extent {
+pub(super) struct IndexRange {
     /// The lowest index in the log. It equals `next` if the log is empty.
     pub(super) first: u64,
     /// The index after the last entry. It is 0 for a log that never had an entry.
@@ -14,7 +14,7 @@ pub(super) struct Extent {
     pub(super) purged: Option<u64>,
 }
 
-impl Extent {
+impl IndexRange {
     pub(super) fn is_empty(&self) -> bool {
         self.first == self.next
     }
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn entries_follow_one_another_without_holes() {
-        let mut extent = Extent::default();
+        let mut extent = IndexRange::default();
         extent.apply(&append(5)).unwrap();
         assert!(extent.apply(&append(7)).is_err());
         assert!(extent.apply(&append(5)).is_err());
@@ -91,17 +91,17 @@ mod tests {
 
     #[test]
     fn after_a_purge_an_empty_log_goes_on_where_it_was() {
-        let mut extent = Extent::default();
+        let mut extent = IndexRange::default();
         extent.apply(&append(0)).unwrap();
         extent.apply(&purge(20)).unwrap();
-        assert_eq!(extent, Extent { first: 21, next: 21, purged: Some(20) });
+        assert_eq!(extent, IndexRange { first: 21, next: 21, purged: Some(20) });
         assert!(extent.apply(&append(20)).is_err());
         extent.apply(&append(21)).unwrap();
     }
 
     #[test]
     fn truncation_neither_reaches_below_the_first_nor_beyond_the_next() {
-        let mut extent = Extent::default();
+        let mut extent = IndexRange::default();
         extent.apply(&append(0)).unwrap();
         extent.apply(&append(1)).unwrap();
         extent.apply(&purge(0)).unwrap();

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, io, ops::Range};
 use bytes::Bytes;
 
 use super::{
-    format::{self, RECORD_OVERHEAD, RecordPosition, Tag},
+    format::{self, RECORD_OVERHEAD, RecordPosition, RecordTag},
     handle::StoredEntry,
 };
 use crate::{File, disk::read_exact_at};
@@ -24,13 +24,17 @@ impl Segment {
     ///
     /// # Errors
     /// `InvalidData` if there is no valid entry with this index, and the disk's own errors.
-    pub(super) fn read_entry(&self, location: Location, index: u64) -> io::Result<StoredEntry> {
+    pub(super) fn read_entry(
+        &self,
+        location: EntryLocation,
+        index: u64,
+    ) -> io::Result<StoredEntry> {
         let offset = u64::from(location.offset);
         let mut bytes = vec![0; RECORD_OVERHEAD + location.body_len as usize];
         read_exact_at(self.file.as_ref(), &mut bytes, offset)?;
-        let place = RecordPosition { segment: self.sequence, offset };
-        match format::decode(&bytes, place) {
-            Some(parsed) if parsed.tag == Tag::Append && parsed.index == index => {
+        let position = RecordPosition { segment: self.sequence, offset };
+        match format::decode(&bytes, position) {
+            Some(parsed) if parsed.tag == RecordTag::Append && parsed.index == index => {
                 let body = RECORD_OVERHEAD..;
                 Ok(StoredEntry { index, bytes: Bytes::from(bytes).slice(body) })
             }
@@ -44,18 +48,18 @@ impl Segment {
 
 /// The position of an entry. It takes 12 bytes of memory for each entry in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Location {
+pub(super) struct EntryLocation {
     pub(super) segment: u32,
     pub(super) offset: u32,
     pub(super) body_len: u32,
 }
 
-impl Location {
-    pub(super) fn new(place: RecordPosition, body_len: usize) -> Self {
+impl EntryLocation {
+    pub(super) fn new(position: RecordPosition, body_len: usize) -> Self {
         let fits = "a segment has at most 1 GiB and one record, a record at most RECORD_BYTES_MAX";
         Self {
-            segment: place.segment,
-            offset: u32::try_from(place.offset).expect(fits),
+            segment: position.segment,
+            offset: u32::try_from(position.offset).expect(fits),
             body_len: u32::try_from(body_len).expect(fits),
         }
     }
@@ -63,32 +67,32 @@ impl Location {
 
 /// The positions of consecutive entries.
 #[derive(Debug, Default)]
-pub(super) struct Placed {
+pub(super) struct EntryIndex {
     first: u64,
-    locations: VecDeque<Location>,
+    locations: VecDeque<EntryLocation>,
 }
 
-/// A change to [`Placed`] that has been written.
-pub(super) enum Move {
-    Place(u64, Location),
+/// A change to [`EntryIndex`] that has been written.
+pub(super) enum IndexUpdate {
+    Insert(u64, EntryLocation),
     TruncateFrom(u64),
     Purge(u64),
 }
 
-impl Placed {
-    pub(super) fn apply(&mut self, change: &Move) {
+impl EntryIndex {
+    pub(super) fn apply(&mut self, change: &IndexUpdate) {
         match *change {
-            Move::Place(index, location) => {
+            IndexUpdate::Insert(index, location) => {
                 if self.locations.is_empty() {
                     self.first = index;
                 }
                 self.locations.push_back(location);
             }
-            Move::TruncateFrom(index) => {
+            IndexUpdate::TruncateFrom(index) => {
                 let kept = usize::try_from(index.saturating_sub(self.first)).unwrap_or(usize::MAX);
                 self.locations.truncate(kept);
             }
-            Move::Purge(upto) => {
+            IndexUpdate::Purge(upto) => {
                 while self.first <= upto && self.locations.pop_front().is_some() {
                     self.first += 1;
                 }
@@ -96,7 +100,7 @@ impl Placed {
         }
     }
 
-    pub(super) fn get(&self, index: u64) -> Option<Location> {
+    pub(super) fn get(&self, index: u64) -> Option<EntryLocation> {
         let position = usize::try_from(index.checked_sub(self.first)?).ok()?;
         self.locations.get(position).copied()
     }
@@ -118,35 +122,35 @@ impl Placed {
 mod tests {
     use super::*;
 
-    fn location(segment: u32) -> Location {
-        Location { segment, offset: 0, body_len: 0 }
+    fn location(segment: u32) -> EntryLocation {
+        EntryLocation { segment, offset: 0, body_len: 0 }
     }
 
     #[test]
     fn a_truncated_index_placed_again_stands_where_it_was_placed_last() {
-        let mut placed = Placed::default();
+        let mut entry_index = EntryIndex::default();
         for index in 5..10 {
-            placed.apply(&Move::Place(index, location(1)));
+            entry_index.apply(&IndexUpdate::Insert(index, location(1)));
         }
-        placed.apply(&Move::TruncateFrom(7));
-        placed.apply(&Move::Place(7, location(2)));
-        assert_eq!(placed.get(6), Some(location(1)));
-        assert_eq!(placed.get(7), Some(location(2)));
-        assert_eq!(placed.range(), Some(5..8));
-        assert_eq!([placed.get(4), placed.get(8)], [None, None]);
+        entry_index.apply(&IndexUpdate::TruncateFrom(7));
+        entry_index.apply(&IndexUpdate::Insert(7, location(2)));
+        assert_eq!(entry_index.get(6), Some(location(1)));
+        assert_eq!(entry_index.get(7), Some(location(2)));
+        assert_eq!(entry_index.range(), Some(5..8));
+        assert_eq!([entry_index.get(4), entry_index.get(8)], [None, None]);
     }
 
     #[test]
     fn a_purge_frees_the_segments_before_the_first_entry_left() {
-        let mut placed = Placed::default();
+        let mut entry_index = EntryIndex::default();
         for (index, segment) in [(0, 1), (1, 1), (2, 2), (3, 4)] {
-            placed.apply(&Move::Place(index, location(segment)));
+            entry_index.apply(&IndexUpdate::Insert(index, location(segment)));
         }
-        placed.apply(&Move::Purge(1));
-        assert_eq!(placed.oldest_segment(), Some(2));
-        placed.apply(&Move::Purge(99));
-        assert_eq!((placed.oldest_segment(), placed.range()), (None, None));
-        placed.apply(&Move::Place(100, location(4)));
-        assert_eq!(placed.range(), Some(100..101));
+        entry_index.apply(&IndexUpdate::Purge(1));
+        assert_eq!(entry_index.oldest_segment(), Some(2));
+        entry_index.apply(&IndexUpdate::Purge(99));
+        assert_eq!((entry_index.oldest_segment(), entry_index.range()), (None, None));
+        entry_index.apply(&IndexUpdate::Insert(100, location(4)));
+        assert_eq!(entry_index.range(), Some(100..101));
     }
 }
