@@ -12,7 +12,7 @@ use bytes::Bytes;
 use raft::{
     Disk, OpenError,
     disk::{MemoryDisk, PowerLossMode},
-    snapshots::{Outgoing, SnapshotFile, SnapshotStore},
+    snapshots::{OutgoingSnapshot, SnapshotFile, SnapshotStore},
 };
 
 fn dir() -> &'static Path {
@@ -260,7 +260,7 @@ fn a_file_that_is_made_while_it_is_sent_takes_no_room_and_can_be_read_from_anywh
     let store = open(&disk).unwrap();
     let expected = write(&store, "meta", &large().repeat(9)).unwrap();
     let own = write(&store, "meta", &large()).unwrap();
-    let outgoing = Outgoing::new(own, Some(Box::new(Repeating))).unwrap();
+    let outgoing = OutgoingSnapshot::new(own, Some(Box::new(Repeating))).unwrap();
     assert_eq!((outgoing.len, disk.list(dir()).unwrap().len()), (expected.len, 1));
     for mut offset in [expected.len - 100, expected.len - 3_000_000, 0] {
         while offset < outgoing.len {

@@ -41,7 +41,7 @@ pub(super) fn encode_trailer(total: u64, checksum: u32) -> Vec<u8> {
 
 /// A chunk, or the trailer after the last chunk.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Piece {
+pub(super) enum ChunkOrTrailer {
     Chunk(Vec<u8>),
     Trailer { total: u64, checksum: u32 },
 }
@@ -77,7 +77,7 @@ pub(super) fn read_header(file: &dyn File) -> io::Result<(Bytes, u64)> {
 ///
 /// # Errors
 /// `InvalidData` with the reason if it is invalid, and the disk's own errors.
-pub(super) fn read_piece(file: &dyn File, offset: u64) -> io::Result<(Piece, u64)> {
+pub(super) fn read_piece(file: &dyn File, offset: u64) -> io::Result<(ChunkOrTrailer, u64)> {
     let mut prefix = [0; CHUNK_PREFIX];
     read_all(file, &mut prefix, offset)?;
     let mut prefix = prefix.as_slice();
@@ -93,10 +93,10 @@ pub(super) fn read_piece(file: &dyn File, offset: u64) -> io::Result<(Piece, u64
     }
     let size = (CHUNK_PREFIX + body.len()) as u64;
     if length > 0 {
-        return Ok((Piece::Chunk(body), size));
+        return Ok((ChunkOrTrailer::Chunk(body), size));
     }
     let mut body = body.as_slice();
-    Ok((Piece::Trailer { total: body.get_u64_le(), checksum: body.get_u32_le() }, size))
+    Ok((ChunkOrTrailer::Trailer { total: body.get_u64_le(), checksum: body.get_u32_le() }, size))
 }
 
 /// Returns an error about damaged bytes.

@@ -18,13 +18,13 @@ mod format;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod outgoing;
-mod pieces;
 mod reader;
 mod receiver;
+mod split_file;
 mod store;
 mod writer;
 
-pub use outgoing::Outgoing;
+pub use outgoing::OutgoingSnapshot;
 pub use reader::SnapshotReader;
 pub use receiver::SnapshotReceiver;
 pub use store::{SnapshotFile, SnapshotStore};

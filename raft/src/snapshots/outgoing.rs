@@ -21,20 +21,20 @@ use crate::Exporter;
 const KEPT_BYTES: u64 = 6 << 20;
 
 /// The bytes of a snapshot file that a peer can read. They are the same whenever they are read.
-pub struct Outgoing {
+pub struct OutgoingSnapshot {
     /// This replica's own snapshot.
     pub of: SnapshotFile,
     /// The length of the file for the peer, bytes.
     pub len: u64,
     /// `None` if the peer can read `of`.
-    made: Option<Made>,
+    made: Option<ExportSource>,
 }
 
 /// The exporter that generates the file for the peer, and its progress.
-type Made = (Box<dyn Exporter>, Mutex<Option<Making>>);
+type ExportSource = (Box<dyn Exporter>, Mutex<Option<ExportStream>>);
 
 /// A file that is being generated.
-struct Making {
+struct ExportStream {
     /// `None` once the trailer is made.
     data: Option<Box<dyn Read + Send>>,
     total: u64,
@@ -44,13 +44,13 @@ struct Making {
     end: u64,
 }
 
-impl fmt::Debug for Outgoing {
+impl fmt::Debug for OutgoingSnapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Outgoing").field("len", &self.len).finish_non_exhaustive()
     }
 }
 
-impl Outgoing {
+impl OutgoingSnapshot {
     /// Prepares a snapshot for a peer. With an exporter, it reads the whole snapshot, so call it on a blocking thread.
     ///
     /// # Errors
@@ -71,10 +71,11 @@ impl Outgoing {
     pub fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
         let Some((exporter, making)) = &self.made else { return self.of.read_raw(offset, len) };
         let mut kept = making.lock().expect("nothing panics while it holds this lock");
-        let reaches_back = |it: &Making| it.parts.front().is_some_and(|first| first.0 <= offset);
+        let reaches_back =
+            |it: &ExportStream| it.parts.front().is_some_and(|first| first.0 <= offset);
         let mut making = match kept.take().filter(reaches_back) {
             Some(making) => making,
-            None => Making::new(exporter.open(Box::new(self.of.reader()?)), &self.of.meta),
+            None => ExportStream::new(exporter.open(Box::new(self.of.reader()?)), &self.of.meta),
         };
         while making.end <= offset {
             making.make_part()?;
@@ -91,7 +92,7 @@ impl Outgoing {
     }
 }
 
-impl Making {
+impl ExportStream {
     fn new(data: Box<dyn Read + Send>, meta: &[u8]) -> Self {
         let (total, checksum, parts, end) = Default::default();
         let mut making = Self { data: Some(data), total, checksum, parts, end };

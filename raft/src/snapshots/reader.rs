@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::format::{self, Piece, damaged};
+use super::format::{self, ChunkOrTrailer, damaged};
 use crate::File;
 
 /// The data of one snapshot. It reports the end of the data only after the trailer has matched. It
@@ -59,13 +59,13 @@ impl SnapshotReader {
     fn advance(&mut self) -> io::Result<()> {
         let (piece, size) = format::read_piece(self.file.as_ref(), self.offset)?;
         match piece {
-            Piece::Chunk(data) => {
+            ChunkOrTrailer::Chunk(data) => {
                 self.checksum.update(&data);
                 self.total += data.len() as u64;
                 self.chunk = data;
                 self.taken = 0;
             }
-            Piece::Trailer { total, checksum } => self.check_end(total, checksum, size)?,
+            ChunkOrTrailer::Trailer { total, checksum } => self.check_end(total, checksum, size)?,
         }
         self.offset += size;
         Ok(())

@@ -7,20 +7,20 @@ use bytes::Bytes;
 use super::{
     format::damaged,
     reader::SnapshotReader,
-    store::{SnapshotFile, Stored},
+    store::{BackingFile, SnapshotFile},
 };
 
 /// A snapshot that is being received from a peer. If it is dropped before
 /// [`SnapshotReceiver::finish`], its file is removed.
 #[derive(Debug)]
 pub struct SnapshotReceiver {
-    stored: Stored,
+    stored: BackingFile,
     meta: Bytes,
     received: u64,
 }
 
 impl SnapshotReceiver {
-    pub(super) fn new(stored: Stored, meta: Bytes) -> Self {
+    pub(super) fn new(stored: BackingFile, meta: Bytes) -> Self {
         Self { stored, meta, received: 0 }
     }
 

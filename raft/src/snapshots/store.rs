@@ -10,8 +10,8 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    format::META_BYTES_MAX, pieces::Pieces, reader::SnapshotReader, receiver::SnapshotReceiver,
-    writer::SnapshotWriter,
+    format::META_BYTES_MAX, reader::SnapshotReader, receiver::SnapshotReceiver,
+    split_file::SplitFile, writer::SnapshotWriter,
 };
 use crate::{Disk, DiskSpace, File, OpenError, disk::read_exact_at, error::REMEDY};
 
@@ -43,21 +43,21 @@ pub struct SnapshotFile {
     pub meta: Bytes,
     /// The length of the file, including headers and checksums, bytes.
     pub len: u64,
-    stored: Arc<Stored>,
+    stored: Arc<BackingFile>,
 }
 
 /// A file and its path. The file is removed on drop unless it was kept.
 #[derive(Debug)]
-pub(super) struct Stored {
+pub(super) struct BackingFile {
     disk: Arc<dyn Disk>,
     file: Arc<dyn File>,
     /// The same file, if it came from a peer.
-    pieces: Option<Arc<Pieces>>,
-    place: Mutex<StoredPath>,
+    pieces: Option<Arc<SplitFile>>,
+    location: Mutex<BackingPath>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum StoredPath {
+enum BackingPath {
     /// The file has its temporary name.
     Partial(PathBuf),
     /// The file has its final name.
@@ -66,7 +66,7 @@ enum StoredPath {
     Received(PathBuf),
 }
 
-impl Stored {
+impl BackingFile {
     pub(super) fn file(&self) -> &Arc<dyn File> {
         &self.file
     }
@@ -77,14 +77,14 @@ impl Stored {
         Ok(SnapshotFile { meta, len: self.file.len()?, stored: Arc::new(self) })
     }
 
-    fn place(&self) -> MutexGuard<'_, StoredPath> {
-        self.place.lock().expect("nothing panics while it holds this lock")
+    fn location(&self) -> MutexGuard<'_, BackingPath> {
+        self.location.lock().expect("nothing panics while it holds this lock")
     }
 }
 
-impl Drop for Stored {
+impl Drop for BackingFile {
     fn drop(&mut self) {
-        if let StoredPath::Partial(path) = &*self.place() {
+        if let BackingPath::Partial(path) = &*self.location() {
             // If the file can't be removed now, the next start removes it.
             let _ = self.disk.remove(path);
         }
@@ -94,8 +94,8 @@ impl Drop for Stored {
 impl SnapshotFile {
     /// Returns the current path of the file.
     pub fn path(&self) -> PathBuf {
-        match &*self.stored.place() {
-            StoredPath::Partial(path) | StoredPath::Kept(path) | StoredPath::Received(path) => {
+        match &*self.stored.location() {
+            BackingPath::Partial(path) | BackingPath::Kept(path) | BackingPath::Received(path) => {
                 path.clone()
             }
         }
@@ -187,9 +187,9 @@ impl SnapshotStore {
     pub fn receive(&self, meta: Bytes, length: u64) -> io::Result<SnapshotReceiver> {
         check_meta(&meta)?;
         let (disk, path) = (Arc::clone(&self.inner.disk), self.inner.next_partial());
-        let pieces = Arc::new(Pieces::new(Arc::clone(&disk), path.clone(), length));
-        let (file, place) = (Arc::clone(&pieces) as _, Mutex::new(StoredPath::Received(path)));
-        Ok(SnapshotReceiver::new(Stored { disk, file, pieces: Some(pieces), place }, meta))
+        let pieces = Arc::new(SplitFile::new(Arc::clone(&disk), path.clone(), length));
+        let (file, location) = (Arc::clone(&pieces) as _, Mutex::new(BackingPath::Received(path)));
+        Ok(SnapshotReceiver::new(BackingFile { disk, file, pieces: Some(pieces), location }, meta))
     }
 
     /// Makes a finished snapshot the newest, durably, and removes the previous one. It does nothing if
@@ -201,18 +201,18 @@ impl SnapshotStore {
     pub fn keep(&self, snapshot: &SnapshotFile) -> io::Result<()> {
         let inner = &self.inner;
         let mut state = inner.lock();
-        let mut place = snapshot.stored.place();
-        let partial = match &*place {
-            StoredPath::Partial(path) => path.clone(),
-            StoredPath::Kept(_) | StoredPath::Received(_) => return state.check_newest(snapshot),
+        let mut location = snapshot.stored.location();
+        let partial = match &*location {
+            BackingPath::Partial(path) => path.clone(),
+            BackingPath::Kept(_) | BackingPath::Received(_) => return state.check_newest(snapshot),
         };
         // The final number is assigned only now, so that the snapshot kept last is also the newest
         // after a restart.
         let path = inner.dir.join(format!("{:020}.snapshot", state.take_number()));
         inner.disk.rename(&partial, &path)?;
-        *place = StoredPath::Kept(path);
+        *location = BackingPath::Kept(path);
         inner.disk.sync_dir(&inner.dir)?;
-        drop(place);
+        drop(location);
         if let Some(older) = state.latest.replace(snapshot.clone())
             && let Err(error) = inner.disk.remove(&older.path())
         {
@@ -232,13 +232,13 @@ impl Inner {
         self.dir.join(format!("{:020}.partial", self.lock().take_number()))
     }
 
-    fn create_partial(&self) -> io::Result<Stored> {
+    fn create_partial(&self) -> io::Result<BackingFile> {
         let path = self.next_partial();
         let file: Arc<dyn File> = Arc::from(self.disk.open(&path)?);
         // A removed file with this name may have come back after a power cut.
         file.set_len(0)?;
-        let place = Mutex::new(StoredPath::Partial(path));
-        Ok(Stored { disk: Arc::clone(&self.disk), file, pieces: None, place })
+        let location = Mutex::new(BackingPath::Partial(path));
+        Ok(BackingFile { disk: Arc::clone(&self.disk), file, pieces: None, location })
     }
 
     /// Removes all snapshots in `files` except the newest, including unfinished ones.
@@ -284,8 +284,8 @@ fn verify(disk: &Arc<dyn Disk>, path: &Path) -> Result<SnapshotFile, OpenError> 
     let opened = SnapshotReader::open(Arc::clone(&file));
     let (meta, mut reader) = opened.map_err(|error| failed(0, error))?;
     reader.verify().map_err(|error| failed(reader.offset(), error))?;
-    let place = Mutex::new(StoredPath::Kept(path.to_owned()));
-    let stored = Stored { disk: Arc::clone(disk), file, pieces: None, place };
+    let location = Mutex::new(BackingPath::Kept(path.to_owned()));
+    let stored = BackingFile { disk: Arc::clone(disk), file, pieces: None, location };
     Ok(SnapshotFile { meta, len, stored: Arc::new(stored) })
 }
 

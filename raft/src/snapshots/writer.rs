@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::{
     format::{self, CHUNK_BYTES_MAX},
-    store::{SnapshotFile, Stored},
+    store::{BackingFile, SnapshotFile},
 };
 
 /// The number of written bytes after which the file is synced. If a disk gets a whole snapshot at once, it delays the
@@ -23,7 +23,7 @@ const UNSYNCED_BYTES_MAX: u64 = 4 << 20;
 /// blocks on the disk and on the speed limit, so use a blocking thread.
 #[derive(Debug)]
 pub struct SnapshotWriter {
-    stored: Stored,
+    stored: BackingFile,
     meta: Bytes,
     offset: u64,
     /// The offset up to which the file was synced.
@@ -31,12 +31,12 @@ pub struct SnapshotWriter {
     chunk: Vec<u8>,
     total: u64,
     checksum: crc32fast::Hasher,
-    pace: Option<Pace>,
+    throttle: Option<Throttle>,
 }
 
 impl SnapshotWriter {
     pub(super) fn begin(
-        stored: Stored,
+        stored: BackingFile,
         meta: Bytes,
         bytes_per_second: Option<NonZeroU64>,
     ) -> io::Result<Self> {
@@ -50,7 +50,7 @@ impl SnapshotWriter {
             chunk: Vec::new(),
             total: 0,
             checksum: crc32fast::Hasher::new(),
-            pace: bytes_per_second.map(Pace::start),
+            throttle: bytes_per_second.map(Throttle::start),
         })
     }
 
@@ -94,8 +94,8 @@ impl Write for SnapshotWriter {
             self.stored.file().sync_data()?;
             self.synced = self.offset;
         }
-        if let Some(pace) = &self.pace {
-            pace.wait(self.total);
+        if let Some(throttle) = &self.throttle {
+            throttle.wait(self.total);
         }
         Ok(())
     }
@@ -104,12 +104,12 @@ impl Write for SnapshotWriter {
 /// The speed limit. It contains the only clock in the durable part of this crate, and only affects when a chunk is
 /// written, never its content.
 #[derive(Debug)]
-struct Pace {
+struct Throttle {
     start: Instant,
     bytes_per_second: NonZeroU64,
 }
 
-impl Pace {
+impl Throttle {
     fn start(bytes_per_second: NonZeroU64) -> Self {
         Self { start: Instant::now(), bytes_per_second }
     }

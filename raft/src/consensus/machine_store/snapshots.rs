@@ -23,7 +23,7 @@ use crate::{
     },
     layout,
     machine::AnyImage,
-    snapshots::{Outgoing, SnapshotFile, SnapshotReceiver, SnapshotStore},
+    snapshots::{OutgoingSnapshot, SnapshotFile, SnapshotReceiver, SnapshotStore},
 };
 
 /// The maximum speed of writing a snapshot, bytes per second. The disk is shared with the log, whose fsyncs must not be
@@ -46,7 +46,7 @@ pub(super) struct SnapshotManager {
 /// A snapshot that is being sent to a peer.
 #[derive(Debug)]
 pub(crate) struct SnapshotExport {
-    pub(crate) file: Outgoing,
+    pub(crate) file: OutgoingSnapshot,
     /// Counts it in [`SpaceState::exports`].
     _counted: Arc<()>,
 }
@@ -255,7 +255,10 @@ impl MachineStore {
             let mut head = Vec::new();
             file.reader()?.take(HEAD_BYTES).read_to_end(&mut head)?;
             let exporter = store.read().machine.exporter(&head);
-            Ok(Arc::new(SnapshotExport { file: Outgoing::new(file, exporter)?, _counted: counted }))
+            Ok(Arc::new(SnapshotExport {
+                file: OutgoingSnapshot::new(file, exporter)?,
+                _counted: counted,
+            }))
         };
         self.blocking.run(prepare).await
     }

@@ -16,7 +16,7 @@ const PIECE_BYTES_MIN: u64 = 256 << 10;
 
 /// A file in pieces that is written from its start to its end. It is never durable: the next start removes what is left of it.
 #[derive(Debug)]
-pub(super) struct Pieces {
+pub(super) struct SplitFile {
     disk: Arc<dyn Disk>,
     /// The path of a file whose name the pieces share.
     path: PathBuf,
@@ -32,7 +32,7 @@ struct State {
     is_read_once: bool,
 }
 
-impl Pieces {
+impl SplitFile {
     /// Creates an empty file that will get about `length` bytes.
     pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, length: u64) -> Self {
         let piece_bytes = length.div_ceil(PIECES).max(PIECE_BYTES_MIN);
@@ -69,7 +69,7 @@ impl Pieces {
     }
 }
 
-impl File for Pieces {
+impl File for SplitFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let (number, within, len) = self.locate(offset, buffer.len());
         let mut state = self.lock();
@@ -114,7 +114,7 @@ impl File for Pieces {
     }
 }
 
-impl Drop for Pieces {
+impl Drop for SplitFile {
     fn drop(&mut self) {
         self.remove(&mut self.lock().pieces);
     }
