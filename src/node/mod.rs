@@ -58,7 +58,7 @@ pub use members::{
 pub use options::{Environment, NodeOptions};
 pub use parts::Node;
 pub use peers::{Asker, Cause, Contact, OpenCaller, PeerProgress, SHORTAGE_RETRY_AFTER_MS, TlsNet};
-pub use raft::{Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, Timings};
+pub use raft::{Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, HistogramSnapshot};
 pub use report::{
     Ages, Check, Figures, MemoryShortage, Overview, Severity, Shortage, Status, TokenEnd, Trouble,
     TroubleCode,

@@ -15,7 +15,7 @@ use super::{
     shared::{ReadSource, Shared, WriteCallback},
     writer::{SEGMENT_BYTES_MAX, Writer},
 };
-use crate::{Disk, OpenError, Options, Timings};
+use crate::{Disk, HistogramSnapshot, OpenError, Options};
 
 /// The maximum length of a record's body, bytes. It is four times the largest entry that a queue proposes, and the
 /// most memory that recovery uses for one record.
@@ -60,7 +60,7 @@ pub enum Record {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogMetrics {
     /// How long the fsyncs of segments took.
-    pub syncs: Timings,
+    pub syncs: HistogramSnapshot,
     /// The bytes of records and marks. The zeros that are written ahead of them don't count.
     pub written_bytes: u64,
 }

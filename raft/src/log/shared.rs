@@ -24,7 +24,7 @@ use super::{
     index_range::IndexRange,
     recovery::OpenedLog,
 };
-use crate::Timer;
+use crate::Histogram;
 
 /// A callback that gets the result of a write, once.
 pub(super) type WriteCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -50,7 +50,7 @@ pub(super) struct Shared {
     wake: Condvar,
     cache_bytes: u64,
     /// Totals since the log was opened.
-    syncs: Timer,
+    syncs: Histogram,
     written_bytes: AtomicU64,
 }
 
@@ -105,7 +105,7 @@ impl Shared {
             failure: None,
             is_closing: false,
         };
-        let (syncs, written_bytes) = (Timer::new(SYNC_BOUNDS_MS), AtomicU64::new(0));
+        let (syncs, written_bytes) = (Histogram::new(SYNC_BOUNDS_MS), AtomicU64::new(0));
         Self { state: Mutex::new(state), wake: Condvar::new(), cache_bytes, syncs, written_bytes }
     }
 

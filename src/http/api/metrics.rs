@@ -17,8 +17,9 @@ use crate::{
         shared::Tls,
     },
     node::{
-        Ages, Consistency, EventFigures, Figures, GossipFigures, Handle, JobCounts, JobFigures,
-        Kind, MemberState, MemoryUse, Status, Timings, TokenEnd, Trouble, TroubleCode,
+        Ages, Consistency, EventFigures, Figures, GossipFigures, Handle, HistogramSnapshot,
+        JobCounts, JobFigures, Kind, MemberState, MemoryUse, Status, TokenEnd, Trouble,
+        TroubleCode,
     },
     queue::{DeadLettersView, JobState, QueueName, QueueTotals, Rev, State, Totals, WallMs},
 };
@@ -63,7 +64,7 @@ fn seconds(milliseconds: u64) -> f64 {
 
 /// The durations that the node has counted, as a histogram.
 #[derive(Debug)]
-struct Histogram(Timings);
+struct Histogram(HistogramSnapshot);
 
 impl EncodeMetric for Histogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {

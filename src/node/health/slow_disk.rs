@@ -3,7 +3,7 @@
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
-use raft::{Replica, Timings};
+use raft::{HistogramSnapshot, Replica};
 use tokio::time::sleep;
 
 use super::Health;
@@ -20,7 +20,7 @@ const SYNCS_MIN: u64 = 5;
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
 /// How long an fsync takes on average, ms, if most fsyncs are slow.
-fn slow_ms(syncs: &Timings) -> Option<u64> {
+fn slow_ms(syncs: &HistogramSnapshot) -> Option<u64> {
     let count = syncs.count();
     let is_slow = count >= SYNCS_MIN && syncs.above(SLOW_MS) * 2 > count;
     is_slow.then(|| u64::try_from(syncs.sum.as_millis()).unwrap_or(u64::MAX) / count)
@@ -55,14 +55,14 @@ pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
 
 #[cfg(test)]
 mod tests {
-    use raft::Timer;
+    use raft::Histogram;
 
     use super::*;
 
     #[test]
     fn a_disk_is_slow_if_most_of_its_syncs_are() {
         let of = |syncs_ms: &[u64]| {
-            let timer = Timer::new([1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000, 30_000]);
+            let timer = Histogram::new([1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000, 30_000]);
             for ms in syncs_ms {
                 timer.note(Duration::from_millis(*ms));
             }

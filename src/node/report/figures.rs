@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use raft::Timings;
+use raft::HistogramSnapshot;
 
 use crate::node::{
     events::EventFigures,
@@ -40,7 +40,7 @@ pub struct Figures {
     /// The fsyncs and the bytes written by this node's log.
     pub log: raft::log::LogMetrics,
     /// How long adds took from their arrival at this node, while it led, to their outcome.
-    pub adds: Timings,
+    pub adds: HistogramSnapshot,
     /// What happened to the jobs since the node started.
     pub jobs: JobFigures,
     /// The CPU time that the process has used.

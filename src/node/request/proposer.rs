@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raft::{ProposeError, Replica, Timer};
+use raft::{Histogram, ProposeError, Replica};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
@@ -34,7 +34,7 @@ pub(crate) struct Proposer {
     replica: Replica<Machine>,
     routing: Arc<Routing>,
     cluster_clock: Arc<ClusterClock>,
-    adds: Arc<Timer>,
+    adds: Arc<Histogram>,
     answering: Answering,
 }
 
@@ -43,7 +43,7 @@ impl Proposer {
         replica: Replica<Machine>,
         routing: Arc<Routing>,
         cluster_clock: Arc<ClusterClock>,
-        adds: Arc<Timer>,
+        adds: Arc<Histogram>,
         answering: Answering,
     ) -> Self {
         Self { replica, routing, cluster_clock, adds, answering }

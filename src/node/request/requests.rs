@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raft::{Timer, Timings};
+use raft::{Histogram, HistogramSnapshot};
 use tokio::time::Instant;
 
 use super::{
@@ -45,7 +45,7 @@ pub(crate) struct Requests {
     forwarded: Arc<Batcher>,
     reads: Arc<Reads>,
     /// How long adds took from their arrival at this node, while it led, to their outcome.
-    adds: Arc<Timer>,
+    adds: Arc<Histogram>,
 }
 
 impl Requests {
@@ -64,7 +64,7 @@ impl Requests {
             proposed: Arc::new(Batcher::shedding()),
             forwarded: Arc::default(),
             reads: Arc::new(Reads::new(shared.replica.clone(), Arc::clone(routing))),
-            adds: Arc::new(Timer::new(ADD_BOUNDS_MS)),
+            adds: Arc::new(Histogram::new(ADD_BOUNDS_MS)),
         }
     }
 
@@ -101,7 +101,7 @@ impl Requests {
     }
 
     /// How long adds took while this node led.
-    pub(crate) fn adds(&self) -> Timings {
+    pub(crate) fn adds(&self) -> HistogramSnapshot {
         self.adds.timings()
     }
 

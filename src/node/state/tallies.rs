@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use raft::{Timer, Timings};
+use raft::{Histogram, HistogramSnapshot};
 
 use crate::queue::{
     Answer, AttemptEnd, Claimed, Grant, JobId, JobState, Outcome, QueueName, Transition,
@@ -69,17 +69,17 @@ pub struct JobFigures {
     /// The counters of all further queues together.
     pub others: JobCounts,
     /// How long jobs waited for a worker after they were ready.
-    pub waited: Timings,
+    pub waited: HistogramSnapshot,
     /// How long attempts ran that a worker completed or failed.
-    pub ran: Timings,
+    pub ran: HistogramSnapshot,
 }
 
 /// Counts the changes of jobs.
 #[derive(Debug)]
 pub(crate) struct Tallies {
     started: WallMs,
-    waited: Timer,
-    ran: Timer,
+    waited: Histogram,
+    ran: Histogram,
     inner: Mutex<Inner>,
 }
 
@@ -94,7 +94,7 @@ struct Inner {
 impl Tallies {
     /// Counts entries that are stamped with `started` or later.
     pub(super) fn new(started: WallMs) -> Self {
-        let [waited, ran] = [Timer::new(BOUNDS_MS), Timer::new(BOUNDS_MS)];
+        let [waited, ran] = [Histogram::new(BOUNDS_MS), Histogram::new(BOUNDS_MS)];
         Self { started, waited, ran, inner: Mutex::default() }
     }
 
@@ -227,7 +227,7 @@ mod tests {
             grants(&outcomes[0]).next().expect("a job is ready").token.0
         }
 
-        fn figures(&self) -> (JobCounts, Timings, Timings) {
+        fn figures(&self) -> (JobCounts, HistogramSnapshot, HistogramSnapshot) {
             let figures = self.tallies.figures();
             let counts = figures.queues.get(&queue("default")).copied().unwrap_or_default();
             (counts, figures.waited, figures.ran)

@@ -11,13 +11,13 @@ const BOUNDS: usize = 10;
 
 /// A histogram of durations. Any thread may add to it.
 #[derive(Debug)]
-pub struct Timer {
+pub struct Histogram {
     bounds_ms: [u64; BOUNDS],
     counts: [AtomicU64; BOUNDS + 1],
     sum_us: AtomicU64,
 }
 
-impl Timer {
+impl Histogram {
     /// An empty histogram. `bounds_ms` has the greatest duration of each bucket, in ascending order.
     pub fn new(bounds_ms: [u64; BOUNDS]) -> Self {
         Self { bounds_ms, counts: array::from_fn(|_| AtomicU64::new(0)), sum_us: AtomicU64::new(0) }
@@ -33,8 +33,8 @@ impl Timer {
     }
 
     /// A snapshot of the counts so far.
-    pub fn timings(&self) -> Timings {
-        Timings {
+    pub fn timings(&self) -> HistogramSnapshot {
+        HistogramSnapshot {
             bounds_ms: self.bounds_ms,
             counts: array::from_fn(|place| self.counts[place].load(Ordering::Relaxed)),
             sum: Duration::from_micros(self.sum_us.load(Ordering::Relaxed)),
@@ -42,9 +42,9 @@ impl Timer {
     }
 }
 
-/// The counts of a [`Timer`] at one moment.
+/// The counts of a [`Histogram`] at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Timings {
+pub struct HistogramSnapshot {
     /// The greatest duration of each bucket but the last, ms.
     pub bounds_ms: [u64; BOUNDS],
     /// The number of durations in each bucket.
@@ -53,13 +53,13 @@ pub struct Timings {
     pub sum: Duration,
 }
 
-impl Timings {
+impl HistogramSnapshot {
     /// The number of durations.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// The durations that were counted after `earlier`, which is from the same [`Timer`].
+    /// The durations that were counted after `earlier`, which is from the same [`Histogram`].
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn each_duration_is_in_the_first_bucket_that_is_long_enough() {
-        let timer = Timer::new([1, 2, 3, 4, 5, 6, 7, 8, 9, 100]);
+        let timer = Histogram::new([1, 2, 3, 4, 5, 6, 7, 8, 9, 100]);
         for ms in [0, 1, 2, 100, 101, 5_000] {
             timer.note(Duration::from_millis(ms));
         }
