@@ -24,7 +24,7 @@ use crate::{
     LogIndex, Peer, PeerId, codec,
     consensus::{Raft, spawn},
     layout::{Vote, VoteRequest, VoteResponse},
-    net::Distrust,
+    net::TrustError,
     transport::{
         caller::Callers,
         frame::Kind,
@@ -63,7 +63,7 @@ pub enum LagReason {
     },
     /// The voter runs, but it and this replica don't trust each other.
     #[error(transparent)]
-    Distrusted(Distrust),
+    Distrusted(TrustError),
     /// Another node responds at the voter's address, or a node with the same label and another directory.
     #[error("a node {label} with another directory answers there")]
     Replaced {

@@ -18,18 +18,18 @@ pub(crate) struct LogVersion {
     /// [`crate::StateMachine::VERSION`].
     newest: u32,
     /// The version that this replica announces. It only increases.
-    spoken: AtomicU32,
+    announced: AtomicU32,
 }
 
 impl LogVersion {
-    /// Creates the state for a build that knows versions up to `newest`, and a log whose last version was `spoken`.
-    pub(crate) fn new(newest: u32, spoken: u32) -> Self {
-        Self { newest, spoken: spoken.into() }
+    /// Creates the state for a build that knows versions up to `newest`, and a log whose last version was `announced`.
+    pub(crate) fn new(newest: u32, announced: u32) -> Self {
+        Self { newest, announced: announced.into() }
     }
 
     /// Returns the version to announce in a hello.
-    pub(crate) fn spoken(&self) -> u32 {
-        self.spoken.load(Ordering::Relaxed)
+    pub(crate) fn announced(&self) -> u32 {
+        self.announced.load(Ordering::Relaxed)
     }
 
     /// Returns whether this build can follow a log of this version.
@@ -40,16 +40,16 @@ impl LogVersion {
     /// Announces this version from now on, unless a later one was announced already or this build doesn't know it.
     /// Returns whether that changed anything.
     pub(crate) fn learn(&self, version: u32) -> bool {
-        self.knows(version) && self.spoken.fetch_max(version, Ordering::Relaxed) < version
+        self.knows(version) && self.announced.fetch_max(version, Ordering::Relaxed) < version
     }
 }
 
 /// The directory of a replica, or `None` after the replica has stopped.
-type Directory = Arc<Mutex<Option<DataDirectory>>>;
+type SharedDirectory = Arc<Mutex<Option<DataDirectory>>>;
 
 /// Stores the version that the log has reached. The change is durable when this returns.
 pub(crate) async fn note(
-    directory: &Directory,
+    directory: &SharedDirectory,
     version: u32,
     blocking: BlockingExecutor,
 ) -> Result<(), OpenError> {
@@ -68,7 +68,7 @@ pub(crate) async fn note(
 pub(crate) async fn follow(
     mut version: watch::Receiver<u32>,
     identity: Arc<Identity>,
-    directory: Directory,
+    directory: SharedDirectory,
     blocking: BlockingExecutor,
     failure: watch::Sender<Option<String>>,
 ) {
@@ -94,6 +94,6 @@ mod tests {
         assert!(version.learn(3));
         assert!(!version.learn(2), "it never goes back");
         assert!(!version.learn(4), "a later build's");
-        assert_eq!(version.spoken(), 3);
+        assert_eq!(version.announced(), 3);
     }
 }

@@ -53,7 +53,7 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Returns an exporter that turns a snapshot of this replica into one that doesn't refer to files of this replica.
     /// `None` if the snapshot refers to none anyway. `head` has its first 64 bytes.
-    fn exporter(&self, _head: &[u8]) -> Option<Box<dyn Exporter>> {
+    fn exporter(&self, _head: &[u8]) -> Option<Box<dyn SnapshotExporter>> {
         None
     }
 
@@ -67,8 +67,8 @@ pub trait StateMachine: Send + Sync + 'static {
     }
 
     /// Returns the size of the files that the machine keeps beside its snapshots. It must be O(1).
-    fn own_files(&self) -> OwnFiles {
-        OwnFiles::default()
+    fn own_files(&self) -> ExternalFileUsage {
+        ExternalFileUsage::default()
     }
 
     /// Returns whether the next entry must wait, because too much waits for the machine's own files. The replica asks again every
@@ -107,7 +107,7 @@ pub trait StateMachine: Send + Sync + 'static {
 }
 
 /// Turns a snapshot of this replica into a snapshot for a peer. Both methods run on a blocking thread.
-pub trait Exporter: Send + Sync {
+pub trait SnapshotExporter: Send + Sync {
     /// Checks that all of the snapshot for the peer can be made, and returns its length, bytes.
     ///
     /// # Errors
@@ -120,7 +120,7 @@ pub trait Exporter: Send + Sync {
 
 /// The disk usage of the files that a state machine keeps outside its snapshots.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct OwnFiles {
+pub struct ExternalFileUsage {
     /// The size of the files, bytes.
     pub bytes: u64,
     /// The part that the current state needs, bytes. The machine can delete the rest after the next snapshot.
@@ -143,8 +143,8 @@ pub(crate) trait AnyMachine: Send + Sync {
     fn stand_in(&self) -> Box<dyn AnyMachine>;
     fn restore(&self, source: &mut dyn io::Read) -> Result<Box<dyn AnyMachine>, MachineError>;
     fn installed(&self);
-    fn exporter(&self, head: &[u8]) -> Option<Box<dyn Exporter>>;
-    fn own_files(&self) -> OwnFiles;
+    fn exporter(&self, head: &[u8]) -> Option<Box<dyn SnapshotExporter>>;
+    fn own_files(&self) -> ExternalFileUsage;
     fn is_busy(&self) -> bool;
     fn shed(&self) -> io::Result<()>;
     fn as_any(&self) -> &dyn Any;
@@ -163,9 +163,9 @@ pub(crate) trait AnyImage: Send {
 }
 
 /// A [`StateMachine::Image`].
-struct Frozen<S: StateMachine>(S::Image);
+struct FrozenState<S: StateMachine>(S::Image);
 
-impl<S: StateMachine> AnyImage for Frozen<S> {
+impl<S: StateMachine> AnyImage for FrozenState<S> {
     fn write(&mut self, out: &mut dyn io::Write) -> io::Result<()> {
         S::write(&mut self.0, out)
     }
@@ -194,7 +194,7 @@ impl<S: StateMachine> AnyMachine for S {
     }
 
     fn freeze(&self) -> Box<dyn AnyImage> {
-        Box::new(Frozen::<S>(StateMachine::freeze(self)))
+        Box::new(FrozenState::<S>(StateMachine::freeze(self)))
     }
 
     fn stand_in(&self) -> Box<dyn AnyMachine> {
@@ -210,11 +210,11 @@ impl<S: StateMachine> AnyMachine for S {
         StateMachine::installed(self);
     }
 
-    fn exporter(&self, head: &[u8]) -> Option<Box<dyn Exporter>> {
+    fn exporter(&self, head: &[u8]) -> Option<Box<dyn SnapshotExporter>> {
         StateMachine::exporter(self, head)
     }
 
-    fn own_files(&self) -> OwnFiles {
+    fn own_files(&self) -> ExternalFileUsage {
         StateMachine::own_files(self)
     }
 

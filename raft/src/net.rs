@@ -21,7 +21,7 @@ pub const HELLO: u8 = Kind::Hello as u8;
 /// connection, so that the peer isn't reported as down.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Distrust(pub String);
+pub struct TrustError(pub String);
 
 /// A byte stream in both directions.
 pub trait Connection: AsyncRead + AsyncWrite + Any + Send + Unpin {}

@@ -76,8 +76,8 @@ async fn begin(
     let blocking = BlockingExecutor::on(&*disk);
     let fresh_id = rng.random_range(1..=PeerId::MAX);
     let newest = machine.newest_version();
-    let stored = Stored::open(&options, disk, blocking, fresh_id, newest).await?;
-    let Stored { directory, log, recovered, snapshots, log_version } = stored;
+    let stored = OpenedStorage::open(&options, disk, blocking, fresh_id, newest).await?;
+    let OpenedStorage { directory, log, recovered, snapshots, log_version } = stored;
 
     // After a restart, a replica may apply again the entries that raised the log's version. It announces the
     // stored version from the start.
@@ -114,12 +114,12 @@ async fn begin(
     let mut version = machine.version();
     identity.log_version.learn(*version.borrow_and_update());
     let directory = bootstrapper.directory();
-    log_version::note(&directory, identity.log_version.spoken(), blocking).await?;
+    log_version::note(&directory, identity.log_version.announced(), blocking).await?;
     let noting =
         log_version::follow(version, identity.clone(), directory, blocking, failure.clone());
 
     // An installed snapshot may reach beyond the end of a log that wasn't purged yet.
-    let recovery = tasks::Recovery::up_to(tail.max(*machine.applied().borrow()));
+    let recovery = tasks::RecoveryTracker::up_to(tail.max(*machine.applied().borrow()));
     let bootstrapper = Arc::new(bootstrapper);
     let heard = Arc::new(Heard::new());
     let early_election = watch::Sender::new(None);
@@ -138,7 +138,7 @@ async fn begin(
     });
     let lifelines =
         lifelines.transpose().map_err(|source| cannot("start the lifeline's thread", source))?;
-    let parts = Parts {
+    let parts = ReplicaParts {
         noting: spawn(noting),
         identity,
         raft,
@@ -160,7 +160,7 @@ async fn begin(
 }
 
 /// The parts of a replica that are open but not running yet.
-struct Parts {
+struct ReplicaParts {
     /// The task that stores each new version of the log.
     noting: JoinHandle<()>,
     identity: Arc<Identity>,
@@ -170,7 +170,7 @@ struct Parts {
     taken: Arc<Taken>,
     bootstrapper: Arc<Bootstrapper>,
     log: Log,
-    recovery: tasks::Recovery,
+    recovery: tasks::RecoveryTracker,
     log_store: LogStore,
     space_manager: Arc<SpaceManager>,
     /// Receives the reason when this replica must stop.
@@ -184,7 +184,7 @@ struct Parts {
     early_election: watch::Sender<Option<EarlyElection>>,
 }
 
-impl Parts {
+impl ReplicaParts {
     fn start(
         self,
         options: &Options,
@@ -203,8 +203,12 @@ impl Parts {
         let (heard, early_election) = (self.heard, self.early_election.subscribe());
         let (lifelines, listening) = self.lifelines.unzip();
         let limit = Duration::from_millis(2 * options.timing.election_max_ms);
-        let silence =
-            tasks::Silence::new(heard.latest(), limit, stall(options), dialer.distance.clone());
+        let silence = tasks::LeaderLiveness::new(
+            heard.latest(),
+            limit,
+            stall(options),
+            dialer.distance.clone(),
+        );
         let (status, observer) =
             tasks::observe(&raft, identity.clone(), recovery, silence, early_election, failed);
         let server = Server {
@@ -286,7 +290,7 @@ fn identity(options: &Options, id: PeerId, log_version: LogVersion) -> Identity 
 }
 
 /// The opened content of the data directory.
-struct Stored {
+struct OpenedStorage {
     directory: DataDirectory,
     log: Log,
     recovered: RecoveredState,
@@ -295,7 +299,7 @@ struct Stored {
     log_version: u32,
 }
 
-impl Stored {
+impl OpenedStorage {
     async fn open(
         options: &Options,
         disk: Arc<dyn Disk>,

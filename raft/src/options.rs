@@ -134,7 +134,7 @@ impl Lifeline {
         Self { ping_ms: 50, silence_ms: 400 }
     }
 
-    fn fault(self) -> Option<String> {
+    fn problem(self) -> Option<String> {
         let Self { ping_ms, silence_ms } = self;
         let is_sound = ping_ms > 0 && silence_ms >= 2 * ping_ms && silence_ms <= SILENCE_MS_MAX;
         (!is_sound).then(|| {
@@ -153,7 +153,7 @@ impl Options {
     /// [`OpenError::Options`] with the first invalid option.
     pub(crate) fn validate(&self) -> Result<(), OpenError> {
         let Timing { heartbeat_ms, election_min_ms, election_max_ms } = self.timing;
-        let fault = if self.cluster.is_empty() || self.cluster.len() > 255 {
+        let problem = if self.cluster.is_empty() || self.cluster.len() > 255 {
             Some("the cluster's name must have 1 to 255 bytes".to_owned())
         } else if self.label.is_empty() || self.label.len() > 255 {
             Some("the label must have 1 to 255 bytes".to_owned())
@@ -168,14 +168,14 @@ impl Options {
                  {election_min_ms} ms < greatest election timeout {election_max_ms} ms"
             ))
         } else {
-            self.lifeline.and_then(Lifeline::fault).or_else(|| self.bootstrap.fault())
+            self.lifeline.and_then(Lifeline::problem).or_else(|| self.bootstrap.problem())
         };
-        fault.map_or(Ok(()), |fault| Err(OpenError::Options(fault)))
+        problem.map_or(Ok(()), |problem| Err(OpenError::Options(problem)))
     }
 }
 
 impl Bootstrap {
-    fn fault(&self) -> Option<String> {
+    fn problem(&self) -> Option<String> {
         let Self::Expect { voters, only, .. } = self else { return None };
         let only = only.as_ref().map_or(usize::MAX, BTreeSet::len);
         if !(1..=VOTERS_MAX).contains(voters) {
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn a_lifeline_is_sound_and_faster_than_the_timers_beside_it() {
         for (timing, lifeline) in BESIDE_LIFELINES {
-            assert_eq!(lifeline.fault(), None);
+            assert_eq!(lifeline.problem(), None);
             assert!(2 * lifeline.silence_ms < timing.election_max_ms + timing.election_min_ms);
             assert!(lifeline.ping_ms <= timing.heartbeat_ms, "{lifeline:?}");
         }

@@ -29,8 +29,8 @@ use tokio::{
 
 use crate::{
     CallError, CallHandler, Change, ChangeError, ChangeState, Environment, LogIndex, Obstacle,
-    OpenError, Options, Peer, PeerId, ProposeError, Quorum, ReadError, Role, StateMachine, Status,
-    VoterLag,
+    OpenError, Options, Peer, PeerId, ProposeError, ReadError, ReplicationStatus, Role,
+    StateMachine, Status, VoterLag,
     bootstrap::Bootstrapper,
     change::{ChangePermit, ChangeRunner, ChangeTracker},
     codec,
@@ -285,7 +285,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns the leader's current view of the other replicas, or `None` if this replica doesn't lead.
-    pub fn quorum(&self) -> Option<Quorum> {
+    pub fn quorum(&self) -> Option<ReplicationStatus> {
         observe::quorum(&self.inner.raft.metrics().borrow_watched(), &self.inner.me)
     }
 

@@ -60,12 +60,12 @@ pub struct EarlyElection {
     /// The leader that the replica suspected.
     pub leader: PeerId,
     /// The reason for the suspicion.
-    pub suspicion: Suspicion,
+    pub suspicion: SuspicionReason,
 }
 
 /// The reason why a voter suspects that its leader has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Suspicion {
+pub enum SuspicionReason {
     /// The leader's machine refuses connections, so the machine runs but the process has ended.
     Refused,
     /// The leader responds, but was restarted after it had been elected.
@@ -80,17 +80,17 @@ pub enum Suspicion {
 
 /// A leader's view of the replication to the other replicas at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Quorum {
+pub struct ReplicationStatus {
     /// The age of the newest request of this leader that a quorum has acknowledged, ms. It is 0 if the
     /// leader is the only voter, and `None` if no request of this term was acknowledged yet.
     pub acknowledged_ms_ago: Option<u64>,
     /// The voters and learners, including the leader, by id.
-    pub peers: Vec<Progress>,
+    pub peers: Vec<PeerProgress>,
 }
 
 /// The replication progress of one replica, as its leader knows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct PeerProgress {
     /// The replica that the leader reports on.
     pub peer: Peer,
     /// Whether the replica has a vote.

@@ -30,14 +30,14 @@ use crate::{
 /// openraft's `wait_for_recovery` compares the cluster's commit with the *current* end of the log, which is always
 /// ahead of it under steady load. This compares it with the end of the log at the restart.
 #[derive(Debug)]
-pub(crate) struct Recovery {
+pub(crate) struct RecoveryTracker {
     /// The last index in the log when this replica was opened. It can't have applied anything beyond.
     tail: LogIndex,
     /// The cluster's commit when it was first known to cover the tail.
     target: Option<LogIndex>,
 }
 
-impl Recovery {
+impl RecoveryTracker {
     /// Creates the state for a replica whose log ended at `tail` when it was opened.
     pub(crate) fn up_to(tail: LogIndex) -> Self {
         Self { tail, target: None }
@@ -60,7 +60,7 @@ impl Recovery {
 
 /// Decides whether the leader counts as alive, from its recent messages.
 #[derive(Debug)]
-pub(crate) struct Silence {
+pub(crate) struct LeaderLiveness {
     /// The sender and arrival time of the last append or heartbeat. The time of the response doesn't matter, because
     /// the response waits for this replica's disk, and a slow disk here doesn't mean that the leader is silent.
     last_heard: watch::Receiver<Option<(PeerId, Instant)>>,
@@ -75,7 +75,7 @@ pub(crate) struct Silence {
     leads: Option<(u64, Instant)>,
 }
 
-impl Silence {
+impl LeaderLiveness {
     /// Creates the state for a replica that hasn't led yet.
     pub(crate) fn new(
         last_heard: watch::Receiver<Option<(PeerId, Instant)>>,
@@ -108,8 +108,8 @@ impl Silence {
 pub(crate) fn observe(
     raft: &Raft,
     identity: Arc<Identity>,
-    mut recovery: Recovery,
-    mut silence: Silence,
+    mut recovery: RecoveryTracker,
+    mut silence: LeaderLiveness,
     mut early_election: watch::Receiver<Option<EarlyElection>>,
     mut failed: watch::Receiver<Option<String>>,
 ) -> (watch::Receiver<Status>, JoinHandle<()>) {
@@ -258,7 +258,7 @@ pub(crate) async fn hand_over(
     if timeout_at(deadline + 6 * round_trip, taken_over).await == Ok(true) {
         return true;
     }
-    if let Err(error) = take_back(raft, me, successor, vote).await {
+    if let Err(error) = undo_transfer(raft, me, successor, vote).await {
         tracing::warn!(%error, "cannot undo a failed transfer of the leadership");
     }
     false
@@ -271,7 +271,7 @@ pub(crate) async fn hand_over(
 /// for the next term to the successor without being asked, which ends its own leadership. Then it starts an election in
 /// the term after that, as if another leader had told it to. If another voter was elected meanwhile, the vote is
 /// refused and nothing else happens.
-async fn take_back(
+async fn undo_transfer(
     raft: &Raft,
     me: PeerId,
     successor: PeerId,
@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_restart_is_over_although_the_log_keeps_growing_ahead_of_the_commit() {
-        let mut recovery = Recovery::up_to(50);
+        let mut recovery = RecoveryTracker::up_to(50);
         assert!(!recovery.is_over(None, Some(50), Some(40)), "no leader was heard");
         assert!(!recovery.is_over(Some(49), Some(60), Some(49)), "50 may have been shown before");
         assert!(!recovery.is_over(Some(58), Some(64), Some(50)), "58 is what is waited for");
@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn a_restart_does_not_wait_for_entries_that_a_leader_displaced() {
-        let mut recovery = Recovery::up_to(50);
+        let mut recovery = RecoveryTracker::up_to(50);
         assert!(recovery.is_over(Some(45), Some(45), Some(45)));
     }
 
@@ -337,7 +337,7 @@ mod tests {
     #[test]
     fn a_leader_is_silent_when_nothing_came_from_it_whatever_came_from_others() {
         let (heard, last_heard) = watch::channel(None);
-        let mut silence = Silence::new(last_heard, LIMIT, 2 * LIMIT, Arc::default());
+        let mut silence = LeaderLiveness::new(last_heard, LIMIT, 2 * LIMIT, Arc::default());
         let follower = metrics(ServerState::Follower, 7);
         let now = Instant::now();
         assert!(!silence.is_leader_heard(&follower, now), "nothing came yet");
@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn a_leader_whom_no_quorum_has_ever_acknowledged_is_cut_off_in_time() {
         let (_heard, last_heard) = watch::channel(None);
-        let mut silence = Silence::new(last_heard, LIMIT, 2 * LIMIT, Arc::default());
+        let mut silence = LeaderLiveness::new(last_heard, LIMIT, 2 * LIMIT, Arc::default());
         let mut leader = metrics(ServerState::Leader, 1);
         leader.current_term = 4;
         let now = Instant::now();

@@ -242,7 +242,7 @@ fn the_file_is_these_bytes() {
 /// Exports a snapshot as its data nine times.
 struct Repeating;
 
-impl raft::Exporter for Repeating {
+impl raft::SnapshotExporter for Repeating {
     fn length(&self, snapshot: &mut dyn Read) -> io::Result<u64> {
         Ok(9 * io::copy(snapshot, &mut io::sink())?)
     }

@@ -425,7 +425,7 @@ impl Bootstrapper {
             BootstrapState::Member { .. } => Availability::InCluster,
         };
         let known = self.heard().values().map(|heard| heard.peer.clone()).collect();
-        let machine = self.identity.log_version.spoken();
+        let machine = self.identity.log_version.announced();
         Greeting { me: self.identity.me.clone(), availability, known, machine }
     }
 
@@ -436,7 +436,7 @@ impl Bootstrapper {
     async fn hear(&self, greeting: Greeting) -> io::Result<()> {
         let Greeting { me: peer, availability, known, machine } = greeting;
         let is_other =
-            machine != self.identity.log_version.spoken() && availability == Availability::Free;
+            machine != self.identity.log_version.announced() && availability == Availability::Free;
         let availability = if is_other { Availability::Bound } else { availability };
         if peer.id == self.identity.me.id {
             return Ok(());

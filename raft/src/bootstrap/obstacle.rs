@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{Peer, net::Distrust};
+use crate::{Peer, net::TrustError};
 
 /// The reason why a node isn't in a cluster yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub enum Obstacle {
     /// An HTTP server responds at this address, which should be another node's address for its peers.
     HttpPort(String),
     /// The node at this address and this node don't trust each other.
-    Distrusted(String, Distrust),
+    Distrusted(String, TrustError),
     /// The node waits until a cluster adds it.
     NotAdded,
     /// Too few of the founding voters are running.

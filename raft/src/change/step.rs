@@ -21,7 +21,7 @@ use super::{
     progress::{ChangePermit, ChangeTracker},
 };
 use crate::{
-    Peer, PeerId, Progress,
+    Peer, PeerId, PeerProgress,
     consensus::{Raft, observe, spawn},
     lagging::last_index_of,
     options::VOTERS_MAX,
@@ -451,7 +451,7 @@ impl ChangeRunner {
         let deadline = began + HEARD_PATIENCE;
         let committed = self.raft.metrics().borrow_watched().local_committed;
         let committed = committed.map_or(0, |committed| committed.index);
-        let has_answered = |known: &&Progress| {
+        let has_answered = |known: &&PeerProgress| {
             let ago = known.acknowledged_ms_ago.map(Duration::from_millis);
             let is_fresh = ago.is_some_and(|ago| ago < began.elapsed());
             known.peer.id == self.me.id || (is_fresh && known.match_index >= committed)
@@ -584,7 +584,7 @@ impl ChangeRunner {
     }
 
     /// Returns all nodes in the configuration and their progress.
-    fn peers(&self) -> Result<Vec<Progress>, ChangeError> {
+    fn peers(&self) -> Result<Vec<PeerProgress>, ChangeError> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.running_state.is_err() {
@@ -596,7 +596,7 @@ impl ChangeRunner {
     }
 }
 
-fn is_heard(known: &Progress) -> bool {
+fn is_heard(known: &PeerProgress) -> bool {
     known.acknowledged_ms_ago.is_some_and(|ms| Duration::from_millis(ms) < LIVENESS_WINDOW)
 }
 

@@ -28,7 +28,7 @@ use crate::{
             command_bytes,
         },
     },
-    machine::{AnyEntry, AnyMachine, Decoder, OwnFiles},
+    machine::{AnyEntry, AnyMachine, Decoder, ExternalFileUsage},
     snapshots::{SnapshotFile, SnapshotStore},
 };
 
@@ -116,7 +116,7 @@ impl MachineStore {
     }
 
     /// Returns the size of the files that the machine keeps beside its snapshots.
-    pub(crate) fn own_files(&self) -> OwnFiles {
+    pub(crate) fn own_files(&self) -> ExternalFileUsage {
         self.read().machine.own_files()
     }
 

@@ -9,7 +9,7 @@ use openraft::{
 use tokio::time::Instant;
 
 use crate::{
-    Peer, Progress, Quorum, Role, Status,
+    Peer, PeerProgress, ReplicationStatus, Role, Status,
     consensus::types::{LogId, TypeConfig},
 };
 
@@ -29,7 +29,7 @@ pub(crate) fn unacknowledged_for(
 }
 
 /// Returns the leader's view of the other replicas, or `None` if this replica doesn't lead.
-pub(crate) fn quorum(metrics: &RaftMetrics<TypeConfig>, me: &Peer) -> Option<Quorum> {
+pub(crate) fn quorum(metrics: &RaftMetrics<TypeConfig>, me: &Peer) -> Option<ReplicationStatus> {
     let (matched, heard) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
     let membership = metrics.membership_config.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
@@ -39,7 +39,7 @@ pub(crate) fn quorum(metrics: &RaftMetrics<TypeConfig>, me: &Peer) -> Option<Quo
         let match_index =
             matched.get(id).and_then(Option::as_ref).map_or(0, |matched| matched.index);
         let acknowledged = heard.get(id).and_then(Option::as_ref);
-        Progress {
+        PeerProgress {
             peer: peer.clone(),
             is_voter: voters.contains(id),
             match_index: if is_me { metrics.last_log_index.unwrap_or(0) } else { match_index },
@@ -52,7 +52,7 @@ pub(crate) fn quorum(metrics: &RaftMetrics<TypeConfig>, me: &Peer) -> Option<Quo
     };
     let alone = (voters.len() == 1).then_some(Duration::ZERO);
     let acknowledged = metrics.last_quorum_acked.map(|acknowledged| acknowledged.elapsed());
-    Some(Quorum {
+    Some(ReplicationStatus {
         acknowledged_ms_ago: alone.or(acknowledged).map(milliseconds),
         peers: membership.nodes().map(progress).collect(),
     })

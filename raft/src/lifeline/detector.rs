@@ -7,7 +7,7 @@ use std::{
 
 use tokio::sync::watch;
 
-use crate::{Lifeline, PeerId, Suspicion, transport::heard::Sign};
+use crate::{Lifeline, PeerId, SuspicionReason, transport::heard::Sign};
 
 /// The number of unanswered pings that suffice for a suspicion after another detector (a witness) has reported a peer.
 const WITNESSED_TICKS: u32 = 2;
@@ -143,19 +143,19 @@ impl FailureDetector {
 
     /// Returns why this voter no longer considers `leader` the live leader of `term`, or `None` if it does or can't
     /// tell. Signs of life since the last tick count too, so a silence that has just ended causes no suspicion.
-    pub(crate) fn doubt(&mut self, leader: PeerId, term: u64) -> Option<Suspicion> {
+    pub(crate) fn doubt(&mut self, leader: PeerId, term: u64) -> Option<SuspicionReason> {
         self.count_latest();
         let liveness = self.peers.get(&leader).filter(|liveness| liveness.has_answered)?;
         let is_witnessed = liveness.witnessed_ticks >= Some(WITNESSED_TICKS + liveness.trip_ticks);
         if liveness.is_refused {
-            Some(Suspicion::Refused)
+            Some(SuspicionReason::Refused)
         } else if term <= liveness.opened_in {
-            Some(Suspicion::Restarted)
+            Some(SuspicionReason::Restarted)
         } else if liveness.silent_ticks >= self.limit + liveness.trip_ticks
             || liveness.unanswered_ticks >= self.one_way_limit(liveness)
             || is_witnessed
         {
-            Some(Suspicion::Silent { takes_connections: liveness.takes_connections })
+            Some(SuspicionReason::Silent { takes_connections: liveness.takes_connections })
         } else {
             None
         }
@@ -213,7 +213,8 @@ mod tests {
 
     const LEADER: PeerId = 1;
     const TERM: u64 = 5;
-    const SILENT: Option<Suspicion> = Some(Suspicion::Silent { takes_connections: false });
+    const SILENT: Option<SuspicionReason> =
+        Some(SuspicionReason::Silent { takes_connections: false });
 
     /// Returns a detector that has heard the leader of term 5, whose current run began in term 3.
     fn detector() -> FailureDetector {
@@ -313,7 +314,7 @@ mod tests {
         detector.on_refused(LEADER);
         append_from(LEADER, &appends);
         tick(&mut detector, 1);
-        assert_eq!(detector.doubt(LEADER, TERM), Some(Suspicion::Refused));
+        assert_eq!(detector.doubt(LEADER, TERM), Some(SuspicionReason::Refused));
         detector.on_pong(LEADER, 4);
         assert_eq!(detector.doubt(LEADER, TERM), None);
     }
@@ -322,7 +323,7 @@ mod tests {
     fn a_later_run_does_not_lead_what_an_earlier_one_led() {
         let mut detector = detector();
         detector.on_pong(LEADER, TERM);
-        assert_eq!(detector.doubt(LEADER, TERM), Some(Suspicion::Restarted));
+        assert_eq!(detector.doubt(LEADER, TERM), Some(SuspicionReason::Restarted));
         assert_eq!(detector.doubt(LEADER, TERM + 1), None);
     }
 
@@ -361,7 +362,7 @@ mod tests {
         tick(&mut detector, 8);
         assert_eq!(detector.doubt(LEADER, TERM), SILENT, "that was before the silence");
         detector.on_connected(LEADER);
-        let hangs = Some(Suspicion::Silent { takes_connections: true });
+        let hangs = Some(SuspicionReason::Silent { takes_connections: true });
         assert_eq!(detector.doubt(LEADER, TERM), hangs);
     }
 }

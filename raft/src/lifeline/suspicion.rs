@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    EarlyElection, PeerId, Suspicion, Timing,
+    EarlyElection, PeerId, SuspicionReason, Timing,
     consensus::types::Vote,
     layout::LogId,
     lifeline::{
@@ -57,7 +57,7 @@ pub(super) struct ElectionState {
 #[derive(Debug, Clone)]
 struct SuspectedLeader {
     vote: Vote,
-    suspicion: Suspicion,
+    suspicion: SuspicionReason,
     configs: Vec<BTreeSet<PeerId>>,
 }
 

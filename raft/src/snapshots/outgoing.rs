@@ -14,7 +14,7 @@ use super::{
     format::{self, CHUNK_BYTES_MAX, CHUNK_PREFIX, HEADER_PREFIX, TRAILER_BODY},
     store::SnapshotFile,
 };
-use crate::Exporter;
+use crate::SnapshotExporter;
 
 /// How many bytes before the last read stay in memory: more than a broken connection can lose, so the next continues without
 /// making the file from its start.
@@ -31,7 +31,7 @@ pub struct OutgoingSnapshot {
 }
 
 /// The exporter that generates the file for the peer, and its progress.
-type ExportSource = (Box<dyn Exporter>, Mutex<Option<ExportStream>>);
+type ExportSource = (Box<dyn SnapshotExporter>, Mutex<Option<ExportStream>>);
 
 /// A file that is being generated.
 struct ExportStream {
@@ -54,8 +54,8 @@ impl OutgoingSnapshot {
     /// Prepares a snapshot for a peer. With an exporter, it reads the whole snapshot, so call it on a blocking thread.
     ///
     /// # Errors
-    /// Those of [`Exporter::length`].
-    pub fn new(of: SnapshotFile, exporter: Option<Box<dyn Exporter>>) -> io::Result<Self> {
+    /// Those of [`SnapshotExporter::length`].
+    pub fn new(of: SnapshotFile, exporter: Option<Box<dyn SnapshotExporter>>) -> io::Result<Self> {
         let Some(exporter) = exporter else { return Ok(Self { len: of.len, of, made: None }) };
         let data_bytes = exporter.length(&mut of.reader()?)?;
         let chunks = data_bytes.div_ceil(CHUNK_BYTES_MAX as u64);

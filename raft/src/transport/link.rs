@@ -12,7 +12,7 @@ use tokio::{
 use crate::{
     Connection, Net, Peer,
     log_version::LogVersion,
-    net::Distrust,
+    net::TrustError,
     rtt::RoundTripTimes,
     transport::{
         frame::{FrameError, FrameReader, FrameWriter, Kind},
@@ -72,7 +72,7 @@ pub(crate) enum DialError {
 
 impl DialError {
     /// The reason why the network doesn't trust the peer, if that is the error.
-    pub(crate) fn distrust(&self) -> Option<Distrust> {
+    pub(crate) fn distrust(&self) -> Option<TrustError> {
         let (Self::Io(error) | Self::Frame(FrameError::Io(error))) = self else { return None };
         error.get_ref()?.downcast_ref().cloned()
     }
@@ -217,7 +217,7 @@ impl Dialer {
             to_label: peer.label.clone(),
             channel,
         };
-        let hello = hello.to_body(self.identity.log_version.spoken());
+        let hello = hello.to_body(self.identity.log_version.announced());
         let proved = self.net.proved_label(&*connection);
         let link = greet(connection, self.net.hello_id(), hello).await?;
         check_label(&link.welcome.me, proved.get())?;

@@ -257,7 +257,7 @@ impl Server {
         }
         // A peer with a newer version has applied a switch that this replica hasn't applied yet. A peer with an older
         // version may have missed the switch, and dials again.
-        let ours = log_version.spoken();
+        let ours = log_version.announced();
         if machine < ours || !log_version.knows(machine) {
             return Err(Refusal::Machine { ours, yours: machine });
         }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use raft::{Lifeline, Options, Role, Suspicion, Timing};
+use raft::{Lifeline, Options, Role, SuspicionReason, Timing};
 use tokio::time::{sleep, timeout};
 
 use crate::{
@@ -39,7 +39,7 @@ async fn a_leader_whose_port_refuses_is_replaced_at_once() {
     let at = wired.leader().await;
     wired.nodes[at].stop().await;
     let (_, took, suspicion) = wired.successor(&others(at)).await;
-    assert_eq!(suspicion, Some(Suspicion::Refused));
+    assert_eq!(suspicion, Some(SuspicionReason::Refused));
     assert!(took < Duration::from_millis(20), "{took:?}");
     write(&wired.nodes, "after").await;
 }
@@ -50,7 +50,7 @@ async fn a_leader_that_hangs_is_replaced_after_the_silence() {
     let at = wired.leader().await;
     wired.set_all(at, Link::Held);
     let (new, took, suspicion) = wired.successor(&others(at)).await;
-    assert_eq!(suspicion, Some(Suspicion::Silent { takes_connections: true }));
+    assert_eq!(suspicion, Some(SuspicionReason::Silent { takes_connections: true }));
     let bounds = Duration::from_millis(100)..Duration::from_millis(150);
     assert!(bounds.contains(&took), "{took:?}");
     // The old leader continues and follows the new one.
@@ -66,7 +66,7 @@ async fn a_leader_that_is_cut_off_is_told_from_one_that_hangs() {
     let at = wired.leader().await;
     wired.set_all(at, Link::Cut);
     let (_, took, suspicion) = wired.successor(&others(at)).await;
-    assert_eq!(suspicion, Some(Suspicion::Silent { takes_connections: false }));
+    assert_eq!(suspicion, Some(SuspicionReason::Silent { takes_connections: false }));
     assert!(took < Duration::from_millis(150), "{took:?}");
     // Without the others it confirms no reads and accepts no writes.
     let old = wired.nodes[at].replica();
@@ -89,7 +89,7 @@ async fn a_leader_that_is_cut_off_one_way_is_replaced() {
             wired.set(from, to, Link::Cut);
         }
         let (_, took, suspicion) = wired.successor(&others(at)).await;
-        assert_eq!(suspicion, Some(Suspicion::Silent { takes_connections: false }));
+        assert_eq!(suspicion, Some(SuspicionReason::Silent { takes_connections: false }));
         assert!(took < Duration::from_millis(300), "mute {is_mute}: {took:?}");
     }
 }
@@ -110,7 +110,7 @@ async fn a_leader_that_was_started_anew_is_replaced_without_its_timers() {
         wired.set(other, at, Link::Up);
     }
     let (_, took, suspicion) = wired.successor(&others(at)).await;
-    assert_eq!(suspicion, Some(Suspicion::Restarted));
+    assert_eq!(suspicion, Some(SuspicionReason::Restarted));
     assert!(took < Duration::from_millis(700), "{took:?}");
     write(&wired.nodes, "after").await;
 }
@@ -135,7 +135,7 @@ async fn one_pair_of_voters_that_refuse_each_other_elect_nobody() {
     wired.set(at, other, Link::Refused);
     wired.set(other, at, Link::Refused);
     let (_, took, suspicion) = wired.successor(&[deaf, other]).await;
-    assert_eq!(suspicion, Some(Suspicion::Refused));
+    assert_eq!(suspicion, Some(SuspicionReason::Refused));
     assert!(took < Duration::from_millis(50), "{took:?}");
 }
 
@@ -172,7 +172,7 @@ async fn voters_that_a_quorum_does_not_agree_with_do_not_summon_each_other_witho
     assert_eq!(wired.terms(), terms);
     wired.set_all(at, Link::Refused);
     let (_, took, suspicion) = wired.successor(&rest).await;
-    assert_eq!(suspicion, Some(Suspicion::Refused));
+    assert_eq!(suspicion, Some(SuspicionReason::Refused));
     // The two voters that had suspected the leader still ask at their limited rate. A candidate may wait 25 ms for
     // each of them.
     assert!(took < Duration::from_millis(100), "{took:?}");
@@ -213,7 +213,7 @@ async fn a_witness_shortens_the_silence_of_a_leader_that_hangs() {
     );
     wired.nodes[others(at)[1]].replica().witness(&label);
     let (_, took, suspicion) = wired.successor(&others(at)).await;
-    assert!(matches!(suspicion, Some(Suspicion::Silent { .. })), "{suspicion:?}");
+    assert!(matches!(suspicion, Some(SuspicionReason::Silent { .. })), "{suspicion:?}");
     assert!(took < Duration::from_millis(300), "{took:?}");
 }
 
@@ -315,7 +315,7 @@ async fn over_tcp_a_leader_whose_process_is_gone_is_replaced_without_its_timers(
         status.early_election.filter(|early_election| early_election.term == status.term);
     assert_eq!(
         early_election.map(|early_election| early_election.suspicion),
-        Some(Suspicion::Refused)
+        Some(SuspicionReason::Refused)
     );
     write(&nodes, "after").await;
 }

@@ -12,8 +12,8 @@ use std::{
 
 use bytes::Bytes;
 use raft::{
-    Disk, DiskSpace, Environment, Exporter, File, LogIndex, MachineError, Options, Replica, Role,
-    StateMachine,
+    Disk, DiskSpace, Environment, File, LogIndex, MachineError, Options, Replica, Role,
+    SnapshotExporter, StateMachine,
     disk::{MemoryDisk, PowerLossMode},
 };
 use tokio::time::{sleep, timeout};
@@ -82,7 +82,7 @@ impl StateMachine for Heavy {
         Register::write(&mut image.0, out)
     }
 
-    fn exporter(&self, _head: &[u8]) -> Option<Box<dyn Exporter>> {
+    fn exporter(&self, _head: &[u8]) -> Option<Box<dyn SnapshotExporter>> {
         Some(Box::new(self.clone()))
     }
 
@@ -97,7 +97,7 @@ impl StateMachine for Heavy {
     }
 }
 
-impl Exporter for Heavy {
+impl SnapshotExporter for Heavy {
     fn length(&self, snapshot: &mut dyn io::Read) -> io::Result<u64> {
         self.1.exports.fetch_add(1, SeqCst);
         if self.1.lacks_payload.load(SeqCst) {

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raft::{
-    Bootstrap, Net, Options, Role, Suspicion,
+    Bootstrap, Net, Options, Role, SuspicionReason,
     disk::{MemoryDisk, PowerLossMode},
 };
 use test_support::free_port;
@@ -89,7 +89,10 @@ impl Wired {
 
     /// Waits until one of the nodes in `of` leads. Returns its position, how long that took, and the
     /// suspicion that caused its election.
-    pub(crate) async fn successor(&self, of: &[usize]) -> (usize, Duration, Option<Suspicion>) {
+    pub(crate) async fn successor(
+        &self,
+        of: &[usize],
+    ) -> (usize, Duration, Option<SuspicionReason>) {
         let began = Instant::now();
         let leads = |at: &&usize| self.nodes[**at].status().role == Role::Leader;
         let found = async {

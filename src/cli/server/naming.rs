@@ -2,7 +2,7 @@
 
 use std::{fs, io, path::Path};
 
-use raft::{Disk, who::label_of};
+use raft::{Disk, owner::label_of};
 
 use super::running::of_open_error;
 use crate::{

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fmt, net::IpAddr};
 
 use bytes::Bytes;
-use raft::Suspicion;
+use raft::SuspicionReason;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -185,12 +185,12 @@ impl Cause {
     }
 }
 
-impl From<Suspicion> for Cause {
-    fn from(suspicion: Suspicion) -> Self {
+impl From<SuspicionReason> for Cause {
+    fn from(suspicion: SuspicionReason) -> Self {
         match suspicion {
-            Suspicion::Refused | Suspicion::Restarted => Self::Crash,
-            Suspicion::Silent { takes_connections: true } => Self::Hang,
-            Suspicion::Silent { takes_connections: false } => Self::Partition,
+            SuspicionReason::Refused | SuspicionReason::Restarted => Self::Crash,
+            SuspicionReason::Silent { takes_connections: true } => Self::Hang,
+            SuspicionReason::Silent { takes_connections: false } => Self::Partition,
         }
     }
 }
@@ -368,9 +368,12 @@ mod tests {
 
     #[test]
     fn what_a_voter_saw_of_the_leader_is_the_cause() {
-        assert_eq!(Cause::from(Suspicion::Refused), Cause::Crash);
-        assert_eq!(Cause::from(Suspicion::Restarted), Cause::Crash);
-        assert_eq!(Cause::from(Suspicion::Silent { takes_connections: true }), Cause::Hang);
-        assert_eq!(Cause::from(Suspicion::Silent { takes_connections: false }), Cause::Partition);
+        assert_eq!(Cause::from(SuspicionReason::Refused), Cause::Crash);
+        assert_eq!(Cause::from(SuspicionReason::Restarted), Cause::Crash);
+        assert_eq!(Cause::from(SuspicionReason::Silent { takes_connections: true }), Cause::Hang);
+        assert_eq!(
+            Cause::from(SuspicionReason::Silent { takes_connections: false }),
+            Cause::Partition
+        );
     }
 }

@@ -33,7 +33,7 @@ use std::{
 use bytes::Bytes;
 use raft::{
     Connection, Listener, Net,
-    net::{BoxFuture, Distrust, HELLO},
+    net::{BoxFuture, HELLO, TrustError},
 };
 use tls::PeerConfigs;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
@@ -198,7 +198,7 @@ impl Shared {
             }
             Some(_) => OTHER_KEY,
         };
-        Err(io::Error::new(error.kind(), Distrust(reason.to_owned())))
+        Err(io::Error::new(error.kind(), TrustError(reason.to_owned())))
     }
 
     /// Finds out whether a new peer speaks TLS, and verifies it.
@@ -322,7 +322,7 @@ impl AsyncRead for PeerConnection {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
                 // In TLS 1.3, the side that dials learns only after its handshake that its certificate was refused.
                 Err(error) if is_refusal(&error) => {
-                    Poll::Ready(Err(io::Error::new(error.kind(), Distrust(OTHER_KEY.to_owned()))))
+                    Poll::Ready(Err(io::Error::new(error.kind(), TrustError(OTHER_KEY.to_owned()))))
                 }
                 read => Poll::Ready(read),
             },

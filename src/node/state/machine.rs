@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use raft::{Exporter, LogIndex, MachineError, OwnFiles, StateMachine};
+use raft::{ExternalFileUsage, LogIndex, MachineError, SnapshotExporter, StateMachine};
 
 use super::{
     Footprint, Observers, Statistics,
@@ -198,7 +198,7 @@ impl StateMachine for Machine {
         frozen.payloads.on_kept(&frozen.settled);
     }
 
-    fn exporter(&self, head: &[u8]) -> Option<Box<dyn Exporter>> {
+    fn exporter(&self, head: &[u8]) -> Option<Box<dyn SnapshotExporter>> {
         let (bytes_of, unmended) =
             (Arc::new(self.payloads.reader()), self.payloads.unmended(1).1.pop());
         snapshot::lists_files(head)
@@ -209,10 +209,10 @@ impl StateMachine for Machine {
         self.payloads.shed()
     }
 
-    fn own_files(&self) -> OwnFiles {
+    fn own_files(&self) -> ExternalFileUsage {
         let Footprint { snapshot_bytes, payload_bytes: needed_bytes } = self.footprint();
         let (bytes, unwritten_bytes) = (self.payloads.bytes(), self.payloads.unwritten_bytes());
-        OwnFiles { bytes, needed_bytes, unwritten_bytes, snapshot_bytes }
+        ExternalFileUsage { bytes, needed_bytes, unwritten_bytes, snapshot_bytes }
     }
 
     fn is_busy(&self) -> bool {

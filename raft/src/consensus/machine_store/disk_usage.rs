@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::MachineStore;
 use crate::{
-    DiskSpace, ENTRY_BYTES_MAX, LogIndex, OwnFiles,
+    DiskSpace, ENTRY_BYTES_MAX, ExternalFileUsage, LogIndex,
     disk_space::{GAIN_BYTES_MIN, WAITING_CHECK},
 };
 
@@ -38,7 +38,7 @@ pub(super) struct SpaceState {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct DiskUsage {
     pub(crate) space: DiskSpace,
-    pub(crate) files: OwnFiles,
+    pub(crate) files: ExternalFileUsage,
     /// The last index in the newest snapshot.
     pub(crate) taken: LogIndex,
     /// The last applied index.
@@ -62,7 +62,7 @@ impl DiskUsage {
 
     /// Whether the next snapshot is sure to fit.
     pub(crate) fn has_snapshot_space(&self) -> bool {
-        let OwnFiles { unwritten_bytes, snapshot_bytes, .. } = self.files;
+        let ExternalFileUsage { unwritten_bytes, snapshot_bytes, .. } = self.files;
         self.space.free_bytes >= unwritten_bytes + snapshot_bytes + self.space.floor_bytes()
     }
 
@@ -121,13 +121,13 @@ impl MachineStore {
     }
 
     /// Returns how much of the machine's files has become outdated since a snapshot last freed all that it could, bytes.
-    pub(crate) fn outdated_bytes(&self, files: OwnFiles) -> u64 {
+    pub(crate) fn outdated_bytes(&self, files: ExternalFileUsage) -> u64 {
         files.bytes.saturating_sub(files.needed_bytes + self.snapshots.notes().left_bytes)
     }
 
     /// Records that a snapshot was kept of a state that had these files.
-    pub(super) fn note_written(&self, before: OwnFiles) {
-        let outdated = |files: OwnFiles| files.bytes.saturating_sub(files.needed_bytes);
+    pub(super) fn note_written(&self, before: ExternalFileUsage) {
+        let outdated = |files: ExternalFileUsage| files.bytes.saturating_sub(files.needed_bytes);
         let (before, after) = (outdated(before), outdated(self.own_files()));
         let mut notes = self.snapshots.notes();
         // The space that a snapshot has freed may let the next one free more.

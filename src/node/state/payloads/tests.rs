@@ -1,7 +1,7 @@
 use std::{io::Read as _, path::Path};
 
 use raft::{
-    Disk as _, Exporter as _,
+    Disk as _, SnapshotExporter as _,
     disk::{MemoryDisk, OsDisk, PowerLossMode},
 };
 

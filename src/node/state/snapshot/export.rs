@@ -34,7 +34,7 @@ pub(crate) fn lists_files(mut head: &[u8]) -> bool {
     read_head(&mut head).is_ok_and(|format| format == LISTING_FORMAT)
 }
 
-impl raft::Exporter for Exporter {
+impl raft::SnapshotExporter for Exporter {
     fn length(&self, snapshot: &mut dyn Read) -> io::Result<u64> {
         if let Some(job) = &self.unmended {
             return Err(io::Error::other(format!(

@@ -18,7 +18,7 @@ use tokio::{sync::watch, time::sleep};
 
 use super::RECLAIM_PERIOD;
 use crate::{
-    Disk, DiskSpace, File, LogIndex, MachineError, OwnFiles, StateMachine,
+    Disk, DiskSpace, ExternalFileUsage, File, LogIndex, MachineError, StateMachine,
     consensus::{blocking::BlockingExecutor, machine_store::MachineStore},
     disk::{MemoryDisk, PowerLossMode},
     snapshots::SnapshotStore,
@@ -96,8 +96,12 @@ impl StateMachine for FilesOnlyMachine {
         Ok(())
     }
 
-    fn own_files(&self) -> OwnFiles {
-        OwnFiles { bytes: FILE_BYTES, needed_bytes: FILE_BYTES, ..OwnFiles::default() }
+    fn own_files(&self) -> ExternalFileUsage {
+        ExternalFileUsage {
+            bytes: FILE_BYTES,
+            needed_bytes: FILE_BYTES,
+            ..ExternalFileUsage::default()
+        }
     }
 
     fn stand_in(&self) -> Self {
