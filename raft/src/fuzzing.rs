@@ -13,9 +13,9 @@ use crate::{
     layout::{self, Layout},
     lifeline::message::{LeaderQuery, LeaderQueryReply, Pong},
     transport::{
-        caller::CallBody,
-        frame::{Frame, FrameReader, FrameWriter, Kind},
+        frame::{Frame, FrameKind, FrameReader, FrameWriter},
         hello::{Hello, HelloReply},
+        rpc_client::CallBody,
         snapshot_client::SnapshotBegin,
     },
 };
@@ -57,26 +57,26 @@ async fn sent(frame: &Frame) -> Vec<u8> {
 fn check_body(frame: &Frame) {
     let body = &frame.body;
     match frame.kind {
-        Kind::Hello => {
+        FrameKind::Hello => {
             if let Ok((hello, machine)) = Hello::from_body(body) {
                 assert_eq!(hello.to_body(machine), body);
             }
         }
-        Kind::HelloReply => exact::<HelloReply>(body),
-        Kind::Append => same::<types::AppendRequest, layout::AppendRequest>(body, |request| {
+        FrameKind::HelloReply => exact::<HelloReply>(body),
+        FrameKind::Append => same::<types::AppendRequest, layout::AppendRequest>(body, |request| {
             codec::encode(&layout::AppendRequest::from(request))
         }),
-        Kind::AppendReply => exact::<layout::AppendResult>(body),
-        Kind::Vote | Kind::PreVote => exact::<layout::VoteRequest>(body),
-        Kind::TransferLeader => exact::<layout::TransferRequest>(body),
-        Kind::Call => exact::<CallBody>(body),
-        Kind::Reply => {
+        FrameKind::AppendReply => exact::<layout::AppendResult>(body),
+        FrameKind::Vote | FrameKind::PreVote => exact::<layout::VoteRequest>(body),
+        FrameKind::TransferLeader => exact::<layout::TransferRequest>(body),
+        FrameKind::Call => exact::<CallBody>(body),
+        FrameKind::Reply => {
             exact::<layout::VoteResponse>(body);
             exact::<layout::TransferResponse>(body);
             exact::<Reply>(body);
             exact::<LeaderQueryReply>(body);
         }
-        Kind::SnapshotBegin => {
+        FrameKind::SnapshotBegin => {
             if let Ok(begin) = codec::decode::<SnapshotBegin>(body) {
                 let meta = codec::encode(&begin.meta);
                 same::<types::SnapshotMeta, layout::SnapshotMeta>(&meta, |meta| {
@@ -84,12 +84,12 @@ fn check_body(frame: &Frame) {
                 });
             }
         }
-        Kind::SnapshotReceived => exact::<u64>(body),
-        Kind::SnapshotInstalled => exact::<layout::SnapshotResponse>(body),
-        Kind::Bootstrap => exact::<Message>(body),
-        Kind::Pong => exact::<Pong>(body),
-        Kind::AskLeader => exact::<LeaderQuery>(body),
-        Kind::SnapshotChunk | Kind::Expired | Kind::Ping => {}
+        FrameKind::SnapshotReceived => exact::<u64>(body),
+        FrameKind::SnapshotInstalled => exact::<layout::SnapshotResponse>(body),
+        FrameKind::Bootstrap => exact::<Message>(body),
+        FrameKind::Pong => exact::<Pong>(body),
+        FrameKind::AskLeader => exact::<LeaderQuery>(body),
+        FrameKind::SnapshotChunk | FrameKind::Expired | FrameKind::Ping => {}
     }
 }
 

@@ -32,8 +32,8 @@ use crate::{
     layout::{self, Layout},
     lifeline::message::{LeaderQuery, LeaderQueryReply, Pong},
     transport::{
-        caller::CallBody,
-        hello::{Channel, Hello, HelloReply, Refusal, Welcome},
+        hello::{AcceptedHello, Channel, Hello, HelloReply, RefusalReason},
+        rpc_client::CallBody,
         snapshot_client::SnapshotBegin,
     },
 };
@@ -145,29 +145,32 @@ fn a_hello_and_its_answers_keep_their_bytes() {
         "0100000000000000630000000000000000090000000000000002000000000000000100000000000000620300000000000000683a310400000000000000000000000000000003000000",
     );
     golden(
-        &HelloReply::Welcome(Welcome { me: peer(), cluster_id: 9 }),
+        &HelloReply::Welcome(AcceptedHello { me: peer(), cluster_id: 9 }),
         "0000000002000000000000000100000000000000620300000000000000683a310900000000000000",
     );
     golden(
-        &HelloReply::Refused(Refusal::Version { ours: 1, yours: 2 }),
+        &HelloReply::Refused(RefusalReason::Version { ours: 1, yours: 2 }),
         "010000000000000001000200",
     );
     golden(
-        &HelloReply::Refused(Refusal::Cluster { ours: "c".to_owned() }),
+        &HelloReply::Refused(RefusalReason::Cluster { ours: "c".to_owned() }),
         "0100000001000000010000000000000063",
     );
-    golden(&HelloReply::Refused(Refusal::Group { ours: 1 }), "01000000020000000100000000000000");
     golden(
-        &HelloReply::Refused(Refusal::ClusterId { ours: 9 }),
+        &HelloReply::Refused(RefusalReason::Group { ours: 1 }),
+        "01000000020000000100000000000000",
+    );
+    golden(
+        &HelloReply::Refused(RefusalReason::ClusterId { ours: 9 }),
         "01000000030000000900000000000000",
     );
     golden(
-        &HelloReply::Refused(Refusal::AnotherNode { id: 2, label: "b".to_owned() }),
+        &HelloReply::Refused(RefusalReason::AnotherNode { id: 2, label: "b".to_owned() }),
         "01000000040000000200000000000000010000000000000062",
     );
-    golden(&HelloReply::Refused(Refusal::Fresh), "0100000005000000");
+    golden(&HelloReply::Refused(RefusalReason::Fresh), "0100000005000000");
     golden(
-        &HelloReply::Refused(Refusal::Machine { ours: 1, yours: 2 }),
+        &HelloReply::Refused(RefusalReason::Machine { ours: 1, yours: 2 }),
         "01000000070000000100000002000000",
     );
     golden(
@@ -183,7 +186,7 @@ fn a_hello_and_its_answers_keep_their_bytes() {
         .map(|channel| codec::encode(&channel)[0]),
         "00010203040506",
     );
-    golden(&HelloReply::Refused(Refusal::NoLifeline), "0100000006000000");
+    golden(&HelloReply::Refused(RefusalReason::NoLifeline), "0100000006000000");
 }
 
 #[test]

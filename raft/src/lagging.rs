@@ -26,10 +26,10 @@ use crate::{
     layout::{Vote, VoteRequest, VoteResponse},
     net::TrustError,
     transport::{
-        caller::Callers,
-        frame::Kind,
-        hello::{Channel, Refusal},
+        frame::FrameKind,
+        hello::{Channel, RefusalReason},
         link::{DialError, Dialer},
+        rpc_client::RpcClient,
     },
 };
 
@@ -92,7 +92,7 @@ pub enum LagReason {
 /// Checks the voters repeatedly until the task is aborted.
 pub(crate) fn watch(
     raft: Raft,
-    callers: Arc<Callers>,
+    rpc_client: Arc<RpcClient>,
     dialer: Arc<Dialer>,
     heard: watch::Receiver<Option<(PeerId, Instant)>>,
 ) -> (watch::Receiver<Vec<VoterLag>>, JoinHandle<()>) {
@@ -125,7 +125,7 @@ pub(crate) fn watch(
                 continue;
             }
             let others = voters.iter().chain(&learners).filter(|peer| peer.id != me.id);
-            let asked = others.clone().map(|voter| last_index_of(voter, &callers, &dialer));
+            let asked = others.clone().map(|voter| last_index_of(voter, &rpc_client, &dialer));
             let ends = join_all(asked).await;
             let ends = others.map(|voter| voter.id).zip(ends).collect();
             let now = Instant::now();
@@ -140,14 +140,14 @@ pub(crate) fn watch(
 /// Asks another voter for the last index of its log.
 pub(crate) async fn last_index_of(
     voter: &Peer,
-    callers: &Callers,
+    rpc_client: &RpcClient,
     dialer: &Dialer,
 ) -> Result<LogIndex, LagReason> {
     let vote = Vote { term: 0, voted_for: 0, committed: false };
     let request = VoteRequest { vote, last_log_id: None, leadership_transfer: false };
     let body = Bytes::from(codec::encode(&request));
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
-    let answer = callers.ask(voter, Channel::Control, Kind::PreVote, body, deadline).await;
+    let answer = rpc_client.ask(voter, Channel::Control, FrameKind::PreVote, body, deadline).await;
     if let Ok(answer) = answer
         && let Ok(VoteResponse { last_log_id, .. }) = codec::decode(&answer)
     {
@@ -156,7 +156,7 @@ pub(crate) async fn last_index_of(
     // The failed request doesn't tell the reason, so dial the voter to find out.
     let reason = match dialer.dial(voter, Channel::Control).await {
         Ok(_) => "it doesn't answer in time".to_owned(),
-        Err(DialError::Refused(Refusal::AnotherNode { label, .. })) => {
+        Err(DialError::Refused(RefusalReason::AnotherNode { label, .. })) => {
             return Err(LagReason::Replaced { label });
         }
         Err(error) => match error.distrust() {

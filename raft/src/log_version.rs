@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::{
     OpenError, consensus::blocking::BlockingExecutor, directory::DataDirectory,
-    transport::link::Identity,
+    transport::link::LocalIdentity,
 };
 
 /// The newest version that this build knows, and the cluster's version as far as this replica knows.
@@ -67,7 +67,7 @@ pub(crate) async fn note(
 /// would stop at the first entry that it can't read.
 pub(crate) async fn follow(
     mut version: watch::Receiver<u32>,
-    identity: Arc<Identity>,
+    identity: Arc<LocalIdentity>,
     directory: SharedDirectory,
     blocking: BlockingExecutor,
     failure: watch::Sender<Option<String>>,

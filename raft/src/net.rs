@@ -12,10 +12,10 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::transport::frame::Kind;
+use crate::transport::frame::FrameKind;
 
 /// The kind of the first frame of each connection.
-pub const HELLO: u8 = Kind::Hello as u8;
+pub const HELLO: u8 = FrameKind::Hello as u8;
 
 /// The reason why two running peers don't trust each other, with the remedy. A network puts it inside the [`io::Error`] of a
 /// connection, so that the peer isn't reported as down.

@@ -34,14 +34,14 @@ use crate::{
     snapshots::SnapshotStore,
     tasks,
     transport::{
-        append_server::Lanes,
-        caller::Callers,
-        heard::Heard,
-        link::{Dialer, Identity},
+        append_server::ConnectionSlots,
+        leader_contact::LeaderContacts,
+        link::{Dialer, LocalIdentity},
+        rpc_client::RpcClient,
         server::{self, Server},
-        snapshot_client::Taken,
-        snapshot_server::SnapshotIntake,
-        spares::Spares,
+        snapshot_client::TransferProgress,
+        snapshot_server::SnapshotServer,
+        spares::SpareConnections,
     },
 };
 
@@ -86,7 +86,7 @@ async fn begin(
     let (failure, failed) = watch::channel(None);
     let machine = MachineStore::new(machine, snapshots, blocking, failure.clone());
     let network = network(&options, net, identity.clone(), machine.clone(), blocking);
-    let (callers, dialer) = (network.callers.clone(), network.dialer.clone());
+    let (rpc_client, dialer) = (network.rpc_client.clone(), network.dialer.clone());
     let (vote_tally, taken) = (network.vote_tally.clone(), network.taken.clone());
     let how = options.bootstrap.clone();
     let bootstrapper =
@@ -121,7 +121,7 @@ async fn begin(
     // An installed snapshot may reach beyond the end of a log that wasn't purged yet.
     let recovery = tasks::RecoveryTracker::up_to(tail.max(*machine.applied().borrow()));
     let bootstrapper = Arc::new(bootstrapper);
-    let heard = Arc::new(Heard::new());
+    let heard = Arc::new(LeaderContacts::new());
     let early_election = watch::Sender::new(None);
     let lifelines = options.lifeline.map(|lifeline| {
         Lifelines::start(lifeline::Dependencies {
@@ -142,7 +142,7 @@ async fn begin(
         noting: spawn(noting),
         identity,
         raft,
-        callers,
+        rpc_client,
         dialer,
         taken,
         bootstrapper,
@@ -163,11 +163,11 @@ async fn begin(
 struct ReplicaParts {
     /// The task that stores each new version of the log.
     noting: JoinHandle<()>,
-    identity: Arc<Identity>,
+    identity: Arc<LocalIdentity>,
     raft: Raft,
-    callers: Arc<Callers>,
+    rpc_client: Arc<RpcClient>,
     dialer: Arc<Dialer>,
-    taken: Arc<Taken>,
+    taken: Arc<TransferProgress>,
     bootstrapper: Arc<Bootstrapper>,
     log: Log,
     recovery: tasks::RecoveryTracker,
@@ -178,7 +178,7 @@ struct ReplicaParts {
     failed: watch::Receiver<Option<String>>,
     lifelines: Option<(Arc<Lifelines>, JoinHandle<()>)>,
     /// The sender and arrival time of the last append or heartbeat.
-    heard: Arc<Heard>,
+    heard: Arc<LeaderContacts>,
     /// The last time that this replica started an election because of a suspicion. The sender is kept so that the
     /// channel stays open.
     early_election: watch::Sender<Option<EarlyElection>>,
@@ -194,7 +194,8 @@ impl ReplicaParts {
         calls: Arc<dyn CallHandler>,
         rng: &mut StdRng,
     ) -> Inner {
-        let Self { identity, raft, callers, bootstrapper, log, recovery, space_manager, .. } = self;
+        let Self { identity, raft, rpc_client, bootstrapper, log, recovery, space_manager, .. } =
+            self;
         let (dialer, taken, changes) = (self.dialer, self.taken, ChangeTracker::default());
         let (failure, failed) = (self.failure, self.failed);
         let me = identity.me.clone();
@@ -218,32 +219,32 @@ impl ReplicaParts {
             bootstrapper: bootstrapper.clone(),
             calls,
             log: self.log_store.clone(),
-            snapshots: SnapshotIntake::new(raft.clone(), machine.clone(), self.log_store, blocking),
+            snapshots: SnapshotServer::new(raft.clone(), machine.clone(), self.log_store, blocking),
             space_manager: space_manager.clone(),
-            lanes: Lanes::default(),
+            slots: ConnectionSlots::default(),
             lifelines: lifelines.clone(),
             heard: heard.clone(),
-            said_refused: Mutex::default(),
+            refusal_logged_at: Mutex::default(),
         };
         let server = server::listen(Arc::new(server), listener, stops);
         let seed = rng.random();
         let mut tasks = vec![
             observer,
             self.noting,
-            tasks::bootstrap(bootstrapper.clone(), raft.clone(), callers.clone(), seed, failure),
+            tasks::bootstrap(bootstrapper.clone(), raft.clone(), rpc_client.clone(), seed, failure),
             spawn(space_manager.clone().run(raft.clone())),
         ];
         let finisher = ChangeRunner {
             raft: raft.clone(),
             me: me.clone(),
-            callers: callers.clone(),
+            rpc_client: rpc_client.clone(),
             dialer: dialer.clone(),
             taken: taken.clone(),
         };
         tasks.push(change::finish_interrupted(finisher, changes.clone()));
         tasks.extend(listening);
         let (lagging, looking) =
-            lagging::watch(raft.clone(), callers.clone(), dialer.clone(), heard.latest());
+            lagging::watch(raft.clone(), rpc_client.clone(), dialer.clone(), heard.latest());
         tasks.push(looking);
         let applied = machine.applied();
         let capacity = Arc::new(Semaphore::new(in_flight_kib(options)));
@@ -252,7 +253,7 @@ impl ReplicaParts {
             me,
             raft,
             machine,
-            callers,
+            rpc_client,
             dialer,
             taken,
             changes,
@@ -279,8 +280,8 @@ fn last_index(recovered: &RecoveredState) -> LogIndex {
     last.or(recovered.purged.as_ref().map(|(index, _)| *index)).unwrap_or(0)
 }
 
-fn identity(options: &Options, id: PeerId, log_version: LogVersion) -> Identity {
-    Identity {
+fn identity(options: &Options, id: PeerId, log_version: LogVersion) -> LocalIdentity {
+    LocalIdentity {
         cluster: options.cluster.clone(),
         group: GROUP,
         log_version,
@@ -346,7 +347,7 @@ fn cannot_open(source: std::io::Error) -> OpenError {
 fn network(
     options: &Options,
     net: Arc<dyn Net>,
-    identity: Arc<Identity>,
+    identity: Arc<LocalIdentity>,
     machine: MachineStore,
     blocking: BlockingExecutor,
 ) -> Network {
@@ -356,12 +357,13 @@ fn network(
     let deadline = (2 * election).max(Duration::from_millis(250));
     let distance =
         Arc::new(RoundTripTimes::new(Duration::from_millis(options.timing.heartbeat_ms)));
-    let dialer = Arc::new(Dialer { net, identity, deadline, distance, spares: Spares::default() });
-    let callers = Arc::new(Callers::new(dialer.clone()));
+    let dialer =
+        Arc::new(Dialer { net, identity, deadline, distance, spares: SpareConnections::default() });
+    let rpc_client = Arc::new(RpcClient::new(dialer.clone()));
     let (stall, vote_tally, taken) = (stall(options), Arc::default(), Arc::default());
     let fresh_for = Duration::from_millis(options.timing.election_max_ms / 4);
     let log_hints = Arc::new(VoterLogHints::new(fresh_for));
-    Network { dialer, callers, stall, taken, machine, blocking, vote_tally, log_hints }
+    Network { dialer, rpc_client, stall, taken, machine, blocking, vote_tally, log_hints }
 }
 
 /// Returns how long a peer may leave an append unanswered, without accepting more of its bytes, before the

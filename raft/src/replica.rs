@@ -48,12 +48,12 @@ use crate::{
     log::{Log, LogMetrics},
     open, tasks,
     transport::{
-        caller::{Callers, call_body},
-        frame::Kind,
-        heard::Heard,
+        frame::FrameKind,
         hello::Channel,
+        leader_contact::LeaderContacts,
         link::Dialer,
-        snapshot_client::Taken,
+        rpc_client::{RpcClient, call_body},
+        snapshot_client::TransferProgress,
     },
 };
 
@@ -82,15 +82,15 @@ pub(crate) struct Inner {
     pub(crate) me: Peer,
     pub(crate) raft: Raft,
     pub(crate) machine: MachineStore,
-    pub(crate) callers: Arc<Callers>,
+    pub(crate) rpc_client: Arc<RpcClient>,
     pub(crate) dialer: Arc<Dialer>,
-    pub(crate) taken: Arc<Taken>,
+    pub(crate) taken: Arc<TransferProgress>,
     /// The change of the voters that is in progress on this replica.
     pub(crate) changes: ChangeTracker,
     /// The lifelines, or `None` if they are switched off.
     pub(crate) lifelines: Option<Arc<Lifelines>>,
     /// The times of the last appends and heartbeats.
-    pub(crate) heard: Arc<Heard>,
+    pub(crate) heard: Arc<LeaderContacts>,
     pub(crate) status: watch::Receiver<Status>,
     pub(crate) applied: watch::Receiver<LogIndex>,
     pub(crate) lagging: watch::Receiver<Vec<VoterLag>>,
@@ -252,7 +252,7 @@ impl<S: StateMachine> Replica<S> {
         }
         let body = call_body(request, timeout);
         let deadline = Instant::now() + timeout + self.inner.dialer.distance.to(peer.id) * 3 / 2;
-        self.inner.callers.ask(peer, Channel::Calls, Kind::Call, body, deadline).await
+        self.inner.rpc_client.ask(peer, Channel::Calls, FrameKind::Call, body, deadline).await
     }
 
     /// Sets further addresses (`host:port`) of possible nodes, replacing those from earlier calls. A fresh
@@ -440,7 +440,7 @@ impl<S: StateMachine> Replica<S> {
         drop(stop);
         self.inner.capacity.close();
         self.inner.machine.end();
-        self.inner.callers.close();
+        self.inner.rpc_client.close();
         for task in tasks {
             task.abort();
             // The task was aborted or had already ended. Either way it no longer holds any resources.
@@ -482,7 +482,7 @@ impl Inner {
         let peers = quorum.map(|quorum| quorum.peers).unwrap_or_default();
         let known = peers.into_iter().find(|known| known.peer.id == id);
         let acknowledged = known.map_or(0, |known| known.match_index);
-        match lagging::last_index_of(voter, &self.callers, &self.dialer).await {
+        match lagging::last_index_of(voter, &self.rpc_client, &self.dialer).await {
             Ok(last) if last < acknowledged => {
                 let reason = format!(
                     "its log ends at entry {last}, although it had acknowledged entry {acknowledged}"
@@ -500,8 +500,8 @@ impl Inner {
 
     fn begin_change(&self, change: Change, permit: ChangePermit) {
         let (raft, me) = (self.raft.clone(), self.me.clone());
-        let (callers, dialer) = (self.callers.clone(), self.dialer.clone());
-        let changer = ChangeRunner { raft, me, callers, dialer, taken: self.taken.clone() };
+        let (rpc_client, dialer) = (self.rpc_client.clone(), self.dialer.clone());
+        let changer = ChangeRunner { raft, me, rpc_client, dialer, taken: self.taken.clone() };
         let seed = self.seeds.fetch_add(1, Ordering::Relaxed);
         tokio::spawn(seeded(seed, changer.run(change, permit)));
     }

@@ -22,7 +22,7 @@ use crate::{
         types::{LogId, TypeConfig, Vote, VoteRequest},
     },
     rtt::RoundTripTimes,
-    transport::{caller::Callers, link::Identity},
+    transport::{link::LocalIdentity, rpc_client::RpcClient},
 };
 
 /// Decides when a restarted replica shows at least the state that it showed before the restart.
@@ -107,7 +107,7 @@ impl LeaderLiveness {
 /// leader that can't be reached.
 pub(crate) fn observe(
     raft: &Raft,
-    identity: Arc<Identity>,
+    identity: Arc<LocalIdentity>,
     mut recovery: RecoveryTracker,
     mut silence: LeaderLiveness,
     mut early_election: watch::Receiver<Option<EarlyElection>>,
@@ -171,12 +171,12 @@ pub(crate) fn observe(
 pub(crate) fn bootstrap(
     bootstrapper: Arc<Bootstrapper>,
     raft: Raft,
-    callers: Arc<Callers>,
+    rpc_client: Arc<RpcClient>,
     seed: u64,
     failure: watch::Sender<Option<String>>,
 ) -> JoinHandle<()> {
     spawn(async move {
-        let founded = match bootstrapper.run(&callers, seed).await {
+        let founded = match bootstrapper.run(&rpc_client, seed).await {
             Ok(BootstrapOutcome::Founder(set)) => set,
             Ok(BootstrapOutcome::Follower) => return stand_if_alone(&raft).await,
             // The bootstrapper has already reported why this replica must stop.

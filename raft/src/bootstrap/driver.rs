@@ -31,10 +31,10 @@ use crate::{
     consensus::blocking::BlockingExecutor,
     directory::DataDirectory,
     transport::{
-        caller::Callers,
-        frame::Kind,
-        hello::{Channel, Refusal},
-        link::Identity,
+        frame::FrameKind,
+        hello::{Channel, RefusalReason},
+        link::LocalIdentity,
+        rpc_client::RpcClient,
     },
 };
 
@@ -59,7 +59,7 @@ const KNOWN_MAX: usize = 64;
 
 /// One node's part in the bootstrap.
 pub(crate) struct Bootstrapper {
-    identity: Arc<Identity>,
+    identity: Arc<LocalIdentity>,
     directory: Arc<std::sync::Mutex<Option<DataDirectory>>>,
     blocking: BlockingExecutor,
     how: Bootstrap,
@@ -115,7 +115,7 @@ impl Bootstrapper {
     /// # Errors
     /// If the state can't be read.
     pub(crate) fn new(
-        identity: Arc<Identity>,
+        identity: Arc<LocalIdentity>,
         mut directory: DataDirectory,
         blocking: BlockingExecutor,
         how: Bootstrap,
@@ -173,9 +173,9 @@ impl Bootstrapper {
     }
 
     /// Records why this node isn't in a cluster yet, and logs the reason once if it persists.
-    fn note_obstacle(&self, state: &BootstrapState, callers: &Callers) {
+    fn note_obstacle(&self, state: &BootstrapState, rpc_client: &RpcClient) {
         let is_free = matches!(state, BootstrapState::Free | BootstrapState::Proposing(_));
-        let stranger = callers.stranger().filter(|_| is_free);
+        let stranger = rpc_client.stranger().filter(|_| is_free);
         let obstacle = stranger.unwrap_or_else(|| self.obstacle_to(state));
         let mut met = self.obstacle.lock().expect("no holder of this lock panics");
         match &mut *met {
@@ -270,14 +270,18 @@ impl Bootstrapper {
     ///
     /// # Errors
     /// If a promise can't be written. This node must stop then.
-    pub(crate) async fn run(&self, callers: &Callers, seed: u64) -> io::Result<BootstrapOutcome> {
+    pub(crate) async fn run(
+        &self,
+        rpc_client: &RpcClient,
+        seed: u64,
+    ) -> io::Result<BootstrapOutcome> {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut open_since = Instant::now();
         let mut reminder = StuckPromiseWarning::default();
         loop {
             let state = self.record.lock().await.state.clone();
             if !matches!(state, BootstrapState::Member { .. }) {
-                self.note_obstacle(&state, callers);
+                self.note_obstacle(&state, rpc_client);
             }
             match state {
                 BootstrapState::Member { founded: Some(set), .. } => {
@@ -285,23 +289,23 @@ impl Bootstrapper {
                 }
                 BootstrapState::Member { .. } => return Ok(BootstrapOutcome::Follower),
                 BootstrapState::Barred => {
-                    self.greet(callers).await?;
+                    self.greet(rpc_client).await?;
                     sleep(BARRED_PAUSE).await;
                 }
                 BootstrapState::Free if self.only_joins() => {
-                    self.greet(callers).await?;
+                    self.greet(rpc_client).await?;
                     sleep(BARRED_PAUSE).await;
                 }
                 BootstrapState::Promised(set) => {
                     reminder.waits_for(&set);
-                    self.ask_proposal_status(callers, &set).await?;
+                    self.ask_proposal_status(rpc_client, &set).await?;
                 }
                 BootstrapState::Proposing(set) => {
-                    self.collect(callers, &set, open_since).await?;
-                    self.greet(callers).await?;
+                    self.collect(rpc_client, &set, open_since).await?;
+                    self.greet(rpc_client).await?;
                 }
                 BootstrapState::Free => {
-                    self.greet(callers).await?;
+                    self.greet(rpc_client).await?;
                     self.maybe_propose(&mut rng).await?;
                     open_since = Instant::now();
                     if !matches!(self.record.lock().await.state, BootstrapState::Free) {
@@ -322,7 +326,7 @@ impl Bootstrapper {
         from: &Peer,
         to: PeerId,
         channel: Channel,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), RefusalReason> {
         // A fresh node joins a cluster only through a leader's replication connection, and only if the
         // leader knows its id.
         let is_replication =
@@ -331,9 +335,11 @@ impl Bootstrapper {
         let mut record = self.record.lock().await;
         match record.join(cluster_id, from.id, is_taken_in) {
             Ok(None) => Ok(()),
-            Ok(Some(joined)) => self.save(&mut record, joined).await.map_err(|_| Refusal::Fresh),
-            Err(0) => Err(Refusal::Fresh),
-            Err(ours) => Err(Refusal::ClusterId { ours }),
+            Ok(Some(joined)) => {
+                self.save(&mut record, joined).await.map_err(|_| RefusalReason::Fresh)
+            }
+            Err(0) => Err(RefusalReason::Fresh),
+            Err(ours) => Err(RefusalReason::ClusterId { ours }),
         }
     }
 
@@ -468,10 +474,10 @@ impl Bootstrapper {
     }
 
     /// Exchanges greetings with every seed and every known node.
-    async fn greet(&self, callers: &Callers) -> io::Result<()> {
+    async fn greet(&self, rpc_client: &RpcClient) -> io::Result<()> {
         let greeting = Message::Greet(self.greeting().await);
         let targets = self.addresses();
-        let asked = targets.iter().map(|target| ask(callers, target, &greeting));
+        let asked = targets.iter().map(|target| ask(rpc_client, target, &greeting));
         for reply in join_all(asked).await {
             // A node that only joins isn't barred by a cluster, because its options may change.
             if let Some(Reply::Greeting(greeting)) = reply.filter(|_| !self.only_joins()) {
@@ -537,10 +543,15 @@ impl Bootstrapper {
 
     /// Asks every voter of this node's set for its promise. Founds the set if all have promised.
     /// Abandons it if one of them is already in a cluster or the round is over.
-    async fn collect(&self, callers: &Callers, set: &VoterSet, since: Instant) -> io::Result<()> {
+    async fn collect(
+        &self,
+        rpc_client: &RpcClient,
+        set: &VoterSet,
+        since: Instant,
+    ) -> io::Result<()> {
         let others: Vec<_> = set.voters.iter().filter(|voter| voter.id != set.proposer).collect();
         let message = Message::Propose(set.clone());
-        let replies = join_all(others.iter().map(|voter| ask(callers, voter, &message))).await;
+        let replies = join_all(others.iter().map(|voter| ask(rpc_client, voter, &message))).await;
         // A node that has only just started declines, too. It accepts in the next round.
         let unwanted = Some(Reply::Declined(DeclineReason::Unwanted));
         let declines = others.iter().zip(&replies).find(|(_, reply)| **reply == unwanted);
@@ -572,12 +583,12 @@ impl Bootstrapper {
 
     /// Asks the proposer of the set that this node is promised to whether the set was founded or
     /// abandoned.
-    async fn ask_proposal_status(&self, callers: &Callers, set: &VoterSet) -> io::Result<()> {
+    async fn ask_proposal_status(&self, rpc_client: &RpcClient, set: &VoterSet) -> io::Result<()> {
         let Some(proposer) = set.voters.iter().find(|voter| voter.id == set.proposer) else {
             return Ok(());
         };
         let message = Message::AskStatus { attempt: set.attempt };
-        let proposal_status = match ask(callers, proposer, &message).await {
+        let proposal_status = match ask(rpc_client, proposer, &message).await {
             Some(Reply::Status(proposal_status)) => proposal_status,
             _ => ProposalStatus::Open,
         };
@@ -608,9 +619,9 @@ fn write(
     }
 }
 
-async fn ask(callers: &Callers, to: &Peer, message: &Message) -> Option<Reply> {
+async fn ask(rpc_client: &RpcClient, to: &Peer, message: &Message) -> Option<Reply> {
     let body = Bytes::from(codec::encode(message));
     let deadline = Instant::now() + REPLY_TIMEOUT;
-    let reply = callers.ask(to, Channel::Bootstrap, Kind::Bootstrap, body, deadline).await;
+    let reply = rpc_client.ask(to, Channel::Bootstrap, FrameKind::Bootstrap, body, deadline).await;
     codec::decode(&reply.ok()?).ok()
 }

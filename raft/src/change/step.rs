@@ -27,10 +27,10 @@ use crate::{
     options::VOTERS_MAX,
     tasks,
     transport::{
-        caller::Callers,
-        hello::{Channel, Refusal},
+        hello::{Channel, RefusalReason},
         link::{DialError, Dialer},
-        snapshot_client::Taken,
+        rpc_client::RpcClient,
+        snapshot_client::TransferProgress,
     },
 };
 
@@ -70,9 +70,9 @@ type MembershipChange = ChangeMembers<PeerId, Peer>;
 pub(crate) struct ChangeRunner {
     pub(crate) raft: Raft,
     pub(crate) me: Peer,
-    pub(crate) callers: Arc<Callers>,
+    pub(crate) rpc_client: Arc<RpcClient>,
     pub(crate) dialer: Arc<Dialer>,
-    pub(crate) taken: Arc<Taken>,
+    pub(crate) taken: Arc<TransferProgress>,
 }
 
 impl ChangeRunner {
@@ -185,7 +185,7 @@ impl ChangeRunner {
         loop {
             self.peers()?;
             // Ask the voter itself, because it may have lost entries that it acknowledged.
-            let matched = match last_index_of(voter, &self.callers, &self.dialer).await {
+            let matched = match last_index_of(voter, &self.rpc_client, &self.dialer).await {
                 Ok(last) if last >= target => return Ok(true),
                 Ok(last) => last,
                 Err(lag) if moved.1.elapsed() > MEET_PATIENCE => {
@@ -315,11 +315,11 @@ impl ChangeRunner {
         };
         let link = loop {
             // The node's round-trip time isn't known yet, and a proxy hides it.
-            let dialling = self.dialer.dial_patiently(&wanted, Channel::Bootstrap, || {});
+            let dialling = self.dialer.dial_with_long_timeout(&wanted, Channel::Bootstrap, || {});
             match timeout(MEET_PATIENCE, dialling).await.unwrap_or(Err(DialError::Timeout)) {
                 Ok(link) => break link,
                 Err(DialError::Refused(
-                    refusal @ (Refusal::Cluster { .. } | Refusal::ClusterId { .. }),
+                    refusal @ (RefusalReason::Cluster { .. } | RefusalReason::ClusterId { .. }),
                 )) => {
                     let (address, reason) = (address.to_owned(), refusal.to_string());
                     return Err(ChangeError::OtherCluster { address, reason });

@@ -38,13 +38,13 @@ use crate::{
     lifeline::vote_tally::VoteTally,
     snapshots::SnapshotFile,
     transport::{
-        append_client::{AppendError, AppendLane},
-        caller::Callers,
-        frame::Kind,
+        append_client::{AppendClient, AppendError},
+        frame::FrameKind,
         hello::Channel,
         link::Dialer,
         piggybacked_commits::PiggybackedCommits,
-        snapshot_client::{self, SendError, Taken},
+        rpc_client::RpcClient,
+        snapshot_client::{self, SendError, TransferProgress},
     },
 };
 
@@ -62,10 +62,10 @@ const EXPORT_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone)]
 pub(crate) struct Network {
     pub(crate) dialer: Arc<Dialer>,
-    pub(crate) callers: Arc<Callers>,
+    pub(crate) rpc_client: Arc<RpcClient>,
     /// The longest time that a stream of appends may go without a response or progress.
     pub(crate) stall: Duration,
-    pub(crate) taken: Arc<Taken>,
+    pub(crate) taken: Arc<TransferProgress>,
     /// Provides the snapshots to send.
     pub(crate) machine: MachineStore,
     pub(crate) blocking: BlockingExecutor,
@@ -75,7 +75,7 @@ pub(crate) struct Network {
 }
 
 /// The client of one peer. Appends, heartbeats and snapshots each have their own connection,
-/// because each has its own client. Votes share the connection of [`Callers`].
+/// because each has its own client. Votes share the connection of [`RpcClient`].
 #[derive(Debug)]
 pub(crate) struct Client {
     network: Network,
@@ -83,7 +83,7 @@ pub(crate) struct Client {
     channel: Channel,
     /// The append connection. It is only used through `&mut`; the lock exists because openraft
     /// requires the type to be `Sync`.
-    lane: Mutex<AppendLane>,
+    lane: Mutex<AppendClient>,
     /// The last log id that the peer has acknowledged.
     acknowledged: Option<LogId>,
     /// The snapshot that is being sent. Another attempt continues with it.
@@ -95,7 +95,7 @@ pub(crate) struct Client {
 impl Network {
     fn client(&self, target: PeerId, node: &Peer, channel: Channel) -> Client {
         let target = Peer { id: target, ..node.clone() };
-        let lane = AppendLane::new(self.dialer.clone(), target.clone(), channel, self.stall);
+        let lane = AppendClient::new(self.dialer.clone(), target.clone(), channel, self.stall);
         Client {
             network: self.clone(),
             target,
@@ -123,14 +123,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 impl Client {
     async fn ask<Q: Layout, A: Layout + DeserializeOwned>(
         &self,
-        kind: Kind,
+        kind: FrameKind,
         request: &Q,
         option: &RPCOption,
     ) -> Result<A, RpcError> {
         let body = Bytes::from(codec::encode(request));
         let deadline = Instant::now() + option.hard_ttl() * self.network.dialer.distance.stretch();
-        let callers = &self.network.callers;
-        let reply = callers.ask(&self.target, Channel::Control, kind, body, deadline).await;
+        let rpc_client = &self.network.rpc_client;
+        let reply = rpc_client.ask(&self.target, Channel::Control, kind, body, deadline).await;
         let reply = reply.map_err(|error| match error {
             CallError::Unreachable => RPCError::Unreachable(Unreachable::new(&error)),
             CallError::Lost => RPCError::Network(NetworkError::new(&error)),
@@ -168,7 +168,7 @@ impl NetVote<TypeConfig> for Client {
         let vote = rpc.vote;
         self.network.log_hints.on_request(self.target.id, &rpc);
         let request = layout::VoteRequest::from(rpc);
-        let response: layout::VoteResponse = self.ask(Kind::Vote, &request, &option).await?;
+        let response: layout::VoteResponse = self.ask(FrameKind::Vote, &request, &option).await?;
         let response = response.into();
         self.network.vote_tally.on_response(&vote, self.target.id, &response);
         self.network.log_hints.on_response(self.target.id, &response);
@@ -181,7 +181,8 @@ impl NetVote<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse, RpcError> {
         let request = layout::VoteRequest::from(rpc);
-        let response: layout::VoteResponse = self.ask(Kind::PreVote, &request, &option).await?;
+        let response: layout::VoteResponse =
+            self.ask(FrameKind::PreVote, &request, &option).await?;
         Ok(response.into())
     }
 }
@@ -194,7 +195,7 @@ impl NetTransferLeader<TypeConfig> for Client {
     ) -> Result<TransferResponse, RpcError> {
         let request = layout::TransferRequest::from(request);
         let response: layout::TransferResponse =
-            self.ask(Kind::TransferLeader, &request, &option).await?;
+            self.ask(FrameKind::TransferLeader, &request, &option).await?;
         Ok(response.into())
     }
 }

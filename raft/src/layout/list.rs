@@ -14,8 +14,8 @@ use crate::{
     directory::Identity,
     lifeline::message::{LeaderQuery, LeaderQueryReply, Pong},
     transport::{
-        caller::CallBody,
         hello::{Hello, HelloReply},
+        rpc_client::CallBody,
         snapshot_client::SnapshotBegin,
     },
 };

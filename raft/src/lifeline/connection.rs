@@ -14,10 +14,10 @@ use crate::{
         message::{LeaderQuery, LeaderQueryReply, Pong},
     },
     transport::{
-        frame::{FrameError, Kind},
-        hello::{Channel, Refusal},
-        link::{DialError, Link},
-        redial::Redial,
+        frame::{FrameError, FrameKind},
+        hello::{Channel, RefusalReason},
+        link::{DialError, PeerConnection},
+        redial::ReconnectBackoff,
     },
 };
 
@@ -44,13 +44,14 @@ pub(super) async fn keep(
     peer: Peer,
     mut asks: mpsc::Receiver<PendingQuery>,
 ) {
-    let mut redial = Redial::new(&lifelines.dialer, &peer, Channel::Lifeline);
+    let mut redial = ReconnectBackoff::new(&lifelines.dialer, &peer, Channel::Lifeline);
     loop {
         declining(&mut asks, sleep_until(redial.due())).await;
         redial.on_dial();
         let dialled = Instant::now();
         let on_connected = || lifelines.detector().on_connected(peer.id);
-        let opening = lifelines.dialer.dial_patiently(&peer, Channel::Lifeline, on_connected);
+        let opening =
+            lifelines.dialer.dial_with_long_timeout(&peer, Channel::Lifeline, on_connected);
         match declining(&mut asks, opening).await {
             Ok(link) => {
                 let (opened, mut has_answered) = (Instant::now(), false);
@@ -90,7 +91,9 @@ fn note(lifelines: &Lifelines, peer: &Peer, error: &DialError) {
             lifelines.detector().on_refused(peer.id);
             lifelines.wake.notify_one();
         }
-        DialError::Refused(Refusal::NoLifeline) => lifelines.detector().on_no_lifeline(peer.id),
+        DialError::Refused(RefusalReason::NoLifeline) => {
+            lifelines.detector().on_no_lifeline(peer.id)
+        }
         _ => {}
     }
 }
@@ -100,7 +103,7 @@ fn note(lifelines: &Lifelines, peer: &Peer, error: &DialError) {
 async fn serve(
     lifelines: &Arc<Lifelines>,
     peer: &Peer,
-    (mut link, dialled): (Link, Instant),
+    (mut link, dialled): (PeerConnection, Instant),
     asks: &mut mpsc::Receiver<PendingQuery>,
     has_answered: &mut bool,
 ) -> Result<(), FrameError> {
@@ -114,14 +117,14 @@ async fn serve(
         lifelines.detector().ticks_in(dialled.elapsed().min(lifelines.dialer.deadline));
     // A ping's id is its time, µs, and the pong repeats it.
     let stamp = || u64::try_from(dialled.elapsed().as_micros()).unwrap_or(u64::MAX);
-    link.writer.queue_raw(Kind::Ping, stamp(), &[])?;
+    link.writer.queue_raw(FrameKind::Ping, stamp(), &[])?;
     loop {
         let has_queued = link.writer.has_queued();
         tokio::select! { biased;
             frame = link.reader.next() => {
                 let frame = frame?;
                 match frame.kind {
-                    Kind::Pong => {
+                    FrameKind::Pong => {
                         let Pong { opened_in } = codec::decode(&frame.body)?;
                         let took = Duration::from_micros(stamp().saturating_sub(frame.id));
                         let round_trip = lifelines.dialer.distance.note(peer.id, took, Instant::now());
@@ -133,20 +136,20 @@ async fn serve(
                         // Keep pinging at the full rate until the round-trip time is known.
                         (*has_answered, is_answered, unanswered) = (true, round_trip.is_some(), 0);
                     }
-                    Kind::Reply => {
+                    FrameKind::Reply => {
                         let answer: Option<oneshot::Sender<LeaderQueryReply>> = asked.remove(&frame.id);
                         if let Some(answer) = answer {
                             // The asker may have given up.
                             let _ = answer.send(codec::decode(&frame.body)?);
                         }
                     }
-                    Kind::Expired => drop(asked.remove(&frame.id)),
+                    FrameKind::Expired => drop(asked.remove(&frame.id)),
                     other => return Err(FrameError::UnknownKind(other as u8)),
                 }
             }
             Some(PendingQuery { question, answer }) = asks.recv() => {
                 asked.retain(|_, answer| !answer.is_closed());
-                link.writer.queue(Kind::AskLeader, next_id, &question)?;
+                link.writer.queue(FrameKind::AskLeader, next_id, &question)?;
                 asked.insert(next_id, answer);
                 next_id += 1;
             }
@@ -163,7 +166,7 @@ async fn serve(
                 unanswered += 1;
                 let is_under_way = !follows && (2..=trip_ticks + 1).contains(&unanswered);
                 if unanswered <= PINGS_MAX + trip_ticks && !is_under_way {
-                    link.writer.queue_raw(Kind::Ping, stamp(), &[])?;
+                    link.writer.queue_raw(FrameKind::Ping, stamp(), &[])?;
                 }
                 // A leader's pongs follow each other closely at any distance, and the probe needs a round trip itself.
                 if unanswered == limit.div_ceil(2) + if follows { 0 } else { trip_ticks } {

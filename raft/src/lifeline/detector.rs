@@ -7,7 +7,7 @@ use std::{
 
 use tokio::sync::watch;
 
-use crate::{Lifeline, PeerId, SuspicionReason, transport::heard::Sign};
+use crate::{Lifeline, PeerId, SuspicionReason, transport::leader_contact::LastContact};
 
 /// The number of unanswered pings that suffice for a suspicion after another detector (a witness) has reported a peer.
 const WITNESSED_TICKS: u32 = 2;
@@ -24,9 +24,9 @@ pub(crate) struct FailureDetector {
     /// The length of a tick.
     ping: Duration,
     /// The newest append or heartbeat.
-    last_heard: watch::Receiver<Sign>,
+    last_heard: watch::Receiver<LastContact>,
     /// The last append or heartbeat that was counted as a sign of life.
-    last_counted: Sign,
+    last_counted: LastContact,
     /// The liveness of the other voters.
     peers: BTreeMap<PeerId, PeerLiveness>,
 }
@@ -59,7 +59,7 @@ struct PeerLiveness {
 
 impl FailureDetector {
     /// Creates the detector of a voter that hasn't heard any peer yet.
-    pub(crate) fn new(lifeline: Lifeline, last_heard: watch::Receiver<Sign>) -> Self {
+    pub(crate) fn new(lifeline: Lifeline, last_heard: watch::Receiver<LastContact>) -> Self {
         let limit = u32::try_from(lifeline.silence_ms.div_ceil(lifeline.ping_ms));
         let limit = limit.expect("both are checked when the replica opens");
         let ping = Duration::from_millis(lifeline.ping_ms);
@@ -223,7 +223,7 @@ mod tests {
 
     /// Returns a detector that has heard the leader of term 5, and the sender that simulates its
     /// appends.
-    fn with_appends() -> (watch::Sender<Sign>, FailureDetector) {
+    fn with_appends() -> (watch::Sender<LastContact>, FailureDetector) {
         let (appends, last_heard) = watch::channel(None);
         let mut detector =
             FailureDetector::new(Lifeline { ping_ms: 15, silence_ms: 120 }, last_heard);
@@ -232,7 +232,7 @@ mod tests {
         (appends, detector)
     }
 
-    fn append_from(leader: PeerId, appends: &watch::Sender<Sign>) {
+    fn append_from(leader: PeerId, appends: &watch::Sender<LastContact>) {
         appends.send_replace(Some((leader, Instant::now())));
     }
 

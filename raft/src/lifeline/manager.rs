@@ -28,7 +28,7 @@ use crate::{
         suspicion::{ElectionState, LeaderMonitor},
         vote_tally::VoteTally,
     },
-    transport::{heard::Sign, link::Dialer},
+    transport::{leader_contact::LastContact, link::Dialer},
 };
 
 /// The most questions that may wait for one lifeline.
@@ -66,7 +66,7 @@ pub(crate) struct Dependencies {
     pub(crate) opened_in: u64,
     pub(crate) timing: Timing,
     /// The sender and arrival time of the last append or heartbeat.
-    pub(crate) last_heard: watch::Receiver<Sign>,
+    pub(crate) last_heard: watch::Receiver<LastContact>,
     /// Receives a report when this voter starts an election.
     pub(crate) early_election: watch::Sender<Option<EarlyElection>>,
     pub(crate) blocking: BlockingExecutor,

@@ -12,7 +12,7 @@ use crate::{
         message::{LeaderQuery, LeaderQueryReply, Pong},
         suspicion::QUERY_TIMEOUT,
     },
-    transport::frame::{self, Frame, FrameError, FrameReader, FrameWriter, Kind, WRITE_BYTES},
+    transport::frame::{self, Frame, FrameError, FrameKind, FrameReader, FrameWriter, WRITE_BYTES},
 };
 
 /// The most questions that one connection may have open. Real peers never reach this limit.
@@ -47,17 +47,17 @@ impl Lifelines {
                 Some(done) = in_hand.join_next(), if !in_hand.is_empty() => {
                     let Ok((id, answer)): Result<(u64, Option<LeaderQueryReply>), _> = done else { continue };
                     match answer {
-                        Some(answer) => writer.queue(Kind::Reply, id, &answer)?,
-                        None => writer.queue_raw(Kind::Expired, id, &[])?,
+                        Some(answer) => writer.queue(FrameKind::Reply, id, &answer)?,
+                        None => writer.queue_raw(FrameKind::Expired, id, &[])?,
                     }
                 }
                 frame = reader.next(), if in_hand.len() < QUESTIONS_MAX && !is_full => {
                     let Frame { kind, id, body } = frame?;
                     match kind {
-                        Kind::Ping => {
-                            writer.queue(Kind::Pong, id, &Pong { opened_in: self.opened_in })?;
+                        FrameKind::Ping => {
+                            writer.queue(FrameKind::Pong, id, &Pong { opened_in: self.opened_in })?;
                         }
-                        Kind::AskLeader => {
+                        FrameKind::AskLeader => {
                             let question = codec::decode(&body)?;
                             let lifelines = self.clone();
                             in_hand.spawn(in_scope(async move {

@@ -21,9 +21,9 @@ use crate::{
     layout,
     log::BACKLOG_BYTES_MAX,
     transport::{
-        frame::{FrameError, Kind, WRITE_BYTES},
+        frame::{FrameError, FrameKind, WRITE_BYTES},
         hello::Channel,
-        link::{DialError, Dialer, Link},
+        link::{DialError, Dialer, PeerConnection},
     },
 };
 
@@ -49,15 +49,15 @@ pub(crate) enum AppendError {
 }
 
 /// One connection for appends or heartbeats to one peer. It is opened when needed and then kept.
-pub(crate) struct AppendLane {
+pub(crate) struct AppendClient {
     dialer: Arc<Dialer>,
     target: Peer,
     channel: Channel,
     stall: Duration,
     /// A pending connection attempt. It outlives the call that started it, because a heartbeat's timeout may be too
     /// short for it.
-    dialing: Option<BoxFuture<'static, Result<Link, DialError>>>,
-    link: Option<Link>,
+    dialing: Option<BoxFuture<'static, Result<PeerConnection, DialError>>>,
+    link: Option<PeerConnection>,
     /// Whether the last connection attempt failed. This is used to log the failure only once.
     is_away: bool,
     /// The sequence numbers of the last request that was queued, and of the last one that was answered.
@@ -77,13 +77,13 @@ pub(crate) struct AppendLane {
     heard: Instant,
 }
 
-impl std::fmt::Debug for AppendLane {
+impl std::fmt::Debug for AppendClient {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("AppendLane").field("target", &self.target).finish_non_exhaustive()
     }
 }
 
-impl AppendLane {
+impl AppendClient {
     pub(crate) fn new(
         dialer: Arc<Dialer>,
         target: Peer,
@@ -225,7 +225,7 @@ impl AppendLane {
                         continue;
                     }
                     let frame = frame?;
-                    if frame.kind != Kind::AppendReply || frame.id != self.answered + 1 {
+                    if frame.kind != FrameKind::AppendReply || frame.id != self.answered + 1 {
                         return Err(FrameError::UnknownKind(frame.kind as u8).into());
                     }
                     self.answered = frame.id;
@@ -244,7 +244,7 @@ impl AppendLane {
                         }
                         let queued = link.writer.queued_bytes();
                         let request = layout::AppendRequest::from(&request);
-                        link.writer.queue(Kind::Append, self.sent + 1, &request)?;
+                        link.writer.queue(FrameKind::Append, self.sent + 1, &request)?;
                         self.sizes.push_back(link.writer.queued_bytes() - queued);
                         self.sent += 1;
                         if in_flight == 0 {
@@ -285,8 +285,8 @@ mod tests {
         },
         transport::{
             frame::{FrameReader, FrameWriter},
-            hello::Welcome,
-            link::Identity,
+            hello::AcceptedHello,
+            link::LocalIdentity,
         },
     };
 
@@ -297,13 +297,13 @@ mod tests {
     const AGREED: layout::AppendResult = layout::AppendResult::Agreed(None);
 
     /// Returns a connected client, and the peer's end of the connection.
-    fn connected() -> (AppendLane, DuplexStream) {
+    fn connected() -> (AppendClient, DuplexStream) {
         let (ours, theirs) = tokio::io::duplex(PIECE);
         let (source, sink) = tokio::io::split(Box::new(ours) as Box<dyn Connection>);
         let mut reader = FrameReader::new(source, 1 << 10, Duration::from_mins(1));
         reader.trust(Duration::from_mins(1));
-        let welcome = Welcome { me: Peer::default(), cluster_id: 0 };
-        let identity = Identity {
+        let welcome = AcceptedHello { me: Peer::default(), cluster_id: 0 };
+        let identity = LocalIdentity {
             cluster: String::new(),
             group: 0,
             log_version: crate::log_version::LogVersion::new(1, 1),
@@ -315,10 +315,10 @@ mod tests {
             identity: Arc::new(identity),
             deadline: STALL,
             distance: Arc::default(),
-            spares: crate::transport::spares::Spares::default(),
+            spares: crate::transport::spares::SpareConnections::default(),
         };
-        let mut lane = AppendLane::new(Arc::new(dialer), Peer::default(), Channel::Append, STALL);
-        lane.link = Some(Link { reader, writer: FrameWriter::new(sink), welcome });
+        let mut lane = AppendClient::new(Arc::new(dialer), Peer::default(), Channel::Append, STALL);
+        lane.link = Some(PeerConnection { reader, writer: FrameWriter::new(sink), welcome });
         (lane, theirs)
     }
 
@@ -342,7 +342,7 @@ mod tests {
         sleep(STALL * 3 / 4).await;
         let (_, sink) = tokio::io::split(Box::new(peer) as Box<dyn Connection>);
         let mut writer = FrameWriter::new(sink);
-        writer.queue(Kind::AppendReply, 1, &AGREED).unwrap();
+        writer.queue(FrameKind::AppendReply, 1, &AGREED).unwrap();
         writer.flush().await.unwrap();
         writer
     }
@@ -413,12 +413,12 @@ mod tests {
             let (_source, sink) = tokio::io::split(Box::new(peer) as Box<dyn Connection>);
             let mut writer = FrameWriter::new(sink);
             for id in 1..=4 {
-                writer.queue(Kind::AppendReply, id, &AGREED).unwrap();
+                writer.queue(FrameKind::AppendReply, id, &AGREED).unwrap();
             }
             writer.flush().await.unwrap();
             let (last, counts_from) = hand_out(vec![]).await;
             assert_eq!(counts_from, last, "all was answered");
-            writer.queue(Kind::AppendReply, 5, &AGREED).unwrap();
+            writer.queue(FrameKind::AppendReply, 5, &AGREED).unwrap();
             writer.flush().await.unwrap();
             drop(requests);
             writer

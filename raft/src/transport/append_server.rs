@@ -2,7 +2,7 @@
 //! in order, each with its request's sequence number.
 //!
 //! A leader that gets no response dials again, while its earlier requests still wait for the disk. So for each peer
-//! and purpose only the newest connection stays open ([`Lanes`]). It is read only after Raft has answered all
+//! and purpose only the newest connection stays open ([`ConnectionSlots`]). It is read only after Raft has answered all
 //! requests of the older ones. This limits the memory for one peer to one window, even if it dials many times.
 
 use std::{
@@ -20,50 +20,50 @@ use crate::{
     layout,
     transport::{
         append_client::WINDOW,
-        frame::{Frame, FrameError, FrameReader, FrameWriter, Kind, WRITE_BYTES},
+        frame::{Frame, FrameError, FrameKind, FrameReader, FrameWriter, WRITE_BYTES},
         hello::Channel,
     },
 };
 
 /// The current connection for each peer and purpose. There is only one at a time.
 #[derive(Debug, Default)]
-pub(crate) struct Lanes {
-    lanes: std::sync::Mutex<BTreeMap<(PeerId, Channel), Lane>>,
+pub(crate) struct ConnectionSlots {
+    slots: std::sync::Mutex<BTreeMap<(PeerId, Channel), ConnectionSlot>>,
 }
 
 #[derive(Debug)]
-struct Lane {
+struct ConnectionSlot {
     /// Dropping it ends the newest connection.
     newest: oneshot::Sender<()>,
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// A connection's ticket for its slot.
-pub(crate) struct LanePlace {
+pub(crate) struct SlotTicket {
     /// Closes when a newer connection has arrived.
     superseded: oneshot::Receiver<()>,
     /// Locked while Raft may still have a request of this connection.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl LanePlace {
+impl SlotTicket {
     /// Waits until a newer connection has arrived.
     pub(crate) async fn superseded(&mut self) {
         let _ = (&mut self.superseded).await;
     }
 }
 
-impl Lanes {
+impl ConnectionSlots {
     /// Gives a new connection the slot of the previous one, which then ends.
-    pub(crate) fn enter(&self, from: PeerId, channel: Channel) -> LanePlace {
+    pub(crate) fn enter(&self, from: PeerId, channel: Channel) -> SlotTicket {
         let (newest, superseded) = oneshot::channel();
-        let mut lanes = self.lanes.lock().expect("no holder of this lock panics");
+        let mut slots = self.slots.lock().expect("no holder of this lock panics");
         // Remove unused slots, because peers may connect with any number of ids.
-        lanes.retain(|_, lane| !lane.newest.is_closed() || Arc::strong_count(&lane.turn) > 1);
-        let older = lanes.remove(&(from, channel));
-        let turn = older.map(|lane| lane.turn).unwrap_or_default();
-        lanes.insert((from, channel), Lane { newest, turn: turn.clone() });
-        LanePlace { superseded, turn }
+        slots.retain(|_, slot| !slot.newest.is_closed() || Arc::strong_count(&slot.turn) > 1);
+        let older = slots.remove(&(from, channel));
+        let turn = older.map(|slot| slot.turn).unwrap_or_default();
+        slots.insert((from, channel), ConnectionSlot { newest, turn: turn.clone() });
+        SlotTicket { superseded, turn }
     }
 }
 
@@ -73,14 +73,14 @@ impl Lanes {
 pub(crate) async fn serve<F, R>(
     reader: FrameReader,
     writer: FrameWriter,
-    place: LanePlace,
+    ticket: SlotTicket,
     append: F,
 ) -> Result<(), FrameError>
 where
     F: FnOnce(stream::BoxStream<'static, AppendRequest>) -> R,
     R: Stream<Item = Option<AppendResult>> + Send,
 {
-    let LanePlace { mut superseded, turn } = place;
+    let SlotTicket { mut superseded, turn } = ticket;
     let _turn = tokio::select! { biased;
         _ = &mut superseded => return Err(FrameError::Closed),
         held = turn.lock_owned() => held,
@@ -120,7 +120,7 @@ where
                     return Ok(());
                 };
                 let is_refused = result.is_err();
-                writer.queue(Kind::AppendReply, id, &layout::AppendResult::from(result))?;
+                writer.queue(FrameKind::AppendReply, id, &layout::AppendResult::from(result))?;
                 if is_refused {
                     writer.flush().await?;
                     return Ok(());
@@ -128,7 +128,7 @@ where
             }
             frame = reader.next(), if unanswered.len() < capacity && !is_full => {
                 let Frame { kind, id, body } = frame?;
-                if kind != Kind::Append {
+                if kind != FrameKind::Append {
                     return Err(FrameError::UnknownKind(kind as u8));
                 }
                 unanswered.push_back(id);
@@ -182,35 +182,35 @@ mod tests {
 
     /// Connects as peer 1 and sends one append.
     async fn connect(
-        lanes: &Lanes,
+        slots: &ConnectionSlots,
         reached: &mpsc::UnboundedSender<()>,
         hangs: &watch::Receiver<()>,
     ) -> (FrameReader, JoinHandle<Result<(), FrameError>>) {
         let (ours, theirs) = tokio::io::duplex(1 << 10);
         let (reader, writer) = split(theirs);
-        let place = lanes.enter(1, Channel::Append);
+        let ticket = slots.enter(1, Channel::Append);
         let (reached, hangs) = (reached.clone(), hangs.clone());
         let append = |requests| hung(requests, reached, hangs);
-        let served = tokio::spawn(serve(reader, writer, place, append));
+        let served = tokio::spawn(serve(reader, writer, ticket, append));
         let (reader, mut writer) = split(ours);
         let vote = Vote::new(1, 1);
         let request =
             AppendRequest { vote, prev_log_id: None, entries: vec![], leader_commit: None };
-        writer.queue(Kind::Append, 1, &layout::AppendRequest::from(&request)).unwrap();
+        writer.queue(FrameKind::Append, 1, &layout::AppendRequest::from(&request)).unwrap();
         writer.flush().await.unwrap();
         (reader, served)
     }
 
     #[tokio::test]
     async fn of_many_connections_to_a_hung_disk_only_the_newest_lives_and_waits_its_turn() {
-        let lanes = Lanes::default();
+        let slots = ConnectionSlots::default();
         let (reached, mut seen) = mpsc::unbounded_channel();
         let (disk, hangs) = watch::channel(());
-        let first = connect(&lanes, &reached, &hangs).await;
+        let first = connect(&slots, &reached, &hangs).await;
         timeout(PATIENCE, seen.recv()).await.unwrap().unwrap();
         let mut older = vec![first];
         let (mut newest, newest_served) = loop {
-            let next = connect(&lanes, &reached, &hangs).await;
+            let next = connect(&slots, &reached, &hangs).await;
             if older.len() == 9 {
                 break next;
             }
@@ -228,21 +228,21 @@ mod tests {
 
         drop(disk);
         let answer = timeout(PATIENCE, newest.next()).await.unwrap().unwrap();
-        assert_eq!((answer.kind, answer.id), (Kind::AppendReply, 1));
+        assert_eq!((answer.kind, answer.id), (FrameKind::AppendReply, 1));
         drop(newest);
         assert!(timeout(PATIENCE, newest_served).await.unwrap().unwrap().is_err());
-        let _other = lanes.enter(2, Channel::Append);
-        assert_eq!(lanes.lanes.lock().unwrap().len(), 1, "an empty lane is kept");
+        let _other = slots.enter(2, Channel::Append);
+        assert_eq!(slots.slots.lock().unwrap().len(), 1, "an empty lane is kept");
     }
 
     #[tokio::test]
     async fn a_lane_is_of_one_peer_and_one_purpose() {
-        let lanes = Lanes::default();
-        let mut appends = lanes.enter(1, Channel::Append);
-        let mut heartbeats = lanes.enter(1, Channel::Heartbeat);
-        let _of_another = lanes.enter(2, Channel::Append);
+        let slots = ConnectionSlots::default();
+        let mut appends = slots.enter(1, Channel::Append);
+        let mut heartbeats = slots.enter(1, Channel::Heartbeat);
+        let _of_another = slots.enter(2, Channel::Append);
         assert_eq!(appends.superseded.try_recv(), Err(TryRecvError::Empty));
-        let _newer = lanes.enter(1, Channel::Append);
+        let _newer = slots.enter(1, Channel::Append);
         assert_eq!(appends.superseded.try_recv(), Err(TryRecvError::Closed));
         assert_eq!(heartbeats.superseded.try_recv(), Err(TryRecvError::Empty));
     }

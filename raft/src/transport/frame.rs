@@ -28,7 +28,7 @@ use crate::{
 /// The type of a frame. The numbers are the wire format and must stay stable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Kind {
+pub(crate) enum FrameKind {
     /// The first frame of every connection, sent by the side that dialled.
     Hello = 1,
     /// The response to a hello.
@@ -68,7 +68,7 @@ pub(crate) enum Kind {
     AskLeader = 18,
 }
 
-impl Kind {
+impl FrameKind {
     fn from_byte(byte: u8) -> Option<Self> {
         Some(match byte {
             1 => Self::Hello,
@@ -97,7 +97,7 @@ impl Kind {
 /// A message on a connection: its type, its id and its body.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Frame {
-    pub(crate) kind: Kind,
+    pub(crate) kind: FrameKind,
     pub(crate) id: u64,
     pub(crate) body: Bytes,
 }
@@ -218,7 +218,7 @@ impl FrameReader {
         self.buffer.advance(LENGTH_BYTES);
         let mut frame = self.buffer.split_to(length as usize).freeze();
         let kind = frame.get_u8();
-        let kind = Kind::from_byte(kind).ok_or(FrameError::UnknownKind(kind))?;
+        let kind = FrameKind::from_byte(kind).ok_or(FrameError::UnknownKind(kind))?;
         let id = frame.get_u64_le();
         Ok(Some(Frame { kind, id, body: frame }))
     }
@@ -266,7 +266,7 @@ impl FrameWriter {
     /// If the body is over the limit. Nothing is queued then.
     pub(crate) fn queue<T: Layout + ?Sized>(
         &mut self,
-        kind: Kind,
+        kind: FrameKind,
         id: u64,
         body: &T,
     ) -> Result<(), FrameError> {
@@ -283,13 +283,18 @@ impl FrameWriter {
     ///
     /// # Errors
     /// If the body is over the limit. Nothing is queued then.
-    pub(crate) fn queue_raw(&mut self, kind: Kind, id: u64, body: &[u8]) -> Result<(), FrameError> {
+    pub(crate) fn queue_raw(
+        &mut self,
+        kind: FrameKind,
+        id: u64,
+        body: &[u8],
+    ) -> Result<(), FrameError> {
         let start = self.begin(kind, id);
         self.buffer.put_slice(body);
         self.end(start)
     }
 
-    fn begin(&mut self, kind: Kind, id: u64) -> usize {
+    fn begin(&mut self, kind: FrameKind, id: u64) -> usize {
         let start = self.buffer.len();
         self.buffer.put_u32_le(0);
         self.buffer.put_u8(kind as u8);
@@ -386,19 +391,20 @@ mod tests {
 
     #[tokio::test]
     async fn a_frame_lies_on_the_wire_as_drawn() {
-        let bytes = written(|writer| writer.queue_raw(Kind::Call, 0x0102, b"xy").unwrap()).await;
+        let bytes =
+            written(|writer| writer.queue_raw(FrameKind::Call, 0x0102, b"xy").unwrap()).await;
         assert_eq!(bytes, [11, 0, 0, 0, 8, 2, 1, 0, 0, 0, 0, 0, 0, b'x', b'y']);
         let frame = reader(&bytes, 2).await.next().await.unwrap();
         let body = Bytes::from_static(b"xy");
-        assert_eq!(frame, Frame { kind: Kind::Call, id: 0x0102, body });
+        assert_eq!(frame, Frame { kind: FrameKind::Call, id: 0x0102, body });
     }
 
     #[tokio::test]
     async fn every_kind_is_read_back_as_itself() {
         for byte in 0..=u8::MAX {
-            assert!(Kind::from_byte(byte).is_none_or(|kind| kind as u8 == byte));
+            assert!(FrameKind::from_byte(byte).is_none_or(|kind| kind as u8 == byte));
         }
-        assert_eq!((0..=u8::MAX).filter_map(Kind::from_byte).count(), 18);
+        assert_eq!((0..=u8::MAX).filter_map(FrameKind::from_byte).count(), 18);
     }
 
     #[tokio::test]
@@ -428,7 +434,7 @@ mod tests {
     // reader waits while bytes keep coming, and gives up when they stop.
     #[tokio::test(start_paused = true)]
     async fn a_frame_may_take_as_long_as_its_bytes_keep_coming() {
-        let bytes = written(|writer| writer.queue_raw(Kind::Call, 1, &[7; 40]).unwrap()).await;
+        let bytes = written(|writer| writer.queue_raw(FrameKind::Call, 1, &[7; 40]).unwrap()).await;
         let (mut ours, theirs) = tokio::io::duplex(1);
         let (source, _sink) = tokio::io::split(Box::new(theirs) as Box<dyn Connection>);
         let mut reader = FrameReader::new(source, 4096, IDLE);
@@ -448,9 +454,9 @@ mod tests {
     async fn a_body_over_the_limit_is_not_queued() {
         let body = vec![0; usize::try_from(LIMIT_BYTES).unwrap() + 1];
         let bytes = written(|writer| {
-            let refused = writer.queue_raw(Kind::Call, 1, &body);
+            let refused = writer.queue_raw(FrameKind::Call, 1, &body);
             assert!(matches!(refused, Err(FrameError::TooLong { .. })));
-            writer.queue_raw(Kind::Call, 2, b"").unwrap();
+            writer.queue_raw(FrameKind::Call, 2, b"").unwrap();
         });
         assert_eq!(bytes.await.len(), LENGTH_BYTES + HEADER_BYTES);
     }

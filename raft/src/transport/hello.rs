@@ -72,7 +72,7 @@ pub(crate) struct Hello {
 
 /// The identity of the peer that responded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Welcome {
+pub(crate) struct AcceptedHello {
     /// The peer that responded.
     pub(crate) me: Peer,
     /// The generated id of that peer's cluster; 0 if it isn't in a cluster.
@@ -81,7 +81,7 @@ pub(crate) struct Welcome {
 
 /// The reason why a connection is refused. The listener sends it and then closes the connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum RefusalReason {
     #[error("it uses version {ours} of the protocol, not {yours}")]
     Version { ours: u16, yours: u16 },
     #[error("it belongs to cluster {ours:?}")]
@@ -103,8 +103,8 @@ pub(crate) enum Refusal {
 /// The response to a hello.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HelloReply {
-    Welcome(Welcome),
-    Refused(Refusal),
+    Welcome(AcceptedHello),
+    Refused(RefusalReason),
 }
 
 /// The reason why the first frame of a connection isn't a valid hello.
@@ -156,17 +156,17 @@ impl Hello {
 
     /// Checks that the hello is meant for this cluster, group and node. The checks that depend on the bootstrap are
     /// made elsewhere.
-    pub(crate) fn is_for(&self, cluster: &str, group: u64, me: &Peer) -> Result<(), Refusal> {
+    pub(crate) fn is_for(&self, cluster: &str, group: u64, me: &Peer) -> Result<(), RefusalReason> {
         if self.cluster != cluster {
-            return Err(Refusal::Cluster { ours: cluster.to_owned() });
+            return Err(RefusalReason::Cluster { ours: cluster.to_owned() });
         }
         if self.group != group {
-            return Err(Refusal::Group { ours: group });
+            return Err(RefusalReason::Group { ours: group });
         }
         let wants_id = self.to != 0 && self.to != me.id;
         let wants_label = !self.to_label.is_empty() && self.to_label != me.label;
         if wants_id || wants_label {
-            return Err(Refusal::AnotherNode { id: me.id, label: me.label.clone() });
+            return Err(RefusalReason::AnotherNode { id: me.id, label: me.label.clone() });
         }
         Ok(())
     }
@@ -220,11 +220,11 @@ mod tests {
         assert_eq!(hello().is_for("c", 0, &me), Ok(()));
         let by_address = Hello { to: 0, to_label: String::new(), ..hello() };
         assert_eq!(by_address.is_for("c", 0, &me), Ok(()));
-        assert!(matches!(hello().is_for("d", 0, &me), Err(Refusal::Cluster { .. })));
-        assert!(matches!(hello().is_for("c", 1, &me), Err(Refusal::Group { .. })));
+        assert!(matches!(hello().is_for("d", 0, &me), Err(RefusalReason::Cluster { .. })));
+        assert!(matches!(hello().is_for("c", 1, &me), Err(RefusalReason::Group { .. })));
         for other in [Peer { id: 3, ..me.clone() }, Peer { label: "x".to_owned(), ..me.clone() }] {
             let refused = hello().is_for("c", 0, &other);
-            assert!(matches!(refused, Err(Refusal::AnotherNode { .. })), "{refused:?}");
+            assert!(matches!(refused, Err(RefusalReason::AnotherNode { .. })), "{refused:?}");
         }
     }
 }

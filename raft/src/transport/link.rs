@@ -15,12 +15,13 @@ use crate::{
     net::TrustError,
     rtt::RoundTripTimes,
     transport::{
-        frame::{FrameError, FrameReader, FrameWriter, Kind},
+        connect_attempts::ConnectAttempts,
+        frame::{FrameError, FrameKind, FrameReader, FrameWriter},
         hello::{
-            Channel, HELLO_BYTES_MAX, Hello, HelloError, HelloReply, Refusal, Welcome, check_label,
+            AcceptedHello, Channel, HELLO_BYTES_MAX, Hello, HelloError, HelloReply, RefusalReason,
+            check_label,
         },
-        spares::Spares,
-        ways::Ways,
+        spares::SpareConnections,
     },
 };
 
@@ -32,17 +33,17 @@ pub(crate) const CLIENT_IDLE: Duration = Duration::from_secs(30);
 pub(crate) const SERVER_IDLE: Duration = Duration::from_mins(3);
 /// The factor by which a dialling peer extends its deadline once the other machine has accepted the connection. A busy
 /// machine answers the hello late. A new connection would be answered just as late, and cause the same work again.
-const PATIENCE: u32 = 8;
+const HELLO_TIMEOUT_FACTOR: u32 = 8;
 
 /// Both halves of a connection after the hello.
-pub(crate) struct Link {
+pub(crate) struct PeerConnection {
     pub(crate) reader: FrameReader,
     pub(crate) writer: FrameWriter,
     /// The other side's identity, as it stated it.
-    pub(crate) welcome: Welcome,
+    pub(crate) welcome: AcceptedHello,
 }
 
-impl std::fmt::Debug for Link {
+impl std::fmt::Debug for PeerConnection {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Link").field("welcome", &self.welcome).finish_non_exhaustive()
     }
@@ -57,7 +58,7 @@ pub(crate) enum DialError {
     #[error("no answer in time")]
     Timeout,
     #[error("refused: {0}")]
-    Refused(Refusal),
+    Refused(RefusalReason),
     #[error("{0:016x} answered instead")]
     AnotherNode(u64),
     #[error("it sent an unexpected answer")]
@@ -82,16 +83,16 @@ impl DialError {
 #[derive(Debug)]
 pub(crate) struct Dialer {
     pub(crate) net: Arc<dyn Net>,
-    pub(crate) identity: Arc<Identity>,
+    pub(crate) identity: Arc<LocalIdentity>,
     /// The timeout for a connection attempt.
     pub(crate) deadline: Duration,
     pub(crate) distance: Arc<RoundTripTimes>,
-    pub(crate) spares: Spares,
+    pub(crate) spares: SpareConnections,
 }
 
 /// The identity of this replica. The cluster's id is set by the bootstrap.
 #[derive(Debug)]
-pub(crate) struct Identity {
+pub(crate) struct LocalIdentity {
     pub(crate) cluster: String,
     pub(crate) group: u64,
     pub(crate) log_version: LogVersion,
@@ -99,7 +100,7 @@ pub(crate) struct Identity {
     pub(crate) cluster_id: watch::Sender<u64>,
 }
 
-impl Identity {
+impl LocalIdentity {
     /// Returns the cluster's generated id, or 0 if this replica isn't in a cluster.
     pub(crate) fn cluster_id(&self) -> u64 {
         *self.cluster_id.borrow()
@@ -109,13 +110,17 @@ impl Identity {
 impl Dialer {
     /// Connects to `peer` for one purpose. If the peer's id is 0, it is identified only by its address, and by its
     /// label if that isn't empty.
-    pub(crate) async fn dial(&self, peer: &Peer, channel: Channel) -> Result<Link, DialError> {
+    pub(crate) async fn dial(
+        &self,
+        peer: &Peer,
+        channel: Channel,
+    ) -> Result<PeerConnection, DialError> {
         if let Some(link) = self.spares.take(peer, channel).await {
             return Ok(link);
         }
         let patience = match channel {
             // Replication keeps the attempt open and uses the connection as soon as it is ready.
-            Channel::Append | Channel::Heartbeat | Channel::Snapshot => PATIENCE,
+            Channel::Append | Channel::Heartbeat | Channel::Snapshot => HELLO_TIMEOUT_FACTOR,
             // For these purposes, the caller needs to know quickly whether the peer is there.
             Channel::Bootstrap | Channel::Control | Channel::Calls | Channel::Lifeline => 1,
         };
@@ -127,8 +132,9 @@ impl Dialer {
         for channel in [Channel::Append, Channel::Heartbeat] {
             self.spares.open(peer, channel, || {
                 let (dialer, peer) = (self.clone(), peer.clone());
-                runtime
-                    .spawn(async move { dialer.dial_patiently(&peer, channel, || {}).await.ok() })
+                runtime.spawn(async move {
+                    dialer.dial_with_long_timeout(&peer, channel, || {}).await.ok()
+                })
             });
         }
     }
@@ -136,13 +142,13 @@ impl Dialer {
     /// Connects to `peer` like [`Dialer::dial`], but waits longer for its response. This is for callers that would
     /// otherwise dial again until the peer responds. Calls `on_connected` when the peer's machine has accepted a
     /// connection.
-    pub(crate) async fn dial_patiently(
+    pub(crate) async fn dial_with_long_timeout(
         &self,
         peer: &Peer,
         channel: Channel,
         on_connected: impl Fn() + Send,
-    ) -> Result<Link, DialError> {
-        self.attempt(peer, channel, PATIENCE, on_connected).await
+    ) -> Result<PeerConnection, DialError> {
+        self.attempt(peer, channel, HELLO_TIMEOUT_FACTOR, on_connected).await
     }
 
     async fn attempt(
@@ -151,10 +157,10 @@ impl Dialer {
         channel: Channel,
         patience: u32,
         on_connected: impl Fn() + Send,
-    ) -> Result<Link, DialError> {
+    ) -> Result<PeerConnection, DialError> {
         let began = Instant::now();
         let reach = async {
-            let mut ways = Ways::to(&*self.net, &peer.address).await?;
+            let mut ways = ConnectAttempts::to(&*self.net, &peer.address).await?;
             let connection = ways.next().await?;
             Ok::<_, io::Error>((ways, connection))
         };
@@ -189,7 +195,7 @@ impl Dialer {
     /// replica announces that version from now on.
     fn has_missed_a_version(&self, failure: &DialError) -> bool {
         match failure {
-            DialError::Refused(Refusal::Machine { ours, .. }) => {
+            DialError::Refused(RefusalReason::Machine { ours, .. }) => {
                 self.identity.log_version.learn(*ours)
             }
             _ => false,
@@ -198,7 +204,7 @@ impl Dialer {
 
     /// Connects to the machine of `peer` without sending anything. The caller sets the deadline.
     pub(crate) async fn connect(&self, peer: &Peer) -> io::Result<Box<dyn Connection>> {
-        Ways::to(&*self.net, &peer.address).await?.next().await
+        ConnectAttempts::to(&*self.net, &peer.address).await?.next().await
     }
 
     /// Sends a hello on a connection to `peer` and checks the response. The caller sets the deadline.
@@ -207,7 +213,7 @@ impl Dialer {
         connection: Box<dyn Connection>,
         peer: &Peer,
         channel: Channel,
-    ) -> Result<Link, DialError> {
+    ) -> Result<PeerConnection, DialError> {
         let hello = Hello {
             cluster: self.identity.cluster.clone(),
             group: self.identity.group,
@@ -237,21 +243,25 @@ impl Dialer {
     }
 }
 
-async fn greet(connection: Box<dyn Connection>, id: u64, hello: Bytes) -> Result<Link, DialError> {
+async fn greet(
+    connection: Box<dyn Connection>,
+    id: u64,
+    hello: Bytes,
+) -> Result<PeerConnection, DialError> {
     let (source, sink) = tokio::io::split(connection);
     let mut reader = FrameReader::new(source, HELLO_BYTES_MAX, CLIENT_IDLE);
     let mut writer = FrameWriter::new(sink);
-    writer.queue_raw(Kind::Hello, id, &hello)?;
+    writer.queue_raw(FrameKind::Hello, id, &hello)?;
     writer.flush().await?;
     let frame = reader.next().await?;
-    if frame.kind != Kind::HelloReply {
+    if frame.kind != FrameKind::HelloReply {
         return Err(DialError::NotRaft);
     }
     match crate::codec::decode(&frame.body).map_err(|_| DialError::NotRaft)? {
         HelloReply::Refused(refusal) => Err(DialError::Refused(refusal)),
         HelloReply::Welcome(welcome) => {
             reader.trust(SERVER_IDLE);
-            Ok(Link { reader, writer, welcome })
+            Ok(PeerConnection { reader, writer, welcome })
         }
     }
 }

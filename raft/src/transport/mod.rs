@@ -20,16 +20,16 @@
 
 pub(crate) mod append_client;
 pub(crate) mod append_server;
-pub(crate) mod caller;
+pub(crate) mod connect_attempts;
 pub(crate) mod frame;
-pub(crate) mod heard;
 pub(crate) mod hello;
+pub(crate) mod leader_contact;
 pub(crate) mod link;
 pub(crate) mod os_net;
 pub(crate) mod piggybacked_commits;
 pub(crate) mod redial;
+pub(crate) mod rpc_client;
 pub(crate) mod server;
 pub(crate) mod snapshot_client;
 pub(crate) mod snapshot_server;
 pub(crate) mod spares;
-pub(crate) mod ways;

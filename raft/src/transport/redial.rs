@@ -31,7 +31,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The reconnect backoff for one peer and purpose, from the results of the last attempts.
 #[derive(Debug)]
-pub(crate) struct Redial {
+pub(crate) struct ReconnectBackoff {
     channel: Channel,
     /// The source of jitter. It keeps voters that lost a peer at the same moment from dialling in lockstep.
     rng: StdRng,
@@ -40,25 +40,25 @@ pub(crate) struct Redial {
     /// The earliest time of the next attempt to dial.
     due: Instant,
     /// The problem of the last attempt, or `None` after a success.
-    trouble: Option<Trouble>,
+    failure: Option<DialFailure>,
     /// The last pause, without jitter.
     pause: Duration,
 }
 
 /// The reason why there is no connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Trouble {
-    Absent,
-    HangsUp,
+enum DialFailure {
+    Unreachable,
+    ClosedByPeer,
 }
 
-impl Redial {
+impl ReconnectBackoff {
     /// Creates the state for a peer that wasn't dialled yet. The jitter's seed includes the dialling replica's id,
     /// which is random.
     pub(crate) fn new(dialer: &Dialer, peer: &Peer, channel: Channel) -> Self {
         let seed = dialer.identity.me.id ^ peer.id.rotate_left(32) ^ channel as u64;
         let (rng, now) = (StdRng::seed_from_u64(seed), Instant::now());
-        Self { channel, rng, began: now, due: now, trouble: None, pause: Duration::ZERO }
+        Self { channel, rng, began: now, due: now, failure: None, pause: Duration::ZERO }
     }
 
     /// Returns the earliest time of the next attempt.
@@ -74,34 +74,34 @@ impl Redial {
     /// Records that an attempt to dial failed.
     pub(crate) fn on_failure(&mut self, error: &DialError) {
         match error {
-            DialError::Unreached | DialError::Io(_) => self.pause_after(Trouble::Absent),
+            DialError::Unreached | DialError::Io(_) => self.pause_after(DialFailure::Unreachable),
             DialError::Timeout => self.on_success(),
             DialError::Refused(_)
             | DialError::AnotherNode(_)
             | DialError::NotRaft
             | DialError::Hello(_)
-            | DialError::Frame(_) => self.pause_after(Trouble::HangsUp),
+            | DialError::Frame(_) => self.pause_after(DialFailure::ClosedByPeer),
         }
     }
 
     /// Records that the peer answered the hello, but closed the connection before it was of any use.
     pub(crate) fn on_hang_up(&mut self) {
-        self.pause_after(Trouble::HangsUp);
+        self.pause_after(DialFailure::ClosedByPeer);
     }
 
     /// Records that the connection has served its purpose.
     pub(crate) fn on_success(&mut self) {
-        (self.trouble, self.pause, self.due) = (None, Duration::ZERO, self.began);
+        (self.failure, self.pause, self.due) = (None, Duration::ZERO, self.began);
     }
 
-    fn pause_after(&mut self, trouble: Trouble) {
+    fn pause_after(&mut self, failure: DialFailure) {
         // Start again with a short pause if the problem is new. A long absence says nothing about a peer that is back
         // and closes connections.
-        let is_new = self.trouble.replace(trouble) != Some(trouble);
-        let longest = match trouble {
+        let is_new = self.failure.replace(failure) != Some(failure);
+        let longest = match failure {
             // Lifelines aren't urgent, because the election timers cover for a missing one. So they may pause longer.
-            Trouble::Absent if self.channel != Channel::Lifeline => ABSENCE_MAX,
-            Trouble::Absent | Trouble::HangsUp => PAUSE_MAX,
+            DialFailure::Unreachable if self.channel != Channel::Lifeline => ABSENCE_MAX,
+            DialFailure::Unreachable | DialFailure::ClosedByPeer => PAUSE_MAX,
         };
         self.pause = if is_new { PAUSE } else { 2 * self.pause }.min(longest);
         let share = 0.5 + self.rng.random::<f64>() / 2.0;
@@ -116,10 +116,10 @@ mod tests {
     use tokio::{sync::watch, time::sleep_until};
 
     use super::*;
-    use crate::{OsNet, transport::link::Identity};
+    use crate::{OsNet, transport::link::LocalIdentity};
 
-    fn redial(channel: Channel) -> Redial {
-        let identity = Identity {
+    fn redial(channel: Channel) -> ReconnectBackoff {
+        let identity = LocalIdentity {
             cluster: String::new(),
             group: 0,
             log_version: crate::log_version::LogVersion::new(1, 1),
@@ -132,9 +132,9 @@ mod tests {
             identity: Arc::new(identity),
             deadline,
             distance: Arc::default(),
-            spares: crate::transport::spares::Spares::default(),
+            spares: crate::transport::spares::SpareConnections::default(),
         };
-        Redial::new(&dialer, &Peer::default(), channel)
+        ReconnectBackoff::new(&dialer, &Peer::default(), channel)
     }
 
     fn refused() -> DialError {
@@ -143,7 +143,7 @@ mod tests {
 
     /// Returns how many times a peer is dialled within ten seconds if `take` decides the result of each attempt at
     /// once.
-    async fn attempts(redial: &mut Redial, take: impl Fn(&mut Redial)) -> u32 {
+    async fn attempts(redial: &mut ReconnectBackoff, take: impl Fn(&mut ReconnectBackoff)) -> u32 {
         let end = Instant::now() + Duration::from_secs(10);
         let mut count = 0;
         while redial.due() < end {
@@ -160,7 +160,7 @@ mod tests {
         let mut calls = redial(Channel::Calls);
         let absent = attempts(&mut calls, |redial| redial.on_failure(&refused())).await;
         assert!((200..=420).contains(&absent), "{absent}");
-        let hangs_up = attempts(&mut calls, Redial::on_hang_up).await;
+        let hangs_up = attempts(&mut calls, ReconnectBackoff::on_hang_up).await;
         assert!((20..=60).contains(&hangs_up), "{hangs_up}");
         calls.on_dial();
         calls.on_success();

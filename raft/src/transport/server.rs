@@ -32,24 +32,24 @@ use crate::{
     layout::{self, Layout},
     lifeline::Lifelines,
     transport::{
-        append_server::{self, Lanes},
-        caller::CallBody,
-        frame::{Frame, FrameError, FrameReader, FrameWriter, Kind, WRITE_BYTES},
-        heard::Heard,
+        append_server::{self, ConnectionSlots},
+        frame::{Frame, FrameError, FrameKind, FrameReader, FrameWriter, WRITE_BYTES},
         hello::{
-            Channel, HELLO_BYTES_MAX, HELLO_DEADLINE, Hello, HelloError, HelloReply, Refusal,
-            VERSION, Welcome, check_label,
+            AcceptedHello, Channel, HELLO_BYTES_MAX, HELLO_DEADLINE, Hello, HelloError, HelloReply,
+            RefusalReason, VERSION, check_label,
         },
-        link::{Identity, SERVER_IDLE},
+        leader_contact::LeaderContacts,
+        link::{LocalIdentity, SERVER_IDLE},
+        rpc_client::CallBody,
         snapshot_client::CHUNK_DEADLINE,
-        snapshot_server::SnapshotIntake,
+        snapshot_server::SnapshotServer,
     },
 };
 
 /// The most connections at a time. Further ones are closed at once.
 const CONNECTIONS_MAX: usize = 512;
 /// The most connections at a time that haven't completed their hello.
-const STRANGERS_MAX: usize = 64;
+const HANDSHAKES_MAX: usize = 64;
 /// The most requests that one connection may have in progress. Further ones aren't read until one has ended.
 const REQUESTS_MAX: usize = 256;
 /// The longest time that a request may take, even if its caller allows more.
@@ -61,25 +61,25 @@ const VOTE_DEADLINE: Duration = Duration::from_secs(2);
 const SPACE_DEADLINE: Duration = Duration::from_secs(2);
 
 /// The time between two log messages about refused connections, and about connections beyond the limit.
-const REMINDER: Duration = Duration::from_mins(1);
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The parts that serve the connections of one replica.
 pub(crate) struct Server {
-    pub(crate) identity: Arc<Identity>,
+    pub(crate) identity: Arc<LocalIdentity>,
     pub(crate) net: Arc<dyn Net>,
     pub(crate) raft: Raft,
     pub(crate) bootstrapper: Arc<Bootstrapper>,
     pub(crate) calls: Arc<dyn CallHandler>,
-    pub(crate) snapshots: SnapshotIntake,
+    pub(crate) snapshots: SnapshotServer,
     pub(crate) space_manager: Arc<SpaceManager>,
     pub(crate) log: LogStore,
-    pub(crate) lanes: Lanes,
+    pub(crate) slots: ConnectionSlots,
     /// The lifelines, or `None` if they are switched off.
     pub(crate) lifelines: Option<Arc<Lifelines>>,
     /// The sender and arrival time of the last append or heartbeat.
-    pub(crate) heard: Arc<Heard>,
+    pub(crate) heard: Arc<LeaderContacts>,
     /// The time of the last log message about a refused connection.
-    pub(crate) said_refused: Mutex<Option<Instant>>,
+    pub(crate) refusal_logged_at: Mutex<Option<Instant>>,
 }
 
 /// Accepts connections until the sender of `running` is dropped. The listener and all connections are closed before the
@@ -92,8 +92,8 @@ pub(crate) fn listen(
     consensus::spawn(async move {
         let mut connections = JoinSet::new();
         let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let strangers = Arc::new(Semaphore::new(STRANGERS_MAX));
-        let mut said_full: Option<Instant> = None;
+        let strangers = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+        let mut limit_logged_at: Option<Instant> = None;
         loop {
             while connections.try_join_next().is_some() {}
             let accepted = tokio::select! { biased;
@@ -115,8 +115,8 @@ pub(crate) fn listen(
             let (Ok(place), Ok(stranger)) = (place, stranger) else {
                 // Limit the messages, because there may be hundreds of connections, and logging one costs as much as a
                 // hello.
-                if said_full.is_none_or(|at| at.elapsed() >= REMINDER) {
-                    said_full = Some(Instant::now());
+                if limit_logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                    limit_logged_at = Some(Instant::now());
                     tracing::warn!(%address, "too many connections: closing one; further ones are not logged for a \
                                               minute");
                 }
@@ -149,23 +149,23 @@ impl Server {
         match timeout(HELLO_DEADLINE, self.greet_now(connection)).await {
             Ok(Ok(greeted)) => Some(greeted),
             // Don't log this, because peers with lifelines keep asking.
-            Ok(Err(GreetError::Refused(Refusal::NoLifeline))) => None,
+            Ok(Err(HandshakeError::Refused(RefusalReason::NoLifeline))) => None,
             // Usual when a cluster starts or is upgraded: the peer dials again with this version, if it supports it.
-            Ok(Err(GreetError::Refused(refusal @ Refusal::Machine { .. }))) => {
+            Ok(Err(HandshakeError::Refused(refusal @ RefusalReason::Machine { .. }))) => {
                 tracing::info!(%address, %refusal, "a peer has yet to learn the log's version");
                 None
             }
-            Ok(Err(GreetError::Refused(refusal))) => {
-                self.say_refused(address, &refusal);
+            Ok(Err(HandshakeError::Refused(refusal))) => {
+                self.log_refusal(address, &refusal);
                 None
             }
-            Ok(Err(GreetError::Hello(error @ HelloError::Impostor { .. }))) => {
-                self.say_refused(address, &error);
+            Ok(Err(HandshakeError::Hello(error @ HelloError::Impostor { .. }))) => {
+                self.log_refusal(address, &error);
                 None
             }
-            Ok(Err(GreetError::Frame(FrameError::Http))) => {
+            Ok(Err(HandshakeError::Frame(FrameError::Http))) => {
                 let reason = "it sent HTTP to the port for other servers; clients use the port of `listen`, 8770 by default";
-                self.say_refused(address, &reason);
+                self.log_refusal(address, &reason);
                 None
             }
             Ok(Err(reason)) => {
@@ -180,9 +180,9 @@ impl Server {
     }
 
     /// Logs refused connections at most once a minute, because such a node or client keeps dialling.
-    fn say_refused(&self, address: SocketAddr, reason: &dyn fmt::Display) {
-        let mut said = self.said_refused.lock().expect("no holder of this lock panics");
-        if said.is_none_or(|at| at.elapsed() >= REMINDER) {
+    fn log_refusal(&self, address: SocketAddr, reason: &dyn fmt::Display) {
+        let mut said = self.refusal_logged_at.lock().expect("no holder of this lock panics");
+        if said.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             *said = Some(Instant::now());
             tracing::warn!(%address, %reason, "refused a connection; further refusals aren't logged for a minute");
         }
@@ -191,20 +191,20 @@ impl Server {
     async fn greet_now(
         &self,
         connection: Box<dyn Connection>,
-    ) -> Result<(Hello, FrameReader, FrameWriter), GreetError> {
+    ) -> Result<(Hello, FrameReader, FrameWriter), HandshakeError> {
         let proved = self.net.proved_label(&*connection);
         let (source, sink) = tokio::io::split(connection);
         let mut reader = FrameReader::new(source, HELLO_BYTES_MAX, HELLO_DEADLINE);
         let mut writer = FrameWriter::new(sink);
         let frame = match reader.next().await {
             Err(FrameError::Http) => {
-                writer.end_with(self.to_a_client().as_bytes()).await?;
+                writer.end_with(self.wrong_port_response().as_bytes()).await?;
                 reader.drain().await.map_err(FrameError::from)?;
                 return Err(FrameError::Http.into());
             }
             frame => frame?,
         };
-        if frame.kind != Kind::Hello {
+        if frame.kind != FrameKind::Hello {
             return Err(HelloError::NotRaft.into());
         }
         // The dialling peer sends nothing more before it gets a response. So if there is more to read, it has closed
@@ -217,17 +217,17 @@ impl Server {
                 check_label(&hello.from, proved.get())?;
                 self.admit(&hello, machine).await.map(|()| hello)
             }
-            Err(HelloError::Version(yours)) => Err(Refusal::Version { ours: VERSION, yours }),
+            Err(HelloError::Version(yours)) => Err(RefusalReason::Version { ours: VERSION, yours }),
             Err(error) => return Err(error.into()),
         };
         let reply = match &judged {
-            Ok(_) => HelloReply::Welcome(Welcome {
+            Ok(_) => HelloReply::Welcome(AcceptedHello {
                 me: self.identity.me.clone(),
                 cluster_id: self.identity.cluster_id(),
             }),
             Err(refusal) => HelloReply::Refused(refusal.clone()),
         };
-        writer.queue(Kind::HelloReply, 0, &reply)?;
+        writer.queue(FrameKind::HelloReply, 0, &reply)?;
         writer.flush().await?;
         let hello = judged?;
         reader.trust(SERVER_IDLE);
@@ -235,7 +235,7 @@ impl Server {
     }
 
     /// Returns the response to an HTTP client that used the wrong port, in the API's error format.
-    fn to_a_client(&self) -> String {
+    fn wrong_port_response(&self) -> String {
         let json = format!(
             "{{\"error\": \"{} is the port for the other servers of the cluster. Clients use the port of `--listen`, 8770 by default.\", \
              \"code\": \"invalid_argument\", \"retryable\": false, \"applied\": \"no\", \"details\": {{}}}}\n",
@@ -248,8 +248,8 @@ impl Server {
         )
     }
 
-    async fn admit(&self, hello: &Hello, machine: u32) -> Result<(), Refusal> {
-        let Identity { cluster, group, me, log_version, .. } = &*self.identity;
+    async fn admit(&self, hello: &Hello, machine: u32) -> Result<(), RefusalReason> {
+        let LocalIdentity { cluster, group, me, log_version, .. } = &*self.identity;
         hello.is_for(cluster, *group, me)?;
         // Accept peers with another log version here, so that they learn about the cluster and don't found one.
         if hello.channel == Channel::Bootstrap {
@@ -259,10 +259,10 @@ impl Server {
         // version may have missed the switch, and dials again.
         let ours = log_version.announced();
         if machine < ours || !log_version.knows(machine) {
-            return Err(Refusal::Machine { ours, yours: machine });
+            return Err(RefusalReason::Machine { ours, yours: machine });
         }
         if hello.channel == Channel::Lifeline && self.lifelines.is_none() {
-            return Err(Refusal::NoLifeline);
+            return Err(RefusalReason::NoLifeline);
         }
         let (from, to) = (&hello.from, hello.to);
         self.bootstrapper.admit(hello.cluster_id, from, to, hello.channel).await?;
@@ -278,7 +278,7 @@ impl Server {
     ) -> Result<(), FrameError> {
         match hello.channel {
             Channel::Append | Channel::Heartbeat => {
-                let place = self.lanes.enter(hello.from.id, hello.channel);
+                let place = self.slots.enter(hello.from.id, hello.channel);
                 let (from, heard) = (hello.from.id, self.heard.clone());
                 append_server::serve(reader, writer, place, |requests| {
                     let requests = requests.inspect(move |_| {
@@ -295,7 +295,7 @@ impl Server {
             }
             Channel::Lifeline => {
                 let lifelines = self.lifelines.clone().ok_or(FrameError::Closed)?;
-                let mut place = self.lanes.enter(hello.from.id, hello.channel);
+                let mut place = self.slots.enter(hello.from.id, hello.channel);
                 tokio::select! { biased;
                     () = place.superseded() => Err(FrameError::Closed),
                     ended = lifelines.answer(reader, writer) => ended,
@@ -304,7 +304,7 @@ impl Server {
             // A peer that connects again has given up its earlier requests. After a network failure, such a request may
             // still arrive, and then no caller is waiting for its result.
             Channel::Calls => {
-                let mut place = self.lanes.enter(hello.from.id, hello.channel);
+                let mut place = self.slots.enter(hello.from.id, hello.channel);
                 tokio::select! { biased;
                     () = place.superseded() => Err(FrameError::Closed),
                     ended = self.serve_requests(hello, &mut reader, &mut writer) => ended,
@@ -393,24 +393,24 @@ impl Server {
         &self,
         channel: Channel,
         from: PeerId,
-        kind: Kind,
+        kind: FrameKind,
         body: &Bytes,
     ) -> Result<futures_util::future::BoxFuture<'static, Option<Bytes>>, FrameError> {
         let raft = self.raft.clone();
         Ok(match (channel, kind) {
-            (Channel::Control, Kind::Vote) => {
+            (Channel::Control, FrameKind::Vote) => {
                 let request: layout::VoteRequest = codec::decode(body)?;
                 Box::pin(answer_by(VOTE_DEADLINE, async move {
                     raft.vote(request.into()).await.map(layout::VoteResponse::from)
                 }))
             }
-            (Channel::Control, Kind::PreVote) => {
+            (Channel::Control, FrameKind::PreVote) => {
                 let request: layout::VoteRequest = codec::decode(body)?;
                 Box::pin(answer_by(VOTE_DEADLINE, async move {
                     raft.pre_vote(request.into()).await.map(layout::VoteResponse::from)
                 }))
             }
-            (Channel::Control, Kind::TransferLeader) => {
+            (Channel::Control, FrameKind::TransferLeader) => {
                 let request: layout::TransferRequest = codec::decode(body)?;
                 if let Some(lifelines) = &self.lifelines {
                     lifelines.prepare_to_succeed(None);
@@ -420,14 +420,14 @@ impl Server {
                     response.map(layout::TransferResponse::from)
                 }))
             }
-            (Channel::Calls, Kind::Call) => {
+            (Channel::Calls, FrameKind::Call) => {
                 let CallBody { remaining_ms, request } = codec::decode(body)?;
                 let remaining = Duration::from_millis(remaining_ms.into()).min(REQUEST_DEADLINE);
                 let deadline = Instant::now() + remaining;
                 let handled = self.calls.on_call(from, request, remaining);
                 Box::pin(async move { timeout_at(deadline, handled).await.ok() })
             }
-            (Channel::Bootstrap, Kind::Bootstrap) => {
+            (Channel::Bootstrap, FrameKind::Bootstrap) => {
                 let message = codec::decode(body)?;
                 let bootstrapper = self.bootstrapper.clone();
                 Box::pin(answer_by(
@@ -453,24 +453,24 @@ where
 
 fn queue_reply(writer: &mut FrameWriter, id: u64, reply: Option<Bytes>) -> Result<(), FrameError> {
     match reply {
-        Some(body) => match writer.queue_raw(Kind::Reply, id, &body) {
+        Some(body) => match writer.queue_raw(FrameKind::Reply, id, &body) {
             Err(FrameError::TooLong { length, limit }) => {
                 tracing::warn!(length, limit, "a response was too large to send");
-                writer.queue_raw(Kind::Expired, id, &[])
+                writer.queue_raw(FrameKind::Expired, id, &[])
             }
             queued => queued,
         },
-        None => writer.queue_raw(Kind::Expired, id, &[]),
+        None => writer.queue_raw(FrameKind::Expired, id, &[]),
     }
 }
 
 /// The reason why a connection was closed during the hello.
 #[derive(Debug, thiserror::Error)]
-enum GreetError {
+enum HandshakeError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
     Hello(#[from] HelloError),
     #[error("refused, since {0}")]
-    Refused(#[from] Refusal),
+    Refused(#[from] RefusalReason),
 }

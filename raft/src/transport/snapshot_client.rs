@@ -34,9 +34,9 @@ use crate::{
     },
     layout,
     transport::{
-        frame::{Frame, FrameError, Kind},
+        frame::{Frame, FrameError, FrameKind},
         hello::Channel,
-        link::{DialError, Dialer, Link},
+        link::{DialError, Dialer, PeerConnection},
     },
 };
 
@@ -81,9 +81,9 @@ pub(crate) enum SendError {
 /// The progress of each peer's last snapshot: the snapshot's last index, and the number of bytes
 /// that the peer has received.
 #[derive(Debug, Default)]
-pub(crate) struct Taken(Mutex<BTreeMap<PeerId, (LogIndex, u64)>>);
+pub(crate) struct TransferProgress(Mutex<BTreeMap<PeerId, (LogIndex, u64)>>);
 
-impl Taken {
+impl TransferProgress {
     /// Returns how much this peer has received of the last snapshot that was sent to it.
     pub(crate) fn by(&self, peer: PeerId) -> (LogIndex, u64) {
         self.lock().get(&peer).copied().unwrap_or_default()
@@ -107,7 +107,7 @@ impl Taken {
 pub(crate) async fn send(
     dialer: &Dialer,
     target: &Peer,
-    taken: &Taken,
+    taken: &TransferProgress,
     blocking: BlockingExecutor,
     vote: Vote,
     (meta, export): (&SnapshotMeta, &Arc<SnapshotExport>),
@@ -116,9 +116,9 @@ pub(crate) async fn send(
     let index = meta.last_log_id.map_or(0, |id| id.index);
     let mut link = dialer.dial(target, Channel::Snapshot).await?;
     let begin = SnapshotBegin { vote: vote.into(), meta: meta.into(), length };
-    link.writer.queue(Kind::SnapshotBegin, 0, &begin)?;
+    link.writer.queue(FrameKind::SnapshotBegin, 0, &begin)?;
     link.writer.flush().await?;
-    let mut progress = Progress { sent: None, received: 0, length };
+    let mut progress = SendProgress { sent: None, received: 0, length };
     let mut heard = Instant::now();
     let install_deadline =
         INSTALL_DEADLINE + Duration::from_millis(length / INSTALLED_BYTES_PER_MS);
@@ -126,12 +126,12 @@ pub(crate) async fn send(
         if let Some(offset) = progress.next_chunk() {
             let chunk = read_chunk(export, blocking, offset).await?;
             progress.sent = Some(offset + chunk.len() as u64);
-            link.writer.queue_raw(Kind::SnapshotChunk, offset, &chunk)?;
+            link.writer.queue_raw(FrameKind::SnapshotChunk, offset, &chunk)?;
         }
         let is_complete = progress.received == length;
         let patience = if is_complete { install_deadline } else { CHUNK_DEADLINE };
         let has_queued = link.writer.has_queued();
-        let Link { reader, writer, .. } = &mut link;
+        let PeerConnection { reader, writer, .. } = &mut link;
         tokio::select! { biased;
             frame = reader.next() => {
                 heard = Instant::now();
@@ -151,7 +151,7 @@ pub(crate) async fn send(
     }
 }
 
-struct Progress {
+struct SendProgress {
     /// The offset up to which the snapshot was sent. `None` until the receiver has said where to
     /// begin.
     sent: Option<u64>,
@@ -159,19 +159,19 @@ struct Progress {
     length: u64,
 }
 
-impl Progress {
+impl SendProgress {
     fn next_chunk(&self) -> Option<u64> {
         self.sent.filter(|sent| *sent < self.length && *sent < self.received + WINDOW)
     }
 
     fn take(&mut self, frame: &Frame) -> Result<Option<SnapshotResponse>, FrameError> {
         match frame.kind {
-            Kind::SnapshotReceived => {
+            FrameKind::SnapshotReceived => {
                 self.received = codec::decode::<u64>(&frame.body)?.min(self.length);
                 self.sent.get_or_insert(self.received);
                 Ok(None)
             }
-            Kind::SnapshotInstalled => {
+            FrameKind::SnapshotInstalled => {
                 Ok(Some(codec::decode::<layout::SnapshotResponse>(&frame.body)?.into()))
             }
             other => Err(FrameError::UnknownKind(other as u8)),

@@ -17,7 +17,7 @@ use crate::{
     layout,
     snapshots::SnapshotReceiver,
     transport::{
-        frame::{Frame, FrameError, FrameReader, FrameWriter, Kind},
+        frame::{Frame, FrameError, FrameKind, FrameReader, FrameWriter},
         snapshot_client::SnapshotBegin,
     },
 };
@@ -26,23 +26,23 @@ use crate::{
 const PARTIAL_KEPT: Duration = Duration::from_secs(30);
 
 /// Receives one snapshot at a time. A second sender waits for the first.
-pub(crate) struct SnapshotIntake {
+pub(crate) struct SnapshotServer {
     raft: Raft,
     machine: MachineStore,
     log: LogStore,
     blocking: BlockingExecutor,
     /// The received part of a snapshot whose connection broke.
-    partial: Mutex<Option<Partial>>,
+    partial: Mutex<Option<PartialSnapshot>>,
 }
 
-struct Partial {
+struct PartialSnapshot {
     from: PeerId,
     meta: layout::SnapshotMeta,
     length: u64,
     incoming: SnapshotReceiver,
 }
 
-impl Partial {
+impl PartialSnapshot {
     /// Returns whether this part belongs to the announced snapshot. Only the same snapshot from the
     /// same sender is sure to have the same bytes.
     fn is_of(&self, from: PeerId, begin: &SnapshotBegin) -> bool {
@@ -50,7 +50,7 @@ impl Partial {
     }
 }
 
-impl SnapshotIntake {
+impl SnapshotServer {
     pub(crate) fn new(
         raft: Raft,
         machine: MachineStore,
@@ -68,7 +68,7 @@ impl SnapshotIntake {
         mut writer: FrameWriter,
     ) -> Result<(), FrameError> {
         let received =
-            |partial: &Option<Partial>| partial.as_ref().map(|it| it.incoming.received());
+            |partial: &Option<PartialSnapshot>| partial.as_ref().map(|it| it.incoming.received());
         let before = received(&*self.partial.lock().await);
         let served = self.receive(from, &mut reader, &mut writer).await;
         drop((reader, writer));
@@ -91,7 +91,7 @@ impl SnapshotIntake {
         writer: &mut FrameWriter,
     ) -> Result<(), FrameError> {
         let frame = reader.next().await?;
-        if frame.kind != Kind::SnapshotBegin {
+        if frame.kind != FrameKind::SnapshotBegin {
             return Err(FrameError::UnknownKind(frame.kind as u8));
         }
         let begin: SnapshotBegin = codec::decode(&frame.body)?;
@@ -105,12 +105,12 @@ impl SnapshotIntake {
                 .receive(codec::encode(&begin.meta).into(), begin.length, is_ahead)
                 .await?;
             let SnapshotBegin { meta, length, .. } = begin.clone();
-            *partial = Some(Partial { from, meta, length, incoming });
+            *partial = Some(PartialSnapshot { from, meta, length, incoming });
         }
         loop {
             let Some(at) = partial.as_ref() else { return Err(FrameError::Closed) };
             let (received, length) = (at.incoming.received(), at.length);
-            writer.queue(Kind::SnapshotReceived, 0, &received)?;
+            writer.queue(FrameKind::SnapshotReceived, 0, &received)?;
             // If this fails before the next piece is written, the next attempt continues with the
             // part received so far.
             writer.flush().await?;
@@ -123,10 +123,14 @@ impl SnapshotIntake {
         }
     }
 
-    async fn write(&self, mut partial: Partial, frame: Frame) -> Result<Partial, FrameError> {
+    async fn write(
+        &self,
+        mut partial: PartialSnapshot,
+        frame: Frame,
+    ) -> Result<PartialSnapshot, FrameError> {
         let Frame { kind, id: offset, body } = frame;
         let received = partial.incoming.received();
-        let fits = kind == Kind::SnapshotChunk
+        let fits = kind == FrameKind::SnapshotChunk
             && offset == received
             && body.len() as u64 <= partial.length - received;
         if !fits {
@@ -154,7 +158,7 @@ impl SnapshotIntake {
         let snapshot = Snapshot { meta, snapshot };
         let installed = self.raft.install_full_snapshot(vote.into(), snapshot).await;
         let response = installed.map_err(|fatal| io::Error::other(fatal.to_string()))?;
-        writer.queue(Kind::SnapshotInstalled, 0, &layout::SnapshotResponse::from(response))?;
+        writer.queue(FrameKind::SnapshotInstalled, 0, &layout::SnapshotResponse::from(response))?;
         writer.flush().await
     }
 }

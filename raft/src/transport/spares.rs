@@ -11,7 +11,7 @@ use tokio::{task::JoinHandle, time::Instant};
 
 use crate::{
     Peer,
-    transport::{hello::Channel, link::Link},
+    transport::{hello::Channel, link::PeerConnection},
 };
 
 /// How long a spare connection is kept after it was last asked for.
@@ -19,17 +19,17 @@ const FRESH_FOR: Duration = Duration::from_secs(5);
 
 /// The connection attempts that nobody has taken yet, at most one for each peer and purpose.
 #[derive(Debug, Default)]
-pub(crate) struct Spares(Mutex<Attempts>);
+pub(crate) struct SpareConnections(Mutex<PendingDials>);
 
-type Attempts = BTreeMap<(Peer, Channel), (Instant, JoinHandle<Option<Link>>)>;
+type PendingDials = BTreeMap<(Peer, Channel), (Instant, JoinHandle<Option<PeerConnection>>)>;
 
-impl Spares {
+impl SpareConnections {
     /// Calls `dial` for a spare connection, unless there is one. It is kept for [`FRESH_FOR`] from now.
     pub(crate) fn open(
         &self,
         peer: &Peer,
         channel: Channel,
-        dial: impl FnOnce() -> JoinHandle<Option<Link>>,
+        dial: impl FnOnce() -> JoinHandle<Option<PeerConnection>>,
     ) {
         let mut attempts = self.attempts();
         let spare = attempts.entry((peer.clone(), channel));
@@ -37,7 +37,7 @@ impl Spares {
     }
 
     /// Removes the spare connection and waits until it is open. Returns `None` if there is none, or if it failed.
-    pub(crate) async fn take(&self, peer: &Peer, channel: Channel) -> Option<Link> {
+    pub(crate) async fn take(&self, peer: &Peer, channel: Channel) -> Option<PeerConnection> {
         let (_, dialling) = self.attempts().remove(&(peer.clone(), channel))?;
         dialling.await.ok()?
     }
@@ -53,7 +53,7 @@ impl Spares {
         });
     }
 
-    fn attempts(&self) -> MutexGuard<'_, Attempts> {
+    fn attempts(&self) -> MutexGuard<'_, PendingDials> {
         self.0.lock().expect("no holder of this lock panics")
     }
 }

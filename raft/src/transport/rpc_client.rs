@@ -25,10 +25,10 @@ use tokio::{
 use crate::{
     CallError, Obstacle, Peer,
     transport::{
-        frame::{Frame, FrameError, Kind, WRITE_BYTES},
+        frame::{Frame, FrameError, FrameKind, WRITE_BYTES},
         hello::Channel,
-        link::{CLIENT_IDLE, DialError, Dialer, Link},
-        redial::Redial,
+        link::{CLIENT_IDLE, DialError, Dialer, PeerConnection},
+        redial::ReconnectBackoff,
     },
 };
 
@@ -42,7 +42,7 @@ const QUEUE_LENGTH: usize = 1024;
 /// dials.
 const STRANGER_KNOWN_FOR: Duration = Duration::from_secs(5);
 
-/// The body of a [`Kind::Call`].
+/// The body of a [`FrameKind::Call`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CallBody {
     /// The time that the caller will still wait, ms.
@@ -51,7 +51,7 @@ pub(crate) struct CallBody {
 }
 
 struct Request {
-    kind: Kind,
+    kind: FrameKind,
     body: Bytes,
     deadline: Instant,
     state: Arc<AtomicU8>,
@@ -59,25 +59,25 @@ struct Request {
 }
 
 /// The RPC client: the connections for requests. Each is opened when first needed.
-pub(crate) struct Callers {
+pub(crate) struct RpcClient {
     dialer: Arc<Dialer>,
     /// The queues of the connections, or `None` after they were closed.
     open: Mutex<Option<Queues>>,
-    strangers: Arc<Mutex<Strangers>>,
+    strangers: Arc<Mutex<RejectedAddresses>>,
 }
 
 /// The addresses where an HTTP server or a distrusted peer responded, and when each last did.
-type Strangers = BTreeMap<String, (Obstacle, Instant)>;
+type RejectedAddresses = BTreeMap<String, (Obstacle, Instant)>;
 
 type Queues = BTreeMap<(Peer, Channel), mpsc::Sender<Request>>;
 
-impl std::fmt::Debug for Callers {
+impl std::fmt::Debug for RpcClient {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Callers").finish_non_exhaustive()
     }
 }
 
-impl Callers {
+impl RpcClient {
     pub(crate) fn new(dialer: Arc<Dialer>) -> Self {
         Self { dialer, open: Mutex::new(Some(Queues::new())), strangers: Arc::default() }
     }
@@ -99,7 +99,7 @@ impl Callers {
         &self,
         peer: &Peer,
         channel: Channel,
-        kind: Kind,
+        kind: FrameKind,
         body: Bytes,
         deadline: Instant,
     ) -> Result<Bytes, CallError> {
@@ -157,9 +157,9 @@ async fn run(
     peer: Peer,
     channel: Channel,
     mut requests: mpsc::Receiver<Request>,
-    strangers: Arc<Mutex<Strangers>>,
+    strangers: Arc<Mutex<RejectedAddresses>>,
 ) {
-    let mut redial = Redial::new(&dialer, &peer, channel);
+    let mut redial = ReconnectBackoff::new(&dialer, &peer, channel);
     while let Ok(Some(first)) = timeout(CLIENT_IDLE, requests.recv()).await {
         if Instant::now() < redial.due() {
             refuse(first);
@@ -167,7 +167,7 @@ async fn run(
         }
         redial.on_dial();
         let mut waiting = vec![first];
-        let dialling = dialer.dial_patiently(&peer, channel, || {});
+        let dialling = dialer.dial_with_long_timeout(&peer, channel, || {});
         let limit = dialer.deadline * dialer.distance.stretch();
         let dialled = refusing(limit, &mut waiting, &mut requests, dialling).await;
         let mut link = match dialled {
@@ -219,8 +219,8 @@ async fn refusing(
     limit: Duration,
     waiting: &mut Vec<Request>,
     requests: &mut mpsc::Receiver<Request>,
-    dialling: impl Future<Output = Result<Link, DialError>>,
-) -> Result<Link, DialError> {
+    dialling: impl Future<Output = Result<PeerConnection, DialError>>,
+) -> Result<PeerConnection, DialError> {
     let mut dialling = pin!(dialling);
     loop {
         match timeout(limit, &mut dialling).await {
@@ -245,17 +245,17 @@ fn refuse(request: Request) {
 }
 
 /// A request that was sent and has no response yet.
-struct Sent {
+struct SentRequest {
     at: Instant,
     deadline: Instant,
     reply: oneshot::Sender<Result<Bytes, CallError>>,
 }
 
-type InFlight = BTreeMap<u64, Sent>;
+type InFlight = BTreeMap<u64, SentRequest>;
 
 /// Serves new requests and those in `in_flight`, until the connection fails or hasn't been used for a while.
 async fn serve(
-    link: &mut Link,
+    link: &mut PeerConnection,
     grace: Duration,
     requests: &mut mpsc::Receiver<Request>,
     in_flight: &mut InFlight,
@@ -305,7 +305,7 @@ fn drop_expired(
     received: Instant,
 ) -> Result<(), FrameError> {
     let overdue = Instant::now().checked_sub(grace);
-    let is_overdue = |sent: &Sent| overdue.is_some_and(|overdue| sent.deadline < overdue);
+    let is_overdue = |sent: &SentRequest| overdue.is_some_and(|overdue| sent.deadline < overdue);
     if in_flight.values().any(|sent| is_overdue(sent) && received < sent.at) {
         return Err(FrameError::Stalled);
     }
@@ -313,14 +313,14 @@ fn drop_expired(
     Ok(())
 }
 
-fn take(link: &mut Link, request: Request, id: u64, in_flight: &mut InFlight) {
+fn take(link: &mut PeerConnection, request: Request, id: u64, in_flight: &mut InFlight) {
     let Request { kind, body, deadline, state, reply } = request;
     if state.compare_exchange(QUEUED, SENT, Ordering::AcqRel, Ordering::Acquire).is_err() {
         return;
     }
     match link.writer.queue_raw(kind, id, &body) {
         Ok(()) => {
-            in_flight.insert(id, Sent { at: Instant::now(), deadline, reply });
+            in_flight.insert(id, SentRequest { at: Instant::now(), deadline, reply });
         }
         Err(error) => {
             tracing::warn!(%error, "a request was too large to send");
@@ -332,7 +332,7 @@ fn take(link: &mut Link, request: Request, id: u64, in_flight: &mut InFlight) {
 fn answer(frame: Frame, in_flight: &mut InFlight) {
     let Some(sent) = in_flight.remove(&frame.id) else { return };
     let answer = match frame.kind {
-        Kind::Reply => Ok(frame.body),
+        FrameKind::Reply => Ok(frame.body),
         _ => Err(CallError::Lost),
     };
     let _ = sent.reply.send(answer);
@@ -349,18 +349,18 @@ mod tests {
     use super::*;
     use crate::transport::{
         frame::{FrameReader, FrameWriter},
-        hello::Welcome,
+        hello::AcceptedHello,
     };
 
     const GRACE: Duration = Duration::from_millis(600);
 
     /// Returns a connection to a peer that accepts all data and sends nothing.
-    fn silent() -> (Link, tokio::io::DuplexStream) {
+    fn silent() -> (PeerConnection, tokio::io::DuplexStream) {
         let (ours, theirs) = tokio::io::duplex(1 << 20);
         let (source, sink) = tokio::io::split(Box::new(ours) as Box<dyn crate::Connection>);
         let reader = FrameReader::new(source, 1 << 10, Duration::from_mins(1));
-        let welcome = Welcome { me: Peer::default(), cluster_id: 0 };
-        let link = Link { reader, writer: FrameWriter::new(sink), welcome };
+        let welcome = AcceptedHello { me: Peer::default(), cluster_id: 0 };
+        let link = PeerConnection { reader, writer: FrameWriter::new(sink), welcome };
         (link, theirs)
     }
 
@@ -375,7 +375,7 @@ mod tests {
                 let state = Arc::new(AtomicU8::new(QUEUED));
                 let (reply, _) = oneshot::channel();
                 let request =
-                    Request { kind: Kind::Call, body: Bytes::new(), deadline, state, reply };
+                    Request { kind: FrameKind::Call, body: Bytes::new(), deadline, state, reply };
                 if requests.send(request).await.is_err() {
                     return;
                 }

@@ -7,23 +7,23 @@ use tokio::{sync::watch, time::Instant};
 use crate::PeerId;
 
 /// A peer, and when its last append or heartbeat arrived.
-pub(crate) type Sign = Option<(PeerId, Instant)>;
+pub(crate) type LastContact = Option<(PeerId, Instant)>;
 
 /// The times of the last appends and heartbeats.
 #[derive(Debug)]
-pub(crate) struct Heard {
-    latest: watch::Sender<Sign>,
+pub(crate) struct LeaderContacts {
+    latest: watch::Sender<LastContact>,
     /// The last contact with the leader before the latest one.
-    before: Mutex<Sign>,
+    before: Mutex<LastContact>,
 }
 
-impl Heard {
+impl LeaderContacts {
     pub(crate) fn new() -> Self {
         Self { latest: watch::Sender::new(None), before: Mutex::new(None) }
     }
 
     /// Subscribes to the latest contact.
-    pub(crate) fn latest(&self) -> watch::Receiver<Sign> {
+    pub(crate) fn latest(&self) -> watch::Receiver<LastContact> {
         self.latest.subscribe()
     }
 
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn the_leader_before_the_latest_is_remembered() {
-        let (heard, now) = (Heard::new(), Instant::now());
+        let (heard, now) = (LeaderContacts::new(), Instant::now());
         let later = now + Duration::from_millis(5);
         heard.note(1, now);
         assert_eq!((heard.last_of(1), heard.last_of(2)), (Some(now), None));
