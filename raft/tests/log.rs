@@ -72,14 +72,14 @@ fn write_now(log: &Log, records: Vec<Record>) -> io::Result<()> {
 
 /// The state that a log shows, or that a test expects.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Shown {
+struct LogContents {
     vote: Option<Bytes>,
     committed: Option<Bytes>,
     purged: Option<(u64, Bytes)>,
     entries: Vec<StoredEntry>,
 }
 
-impl Shown {
+impl LogContents {
     fn of(log: &Log, recovered: &RecoveredState) -> Self {
         let entries = log.read(0..u64::MAX, u64::MAX).unwrap();
         assert_eq!(entries.last(), recovered.last.as_ref());
@@ -133,7 +133,7 @@ impl Shown {
 }
 
 /// Returns random records that can follow `shown`.
-fn random_records(rng: &mut StdRng, shown: &Shown, options: LogOptions) -> Vec<Record> {
+fn random_records(rng: &mut StdRng, shown: &LogContents, options: LogOptions) -> Vec<Record> {
     let bytes_max = usize::try_from(options.segment_bytes / 6).unwrap();
     let mut shown = shown.clone();
     let mut records = Vec::new();
@@ -156,12 +156,12 @@ fn random_records(rng: &mut StdRng, shown: &Shown, options: LogOptions) -> Vec<R
 
 /// The records written so far, and how many of them must survive.
 #[derive(Default)]
-struct Issued {
+struct WriteHistory {
     records: Vec<Record>,
     promised: usize,
 }
 
-impl Issued {
+impl WriteHistory {
     fn note(&mut self, records: Vec<Record>, result: &io::Result<()>) {
         let is_promise = records.iter().any(|record| !matches!(record, Record::Committed(_)));
         self.records.extend(records);
@@ -172,13 +172,13 @@ impl Issued {
 
     /// Checks that the log shows a valid prefix of the written records, and continues from that
     /// prefix.
-    fn check(&mut self, shown: &Shown, context: &str) {
+    fn check(&mut self, shown: &LogContents, context: &str) {
         let prefix = (self.promised..=self.records.len())
-            .find(|count| Shown::after(&self.records[..*count]) == *shown);
+            .find(|count| LogContents::after(&self.records[..*count]) == *shown);
         let Some(prefix) = prefix else {
             panic!(
                 "{context}: the log shows {shown:#?}, no prefix that holds the promised {:#?}",
-                Shown::after(&self.records[..self.promised])
+                LogContents::after(&self.records[..self.promised])
             );
         };
         self.records.truncate(prefix);
@@ -211,10 +211,10 @@ fn survive_crashes(loss: PowerLossMode, seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
     let options = if seed.is_multiple_of(2) { OPTIONS } else { LARGE };
     let disk = Arc::new(MemoryDisk::new(loss, rng.random()));
-    let mut issued = Issued::default();
+    let mut issued = WriteHistory::default();
     for _ in 0..6 {
         let (log, recovered) = open_after_crashes(&disk, options, &mut rng, &context);
-        let mut shown = Shown::of(&log, &recovered);
+        let mut shown = LogContents::of(&log, &recovered);
         issued.check(&shown, &context);
         disk.cut_power_after(rng.random_range(1..80));
         loop {
@@ -257,12 +257,12 @@ fn group_commits_on_a_thread_survive_power_cuts() {
         let temp = tempfile::tempdir().unwrap();
         let mut rng = StdRng::seed_from_u64(seed);
         let options = if seed.is_multiple_of(2) { OPTIONS } else { LARGE };
-        let mut issued = Issued::default();
+        let mut issued = WriteHistory::default();
         for _ in 0..4 {
             let staged = Arc::new(StagedDisk::new(Arc::new(OsDisk), loss, rng.random()));
             let disk = Arc::clone(&staged) as Arc<dyn Disk>;
             let (log, recovered) = Log::open(disk, temp.path(), options).unwrap();
-            let mut shown = Shown::of(&log, &recovered);
+            let mut shown = LogContents::of(&log, &recovered);
             issued.check(&shown, &context);
             staged.cut_power_after(rng.random_range(5..60));
             let (results, answers) = mpsc::channel();
@@ -292,7 +292,7 @@ fn group_commits_on_a_thread_survive_power_cuts() {
 
 /// Returns the disk of a closed log with two votes, entries in several segments, a truncation and a
 /// purge, and the expected state.
-fn acknowledged_log(entries: u64) -> (Arc<MemoryDisk>, Shown) {
+fn acknowledged_log(entries: u64) -> (Arc<MemoryDisk>, LogContents) {
     let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let (log, _) = open(&disk).unwrap();
     let writes = [
@@ -306,7 +306,7 @@ fn acknowledged_log(entries: u64) -> (Arc<MemoryDisk>, Shown) {
         vec![Record::Committed(Bytes::from_static(b"committed 9"))],
         vec![purge(3), append(entries - 2, "the last entry")],
     ];
-    let mut shown = Shown::default();
+    let mut shown = LogContents::default();
     for records in writes {
         write_now(&log, records.clone()).unwrap();
         shown.apply_all(&records);
@@ -342,7 +342,7 @@ fn flip_every_byte(entries: u64) {
                 Err(OpenError::Corrupt { .. }) => refused += 1,
                 Err(error) => panic!("byte {offset} of {}: {error}", path.display()),
                 Ok((log, recovered)) => {
-                    let shown = Shown::of(&log, &recovered);
+                    let shown = LogContents::of(&log, &recovered);
                     assert_eq!(shown, expected, "byte {offset} of {}", path.display());
                     harmless += 1;
                 }
@@ -583,7 +583,7 @@ fn opening_again_and_again_does_not_grow_the_log() {
     let before = files(&disk);
     for _ in 0..3 {
         let (log, recovered) = open(&disk).unwrap();
-        assert_eq!(Shown::of(&log, &recovered), shown);
+        assert_eq!(LogContents::of(&log, &recovered), shown);
         log.close().unwrap();
     }
     assert_eq!(files(&disk).len(), before.len());

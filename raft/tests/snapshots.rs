@@ -240,9 +240,9 @@ fn the_file_is_these_bytes() {
 }
 
 /// Exports a snapshot as its data nine times.
-struct Repeating;
+struct RepeatingExporter;
 
-impl raft::SnapshotExporter for Repeating {
+impl raft::SnapshotExporter for RepeatingExporter {
     fn length(&self, snapshot: &mut dyn Read) -> io::Result<u64> {
         Ok(9 * io::copy(snapshot, &mut io::sink())?)
     }
@@ -260,7 +260,7 @@ fn a_file_that_is_made_while_it_is_sent_takes_no_room_and_can_be_read_from_anywh
     let store = open(&disk).unwrap();
     let expected = write(&store, "meta", &large().repeat(9)).unwrap();
     let own = write(&store, "meta", &large()).unwrap();
-    let outgoing = OutgoingSnapshot::new(own, Some(Box::new(Repeating))).unwrap();
+    let outgoing = OutgoingSnapshot::new(own, Some(Box::new(RepeatingExporter))).unwrap();
     assert_eq!((outgoing.len, disk.list(dir()).unwrap().len()), (expected.len, 1));
     for mut offset in [expected.len - 100, expected.len - 3_000_000, 0] {
         while offset < outgoing.len {

@@ -301,12 +301,12 @@ async fn a_node_that_was_used_keeps_its_cluster() {
 
 /// A disk that fails after some renames.
 #[derive(Debug)]
-struct Tearing {
+struct FailingRenameDisk {
     disk: Arc<dyn Disk>,
     renames_left: AtomicUsize,
 }
 
-impl Disk for Tearing {
+impl Disk for FailingRenameDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         self.disk.open(path)
     }
@@ -344,7 +344,8 @@ async fn leaving_an_unused_cluster_goes_on_after_a_crash() {
         eventually("it leads", || node.status().role == Role::Leader).await;
         node.stop().await;
         let renames_left = AtomicUsize::new(renames);
-        let tearing: Arc<dyn Disk> = Arc::new(Tearing { disk: node.disk.clone(), renames_left });
+        let tearing: Arc<dyn Disk> =
+            Arc::new(FailingRenameDisk { disk: node.disk.clone(), renames_left });
         let is_done = leave(&node, &tearing).is_ok();
         assert_eq!(leave(&node, &node.disk.clone()).unwrap(), !is_done, "{renames}");
         node.options.bootstrap = Bootstrap::Join { seeds: vec![] };

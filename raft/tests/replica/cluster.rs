@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use test_support::{free_address, wait_for_async};
 use tokio::time::timeout;
 
-use crate::register::{Register, Written};
+use crate::register::{Register, WriteOutcome};
 
 /// The timeout for each step, long enough for a busy machine.
 pub(crate) const PATIENCE: Duration = Duration::from_mins(2);
@@ -36,20 +36,20 @@ pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
 
 /// A handler that responds with the request itself, or with the caller's id, or never.
 #[derive(Debug)]
-pub(crate) struct Echo {
+pub(crate) struct EchoHandler {
     /// The number of unfinished requests.
     pub(crate) alive: Arc<AtomicU64>,
 }
 
-struct Alive(Arc<AtomicU64>);
+struct InFlightGuard(Arc<AtomicU64>);
 
-impl Drop for Alive {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
-impl CallHandler for Echo {
+impl CallHandler for EchoHandler {
     fn on_call(
         &self,
         from: PeerId,
@@ -57,7 +57,7 @@ impl CallHandler for Echo {
         _remaining: Duration,
     ) -> BoxFuture<'static, Bytes> {
         self.alive.fetch_add(1, Ordering::SeqCst);
-        let alive = Alive(self.alive.clone());
+        let alive = InFlightGuard(self.alive.clone());
         Box::pin(async move {
             let _alive = alive;
             match &request[..] {
@@ -107,7 +107,7 @@ impl Node {
         static SEED: AtomicU64 = AtomicU64::new(1);
         let seed = SEED.fetch_add(1, Ordering::Relaxed) << 32 | u64::from(std::process::id());
         let environment = Environment { disk: self.disk.clone(), net: self.net.clone(), seed };
-        let calls = Arc::new(Echo { alive: self.calls.clone() });
+        let calls = Arc::new(EchoHandler { alive: self.calls.clone() });
         let opened = Replica::open(self.options.clone(), environment, Register::default(), calls);
         self.replica = Some(opened.await?);
         Ok(())
@@ -194,7 +194,7 @@ pub(crate) async fn leader(nodes: &[Node]) -> usize {
 }
 
 /// Writes through the current leader, and retries until the write has certainly succeeded.
-pub(crate) async fn write(nodes: &[Node], value: &str) -> Written {
+pub(crate) async fn write(nodes: &[Node], value: &str) -> WriteOutcome {
     let written = async {
         loop {
             let leader = leader(nodes).await;

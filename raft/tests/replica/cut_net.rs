@@ -38,7 +38,7 @@ impl CutNet {
 
     fn wrap(&self, inner: Box<dyn Connection>) -> Box<dyn Connection> {
         let (net, resets) = (self.clone(), self.resets.load(Ordering::SeqCst));
-        Box::new(Cable { inner, net, resets, retry: Box::pin(sleep(Duration::ZERO)) })
+        Box::new(CuttableConnection { inner, net, resets, retry: Box::pin(sleep(Duration::ZERO)) })
     }
 
     async fn whole(&self) {
@@ -82,7 +82,7 @@ impl Listener for CutListener {
     }
 }
 
-struct Cable {
+struct CuttableConnection {
     inner: Box<dyn Connection>,
     net: CutNet,
     /// The network's number of resets when this connection was opened.
@@ -90,7 +90,7 @@ struct Cable {
     retry: Pin<Box<Sleep>>,
 }
 
-impl Cable {
+impl CuttableConnection {
     /// Returns ready if the cable is plugged in. Otherwise it checks again after a moment.
     fn poll_whole(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
@@ -107,7 +107,7 @@ impl Cable {
     }
 }
 
-impl AsyncRead for Cable {
+impl AsyncRead for CuttableConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -118,7 +118,7 @@ impl AsyncRead for Cable {
     }
 }
 
-impl AsyncWrite for Cable {
+impl AsyncWrite for CuttableConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -8,8 +8,8 @@ use tokio::time::{Instant, timeout};
 use crate::{
     cluster::{Node, PATIENCE, converged, eventually, fresh, leader, write},
     cut_net::CutNet,
-    switchboard::Link,
-    wired::Wired,
+    memory_cluster::MemoryCluster,
+    switchboard::LinkState,
 };
 
 async fn three_with_cables() -> (Vec<Node>, Vec<CutNet>) {
@@ -66,16 +66,16 @@ async fn a_leader_that_is_cut_off_is_replaced_and_what_it_took_alone_is_unknown(
 
 #[tokio::test(start_paused = true)]
 async fn writes_flow_soon_after_a_replaced_leader_is_back() {
-    let wired = Wired::start(3, |_| {}).await;
+    let wired = MemoryCluster::start(3, |_| {}).await;
     let at = wired.leader().await;
-    wired.set_all(at, Link::Cut);
+    wired.set_all(at, LinkState::Cut);
     // Its log ends with an entry that the others will replace.
     let old = wired.nodes[at].replica().clone();
     tokio::spawn(async move { old.propose("alone".into()).await });
     wired.successor(&[(at + 1) % 3, (at + 2) % 3]).await;
     eventually("its lease is over", || wired.nodes[at].status().leader.is_none()).await;
     let healed = Instant::now();
-    wired.set_all(at, Link::Up);
+    wired.set_all(at, LinkState::Up);
     write(&wired.nodes, "healed").await;
     let took = healed.elapsed();
     assert!(took < Duration::from_secs(5), "writes flow only {took:?} after the heal");
@@ -83,17 +83,17 @@ async fn writes_flow_soon_after_a_replaced_leader_is_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
-    let wired = Wired::start(3, |_| {}).await;
+    let wired = MemoryCluster::start(3, |_| {}).await;
     let nodes = &wired.nodes;
     let at = leader(nodes).await;
     let term = nodes[at].status().term;
     let other = (at + 1) % 3;
-    wired.set_all(other, Link::Cut);
+    wired.set_all(other, LinkState::Cut);
     // The cut lasts two seconds. Meanwhile the follower tries to start an election repeatedly, but gets no further
     // than pre-votes.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let written = nodes[at].replica().propose("during".into()).await.unwrap();
-    wired.set_all(other, Link::Up);
+    wired.set_all(other, LinkState::Up);
     converged(nodes, written.index).await;
     assert_eq!(nodes[at].status().term, term, "the term has not risen");
     assert_eq!(leader(nodes).await, at);
@@ -123,7 +123,7 @@ async fn a_leader_without_a_quorum_is_named_by_nobody() {
 // it silent.
 #[tokio::test(start_paused = true)]
 async fn an_idle_leader_stays_known() {
-    let nodes = Wired::start(3, |_| {}).await.nodes;
+    let nodes = MemoryCluster::start(3, |_| {}).await.nodes;
     let written = write(&nodes, "before").await;
     converged(&nodes, written.index).await;
     let term = nodes[0].status().term;

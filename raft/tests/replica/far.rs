@@ -18,17 +18,17 @@ use tokio::{
 
 use crate::{
     cluster::{PATIENCE, write},
-    switchboard::Link,
+    memory_cluster::MemoryCluster,
+    switchboard::LinkState,
     voters::{add, change},
-    wired::Wired,
 };
 
 /// A network on which everything takes half of this round trip. A new connection takes two, as it does with TLS.
 /// If it has an address, only connections to that are slow.
 #[derive(Debug)]
-struct Far(Arc<dyn Net>, Duration, Option<String>);
+struct HighLatencyNet(Arc<dyn Net>, Duration, Option<String>);
 
-impl Net for Far {
+impl Net for HighLatencyNet {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         if self.2.as_ref().is_some_and(|far| far != address) {
             return self.0.connect(address);
@@ -80,8 +80,11 @@ fn lan(options: &mut Options) {
     options.lifeline = Some(Lifeline::lan());
 }
 
-async fn apart(voters: usize, round_trip: Duration) -> Wired {
-    let wired = Wired::start_over(voters, lan, |net| Arc::new(Far(net, round_trip, None))).await;
+async fn apart(voters: usize, round_trip: Duration) -> MemoryCluster {
+    let wired = MemoryCluster::start_over(voters, lan, |net| {
+        Arc::new(HighLatencyNet(net, round_trip, None))
+    })
+    .await;
     // Every voter has measured its round trips by then.
     sleep(Duration::from_secs(5)).await;
     wired
@@ -119,12 +122,13 @@ async fn a_far_leader_stays_known_and_answers_every_read_and_write() {
 #[tokio::test(start_paused = true)]
 async fn a_far_leader_that_fails_is_replaced_in_a_few_round_trips() {
     for round_trip in ROUND_TRIPS {
-        for (voters, fault) in [(3, Link::Held), (3, Link::Refused), (5, Link::Cut)] {
+        for (voters, fault) in [(3, LinkState::Held), (3, LinkState::Refused), (5, LinkState::Cut)]
+        {
             let mut wired = apart(voters, round_trip).await;
             let at = wired.leader().await;
-            if fault == Link::Held {
+            if fault == LinkState::Held {
                 let leader = wired.nodes[at].replica();
-                for (count, link) in [(5000, Link::Up), (100, Link::Held)] {
+                for (count, link) in [(5000, LinkState::Up), (100, LinkState::Held)] {
                     wired.set(at, (at + 1) % voters, link);
                     let written = (0..count).map(|_| leader.propose("before".into()));
                     assert!(join_all(written).await.iter().all(Result::is_ok));
@@ -172,9 +176,9 @@ async fn a_busy_leader_hands_over_to_the_one_far_voter() {
     };
     let over = |net| {
         let only_to = far.get().cloned().filter(|_| started.replace(started.get() + 1) > 0);
-        Arc::new(Far(net, ms(300), only_to)) as Arc<dyn Net>
+        Arc::new(HighLatencyNet(net, ms(300), only_to)) as Arc<dyn Net>
     };
-    let wired = Wired::start_over(3, change, over).await;
+    let wired = MemoryCluster::start_over(3, change, over).await;
     sleep(Duration::from_secs(5)).await;
     let label = |at: usize| wired.nodes[at].options.label.as_str();
     wired.nodes[wired.leader().await].replica().hand_over_to(label(1), PATIENCE).await.unwrap();

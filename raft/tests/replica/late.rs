@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, Sleep, sleep},
 };
 
-use crate::{switchboard::Link, wired::Wired};
+use crate::{memory_cluster::MemoryCluster, switchboard::LinkState};
 
 /// The delay of each response. It is longer than a voter would wait if it gave up after the normal time for
 /// connecting.
@@ -27,22 +27,22 @@ const LATE: Duration = Duration::from_millis(1_500);
 
 /// A network that accepts every new connection at once, and then delays its data or closes it.
 #[derive(Debug, Clone)]
-struct Late {
+struct SlowHelloNet {
     inner: Arc<dyn Net>,
-    trouble: Arc<Trouble>,
+    faults: Arc<NetFaults>,
 }
 
 #[derive(Debug, Default)]
-struct Trouble {
+struct NetFaults {
     /// Whether connections are closed at once instead of being slow.
     hangs_up: AtomicBool,
     /// The number of connections so far.
     dialled: AtomicU64,
 }
 
-impl Trouble {
+impl NetFaults {
     fn over(self: &Arc<Self>, inner: Arc<dyn Net>) -> Arc<dyn Net> {
-        Arc::new(Late { inner, trouble: self.clone() })
+        Arc::new(SlowHelloNet { inner, faults: self.clone() })
     }
 
     fn dialled(&self) -> u64 {
@@ -50,17 +50,17 @@ impl Trouble {
     }
 }
 
-impl Net for Late {
+impl Net for SlowHelloNet {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
             let inner = self.inner.connect(address).await?;
-            self.trouble.dialled.fetch_add(1, Ordering::SeqCst);
-            if self.trouble.hangs_up.load(Ordering::SeqCst) {
+            self.faults.dialled.fetch_add(1, Ordering::SeqCst);
+            if self.faults.hangs_up.load(Ordering::SeqCst) {
                 let (ours, _) = tokio::io::duplex(1);
                 return Ok(Box::new(ours) as Box<dyn Connection>);
             }
             let answers = Box::pin(sleep(LATE));
-            Ok(Box::new(Dawdler { inner, answers }) as Box<dyn Connection>)
+            Ok(Box::new(DelayedConnection { inner, answers }) as Box<dyn Connection>)
         })
     }
 
@@ -69,13 +69,13 @@ impl Net for Late {
     }
 }
 
-struct Dawdler {
+struct DelayedConnection {
     inner: Box<dyn Connection>,
     /// No data can be read before this time.
     answers: Pin<Box<Sleep>>,
 }
 
-impl AsyncRead for Dawdler {
+impl AsyncRead for DelayedConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -88,7 +88,7 @@ impl AsyncRead for Dawdler {
     }
 }
 
-impl AsyncWrite for Dawdler {
+impl AsyncWrite for DelayedConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -110,11 +110,11 @@ impl AsyncWrite for Dawdler {
 // instead of opening new connections, which would be answered just as late.
 #[tokio::test(start_paused = true)]
 async fn voters_that_are_greeted_late_become_a_cluster_and_dial_little() {
-    let trouble = Arc::<Trouble>::default();
-    let wired = Wired::start_over(5, |_| {}, |net| trouble.over(net)).await;
+    let faults = Arc::<NetFaults>::default();
+    let wired = MemoryCluster::start_over(5, |_| {}, |net| faults.over(net)).await;
     wired.leader().await;
     // There are twenty pairs, each with one connection for at most six purposes.
-    assert!(trouble.dialled() <= 120, "{}", trouble.dialled());
+    assert!(faults.dialled() <= 120, "{}", faults.dialled());
 }
 
 // Situation: a peer accepts connections and closes them, like a server without free slots, while a voter has hundreds
@@ -125,22 +125,22 @@ async fn a_peer_that_hangs_up_is_left_alone_for_a_while() {
         options.timing = Timing::lan_beside_lifeline();
         options.lifeline = Some(Lifeline::lan());
     };
-    let trouble = Arc::<Trouble>::default();
-    let wired = Wired::start_over(2, lifelines, |net| trouble.over(net)).await;
+    let faults = Arc::<NetFaults>::default();
+    let wired = MemoryCluster::start_over(2, lifelines, |net| faults.over(net)).await;
     let follower = 1 - wired.leader().await;
     let peer = wired.nodes[1 - follower].peer();
-    trouble.hangs_up.store(true, Ordering::SeqCst);
+    faults.hangs_up.store(true, Ordering::SeqCst);
     // This breaks the open connections.
-    wired.set_all(follower, Link::Refused);
+    wired.set_all(follower, LinkState::Refused);
     sleep(Duration::from_millis(100)).await;
-    wired.set_all(follower, Link::Up);
-    let (before, end) = (trouble.dialled(), Instant::now() + Duration::from_secs(20));
+    wired.set_all(follower, LinkState::Up);
+    let (before, end) = (faults.dialled(), Instant::now() + Duration::from_secs(20));
     while Instant::now() < end {
         let caller = wired.nodes[follower].replica();
         let answer = caller.call(&peer, Bytes::new(), Duration::from_millis(100)).await;
         assert!(answer.is_err());
         sleep(Duration::from_millis(3)).await;
     }
-    let dialled = trouble.dialled() - before;
+    let dialled = faults.dialled() - before;
     assert!(dialled <= 1_000, "{dialled}");
 }

@@ -10,8 +10,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     cluster::{Node, PATIENCE, converged, eventually, leader, three_with, write},
-    switchboard::Link,
-    wired::Wired,
+    memory_cluster::MemoryCluster,
+    switchboard::LinkState,
 };
 
 /// The election timers for comparison with the lifeline.
@@ -35,7 +35,7 @@ fn others(at: usize) -> [usize; 2] {
 // The scenario of issue 3, a killed leader, in one process: its port refuses connections.
 #[tokio::test(start_paused = true)]
 async fn a_leader_whose_port_refuses_is_replaced_at_once() {
-    let mut wired = Wired::start(3, with_lifeline(LAN)).await;
+    let mut wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
     let at = wired.leader().await;
     wired.nodes[at].stop().await;
     let (_, took, suspicion) = wired.successor(&others(at)).await;
@@ -46,15 +46,15 @@ async fn a_leader_whose_port_refuses_is_replaced_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_hangs_is_replaced_after_the_silence() {
-    let wired = Wired::start(3, with_lifeline(LAN)).await;
+    let wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
     let at = wired.leader().await;
-    wired.set_all(at, Link::Held);
+    wired.set_all(at, LinkState::Held);
     let (new, took, suspicion) = wired.successor(&others(at)).await;
     assert_eq!(suspicion, Some(SuspicionReason::Silent { takes_connections: true }));
     let bounds = Duration::from_millis(100)..Duration::from_millis(150);
     assert!(bounds.contains(&took), "{took:?}");
     // The old leader continues and follows the new one.
-    wired.set_all(at, Link::Up);
+    wired.set_all(at, LinkState::Up);
     assert_eq!(wired.leader().await, new);
     let written = write(&wired.nodes, "after").await;
     converged(&wired.nodes, written.index).await;
@@ -62,9 +62,9 @@ async fn a_leader_that_hangs_is_replaced_after_the_silence() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_is_told_from_one_that_hangs() {
-    let wired = Wired::start(3, with_lifeline(LAN)).await;
+    let wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
     let at = wired.leader().await;
-    wired.set_all(at, Link::Cut);
+    wired.set_all(at, LinkState::Cut);
     let (_, took, suspicion) = wired.successor(&others(at)).await;
     assert_eq!(suspicion, Some(SuspicionReason::Silent { takes_connections: false }));
     assert!(took < Duration::from_millis(150), "{took:?}");
@@ -72,7 +72,7 @@ async fn a_leader_that_is_cut_off_is_told_from_one_that_hangs() {
     let old = wired.nodes[at].replica();
     assert!(timeout(PATIENCE, old.read_index()).await.unwrap().is_err());
     eventually("it names no leader", || wired.nodes[at].status().leader.is_none()).await;
-    wired.set_all(at, Link::Up);
+    wired.set_all(at, LinkState::Up);
     let written = write(&wired.nodes, "after").await;
     converged(&wired.nodes, written.index).await;
 }
@@ -82,11 +82,11 @@ async fn a_leader_that_is_cut_off_is_told_from_one_that_hangs() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_one_way_is_replaced() {
     for is_mute in [true, false] {
-        let wired = Wired::start(3, with_lifeline(LAN)).await;
+        let wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
         let at = wired.leader().await;
         for other in others(at) {
             let (from, to) = if is_mute { (at, other) } else { (other, at) };
-            wired.set(from, to, Link::Cut);
+            wired.set(from, to, LinkState::Cut);
         }
         let (_, took, suspicion) = wired.successor(&others(at)).await;
         assert_eq!(suspicion, Some(SuspicionReason::Silent { takes_connections: false }));
@@ -98,16 +98,16 @@ async fn a_leader_that_is_cut_off_one_way_is_replaced() {
 // that it no longer leads, although it responds.
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_was_started_anew_is_replaced_without_its_timers() {
-    let mut wired = Wired::start(3, with_lifeline(SLOW)).await;
+    let mut wired = MemoryCluster::start(3, with_lifeline(SLOW)).await;
     let at = wired.leader().await;
     for other in others(at) {
         // This keeps the others from noticing that its port is closed.
-        wired.set(other, at, Link::Cut);
+        wired.set(other, at, LinkState::Cut);
     }
     wired.nodes[at].stop().await;
     wired.nodes[at].start().await;
     for other in others(at) {
-        wired.set(other, at, Link::Up);
+        wired.set(other, at, LinkState::Up);
     }
     let (_, took, suspicion) = wired.successor(&others(at)).await;
     assert_eq!(suspicion, Some(SuspicionReason::Restarted));
@@ -119,12 +119,12 @@ async fn a_leader_that_was_started_anew_is_replaced_without_its_timers() {
 // directions. Claim: the leader stays, because the other follower hears it.
 #[tokio::test(start_paused = true)]
 async fn one_pair_of_voters_that_refuse_each_other_elect_nobody() {
-    let wired = Wired::start(3, with_lifeline(LAN)).await;
+    let wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
     let at = wired.leader().await;
     let [deaf, other] = others(at);
     let terms = wired.terms();
-    wired.set(at, deaf, Link::Refused);
-    wired.set(deaf, at, Link::Refused);
+    wired.set(at, deaf, LinkState::Refused);
+    wired.set(deaf, at, LinkState::Refused);
     for _ in 0..60 {
         sleep(Duration::from_secs(10)).await;
         wired.nodes[at].replica().propose("during".into()).await.unwrap();
@@ -132,8 +132,8 @@ async fn one_pair_of_voters_that_refuse_each_other_elect_nobody() {
     assert_eq!(wired.terms(), terms);
     assert_eq!(wired.nodes[deaf].status().early_election, None);
     // When the leader does fail, the two others agree at once, although one of them has suspected it for a long time.
-    wired.set(at, other, Link::Refused);
-    wired.set(other, at, Link::Refused);
+    wired.set(at, other, LinkState::Refused);
+    wired.set(other, at, LinkState::Refused);
     let (_, took, suspicion) = wired.successor(&[deaf, other]).await;
     assert_eq!(suspicion, Some(SuspicionReason::Refused));
     assert!(took < Duration::from_millis(50), "{took:?}");
@@ -141,13 +141,13 @@ async fn one_pair_of_voters_that_refuse_each_other_elect_nobody() {
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_is_cut_off_elects_nobody() {
-    for link in [Link::Held, Link::Cut, Link::Refused] {
-        let wired = Wired::start(3, with_lifeline(LAN)).await;
+    for link in [LinkState::Held, LinkState::Cut, LinkState::Refused] {
+        let wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
         let at = wired.leader().await;
         let term = wired.nodes[at].status().term;
         wired.set_all((at + 1) % 3, link);
         sleep(Duration::from_secs(5)).await;
-        wired.set_all((at + 1) % 3, Link::Up);
+        wired.set_all((at + 1) % 3, LinkState::Up);
         let written = write(&wired.nodes, "after").await;
         converged(&wired.nodes, written.index).await;
         assert_eq!(wired.nodes[at].status().term, term, "{link:?}");
@@ -159,18 +159,18 @@ async fn a_follower_that_is_cut_off_elects_nobody() {
 // leader is really gone, they agree with the others at once.
 #[tokio::test(start_paused = true)]
 async fn voters_that_a_quorum_does_not_agree_with_do_not_summon_each_other_without_pause() {
-    let wired = Wired::start(5, with_lifeline(SLOW)).await;
+    let wired = MemoryCluster::start(5, with_lifeline(SLOW)).await;
     let at = wired.leader().await;
     let rest: Vec<usize> = (0..5).filter(|other| *other != at).collect();
     let terms = wired.terms();
     for deaf in &rest[..2] {
-        wired.set(at, *deaf, Link::Refused);
-        wired.set(*deaf, at, Link::Refused);
+        wired.set(at, *deaf, LinkState::Refused);
+        wired.set(*deaf, at, LinkState::Refused);
     }
     // Twenty pairs send 67 pings per second each. Each of the two voters adds ten questions per second.
     wired.let_pass(Duration::from_secs(10), 20_000).await;
     assert_eq!(wired.terms(), terms);
-    wired.set_all(at, Link::Refused);
+    wired.set_all(at, LinkState::Refused);
     let (_, took, suspicion) = wired.successor(&rest).await;
     assert_eq!(suspicion, Some(SuspicionReason::Refused));
     // The two voters that had suspected the leader still ask at their limited rate. A candidate may wait 25 ms for
@@ -180,7 +180,7 @@ async fn voters_that_a_quorum_does_not_agree_with_do_not_summon_each_other_witho
 
 #[tokio::test(start_paused = true)]
 async fn a_false_witness_changes_nothing() {
-    let wired = Wired::start(3, with_lifeline(LAN)).await;
+    let wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
     let at = wired.leader().await;
     let (terms, label) = (wired.terms(), wired.nodes[at].options.label.clone());
     for _ in 0..2_000 {
@@ -199,9 +199,9 @@ async fn a_witness_shortens_the_silence_of_a_leader_that_hangs() {
         options.timing = SLOW;
         options.lifeline = Some(Lifeline { ping_ms: 15, silence_ms: 60_000 });
     };
-    let wired = Wired::start(3, patient).await;
+    let wired = MemoryCluster::start(3, patient).await;
     let at = wired.leader().await;
-    wired.set_all(at, Link::Held);
+    wired.set_all(at, LinkState::Held);
     sleep(Duration::from_secs(10)).await;
     assert_eq!(wired.nodes[at].status().role, Role::Leader);
     let label = wired.nodes[at].options.label.clone();
@@ -222,14 +222,14 @@ async fn a_witness_shortens_the_silence_of_a_leader_that_hangs() {
 // elected.
 #[tokio::test(start_paused = true)]
 async fn voters_that_have_suspected_wrongly_are_more_patient() {
-    let wired = Wired::start(3, with_lifeline(SLOW)).await;
+    let wired = MemoryCluster::start(3, with_lifeline(SLOW)).await;
     let mut elections = Vec::new();
     for _ in 0..12 {
         let at = wired.leader().await;
         let term = wired.nodes[at].status().term;
-        wired.set_all(at, Link::Held);
+        wired.set_all(at, LinkState::Held);
         sleep(Duration::from_millis(180)).await;
-        wired.set_all(at, Link::Up);
+        wired.set_all(at, LinkState::Up);
         sleep(Duration::from_millis(300)).await;
         let new = wired.leader().await;
         elections.push(wired.nodes[new].status().term - term);
@@ -243,20 +243,20 @@ async fn voters_that_have_suspected_wrongly_are_more_patient() {
 // Claim: there is one election, in the next term, and the voter with the longest log wins it.
 #[tokio::test(start_paused = true)]
 async fn the_longest_log_stands_first_and_alone() {
-    let wired = Wired::start(5, with_lifeline(SLOW)).await;
+    let wired = MemoryCluster::start(5, with_lifeline(SLOW)).await;
     let at = wired.leader().await;
     let term = wired.nodes[at].status().term;
     let rest: Vec<usize> = (0..5).filter(|other| *other != at).collect();
     let [dies, behind, ahead, last] = rest[..] else { unreachable!() };
     // Two of the remaining voters lack an entry that the third has.
     for late in [behind, last] {
-        wired.set(at, late, Link::Held);
+        wired.set(at, late, LinkState::Held);
     }
     let written = wired.nodes[at].replica().propose("second".into()).await.unwrap();
     let has_it = || wired.nodes[ahead].status().last_log_index >= written.index;
     eventually("it has what the others miss", has_it).await;
     for dead in [at, dies] {
-        wired.set_all(dead, Link::Refused);
+        wired.set_all(dead, LinkState::Refused);
     }
     let (new, took, _) = wired.successor(&[behind, ahead, last]).await;
     assert_eq!((new, wired.nodes[new].status().term), (ahead, term + 1));
@@ -265,7 +265,7 @@ async fn the_longest_log_stands_first_and_alone() {
 
 #[tokio::test(start_paused = true)]
 async fn switched_off_the_timers_decide() {
-    let mut wired = Wired::start(3, |options| {
+    let mut wired = MemoryCluster::start(3, |options| {
         options.timing = LAN;
         options.lifeline = None;
     })
@@ -282,7 +282,7 @@ async fn switched_off_the_timers_decide() {
 // is no election.
 #[tokio::test(start_paused = true)]
 async fn a_voter_without_lifelines_is_left_to_the_timers() {
-    let mut wired = Wired::start(3, with_lifeline(LAN)).await;
+    let mut wired = MemoryCluster::start(3, with_lifeline(LAN)).await;
     let at = wired.leader().await;
     wired.nodes[at].stop().await;
     wired.nodes[at].options.lifeline = None;

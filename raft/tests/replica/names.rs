@@ -14,17 +14,17 @@ use tokio::time::Instant;
 
 use crate::{
     cluster::{converged, write},
-    wired::Wired,
+    memory_cluster::MemoryCluster,
 };
 
 /// A network whose names are set by the test.
 #[derive(Debug, Clone)]
-struct Named {
+struct FakeDnsNet {
     inner: Arc<dyn Net>,
     names: Arc<Mutex<BTreeMap<String, Vec<String>>>>,
 }
 
-impl Net for Named {
+impl Net for FakeDnsNet {
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<String>>> {
         let found = self.names.lock().unwrap().get(name).cloned();
         Box::pin(async move { found.ok_or_else(|| io::ErrorKind::NotFound.into()) })
@@ -65,8 +65,8 @@ async fn a_voter_is_found_at_whichever_address_its_name_leads_to() {
         let addresses = vec![DEAD.to_owned(), options.listen.to_string()];
         taught.lock().unwrap().insert(name(number), addresses);
     };
-    let over = |inner| Arc::new(Named { inner, names: names.clone() }) as Arc<dyn Net>;
-    let mut wired = Wired::start_over(3, configure, over).await;
+    let over = |inner| Arc::new(FakeDnsNet { inner, names: names.clone() }) as Arc<dyn Net>;
+    let mut wired = MemoryCluster::start_over(3, configure, over).await;
     assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
     let (moves, other) = (2, wired.nodes[0].options.listen.to_string());
     wired.nodes[moves].stop().await;

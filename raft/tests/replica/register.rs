@@ -17,7 +17,7 @@ pub(crate) struct Register {
 
 /// The outcome of a write. It is deliberately not serialisable.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Written {
+pub(crate) struct WriteOutcome {
     pub(crate) index: LogIndex,
     pub(crate) writes: u64,
 }
@@ -38,7 +38,7 @@ impl StateMachine for Register {
     const VERSION: u32 = 1;
 
     type Entry = (LogIndex, Bytes);
-    type Outcome = Written;
+    type Outcome = WriteOutcome;
     type Image = Self;
 
     fn decode(index: LogIndex, entry: &Bytes) -> Result<(LogIndex, Bytes), MachineError> {
@@ -48,13 +48,13 @@ impl StateMachine for Register {
         Ok((index, entry.clone()))
     }
 
-    fn apply(&mut self, (index, entry): (LogIndex, Bytes)) -> Written {
+    fn apply(&mut self, (index, entry): (LogIndex, Bytes)) -> WriteOutcome {
         assert_ne!(entry, BOMB, "a test that says so");
         self.writes += 1;
         let sum = entry.iter().fold(index, |sum, byte| sum.wrapping_mul(31) + u64::from(*byte));
         self.chain = self.chain.wrapping_mul(0x0100_0000_01b3) ^ sum;
         self.value = entry;
-        Written { index, writes: self.writes }
+        WriteOutcome { index, writes: self.writes }
     }
 
     fn freeze(&self) -> Self {

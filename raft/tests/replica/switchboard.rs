@@ -28,7 +28,7 @@ const SLOW_PAUSE: Duration = Duration::from_millis(50);
 
 /// The state of the link from one node to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Link {
+pub(crate) enum LinkState {
     /// Data arrives at once.
     #[default]
     Up,
@@ -47,7 +47,7 @@ pub(crate) enum Link {
 
 /// The network of a group of nodes. Each node is identified by the address it listens on.
 #[derive(Debug, Clone)]
-pub(crate) struct Switchboard {
+pub(crate) struct MemoryNetwork {
     state: Arc<Mutex<State>>,
     changed: watch::Sender<()>,
     /// The number of writes so far.
@@ -56,11 +56,11 @@ pub(crate) struct Switchboard {
 
 #[derive(Debug, Default)]
 struct State {
-    links: BTreeMap<(SocketAddr, SocketAddr), Link>,
+    links: BTreeMap<(SocketAddr, SocketAddr), LinkState>,
     listeners: BTreeMap<SocketAddr, mpsc::UnboundedSender<(DuplexStream, SocketAddr)>>,
 }
 
-impl Default for Switchboard {
+impl Default for MemoryNetwork {
     fn default() -> Self {
         Self {
             state: Arc::default(),
@@ -70,14 +70,14 @@ impl Default for Switchboard {
     }
 }
 
-impl Switchboard {
+impl MemoryNetwork {
     /// Returns the network for one node.
     pub(crate) fn net(&self, node: SocketAddr) -> Arc<dyn Net> {
-        Arc::new(Port { node, switchboard: self.clone() })
+        Arc::new(NodeNet { node, switchboard: self.clone() })
     }
 
     /// Sets the state of the link from `from` to `to`.
-    pub(crate) fn set(&self, from: SocketAddr, to: SocketAddr, link: Link) {
+    pub(crate) fn set(&self, from: SocketAddr, to: SocketAddr, link: LinkState) {
         self.state().links.insert((from, to), link);
         self.changed.send_replace(());
     }
@@ -91,7 +91,7 @@ impl Switchboard {
         self.state.lock().unwrap()
     }
 
-    fn link(&self, from: SocketAddr, to: SocketAddr) -> Link {
+    fn link(&self, from: SocketAddr, to: SocketAddr) -> LinkState {
         self.state().links.get(&(from, to)).copied().unwrap_or_default()
     }
 
@@ -102,22 +102,22 @@ impl Switchboard {
 
 /// One node's access to the network.
 #[derive(Debug)]
-struct Port {
+struct NodeNet {
     node: SocketAddr,
-    switchboard: Switchboard,
+    switchboard: MemoryNetwork,
 }
 
-impl Net for Port {
+impl Net for NodeNet {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
             let (node, to) = (self.node, address.parse().unwrap());
             loop {
                 let changed = self.switchboard.clone().changed();
                 let links = [(node, to), (to, node)].map(|(a, b)| self.switchboard.link(a, b));
-                if links.contains(&Link::Refused) {
+                if links.contains(&LinkState::Refused) {
                     return Err(io::ErrorKind::ConnectionRefused.into());
                 }
-                if !links.contains(&Link::Cut) {
+                if !links.contains(&LinkState::Cut) {
                     break;
                 }
                 changed.await;
@@ -127,10 +127,11 @@ impl Net for Port {
             let taken = listener.and_then(|listener| listener.send((theirs, node)).ok());
             taken.ok_or(io::ErrorKind::ConnectionRefused)?;
             let switchboard = self.switchboard.clone();
-            let sends = Gate::new(switchboard.clone(), (node, to), Carries::Requests);
-            let receives = Gate::new(switchboard, (to, node), Carries::Answers);
+            let sends = LinkGate::new(switchboard.clone(), (node, to), Direction::Requests);
+            let receives = LinkGate::new(switchboard, (to, node), Direction::Answers);
             let pause = Box::pin(sleep(Duration::ZERO));
-            Ok(Box::new(Cable { inner: ours, sends, receives, pause }) as Box<dyn Connection>)
+            Ok(Box::new(MemoryConnection { inner: ours, sends, receives, pause })
+                as Box<dyn Connection>)
         })
     }
 
@@ -165,22 +166,22 @@ impl Listener for MemoryListener {
 
 /// The purpose of one direction of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Carries {
+enum Direction {
     Requests,
     Answers,
 }
 
 /// One direction of a connection. It is controlled at the end that dialled, where all data of both
 /// directions passes.
-struct Gate {
-    switchboard: Switchboard,
+struct LinkGate {
+    switchboard: MemoryNetwork,
     ends: (SocketAddr, SocketAddr),
-    carries: Carries,
+    carries: Direction,
     changed: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-impl Gate {
-    fn new(switchboard: Switchboard, ends: (SocketAddr, SocketAddr), carries: Carries) -> Self {
+impl LinkGate {
+    fn new(switchboard: MemoryNetwork, ends: (SocketAddr, SocketAddr), carries: Direction) -> Self {
         let changed = Box::pin(switchboard.clone().changed());
         Self { switchboard, ends, carries, changed }
     }
@@ -195,25 +196,25 @@ impl Gate {
             }
             let (from, to) = self.ends;
             return match self.switchboard.link(from, to) {
-                Link::Up | Link::Slow => Poll::Ready(Ok(())),
-                Link::Answers if self.carries == Carries::Answers => Poll::Ready(Ok(())),
-                Link::Refused => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
-                Link::Held | Link::Answers | Link::Cut => Poll::Pending,
+                LinkState::Up | LinkState::Slow => Poll::Ready(Ok(())),
+                LinkState::Answers if self.carries == Direction::Answers => Poll::Ready(Ok(())),
+                LinkState::Refused => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
+                LinkState::Held | LinkState::Answers | LinkState::Cut => Poll::Pending,
             };
         }
     }
 }
 
 /// The dialling end of a connection.
-struct Cable {
+struct MemoryConnection {
     inner: DuplexStream,
-    sends: Gate,
-    receives: Gate,
+    sends: LinkGate,
+    receives: LinkGate,
     /// The end of the current pause while the link is slow.
     pause: Pin<Box<Sleep>>,
 }
 
-impl AsyncRead for Cable {
+impl AsyncRead for MemoryConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -224,7 +225,7 @@ impl AsyncRead for Cable {
     }
 }
 
-impl AsyncWrite for Cable {
+impl AsyncWrite for MemoryConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -232,7 +233,7 @@ impl AsyncWrite for Cable {
     ) -> Poll<io::Result<usize>> {
         ready!(self.sends.poll_open(context))?;
         let (from, to) = self.sends.ends;
-        if self.sends.switchboard.link(from, to) == Link::Slow {
+        if self.sends.switchboard.link(from, to) == LinkState::Slow {
             ready!(self.pause.as_mut().poll(context));
             self.pause.as_mut().reset(Instant::now() + SLOW_PAUSE);
             bytes = &bytes[..bytes.len().min(SLOW_BYTES)];

@@ -14,8 +14,8 @@ use crate::{
         Node, PATIENCE, STEADY, converged, eventually, leader, steady_three, three, three_with,
         write,
     },
-    switchboard::Link,
-    wired::Wired,
+    memory_cluster::MemoryCluster,
+    switchboard::LinkState,
 };
 
 /// Starts a node that waits to be added to a cluster.
@@ -102,14 +102,14 @@ async fn a_waiting_node_becomes_a_voter_that_has_everything() {
 // takes longer than the limit for a node that makes no progress. Claim: the node still becomes a voter.
 #[tokio::test(start_paused = true)]
 async fn a_newcomer_has_as_long_as_it_goes_on_taking_its_snapshot() {
-    let mut wired = Wired::start(3, |options| options.kept_entries = 0).await;
+    let mut wired = MemoryCluster::start(3, |options| options.kept_entries = 0).await;
     let large = write(&wired.nodes, &"x".repeat(8 << 20)).await;
     converged(&wired.nodes, large.index).await;
     for node in &wired.nodes {
         node.replica().snapshot().await.unwrap();
     }
     let newcomer = wired.waiting("n3").await;
-    wired.set_all(newcomer, Link::Slow);
+    wired.set_all(newcomer, LinkState::Slow);
     let began = Instant::now();
     let added = add(&wired.nodes[newcomer]);
     assert_eq!(change(&wired.nodes[..newcomer], &added).await, MADE);
@@ -144,7 +144,7 @@ async fn a_snapshot_that_the_disk_damaged_is_written_anew_for_a_newcomer() {
 
 #[tokio::test(start_paused = true)]
 async fn a_removed_follower_learns_it_and_stands_in_no_election() {
-    let mut nodes = Wired::start(3, |_| {}).await.nodes;
+    let mut nodes = MemoryCluster::start(3, |_| {}).await.nodes;
     let out = (leader(&nodes).await + 1) % 3;
     let label = nodes[out].options.label.clone();
     assert_eq!(change(&nodes, &remove(&label)).await, MADE);
@@ -168,7 +168,7 @@ async fn a_removed_follower_learns_it_and_stands_in_no_election() {
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_is_removed_hands_over_first() {
     let least = Duration::from_mins(10);
-    let mut wired = Wired::start(3, |options| {
+    let mut wired = MemoryCluster::start(3, |options| {
         options.timing =
             Timing { heartbeat_ms: 50, election_min_ms: 600_000, election_max_ms: 900_000 };
     })
@@ -264,7 +264,7 @@ async fn a_removal_that_would_leave_no_quorum_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_removed_voter_that_was_not_told_disturbs_nobody_when_it_returns() {
-    let mut nodes = Wired::start(3, |_| {}).await.nodes;
+    let mut nodes = MemoryCluster::start(3, |_| {}).await.nodes;
     let out = (leader(&nodes).await + 1) % 3;
     let label = nodes[out].options.label.clone();
     nodes[out].stop().await;
@@ -302,7 +302,7 @@ async fn leadership_is_handed_to_the_voter_that_is_named() {
 // off before it learns that. Claim: the next leader finishes the change without being asked.
 #[tokio::test(start_paused = true)]
 async fn a_joint_configuration_that_a_leader_left_is_finished_by_the_next() {
-    let wired = Wired::start(5, |_| {}).await;
+    let wired = MemoryCluster::start(5, |_| {}).await;
     let at = wired.leader().await;
     let followers: Vec<usize> = (0..5).filter(|node| *node != at).collect();
     let out = followers[3];
@@ -317,18 +317,18 @@ async fn a_joint_configuration_that_a_leader_left_is_finished_by_the_next() {
     };
     change_there.wait_for(is_committing).await.unwrap();
     for follower in &followers {
-        wired.set(*follower, at, Link::Held);
+        wired.set(*follower, at, LinkState::Held);
     }
     eventually("all have it", || followers.iter().all(|node| last(*node) > before)).await;
     assert_eq!(voters(&wired.nodes[at]).len(), 5, "it is not through");
-    wired.set_all(at, Link::Refused);
+    wired.set_all(at, LinkState::Refused);
     let rest: Vec<&str> =
         (0..5).filter(|node| *node != out).map(|node| &*wired.nodes[node].options.label).collect();
     eventually("the change is finished", || {
         followers[..3].iter().all(|node| voters(&wired.nodes[*node]) == rest)
     })
     .await;
-    wired.set_all(at, Link::Up);
+    wired.set_all(at, LinkState::Up);
     assert!(change(&wired.nodes, &remove(&label)).await.is_ok());
     let staying: Vec<_> = (0..5).filter(|node| *node != out).collect();
     eventually("nobody learns from the voters any more", || {
@@ -342,14 +342,14 @@ async fn a_joint_configuration_that_a_leader_left_is_finished_by_the_next() {
 // removed. Claim: requesting the replacement again removes it, and a third request finds nothing left to do.
 #[tokio::test(start_paused = true)]
 async fn a_replacement_that_a_leader_left_is_finished_when_it_is_asked_for_again() {
-    let mut wired = Wired::start(5, |_| {}).await;
+    let mut wired = MemoryCluster::start(5, |_| {}).await;
     let at = wired.leader().await;
     let followers: Vec<usize> = (0..5).filter(|node| *node != at).collect();
     let dead = followers[3];
     let label = wired.nodes[dead].options.label.clone();
-    let last = |wired: &Wired, node: usize| wired.nodes[node].status().last_log_index;
+    let last = |wired: &MemoryCluster, node: usize| wired.nodes[node].status().last_log_index;
     converged(&wired.nodes, last(&wired, at)).await;
-    wired.set_all(dead, Link::Refused);
+    wired.set_all(dead, LinkState::Refused);
     let fresh = wired.waiting(&label).await;
     let replace = replace(&label, &wired.nodes[fresh]);
     let mut change_there = wired.nodes[at].replica().change_voters(replace.clone()).unwrap();
@@ -361,10 +361,10 @@ async fn a_replacement_that_a_leader_left_is_finished_when_it_is_asked_for_again
     let before = last(&wired, at);
     let alive = [followers[0], followers[1], followers[2], fresh];
     for other in alive {
-        wired.set(other, at, Link::Held);
+        wired.set(other, at, LinkState::Held);
     }
     eventually("all have it", || alive.iter().all(|node| last(&wired, *node) > before)).await;
-    wired.set_all(at, Link::Refused);
+    wired.set_all(at, LinkState::Refused);
     let learners = |node: usize| wired.nodes[node].status().learners;
     eventually("the change of the voters is finished", || {
         followers[..3].iter().all(|node| learners(*node).len() == 1)
@@ -373,8 +373,8 @@ async fn a_replacement_that_a_leader_left_is_finished_when_it_is_asked_for_again
     // The replaced directory is lost permanently.
     let old = wired.nodes[dead].peer();
     assert_eq!(learners(followers[0]), [old]);
-    wired.set_all(at, Link::Up);
-    wired.set_all(dead, Link::Refused);
+    wired.set_all(at, LinkState::Up);
+    wired.set_all(dead, LinkState::Refused);
     let staying: Vec<_> = (0..6).filter(|node| *node != dead).collect();
     let made = async {
         loop {
@@ -401,11 +401,11 @@ async fn a_replacement_that_a_leader_left_is_finished_when_it_is_asked_for_again
 // the new node is removed.
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_comes_back_while_it_is_being_replaced_stays() {
-    let mut wired = Wired::start(3, |_| {}).await;
+    let mut wired = MemoryCluster::start(3, |_| {}).await;
     let at = wired.leader().await;
     let away = (at + 1) % 3;
     let label = wired.nodes[away].options.label.clone();
-    wired.set_all(away, Link::Cut);
+    wired.set_all(away, LinkState::Cut);
     let fresh = wired.waiting(&label).await;
     let replace = replace(&label, &wired.nodes[fresh]);
     let mut state = wired.nodes[at].replica().change_voters(replace).unwrap();
@@ -414,11 +414,11 @@ async fn a_voter_that_comes_back_while_it_is_being_replaced_stays() {
         ChangeState::Ended(ended) => panic!("{ended:?}"),
     };
     state.wait_for(catches_up).await.unwrap();
-    wired.set_all(fresh, Link::Held);
-    wired.set_all(away, Link::Up);
+    wired.set_all(fresh, LinkState::Held);
+    wired.set_all(away, LinkState::Up);
     let index = write(&wired.nodes[..3], "it is back").await.index;
     converged(&wired.nodes[..3], index).await;
-    wired.set_all(fresh, Link::Up);
+    wired.set_all(fresh, LinkState::Up);
     let is_over = |state: &ChangeState| matches!(state, ChangeState::Ended(_));
     let ended = timeout(PATIENCE, state.wait_for(is_over)).await.unwrap().unwrap().clone();
     assert_eq!(ended, ChangeState::Ended(Err(ChangeError::StillHeard { label })));
@@ -506,7 +506,7 @@ fn lag(at: &Node, label: &str) -> Option<LagReason> {
 // new address makes the follower follow again, and repeating the change finds nothing to do.
 #[tokio::test(start_paused = true)]
 async fn a_voter_at_another_address_is_told_of_and_follows_once_it_is_added_there() {
-    let mut wired = Wired::start(3, |_| {}).await;
+    let mut wired = MemoryCluster::start(3, |_| {}).await;
     let moved = (wired.leader().await + 1) % 3;
     wired.move_away(moved).await;
     let nodes = wired.nodes;
@@ -549,7 +549,7 @@ async fn a_voter_at_another_address_is_told_of_and_follows_once_it_is_added_ther
 // that a later voter can find the first one.
 #[tokio::test(start_paused = true)]
 async fn a_leader_at_another_address_has_the_configuration_say_so() {
-    let mut wired = Wired::start(1, |_| {}).await;
+    let mut wired = MemoryCluster::start(1, |_| {}).await;
     wired.move_away(0).await;
     let nodes = wired.nodes;
     let address = nodes[0].options.advertise.clone();
@@ -562,7 +562,7 @@ async fn a_leader_at_another_address_has_the_configuration_say_so() {
 // Situation: a voter is dead. Claim: handing leadership to it is refused at once, and writes continue.
 #[tokio::test(start_paused = true)]
 async fn leadership_is_not_handed_to_a_voter_that_does_not_answer() {
-    let mut nodes = Wired::start(3, |_| {}).await.nodes;
+    let mut nodes = MemoryCluster::start(3, |_| {}).await.nodes;
     let at = leader(&nodes).await;
     let dead = (at + 1) % 3;
     nodes[dead].stop().await;
@@ -606,10 +606,10 @@ async fn a_removal_that_the_present_voters_cannot_commit_is_refused() {
 // removed, because every write would then wait for the one that is behind.
 #[tokio::test(start_paused = true)]
 async fn the_only_follower_that_has_caught_up_is_not_removed() {
-    let wired = Wired::start(3, |_| {}).await;
+    let wired = MemoryCluster::start(3, |_| {}).await;
     let at = wired.leader().await;
     let (behind, good) = ((at + 1) % 3, (at + 2) % 3);
-    wired.set_all(behind, Link::Slow);
+    wired.set_all(behind, LinkState::Slow);
     write(&wired.nodes, &"x".repeat(8 << 20)).await;
     let label = wired.nodes[good].options.label.clone();
     let refused = change_at(&wired.nodes[at], &remove(&label)).await;

@@ -8,8 +8,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     cluster::{PATIENCE, eventually},
-    switchboard::Link,
-    wired::Wired,
+    memory_cluster::MemoryCluster,
+    switchboard::LinkState,
 };
 
 /// Enough time for all pending work to finish.
@@ -21,11 +21,11 @@ const MOMENT: Duration = Duration::from_millis(2);
 // that follower's late response arrives, with the same log id that a response to this request would have.
 #[tokio::test(start_paused = true)]
 async fn late_answers_confirm_no_read_at_a_leader_that_was_replaced() {
-    let wired = Wired::start(3, |_| {}).await;
+    let wired = MemoryCluster::start(3, |_| {}).await;
     let old = wired.leader().await;
     let [heir, voter] = [(old + 1) % 3, (old + 2) % 3];
     for follower in [heir, voter] {
-        wired.set(follower, old, Link::Held);
+        wired.set(follower, old, LinkState::Held);
     }
     let replica = wired.nodes[old].replica().clone();
     let last = wired.nodes[old].status().last_log_index;
@@ -36,7 +36,7 @@ async fn late_answers_confirm_no_read_at_a_leader_that_was_replaced() {
     let has_it = |at: usize| wired.nodes[at].status().last_log_index > last;
     eventually("both followers have the entry", || has_it(heir) && has_it(voter)).await;
     for follower in [heir, voter] {
-        wired.set(old, follower, Link::Held);
+        wired.set(old, follower, LinkState::Held);
     }
     wired.nodes[voter].replica().stand_aside(true);
     wired.successor(&[heir]).await;
@@ -44,12 +44,12 @@ async fn late_answers_confirm_no_read_at_a_leader_that_was_replaced() {
 
     let read = tokio::spawn(async move { replica.read_index().await });
     sleep(MOMENT).await;
-    wired.set(heir, old, Link::Answers);
+    wired.set(heir, old, LinkState::Answers);
     let before = timeout(PATIENCE, before).await.unwrap().unwrap().unwrap();
     assert!(before.index < after.index);
     sleep(MOMENT).await;
     assert!(!read.is_finished(), "it was confirmed by one of three");
-    wired.set(voter, old, Link::Answers);
+    wired.set(voter, old, LinkState::Answers);
     let read = timeout(PATIENCE, read).await.unwrap().unwrap();
     assert_eq!(
         read,

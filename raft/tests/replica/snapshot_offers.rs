@@ -19,9 +19,9 @@ use raft::{
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    cluster::{Echo, PATIENCE, eventually, fresh},
-    register::{Register, Written},
-    switchboard::Switchboard,
+    cluster::{EchoHandler, PATIENCE, eventually, fresh},
+    register::{Register, WriteOutcome},
+    switchboard::MemoryNetwork,
 };
 
 /// The zeros before the register in a snapshot, bytes.
@@ -36,7 +36,7 @@ const A_WHILE: Duration = Duration::from_millis(1500);
 
 /// What a test sets and counts on one voter.
 #[derive(Debug, Default)]
-struct Probe {
+struct TestControls {
     free_bytes: AtomicU64,
     /// The number of snapshots that were written, and of exports that were begun.
     snapshots: AtomicU64,
@@ -47,7 +47,7 @@ struct Probe {
     damage: Mutex<Arc<Mutex<Option<ErrorKind>>>>,
 }
 
-impl Probe {
+impl TestControls {
     fn damage_snapshot(&self, kind: ErrorKind) {
         *self.damage.lock().unwrap().lock().unwrap() = Some(kind);
     }
@@ -55,20 +55,20 @@ impl Probe {
 
 /// A register with long snapshots and an exporter.
 #[derive(Clone)]
-struct Heavy(Register, Arc<Probe>);
+struct LargeRegister(Register, Arc<TestControls>);
 
-impl StateMachine for Heavy {
+impl StateMachine for LargeRegister {
     const VERSION: u32 = 1;
 
     type Entry = (LogIndex, Bytes);
-    type Outcome = Written;
+    type Outcome = WriteOutcome;
     type Image = Self;
 
     fn decode(index: LogIndex, entry: &Bytes) -> Result<Self::Entry, MachineError> {
         Register::decode(index, entry)
     }
 
-    fn apply(&mut self, entry: Self::Entry) -> Written {
+    fn apply(&mut self, entry: Self::Entry) -> WriteOutcome {
         self.0.apply(entry)
     }
 
@@ -97,7 +97,7 @@ impl StateMachine for Heavy {
     }
 }
 
-impl SnapshotExporter for Heavy {
+impl SnapshotExporter for LargeRegister {
     fn length(&self, snapshot: &mut dyn io::Read) -> io::Result<u64> {
         self.1.exports.fetch_add(1, SeqCst);
         if self.1.lacks_payload.load(SeqCst) {
@@ -113,15 +113,15 @@ impl SnapshotExporter for Heavy {
 
 /// A disk with the free space and the damage that its probe names.
 #[derive(Debug)]
-struct Probed(MemoryDisk, Arc<Probe>);
+struct ControlledDisk(MemoryDisk, Arc<TestControls>);
 
-impl Disk for Probed {
+impl Disk for ControlledDisk {
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>> {
         let (file, damage) = (self.0.open(path)?, Arc::new(Mutex::new(None)));
         if path.parent().is_some_and(|dir| dir.ends_with("snapshots")) {
             *self.1.damage.lock().unwrap() = Arc::clone(&damage);
         }
-        Ok(Box::new(ProbedFile(file, damage)))
+        Ok(Box::new(ControlledFile(file, damage)))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -155,9 +155,9 @@ impl Disk for Probed {
 }
 
 #[derive(Debug)]
-struct ProbedFile(Box<dyn File>, Arc<Mutex<Option<ErrorKind>>>);
+struct ControlledFile(Box<dyn File>, Arc<Mutex<Option<ErrorKind>>>);
 
-impl File for ProbedFile {
+impl File for ControlledFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let damage = self.1.lock().unwrap().filter(|_| offset >= DAMAGE_OFFSET);
         damage.map_or_else(|| self.0.read_at(buffer, offset), |kind| Err(kind.into()))
@@ -183,19 +183,19 @@ impl File for ProbedFile {
 struct Voter {
     options: Options,
     environment: Environment,
-    probe: Arc<Probe>,
-    replica: Option<Replica<Heavy>>,
+    probe: Arc<TestControls>,
+    replica: Option<Replica<LargeRegister>>,
 }
 
 impl Voter {
     async fn start(&mut self) {
         let (options, environment) = (self.options.clone(), self.environment.clone());
-        let machine = Heavy(Register::default(), self.probe.clone());
-        let calls = Arc::new(Echo { alive: Arc::default() });
+        let machine = LargeRegister(Register::default(), self.probe.clone());
+        let calls = Arc::new(EchoHandler { alive: Arc::default() });
         self.replica = Some(Replica::open(options, environment, machine, calls).await.unwrap());
     }
 
-    fn replica(&self) -> &Replica<Heavy> {
+    fn replica(&self) -> &Replica<LargeRegister> {
         self.replica.as_ref().expect("it runs")
     }
 
@@ -223,10 +223,12 @@ impl Voter {
 
 /// Returns a leader and its two followers.
 async fn three() -> [Voter; 3] {
-    let (switchboard, mut voters) = (Switchboard::default(), Vec::new());
+    let (switchboard, mut voters) = (MemoryNetwork::default(), Vec::new());
     for (seed, node) in (1..).zip(fresh(3, 3, 3)) {
-        let probe = Arc::new(Probe { free_bytes: AtomicU64::new(AMPLE), ..Probe::default() });
-        let disk = Arc::new(Probed(MemoryDisk::new(PowerLossMode::Lose, seed), probe.clone()));
+        let probe =
+            Arc::new(TestControls { free_bytes: AtomicU64::new(AMPLE), ..TestControls::default() });
+        let disk =
+            Arc::new(ControlledDisk(MemoryDisk::new(PowerLossMode::Lose, seed), probe.clone()));
         let environment = Environment { disk, net: switchboard.net(node.options.listen), seed };
         let options = Options { kept_entries: 1, ..node.options.clone() };
         let mut voter = Voter { options, environment, probe, replica: None };

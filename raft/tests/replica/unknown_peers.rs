@@ -11,25 +11,25 @@ use tokio::{
 };
 
 use crate::{
-    cluster::{Echo, Node, PATIENCE, fresh, three, write},
-    register::{Register, Written},
+    cluster::{EchoHandler, Node, PATIENCE, fresh, three, write},
+    register::{Register, WriteOutcome},
 };
 
 /// The register of a newer build, whose log has a version that the previous build doesn't know.
-struct Newer(Register);
+struct NewerRegister(Register);
 
-impl StateMachine for Newer {
+impl StateMachine for NewerRegister {
     const VERSION: u32 = Register::VERSION + 1;
 
     type Entry = (LogIndex, Bytes);
-    type Outcome = Written;
+    type Outcome = WriteOutcome;
     type Image = Register;
 
     fn decode(index: LogIndex, entry: &Bytes) -> Result<Self::Entry, MachineError> {
         Register::decode(index, entry)
     }
 
-    fn apply(&mut self, entry: Self::Entry) -> Written {
+    fn apply(&mut self, entry: Self::Entry) -> WriteOutcome {
         self.0.apply(entry)
     }
 
@@ -46,16 +46,16 @@ impl StateMachine for Newer {
     }
 
     fn restore(&self, source: &mut dyn io::Read) -> Result<Self, MachineError> {
-        StateMachine::restore(&self.0, source).map(Newer)
+        StateMachine::restore(&self.0, source).map(NewerRegister)
     }
 }
 
 /// Starts a node with the newer build.
-async fn newer(node: &Node) -> Result<Replica<Newer>, OpenError> {
+async fn newer(node: &Node) -> Result<Replica<NewerRegister>, OpenError> {
     let seed = node.options.listen.port().into();
     let environment = Environment { disk: node.disk.clone(), net: node.net.clone(), seed };
-    let calls = Arc::new(Echo { alive: Arc::default() });
-    let machine = Newer(Register::default());
+    let calls = Arc::new(EchoHandler { alive: Arc::default() });
+    let machine = NewerRegister(Register::default());
     Replica::open(node.options.clone(), environment, machine, calls).await
 }
 

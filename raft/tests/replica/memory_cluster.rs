@@ -12,16 +12,16 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     cluster::{Node, PATIENCE, fresh, leader, write},
-    switchboard::{Link, Switchboard},
+    switchboard::{LinkState, MemoryNetwork},
 };
 
 /// Voters that share one in-memory network.
-pub(crate) struct Wired {
+pub(crate) struct MemoryCluster {
     pub(crate) nodes: Vec<Node>,
-    switchboard: Switchboard,
+    switchboard: MemoryNetwork,
 }
 
-impl Wired {
+impl MemoryCluster {
     pub(crate) async fn start(count: usize, change: impl Fn(&mut Options)) -> Self {
         Self::start_over(count, change, |net| net).await
     }
@@ -33,7 +33,7 @@ impl Wired {
         over: impl Fn(Arc<dyn Net>) -> Arc<dyn Net>,
     ) -> Self {
         let mut nodes = fresh(count, count, count);
-        let switchboard = Switchboard::default();
+        let switchboard = MemoryNetwork::default();
         for (seed, node) in (1..).zip(&mut nodes) {
             change(&mut node.options);
             node.disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, seed));
@@ -74,13 +74,13 @@ impl Wired {
         leader(&self.nodes).await
     }
 
-    pub(crate) fn set(&self, from: usize, to: usize, link: Link) {
+    pub(crate) fn set(&self, from: usize, to: usize, link: LinkState) {
         let address = |at: usize| self.nodes[at].options.listen;
         self.switchboard.set(address(from), address(to), link);
     }
 
     /// Sets the state of all links from and to a node.
-    pub(crate) fn set_all(&self, node: usize, link: Link) {
+    pub(crate) fn set_all(&self, node: usize, link: LinkState) {
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             self.set(node, other, link);
             self.set(other, node, link);
