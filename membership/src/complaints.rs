@@ -1,6 +1,6 @@
 //! Rate-limited warnings about dropped datagrams.
 
-use crate::Figures;
+use crate::Metrics;
 
 /// The shortest pause between two warnings, µs, so that a sender of garbage can't fill the log.
 const EVERY_US: u64 = 60_000_000;
@@ -8,20 +8,20 @@ const EVERY_US: u64 = 60_000_000;
 /// The counters at the last warning, and the earliest time of the next.
 #[derive(Debug, Default)]
 pub(crate) struct Complaints {
-    told: Figures,
+    told: Metrics,
     due_us: u64,
 }
 
 impl Complaints {
     /// Warns if more datagrams were dropped since the last warning, at most once per [`EVERY_US`].
-    pub(crate) fn look(&mut self, figures: Figures, now_us: u64) {
-        let unopened = figures.dropped_unopened - self.told.dropped_unopened;
-        let stale = figures.dropped_stale - self.told.dropped_stale;
-        let malformed = figures.dropped_malformed - self.told.dropped_malformed;
+    pub(crate) fn look(&mut self, metrics: Metrics, now_us: u64) {
+        let unopened = metrics.dropped_unopened - self.told.dropped_unopened;
+        let stale = metrics.dropped_stale - self.told.dropped_stale;
+        let malformed = metrics.dropped_malformed - self.told.dropped_malformed;
         if unopened + stale + malformed == 0 || now_us < self.due_us {
             return;
         }
-        self.told = figures;
+        self.told = metrics;
         self.due_us = now_us + EVERY_US;
         tracing::warn!(
             unopened,

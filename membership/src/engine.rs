@@ -12,7 +12,7 @@ use foca::{Codec as _, Config, Foca, Header, Message, Runtime as _, State, Timer
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use crate::{
-    Event, Figures, Identity, Keyring, Profile,
+    Event, Identity, Keyring, Metrics, Profile,
     codec::Codec,
     copies::Copies,
     effects::{Datagram, Effects, Notice},
@@ -94,7 +94,7 @@ pub(crate) struct Engine {
     unanswered: u8,
     /// Set once this member has begun to leave. From then on it only listens for acknowledgements of its leave.
     goodbye: Option<Goodbye>,
-    figures: Figures,
+    metrics: Metrics,
 }
 
 #[derive(Debug)]
@@ -136,7 +136,7 @@ impl Engine {
             unopened_us: None,
             unanswered: 0,
             goodbye: None,
-            figures: Figures::default(),
+            metrics: Metrics::default(),
         }
     }
 
@@ -175,8 +175,8 @@ impl Engine {
         self.envelope.key_id()
     }
 
-    pub(crate) fn figures(&self) -> Figures {
-        self.figures
+    pub(crate) fn metrics(&self) -> Metrics {
+        self.metrics
     }
 
     /// Removes and returns the datagrams to send.
@@ -191,7 +191,7 @@ impl Engine {
 
     /// Counts a datagram that the caller passed to the socket.
     pub(crate) fn on_sent(&mut self, is_taken: bool) {
-        let count = if is_taken { &mut self.figures.sent } else { &mut self.figures.unsent };
+        let count = if is_taken { &mut self.metrics.sent } else { &mut self.metrics.unsent };
         *count += 1;
     }
 
@@ -255,7 +255,7 @@ impl Engine {
 
     /// Handles a received datagram, which is deciphered in place.
     pub(crate) fn on_datagram(&mut self, datagram: &mut [u8], now: Now) {
-        self.figures.received += 1;
+        self.metrics.received += 1;
         let mark = self.envelope.mark();
         let gossip = match self.envelope.open(datagram, now.wall_ms) {
             Ok(gossip) => gossip,
@@ -270,7 +270,7 @@ impl Engine {
         let is_understood = self.foca.handle_data(gossip, &mut self.effects).is_ok();
         let is_heard = |notice| matches!(notice, &Notice::Heard(_) | &Notice::Answered(..));
         if !is_understood || !self.effects.notices.iter().any(is_heard) {
-            self.figures.dropped_refused += 1;
+            self.metrics.dropped_refused += 1;
         }
         self.settle(now);
     }
@@ -481,7 +481,7 @@ impl Engine {
             Notice::Joined => self.newcomer.on_joined(now.us),
             Notice::Renewed => self.on_renewed(now),
             Notice::ProbeFailed(identity) => {
-                self.figures.probes_failed += 1;
+                self.metrics.probes_failed += 1;
                 if write(&self.roster).on_probe_failed(&identity, now.wall_ms) {
                     self.suspects.push(identity);
                     self.warning_due_us = now.us;
@@ -562,7 +562,7 @@ impl Engine {
     /// If the clock behind the incarnations was set back, the others may know an even later one; so each further
     /// renewal within [`STRUGGLE_US`] takes a step twice as large.
     fn on_renewed(&mut self, now: Now) {
-        self.figures.rejoins += 1;
+        self.metrics.rejoins += 1;
         let (last_us, step) = self.renewal;
         let is_struggle = step > 0 && now.us - last_us < STRUGGLE_US;
         let step = if is_struggle { (2 * step).min(1 << 40) } else { 1 };
@@ -662,12 +662,12 @@ impl Engine {
             self.unopened_us = Some(now.us);
         }
         let count = match refusal {
-            Refusal::Malformed => &mut self.figures.dropped_malformed,
-            Refusal::Unopened => &mut self.figures.dropped_unopened,
-            Refusal::Foreign => &mut self.figures.dropped_refused,
-            Refusal::Stale => &mut self.figures.dropped_stale,
-            Refusal::Replayed => &mut self.figures.dropped_replayed,
-            Refusal::Copy => &mut self.figures.dropped_copies,
+            Refusal::Malformed => &mut self.metrics.dropped_malformed,
+            Refusal::Unopened => &mut self.metrics.dropped_unopened,
+            Refusal::Foreign => &mut self.metrics.dropped_refused,
+            Refusal::Stale => &mut self.metrics.dropped_stale,
+            Refusal::Replayed => &mut self.metrics.dropped_replayed,
+            Refusal::Copy => &mut self.metrics.dropped_copies,
         };
         *count += 1;
     }

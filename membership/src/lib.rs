@@ -16,7 +16,6 @@ mod distances;
 mod effects;
 mod engine;
 mod envelope;
-mod figures;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod goodbye;
@@ -27,6 +26,7 @@ mod lookup;
 mod member;
 mod membership;
 mod metadata;
+mod metrics;
 mod net;
 mod newcomer;
 mod options;
@@ -37,11 +37,11 @@ mod roster;
 mod seeds;
 mod task;
 
-pub use figures::Figures;
 pub use identity::{Identity, InvalidIdentity};
 pub use keyring::{KeyFault, Keyring, KeyringError};
 pub use member::{Event, METADATA_BYTES_MAX, Member, MemberState};
 pub use membership::{Membership, OpenError};
+pub use metrics::Metrics;
 pub use net::{DatagramSocket, Datagrams, OsDatagrams, Resolved};
 pub use options::{CLUSTER_BYTES_MAX, Clock, Environment, Options};
 pub use profile::Profile;

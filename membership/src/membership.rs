@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::{broadcast, oneshot};
 
 use crate::{
-    CLUSTER_BYTES_MAX, Environment, Event, Figures, Identity, InvalidIdentity, Keyring, Member,
+    CLUSTER_BYTES_MAX, Environment, Event, Identity, InvalidIdentity, Keyring, Member, Metrics,
     Options,
     roster::Roster,
     task::{self, Command, Shared},
@@ -118,8 +118,8 @@ impl Membership {
     }
 
     /// Returns the current counters of this member.
-    pub fn figures(&self) -> Figures {
-        self.shared.figures()
+    pub fn metrics(&self) -> Metrics {
+        self.shared.metrics()
     }
 
     /// Leaves gracefully, so that the others see this member down at once, and ends the task. Returns when the members

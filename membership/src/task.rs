@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use crate::{
-    Clock, DatagramSocket, Environment, Event, Figures, Identity, Keyring, Options,
+    Clock, DatagramSocket, Environment, Event, Identity, Keyring, Metrics, Options,
     complaints::Complaints,
     engine::{Engine, Now, Setup},
     lookup::{Lookup, SEEDS_MAX},
@@ -38,7 +38,7 @@ const BUFFER_BYTES: usize = 2048;
 pub(crate) struct Shared {
     pub(crate) roster: Arc<RwLock<Roster>>,
     pub(crate) events: broadcast::Sender<Event>,
-    figures: Mutex<Figures>,
+    metrics: Mutex<Metrics>,
     orders: Mutex<Orders>,
     is_ordered: Notify,
 }
@@ -66,8 +66,8 @@ impl Shared {
         self.is_ordered.notify_one();
     }
 
-    pub(crate) fn figures(&self) -> Figures {
-        *lock(&self.figures)
+    pub(crate) fn metrics(&self) -> Metrics {
+        *lock(&self.metrics)
     }
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn start(
     let shared = Arc::new(Shared {
         roster: roster.clone(),
         events: broadcast::channel(EVENTS_MAX).0,
-        figures: Mutex::default(),
+        metrics: Mutex::default(),
         orders: Mutex::default(),
         is_ordered: Notify::new(),
     });
@@ -201,9 +201,9 @@ impl Task {
             // There may be no subscribers.
             let _ = self.shared.events.send(event);
         }
-        let figures = self.engine.figures();
-        *lock(&self.shared.figures) = figures;
-        self.complaints.look(figures, self.now().us);
+        let metrics = self.engine.metrics();
+        *lock(&self.shared.metrics) = metrics;
+        self.complaints.look(metrics, self.now().us);
     }
 
     fn take_seeds(&mut self, addresses: Vec<SocketAddr>) {

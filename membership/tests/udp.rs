@@ -106,9 +106,9 @@ async fn three_members_meet_tell_of_themselves_and_part() {
 
     n2.stop().await;
     until("who stops is found out", || sees(&n1, "n2", MemberState::Down)).await;
-    let figures = n1.figures();
-    assert!(figures.sent > 0 && figures.received > 0 && figures.probes_failed > 0, "{figures:?}");
-    assert_eq!(figures.dropped_unopened + figures.dropped_malformed, 0, "{figures:?}");
+    let metrics = n1.metrics();
+    assert!(metrics.sent > 0 && metrics.received > 0 && metrics.probes_failed > 0, "{metrics:?}");
+    assert_eq!(metrics.dropped_unopened + metrics.dropped_malformed, 0, "{metrics:?}");
 }
 
 #[tokio::test]
@@ -137,10 +137,10 @@ async fn who_has_another_key_is_not_heard_and_garbage_changes_nothing() {
     stranger.keyring = Some(keyring(2));
     let stranger = Membership::open(stranger, environment()).await.unwrap();
     let socket = UdpSocket::bind(free_address()).unwrap();
-    let before = n1.figures();
+    let before = n1.metrics();
     let mut bytes = vec![0u8; 1_500];
     let mut sent = 0;
-    while n1.figures().dropped_malformed + n1.figures().dropped_unopened
+    while n1.metrics().dropped_malformed + n1.metrics().dropped_unopened
         < before.dropped_malformed + before.dropped_unopened + 10_000
     {
         for _ in 0..100 {
@@ -150,7 +150,7 @@ async fn who_has_another_key_is_not_heard_and_garbage_changes_nothing() {
             // The receiver's buffer may be full.
             let _ = socket.send_to(&bytes[..sent % 1_500], seed);
         }
-        assert!(sent < 10_000_000, "{:?}", n1.figures());
+        assert!(sent < 10_000_000, "{:?}", n1.metrics());
         sleep(Duration::from_millis(1)).await;
     }
     assert_eq!(n1.members().len(), 2, "{:?}", n1.members());
@@ -262,17 +262,17 @@ async fn keys_change_while_the_members_run() {
     };
     for keys in [both(1, 2), both(2, 1), keyring(2)] {
         for member in [&n1, &n2] {
-            let opened = member.figures().received;
+            let opened = member.metrics().received;
             member.rekey(keys.clone());
-            until("it hears the other", || member.figures().received > opened + 2).await;
+            until("it hears the other", || member.metrics().received > opened + 2).await;
         }
     }
     while let Ok(event) = events.try_recv() {
         assert!(!matches!(event, Event::Down(_)), "{event:?}");
     }
     let (late, _) = open("late", &[seed]).await;
-    let before = n1.figures().dropped_unopened;
-    until("its datagrams are dropped", || n1.figures().dropped_unopened > before + 2).await;
+    let before = n1.metrics().dropped_unopened;
+    until("its datagrams are dropped", || n1.metrics().dropped_unopened > before + 2).await;
     assert_eq!((n1.members().len(), late.members().len()), (2, 1));
     for member in [n1, n2, late] {
         member.stop().await;
@@ -289,6 +289,6 @@ async fn a_copy_stays_apart_from_its_first_datagram_on() {
     let seed = free_address();
     let original = open("original", seed, 7, &[]).await;
     let copy = open("copy", free_address(), 8, &[seed]).await;
-    until("the original refuses the copy", || original.figures().dropped_refused > 0).await;
+    until("the original refuses the copy", || original.metrics().dropped_refused > 0).await;
     assert!(original.member("copy").is_none() && copy.member("original").is_none());
 }

@@ -13,7 +13,7 @@ pub struct GossipFigures {
     /// The number of times that received metadata could not be read, since the start.
     pub unreadable_cards: u64,
     /// The membership layer's counters for its datagrams.
-    pub(super) layer: membership::Figures,
+    pub(super) layer: membership::Metrics,
 }
 
 impl GossipFigures {

@@ -146,7 +146,7 @@ impl Gossip {
     pub fn figures(&self) -> GossipFigures {
         let mut figures = GossipFigures {
             unreadable_cards: self.inner.unreadable_cards.load(Ordering::Relaxed),
-            layer: self.inner.membership.get().map(Membership::figures).unwrap_or_default(),
+            layer: self.inner.membership.get().map(Membership::metrics).unwrap_or_default(),
             ..GossipFigures::default()
         };
         for member in self.inner.members() {

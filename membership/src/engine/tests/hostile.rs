@@ -6,7 +6,7 @@ use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use super::world::World;
 use crate::{
-    Event, Figures, Identity, Keyring, MemberState, Profile,
+    Event, Identity, Keyring, MemberState, Metrics, Profile,
     envelope::{Envelope, SEAL_BYTES},
 };
 
@@ -35,7 +35,7 @@ fn ten_thousand_hostile_datagrams_a_second_change_nothing_and_leave_nothing() {
     let recorded = recorded(&mut world);
     let stranger = Identity::new("n9", "10.0.0.9:8771".parse().unwrap(), 1).unwrap();
     let mut other_key = Envelope::new("main", Some(&keyring(2)), &stranger, 9);
-    let before = world.engine(0).figures();
+    let before = world.engine(0).metrics();
     let mut sent = BTreeMap::from([("garbage", 0), ("wrong key", 0), ("changed", 0), ("old", 0)]);
     for _ in 0..2_000 {
         for _ in 0..10 {
@@ -71,9 +71,9 @@ fn ten_thousand_hostile_datagrams_a_second_change_nothing_and_leave_nothing() {
     assert_eq!(world.count(|_| true), events, "nobody changed state");
     assert_eq!(world.engine(0).roster.read().unwrap().members().count(), 5);
     assert_eq!(world.engine(0).effects.notices.len(), 0);
-    let after = world.engine(0).figures();
-    let dropped = |figures: Figures| {
-        figures.dropped_malformed + figures.dropped_unopened + figures.dropped_replayed
+    let after = world.engine(0).metrics();
+    let dropped = |metrics: Metrics| {
+        metrics.dropped_malformed + metrics.dropped_unopened + metrics.dropped_replayed
     };
     assert_eq!(dropped(after) - dropped(before), 20_000, "{sent:?} {after:?}");
     assert!(after.dropped_replayed - before.dropped_replayed >= sent["old"]);
@@ -104,18 +104,18 @@ fn recorded(world: &mut World) -> Vec<Vec<u8>> {
 fn a_recorded_datagram_is_dropped_however_much_later_it_comes() {
     let mut world = sealed_world();
     let recorded = recorded(&mut world);
-    let mut figures = world.engine(0).figures();
+    let mut metrics = world.engine(0).metrics();
     for pause_ms in [0, 5_000, 24_000, 10_000, 3_600_000] {
         world.run_ms(pause_ms);
-        let before = world.engine(0).figures();
+        let before = world.engine(0).metrics();
         for datagram in &recorded {
             world.turn(0, |engine, now| engine.on_datagram(&mut datagram.clone(), now));
         }
-        figures = world.engine(0).figures();
-        let replayed = figures.dropped_replayed - before.dropped_replayed;
-        assert_eq!(replayed + figures.dropped_stale - before.dropped_stale, 200, "{pause_ms}");
+        metrics = world.engine(0).metrics();
+        let replayed = metrics.dropped_replayed - before.dropped_replayed;
+        assert_eq!(replayed + metrics.dropped_stale - before.dropped_stale, 200, "{pause_ms}");
     }
-    assert_eq!(figures.dropped_refused, 0);
+    assert_eq!(metrics.dropped_refused, 0);
 }
 
 // Situation: the key changes, and the last member keeps the old one. The others still open its datagrams, but one after the
@@ -168,7 +168,7 @@ fn a_clock_that_is_half_a_minute_off_is_stale() {
     world.join(late, 0);
     world.run_ms(5_000);
     assert_eq!(world.state(0, late), None);
-    assert!(world.engine(0).figures().dropped_stale > 0);
+    assert!(world.engine(0).metrics().dropped_stale > 0);
 }
 
 // Even with the right key, datagrams that foca or the codec doesn't understand are dropped and
@@ -188,6 +188,6 @@ fn sealed_nonsense_is_refused() {
         let mut datagram = envelope.close(&bytes, world.now(0).wall_ms);
         world.turn(0, |engine, now| engine.on_datagram(&mut datagram, now));
     }
-    assert_eq!(world.engine(0).figures().dropped_refused, 5_000);
+    assert_eq!(world.engine(0).metrics().dropped_refused, 5_000);
     assert!(world.is_whole());
 }

@@ -2,7 +2,7 @@
 
 /// Counters since the member was opened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct Metrics {
     /// Datagrams handed to the socket.
     pub sent: u64,
     /// Datagrams that the socket rejected.
