@@ -18,10 +18,10 @@ use crate::{
     effects::{Datagram, Effects, Notice},
     envelope::{self, Envelope, Refusal},
     goodbye::Goodbye,
-    metadata::{self, Bulletin, Bulletins, Edition},
+    metadata::{self, MetadataRecord, MetadataStore, MetadataVersion},
     newcomer::Newcomer,
     profile::PACKET_BYTES_MAX,
-    requests::Requests,
+    requests::MetadataRequestSchedule,
     roster::Roster,
     seeds::Seeds,
 };
@@ -53,7 +53,7 @@ pub(crate) struct Setup {
 }
 
 /// The SWIM implementation, foca, with this crate's types.
-type Swim = Foca<Identity, Codec, StdRng, Bulletins>;
+type Swim = Foca<Identity, Codec, StdRng, MetadataStore>;
 
 /// One member. After each call, the caller must take [`Engine::take_datagrams`] and [`Engine::take_events`], and call
 /// [`Engine::on_time`] at [`Engine::deadline_us`].
@@ -62,13 +62,13 @@ pub(crate) struct Engine {
     effects: Effects,
     envelope: Envelope,
     roster: Arc<RwLock<Roster>>,
-    bulletins: Bulletins,
+    metadata_store: MetadataStore,
     profile: Profile,
     /// The number of members for which the timers are configured.
     size: usize,
     seeds: Seeds,
     newcomer: Newcomer,
-    requests: Requests,
+    requests: MetadataRequestSchedule,
     rng: StdRng,
     /// Sealed datagrams that the caller has not taken yet.
     datagrams: Vec<(SocketAddr, Bytes)>,
@@ -109,19 +109,19 @@ impl Engine {
     pub(crate) fn new(setup: Setup, roster: Arc<RwLock<Roster>>, now: Now) -> Self {
         let Setup { identity, cluster, keyring, profile, seed } = setup;
         let envelope = Envelope::new(&cluster, keyring.as_ref(), &identity, seed);
-        let bulletins = Bulletins::default();
+        let metadata_store = MetadataStore::default();
         write(&roster).on_up(&identity, None, now.wall_ms);
         Self {
-            foca: new_foca(identity, profile.config(1), seed, &bulletins),
+            foca: new_foca(identity, profile.config(1), seed, &metadata_store),
             effects: Effects::new(profile),
             envelope,
             roster,
-            bulletins,
+            metadata_store,
             profile,
             size: 1,
             seeds: Seeds::new(profile.timers(), now.us),
             newcomer: Newcomer::new(profile.timers()),
-            requests: Requests::new(profile.timers()),
+            requests: MetadataRequestSchedule::new(profile.timers()),
             rng: StdRng::seed_from_u64(seed.wrapping_add(1)),
             datagrams: Vec::new(),
             copies: Copies::new(profile.timers()),
@@ -403,7 +403,7 @@ impl Engine {
         let chosen = self.requests.take_due(now.us, lacking.map(|member| &member.identity));
         drop(roster);
         for to in chosen {
-            let known = self.bulletins.edition(to.name());
+            let known = self.metadata_store.edition(to.name());
             self.send_item(&to, &metadata::encode_request(known));
         }
     }
@@ -411,7 +411,7 @@ impl Engine {
     /// Gives foca this member's own metadata to spread, under its current incarnation.
     fn republish(&mut self, now: Now) {
         self.repeat_due_us = now.us + REPEAT_EVERY_US;
-        let Some(item) = self.own_bulletin().map(|bulletin| bulletin.encode()) else {
+        let Some(item) = self.own_record().map(|record| record.encode()) else {
             self.repeat_due_us = u64::MAX;
             return;
         };
@@ -421,9 +421,9 @@ impl Engine {
         });
     }
 
-    fn own_bulletin(&self) -> Option<Bulletin> {
+    fn own_record(&self) -> Option<MetadataRecord> {
         let (version, bytes) = self.published.clone()?;
-        Some(Bulletin::of(self.foca.identity(), version, bytes))
+        Some(MetadataRecord::of(self.foca.identity(), version, bytes))
     }
 
     /// Sends one item of metadata to one member.
@@ -441,7 +441,7 @@ impl Engine {
                 self.on_notice(notice, now);
             }
         }
-        self.on_bulletins();
+        self.on_records();
         self.seeds.on_company(self.is_alone(), now.us);
         self.fit_timers();
         for datagram in std::mem::take(&mut self.effects.datagrams) {
@@ -513,7 +513,7 @@ impl Engine {
     }
 
     fn on_up(&mut self, identity: &Identity, now: Now) {
-        let metadata = self.bulletins.of(identity);
+        let metadata = self.metadata_store.of(identity);
         if metadata.is_none() {
             self.requests.on_lack(now.us);
         }
@@ -581,7 +581,7 @@ impl Engine {
     fn show_own_life(&mut self, now: Now) {
         let identity = self.foca.identity().clone();
         self.republish(now);
-        let metadata = self.bulletins.of(&identity);
+        let metadata = self.metadata_store.of(&identity);
         write(&self.roster).on_up(&identity, metadata, now.wall_ms);
     }
 
@@ -618,24 +618,24 @@ impl Engine {
         self.effects.datagrams.clear();
         self.probe = None;
         let (identity, seed) = (self.foca.identity().clone(), self.rng.random());
-        self.foca = new_foca(identity, self.profile.config(self.size), seed, &self.bulletins);
+        self.foca = new_foca(identity, self.profile.config(self.size), seed, &self.metadata_store);
     }
 
-    fn on_bulletins(&mut self) {
-        for bulletin in self.bulletins.take_fresh() {
-            write(&self.roster).on_metadata(&bulletin);
+    fn on_records(&mut self) {
+        for record in self.metadata_store.take_fresh() {
+            write(&self.roster).on_metadata(&record);
         }
-        self.bulletins.shrink(|name| {
+        self.metadata_store.shrink(|name| {
             self.roster.read().unwrap_or_else(PoisonError::into_inner).member(name).is_some()
         });
-        for (asker, known) in self.bulletins.take_asked() {
+        for (asker, known) in self.metadata_store.take_asked() {
             self.answer(&asker, known);
         }
     }
 
-    fn answer(&mut self, asker: &Identity, known: Edition) {
-        if let Some(bulletin) = self.own_bulletin().filter(|own| own.edition > known) {
-            self.send_item(asker, &bulletin.encode());
+    fn answer(&mut self, asker: &Identity, known: MetadataVersion) {
+        if let Some(record) = self.own_record().filter(|own| own.edition > known) {
+            self.send_item(asker, &record.encode());
         }
     }
 
@@ -674,9 +674,9 @@ impl Engine {
 }
 
 /// Creates a foca instance that knows no other members.
-fn new_foca(identity: Identity, config: Config, seed: u64, bulletins: &Bulletins) -> Swim {
+fn new_foca(identity: Identity, config: Config, seed: u64, metadata_store: &MetadataStore) -> Swim {
     let rng = StdRng::seed_from_u64(seed);
-    Foca::with_custom_broadcast(identity, config, rng, Codec, bulletins.clone())
+    Foca::with_custom_broadcast(identity, config, rng, Codec, metadata_store.clone())
 }
 
 /// Encodes the header of a message that this crate creates itself. foca doesn't reveal its own refutation counter; 0

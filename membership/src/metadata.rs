@@ -31,22 +31,22 @@ pub(crate) const ITEM_BYTES_MAX: usize =
     1 + 4 + (8 + NAME_BYTES_MAX) + 8 + 8 + (8 + METADATA_BYTES_MAX);
 
 /// The most records that are kept. Beyond that, records of unknown members are dropped.
-const BULLETINS_MAX: usize = 4096;
+const RECORDS_MAX: usize = 4096;
 
 /// The most requests that are answered per turn. The other members ask again.
 const ASKED_MAX: usize = 64;
 
 /// The metadata that one incarnation of a member published.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Bulletin {
+pub(crate) struct MetadataRecord {
     pub(crate) name: Arc<str>,
-    pub(crate) edition: Edition,
+    pub(crate) edition: MetadataVersion,
     pub(crate) bytes: Bytes,
 }
 
 /// The version of a member's metadata. The greatest version wins.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Edition {
+pub(crate) struct MetadataVersion {
     /// The incarnation that published it.
     pub(crate) incarnation: u64,
     /// The version within that incarnation, counted from 1; 0 means that nothing is known.
@@ -71,7 +71,7 @@ pub(crate) enum ItemError {
 /// The tags count from 0 in this order and are part of the format.
 #[derive(Debug, Serialize, Deserialize)]
 enum ItemV1<'a> {
-    Bulletin {
+    Record {
         name: &'a str,
         incarnation: u64,
         version: u64,
@@ -84,20 +84,20 @@ enum ItemV1<'a> {
     },
 }
 
-impl Bulletin {
+impl MetadataRecord {
     pub(crate) fn of(identity: &Identity, version: u64, bytes: Bytes) -> Self {
-        let edition = Edition { incarnation: identity.incarnation(), version };
+        let edition = MetadataVersion { incarnation: identity.incarnation(), version };
         Self { name: identity.shared_name(), edition, bytes }
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let Edition { incarnation, version } = self.edition;
-        encode(&ItemV1::Bulletin { name: &self.name, incarnation, version, bytes: &self.bytes })
+        let MetadataVersion { incarnation, version } = self.edition;
+        encode(&ItemV1::Record { name: &self.name, incarnation, version, bytes: &self.bytes })
     }
 }
 
 /// Encodes a request to a member for metadata later than `known`.
-pub(crate) fn encode_request(known: Edition) -> Vec<u8> {
+pub(crate) fn encode_request(known: MetadataVersion) -> Vec<u8> {
     encode(&ItemV1::Request { incarnation: known.incarnation, version: known.version })
 }
 
@@ -122,81 +122,81 @@ fn options() -> impl bincode::Options {
 
 /// The latest record of each name. foca has one handle and passes it each item that it receives.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Bulletins(Arc<Mutex<Board>>);
+pub(crate) struct MetadataStore(Arc<Mutex<StoreState>>);
 
 #[derive(Debug, Default)]
-struct Board {
-    latest: BTreeMap<Arc<str>, Bulletin>,
+struct StoreState {
+    latest: BTreeMap<Arc<str>, MetadataRecord>,
     /// The records that arrived since they were last taken.
-    fresh: Vec<Bulletin>,
+    fresh: Vec<MetadataRecord>,
     /// The members that asked for this member's metadata, and the version that they have.
-    asked: Vec<(Identity, Edition)>,
+    asked: Vec<(Identity, MetadataVersion)>,
 }
 
-impl Bulletins {
+impl MetadataStore {
     /// Returns the metadata that exactly this incarnation published last.
     pub(crate) fn of(&self, identity: &Identity) -> Option<Bytes> {
-        let board = self.board();
-        let bulletin = board.latest.get(identity.name())?;
-        let is_its = bulletin.edition.incarnation == identity.incarnation();
-        is_its.then(|| bulletin.bytes.clone())
+        let state = self.state();
+        let record = state.latest.get(identity.name())?;
+        let is_its = record.edition.incarnation == identity.incarnation();
+        is_its.then(|| record.bytes.clone())
     }
 
     /// Returns the latest known version under this name, or the default version if none is known.
-    pub(crate) fn edition(&self, name: &str) -> Edition {
-        self.board().latest.get(name).map_or_else(Edition::default, |bulletin| bulletin.edition)
+    pub(crate) fn edition(&self, name: &str) -> MetadataVersion {
+        self.state().latest.get(name).map_or_else(MetadataVersion::default, |record| record.edition)
     }
 
-    pub(crate) fn take_fresh(&self) -> Vec<Bulletin> {
-        std::mem::take(&mut self.board().fresh)
+    pub(crate) fn take_fresh(&self) -> Vec<MetadataRecord> {
+        std::mem::take(&mut self.state().fresh)
     }
 
-    pub(crate) fn take_asked(&self) -> Vec<(Identity, Edition)> {
-        std::mem::take(&mut self.board().asked)
+    pub(crate) fn take_asked(&self) -> Vec<(Identity, MetadataVersion)> {
+        std::mem::take(&mut self.state().asked)
     }
 
     /// Drops the records of unknown members if there are too many records.
     pub(crate) fn shrink(&self, is_known: impl Fn(&str) -> bool) {
-        let mut board = self.board();
-        if board.latest.len() > BULLETINS_MAX {
-            board.latest.retain(|name, _| is_known(name));
+        let mut state = self.state();
+        if state.latest.len() > RECORDS_MAX {
+            state.latest.retain(|name, _| is_known(name));
         }
     }
 
-    fn board(&self) -> MutexGuard<'_, Board> {
+    fn state(&self) -> MutexGuard<'_, StoreState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Board {
+impl StoreState {
     /// Keeps the record if it is later than the known one, and returns whether it was kept.
-    fn on_bulletin(&mut self, bulletin: Bulletin) -> bool {
-        let known = self.latest.get(&bulletin.name).map(|known| known.edition);
-        let has_room = known.is_some() || self.latest.len() <= BULLETINS_MAX;
-        if !has_room || known.is_some_and(|known| known >= bulletin.edition) {
+    fn on_record(&mut self, record: MetadataRecord) -> bool {
+        let known = self.latest.get(&record.name).map(|known| known.edition);
+        let has_room = known.is_some() || self.latest.len() <= RECORDS_MAX;
+        if !has_room || known.is_some_and(|known| known >= record.edition) {
             return false;
         }
-        self.latest.insert(bulletin.name.clone(), bulletin.clone());
-        self.fresh.push(bulletin);
+        self.latest.insert(record.name.clone(), record.clone());
+        self.fresh.push(record);
         true
     }
 }
 
 /// The name and version that identify a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Key {
+pub(crate) struct BroadcastKey {
     name: Arc<str>,
-    edition: Edition,
+    edition: MetadataVersion,
 }
 
-impl Invalidates for Key {
+impl Invalidates for BroadcastKey {
     fn invalidates(&self, other: &Self) -> bool {
         self.name == other.name && self.edition >= other.edition
     }
 }
 
-impl BroadcastHandler<Identity> for Bulletins {
-    type Key = Key;
+impl BroadcastHandler<Identity> for MetadataStore {
+    type Key = BroadcastKey;
     type Error = ItemError;
 
     /// Handles an item. Without a sender it is this member's own, which is spread again even though it
@@ -205,24 +205,27 @@ impl BroadcastHandler<Identity> for Bulletins {
         &mut self,
         item: &[u8],
         sender: Option<&Identity>,
-    ) -> Result<Option<Key>, ItemError> {
+    ) -> Result<Option<BroadcastKey>, ItemError> {
         match (decode(item)?, sender) {
-            (ItemV1::Bulletin { name, incarnation, version, bytes }, _) => {
+            (ItemV1::Record { name, incarnation, version, bytes }, _) => {
                 if bytes.len() > METADATA_BYTES_MAX {
                     return Err(ItemError::TooLong(bytes.len()));
                 }
                 Identity::check_name(name)?;
-                let edition = Edition { incarnation, version };
-                let key = Key { name: name.into(), edition };
+                let edition = MetadataVersion { incarnation, version };
+                let key = BroadcastKey { name: name.into(), edition };
                 let bytes = Bytes::copy_from_slice(bytes);
-                let is_new =
-                    self.board().on_bulletin(Bulletin { name: key.name.clone(), edition, bytes });
+                let is_new = self.state().on_record(MetadataRecord {
+                    name: key.name.clone(),
+                    edition,
+                    bytes,
+                });
                 Ok((is_new || sender.is_none()).then_some(key))
             }
             (ItemV1::Request { incarnation, version }, Some(sender)) => {
-                let mut board = self.board();
-                if board.asked.len() < ASKED_MAX {
-                    board.asked.push((sender.clone(), Edition { incarnation, version }));
+                let mut state = self.state();
+                if state.asked.len() < ASKED_MAX {
+                    state.asked.push((sender.clone(), MetadataVersion { incarnation, version }));
                 }
                 Ok(None)
             }
@@ -243,14 +246,14 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
     }
 
-    fn bulletin(incarnation: u64, version: u64, bytes: &'static [u8]) -> Vec<u8> {
-        let edition = Edition { incarnation, version };
-        Bulletin { name: "n1".into(), edition, bytes: Bytes::from_static(bytes) }.encode()
+    fn record(incarnation: u64, version: u64, bytes: &'static [u8]) -> Vec<u8> {
+        let edition = MetadataVersion { incarnation, version };
+        MetadataRecord { name: "n1".into(), edition, bytes: Bytes::from_static(bytes) }.encode()
     }
 
     #[test]
     fn items_have_their_golden_bytes() {
-        let item = Bulletin::of(&n1(), 3, Bytes::from_static(b"abc")).encode();
+        let item = MetadataRecord::of(&n1(), 3, Bytes::from_static(b"abc")).encode();
         let golden = [
             "01",                   // version
             "00000000",             // bulletin
@@ -261,71 +264,82 @@ mod tests {
             "616263", // bytes
         ];
         assert_eq!(hex(&item), golden.concat());
-        let item = encode_request(Edition { incarnation: 0x0102, version: 3 });
+        let item = encode_request(MetadataVersion { incarnation: 0x0102, version: 3 });
         assert_eq!(hex(&item), "0101000000".to_owned() + "0201000000000000" + "0300000000000000");
     }
 
     #[test]
     fn a_later_edition_replaces_an_earlier_one_and_a_stale_one_dies_out() {
-        let mut bulletins = Bulletins::default();
+        let mut metadata_store = MetadataStore::default();
         let from = Some(&n1()).cloned();
-        let mut take = |item: &[u8]| bulletins.receive_item(item, from.as_ref()).unwrap();
-        let first = take(&bulletin(0x0102, 1, b"1")).unwrap();
-        let second = take(&bulletin(0x0102, 2, b"2")).unwrap();
+        let mut take = |item: &[u8]| metadata_store.receive_item(item, from.as_ref()).unwrap();
+        let first = take(&record(0x0102, 1, b"1")).unwrap();
+        let second = take(&record(0x0102, 2, b"2")).unwrap();
         assert!(second.invalidates(&first) && !first.invalidates(&second));
-        assert_eq!(take(&bulletin(0x0102, 2, b"2")), None, "known");
-        assert_eq!(take(&bulletin(0x0102, 1, b"1")), None, "stale");
-        assert_eq!(take(&bulletin(0x0101, 9, b"0")), None, "of an earlier life");
-        assert_eq!(bulletins.of(&n1()).unwrap(), "2");
-        assert_eq!(bulletins.take_fresh().len(), 2);
+        assert_eq!(take(&record(0x0102, 2, b"2")), None, "known");
+        assert_eq!(take(&record(0x0102, 1, b"1")), None, "stale");
+        assert_eq!(take(&record(0x0101, 9, b"0")), None, "of an earlier life");
+        assert_eq!(metadata_store.of(&n1()).unwrap(), "2");
+        assert_eq!(metadata_store.take_fresh().len(), 2);
     }
 
     #[test]
     fn metadata_is_never_shown_of_another_life() {
-        let mut bulletins = Bulletins::default();
-        bulletins.receive_item(&bulletin(0x0103, 1, b"later"), Some(&n1())).unwrap();
-        assert_eq!(bulletins.of(&n1()), None);
+        let mut metadata_store = MetadataStore::default();
+        metadata_store.receive_item(&record(0x0103, 1, b"later"), Some(&n1())).unwrap();
+        assert_eq!(metadata_store.of(&n1()), None);
     }
 
     #[test]
     fn the_own_bulletin_is_repeated() {
-        let mut bulletins = Bulletins::default();
-        assert!(bulletins.receive_item(&bulletin(1, 1, b""), None).unwrap().is_some());
-        assert!(bulletins.receive_item(&bulletin(1, 1, b""), None).unwrap().is_some());
+        let mut metadata_store = MetadataStore::default();
+        assert!(metadata_store.receive_item(&record(1, 1, b""), None).unwrap().is_some());
+        assert!(metadata_store.receive_item(&record(1, 1, b""), None).unwrap().is_some());
     }
 
     #[test]
     fn malformed_items_are_refused_and_requests_are_bounded() {
-        let mut bulletins = Bulletins::default();
-        let whole = bulletin(1, 1, b"abc");
+        let mut metadata_store = MetadataStore::default();
+        let whole = record(1, 1, b"abc");
         for length in 0..whole.len() {
-            assert!(bulletins.receive_item(&whole[..length], Some(&n1())).is_err(), "{length}");
+            assert!(
+                metadata_store.receive_item(&whole[..length], Some(&n1())).is_err(),
+                "{length}"
+            );
         }
-        let spaced = Bulletin { name: "n 1".into(), edition: Edition::default(), bytes: "".into() };
-        assert!(bulletins.receive_item(&spaced.encode(), Some(&n1())).is_err());
+        let spaced = MetadataRecord {
+            name: "n 1".into(),
+            edition: MetadataVersion::default(),
+            bytes: "".into(),
+        };
+        assert!(metadata_store.receive_item(&spaced.encode(), Some(&n1())).is_err());
         let bytes = Bytes::from(vec![0; METADATA_BYTES_MAX + 1]);
-        let long = Bulletin { name: "n".into(), edition: Edition::default(), bytes };
+        let long = MetadataRecord { name: "n".into(), edition: MetadataVersion::default(), bytes };
         assert!(matches!(
-            bulletins.receive_item(&long.encode(), Some(&n1())),
+            metadata_store.receive_item(&long.encode(), Some(&n1())),
             Err(ItemError::TooLong(769))
         ));
-        assert!(bulletins.take_fresh().is_empty());
+        assert!(metadata_store.take_fresh().is_empty());
         for _ in 0..=ASKED_MAX {
-            bulletins.receive_item(&encode_request(Edition::default()), Some(&n1())).unwrap();
+            metadata_store
+                .receive_item(&encode_request(MetadataVersion::default()), Some(&n1()))
+                .unwrap();
         }
-        assert_eq!(bulletins.take_asked().len(), ASKED_MAX);
+        assert_eq!(metadata_store.take_asked().len(), ASKED_MAX);
     }
 
     #[test]
     fn bulletins_are_bounded() {
-        let mut bulletins = Bulletins::default();
-        for number in 0..2 * BULLETINS_MAX {
+        let mut metadata_store = MetadataStore::default();
+        for number in 0..2 * RECORDS_MAX {
             let name = Arc::from(format!("n{number}"));
-            let item = Bulletin { name, edition: Edition::default(), bytes: "".into() }.encode();
-            bulletins.receive_item(&item, Some(&n1())).unwrap();
+            let item =
+                MetadataRecord { name, edition: MetadataVersion::default(), bytes: "".into() }
+                    .encode();
+            metadata_store.receive_item(&item, Some(&n1())).unwrap();
         }
-        assert_eq!(bulletins.board().latest.len(), BULLETINS_MAX + 1);
-        bulletins.shrink(|name| name == "n7");
-        assert_eq!(bulletins.board().latest.len(), 1);
+        assert_eq!(metadata_store.state().latest.len(), RECORDS_MAX + 1);
+        metadata_store.shrink(|name| name == "n7");
+        assert_eq!(metadata_store.state().latest.len(), 1);
     }
 }

@@ -13,7 +13,7 @@ const PAUSE_US_MAX: u64 = 8_000_000;
 /// The schedule of requests. Each round asks a few members, in the order of their names. The pauses double while
 /// nobody responds.
 #[derive(Debug)]
-pub(crate) struct Requests {
+pub(crate) struct MetadataRequestSchedule {
     /// When the next round is due, µs.
     pub(crate) due_us: u64,
     pause_us: u64,
@@ -24,7 +24,7 @@ pub(crate) struct Requests {
     lacking: usize,
 }
 
-impl Requests {
+impl MetadataRequestSchedule {
     pub(crate) fn new(timers: Timers) -> Self {
         let first_us = 2_000 * timers.gossip_ms;
         Self { due_us: u64::MAX, pause_us: first_us, first_us, last: None, lacking: 0 }
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn each_that_lacks_is_asked_in_turn() {
         let members = members(6);
-        let mut requests = Requests::new(Profile::Lan.timers());
+        let mut requests = MetadataRequestSchedule::new(Profile::Lan.timers());
         requests.on_lack(0);
         assert_eq!(requests.due_us, 100_000);
         let chosen = requests.take_due(100_000, members.iter());

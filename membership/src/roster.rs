@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
-use crate::{Event, Identity, Member, MemberState, metadata::Bulletin};
+use crate::{Event, Identity, Member, MemberState, metadata::MetadataRecord};
 
 /// The most members that are remembered while down. Beyond that, the one that has been down longest is
 /// forgotten.
@@ -85,12 +85,12 @@ impl Roster {
     /// Stores metadata that an incarnation published. Metadata of an incarnation that isn't the shown one is ignored.
     /// An incarnation that is down keeps the metadata that it had: when it comes back, it may publish before it
     /// starts its new incarnation, and that would be mistaken for part of the old one.
-    pub(crate) fn on_metadata(&mut self, bulletin: &Bulletin) {
-        let Some(member) = self.members.get_mut(&bulletin.name) else { return };
-        let is_its = member.identity.incarnation() == bulletin.edition.incarnation;
+    pub(crate) fn on_metadata(&mut self, record: &MetadataRecord) {
+        let Some(member) = self.members.get_mut(&record.name) else { return };
+        let is_its = member.identity.incarnation() == record.edition.incarnation;
         let is_over = member.state == MemberState::Down && member.metadata.is_some();
-        if is_its && !is_over && member.metadata.as_ref() != Some(&bulletin.bytes) {
-            member.metadata = Some(bulletin.bytes.clone());
+        if is_its && !is_over && member.metadata.as_ref() != Some(&record.bytes) {
+            member.metadata = Some(record.bytes.clone());
             let event = Event::Metadata(member.clone());
             self.events.push(event);
         }
@@ -141,11 +141,12 @@ fn gives_way(known: &Member, seen: &Identity) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::Edition;
+    use crate::metadata::MetadataVersion;
 
-    fn bulletin(of: &Identity, bytes: &'static [u8]) -> Bulletin {
-        let edition = Edition { incarnation: of.incarnation(), ..Edition::default() };
-        Bulletin { name: of.shared_name(), edition, bytes: Bytes::from_static(bytes) }
+    fn record(of: &Identity, bytes: &'static [u8]) -> MetadataRecord {
+        let edition =
+            MetadataVersion { incarnation: of.incarnation(), ..MetadataVersion::default() };
+        MetadataRecord { name: of.shared_name(), edition, bytes: Bytes::from_static(bytes) }
     }
 
     fn metadata(roster: &Roster) -> Option<&[u8]> {
@@ -159,13 +160,13 @@ mod tests {
         let mut roster = Roster::default();
         roster.on_up(&life, None, 10);
         roster.on_down(&life, 20);
-        roster.on_metadata(&bulletin(&life, b"session 1"));
+        roster.on_metadata(&record(&life, b"session 1"));
         assert_eq!(metadata(&roster), Some(&b"session 1"[..]), "it had not come before");
-        roster.on_metadata(&bulletin(&life, b"session 2"));
+        roster.on_metadata(&record(&life, b"session 2"));
         assert_eq!(metadata(&roster), Some(&b"session 1"[..]));
         let next = Identity::new("w", address, 2).unwrap();
         roster.on_up(&next, None, 30);
-        roster.on_metadata(&bulletin(&next, b"session 2"));
+        roster.on_metadata(&record(&next, b"session 2"));
         assert_eq!(metadata(&roster), Some(&b"session 2"[..]));
     }
 }
