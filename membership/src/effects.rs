@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use foca::{Header, Message, Notification, Runtime, Timer};
 
-use crate::{Identity, Profile, distances::Distances};
+use crate::{Identity, TimingProfile, rtt::RoundTripTimes};
 
 /// Collects foca's requests during one call. Timers stay until they are due.
 #[derive(Debug)]
@@ -12,11 +12,11 @@ pub(crate) struct Effects {
     /// The time of the call, µs.
     pub(crate) now_us: u64,
     pub(crate) datagrams: Vec<Datagram>,
-    pub(crate) notices: Vec<Notice>,
-    pub(crate) distances: Distances,
+    pub(crate) notices: Vec<FocaEvent>,
+    pub(crate) distances: RoundTripTimes,
     /// The factor for the length of the probe that is just starting.
     probe_stretch: u64,
-    timers: Timers,
+    timers: TimerQueue,
 }
 
 /// A datagram to send, not sealed yet.
@@ -30,7 +30,7 @@ pub(crate) struct Datagram {
 
 /// A change that foca noticed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Notice {
+pub(crate) enum FocaEvent {
     /// A member is up, according to foca.
     Up(Identity),
     /// A member is down, according to foca.
@@ -53,14 +53,14 @@ pub(crate) enum Notice {
 
 impl Effects {
     /// Creates the state of a member that has requested nothing yet.
-    pub(crate) fn new(profile: Profile) -> Self {
+    pub(crate) fn new(profile: TimingProfile) -> Self {
         Self {
             now_us: 0,
             datagrams: Vec::new(),
             notices: Vec::new(),
-            distances: Distances::new(profile.timers().rtt_ms),
+            distances: RoundTripTimes::new(profile.timers().rtt_ms),
             probe_stretch: 1,
-            timers: Timers::default(),
+            timers: TimerQueue::default(),
         }
     }
 
@@ -80,36 +80,36 @@ impl Effects {
 
     /// Drops all of foca's timers.
     pub(crate) fn stop(&mut self) {
-        self.timers = Timers::default();
+        self.timers = TimerQueue::default();
     }
 }
 
 impl Runtime<Identity> for Effects {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
         let notice = match notification {
-            Notification::MemberUp(identity) => Notice::Up(identity.clone()),
-            Notification::MemberDown(identity) => Notice::Down(identity.clone()),
+            Notification::MemberUp(identity) => FocaEvent::Up(identity.clone()),
+            Notification::MemberDown(identity) => FocaEvent::Down(identity.clone()),
             Notification::Rename(old, new) => {
-                Notice::Replaced { old: old.clone(), new: new.clone() }
+                FocaEvent::Replaced { old: old.clone(), new: new.clone() }
             }
-            Notification::Rejoin(_) => Notice::Renewed,
-            Notification::ProbeFailed(_, identity) => Notice::ProbeFailed(identity.clone()),
+            Notification::Rejoin(_) => FocaEvent::Renewed,
+            Notification::ProbeFailed(_, identity) => FocaEvent::ProbeFailed(identity.clone()),
             Notification::DataSent(Header { dst, message: Message::Ping(number), .. }) => {
                 self.distances.on_probe(dst.address(), *number, self.now_us);
-                Notice::Probed(dst.clone(), *number)
+                FocaEvent::Probed(dst.clone(), *number)
             }
             Notification::DataReceived(Header { src, message: Message::Ack(number), .. }) => {
                 self.distances.on_answer(src.address(), *number, self.now_us);
-                Notice::Answered(src.clone(), *number)
+                FocaEvent::Answered(src.clone(), *number)
             }
-            Notification::DataReceived(Header { src, .. }) => Notice::Heard(src.clone()),
+            Notification::DataReceived(Header { src, .. }) => FocaEvent::Heard(src.clone()),
             Notification::DataSent(Header { dst, message: Message::TurnUndead, .. }) => {
                 if let Some(datagram) = self.datagrams.last_mut() {
                     datagram.is_death_notice_of = Some(dst.clone());
                 }
                 return;
             }
-            Notification::Active => Notice::Joined,
+            Notification::Active => FocaEvent::Joined,
             Notification::DataSent(_) | Notification::Idle | Notification::Defunct => return,
         };
         self.notices.push(notice);
@@ -140,7 +140,7 @@ impl Runtime<Identity> for Effects {
 /// foca's timers, ordered by due time; timers due at the same moment keep the order in which they were
 /// set. foca treats it as an error when a probe's second stage comes after the probe's end.
 #[derive(Debug, Default)]
-struct Timers {
+struct TimerQueue {
     due: BTreeMap<(u64, u64), Timer<Identity>>,
     /// The number of timers set so far.
     count: u64,
@@ -149,7 +149,7 @@ struct Timers {
     forgetting: BTreeMap<SocketAddr, (u64, u64)>,
 }
 
-impl Timers {
+impl TimerQueue {
     fn set(&mut self, at_us: u64, timer: Timer<Identity>) {
         self.count += 1;
         let key = (at_us, self.count);
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn timers_come_when_due_and_in_the_order_they_were_set() {
-        let mut timers = Timers::default();
+        let mut timers = TimerQueue::default();
         timers.set(20, Timer::PeriodicGossip(1));
         timers.set(10, Timer::PeriodicGossip(2));
         timers.set(20, Timer::PeriodicGossip(3));
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn an_address_is_forgotten_once_however_many_lives_it_had() {
-        let mut timers = Timers::default();
+        let mut timers = TimerQueue::default();
         for incarnation in 0..1_000 {
             timers.set(3_600 + incarnation, Timer::RemoveDown(life(incarnation)));
         }

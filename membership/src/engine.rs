@@ -12,18 +12,18 @@ use foca::{Codec as _, Config, Foca, Header, Message, Runtime as _, State, Timer
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use crate::{
-    Event, Identity, Keyring, Metrics, Profile,
+    Event, Identity, Keyring, Metrics, TimingProfile,
     codec::Codec,
-    copies::Copies,
-    effects::{Datagram, Effects, Notice},
-    envelope::{self, Envelope, Refusal},
-    goodbye::Goodbye,
+    discovery::DiscoverySchedule,
+    effects::{Datagram, Effects, FocaEvent},
+    envelope::{self, DropReason, Envelope},
+    leave::GracefulLeave,
     metadata::{self, MetadataRecord, MetadataStore, MetadataVersion},
-    newcomer::Newcomer,
     profile::PACKET_BYTES_MAX,
     requests::MetadataRequestSchedule,
+    retransmit::RetransmitQueue,
     roster::Roster,
-    seeds::Seeds,
+    seeds::AnnounceSchedule,
 };
 
 /// The time between two repeats of a member's own metadata, µs. The repeats reach members that missed every copy.
@@ -31,11 +31,11 @@ const REPEAT_EVERY_US: u64 = 10_000_000;
 
 /// If this member has to renew itself twice within this time, µs, the others know a later incarnation of it than its
 /// own.
-const STRUGGLE_US: u64 = 10_000_000;
+const RENEWAL_WINDOW_US: u64 = 10_000_000;
 
 /// The current time, read from both clocks of the member together.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Now {
+pub(crate) struct ClockReading {
     /// The time since the member was opened, µs. It never goes back.
     pub(crate) us: u64,
     /// The time since the Unix epoch, ms.
@@ -44,11 +44,11 @@ pub(crate) struct Now {
 
 /// The parameters of a new member.
 #[derive(Debug)]
-pub(crate) struct Setup {
+pub(crate) struct EngineConfig {
     pub(crate) identity: Identity,
     pub(crate) cluster: String,
     pub(crate) keyring: Option<Keyring>,
-    pub(crate) profile: Profile,
+    pub(crate) profile: TimingProfile,
     pub(crate) seed: u64,
 }
 
@@ -63,16 +63,16 @@ pub(crate) struct Engine {
     envelope: Envelope,
     roster: Arc<RwLock<Roster>>,
     metadata_store: MetadataStore,
-    profile: Profile,
+    profile: TimingProfile,
     /// The number of members for which the timers are configured.
     size: usize,
-    seeds: Seeds,
-    newcomer: Newcomer,
+    seeds: AnnounceSchedule,
+    discovery: DiscoverySchedule,
     requests: MetadataRequestSchedule,
     rng: StdRng,
     /// Sealed datagrams that the caller has not taken yet.
     datagrams: Vec<(SocketAddr, Bytes)>,
-    copies: Copies,
+    copies: RetransmitQueue,
     /// The last probe that this member sent.
     probe: Option<Probe>,
     /// The members that this member's own probes suspect, and when to warn them next, µs.
@@ -93,7 +93,7 @@ pub(crate) struct Engine {
     /// A bit for each of the last probes that found a member alive, set if only other members heard it.
     unanswered: u8,
     /// Set once this member has begun to leave. From then on it only listens for acknowledgements of its leave.
-    goodbye: Option<Goodbye>,
+    goodbye: Option<GracefulLeave>,
     metrics: Metrics,
 }
 
@@ -106,8 +106,8 @@ struct Probe {
 }
 
 impl Engine {
-    pub(crate) fn new(setup: Setup, roster: Arc<RwLock<Roster>>, now: Now) -> Self {
-        let Setup { identity, cluster, keyring, profile, seed } = setup;
+    pub(crate) fn new(setup: EngineConfig, roster: Arc<RwLock<Roster>>, now: ClockReading) -> Self {
+        let EngineConfig { identity, cluster, keyring, profile, seed } = setup;
         let envelope = Envelope::new(&cluster, keyring.as_ref(), &identity, seed);
         let metadata_store = MetadataStore::default();
         write(&roster).on_up(&identity, None, now.wall_ms);
@@ -119,12 +119,12 @@ impl Engine {
             metadata_store,
             profile,
             size: 1,
-            seeds: Seeds::new(profile.timers(), now.us),
-            newcomer: Newcomer::new(profile.timers()),
+            seeds: AnnounceSchedule::new(profile.timers(), now.us),
+            discovery: DiscoverySchedule::new(profile.timers()),
             requests: MetadataRequestSchedule::new(profile.timers()),
             rng: StdRng::seed_from_u64(seed.wrapping_add(1)),
             datagrams: Vec::new(),
-            copies: Copies::new(profile.timers()),
+            copies: RetransmitQueue::new(profile.timers()),
             probe: None,
             suspects: Vec::new(),
             warning_due_us: u64::MAX,
@@ -151,7 +151,7 @@ impl Engine {
     }
 
     /// See [`crate::Membership::belong_to`].
-    pub(crate) fn belong_to(&mut self, cluster_id: NonZeroU64, now: Now) {
+    pub(crate) fn belong_to(&mut self, cluster_id: NonZeroU64, now: ClockReading) {
         let before = self.envelope.mark();
         self.envelope.belong_to(cluster_id);
         self.maybe_change_cluster(before, now);
@@ -159,7 +159,7 @@ impl Engine {
 
     /// Forgets all members if this member has turned from the cluster with the mark `before` to another, so that it passes none of
     /// them on.
-    fn maybe_change_cluster(&mut self, before: Option<u64>, now: Now) {
+    fn maybe_change_cluster(&mut self, before: Option<u64>, now: ClockReading) {
         if before.is_none() || before == self.envelope.mark() {
             return;
         }
@@ -195,7 +195,7 @@ impl Engine {
         *count += 1;
     }
 
-    /// Returns when `on_time` is due, by `Now::us`. `u64::MAX` means never.
+    /// Returns when `on_time` is due, by `ClockReading::us`. `u64::MAX` means never.
     pub(crate) fn deadline_us(&self) -> u64 {
         if let Some(goodbye) = &self.goodbye {
             return goodbye.due_us;
@@ -204,7 +204,7 @@ impl Engine {
         let others = [
             self.copies.due_us(),
             self.seeds.due_us,
-            self.newcomer.due_us,
+            self.discovery.due_us,
             self.requests.due_us,
             self.repeat_due_us,
             self.warning_due_us,
@@ -213,13 +213,13 @@ impl Engine {
     }
 
     /// Sets the addresses to which this member announces itself.
-    pub(crate) fn set_seeds(&mut self, addresses: Vec<SocketAddr>, now: Now) {
+    pub(crate) fn set_seeds(&mut self, addresses: Vec<SocketAddr>, now: ClockReading) {
         self.seeds.replace(addresses, now.us);
     }
 
     /// Compares this member's address with the addresses to which its own name resolves. If it advertises a different
     /// address, nobody can reach it there, so it continues as a later incarnation at one of the resolved addresses.
-    pub(crate) fn be_at(&mut self, addresses: &[SocketAddr], now: Now) {
+    pub(crate) fn check_own_address(&mut self, addresses: &[SocketAddr], now: ClockReading) {
         let me = self.foca.identity();
         let is_of_family = |address: &&SocketAddr| address.is_ipv4() == me.address().is_ipv4();
         if self.goodbye.is_some() || addresses.contains(&me.address()) {
@@ -245,7 +245,7 @@ impl Engine {
     }
 
     /// Publishes metadata, replacing the previous metadata.
-    pub(crate) fn publish(&mut self, bytes: Bytes, now: Now) {
+    pub(crate) fn publish(&mut self, bytes: Bytes, now: ClockReading) {
         self.effects.now_us = now.us;
         let times = self.published.as_ref().map_or(0, |(times, _)| *times);
         self.published = Some((times + 1, bytes));
@@ -254,7 +254,7 @@ impl Engine {
     }
 
     /// Handles a received datagram, which is deciphered in place.
-    pub(crate) fn on_datagram(&mut self, datagram: &mut [u8], now: Now) {
+    pub(crate) fn on_datagram(&mut self, datagram: &mut [u8], now: ClockReading) {
         self.metrics.received += 1;
         let mark = self.envelope.mark();
         let gossip = match self.envelope.open(datagram, now.wall_ms) {
@@ -267,16 +267,16 @@ impl Engine {
         (self.heard_us, self.is_deaf) = (now.us, false);
         self.maybe_change_cluster(mark, now);
         self.effects.now_us = now.us;
-        let is_understood = self.foca.handle_data(gossip, &mut self.effects).is_ok();
-        let is_heard = |notice| matches!(notice, &Notice::Heard(_) | &Notice::Answered(..));
-        if !is_understood || !self.effects.notices.iter().any(is_heard) {
+        let is_acknowledged = self.foca.handle_data(gossip, &mut self.effects).is_ok();
+        let is_heard = |notice| matches!(notice, &FocaEvent::Heard(_) | &FocaEvent::Answered(..));
+        if !is_acknowledged || !self.effects.notices.iter().any(is_heard) {
             self.metrics.dropped_refused += 1;
         }
         self.settle(now);
     }
 
     /// Runs everything that is due.
-    pub(crate) fn on_time(&mut self, now: Now) {
+    pub(crate) fn on_time(&mut self, now: ClockReading) {
         self.effects.now_us = now.us;
         if self.goodbye.is_some() {
             self.say_goodbye(now);
@@ -310,19 +310,19 @@ impl Engine {
     }
 
     /// Starts a graceful leave, which `on_time` continues. From now on this member handles nothing else.
-    pub(crate) fn leave(&mut self, now: Now) {
+    pub(crate) fn leave(&mut self, now: ClockReading) {
         let members = self.foca.iter_members().map(|member| member.id().clone());
-        self.goodbye = Some(Goodbye::new(members, self.profile.timers(), now.us));
+        self.goodbye = Some(GracefulLeave::new(members, self.profile.timers(), now.us));
         self.effects.stop();
         self.say_goodbye(now);
     }
 
     /// Returns whether all members that were notified of the leave have acknowledged it.
     pub(crate) fn has_left(&self) -> bool {
-        self.goodbye.as_ref().is_some_and(Goodbye::is_understood)
+        self.goodbye.as_ref().is_some_and(GracefulLeave::is_acknowledged)
     }
 
-    fn say_goodbye(&mut self, now: Now) {
+    fn say_goodbye(&mut self, now: ClockReading) {
         let Some(goodbye) = &mut self.goodbye else { return };
         let me = self.foca.identity();
         for to in goodbye.take_due(now.us) {
@@ -334,7 +334,7 @@ impl Engine {
         }
     }
 
-    fn announce(&mut self, now: Now) {
+    fn announce(&mut self, now: ClockReading) {
         let me = self.foca.identity().address();
         let foca = &self.foca;
         let is_seen = |seed: SocketAddr| {
@@ -350,8 +350,8 @@ impl Engine {
 
     /// Asks a random member for more members. Each response lists only a few, so a newcomer keeps asking until it
     /// learns of nobody new.
-    fn ask_for_members(&mut self, now: Now) {
-        if now.us < self.newcomer.due_us {
+    fn ask_for_members(&mut self, now: ClockReading) {
+        if now.us < self.discovery.due_us {
             return;
         }
         let count = self.foca.num_members();
@@ -362,12 +362,12 @@ impl Engine {
         {
             tracing::debug!(%error, "cannot request the list of members");
         }
-        self.newcomer.on_asked(count, now.us);
+        self.discovery.on_asked(count, now.us);
     }
 
     /// Tells the members that this member's own probes suspect, so that they refute at once. A rumour may take too long
     /// to reach them, and so may their response (Lifeguard §IV-C).
-    fn warn_suspects(&mut self, now: Now) {
+    fn warn_suspects(&mut self, now: ClockReading) {
         if now.us < self.warning_due_us {
             return;
         }
@@ -390,7 +390,7 @@ impl Engine {
     }
 
     /// Asks other members for their metadata where this member lacks it.
-    fn request(&mut self, now: Now) {
+    fn request(&mut self, now: ClockReading) {
         if now.us < self.requests.due_us {
             return;
         }
@@ -409,7 +409,7 @@ impl Engine {
     }
 
     /// Gives foca this member's own metadata to spread, under its current incarnation.
-    fn republish(&mut self, now: Now) {
+    fn republish(&mut self, now: ClockReading) {
         self.repeat_due_us = now.us + REPEAT_EVERY_US;
         let Some(item) = self.own_record().map(|record| record.encode()) else {
             self.repeat_due_us = u64::MAX;
@@ -435,7 +435,7 @@ impl Engine {
     }
 
     /// Handles foca's notices until no more follow, then sends its datagrams.
-    fn settle(&mut self, now: Now) {
+    fn settle(&mut self, now: ClockReading) {
         while !self.effects.notices.is_empty() {
             for notice in std::mem::take(&mut self.effects.notices) {
                 self.on_notice(notice, now);
@@ -452,7 +452,7 @@ impl Engine {
     /// Seals and queues a datagram of foca's, except false death notices. foca 2.0.0 sends a death notice at the end of
     /// every suspicion, even of a refuted one (`Timer::ChangeSuspectToDown`), and that would make a living member renew
     /// itself. A deaf member only announces itself, because an announcement carries no rumours.
-    fn send(&mut self, datagram: Datagram, now: Now) {
+    fn send(&mut self, datagram: Datagram, now: ClockReading) {
         let Datagram { to, gossip, is_death_notice_of } = datagram;
         let state = is_death_notice_of.and_then(|member| self.state_of(&member));
         let announces =
@@ -465,11 +465,11 @@ impl Engine {
         self.datagrams.push((to, datagram.into()));
     }
 
-    fn on_notice(&mut self, notice: Notice, now: Now) {
+    fn on_notice(&mut self, notice: FocaEvent, now: ClockReading) {
         match notice {
-            Notice::Up(identity) => self.on_up(&identity, now),
-            Notice::Down(identity) => self.on_down(&identity, now),
-            Notice::Replaced { old, new } => {
+            FocaEvent::Up(identity) => self.on_up(&identity, now),
+            FocaEvent::Down(identity) => self.on_down(&identity, now),
+            FocaEvent::Replaced { old, new } => {
                 let is_up = self.state_of(&new).is_some_and(|state| state != State::Down);
                 if old.name() != new.name() || !is_up {
                     self.on_down(&old, now);
@@ -478,16 +478,16 @@ impl Engine {
                     self.on_up(&new, now);
                 }
             }
-            Notice::Joined => self.newcomer.on_joined(now.us),
-            Notice::Renewed => self.on_renewed(now),
-            Notice::ProbeFailed(identity) => {
+            FocaEvent::Joined => self.discovery.on_joined(now.us),
+            FocaEvent::Renewed => self.on_renewed(now),
+            FocaEvent::ProbeFailed(identity) => {
                 self.metrics.probes_failed += 1;
                 if write(&self.roster).on_probe_failed(&identity, now.wall_ms) {
                     self.suspects.push(identity);
                     self.warning_due_us = now.us;
                 }
             }
-            Notice::Probed(of, number) => {
+            FocaEvent::Probed(of, number) => {
                 let probe = Probe { of, number, sent_us: now.us, is_answered: false };
                 if let Some(ended) = self.probe.replace(probe) {
                     self.copies.on_probe_ended(ended.is_answered);
@@ -499,7 +499,7 @@ impl Engine {
                     self.look_at(suspect, now);
                 }
             }
-            Notice::Answered(identity, number) => {
+            FocaEvent::Answered(identity, number) => {
                 if let Some(probe) = &mut self.probe
                     && (&probe.of, probe.number) == (&identity, number)
                 {
@@ -508,11 +508,11 @@ impl Engine {
                 }
                 self.on_heard(&identity, now);
             }
-            Notice::Heard(identity) => self.on_heard(&identity, now),
+            FocaEvent::Heard(identity) => self.on_heard(&identity, now),
         }
     }
 
-    fn on_up(&mut self, identity: &Identity, now: Now) {
+    fn on_up(&mut self, identity: &Identity, now: ClockReading) {
         let metadata = self.metadata_store.of(identity);
         if metadata.is_none() {
             self.requests.on_lack(now.us);
@@ -522,7 +522,7 @@ impl Engine {
 
     /// Marks an incarnation as down. If other incarnations with the same name are alive, the latest of them is shown
     /// instead.
-    fn on_down(&mut self, identity: &Identity, now: Now) {
+    fn on_down(&mut self, identity: &Identity, now: ClockReading) {
         write(&self.roster).on_down(identity, now.wall_ms);
         let stretch = self.effects.distances.stretch(identity.address());
         self.is_deaf |=
@@ -536,7 +536,7 @@ impl Engine {
         }
     }
 
-    fn on_heard(&mut self, identity: &Identity, now: Now) {
+    fn on_heard(&mut self, identity: &Identity, now: ClockReading) {
         if let Some(place) = self.suspects.iter().position(|suspect| suspect == identity) {
             let suspect = self.suspects.swap_remove(place);
             self.look_at(suspect, now);
@@ -545,7 +545,7 @@ impl Engine {
 
     /// Marks a suspect as refuted once foca considers it alive, because then its own response to the suspicion has
     /// arrived.
-    fn look_at(&mut self, suspect: Identity, now: Now) {
+    fn look_at(&mut self, suspect: Identity, now: ClockReading) {
         match self.state_of(&suspect) {
             Some(State::Alive) => write(&self.roster).on_refuted(&suspect, now.wall_ms),
             Some(State::Suspect) => self.suspects.push(suspect),
@@ -560,11 +560,11 @@ impl Engine {
 
     /// Continues as a later incarnation after this member was declared down. foca has already raised the number by one.
     /// If the clock behind the incarnations was set back, the others may know an even later one; so each further
-    /// renewal within [`STRUGGLE_US`] takes a step twice as large.
-    fn on_renewed(&mut self, now: Now) {
+    /// renewal within [`RENEWAL_WINDOW_US`] takes a step twice as large.
+    fn on_renewed(&mut self, now: ClockReading) {
         self.metrics.rejoins += 1;
         let (last_us, step) = self.renewal;
-        let is_struggle = step > 0 && now.us - last_us < STRUGGLE_US;
+        let is_struggle = step > 0 && now.us - last_us < RENEWAL_WINDOW_US;
         let step = if is_struggle { (2 * step).min(1 << 40) } else { 1 };
         self.renewal = (now.us, step);
         if step > 1 {
@@ -578,7 +578,7 @@ impl Engine {
     }
 
     /// Announces the incarnation that this member has just begun.
-    fn show_own_life(&mut self, now: Now) {
+    fn show_own_life(&mut self, now: ClockReading) {
         let identity = self.foca.identity().clone();
         self.republish(now);
         let metadata = self.metadata_store.of(&identity);
@@ -651,23 +651,23 @@ impl Engine {
 
     /// Whether the others seem to be changing to a key that this member lacks. They still open its datagrams then, and would
     /// believe its deaths, but it misses their refutations.
-    fn has_old_key(&self, now: Now) -> bool {
+    fn has_old_key(&self, now: ClockReading) -> bool {
         let suspicion_us = 1_000 * self.profile.timers().suspicion_ms;
         self.unopened_us.is_some_and(|at_us| now.us - at_us < suspicion_us)
             && self.unanswered.count_ones() >= 2
     }
 
-    fn on_refusal(&mut self, refusal: Refusal, now: Now) {
-        if matches!(refusal, Refusal::Unopened) {
+    fn on_refusal(&mut self, refusal: DropReason, now: ClockReading) {
+        if matches!(refusal, DropReason::Unopened) {
             self.unopened_us = Some(now.us);
         }
         let count = match refusal {
-            Refusal::Malformed => &mut self.metrics.dropped_malformed,
-            Refusal::Unopened => &mut self.metrics.dropped_unopened,
-            Refusal::Foreign => &mut self.metrics.dropped_refused,
-            Refusal::Stale => &mut self.metrics.dropped_stale,
-            Refusal::Replayed => &mut self.metrics.dropped_replayed,
-            Refusal::Copy => &mut self.metrics.dropped_copies,
+            DropReason::Malformed => &mut self.metrics.dropped_malformed,
+            DropReason::Unopened => &mut self.metrics.dropped_unopened,
+            DropReason::Foreign => &mut self.metrics.dropped_refused,
+            DropReason::Stale => &mut self.metrics.dropped_stale,
+            DropReason::Replayed => &mut self.metrics.dropped_replayed,
+            DropReason::Copy => &mut self.metrics.dropped_copies,
         };
         *count += 1;
     }

@@ -10,7 +10,7 @@
 //! of the cluster. Both kinds are dropped if their stream and number were seen before. Copies have 128 added to their
 //! first byte. That bit isn't sealed, and only affects which counter a dropped datagram goes to.
 //!
-//! The highest 24 bits of the number are the mark of the sender's cluster (`lineage.rs`), or 0. The others count the
+//! The highest 24 bits of the number are the mark of the sender's cluster (`cluster_filter.rs`), or 0. The others count the
 //! datagrams. Releases that know no marks only see the number jump ahead once.
 
 use std::num::NonZeroU64;
@@ -20,8 +20,8 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 
 use crate::{
     Identity, Keyring,
-    lineage::{Lineage, MARK_BITS},
-    replay::{ReplayWindow, SKEW_MS_MAX, Stream},
+    cluster_filter::{ClusterFilter, MARK_BITS},
+    replay::{ReplayWindow, SKEW_MS_MAX, StreamId},
 };
 
 /// The number of bytes that a seal adds to a datagram.
@@ -39,22 +39,22 @@ const COUNT_BITS: u32 = u64::BITS - MARK_BITS;
 
 /// Seals one member's outgoing datagrams and opens incoming ones.
 pub(crate) struct Envelope {
-    kind: Kind,
-    stream: Stream,
+    kind: Protection,
+    stream: StreamId,
     /// The number of the last outgoing datagram.
     number: u64,
     window: ReplayWindow,
-    lineage: Lineage,
+    cluster_filter: ClusterFilter,
 }
 
-enum Kind {
+enum Protection {
     /// Sealed with the first key; opened with any of them.
     Sealed(Vec<SealingKey>),
     /// The checksum of the cluster's name.
     Plain(u64),
 }
 
-impl Kind {
+impl Protection {
     fn of(cluster: &str, keyring: Option<&Keyring>) -> Self {
         match keyring {
             Some(keyring) => {
@@ -74,7 +74,7 @@ struct SealingKey {
 
 /// The reason why a datagram was dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum DropReason {
     /// The datagram is too short, or has an unknown kind or version.
     Malformed,
     /// No key opens it, or it belongs to another cluster.
@@ -105,38 +105,38 @@ impl Envelope {
         identity: &Identity,
         seed: u64,
     ) -> Self {
-        let kind = Kind::of(cluster, keyring);
-        let (window, lineage) = (ReplayWindow::default(), Lineage::default());
-        Self { kind, stream: stream(identity, seed), number: 0, window, lineage }
+        let kind = Protection::of(cluster, keyring);
+        let (window, cluster_filter) = (ReplayWindow::default(), ClusterFilter::default());
+        Self { kind, stream: stream(identity, seed), number: 0, window, cluster_filter }
     }
 
     /// Marks all further datagrams as those of this cluster, unless they have a mark already.
     pub(crate) fn belong_to(&mut self, cluster_id: NonZeroU64) {
-        if !matches!(self.lineage, Lineage::Belongs { .. }) {
-            let mark = Lineage::mark_of(cluster_id);
-            self.lineage = Lineage::Belongs { mark };
+        if !matches!(self.cluster_filter, ClusterFilter::Belongs { .. }) {
+            let mark = ClusterFilter::mark_of(cluster_id);
+            self.cluster_filter = ClusterFilter::Belongs { mark };
             self.number |= mark << COUNT_BITS;
         }
     }
 
     /// Returns the mark of the cluster whose datagrams are accepted now, if there is one.
     pub(crate) fn mark(&self) -> Option<u64> {
-        match self.lineage {
-            Lineage::Unknown => None,
-            Lineage::Follows { mark, .. } | Lineage::Belongs { mark } => Some(mark),
+        match self.cluster_filter {
+            ClusterFilter::Unknown => None,
+            ClusterFilter::Follows { mark, .. } | ClusterFilter::Belongs { mark } => Some(mark),
         }
     }
 
     /// Uses other keys from now on. The nonces go on, so none is ever used twice.
     pub(crate) fn rekey(&mut self, cluster: &str, keyring: &Keyring) {
-        self.kind = Kind::of(cluster, Some(keyring));
+        self.kind = Protection::of(cluster, Some(keyring));
     }
 
     /// Returns the id of the key that seals. It doesn't reveal the key.
     pub(crate) fn key_id(&self) -> Option<u8> {
         match &self.kind {
-            Kind::Sealed(keys) => keys.first().map(|key| key.id),
-            Kind::Plain(_) => None,
+            Protection::Sealed(keys) => keys.first().map(|key| key.id),
+            Protection::Plain(_) => None,
         }
     }
 
@@ -148,7 +148,7 @@ impl Envelope {
         nonce[16..].copy_from_slice(&self.number.to_be_bytes());
         let mut datagram = Vec::with_capacity(SEAL_BYTES + gossip.len());
         match &self.kind {
-            Kind::Sealed(keys) => {
+            Protection::Sealed(keys) => {
                 let key = &keys[0];
                 datagram.extend_from_slice(&[SEALED, key.id]);
                 datagram.extend_from_slice(&nonce);
@@ -157,7 +157,7 @@ impl Envelope {
                 let tag = key.seal(&nonce, &mut datagram[2 + NONCE_BYTES..]);
                 datagram.extend_from_slice(&tag);
             }
-            Kind::Plain(cluster) => {
+            Protection::Plain(cluster) => {
                 datagram.push(PLAIN);
                 datagram.extend_from_slice(&cluster.to_be_bytes());
                 datagram.extend_from_slice(&nonce);
@@ -172,53 +172,53 @@ impl Envelope {
         &mut self,
         datagram: &'a mut [u8],
         wall_ms: u64,
-    ) -> Result<&'a [u8], Refusal> {
-        let Self { kind, window, lineage, .. } = self;
-        let (first, rest) = datagram.split_first_mut().ok_or(Refusal::Malformed)?;
-        let seen = if *first & COPY == 0 { Refusal::Replayed } else { Refusal::Copy };
+    ) -> Result<&'a [u8], DropReason> {
+        let Self { kind, window, cluster_filter, .. } = self;
+        let (first, rest) = datagram.split_first_mut().ok_or(DropReason::Malformed)?;
+        let seen = if *first & COPY == 0 { DropReason::Replayed } else { DropReason::Copy };
         match (kind, *first & !COPY) {
-            (Kind::Sealed(keys), SEALED) => {
-                let sealed = Sealed::split(rest).ok_or(Refusal::Malformed)?;
+            (Protection::Sealed(keys), SEALED) => {
+                let sealed = SealedDatagram::split(rest).ok_or(DropReason::Malformed)?;
                 let (stream, number) = stream_and_number(&sealed.nonce);
                 if !window.is_new(&stream, number) {
                     return Err(seen);
                 }
                 let (sent_ms, gossip) = sealed.open(keys)?;
                 if sent_ms.abs_diff(wall_ms) > SKEW_MS_MAX {
-                    return Err(Refusal::Stale);
+                    return Err(DropReason::Stale);
                 }
-                if !lineage.admits(number >> COUNT_BITS, wall_ms) {
-                    return Err(Refusal::Foreign);
+                if !cluster_filter.admits(number >> COUNT_BITS, wall_ms) {
+                    return Err(DropReason::Foreign);
                 }
                 let is_taken = window.remember(&stream, number, sent_ms, wall_ms);
                 is_taken.then_some(gossip).ok_or(seen)
             }
-            (Kind::Plain(cluster), PLAIN) => {
-                let plain = Plain::split(rest).ok_or(Refusal::Malformed)?;
+            (Protection::Plain(cluster), PLAIN) => {
+                let plain = PlainDatagram::split(rest).ok_or(DropReason::Malformed)?;
                 if plain.cluster != *cluster {
-                    return Err(Refusal::Unopened);
+                    return Err(DropReason::Unopened);
                 }
                 let (stream, number) = stream_and_number(&plain.nonce);
-                if !lineage.admits(number >> COUNT_BITS, wall_ms) {
-                    return Err(Refusal::Foreign);
+                if !cluster_filter.admits(number >> COUNT_BITS, wall_ms) {
+                    return Err(DropReason::Foreign);
                 }
                 let is_taken = window.is_new(&stream, number)
                     && window.remember(&stream, number, wall_ms, wall_ms);
                 is_taken.then_some(plain.gossip).ok_or(seen)
             }
-            _ => Err(Refusal::Malformed),
+            _ => Err(DropReason::Malformed),
         }
     }
 }
 
 /// The parts of a plain datagram after its first byte.
-struct Plain<'a> {
+struct PlainDatagram<'a> {
     cluster: u64,
     nonce: [u8; NONCE_BYTES],
     gossip: &'a [u8],
 }
 
-impl<'a> Plain<'a> {
+impl<'a> PlainDatagram<'a> {
     fn split(rest: &'a [u8]) -> Option<Self> {
         let (cluster, rest) = rest.split_first_chunk()?;
         let (nonce, gossip) = rest.split_first_chunk()?;
@@ -227,14 +227,14 @@ impl<'a> Plain<'a> {
 }
 
 /// The parts of a sealed datagram after its first byte.
-struct Sealed<'a> {
+struct SealedDatagram<'a> {
     key_id: u8,
     nonce: [u8; NONCE_BYTES],
     ciphertext: &'a mut [u8],
     tag: [u8; TAG_BYTES],
 }
 
-impl<'a> Sealed<'a> {
+impl<'a> SealedDatagram<'a> {
     fn split(rest: &'a mut [u8]) -> Option<Self> {
         let (key_id, rest) = rest.split_first_mut()?;
         let (nonce, rest) = rest.split_first_chunk_mut()?;
@@ -244,11 +244,11 @@ impl<'a> Sealed<'a> {
     }
 
     /// Returns the send time and the gossip. A key that doesn't fit leaves the ciphertext unchanged.
-    fn open(self, keys: &[SealingKey]) -> Result<(u64, &'a [u8]), Refusal> {
+    fn open(self, keys: &[SealingKey]) -> Result<(u64, &'a [u8]), DropReason> {
         let Self { key_id, nonce, ciphertext, tag } = self;
         let mut fitting = keys.iter().filter(|key| key.id == key_id);
         if !fitting.any(|key| key.unseal(&nonce, ciphertext, &tag)) {
-            return Err(Refusal::Unopened);
+            return Err(DropReason::Unopened);
         }
         let (sent_ms, gossip) =
             ciphertext.split_first_chunk::<SENT_BYTES>().expect("split looked at the length");
@@ -287,7 +287,7 @@ fn key_id(cipher: &XChaCha20Poly1305) -> u8 {
 
 /// Derives the stream from the seed, the incarnation and the address. A stream repeats only if all three
 /// do.
-fn stream(identity: &Identity, seed: u64) -> Stream {
+fn stream(identity: &Identity, seed: u64) -> StreamId {
     let mut whole = [0; 32];
     whole[..8].copy_from_slice(&seed.to_be_bytes());
     whole[8..16].copy_from_slice(&identity.incarnation().to_be_bytes());
@@ -299,12 +299,12 @@ fn stream(identity: &Identity, seed: u64) -> Stream {
     for (byte, port) in whole[16..].iter_mut().zip(identity.address().port().to_be_bytes()) {
         *byte ^= port;
     }
-    let mut stream = Stream::default();
+    let mut stream = StreamId::default();
     StdRng::from_seed(whole).fill_bytes(&mut stream);
     stream
 }
 
-fn stream_and_number(nonce: &[u8; NONCE_BYTES]) -> (Stream, u64) {
+fn stream_and_number(nonce: &[u8; NONCE_BYTES]) -> (StreamId, u64) {
     let (stream, number) = nonce.split_first_chunk::<16>().expect("a nonce has 24 bytes");
     (*stream, u64::from_be_bytes(number.try_into().expect("8 are left")))
 }

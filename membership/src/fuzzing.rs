@@ -8,8 +8,8 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    Identity, Keyring, Profile,
-    engine::{Engine, Now, Setup},
+    Identity, Keyring, TimingProfile,
+    engine::{ClockReading, Engine, EngineConfig},
     envelope::{COPY, Envelope, SEAL_BYTES},
     profile::PACKET_BYTES_MAX,
     roster::Roster,
@@ -36,14 +36,14 @@ pub fn datagrams(bytes: &[u8]) {
     let keyring = Keyring::new(vec![[1; 32]]);
     let mut of_peer = Envelope::new("c", None, &peer, 1);
     let mut sealed = Envelope::new("c", Some(&keyring), &peer, 1);
-    let setup = Setup {
+    let setup = EngineConfig {
         identity: identity("n2", "[fd00::2]:8771", 0x0304),
         cluster: "c".to_owned(),
         keyring: None,
-        profile: Profile::Lan,
+        profile: TimingProfile::Lan,
         seed: 2,
     };
-    let mut now = Now { us: 0, wall_ms: 1_700_000_000_000 };
+    let mut now = ClockReading { us: 0, wall_ms: 1_700_000_000_000 };
     let roster = Arc::new(RwLock::new(Roster::default()));
     let mut engine = Engine::new(setup, Arc::clone(&roster), now);
     engine.publish(Bytes::from_static(b"metadata"), now);

@@ -39,7 +39,7 @@ pub enum KeyringError {
         /// The line number, from 1.
         line: usize,
         /// What is wrong with the line.
-        fault: KeyFault,
+        fault: KeyParseError,
     },
     /// No line contains a key.
     #[error("the keyring has no key")]
@@ -51,7 +51,7 @@ pub enum KeyringError {
 
 /// The reason why a line of a keyring isn't a valid key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum KeyFault {
+pub enum KeyParseError {
     /// The key doesn't have 64 characters.
     #[error("has {0} characters where a key has 64")]
     Length(usize),
@@ -97,7 +97,7 @@ impl Keyring {
             }
             let key = parse_key(content).map_err(|fault| KeyringError::Line { line, fault })?;
             if keys.contains(&key) {
-                return Err(KeyringError::Line { line, fault: KeyFault::Repeated });
+                return Err(KeyringError::Line { line, fault: KeyParseError::Repeated });
             }
             keys.push(key);
         }
@@ -130,14 +130,14 @@ fn digits(key: &[u8; KEY_BYTES]) -> String {
     digits.concat()
 }
 
-fn parse_key(text: &str) -> Result<[u8; KEY_BYTES], KeyFault> {
+fn parse_key(text: &str) -> Result<[u8; KEY_BYTES], KeyParseError> {
     let digits: Vec<u8> = text
         .chars()
         .map(|digit| digit.to_digit(16).and_then(|digit| u8::try_from(digit).ok()))
         .collect::<Option<_>>()
-        .ok_or(KeyFault::Digit)?;
+        .ok_or(KeyParseError::Digit)?;
     if digits.len() != 2 * KEY_BYTES {
-        return Err(KeyFault::Length(digits.len()));
+        return Err(KeyParseError::Length(digits.len()));
     }
     let mut key = [0; KEY_BYTES];
     for (byte, pair) in key.iter_mut().zip(digits.chunks_exact(2)) {

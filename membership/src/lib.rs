@@ -9,40 +9,40 @@
 //! **Architecture invariant:** this crate knows nothing about Raft, voters or jobs. Gossip is only
 //! advice; `node` decides what it means.
 
+mod cluster_filter;
 mod codec;
-mod complaints;
-mod copies;
-mod distances;
+mod discovery;
+mod drop_warnings;
 mod effects;
 mod engine;
 mod envelope;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
-mod goodbye;
 mod identity;
 mod keyring;
-mod lineage;
+mod leave;
 mod lookup;
 mod member;
 mod membership;
 mod metadata;
 mod metrics;
 mod net;
-mod newcomer;
 mod options;
 mod profile;
 mod replay;
 mod requests;
+mod retransmit;
 mod roster;
+mod rtt;
 mod seeds;
 mod task;
 
 pub use identity::{Identity, InvalidIdentity};
-pub use keyring::{KeyFault, Keyring, KeyringError};
+pub use keyring::{KeyParseError, Keyring, KeyringError};
 pub use member::{Event, METADATA_BYTES_MAX, Member, MemberState};
 pub use membership::{Membership, OpenError};
 pub use metrics::Metrics;
-pub use net::{DatagramSocket, Datagrams, OsDatagrams, Resolved};
+pub use net::{DatagramNet, DatagramSocket, OsDatagramNet, ResolveFuture};
 pub use options::{CLUSTER_BYTES_MAX, Clock, Environment, Options};
-pub use profile::Profile;
+pub use profile::TimingProfile;
 pub use replay::SKEW_MS_MAX;

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, Timeout, sleep_until, timeout};
 
-use crate::{Datagrams, Resolved};
+use crate::{DatagramNet, ResolveFuture};
 
 /// The most seeds that are kept; further seeds are ignored.
 pub(crate) const SEEDS_MAX: usize = 64;
@@ -21,19 +21,19 @@ const COMPANY_EVERY: Duration = Duration::from_mins(1);
 
 /// Looks up the seeds, one after the other, round after round. If a look-up fails, the seed keeps its
 /// previous addresses.
-pub(crate) struct Lookup {
-    net: Arc<dyn Datagrams>,
+pub(crate) struct SeedResolver {
+    net: Arc<dyn DatagramNet>,
     seeds: Vec<(String, Vec<SocketAddr>)>,
     /// When the last round ended. `None` while a round is under way or about to begin.
     ended: Option<Instant>,
     /// The index of the seed to look up next.
     next: usize,
     /// The look-up of that seed, if it has started.
-    begun: Option<Pin<Box<Timeout<Resolved>>>>,
+    begun: Option<Pin<Box<Timeout<ResolveFuture>>>>,
 }
 
-impl Lookup {
-    pub(crate) fn new(net: Arc<dyn Datagrams>, seeds: Vec<String>) -> Self {
+impl SeedResolver {
+    pub(crate) fn new(net: Arc<dyn DatagramNet>, seeds: Vec<String>) -> Self {
         let mut lookup = Self { net, seeds: Vec::new(), ended: None, next: 0, begun: None };
         lookup.add(seeds);
         lookup
@@ -97,16 +97,16 @@ mod tests {
 
     /// A resolver that takes as many ms as the host's name says, and fails for names that aren't numbers.
     #[derive(Debug, Default)]
-    struct Slow {
+    struct SlowResolver {
         asked: Mutex<Vec<String>>,
     }
 
-    impl Datagrams for Slow {
+    impl DatagramNet for SlowResolver {
         fn bind(&self, _listen: SocketAddr) -> io::Result<Arc<dyn DatagramSocket>> {
             Err(io::ErrorKind::Unsupported.into())
         }
 
-        fn resolve(&self, host_and_port: String) -> Resolved {
+        fn resolve(&self, host_and_port: String) -> ResolveFuture {
             self.asked.lock().unwrap().push(host_and_port.clone());
             Box::pin(async move {
                 let (host, port) = host_and_port.split_once(':').unwrap();
@@ -117,10 +117,10 @@ mod tests {
         }
     }
 
-    fn lookup(seeds: &[&str]) -> (Lookup, Arc<Slow>) {
-        let net = Arc::new(Slow::default());
+    fn lookup(seeds: &[&str]) -> (SeedResolver, Arc<SlowResolver>) {
+        let net = Arc::new(SlowResolver::default());
         let seeds = seeds.iter().copied().map(str::to_owned).collect();
-        (Lookup::new(net.clone(), seeds), net)
+        (SeedResolver::new(net.clone(), seeds), net)
     }
 
     fn ports(addresses: &[SocketAddr]) -> Vec<u16> {

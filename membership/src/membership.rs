@@ -14,7 +14,7 @@ use crate::{
     CLUSTER_BYTES_MAX, Environment, Event, Identity, InvalidIdentity, Keyring, Member, Metrics,
     Options,
     roster::Roster,
-    task::{self, Command, Shared},
+    task::{self, Shared, StopCommand},
 };
 
 /// A running member: a cheap handle to the task that owns it. When the last handle is gone, the task ends without a
@@ -22,7 +22,7 @@ use crate::{
 #[derive(Clone)]
 pub struct Membership {
     shared: Arc<Shared>,
-    commands: tokio::sync::mpsc::Sender<Command>,
+    commands: tokio::sync::mpsc::Sender<StopCommand>,
 }
 
 /// The reason why a member wasn't opened. Nothing is running.
@@ -90,31 +90,31 @@ impl Membership {
     /// [`crate::METADATA_BYTES_MAX`] bytes.
     pub fn publish(&self, metadata: Bytes) {
         assert!(metadata.len() <= crate::METADATA_BYTES_MAX, "metadata fits into a datagram");
-        self.shared.order(|orders| orders.metadata = Some(metadata));
+        self.shared.update(|updates| updates.metadata = Some(metadata));
     }
 
     /// Adds seeds to announce this member to, as `host:port`. Seeds beyond 64 in total are ignored.
     pub fn join(&self, seeds: Vec<String>) {
-        self.shared.order(|orders| orders.add_seeds(seeds));
+        self.shared.update(|updates| updates.add_seeds(seeds));
     }
 
     /// Sets the name, `host:port`, that resolved to [`Options::advertise`]. It is looked up again along with the seeds.
     /// When it resolves to another address, for example because a container got a new one, this member continues there
     /// as a later incarnation.
     pub fn answers_to(&self, name: String) {
-        self.shared.order(|orders| orders.own_name = Some(name));
+        self.shared.update(|updates| updates.own_name = Some(name));
     }
 
     /// Uses these keys from now on. Has no effect on other members: each must have the new sealing key in its keyring
     /// before any member seals with it.
     pub fn rekey(&self, keyring: Keyring) {
-        self.shared.order(|orders| orders.keyring = Some(keyring));
+        self.shared.update(|updates| updates.keyring = Some(keyring));
     }
 
     /// Makes this member ignore the members of all other clusters with the same name and keys, and makes them ignore it.
     /// Members that never call this are heard by all clusters. Only the first call has an effect.
     pub fn belong_to(&self, cluster_id: NonZeroU64) {
-        self.shared.order(|orders| _ = orders.cluster_id.get_or_insert(cluster_id));
+        self.shared.update(|updates| _ = updates.cluster_id.get_or_insert(cluster_id));
     }
 
     /// Returns the current counters of this member.
@@ -125,16 +125,16 @@ impl Membership {
     /// Leaves gracefully, so that the others see this member down at once, and ends the task. Returns when the members
     /// that it notifies have acknowledged, or after `patience`.
     pub async fn leave(&self, patience: Duration) {
-        self.command(|done| Command::Leave { patience, done }).await;
+        self.command(|done| StopCommand::Leave { patience, done }).await;
     }
 
     /// Ends the task without a graceful leave. The others have to find out by probing.
     pub async fn stop(&self) {
-        self.command(Command::Stop).await;
+        self.command(StopCommand::Stop).await;
     }
 
     /// Sends a command and waits until the task has ended. The task may have ended before.
-    async fn command(&self, command: impl FnOnce(oneshot::Sender<()>) -> Command) {
+    async fn command(&self, command: impl FnOnce(oneshot::Sender<()>) -> StopCommand) {
         let (done, is_done) = oneshot::channel();
         if self.commands.send(command(done)).await.is_ok() {
             let _ = is_done.await;

@@ -13,16 +13,16 @@ use std::{
 use tokio::{io::ReadBuf, net::UdpSocket};
 
 /// Opens sockets and resolves names.
-pub trait Datagrams: fmt::Debug + Send + Sync + 'static {
+pub trait DatagramNet: fmt::Debug + Send + Sync + 'static {
     /// Binds a socket to `listen`.
     fn bind(&self, listen: SocketAddr) -> io::Result<Arc<dyn DatagramSocket>>;
 
     /// Resolves `host:port` to addresses. The caller sets the deadline.
-    fn resolve(&self, host_and_port: String) -> Resolved;
+    fn resolve(&self, host_and_port: String) -> ResolveFuture;
 }
 
 /// A pending name resolution.
-pub type Resolved = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
+pub type ResolveFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
 /// A bound socket. Like UDP, it may lose, repeat and reorder datagrams.
 pub trait DatagramSocket: Send + Sync + 'static {
@@ -42,16 +42,16 @@ pub trait DatagramSocket: Send + Sync + 'static {
 
 /// The operating system's sockets and resolver, on the current tokio runtime.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct OsDatagrams;
+pub struct OsDatagramNet;
 
-impl Datagrams for OsDatagrams {
+impl DatagramNet for OsDatagramNet {
     fn bind(&self, listen: SocketAddr) -> io::Result<Arc<dyn DatagramSocket>> {
         let socket = std::net::UdpSocket::bind(listen)?;
         socket.set_nonblocking(true)?;
         Ok(Arc::new(UdpSocket::from_std(socket)?))
     }
 
-    fn resolve(&self, host_and_port: String) -> Resolved {
+    fn resolve(&self, host_and_port: String) -> ResolveFuture {
         Box::pin(async move { Ok(tokio::net::lookup_host(host_and_port).await?.collect()) })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{fmt, net::SocketAddr, num::NonZeroU64, sync::Arc};
 
-use crate::{Datagrams, Keyring, Profile};
+use crate::{DatagramNet, Keyring, TimingProfile};
 
 /// The longest name of a cluster, bytes.
 pub const CLUSTER_BYTES_MAX: usize = 128;
@@ -23,7 +23,7 @@ pub struct Options {
     /// `listen`.
     pub advertise: SocketAddr,
     /// The timers. All members of a cluster must have the same profile.
-    pub profile: Profile,
+    pub profile: TimingProfile,
     /// The keys that seal the datagrams. Without a keyring, anyone who can send a datagram to `listen`
     /// can declare any member down; the caller decides where that is acceptable.
     pub keyring: Option<Keyring>,
@@ -40,7 +40,7 @@ pub struct Options {
 #[derive(Clone)]
 pub struct Environment {
     /// The sockets and name resolution.
-    pub net: Arc<dyn Datagrams>,
+    pub net: Arc<dyn DatagramNet>,
     /// The wall clock, for timestamps.
     pub clock: Arc<dyn Clock>,
     /// The seed for the choice of members to probe and, together with the address and the incarnation, for the nonces.

@@ -13,7 +13,7 @@ pub(crate) const PACKET_BYTES_MAX: usize = 1350;
 
 /// The timers that members use to detect failures. All members of a cluster must have the same profile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Profile {
+pub enum TimingProfile {
     /// All members on one machine, for tests and trials.
     Local,
     /// Up to about 50 members in one data centre.
@@ -37,7 +37,7 @@ pub(crate) struct Timers {
     pub(crate) gossip_ms: u64,
 }
 
-impl Profile {
+impl TimingProfile {
     /// The profile's name.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -118,16 +118,17 @@ mod tests {
 
     #[test]
     fn patience_grows_with_the_number_of_members() {
-        let suspicion_ms = |members| Profile::Lan.config(members).suspect_to_down_after.as_millis();
+        let suspicion_ms =
+            |members| TimingProfile::Lan.config(members).suspect_to_down_after.as_millis();
         assert_eq!([1, 5, 50, 64].map(suspicion_ms), [300; 4]);
         assert_eq!([100, 1_000, 10_000].map(suspicion_ms), [350, 500, 700]);
-        let transmissions = |members| Profile::Lan.config(members).max_transmissions.get();
+        let transmissions = |members| TimingProfile::Lan.config(members).max_transmissions.get();
         assert_eq!([1, 5, 50, 100, 1_000].map(transmissions), [10, 10, 10, 12, 16]);
     }
 
     #[test]
     fn a_direct_and_an_indirect_probe_fit_into_a_period() {
-        for profile in [Profile::Local, Profile::Lan, Profile::Wan] {
+        for profile in [TimingProfile::Local, TimingProfile::Lan, TimingProfile::Wan] {
             let timers = profile.timers();
             assert!(2 * timers.rtt_ms < timers.period_ms, "{profile:?}");
             assert!(timers.suspicion_ms >= 3 * timers.period_ms, "{profile:?}");

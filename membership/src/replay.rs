@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// The random id of one incarnation of a sender, chosen when that incarnation starts.
-pub(crate) type Stream = [u8; 16];
+pub(crate) type StreamId = [u8; 16];
 
 /// The largest allowed difference between the sender's clock and this member's, in either direction,
 /// ms.
@@ -21,12 +21,12 @@ const WORDS: usize = 16;
 /// the size of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct ReplayWindow {
-    streams: BTreeMap<Stream, Seen>,
+    streams: BTreeMap<StreamId, SenderWindow>,
 }
 
 /// A sliding window over the numbers of one sender (RFC 4303 §3.4.3).
 #[derive(Debug)]
-struct Seen {
+struct SenderWindow {
     /// The greatest datagram number seen from this sender.
     latest: u64,
     /// Bit `number % 1024` for the 1024 numbers up to `latest`.
@@ -37,7 +37,7 @@ struct Seen {
 
 impl ReplayWindow {
     /// Returns whether this datagram wasn't seen before and isn't too old to tell.
-    pub(crate) fn is_new(&self, stream: &Stream, number: u64) -> bool {
+    pub(crate) fn is_new(&self, stream: &StreamId, number: u64) -> bool {
         self.streams.get(stream).is_none_or(|seen| seen.is_new(number))
     }
 
@@ -45,7 +45,7 @@ impl ReplayWindow {
     /// because too many senders are remembered already.
     pub(crate) fn remember(
         &mut self,
-        stream: &Stream,
+        stream: &StreamId,
         number: u64,
         sent_ms: u64,
         now_ms: u64,
@@ -59,14 +59,14 @@ impl ReplayWindow {
         if self.streams.len() >= STREAMS_MAX {
             return false;
         }
-        let mut seen = Seen { latest: number, bits: [0; WORDS], newest_ms: sent_ms };
+        let mut seen = SenderWindow { latest: number, bits: [0; WORDS], newest_ms: sent_ms };
         seen.insert(number);
         self.streams.insert(*stream, seen);
         true
     }
 }
 
-impl Seen {
+impl SenderWindow {
     fn is_new(&self, number: u64) -> bool {
         if number > self.latest {
             return true;
@@ -105,7 +105,7 @@ fn place(number: u64) -> (usize, u64) {
 mod tests {
     use super::*;
 
-    const SENDER: Stream = [7; 16];
+    const SENDER: StreamId = [7; 16];
 
     /// Handles an authenticated datagram as a receiver does, and returns whether it was accepted.
     fn takes(window: &mut ReplayWindow, number: u64) -> bool {
@@ -154,7 +154,7 @@ mod tests {
     fn senders_are_forgotten_when_their_datagrams_are_stale_and_bounded_before() {
         let mut window = ReplayWindow::default();
         for sender in 0..STREAMS_MAX {
-            let mut stream = Stream::default();
+            let mut stream = StreamId::default();
             stream[..8].copy_from_slice(&sender.to_be_bytes());
             assert!(window.remember(&stream, 1, 1000, 1000));
         }

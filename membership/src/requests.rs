@@ -65,7 +65,7 @@ impl MetadataRequestSchedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Profile;
+    use crate::TimingProfile;
 
     fn members(count: u16) -> Vec<Identity> {
         let member = |number| {
@@ -82,7 +82,7 @@ mod tests {
     #[test]
     fn each_that_lacks_is_asked_in_turn() {
         let members = members(6);
-        let mut requests = MetadataRequestSchedule::new(Profile::Lan.timers());
+        let mut requests = MetadataRequestSchedule::new(TimingProfile::Lan.timers());
         requests.on_lack(0);
         assert_eq!(requests.due_us, 100_000);
         let chosen = requests.take_due(100_000, members.iter());

@@ -10,7 +10,7 @@ const COMPANY_EVERY_US: u64 = 15_000_000;
 
 /// The seeds' addresses and the schedule of announcements.
 #[derive(Debug)]
-pub(crate) struct Seeds {
+pub(crate) struct AnnounceSchedule {
     addresses: Vec<SocketAddr>,
     /// When the next announcement is due, µs.
     pub(crate) due_us: u64,
@@ -24,7 +24,7 @@ pub(crate) struct Seeds {
     turn: usize,
 }
 
-impl Seeds {
+impl AnnounceSchedule {
     pub(crate) fn new(timers: Timers, now_us: u64) -> Self {
         let first_us = 2_000 * timers.gossip_ms;
         let last_us = (2_000 * timers.period_ms).max(1_000_000);
@@ -91,12 +91,12 @@ impl Seeds {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Profile;
+    use crate::TimingProfile;
 
-    fn seeds(count: u16) -> (Seeds, Vec<SocketAddr>) {
+    fn seeds(count: u16) -> (AnnounceSchedule, Vec<SocketAddr>) {
         let addresses: Vec<_> =
             (1..=count).map(|port| SocketAddr::from(([10, 0, 0, 1], port))).collect();
-        let mut seeds = Seeds::new(Profile::Lan.timers(), 0);
+        let mut seeds = AnnounceSchedule::new(TimingProfile::Lan.timers(), 0);
         seeds.replace(addresses.clone(), 0);
         (seeds, addresses)
     }

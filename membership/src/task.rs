@@ -17,9 +17,9 @@ use tokio::{
 
 use crate::{
     Clock, DatagramSocket, Environment, Event, Identity, Keyring, Metrics, Options,
-    complaints::Complaints,
-    engine::{Engine, Now, Setup},
-    lookup::{Lookup, SEEDS_MAX},
+    drop_warnings::DropWarnings,
+    engine::{ClockReading, Engine, EngineConfig},
+    lookup::{SEEDS_MAX, SeedResolver},
     roster::Roster,
 };
 
@@ -39,13 +39,13 @@ pub(crate) struct Shared {
     pub(crate) roster: Arc<RwLock<Roster>>,
     pub(crate) events: broadcast::Sender<Event>,
     metrics: Mutex<Metrics>,
-    orders: Mutex<Orders>,
-    is_ordered: Notify,
+    updates: Mutex<PendingUpdates>,
+    updated: Notify,
 }
 
 /// The pending updates from the handles. A later value replaces an earlier one.
 #[derive(Default)]
-pub(crate) struct Orders {
+pub(crate) struct PendingUpdates {
     pub(crate) metadata: Option<Bytes>,
     pub(crate) own_name: Option<String>,
     pub(crate) keyring: Option<Keyring>,
@@ -53,7 +53,7 @@ pub(crate) struct Orders {
     seeds: Vec<String>,
 }
 
-impl Orders {
+impl PendingUpdates {
     pub(crate) fn add_seeds(&mut self, seeds: Vec<String>) {
         self.seeds.extend(seeds);
         self.seeds.truncate(SEEDS_MAX);
@@ -61,9 +61,9 @@ impl Orders {
 }
 
 impl Shared {
-    pub(crate) fn order(&self, change: impl FnOnce(&mut Orders)) {
-        change(&mut lock(&self.orders));
-        self.is_ordered.notify_one();
+    pub(crate) fn update(&self, change: impl FnOnce(&mut PendingUpdates)) {
+        change(&mut lock(&self.updates));
+        self.updated.notify_one();
     }
 
     pub(crate) fn metrics(&self) -> Metrics {
@@ -72,7 +72,7 @@ impl Shared {
 }
 
 /// A command that ends the task. The task replies when it has ended.
-pub(crate) enum Command {
+pub(crate) enum StopCommand {
     Leave { patience: Duration, done: oneshot::Sender<()> },
     Stop(oneshot::Sender<()>),
 }
@@ -82,100 +82,105 @@ pub(crate) fn start(
     options: Options,
     environment: &Environment,
     socket: Arc<dyn DatagramSocket>,
-) -> (Arc<Shared>, mpsc::Sender<Command>) {
+) -> (Arc<Shared>, mpsc::Sender<StopCommand>) {
     let roster = Arc::new(RwLock::new(Roster::default()));
     let shared = Arc::new(Shared {
         roster: roster.clone(),
         events: broadcast::channel(EVENTS_MAX).0,
         metrics: Mutex::default(),
-        orders: Mutex::default(),
-        is_ordered: Notify::new(),
+        updates: Mutex::default(),
+        updated: Notify::new(),
     });
     let Options { cluster, cluster_id, profile, keyring, seeds, .. } = options;
-    let now = Now { us: 0, wall_ms: environment.clock.wall_ms() };
+    let now = ClockReading { us: 0, wall_ms: environment.clock.wall_ms() };
     let (name, address) = (identity.shared_name(), identity.address());
-    let setup =
-        Setup { identity, cluster: cluster.clone(), keyring, profile, seed: environment.seed };
+    let setup = EngineConfig {
+        identity,
+        cluster: cluster.clone(),
+        keyring,
+        profile,
+        seed: environment.seed,
+    };
     let mut engine = Engine::new(setup, roster, now);
     if let Some(cluster_id) = cluster_id {
         engine.belong_to(cluster_id, now);
     }
     tracing::info!(%name, %address, ?profile, key_id = engine.key_id(), "gossip begins");
-    let task = Task {
+    let task = GossipTask {
         cluster,
         engine,
         socket,
         clock: environment.clock.clone(),
         zero: Instant::now(),
         shared: shared.clone(),
-        lookup: Lookup::new(environment.net.clone(), seeds),
+        lookup: SeedResolver::new(environment.net.clone(), seeds),
         own_name: None,
-        complaints: Complaints::default(),
+        drop_warnings: DropWarnings::default(),
     };
     let (commands, inbox) = mpsc::channel(1);
     tokio::spawn(task.run(inbox));
     (shared, commands)
 }
 
-struct Task {
+struct GossipTask {
     cluster: String,
     engine: Engine,
     socket: Arc<dyn DatagramSocket>,
     clock: Arc<dyn Clock>,
-    /// The instant at which `Now::us` was 0.
+    /// The instant at which `ClockReading::us` was 0.
     zero: Instant,
     shared: Arc<Shared>,
-    lookup: Lookup,
+    lookup: SeedResolver,
     /// The name that resolves to this member, if it has one.
     own_name: Option<String>,
-    complaints: Complaints,
+    drop_warnings: DropWarnings,
 }
 
 /// The reason why the task wakes up.
-enum Turn {
+enum WakeReason {
     Datagrams,
     Time,
-    Orders,
+    Updates,
     Seeds(Vec<SocketAddr>),
-    End(Option<Command>),
+    End(Option<StopCommand>),
 }
 
-impl Task {
-    async fn run(mut self, mut inbox: mpsc::Receiver<Command>) {
+impl GossipTask {
+    async fn run(mut self, mut inbox: mpsc::Receiver<StopCommand>) {
         loop {
             match self.turn(&mut inbox).await {
-                Turn::Datagrams | Turn::Time => {}
-                Turn::Orders => self.take_orders(),
-                Turn::Seeds(addresses) => self.take_seeds(addresses),
-                Turn::End(Some(Command::Leave { patience, done })) => {
+                WakeReason::Datagrams | WakeReason::Time => {}
+                WakeReason::Updates => self.apply_updates(),
+                WakeReason::Seeds(addresses) => self.take_seeds(addresses),
+                WakeReason::End(Some(StopCommand::Leave { patience, done })) => {
                     self.leave(patience).await;
                     // The caller may have stopped waiting.
                     let _ = done.send(());
                     return;
                 }
-                Turn::End(Some(Command::Stop(done))) => {
+                WakeReason::End(Some(StopCommand::Stop(done))) => {
                     let _ = done.send(());
                     return;
                 }
-                Turn::End(None) => return,
+                WakeReason::End(None) => return,
             }
             self.work();
         }
     }
 
     /// Waits until there is something to do. Datagrams are handled right away.
-    async fn turn(&mut self, inbox: &mut mpsc::Receiver<Command>) -> Turn {
+    async fn turn(&mut self, inbox: &mut mpsc::Receiver<StopCommand>) -> WakeReason {
         let is_alone = self.engine.is_alone();
         let deadline = self.instant(self.engine.deadline_us());
         let Self { engine, socket, clock, zero, shared, lookup, .. } = self;
         tokio::select! {
-            command = inbox.recv() => Turn::End(command),
-            () = shared.is_ordered.notified() => Turn::Orders,
-            addresses = lookup.next(is_alone) => Turn::Seeds(addresses),
+            command = inbox.recv() => WakeReason::End(command),
+            () = shared.updated.notified() => WakeReason::Updates,
+            addresses = lookup.next(is_alone) => WakeReason::Seeds(addresses),
             () = poll_fn(|context| take_batch(context, engine, &**socket, &**clock, *zero)) => {
-                Turn::Datagrams
+                WakeReason::Datagrams
             }
-            () = sleep_until(deadline) => Turn::Time,
+            () = sleep_until(deadline) => WakeReason::Time,
         }
     }
 
@@ -203,7 +208,7 @@ impl Task {
         }
         let metrics = self.engine.metrics();
         *lock(&self.shared.metrics) = metrics;
-        self.complaints.look(metrics, self.now().us);
+        self.drop_warnings.warn_if_due(metrics, self.now().us);
     }
 
     fn take_seeds(&mut self, addresses: Vec<SocketAddr>) {
@@ -214,13 +219,13 @@ impl Task {
             // If the name has several addresses and the socket listens on one of them, that one is
             // certainly this member's own.
             let listen = self.socket.local_address().ok().filter(|listen| found.contains(listen));
-            self.engine.be_at(listen.as_ref().map_or(found, std::slice::from_ref), now);
+            self.engine.check_own_address(listen.as_ref().map_or(found, std::slice::from_ref), now);
         }
     }
 
-    fn take_orders(&mut self) {
-        let Orders { metadata, own_name, keyring, cluster_id, seeds } =
-            std::mem::take(&mut *lock(&self.shared.orders));
+    fn apply_updates(&mut self) {
+        let PendingUpdates { metadata, own_name, keyring, cluster_id, seeds } =
+            std::mem::take(&mut *lock(&self.shared.updates));
         if let Some(cluster_id) = cluster_id {
             self.engine.belong_to(cluster_id, self.now());
         }
@@ -255,7 +260,7 @@ impl Task {
         }
     }
 
-    fn now(&self) -> Now {
+    fn now(&self) -> ClockReading {
         now(&*self.clock, self.zero)
     }
 
@@ -288,9 +293,9 @@ fn take_batch(
     Poll::Ready(())
 }
 
-fn now(clock: &dyn Clock, zero: Instant) -> Now {
+fn now(clock: &dyn Clock, zero: Instant) -> ClockReading {
     let us = u64::try_from(zero.elapsed().as_micros()).unwrap_or(u64::MAX);
-    Now { us, wall_ms: clock.wall_ms() }
+    ClockReading { us, wall_ms: clock.wall_ms() }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

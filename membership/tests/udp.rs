@@ -11,8 +11,8 @@ use std::{
 
 use bytes::Bytes;
 use membership::{
-    DatagramSocket, Datagrams, Environment, Event, Keyring, Member, MemberState, Membership,
-    OpenError, Options, OsDatagrams, Profile, Resolved,
+    DatagramNet, DatagramSocket, Environment, Event, Keyring, Member, MemberState, Membership,
+    OpenError, Options, OsDatagramNet, ResolveFuture, TimingProfile,
 };
 use test_support::{free_address, wait_for_async};
 use tokio::time::{sleep, timeout};
@@ -36,7 +36,7 @@ fn options(name: &str, listen: SocketAddr, seeds: &[SocketAddr]) -> Options {
         cluster_id: None,
         listen,
         advertise: listen,
-        profile: Profile::Lan,
+        profile: TimingProfile::Lan,
         keyring: Some(keyring(1)),
         seeds: seeds.iter().map(ToString::to_string).collect(),
         incarnation: wall_ms(),
@@ -46,7 +46,7 @@ fn options(name: &str, listen: SocketAddr, seeds: &[SocketAddr]) -> Options {
 fn environment() -> Environment {
     static SEED: AtomicU16 = AtomicU16::new(1);
     let seed = u64::from(SEED.fetch_add(1, Ordering::Relaxed));
-    Environment { net: Arc::new(OsDatagrams), clock: Arc::new(wall_ms), seed }
+    Environment { net: Arc::new(OsDatagramNet), clock: Arc::new(wall_ms), seed }
 }
 
 async fn open(name: &str, seeds: &[SocketAddr]) -> (Membership, SocketAddr) {
@@ -179,15 +179,15 @@ async fn what_cannot_be_opened_says_why() {
 
 /// Binds any free port, ignoring the requested one, as the system does for port 0.
 #[derive(Debug)]
-struct AnyPort;
+struct AnyPortNet;
 
-impl Datagrams for AnyPort {
+impl DatagramNet for AnyPortNet {
     fn bind(&self, _listen: SocketAddr) -> io::Result<Arc<dyn DatagramSocket>> {
-        OsDatagrams.bind(free_address())
+        OsDatagramNet.bind(free_address())
     }
 
-    fn resolve(&self, host_and_port: String) -> Resolved {
-        OsDatagrams.resolve(host_and_port)
+    fn resolve(&self, host_and_port: String) -> ResolveFuture {
+        OsDatagramNet.resolve(host_and_port)
     }
 }
 
@@ -195,7 +195,7 @@ impl Datagrams for AnyPort {
 async fn the_port_that_was_chosen_is_the_one_that_others_are_told() {
     let (n1, seed) = open("n1", &[]).await;
     let any = "127.0.0.1:0".parse().unwrap();
-    let environment = Environment { net: Arc::new(AnyPort), ..environment() };
+    let environment = Environment { net: Arc::new(AnyPortNet), ..environment() };
     let n2 = Membership::open(options("n2", any, &[seed]), environment).await.unwrap();
     let address = n2.member("n2").unwrap().identity.address();
     assert_ne!(address.port(), 0);
@@ -207,14 +207,14 @@ async fn the_port_that_was_chosen_is_the_one_that_others_are_told() {
 
 /// A resolver that knows one name, and otherwise only accepts addresses.
 #[derive(Debug)]
-struct OneName(SocketAddr);
+struct OneNameResolver(SocketAddr);
 
-impl Datagrams for OneName {
+impl DatagramNet for OneNameResolver {
     fn bind(&self, listen: SocketAddr) -> io::Result<Arc<dyn DatagramSocket>> {
-        OsDatagrams.bind(listen)
+        OsDatagramNet.bind(listen)
     }
 
-    fn resolve(&self, host_and_port: String) -> Resolved {
+    fn resolve(&self, host_and_port: String) -> ResolveFuture {
         let found =
             if host_and_port == "n2.example:8771" { Ok(self.0) } else { host_and_port.parse() };
         Box::pin(async move { found.map(|found| vec![found]).map_err(io::Error::other) })
@@ -228,7 +228,7 @@ async fn a_member_whose_name_led_to_a_former_address_is_found_once_it_leads_to_i
     let (n1, seed) = open("n1", &[]).await;
     let (listen, former) = (free_address(), free_address());
     let options = Options { advertise: former, ..options("n2", listen, &[seed]) };
-    let environment = Environment { net: Arc::new(OneName(listen)), ..environment() };
+    let environment = Environment { net: Arc::new(OneNameResolver(listen)), ..environment() };
     let n2 = Membership::open(options, environment).await.unwrap();
     n2.answers_to("n2.example:8771".to_owned());
     until("it is reached there", || {

@@ -11,7 +11,7 @@ use std::{
     task::{Context, Poll, Waker, ready},
 };
 
-use membership::{DatagramSocket, Datagrams, Resolved};
+use membership::{DatagramNet, DatagramSocket, ResolveFuture};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use turmoil::net::UdpSocket;
 
@@ -80,7 +80,7 @@ pub struct SimDatagrams {
     pub seed: u64,
 }
 
-impl Datagrams for SimDatagrams {
+impl DatagramNet for SimDatagrams {
     fn bind(&self, listen: SocketAddr) -> io::Result<Arc<dyn DatagramSocket>> {
         let mut binding = Box::pin(UdpSocket::bind(listen));
         // It binds at the first poll: its signature is that of a real socket.
@@ -95,7 +95,7 @@ impl Datagrams for SimDatagrams {
         }))
     }
 
-    fn resolve(&self, host_and_port: String) -> Resolved {
+    fn resolve(&self, host_and_port: String) -> ResolveFuture {
         let resolved = host_and_port.split_once(':').and_then(|(host, port)| {
             let port = port.parse().ok()?;
             Some(vec![SocketAddr::new(turmoil::lookup(host), port)])

@@ -12,7 +12,7 @@ use std::{
 };
 
 use jepsen_like::final_read::{JobLine, ReadEnd};
-use membership::{Keyring, Profile};
+use membership::{Keyring, TimingProfile};
 use quorate::{
     node::{
         Consistency, Environment, GossipOptions, Handle, Limits, MemberEnvironment, Node,
@@ -321,7 +321,7 @@ impl Body {
             has_cluster_key: self.key.is_some(),
             is_closed: Arc::default(),
             gossip: self.has_gossip.then(|| GossipOptions {
-                profile: Profile::Lan,
+                profile: TimingProfile::Lan,
                 keyring: self.keyring(),
                 seeds: gossip_addresses(),
                 http_address: peer(self.name),

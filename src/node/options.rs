@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
-use membership::Datagrams;
+use membership::DatagramNet;
 
 use super::{
     basics::Clock,
@@ -41,7 +41,7 @@ pub struct Environment {
     /// The disk, the network, and the seed of all random choices.
     pub raft: raft::Environment,
     /// Gossip's sockets and name resolution.
-    pub datagrams: Arc<dyn Datagrams>,
+    pub datagrams: Arc<dyn DatagramNet>,
     /// The clocks.
     pub clock: Arc<dyn Clock>,
     /// Measures the free space of the disk.

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use membership::Profile;
+use membership::TimingProfile;
 use quorate::{
     http::{Access, Hold, HttpOptions, Limits, Operator, Server, Tls, serve},
     node::{
@@ -189,7 +189,7 @@ impl Setup {
         let seed = u64::from(self.peer.port());
         let environment = node::Environment {
             raft: raft::Environment { disk: self.disk, net: Arc::new(OsNet), seed },
-            datagrams: Arc::new(membership::OsDatagrams),
+            datagrams: Arc::new(membership::OsDatagramNet),
             clock: self.clock,
             space: self.space,
             memory: self.memory,
@@ -198,7 +198,7 @@ impl Setup {
         let disk_reserve_bytes = self.disk_reserve_bytes;
         let gossip = self.gossip.map(|seeds| GossipOptions {
             // Long timeouts, so that a busy machine makes no node look dead.
-            profile: Profile::Wan,
+            profile: TimingProfile::Wan,
             keyring: None,
             seeds,
             http_address: "127.0.0.1:8770".to_owned(),

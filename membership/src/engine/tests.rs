@@ -1,10 +1,10 @@
 //! Tests of whole members in virtual time: real engines and real bytes on a network that loses and
 //! delays datagrams.
 
+mod cluster_filter;
 mod detection;
 mod hostile;
-mod life;
-mod lineage;
+mod lifecycle;
 mod metadata;
 mod partition;
 mod world;

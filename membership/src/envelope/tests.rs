@@ -19,7 +19,7 @@ fn plain(cluster: &str, seed: u64) -> Envelope {
     Envelope::new(cluster, None, &identity("n1", 1), seed)
 }
 
-fn opened(envelope: &mut Envelope, datagram: &[u8], wall_ms: u64) -> Result<Vec<u8>, Refusal> {
+fn opened(envelope: &mut Envelope, datagram: &[u8], wall_ms: u64) -> Result<Vec<u8>, DropReason> {
     envelope.open(&mut datagram.to_vec(), wall_ms).map(<[u8]>::to_vec)
 }
 
@@ -79,7 +79,7 @@ fn keys_rotate_while_every_datagram_opens() {
         }
     }
     let datagram = sealed(&[2], 1).close(b"gossip", NOW_MS);
-    assert_eq!(opened(&mut sealed(&[1], 2), &datagram, NOW_MS), Err(Refusal::Unopened));
+    assert_eq!(opened(&mut sealed(&[1], 2), &datagram, NOW_MS), Err(DropReason::Unopened));
 }
 
 #[test]
@@ -108,9 +108,9 @@ fn no_bit_can_be_changed_and_no_byte_cut() {
 fn clusters_with_one_key_do_not_hear_each_other() {
     let datagram = sealed(&[1], 1).close(b"gossip", NOW_MS);
     let mut other = Envelope::new("other", Some(&keyring(&[1])), &identity("n2", 1), 2);
-    assert_eq!(opened(&mut other, &datagram, NOW_MS), Err(Refusal::Unopened));
+    assert_eq!(opened(&mut other, &datagram, NOW_MS), Err(DropReason::Unopened));
     let datagram = plain("main", 1).close(b"gossip", NOW_MS);
-    assert_eq!(opened(&mut plain("other", 2), &datagram, NOW_MS), Err(Refusal::Unopened));
+    assert_eq!(opened(&mut plain("other", 2), &datagram, NOW_MS), Err(DropReason::Unopened));
     assert!(opened(&mut plain("main", 2), &datagram, NOW_MS).is_ok());
 }
 
@@ -119,12 +119,12 @@ fn a_repeated_datagram_is_dropped_and_an_old_one_too() {
     let (mut from, mut to) = (sealed(&[1], 1), sealed(&[1], 2));
     let datagram = from.close(b"gossip", NOW_MS);
     assert!(opened(&mut to, &datagram, NOW_MS).is_ok());
-    assert_eq!(opened(&mut to, &datagram, NOW_MS), Err(Refusal::Replayed));
+    assert_eq!(opened(&mut to, &datagram, NOW_MS), Err(DropReason::Replayed));
     for (sent_ms, result) in [
-        (NOW_MS - SKEW_MS_MAX - 1, Err(Refusal::Stale)),
+        (NOW_MS - SKEW_MS_MAX - 1, Err(DropReason::Stale)),
         (NOW_MS - SKEW_MS_MAX, Ok(b"gossip".to_vec())),
         (NOW_MS + SKEW_MS_MAX, Ok(b"gossip".to_vec())),
-        (NOW_MS + SKEW_MS_MAX + 1, Err(Refusal::Stale)),
+        (NOW_MS + SKEW_MS_MAX + 1, Err(DropReason::Stale)),
     ] {
         let datagram = from.close(b"gossip", sent_ms);
         assert_eq!(opened(&mut to, &datagram, NOW_MS), result);
@@ -133,7 +133,7 @@ fn a_repeated_datagram_is_dropped_and_an_old_one_too() {
     let datagram = from.close(b"gossip", NOW_MS);
     let mut to = plain("main", 2);
     assert!(opened(&mut to, &datagram, NOW_MS).is_ok());
-    assert_eq!(opened(&mut to, &datagram, NOW_MS), Err(Refusal::Replayed));
+    assert_eq!(opened(&mut to, &datagram, NOW_MS), Err(DropReason::Replayed));
 }
 
 #[test]
@@ -141,16 +141,16 @@ fn a_copy_serves_when_the_first_is_lost_and_is_dropped_otherwise() {
     let (mut from, mut to) = (sealed(&[1], 1), sealed(&[1], 2));
     let datagram = from.close(b"gossip", NOW_MS);
     assert_eq!(opened(&mut to, &copy(&datagram), NOW_MS).unwrap(), b"gossip");
-    assert_eq!(opened(&mut to, &datagram, NOW_MS), Err(Refusal::Replayed));
-    assert_eq!(opened(&mut to, &copy(&datagram), NOW_MS), Err(Refusal::Copy));
+    assert_eq!(opened(&mut to, &datagram, NOW_MS), Err(DropReason::Replayed));
+    assert_eq!(opened(&mut to, &copy(&datagram), NOW_MS), Err(DropReason::Copy));
 }
 
 #[test]
 fn sealed_and_plain_do_not_mix() {
     let datagram = sealed(&[1], 1).close(b"gossip", NOW_MS);
-    assert_eq!(opened(&mut plain("main", 2), &datagram, NOW_MS), Err(Refusal::Malformed));
+    assert_eq!(opened(&mut plain("main", 2), &datagram, NOW_MS), Err(DropReason::Malformed));
     let datagram = plain("main", 2).close(b"gossip from somebody without a key", NOW_MS);
-    assert_eq!(opened(&mut sealed(&[1], 1), &datagram, NOW_MS), Err(Refusal::Malformed));
+    assert_eq!(opened(&mut sealed(&[1], 1), &datagram, NOW_MS), Err(DropReason::Malformed));
 }
 
 #[test]

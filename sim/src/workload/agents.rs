@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use membership::{Keyring, Profile};
+use membership::{Keyring, TimingProfile};
 use quorate::node::{Gossip, MemberEnvironment, MemberOptions};
 use rand::RngExt;
 use tokio::{sync::watch, time};
@@ -40,7 +40,7 @@ pub async fn run(clients: Clients, (environment, keyring): (MemberEnvironment, O
             cluster: "sim".to_owned(),
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
             advertise: format!("{}:{port}", clients.host),
-            profile: Profile::Lan,
+            profile: TimingProfile::Lan,
             keyring: keyring.clone(),
             seeds: gossip_addresses(),
         };

@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
-use membership::Profile;
+use membership::TimingProfile;
 use tokio::{
     net::{TcpListener, TcpSocket, UdpSocket},
     sync::oneshot,
@@ -242,7 +242,7 @@ fn environment(platform: Platform, archive: Option<Arc<DiskArchive>>) -> node::E
     };
     node::Environment {
         raft: raft_environment(platform.disk),
-        datagrams: Arc::new(membership::OsDatagrams),
+        datagrams: Arc::new(membership::OsDatagramNet),
         clock: platform.clock,
         space: platform.space,
         memory: platform.memory,
@@ -302,9 +302,9 @@ pub(crate) fn raft_options(config: &Config) -> raft::Options {
 fn gossip(config: &Config, keys: Option<&KeySource>) -> Option<GossipOptions> {
     config.gossip.then(|| GossipOptions {
         profile: match config.gossip_profile {
-            GossipProfile::Local => Profile::Local,
-            GossipProfile::Lan => Profile::Lan,
-            GossipProfile::Wan => Profile::Wan,
+            GossipProfile::Local => TimingProfile::Local,
+            GossipProfile::Lan => TimingProfile::Lan,
+            GossipProfile::Wan => TimingProfile::Wan,
         },
         keyring: keys.map(|keys| keys.keyring(GossipKeys::default())),
         seeds: config.derived.seeds.clone(),

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use membership::{Keyring, Profile};
+use membership::{Keyring, TimingProfile};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
 use clap::Args;
@@ -283,7 +283,11 @@ fn member(
         cluster: peers.cluster.clone().unwrap_or_default(),
         listen: address,
         advertise: advertised(settings.advertise.as_deref(), address),
-        profile: peers.profile.as_deref().and_then(Profile::parse).unwrap_or(Profile::Lan),
+        profile: peers
+            .profile
+            .as_deref()
+            .and_then(TimingProfile::parse)
+            .unwrap_or(TimingProfile::Lan),
         keyring: settings.keyring.clone(),
         seeds: seeds.iter().map(ToString::to_string).collect(),
     })
@@ -350,7 +354,7 @@ mod tests {
             &GossipSettings::default(),
         )
         .unwrap();
-        assert_eq!((member.cluster.as_str(), member.profile), ("c", Profile::Local));
+        assert_eq!((member.cluster.as_str(), member.profile), ("c", TimingProfile::Local));
         assert_eq!(member.seeds, ["127.0.0.1:8771"]);
         assert!(member.listen.ip().is_loopback());
         assert!(PORTS.contains(&member.listen.port()));

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use membership::{Keyring, Membership, Profile};
+use membership::{Keyring, Membership, TimingProfile};
 use tokio::sync::{broadcast, watch};
 
 use super::{
@@ -38,7 +38,7 @@ pub struct Gossip {
 pub(super) struct Inner {
     name: String,
     cluster: String,
-    profile: Profile,
+    profile: TimingProfile,
     /// Empty until the advertised name could be resolved.
     pub(super) membership: OnceLock<Membership>,
     pub(super) subject: Arc<dyn Subject>,
@@ -99,7 +99,7 @@ impl Gossip {
     }
 
     /// The timers, which all members share.
-    pub fn profile(&self) -> Profile {
+    pub fn profile(&self) -> TimingProfile {
         self.inner.profile
     }
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc};
 
-use membership::{Datagrams, Keyring, OsDatagrams, Profile};
+use membership::{DatagramNet, Keyring, OsDatagramNet, TimingProfile};
 use ulid::Ulid;
 
 use crate::node::basics::{Clock, MachineClock, RaftRuntime};
@@ -12,7 +12,7 @@ use crate::node::basics::{Clock, MachineClock, RaftRuntime};
 #[derive(Debug, Clone)]
 pub struct GossipOptions {
     /// The timers, the same for every member.
-    pub profile: Profile,
+    pub profile: TimingProfile,
     /// The keys that seal the datagrams. Without them, anyone who reaches the port can declare members
     /// down.
     pub keyring: Option<Keyring>,
@@ -53,7 +53,7 @@ pub struct MemberOptions {
     /// resolved.
     pub advertise: String,
     /// See [`GossipOptions::profile`].
-    pub profile: Profile,
+    pub profile: TimingProfile,
     /// See [`GossipOptions::keyring`].
     pub keyring: Option<Keyring>,
     /// See [`GossipOptions::seeds`].
@@ -64,7 +64,7 @@ pub struct MemberOptions {
 #[derive(Clone)]
 pub struct MemberEnvironment {
     /// Sockets and names.
-    pub datagrams: Arc<dyn Datagrams>,
+    pub datagrams: Arc<dyn DatagramNet>,
     /// The clocks.
     pub clock: Arc<dyn Clock>,
     /// Seeds every random choice.
@@ -78,7 +78,7 @@ impl MemberEnvironment {
     pub fn of_machine() -> Self {
         let seed = u64::try_from(Ulid::generate().random() & u128::from(u64::MAX));
         Self {
-            datagrams: Arc::new(OsDatagrams),
+            datagrams: Arc::new(OsDatagramNet),
             clock: Arc::new(MachineClock::start()),
             seed: seed.expect("the mask leaves 64 bits"),
             runtime: RaftRuntime::Own,

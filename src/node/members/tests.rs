@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use membership::{Keyring, Profile};
+use membership::{Keyring, TimingProfile};
 use test_support::wait_for_async;
 use tokio::{sync::broadcast, time::timeout};
 
@@ -100,7 +100,7 @@ async fn sealed_member(
         cluster: "test".to_owned(),
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
         advertise: "127.0.0.1:0".to_owned(),
-        profile: Profile::Lan,
+        profile: TimingProfile::Lan,
         keyring,
         seeds: others.iter().map(address).collect(),
     };
@@ -268,7 +268,7 @@ async fn a_node_starts_although_its_name_leads_nowhere() {
         cluster: "test".to_owned(),
         listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
         advertise: "nowhere.invalid:1".to_owned(),
-        profile: Profile::Lan,
+        profile: TimingProfile::Lan,
         keyring: None,
         seeds: vec![],
     };

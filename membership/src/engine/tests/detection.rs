@@ -5,12 +5,12 @@ use std::{
     ops::Range,
 };
 
-use super::world::World;
-use crate::{Event, MemberState, Profile};
+use super::world::SimulatedCluster;
+use crate::{Event, MemberState, TimingProfile};
 
 /// Members with one profile on a lossy network.
 struct Trial {
-    profile: Profile,
+    profile: TimingProfile,
     members: usize,
     loss_percent: u32,
     /// The seeds of the runs, one run each.
@@ -21,7 +21,7 @@ struct Trial {
 
 /// The time from the death of one member, ms, sorted, one entry a run: until the first member saw it down,
 /// and until all others did.
-struct Detected {
+struct DetectionTimes {
     first_ms: Vec<u64>,
     all_ms: Vec<u64>,
     /// The number of times that a member declared a living member down, before and after the death.
@@ -32,8 +32,8 @@ impl Trial {
     /// Returns how long the others keep running once all know of the death, ms.
     fn after_ms(&self) -> u64 {
         match self.profile {
-            Profile::Local | Profile::Lan => 2_000,
-            Profile::Wan => 10_000,
+            TimingProfile::Local | TimingProfile::Lan => 2_000,
+            TimingProfile::Wan => 10_000,
         }
     }
 
@@ -46,20 +46,21 @@ impl Trial {
         u64::try_from(alarm.as_millis()).unwrap()
     }
 
-    fn run(&self) -> Detected {
+    fn run(&self) -> DetectionTimes {
         assert!(
             self.alarm_ms() < self.quiet_ms.min(self.after_ms()),
             "a false alarm would be missed"
         );
-        let mut detected = Detected { first_ms: vec![], all_ms: vec![], false_downs: 0 };
+        let mut detected = DetectionTimes { first_ms: vec![], all_ms: vec![], false_downs: 0 };
         for seed in self.seeds.clone() {
-            let mut world = World::of(self.members, self.profile, seed);
+            let mut world = SimulatedCluster::of(self.members, self.profile, seed);
             world.loss_percent = self.loss_percent;
             // All members' timers start together. This lets the death come at any moment between their
             // ticks.
             world.run_ms(self.quiet_ms + seed * 37 % 100);
-            let sees_down =
-                |world: &World, viewer| world.state(viewer, 0) == Some(MemberState::Down);
+            let sees_down = |world: &SimulatedCluster, viewer| {
+                world.state(viewer, 0) == Some(MemberState::Down)
+            };
             let died_ms = world.now_us / 1000;
             world.kill(0);
             let first_ms = world
@@ -79,7 +80,7 @@ impl Trial {
     /// Asserts that no living member is declared down, and that all others know of a death within
     /// `half_ms` in half the runs and within `each_ms` in every run.
     fn holds(&self, half_ms: u64, each_ms: u64) {
-        let Detected { first_ms, all_ms, false_downs } = self.run();
+        let DetectionTimes { first_ms, all_ms, false_downs } = self.run();
         let [half, each] = [all_ms[all_ms.len() / 2], all_ms[all_ms.len() - 1]];
         let found = format!(
             "{:?}, {} members, {} % loss: first seen {first_ms:?}, by all {all_ms:?}",
@@ -94,7 +95,7 @@ impl Trial {
 // count a dead member.
 #[test]
 fn a_living_member_that_is_held_down_is_counted_before_and_after_a_death() {
-    let mut world = World::of(5, Profile::Lan, 1);
+    let mut world = SimulatedCluster::of(5, TimingProfile::Lan, 1);
     world.run_ms(1_000);
     let died_ms = world.now_us / 1000;
     world.kill(0);
@@ -113,7 +114,7 @@ fn a_living_member_that_is_held_down_is_counted_before_and_after_a_death() {
 fn five_members_know_of_a_death_within_a_second() {
     for loss_percent in [0, 5, 30] {
         let seeds = 0..40;
-        Trial { profile: Profile::Lan, members: 5, loss_percent, seeds, quiet_ms: 30_000 }
+        Trial { profile: TimingProfile::Lan, members: 5, loss_percent, seeds, quiet_ms: 30_000 }
             .holds(550, 1_000);
     }
 }
@@ -122,7 +123,7 @@ fn five_members_know_of_a_death_within_a_second() {
 fn three_members_know_of_a_death_within_a_second() {
     for loss_percent in [0, 5, 30] {
         let seeds = 0..40;
-        Trial { profile: Profile::Lan, members: 3, loss_percent, seeds, quiet_ms: 30_000 }
+        Trial { profile: TimingProfile::Lan, members: 3, loss_percent, seeds, quiet_ms: 30_000 }
             .holds(550, 1_000);
     }
 }
@@ -131,7 +132,7 @@ fn three_members_know_of_a_death_within_a_second() {
 fn a_hundred_members_know_of_a_death_within_one_and_a_half_seconds() {
     for loss_percent in [0, 5, 30] {
         let seeds = 0..3;
-        Trial { profile: Profile::Lan, members: 100, loss_percent, seeds, quiet_ms: 30_000 }
+        Trial { profile: TimingProfile::Lan, members: 100, loss_percent, seeds, quiet_ms: 30_000 }
             .holds(1_000, 1_500);
     }
 }
@@ -139,7 +140,7 @@ fn a_hundred_members_know_of_a_death_within_one_and_a_half_seconds() {
 /// Makes one run, because a virtual second of a thousand members takes most of a real one. Each loss rate
 /// is a separate test, so that they run in parallel.
 fn a_thousand_members(loss_percent: u32) {
-    let profile = Profile::Wan;
+    let profile = TimingProfile::Wan;
     Trial { profile, members: 1_000, loss_percent, seeds: 0..1, quiet_ms: 30_000 }
         .holds(11_000, 11_000);
 }
@@ -171,8 +172,8 @@ fn the_local_profile_is_twice_as_fast_and_the_wide_one_takes_seconds() {
         quiet_ms: 10_000,
     };
     for loss_percent in [0, 5, 30] {
-        trial(Profile::Local, loss_percent).holds(350, 500);
-        trial(Profile::Wan, loss_percent).holds(7_000, 9_000);
+        trial(TimingProfile::Local, loss_percent).holds(350, 500);
+        trial(TimingProfile::Wan, loss_percent).holds(7_000, 9_000);
     }
 }
 
@@ -182,7 +183,7 @@ fn the_local_profile_is_twice_as_fast_and_the_wide_one_takes_seconds() {
 fn sixty_percent_loss_holds_nobody_down_and_ninety_ends_well() {
     let mut downs = 0;
     for seed in 0..5 {
-        let mut world = World::of(20, Profile::Lan, seed);
+        let mut world = SimulatedCluster::of(20, TimingProfile::Lan, seed);
         world.loss_percent = 60;
         world.run_ms(20_000);
         assert_eq!(world.downs(), 0);
@@ -190,7 +191,7 @@ fn sixty_percent_loss_holds_nobody_down_and_ninety_ends_well() {
         world.run_ms(20_000);
         downs += world.downs();
         world.loss_percent = 0;
-        world.run_until(5_000, World::is_whole);
+        world.run_until(5_000, SimulatedCluster::is_whole);
     }
     assert!(downs > 0, "what is asserted not to happen at 60 % happens at 90 %");
 }
@@ -199,7 +200,7 @@ fn sixty_percent_loss_holds_nobody_down_and_ninety_ends_well() {
 #[test]
 fn twenty_members_live_through_ten_lossy_minutes() {
     for (loss_percent, minutes) in [(5, 2), (30, 6), (60, 2)] {
-        let mut world = World::of(20, Profile::Lan, 7);
+        let mut world = SimulatedCluster::of(20, TimingProfile::Lan, 7);
         world.loss_percent = loss_percent;
         world.run_ms(minutes * 60_000);
         assert_eq!(world.downs(), 0, "{loss_percent} % loss");
@@ -212,7 +213,7 @@ fn twenty_members_live_through_ten_lossy_minutes() {
 // On a clean network each member sends about 20 datagrams a second, each of them twice.
 #[test]
 fn a_quiet_cluster_is_quiet() {
-    let mut world = World::of(50, Profile::Lan, 1);
+    let mut world = SimulatedCluster::of(50, TimingProfile::Lan, 1);
     world.run_ms(5_000);
     let before = world.sent;
     world.run_ms(10_000);
@@ -228,19 +229,19 @@ fn a_quiet_cluster_is_quiet() {
 #[ignore = "benchmark"]
 fn curve() {
     for (profile, members, runs, quiet_ms) in [
-        (Profile::Local, 5, 200, 2_000),
-        (Profile::Lan, 3, 200, 2_000),
-        (Profile::Lan, 5, 200, 2_000),
-        (Profile::Lan, 20, 200, 2_000),
-        (Profile::Lan, 50, 100, 2_000),
-        (Profile::Lan, 100, 60, 2_000),
-        (Profile::Wan, 5, 200, 10_000),
-        (Profile::Wan, 100, 60, 10_000),
-        (Profile::Wan, 1_000, 3, 10_000),
+        (TimingProfile::Local, 5, 200, 2_000),
+        (TimingProfile::Lan, 3, 200, 2_000),
+        (TimingProfile::Lan, 5, 200, 2_000),
+        (TimingProfile::Lan, 20, 200, 2_000),
+        (TimingProfile::Lan, 50, 100, 2_000),
+        (TimingProfile::Lan, 100, 60, 2_000),
+        (TimingProfile::Wan, 5, 200, 10_000),
+        (TimingProfile::Wan, 100, 60, 10_000),
+        (TimingProfile::Wan, 1_000, 3, 10_000),
     ] {
         for loss_percent in [0, 30, 60] {
             let trial = Trial { profile, members, loss_percent, seeds: 0..runs, quiet_ms };
-            let Detected { all_ms, false_downs, .. } = trial.run();
+            let DetectionTimes { all_ms, false_downs, .. } = trial.run();
             let [p50, p99] = [50, 99].map(|percent| all_ms[all_ms.len() * percent / 100]);
             let max = all_ms[all_ms.len() - 1];
             let size = format!("{profile:?} | {members} | {loss_percent} % | {runs}");
@@ -255,9 +256,10 @@ fn curve() {
 #[test]
 fn far_members_get_more_time() {
     for (seed, round_trip_ms) in (0..30).zip([30, 80, 160].into_iter().cycle()) {
-        let mut world = World::of(5, Profile::Lan, seed);
+        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
         world.nodes[3..].iter_mut().for_each(|node| node.away_us = 500 * round_trip_ms);
-        let suspicions = |world: &World| world.count(|event| matches!(event, Event::Suspect(_)));
+        let suspicions =
+            |world: &SimulatedCluster| world.count(|event| matches!(event, Event::Suspect(_)));
         world.run_ms(5_000);
         let before = suspicions(&world);
         world.run_ms(60_000);

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use rand::{Rng as _, RngExt as _, SeedableRng as _, rngs::StdRng};
 
-use super::world::World;
+use super::world::SimulatedCluster;
 use crate::{
-    Event, Identity, Keyring, MemberState, Metrics, Profile,
+    Event, Identity, Keyring, MemberState, Metrics, TimingProfile,
     envelope::{Envelope, SEAL_BYTES},
 };
 
@@ -14,15 +14,15 @@ fn keyring(byte: u8) -> Keyring {
     Keyring::parse(&format!("{byte:02x}").repeat(32)).unwrap()
 }
 
-fn sealed_world() -> World {
-    let mut world = World::new(Profile::Lan, 1);
+fn sealed_world() -> SimulatedCluster {
+    let mut world = SimulatedCluster::new(TimingProfile::Lan, 1);
     world.keyring = Some(keyring(1));
     let first = world.add();
     for _ in 1..5 {
         let place = world.add();
         world.join(place, first);
     }
-    world.run_until(3_000, World::is_whole);
+    world.run_until(3_000, SimulatedCluster::is_whole);
     world.run_ms(2_000);
     world
 }
@@ -82,7 +82,7 @@ fn ten_thousand_hostile_datagrams_a_second_change_nothing_and_leave_nothing() {
 }
 
 /// Returns datagrams that one member sent to another, which accepted all of them.
-fn recorded(world: &mut World) -> Vec<Vec<u8>> {
+fn recorded(world: &mut SimulatedCluster) -> Vec<Vec<u8>> {
     let mut recorded = Vec::new();
     for _ in 0..200 {
         let gossip = {
@@ -124,8 +124,8 @@ fn a_recorded_datagram_is_dropped_however_much_later_it_comes() {
 fn a_member_that_keeps_the_old_key_has_nobody_declared_down() {
     let both = Keyring::new(vec![[2; 32], [1; 32]]);
     for seed in 0..50 {
-        let mut world = World::of(6, Profile::Lan, seed);
-        let rekey = |world: &mut World, place, keyring: &Keyring| {
+        let mut world = SimulatedCluster::of(6, TimingProfile::Lan, seed);
+        let rekey = |world: &mut SimulatedCluster, place, keyring: &Keyring| {
             world.turn(place, |engine, _| engine.rekey("main", keyring));
         };
         (0..5).for_each(|place| rekey(&mut world, place, &Keyring::new(vec![[1; 32], [2; 32]])));

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 
-use super::world::World;
-use crate::{Event, METADATA_BYTES_MAX, MemberState, Profile};
+use super::world::SimulatedCluster;
+use crate::{Event, METADATA_BYTES_MAX, MemberState, TimingProfile};
 
-fn publish(world: &mut World, place: usize, bytes: &'static str) {
+fn publish(world: &mut SimulatedCluster, place: usize, bytes: &'static str) {
     world.turn(place, |engine, now| engine.publish(Bytes::from_static(bytes.as_bytes()), now));
 }
 
-fn all_have(world: &World, of: usize, bytes: &str) -> bool {
+fn all_have(world: &SimulatedCluster, of: usize, bytes: &str) -> bool {
     world.running().all(|viewer| {
         world.sees(viewer, of).and_then(|member| member.metadata).is_some_and(|has| has == bytes)
     })
@@ -18,7 +18,7 @@ fn all_have(world: &World, of: usize, bytes: &str) -> bool {
 #[test]
 fn what_is_published_reaches_all_and_replaces_what_was() {
     for loss_percent in [0, 30] {
-        let mut world = World::of(30, Profile::Lan, 1);
+        let mut world = SimulatedCluster::of(30, TimingProfile::Lan, 1);
         world.loss_percent = loss_percent;
         publish(&mut world, 3, "first");
         world.run_until(1_000, |world| all_have(world, 3, "first"));
@@ -34,7 +34,7 @@ fn what_is_published_reaches_all_and_replaces_what_was() {
 
 #[test]
 fn the_same_bytes_again_are_no_event() {
-    let mut world = World::of(3, Profile::Lan, 1);
+    let mut world = SimulatedCluster::of(3, TimingProfile::Lan, 1);
     publish(&mut world, 0, "same");
     world.run_ms(1_000);
     publish(&mut world, 0, "same");
@@ -46,7 +46,7 @@ fn the_same_bytes_again_are_no_event() {
 #[test]
 fn who_comes_late_or_comes_back_asks() {
     for loss_percent in [0, 30] {
-        let mut world = World::of(20, Profile::Lan, 1);
+        let mut world = SimulatedCluster::of(20, TimingProfile::Lan, 1);
         world.loss_percent = loss_percent;
         for place in 0..20 {
             publish(&mut world, place, "here");
@@ -72,7 +72,7 @@ fn who_comes_late_or_comes_back_asks() {
 // After a renewal, a member publishes its previous metadata again under the new incarnation.
 #[test]
 fn a_renewed_life_keeps_its_metadata() {
-    let mut world = World::of(5, Profile::Lan, 1);
+    let mut world = SimulatedCluster::of(5, TimingProfile::Lan, 1);
     publish(&mut world, 4, "mine");
     world.run_ms(1_000);
     world.pause(4);
@@ -85,7 +85,7 @@ fn a_renewed_life_keeps_its_metadata() {
 // A restarted member that hasn't published anything yet doesn't show the metadata of its previous incarnation.
 #[test]
 fn a_later_life_does_not_inherit() {
-    let mut world = World::of(3, Profile::Lan, 1);
+    let mut world = SimulatedCluster::of(3, TimingProfile::Lan, 1);
     publish(&mut world, 2, "before");
     world.run_ms(1_000);
     world.kill(2);
@@ -97,7 +97,7 @@ fn a_later_life_does_not_inherit() {
 
 #[test]
 fn the_longest_metadata_of_the_longest_names_fits_and_spreads() {
-    let mut world = World::new(Profile::Lan, 1);
+    let mut world = SimulatedCluster::new(TimingProfile::Lan, 1);
     let long = Bytes::from(vec![b'm'; METADATA_BYTES_MAX]);
     for place in 0..5 {
         world.add();

@@ -10,8 +10,8 @@ use std::{
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 use crate::{
-    Event, Identity, Keyring, Member, MemberState, Profile,
-    engine::{Engine, Now, Setup},
+    Event, Identity, Keyring, Member, MemberState, TimingProfile,
+    engine::{ClockReading, Engine, EngineConfig},
     roster::Roster,
 };
 
@@ -24,10 +24,10 @@ const KEPT_MAX: usize = 128;
 /// The wall clock at the start of virtual time, ms.
 pub(super) const WALL_MS: u64 = 1_700_000_000_000;
 
-pub(super) struct World {
+pub(super) struct SimulatedCluster {
     pub(super) now_us: u64,
     pub(super) nodes: Vec<Node>,
-    pub(super) profile: Profile,
+    pub(super) profile: TimingProfile,
     pub(super) keyring: Option<Keyring>,
     /// The percentage of datagrams that are lost, each independently.
     pub(super) loss_percent: u32,
@@ -58,8 +58,8 @@ pub(super) struct Node {
     wake_us: u64,
 }
 
-impl World {
-    pub(super) fn new(profile: Profile, seed: u64) -> Self {
+impl SimulatedCluster {
+    pub(super) fn new(profile: TimingProfile, seed: u64) -> Self {
         Self {
             now_us: 0,
             nodes: Vec::new(),
@@ -77,7 +77,7 @@ impl World {
     }
 
     /// Creates `count` members that already know each other.
-    pub(super) fn of(count: usize, profile: Profile, seed: u64) -> Self {
+    pub(super) fn of(count: usize, profile: TimingProfile, seed: u64) -> Self {
         let mut world = Self::new(profile, seed);
         let identities: Vec<Identity> = (0..count)
             .map(|_| {
@@ -126,7 +126,7 @@ impl World {
     pub(super) fn start(&mut self, place: usize) {
         let now = self.now(place);
         let node = &self.nodes[place];
-        let setup = Setup {
+        let setup = EngineConfig {
             identity: Identity::new(&node.name, node.address, now.wall_ms).unwrap(),
             cluster: "main".into(),
             keyring: self.keyring.clone(),
@@ -181,7 +181,7 @@ impl World {
 
     /// Makes one call to a member, then sends its datagrams, records its events and schedules its next
     /// wake-up.
-    pub(super) fn turn(&mut self, place: usize, call: impl FnOnce(&mut Engine, Now)) {
+    pub(super) fn turn(&mut self, place: usize, call: impl FnOnce(&mut Engine, ClockReading)) {
         let now = self.now(place);
         let Some(engine) = &mut self.nodes[place].engine else { return };
         call(engine, now);
@@ -260,10 +260,10 @@ impl World {
         self.turn(place, Engine::on_time);
     }
 
-    pub(super) fn now(&self, place: usize) -> Now {
+    pub(super) fn now(&self, place: usize) -> ClockReading {
         let skew_ms = self.nodes[place].skew_ms;
         let wall_ms = (WALL_MS + self.now_us / 1000).saturating_add_signed(skew_ms);
-        Now { us: self.now_us, wall_ms }
+        ClockReading { us: self.now_us, wall_ms }
     }
 
     pub(super) fn identity(&self, place: usize) -> Identity {

@@ -1,4 +1,4 @@
-use membership::Profile;
+use membership::TimingProfile;
 use raft::Bootstrap;
 
 use super::{super::*, cluster::*};
@@ -15,7 +15,7 @@ fn by_gossip_alone(options: &mut NodeOptions) {
     let next = seeds[(me + 1) % seeds.len()].clone();
     seeds.clear();
     options.gossip = Some(GossipOptions {
-        profile: Profile::Wan,
+        profile: TimingProfile::Wan,
         keyring: None,
         seeds: vec![next],
         http_address: "127.0.0.1:8770".to_owned(),

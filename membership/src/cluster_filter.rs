@@ -15,7 +15,7 @@ const SILENCE_MS: u64 = 5_000;
 
 /// Selects the cluster whose datagrams a member accepts.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) enum Lineage {
+pub(crate) enum ClusterFilter {
     /// The member has seen no mark yet.
     #[default]
     Unknown,
@@ -25,7 +25,7 @@ pub(crate) enum Lineage {
     Belongs { mark: u64 },
 }
 
-impl Lineage {
+impl ClusterFilter {
     /// Returns the mark of a cluster. It is never 0, which means that a datagram has no mark.
     pub(crate) fn mark_of(cluster_id: NonZeroU64) -> u64 {
         cluster_id.get() % ((1 << MARK_BITS) - 1) + 1

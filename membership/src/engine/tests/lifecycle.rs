@@ -1,12 +1,12 @@
 //! Tests of members that join, leave, hang, restart and move.
 
-use super::world::World;
+use super::world::SimulatedCluster;
 use crate::{
-    Event, Identity, MemberState, Profile,
-    engine::{Engine, Now},
+    Event, Identity, MemberState, TimingProfile,
+    engine::{ClockReading, Engine},
 };
 
-fn is_down_to_all(world: &World, seen: usize) -> bool {
+fn is_down_to_all(world: &SimulatedCluster, seen: usize) -> bool {
     world
         .running()
         .filter(|viewer| *viewer != seen)
@@ -14,7 +14,7 @@ fn is_down_to_all(world: &World, seen: usize) -> bool {
 }
 
 /// Returns the names of the events that one member saw of another.
-fn seen(world: &World, viewer: usize, name: &str) -> Vec<&'static str> {
+fn seen(world: &SimulatedCluster, viewer: usize, name: &str) -> Vec<&'static str> {
     let of_it = |event: &&Event| event.member().identity.name() == name;
     let events = world.nodes[viewer].events.iter().map(|(_, event)| event);
     events
@@ -33,14 +33,14 @@ fn seen(world: &World, viewer: usize, name: &str) -> Vec<&'static str> {
 #[test]
 fn a_restarted_member_is_a_later_life_whether_or_not_its_death_was_seen() {
     for down_ms in [0, 5_000] {
-        let mut world = World::of(5, Profile::Lan, 1);
+        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, 1);
         world.run_ms(1_000);
         let earlier = world.identity(4);
         world.kill(4);
         world.run_ms(down_ms);
         world.start(4);
         world.join(4, 0);
-        world.run_until(2_000, World::is_whole);
+        world.run_until(2_000, SimulatedCluster::is_whole);
         for viewer in 0..4 {
             let events = seen(&world, viewer, "n4");
             let wanted: &[_] = if down_ms == 0 { &["rejoined"] } else { &["down", "rejoined"] };
@@ -57,13 +57,13 @@ fn a_restarted_member_is_a_later_life_whether_or_not_its_death_was_seen() {
 #[test]
 fn a_member_whose_clock_was_set_back_is_back_within_seconds() {
     for hours in [1, 24 * 365] {
-        let mut world = World::of(5, Profile::Lan, 1);
+        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, 1);
         world.run_ms(1_000);
         world.kill(4);
         world.nodes[4].skew_ms = -3_600_000 * hours;
         world.start(4);
         world.join(4, 0);
-        world.run_until(15_000, World::is_whole);
+        world.run_until(15_000, SimulatedCluster::is_whole);
     }
 }
 
@@ -72,17 +72,17 @@ fn a_member_whose_clock_was_set_back_is_back_within_seconds() {
 // current address change nothing.
 #[test]
 fn a_member_goes_on_where_its_name_leads() {
-    let mut world = World::of(5, Profile::Lan, 1);
+    let mut world = SimulatedCluster::of(5, TimingProfile::Lan, 1);
     world.run_ms(1_000);
     let (before, now_at) = (world.nodes[4].address, "10.0.9.9:8771".parse().unwrap());
     for names in [vec![], vec![now_at, before], vec!["[fd00::1]:8771".parse().unwrap()]] {
-        world.turn(4, |engine, now| engine.be_at(&names, now));
+        world.turn(4, |engine, now| engine.check_own_address(&names, now));
         assert_eq!(world.identity(4).address(), before);
     }
     world.readdress(4, now_at);
     world.run_until(3_000, |world| is_down_to_all(world, 4));
-    world.turn(4, |engine, now| engine.be_at(&[now_at], now));
-    world.run_until(5_000, World::is_whole);
+    world.turn(4, |engine, now| engine.check_own_address(&[now_at], now));
+    world.run_until(5_000, SimulatedCluster::is_whole);
     assert_eq!(world.sees(0, 4).unwrap().identity.address(), now_at);
     world.run_ms(10_000);
     assert!(world.is_whole(), "and it stays");
@@ -91,7 +91,7 @@ fn a_member_goes_on_where_its_name_leads() {
 #[test]
 fn a_member_that_hangs_for_a_moment_is_suspected_at_most() {
     for seed in 0..20 {
-        let mut world = World::of(5, Profile::Lan, seed);
+        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
         world.run_ms(1_000);
         world.pause(4);
         world.run_ms(250);
@@ -109,13 +109,13 @@ fn a_member_that_hangs_for_a_moment_is_suspected_at_most() {
 #[test]
 fn a_member_that_hung_for_seconds_is_back_and_holds_nobody_down() {
     for seed in 0..20 {
-        let mut world = World::of(5, Profile::Lan, seed);
+        let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
         world.run_ms(1_000);
         world.pause(4);
         world.run_until(3_000, |world| is_down_to_all(world, 4));
         world.run_ms(2_000);
         world.resume(4);
-        world.run_until(8_000, World::is_whole);
+        world.run_until(8_000, SimulatedCluster::is_whole);
         world.run_ms(3_000);
         assert_eq!(seen(&world, 4, "n4"), ["rejoined"], "it learns of it itself");
         let of_others =
@@ -128,7 +128,7 @@ fn a_member_that_hung_for_seconds_is_back_and_holds_nobody_down() {
 fn who_leaves_is_down_at_once_and_knows_that_it_was_understood() {
     for (loss_percent, within_ms) in [(0, 200), (30, 600)] {
         for seed in 0..10 {
-            let mut world = World::of(5, Profile::Lan, seed);
+            let mut world = SimulatedCluster::of(5, TimingProfile::Lan, seed);
             world.loss_percent = loss_percent;
             world.run_ms(1_000);
             world.turn(4, Engine::leave);
@@ -145,7 +145,7 @@ fn who_leaves_is_down_at_once_and_knows_that_it_was_understood() {
 
 #[test]
 fn who_leaves_alone_has_left() {
-    let mut world = World::new(Profile::Lan, 1);
+    let mut world = SimulatedCluster::new(TimingProfile::Lan, 1);
     let place = world.add();
     world.turn(place, Engine::leave);
     assert!(world.engine(place).has_left());
@@ -155,13 +155,13 @@ fn who_leaves_alone_has_left() {
 // When the later incarnation is gone, the earlier one is shown again.
 #[test]
 fn of_two_members_under_one_name_the_later_is_seen() {
-    let mut world = World::of(3, Profile::Lan, 1);
+    let mut world = SimulatedCluster::of(3, TimingProfile::Lan, 1);
     world.run_ms(1_000);
     let twin = world.add();
     world.nodes[twin].name = "n2".into();
     world.start(twin);
     world.join(twin, 0);
-    let sees_twin = |world: &World, viewer: usize| {
+    let sees_twin = |world: &SimulatedCluster, viewer: usize| {
         let member = world.sees(viewer, twin).unwrap();
         member.identity == world.identity(twin) && member.state == MemberState::Alive
     };
@@ -172,7 +172,7 @@ fn of_two_members_under_one_name_the_later_is_seen() {
         assert!(sees_twin(&world, viewer));
     }
     world.kill(twin);
-    let sees_earlier = |world: &World, viewer: usize| {
+    let sees_earlier = |world: &SimulatedCluster, viewer: usize| {
         world.sees(viewer, 2).is_some_and(|member| member.identity == world.identity(2))
     };
     world.run_until(3_000, |world| (0..3).all(|viewer| sees_earlier(world, viewer)));
@@ -180,7 +180,7 @@ fn of_two_members_under_one_name_the_later_is_seen() {
 
 #[test]
 fn a_member_that_moves_to_another_address_is_the_same_member() {
-    let mut world = World::of(4, Profile::Lan, 1);
+    let mut world = SimulatedCluster::of(4, TimingProfile::Lan, 1);
     world.run_ms(1_000);
     world.kill(3);
     let moved = world.add();
@@ -198,7 +198,7 @@ fn a_member_that_moves_to_another_address_is_the_same_member() {
 
 #[test]
 fn another_name_at_an_address_ends_the_life_that_was_there() {
-    let mut world = World::of(3, Profile::Lan, 1);
+    let mut world = SimulatedCluster::of(3, TimingProfile::Lan, 1);
     world.run_ms(1_000);
     world.kill(2);
     world.nodes[2].name = "m2".into();
@@ -213,7 +213,7 @@ fn another_name_at_an_address_ends_the_life_that_was_there() {
 
 #[test]
 fn the_time_of_an_answer_is_measured() {
-    let mut world = World::of(3, Profile::Lan, 1);
+    let mut world = SimulatedCluster::of(3, TimingProfile::Lan, 1);
     world.run_ms(3_000);
     for (viewer, seen) in [(0, 1), (1, 2), (2, 0)] {
         let rtt_us = world.sees(viewer, seen).unwrap().rtt_us.unwrap();
@@ -224,7 +224,7 @@ fn the_time_of_an_answer_is_measured() {
 
 #[test]
 fn the_dead_are_forgotten_after_an_hour() {
-    let mut world = World::of(3, Profile::Wan, 1);
+    let mut world = SimulatedCluster::of(3, TimingProfile::Wan, 1);
     world.kill(2);
     world.run_ms(60_000);
     assert_eq!(world.state(0, 2), Some(MemberState::Down));
@@ -234,8 +234,8 @@ fn the_dead_are_forgotten_after_an_hour() {
 
 #[test]
 fn the_dead_are_bounded() {
-    let mut world = World::of(2, Profile::Lan, 1);
-    world.turn(0, |engine, now: Now| {
+    let mut world = SimulatedCluster::of(2, TimingProfile::Lan, 1);
+    world.turn(0, |engine, now: ClockReading| {
         for number in 0..3_000u16 {
             let [high, low] = number.to_be_bytes();
             let address = std::net::SocketAddr::from(([10, 1, high, low], 8771));

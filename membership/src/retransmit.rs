@@ -24,7 +24,7 @@ const UNANSWERED_MAX: u32 = 3;
 
 /// The copies that are waiting to be sent.
 #[derive(Debug)]
-pub(crate) struct Copies {
+pub(crate) struct RetransmitQueue {
     /// Send time in µs, number of copies left, destination, datagram. Ordered by send time.
     due: VecDeque<(u64, u32, SocketAddr, Bytes)>,
     pause_us: u64,
@@ -35,7 +35,7 @@ pub(crate) struct Copies {
     unanswered: u32,
 }
 
-impl Copies {
+impl RetransmitQueue {
     /// Spaces the copies so that all of them fit into the time that a response may take.
     pub(crate) fn new(timers: Timers) -> Self {
         let pause_us = 1_000 * timers.rtt_ms / u64::from(TIMES_MAX);
@@ -84,10 +84,10 @@ impl Copies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Profile;
+    use crate::TimingProfile;
 
-    fn copies() -> Copies {
-        Copies::new(Profile::Lan.timers())
+    fn copies() -> RetransmitQueue {
+        RetransmitQueue::new(TimingProfile::Lan.timers())
     }
 
     fn to() -> SocketAddr {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     /// Sends a datagram at time 0 and returns when its copies are sent, ms.
-    fn sent_ms(copies: &mut Copies) -> Vec<u64> {
+    fn sent_ms(copies: &mut RetransmitQueue) -> Vec<u64> {
         copies.add(to(), Bytes::from_static(b"gossip"), 0);
         let mut sent_ms = Vec::new();
         while copies.due_us() != u64::MAX {
@@ -111,7 +111,7 @@ mod tests {
     fn more_copies_are_sent_while_probes_are_unanswered_and_fewer_afterwards() {
         let mut copies = copies();
         assert_eq!(sent_ms(&mut copies), [8]);
-        let probes = |copies: &mut Copies, unanswered| {
+        let probes = |copies: &mut RetransmitQueue, unanswered| {
             (0..PROBES).for_each(|probe| copies.on_probe_ended(probe >= unanswered));
         };
         probes(&mut copies, 2);

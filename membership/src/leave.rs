@@ -5,31 +5,31 @@ use foca::{Codec as _, Message};
 use crate::{Identity, codec::Codec, profile::Timers};
 
 /// The number of members that are notified directly. They notify the others.
-const TOLD_MAX: usize = 16;
+const NOTIFIED_MAX: usize = 16;
 
 /// The state of a graceful leave: which members still have to acknowledge it.
 #[derive(Debug)]
-pub(crate) struct Goodbye {
+pub(crate) struct GracefulLeave {
     /// Notified members that haven't yet replied that they consider this member down.
-    untold: Vec<Identity>,
+    unacknowledged: Vec<Identity>,
     /// When the members that haven't acknowledged are notified again, µs.
     pub(crate) due_us: u64,
     pause_us: u64,
 }
 
-impl Goodbye {
-    /// Prepares to notify the first [`TOLD_MAX`] of `members`, starting now.
+impl GracefulLeave {
+    /// Prepares to notify the first [`NOTIFIED_MAX`] of `members`, starting now.
     pub(crate) fn new(
         members: impl Iterator<Item = Identity>,
         timers: Timers,
         now_us: u64,
     ) -> Self {
         let pause_us = 1_000 * timers.gossip_ms / 2;
-        Self { untold: members.take(TOLD_MAX).collect(), due_us: now_us, pause_us }
+        Self { unacknowledged: members.take(NOTIFIED_MAX).collect(), due_us: now_us, pause_us }
     }
 
-    pub(crate) fn is_understood(&self) -> bool {
-        self.untold.is_empty()
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        self.unacknowledged.is_empty()
     }
 
     /// Returns the members to notify now.
@@ -38,7 +38,7 @@ impl Goodbye {
             return Vec::new();
         }
         self.due_us = now_us + self.pause_us;
-        self.untold.clone()
+        self.unacknowledged.clone()
     }
 
     /// Records an acknowledgement. A member that considers this one down says so in reply to each further datagram.
@@ -46,7 +46,7 @@ impl Goodbye {
         if let Ok(header) = Codec.decode_header(&mut gossip)
             && header.message == Message::TurnUndead
         {
-            self.untold.retain(|member| *member != header.src);
+            self.unacknowledged.retain(|member| *member != header.src);
         }
     }
 }

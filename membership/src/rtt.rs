@@ -8,14 +8,14 @@ use std::{
 /// The most probes whose responses are awaited, also after they have failed.
 const PROBES_MAX: usize = 16;
 /// A round trip is the shortest of this many. A member that was paused answers only a few probes late.
-const ANSWERS: usize = 8;
+const SAMPLES: usize = 8;
 /// The greatest factor for a member's timers, and the greatest after a single sample, which may include a pause.
 const STRETCH_MAX: u64 = 30;
 const FIRST_STRETCH_MAX: u64 = 5;
 
 /// The round-trip times from one member to the others.
 #[derive(Debug)]
-pub(crate) struct Distances {
+pub(crate) struct RoundTripTimes {
     /// The profile's time for a response, µs.
     allowed_us: u64,
     /// The address, number and time of the last probes, µs.
@@ -24,7 +24,7 @@ pub(crate) struct Distances {
     trips: BTreeMap<SocketAddr, VecDeque<u64>>,
 }
 
-impl Distances {
+impl RoundTripTimes {
     /// Creates the state for a profile that allows `allowed_ms` for a response, which must not be zero.
     pub(crate) fn new(allowed_ms: u64) -> Self {
         Self { allowed_us: 1_000 * allowed_ms, probes: VecDeque::new(), trips: BTreeMap::new() }
@@ -41,7 +41,7 @@ impl Distances {
         let probe = self.probes.iter().find(|probe| (probe.0, probe.1) == (from, number));
         if let Some((.., sent_us)) = probe {
             let trips = self.trips.entry(from).or_default();
-            trips.truncate(ANSWERS - 1);
+            trips.truncate(SAMPLES - 1);
             trips.push_front(now_us - sent_us);
         }
     }

@@ -2,19 +2,19 @@
 
 use std::num::NonZeroU64;
 
-use super::world::World;
-use crate::{Keyring, MemberState, Profile};
+use super::world::SimulatedCluster;
+use crate::{Keyring, MemberState, TimingProfile};
 
 const ORIGINAL: u64 = 7;
 const COPY: u64 = 8;
 
-fn belong(world: &mut World, place: usize, cluster_id: u64) {
+fn belong(world: &mut SimulatedCluster, place: usize, cluster_id: u64) {
     let cluster_id = NonZeroU64::new(cluster_id).unwrap();
     world.turn(place, |engine, now| engine.belong_to(cluster_id, now));
 }
 
 /// Adds a member that announces itself to the members `seeds`.
-fn add(world: &mut World, cluster_id: Option<u64>, seeds: &[usize]) -> usize {
+fn add(world: &mut SimulatedCluster, cluster_id: Option<u64>, seeds: &[usize]) -> usize {
     let place = world.add();
     if let Some(cluster_id) = cluster_id {
         belong(world, place, cluster_id);
@@ -23,20 +23,20 @@ fn add(world: &mut World, cluster_id: Option<u64>, seeds: &[usize]) -> usize {
     place
 }
 
-fn tell(world: &mut World, place: usize, seeds: &[usize]) {
+fn tell(world: &mut SimulatedCluster, place: usize, seeds: &[usize]) {
     let seeds = seeds.iter().map(|seed| world.nodes[*seed].address).collect();
     world.turn(place, |engine, now| engine.set_seeds(seeds, now));
 }
 
 /// Two servers of the original, and a worker; in clear, and sealed.
-fn originals() -> [World; 2] {
+fn originals() -> [SimulatedCluster; 2] {
     [None, Some(Keyring::new(vec![[1; 32]]))].map(|keyring| {
-        let mut world = World::new(Profile::Lan, 1);
+        let mut world = SimulatedCluster::new(TimingProfile::Lan, 1);
         world.keyring = keyring;
         add(&mut world, Some(ORIGINAL), &[]);
         add(&mut world, Some(ORIGINAL), &[0]);
         add(&mut world, None, &[0]);
-        world.run_until(2_000, World::is_whole);
+        world.run_until(2_000, SimulatedCluster::is_whole);
         world
     })
 }
@@ -56,7 +56,7 @@ fn a_copy_meets_neither_the_servers_nor_the_workers_of_its_original() {
 // Members without a mark send the bytes of earlier releases, and have the same replay window.
 #[test]
 fn members_that_get_their_mark_one_by_one_lose_nobody() {
-    let mut world = World::of(4, Profile::Lan, 1);
+    let mut world = SimulatedCluster::of(4, TimingProfile::Lan, 1);
     for place in 0..3 {
         world.run_ms(2_000);
         belong(&mut world, place, ORIGINAL);
@@ -89,6 +89,6 @@ fn a_worker_finds_the_cluster_that_is_restored_in_place() {
         world.kill(1);
         world.start(0);
         belong(&mut world, 0, COPY);
-        world.run_until(10_000, World::is_whole);
+        world.run_until(10_000, SimulatedCluster::is_whole);
     }
 }

@@ -8,7 +8,7 @@ const VAIN_MAX: u32 = 8;
 
 /// The schedule on which a new member asks for other members.
 #[derive(Debug)]
-pub(crate) struct Newcomer {
+pub(crate) struct DiscoverySchedule {
     /// When to ask next, µs.
     pub(crate) due_us: u64,
     pause_us: u64,
@@ -18,7 +18,7 @@ pub(crate) struct Newcomer {
     vain: u32,
 }
 
-impl Newcomer {
+impl DiscoverySchedule {
     pub(crate) fn new(timers: Timers) -> Self {
         let pause_us = 2_000 * timers.gossip_ms;
         Self { due_us: u64::MAX, pause_us, known: 0, vain: 0 }
@@ -40,19 +40,19 @@ impl Newcomer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Profile;
+    use crate::TimingProfile;
 
     #[test]
     fn it_asks_on_while_it_learns_and_for_a_while_after() {
-        let mut newcomer = Newcomer::new(Profile::Lan.timers());
-        assert_eq!(newcomer.due_us, u64::MAX);
-        newcomer.on_joined(0);
+        let mut discovery = DiscoverySchedule::new(TimingProfile::Lan.timers());
+        assert_eq!(discovery.due_us, u64::MAX);
+        discovery.on_joined(0);
         let mut asked = 0;
-        while newcomer.due_us != u64::MAX {
+        while discovery.due_us != u64::MAX {
             asked += 1;
-            assert_eq!(newcomer.due_us, asked * 100_000);
+            assert_eq!(discovery.due_us, asked * 100_000);
             let known = 10 * usize::try_from(asked.min(5)).unwrap();
-            newcomer.on_asked(known, newcomer.due_us);
+            discovery.on_asked(known, discovery.due_us);
         }
         assert_eq!(asked, 5 + 8);
     }
