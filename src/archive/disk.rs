@@ -11,10 +11,10 @@ use std::{
 };
 
 use super::{
-    failure::{Failure, guarded},
-    intake::Intake,
-    place,
+    directory,
+    error::{ArchiveError, guarded},
     store::{Store, Totals},
+    write_queue::WriteQueue,
     writer,
 };
 use crate::{
@@ -53,12 +53,12 @@ pub struct DiskArchive {
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) options: Options,
-    pub(super) intake: Intake,
+    pub(super) write_queue: WriteQueue,
     pub(super) unreadable: Arc<AtomicU64>,
     /// How many more bytes the files may take.
     pub(super) allowed_bytes: AtomicU64,
     /// Whether the files are to be deleted.
-    pub(super) is_in_the_way: AtomicBool,
+    pub(super) must_delete: AtomicBool,
     state: Mutex<StoreState>,
     /// Whether the writer is running. `ended` is notified when it stops.
     is_writing: Mutex<bool>,
@@ -83,10 +83,10 @@ impl DiskArchive {
     pub fn new(options: Options) -> Self {
         let shared = Shared {
             options,
-            intake: Intake::bounded(WAITING_JOBS_MAX, WAITING_BYTES_MAX),
+            write_queue: WriteQueue::bounded(WAITING_JOBS_MAX, WAITING_BYTES_MAX),
             unreadable: Arc::default(),
             allowed_bytes: AtomicU64::new(u64::MAX),
-            is_in_the_way: AtomicBool::default(),
+            must_delete: AtomicBool::default(),
             state: Mutex::new(StoreState::Closed),
             is_writing: Mutex::new(false),
             ended: Condvar::new(),
@@ -109,7 +109,7 @@ impl DiskArchive {
             shared.set_writing(false);
         });
         if let Err(error) = started {
-            self.shared.fail(&Failure::Refused(format!("cannot start a thread: {error}")));
+            self.shared.fail(&ArchiveError::Refused(format!("cannot start a thread: {error}")));
             self.shared.set_writing(false);
         }
     }
@@ -117,12 +117,12 @@ impl DiskArchive {
     /// Writes the waiting jobs and closes the files. Blocks, but no longer than `patience`. Returns
     /// `false` if that was too short.
     pub fn close(&self, patience: Duration) -> bool {
-        self.shared.intake.close();
+        self.shared.write_queue.close();
         let is_writing = self.shared.is_writing.lock().expect(UNPOISONED);
         let ended = self.shared.ended.wait_timeout_while(is_writing, patience, |writing| *writing);
         let is_late = ended.expect(UNPOISONED).1.timed_out();
         if is_late && matches!(*self.shared.state(), StoreState::Closed) {
-            place::excuse(&self.shared.options.directory);
+            directory::cancel_opening(&self.shared.options.directory);
         }
         !is_late
     }
@@ -130,7 +130,7 @@ impl DiskArchive {
     /// Queries the store, and turns the archive off if that fails.
     fn read<T>(
         &self,
-        ask: impl FnOnce(&Store) -> Result<T, Failure>,
+        ask: impl FnOnce(&Store) -> Result<T, ArchiveError>,
     ) -> Result<T, ArchiveUnavailable> {
         let store = self.shared.store()?;
         let asked = ask(&store);
@@ -148,13 +148,13 @@ impl DiskArchive {
 
 impl Drop for DiskArchive {
     fn drop(&mut self) {
-        self.shared.intake.close();
+        self.shared.write_queue.close();
     }
 }
 
 impl Archive for DiskArchive {
     fn offer(&self, departed: Vec<DepartedJob>) {
-        let dropped = self.shared.intake.offer(departed);
+        let dropped = self.shared.write_queue.offer(departed);
         if dropped > 0 {
             self.shared.count_dropped(dropped);
         }
@@ -190,11 +190,11 @@ impl Archive for DiskArchive {
     fn disk_bytes(&self) -> u64 {
         let is_writing = self.shared.is_writing.lock().expect(UNPOISONED);
         // Before the writer has started and after it has ended, nothing else deletes the files.
-        if !*is_writing && self.shared.is_in_the_way.load(Ordering::Relaxed) {
+        if !*is_writing && self.shared.must_delete.load(Ordering::Relaxed) {
             self.shared.delete();
         }
         drop(is_writing);
-        place::bytes(&self.shared.options.directory)
+        directory::bytes(&self.shared.options.directory)
     }
 
     fn allow(&self, bytes: u64) {
@@ -202,7 +202,7 @@ impl Archive for DiskArchive {
     }
 
     fn clear(&self) {
-        self.shared.is_in_the_way.store(true, Ordering::Relaxed);
+        self.shared.must_delete.store(true, Ordering::Relaxed);
     }
 }
 
@@ -239,8 +239,8 @@ impl Shared {
             drop(closed);
             Ok(())
         });
-        place::delete(&self.options.directory);
-        self.is_in_the_way.store(false, Ordering::Relaxed);
+        directory::delete(&self.options.directory);
+        self.must_delete.store(false, Ordering::Relaxed);
     }
 
     fn set_writing(&self, is_writing: bool) {
@@ -250,10 +250,10 @@ impl Shared {
 
     /// Turns the archive off until the process restarts, and logs the reason once. Damaged files aren't
     /// opened again.
-    pub(super) fn fail(&self, failure: &Failure) {
+    pub(super) fn fail(&self, failure: &ArchiveError) {
         // Records the damage first, so that the note exists once others see that the archive is off.
-        if let Failure::Damaged(reason) = failure {
-            place::condemn(&self.options.directory, reason);
+        if let ArchiveError::Damaged(reason) = failure {
+            directory::mark_failed(&self.options.directory, reason);
         }
         if self.turn_off(&format!("the archive is off: {failure}")) {
             tracing::warn!(
@@ -265,7 +265,7 @@ impl Shared {
 
     /// Accepts no more jobs and closes the files. Returns `false` if the archive was already off.
     pub(super) fn turn_off(&self, reason: &str) -> bool {
-        self.count_dropped(self.intake.abandon());
+        self.count_dropped(self.write_queue.abandon());
         let mut state = self.state();
         if matches!(*state, StoreState::Off(_)) {
             return false;

@@ -8,14 +8,14 @@
 //! **Architecture invariant:** no promise to clients depends on the archive. Its directory may be
 //! deleted, damaged, full or slow. Then the history is shorter, and the node says so and continues.
 
+mod directory;
 mod disk;
-mod failure;
-mod intake;
-mod place;
+mod error;
 mod record;
 #[cfg(test)]
 mod samples;
 mod store;
+mod write_queue;
 mod writer;
 
 pub use disk::{DiskArchive, Options};

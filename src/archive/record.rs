@@ -60,7 +60,7 @@ struct Record {
     max_attempts: u32,
     attempts_used: u32,
     attempts_lost: u32,
-    attempts: Vec<Attempt>,
+    attempts: Vec<AttemptRecord>,
     depends_on: Vec<JobId>,
     group: Option<GroupName>,
     result: Option<Bytes>,
@@ -71,7 +71,7 @@ struct Record {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Attempt {
+struct AttemptRecord {
     number: u32,
     token: Token,
     worker: WorkerId,
@@ -124,7 +124,7 @@ impl Record {
             max_attempts: job.max_attempts,
             attempts_used: job.attempts_used,
             attempts_lost: job.attempts_lost,
-            attempts: job.attempts.into_iter().map(Attempt::of).collect(),
+            attempts: job.attempts.into_iter().map(AttemptRecord::of).collect(),
             depends_on: job.depends_on,
             group: job.group,
             result: job.result,
@@ -149,7 +149,7 @@ impl Record {
             max_attempts: self.max_attempts,
             attempts_used: self.attempts_used,
             attempts_lost: self.attempts_lost,
-            attempts: self.attempts.into_iter().map(Attempt::into_view).collect(),
+            attempts: self.attempts.into_iter().map(AttemptRecord::into_view).collect(),
             depends_on: self.depends_on,
             group: self.group,
             result: self.result,
@@ -167,7 +167,7 @@ impl Record {
     }
 }
 
-impl Attempt {
+impl AttemptRecord {
     fn of(attempt: AttemptView) -> Self {
         let AttemptView { attempt, token, worker, claimed_at, ended_at, end, error } = attempt;
         Self { number: attempt, token, worker, claimed_at, ended_at, end, error }

@@ -25,7 +25,7 @@ use std::{
 use sled::{Db, IVec, Tree};
 
 use super::{
-    failure::{Failure, guarded},
+    error::{ArchiveError, guarded},
     record,
 };
 use crate::{
@@ -73,7 +73,7 @@ impl fmt::Debug for Store {
 
 /// A job's entry in the index `order`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Heading {
+struct IndexEntry {
     state: u8,
     record_bytes: u32,
     id: Vec<u8>,
@@ -101,7 +101,7 @@ impl Store {
     pub(super) fn open(
         directory: &Path,
         unreadable: Arc<AtomicU64>,
-    ) -> Result<(Self, Totals), Failure> {
+    ) -> Result<(Self, Totals), ArchiveError> {
         guarded(|| {
             // Without sled's own flushing thread: the writer flushes, where panics are caught.
             let config = sled::Config::new().path(directory).cache_capacity(CACHE_BYTES);
@@ -127,13 +127,13 @@ impl Store {
         retained_until: ClockMs,
         job: JobView,
         totals: &mut Totals,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ArchiveError> {
         let key = key(retained_until, job.number);
         let state = state_tag(job.state);
         let id = job.id.as_str().as_bytes().to_vec();
         let record = record::encode(job);
         let record_bytes = u32::try_from(record.len()).unwrap_or(u32::MAX);
-        let heading = Heading { state, record_bytes, id }.encode();
+        let heading = IndexEntry { state, record_bytes, id }.encode();
         guarded(|| {
             let before = self.order.insert(key, heading.clone())?;
             if let Some(before) = before {
@@ -150,7 +150,7 @@ impl Store {
 
     /// Points the id to this job, unless it already points to a later job.
     fn name_last(&self, key: Key, heading: &[u8]) -> sled::Result<()> {
-        let id = Heading::id_in(heading);
+        let id = IndexEntry::id_in(heading);
         let is_last = self.ids.get(id)?.is_none_or(|last| *last <= key[..]);
         if is_last {
             self.ids.insert(id, &key)?;
@@ -178,13 +178,13 @@ impl Store {
     }
 
     /// Evicts the job that left the state first. Returns `false` if the store is empty.
-    pub(super) fn remove_first(&self, totals: &mut Totals) -> Result<bool, Failure> {
+    pub(super) fn remove_first(&self, totals: &mut Totals) -> Result<bool, ArchiveError> {
         guarded(|| {
             let Some((key, heading)) = self.order.first()? else {
                 *totals = Totals::default();
                 return Ok(false);
             };
-            let id = Heading::id_in(&heading);
+            let id = IndexEntry::id_in(&heading);
             if self.ids.get(id)?.is_some_and(|last| last == key) {
                 self.ids.remove(id)?;
             }
@@ -198,7 +198,7 @@ impl Store {
     }
 
     /// Finds a job by its id. If several jobs had this id, finds the job that left the state last.
-    pub(super) fn find(&self, id: &JobId) -> Result<Option<JobView>, Failure> {
+    pub(super) fn find(&self, id: &JobId) -> Result<Option<JobView>, ArchiveError> {
         guarded(|| {
             let Some(key) = self.ids.get(id.as_str())? else { return Ok(None) };
             let Some(heading) = self.order.get(&key)? else { return Ok(None) };
@@ -207,13 +207,13 @@ impl Store {
     }
 
     /// The jobs that match the query, starting with the job that left the state last.
-    pub(super) fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, Failure> {
+    pub(super) fn history(&self, wanted: &ArchiveQuery) -> Result<Vec<JobView>, ArchiveError> {
         let states: Vec<u8> = wanted.states.iter().map(|state| state_tag(*state)).collect();
         guarded(|| {
             let (mut jobs, mut bytes) = (Vec::new(), 0);
             for entry in self.order.iter().rev().take(SCAN_MAX) {
                 let (key, heading) = entry?;
-                let parsed = Heading::decode(&heading);
+                let parsed = IndexEntry::decode(&heading);
                 let is_fitting = states.is_empty() || states.contains(&parsed.state);
                 if jobs.len() >= wanted.limit {
                     break;
@@ -236,7 +236,7 @@ impl Store {
     /// Reads a job's record. `None` if it can't be decoded, or if it is incomplete, because it is being written or
     /// evicted, or because of a crash.
     fn read(&self, key: &[u8], heading: &[u8]) -> sled::Result<Option<JobView>> {
-        let whole = Heading::decode(heading).record_bytes as usize;
+        let whole = IndexEntry::decode(heading).record_bytes as usize;
         let mut bytes = Vec::new();
         for part in self.records.scan_prefix(key) {
             bytes.extend_from_slice(&part?.1);
@@ -259,7 +259,7 @@ impl Store {
     }
 
     /// Writes all changes to the disk.
-    pub(super) fn flush(&self) -> Result<(), Failure> {
+    pub(super) fn flush(&self) -> Result<(), ArchiveError> {
         guarded(|| self.db.flush()).map(|_| ())
     }
 
@@ -270,7 +270,7 @@ impl Store {
     }
 }
 
-impl Heading {
+impl IndexEntry {
     /// The bytes for the state and for the length of the record.
     const BYTES: usize = 1 + 4;
 
@@ -296,12 +296,12 @@ impl Heading {
 impl Totals {
     fn add(&mut self, heading: &[u8]) {
         self.jobs += 1;
-        self.bytes += u64::from(Heading::decode(heading).record_bytes);
+        self.bytes += u64::from(IndexEntry::decode(heading).record_bytes);
     }
 
     fn subtract(&mut self, heading: &[u8]) {
         self.jobs = self.jobs.saturating_sub(1);
-        let bytes = u64::from(Heading::decode(heading).record_bytes);
+        let bytes = u64::from(IndexEntry::decode(heading).record_bytes);
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 }

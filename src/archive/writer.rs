@@ -6,11 +6,11 @@ use std::{
 };
 
 use super::{
+    directory,
     disk::{Options, Shared},
-    failure::Failure,
-    intake::Taken,
-    place,
+    error::ArchiveError,
     store::{Store, Totals},
+    write_queue::NextBatch,
 };
 use crate::node::DepartedJob;
 
@@ -28,16 +28,16 @@ const FLUSH_EVERY: Duration = Duration::from_secs(1);
 /// Opens the archive and writes jobs until no more come or an error occurs.
 pub(super) fn run(shared: &Shared) {
     loop {
-        let opened = place::open(&shared.options.directory, &shared.unreadable);
+        let opened = directory::open(&shared.options.directory, &shared.unreadable);
         let written = opened.and_then(|(store, totals)| {
             let store = Arc::new(store);
             shared.publish(totals);
             shared.open(Arc::clone(&store));
-            Writer { shared, store, totals, flushed_at: Instant::now(), has_room: true }.write()
+            Writer { shared, store, totals, flushed_at: Instant::now(), has_space: true }.write()
         });
         match written {
-            Ok(Ended::InTheWay) => shared.delete(),
-            Ok(Ended::Closed) => {
+            Ok(StopReason::SpaceNeeded) => shared.delete(),
+            Ok(StopReason::Closed) => {
                 shared.turn_off("the node is stopping");
                 return;
             }
@@ -47,11 +47,11 @@ pub(super) fn run(shared: &Shared) {
 }
 
 /// The reasons why writing ends without an error.
-enum Ended {
+enum StopReason {
     /// No more jobs come.
     Closed,
     /// The queue needs the space of the files.
-    InTheWay,
+    SpaceNeeded,
 }
 
 struct Writer<'a> {
@@ -59,20 +59,20 @@ struct Writer<'a> {
     store: Arc<Store>,
     totals: Totals,
     flushed_at: Instant,
-    has_room: bool,
+    has_space: bool,
 }
 
 impl Writer<'_> {
-    fn write(mut self) -> Result<Ended, Failure> {
+    fn write(mut self) -> Result<StopReason, ArchiveError> {
         let mut is_flushed = true;
         loop {
-            if self.shared.is_in_the_way.load(Ordering::Relaxed) {
-                return Ok(Ended::InTheWay);
+            if self.shared.must_delete.load(Ordering::Relaxed) {
+                return Ok(StopReason::SpaceNeeded);
             }
             let patience = if self.is_over() { Duration::ZERO } else { FLUSH_EVERY };
-            match self.shared.intake.take(BATCH_JOBS, patience) {
-                Taken::Closed => return self.store.flush().map(|()| Ended::Closed),
-                Taken::Jobs(jobs) => {
+            match self.shared.write_queue.take(BATCH_JOBS, patience) {
+                NextBatch::Closed => return self.store.flush().map(|()| StopReason::Closed),
+                NextBatch::Jobs(jobs) => {
                     is_flushed &= jobs.is_empty();
                     self.keep(&jobs)?;
                 }
@@ -86,11 +86,11 @@ impl Writer<'_> {
         }
     }
 
-    fn keep(&mut self, jobs: &[DepartedJob]) -> Result<(), Failure> {
+    fn keep(&mut self, jobs: &[DepartedJob]) -> Result<(), ArchiveError> {
         if jobs.is_empty() {
             return Ok(());
         }
-        if !self.look_for_room() {
+        if !self.check_free_space() {
             self.shared.count_dropped(jobs.len());
             return Ok(());
         }
@@ -115,7 +115,7 @@ impl Writer<'_> {
     }
 
     /// Evicts the oldest jobs while there are too many.
-    fn forget(&mut self) -> Result<(), Failure> {
+    fn forget(&mut self) -> Result<(), ArchiveError> {
         for _ in 0..FORGET_JOBS {
             if !self.is_over() || !self.store.remove_first(&mut self.totals)? {
                 break;
@@ -131,14 +131,14 @@ impl Writer<'_> {
 
     /// Whether the disk has space for the archive, so that the Raft log never lacks the space. Logs a warning when
     /// the space runs out.
-    fn look_for_room(&mut self) -> bool {
+    fn check_free_space(&mut self) -> bool {
         let Options { directory, reserve_bytes, space, .. } = &self.shared.options;
         let lacks_room = |free_bytes| free_bytes < *reserve_bytes;
-        let has_room = !space.free_bytes(directory).is_ok_and(lacks_room);
-        if self.has_room && !has_room {
+        let has_space = !space.free_bytes(directory).is_ok_and(lacks_room);
+        if self.has_space && !has_space {
             tracing::warn!("the disk is nearly full, so finished jobs aren't archived");
         }
-        self.has_room = has_room;
-        has_room
+        self.has_space = has_space;
+        has_space
     }
 }

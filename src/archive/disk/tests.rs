@@ -81,12 +81,12 @@ fn the_oldest_go_when_there_are_too_many_jobs_or_too_many_bytes() {
 
 /// A disk that tells its free space only when the test lets it.
 #[derive(Debug)]
-struct Slow {
+struct BlockingSpace {
     asked: SyncSender<()>,
     answers: Mutex<Receiver<u64>>,
 }
 
-impl Space for Slow {
+impl Space for BlockingSpace {
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
         self.asked.send(()).unwrap();
         Ok(self.answers.lock().unwrap().recv().unwrap())
@@ -100,7 +100,7 @@ fn offers_return_at_once_while_the_writer_hangs_and_what_is_dropped_is_counted()
     let parent = tempfile::tempdir().unwrap();
     let (asked, is_asked) = sync_channel(1_000);
     let (answer, answers) = sync_channel(1_000);
-    let space = Arc::new(Slow { asked, answers: Mutex::new(answers) });
+    let space = Arc::new(BlockingSpace { asked, answers: Mutex::new(answers) });
     let archive = started(Options { space, jobs_max: u64::MAX, ..options(&parent) });
     let job = samples::departed(1);
     archive.offer(samples::offered(job.clone()));

@@ -1,16 +1,16 @@
 use super::*;
 use crate::{
-    archive::samples::{self, Bench, id_of},
+    archive::samples::{self, JobFixture, id_of},
     queue::Job,
 };
 
-struct Shelf {
+struct TestStore {
     store: Store,
     totals: Totals,
     directory: tempfile::TempDir,
 }
 
-impl Shelf {
+impl TestStore {
     fn new() -> Self {
         Self::at(tempfile::tempdir().unwrap())
     }
@@ -54,7 +54,7 @@ fn all() -> ArchiveQuery {
 #[test]
 fn jobs_come_back_whole_the_last_to_depart_first_also_from_a_store_opened_again() {
     let jobs = samples::departed(5);
-    let mut shelf = Shelf::new();
+    let mut shelf = TestStore::new();
     shelf.put_all(&jobs);
     let totals = shelf.totals;
     shelf.store.flush().unwrap();
@@ -68,8 +68,8 @@ fn jobs_come_back_whole_the_last_to_depart_first_also_from_a_store_opened_again(
 
 #[test]
 fn a_history_shows_what_was_asked_for_and_no_more() {
-    let mut bench = Bench::new();
-    let mut shelf = Shelf::new();
+    let mut bench = JobFixture::new();
+    let mut shelf = TestStore::new();
     let hows = [JobState::Completed, JobState::Failed, JobState::Completed, JobState::Cancelled];
     for (number, how) in hows.into_iter().enumerate() {
         let job = bench.depart(&number.to_string(), how, 1000);
@@ -93,11 +93,11 @@ fn a_history_shows_what_was_asked_for_and_no_more() {
 // second time.
 #[test]
 fn jobs_that_depart_again_change_nothing_and_the_last_of_an_id_stays_the_last() {
-    let mut bench = Bench::new();
+    let mut bench = JobFixture::new();
     let first = bench.depart("same", JobState::Failed, 10);
     let other = bench.depart("other", JobState::Completed, 9000);
     let last = bench.depart("same", JobState::Completed, 10);
-    let mut shelf = Shelf::new();
+    let mut shelf = TestStore::new();
     let jobs = [first, other, last];
     shelf.put_all(&jobs);
     let before = (shelf.totals, shelf.entries(), shelf.store.history(&all()).unwrap());
@@ -109,8 +109,8 @@ fn jobs_that_depart_again_change_nothing_and_the_last_of_an_id_stays_the_last() 
 
 #[test]
 fn the_first_to_depart_are_forgotten_first_and_nothing_of_them_stays() {
-    let mut bench = Bench::new();
-    let mut shelf = Shelf::new();
+    let mut bench = JobFixture::new();
+    let mut shelf = TestStore::new();
     let jobs: Vec<_> =
         ["a", "b", "a"].iter().map(|id| bench.depart(id, JobState::Failed, 9_000)).collect();
     shelf.put_all(&jobs);
@@ -128,7 +128,7 @@ fn the_first_to_depart_are_forgotten_first_and_nothing_of_them_stays() {
 #[test]
 fn what_is_not_whole_or_cannot_be_read_is_passed_over() {
     let jobs = samples::departed_with(4, 9_000);
-    let mut shelf = Shelf::new();
+    let mut shelf = TestStore::new();
     shelf.put_all(&jobs);
     let key = |job: &Job| key(job.retained_until().unwrap(), job.view().number);
     shelf.store.records.remove(part_key(key(&jobs[1]), 2)).unwrap();
@@ -154,7 +154,7 @@ fn the_files_take_a_small_multiple_of_the_records_however_long_jobs_come_and_go(
         let said = String::from_utf8(ran.unwrap().stdout).unwrap();
         return assert!(said.contains("ok. 1 passed"), "{said}");
     }
-    let mut shelf = Shelf::new();
+    let mut shelf = TestStore::new();
     let jobs = samples::departed_with(500, 3_000);
     let mut most = 0;
     for round in 0..20_u64 {

@@ -14,7 +14,7 @@ use std::{
 };
 
 use super::{
-    failure::Failure,
+    error::ArchiveError,
     store::{Store, Totals},
 };
 
@@ -28,13 +28,13 @@ const OPENINGS_MAX: u64 = 2;
 pub(super) fn open(
     directory: &Path,
     unreadable: &Arc<AtomicU64>,
-) -> Result<(Store, Totals), Failure> {
-    let opened = match suspicion(directory) {
-        Some(reason) => Err(Failure::Damaged(reason)),
+) -> Result<(Store, Totals), ArchiveError> {
+    let opened = match reason_not_to_open(directory) {
+        Some(reason) => Err(ArchiveError::Damaged(reason)),
         None => try_open(directory, unreadable),
     };
     match opened {
-        Err(Failure::Damaged(reason)) => {
+        Err(ArchiveError::Damaged(reason)) => {
             let aside = set_aside(directory)?;
             tracing::warn!(
                 reason,
@@ -48,16 +48,19 @@ pub(super) fn open(
 }
 
 /// Records that the files must not be opened again.
-pub(super) fn condemn(directory: &Path, reason: &str) {
+pub(super) fn mark_failed(directory: &Path, reason: &str) {
     // If this fails, the next opening detects the damage by itself.
     let _ = fs::write(directory.join(FAILED), reason);
 }
 
-fn try_open(directory: &Path, unreadable: &Arc<AtomicU64>) -> Result<(Store, Totals), Failure> {
+fn try_open(
+    directory: &Path,
+    unreadable: &Arc<AtomicU64>,
+) -> Result<(Store, Totals), ArchiveError> {
     if !directory.exists() {
         tracing::info!(directory = %directory.display(), "started an archive of finished jobs");
     }
-    let failed = |error| Failure::of_io("cannot make it", &error);
+    let failed = |error| ArchiveError::of_io("cannot make it", &error);
     // The archive has payloads and results, and sled makes its files readable by all.
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
     let opening = directory.join(OPENING);
@@ -76,7 +79,7 @@ fn note(opening: &Path) -> io::Result<()> {
 
 /// Removes the byte of this opening, because the process stops for other reasons before the opening has
 /// finished.
-pub(super) fn excuse(directory: &Path) {
+pub(super) fn cancel_opening(directory: &Path) {
     let file = OpenOptions::new().write(true).open(directory.join(OPENING));
     // If this fails, a second interrupted opening sets the archive aside. That is acceptable, because
     // the archive may be lost.
@@ -87,7 +90,7 @@ pub(super) fn excuse(directory: &Path) {
 }
 
 /// The reason not to open the existing archive; `None` if it can be opened.
-fn suspicion(directory: &Path) -> Option<String> {
+fn reason_not_to_open(directory: &Path) -> Option<String> {
     if let Ok(reason) = fs::read_to_string(directory.join(FAILED)) {
         return Some(format!("it was abandoned: {reason}"));
     }
@@ -127,9 +130,9 @@ fn aside_of(directory: &Path) -> PathBuf {
     name.into()
 }
 
-fn set_aside(directory: &Path) -> Result<PathBuf, Failure> {
+fn set_aside(directory: &Path) -> Result<PathBuf, ArchiveError> {
     let aside = aside_of(directory);
-    let failed = |error| Failure::of_io("cannot set it aside", &error);
+    let failed = |error| ArchiveError::of_io("cannot set it aside", &error);
     remove(&aside).map_err(failed)?;
     match fs::rename(directory, &aside) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(error)),

@@ -14,30 +14,30 @@ const JOB_BYTES: usize = 512;
 
 /// The queue between `apply` and the writer.
 #[derive(Debug)]
-pub(super) struct Intake {
-    waiting: Mutex<Waiting>,
+pub(super) struct WriteQueue {
+    waiting: Mutex<QueueState>,
     changed: Condvar,
     jobs_max: usize,
     bytes_max: usize,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct QueueState {
     jobs: VecDeque<DepartedJob>,
     bytes: usize,
     is_closed: bool,
 }
 
-/// The result of [`Intake::take`].
+/// The result of [`WriteQueue::take`].
 #[derive(Debug)]
-pub(super) enum Taken {
+pub(super) enum NextBatch {
     /// Jobs, oldest first; empty if none came in time.
     Jobs(Vec<DepartedJob>),
     /// The queue is closed, and no job is left.
     Closed,
 }
 
-impl Intake {
+impl WriteQueue {
     pub(super) fn bounded(jobs_max: usize, bytes_max: usize) -> Self {
         Self { waiting: Mutex::default(), changed: Condvar::new(), jobs_max, bytes_max }
     }
@@ -66,17 +66,17 @@ impl Intake {
     }
 
     /// Takes up to `most` jobs. Waits at most `patience` for the first job.
-    pub(super) fn take(&self, most: usize, patience: Duration) -> Taken {
-        let is_idle = |waiting: &mut Waiting| waiting.jobs.is_empty() && !waiting.is_closed;
+    pub(super) fn take(&self, most: usize, patience: Duration) -> NextBatch {
+        let is_idle = |waiting: &mut QueueState| waiting.jobs.is_empty() && !waiting.is_closed;
         let waited = self.changed.wait_timeout_while(self.lock(), patience, is_idle);
         let (mut waiting, _) = waited.expect(UNPOISONED);
         if waiting.jobs.is_empty() && waiting.is_closed {
-            return Taken::Closed;
+            return NextBatch::Closed;
         }
         let count = waiting.jobs.len().min(most);
         let jobs: Vec<_> = waiting.jobs.drain(..count).collect();
         waiting.bytes -= jobs.iter().map(|job| bytes_of(&job.job)).sum::<usize>();
-        Taken::Jobs(jobs)
+        NextBatch::Jobs(jobs)
     }
 
     /// Accepts no more jobs. Waiting jobs can still be taken.
@@ -93,7 +93,7 @@ impl Intake {
         std::mem::take(&mut waiting.jobs).len()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         self.waiting.lock().expect(UNPOISONED)
     }
 }
@@ -111,32 +111,39 @@ mod tests {
 
     const NOW: Duration = Duration::ZERO;
 
-    fn taken(intake: &Intake, most: usize) -> usize {
-        match intake.take(most, NOW) {
-            Taken::Jobs(jobs) => jobs.len(),
-            Taken::Closed => panic!("it is closed"),
+    fn taken(write_queue: &WriteQueue, most: usize) -> usize {
+        match write_queue.take(most, NOW) {
+            NextBatch::Jobs(jobs) => jobs.len(),
+            NextBatch::Closed => panic!("it is closed"),
         }
     }
 
     #[test]
     fn what_is_over_the_number_of_jobs_stays_outside() {
-        let intake = Intake::bounded(3, 1 << 20);
-        assert_eq!(intake.offer(samples::offered(samples::departed(2))), 0);
-        assert_eq!(intake.offer(samples::offered(samples::departed(2))), 1);
-        assert_eq!((taken(&intake, 2), taken(&intake, 2), taken(&intake, 2)), (2, 1, 0));
-        assert_eq!(intake.offer(samples::offered(samples::departed(4))), 1, "there is room again");
+        let write_queue = WriteQueue::bounded(3, 1 << 20);
+        assert_eq!(write_queue.offer(samples::offered(samples::departed(2))), 0);
+        assert_eq!(write_queue.offer(samples::offered(samples::departed(2))), 1);
+        assert_eq!(
+            (taken(&write_queue, 2), taken(&write_queue, 2), taken(&write_queue, 2)),
+            (2, 1, 0)
+        );
+        assert_eq!(
+            write_queue.offer(samples::offered(samples::departed(4))),
+            1,
+            "there is room again"
+        );
     }
 
     #[test]
     fn what_is_over_the_bytes_stays_outside_but_for_one_job_alone() {
         let large = || samples::departed_with(1, 10_000);
-        let intake = Intake::bounded(100, 5_000);
-        assert_eq!(intake.offer(samples::offered(large())), 0);
-        assert_eq!(intake.offer(samples::offered(large())), 1);
-        assert_eq!(intake.offer(samples::offered(samples::departed(1))), 1);
-        assert_eq!(taken(&intake, 9), 1);
+        let write_queue = WriteQueue::bounded(100, 5_000);
+        assert_eq!(write_queue.offer(samples::offered(large())), 0);
+        assert_eq!(write_queue.offer(samples::offered(large())), 1);
+        assert_eq!(write_queue.offer(samples::offered(samples::departed(1))), 1);
+        assert_eq!(taken(&write_queue, 9), 1);
         assert_eq!(
-            intake.offer(samples::offered(samples::departed(3))),
+            write_queue.offer(samples::offered(samples::departed(3))),
             0,
             "its bytes went with it"
         );
@@ -144,15 +151,15 @@ mod tests {
 
     #[test]
     fn a_closed_intake_gives_what_it_has_and_an_abandoned_one_nothing() {
-        let intake = Intake::bounded(9, 1 << 20);
-        intake.offer(samples::offered(samples::departed(2)));
-        intake.close();
-        assert_eq!(intake.offer(samples::offered(samples::departed(1))), 1);
-        assert_eq!(taken(&intake, 9), 2);
-        assert!(matches!(intake.take(9, Duration::from_mins(1)), Taken::Closed));
-        let intake = Intake::bounded(9, 1 << 20);
-        intake.offer(samples::offered(samples::departed(2)));
-        assert_eq!(intake.abandon(), 2);
-        assert!(matches!(intake.take(9, NOW), Taken::Closed));
+        let write_queue = WriteQueue::bounded(9, 1 << 20);
+        write_queue.offer(samples::offered(samples::departed(2)));
+        write_queue.close();
+        assert_eq!(write_queue.offer(samples::offered(samples::departed(1))), 1);
+        assert_eq!(taken(&write_queue, 9), 2);
+        assert!(matches!(write_queue.take(9, Duration::from_mins(1)), NextBatch::Closed));
+        let write_queue = WriteQueue::bounded(9, 1 << 20);
+        write_queue.offer(samples::offered(samples::departed(2)));
+        assert_eq!(write_queue.abandon(), 2);
+        assert!(matches!(write_queue.take(9, NOW), NextBatch::Closed));
     }
 }

@@ -63,8 +63,8 @@ fn what_was_given_up_or_could_not_be_opened_twice_is_not_opened_again() {
     assert_eq!(works(&directory), JOBS, "a kill while it was opened is no reason");
     fs::write(directory.join(OPENING), "..").unwrap();
     assert_eq!(works(&directory), 0);
-    condemn(&directory, "a page is gone");
-    let reason = suspicion(&directory).unwrap();
+    mark_failed(&directory, "a page is gone");
+    let reason = reason_not_to_open(&directory).unwrap();
     assert_eq!(reason, "it was abandoned: a page is gone");
     assert_eq!(works(&directory), 0);
 }
@@ -76,11 +76,11 @@ fn openings_that_a_stopping_process_cut_short_count_for_nothing() {
     fill(&directory);
     for _ in 0..5 {
         note(&directory.join(OPENING)).unwrap();
-        excuse(&directory);
+        cancel_opening(&directory);
     }
-    assert_eq!(suspicion(&directory), None);
+    assert_eq!(reason_not_to_open(&directory), None);
     assert_eq!(works(&directory), JOBS);
-    excuse(&directory);
+    cancel_opening(&directory);
     assert!(!directory.join(OPENING).exists(), "nothing is noted of one that was done");
 }
 
@@ -90,7 +90,7 @@ fn a_place_that_cannot_be_written_is_refused_and_left_as_it_is() {
     let directory = parent.path().join("archive");
     let (store, _) = opened(&directory);
     let second = open(&directory, &Arc::default()).unwrap_err();
-    assert!(matches!(second, Failure::Refused(_)), "{second}");
+    assert!(matches!(second, ArchiveError::Refused(_)), "{second}");
     assert!(!is_set_aside(&directory));
     drop(store);
 }
@@ -137,7 +137,7 @@ fn damaged_files_are_opened_or_set_aside_and_the_archive_goes_on() {
             .and_then(|_| store.put(job.retained_until().unwrap(), job.view(), &mut totals));
         drop(store);
         if let Err(failure) = used {
-            condemn(&directory, &failure.to_string());
+            mark_failed(&directory, &failure.to_string());
         }
         // A panic may leave sled's lock held in this process. The copy shows what the next process
         // finds.

@@ -7,7 +7,7 @@ use std::{
 
 /// The reason why the archive can't continue.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum ArchiveError {
     /// The content of the files is damaged. They would fail again.
     #[error("its files are damaged: {0}")]
     Damaged(String),
@@ -16,7 +16,7 @@ pub(super) enum Failure {
     Refused(String),
 }
 
-impl Failure {
+impl ArchiveError {
     /// Classifies an error of the file system.
     pub(super) fn of_io(action: &str, error: &io::Error) -> Self {
         let text = format!("{action}: {error}");
@@ -41,13 +41,16 @@ impl Failure {
 
 /// Runs an operation of sled, which may panic on damaged files. After a panic, nothing that the
 /// operation left behind is used again.
-pub(super) fn guarded<T>(run: impl FnOnce() -> sled::Result<T>) -> Result<T, Failure> {
+pub(super) fn guarded<T>(run: impl FnOnce() -> sled::Result<T>) -> Result<T, ArchiveError> {
     match catch_unwind(AssertUnwindSafe(run)) {
-        Ok(done) => done.map_err(|error| Failure::of_sled(&error)),
+        Ok(done) => done.map_err(|error| ArchiveError::of_sled(&error)),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-            Err(Failure::Damaged(format!("sled panicked: {}", text.unwrap_or("without a word"))))
+            Err(ArchiveError::Damaged(format!(
+                "sled panicked: {}",
+                text.unwrap_or("without a word")
+            )))
         }
     }
 }
@@ -60,7 +63,7 @@ mod tests {
     fn a_panic_and_a_corrupt_file_are_damage_and_a_full_disk_is_none() {
         let panicked = guarded(|| -> sled::Result<()> { panic!("page {} is gone", 7) });
         let text = "sled panicked: page 7 is gone".to_owned();
-        assert_eq!(panicked, Err(Failure::Damaged(text)));
+        assert_eq!(panicked, Err(ArchiveError::Damaged(text)));
         for (kind, is_damage) in [
             (ErrorKind::UnexpectedEof, true),
             (ErrorKind::NotADirectory, true),
@@ -68,7 +71,7 @@ mod tests {
             (ErrorKind::PermissionDenied, false),
         ] {
             let failed = guarded(|| -> sled::Result<()> { Err(sled::Error::Io(kind.into())) });
-            assert_eq!(matches!(failed, Err(Failure::Damaged(_))), is_damage, "{kind}");
+            assert_eq!(matches!(failed, Err(ArchiveError::Damaged(_))), is_damage, "{kind}");
         }
     }
 }
