@@ -11,14 +11,14 @@ use sha2::{Digest as _, Sha256};
 
 /// A CA whose certificate has the same bytes for the same key: its serial number and dates are fixed, and its signature
 /// is deterministic.
-pub(crate) struct Authority {
+pub(crate) struct CertificateAuthority {
     issuer: Issuer<'static, AuthorityKey>,
     certificate: Certificate,
     pin: String,
     server_name: String,
 }
 
-impl Authority {
+impl CertificateAuthority {
     pub(crate) fn new(key: SigningKey) -> Self {
         let public = key.verifying_key().to_sec1_point(false).as_bytes().to_vec();
         let key = AuthorityKey { key, public };

@@ -8,7 +8,7 @@ use sha2::Sha256;
 
 use crate::{
     AwsSecrets,
-    authority::{Authority, base32},
+    authority::{CertificateAuthority, base32},
 };
 
 /// The length of a cluster key, bytes.
@@ -17,7 +17,7 @@ pub const KEY_BYTES: usize = 32;
 /// A cluster key and everything that follows from it. The same key gives the same results on every server and at every
 /// start, so none of them is stored. Its `Debug` shows only the pin.
 pub struct ClusterKey {
-    pub(crate) authority: Authority,
+    pub(crate) authority: CertificateAuthority,
     hkdf: Hkdf<Sha256>,
     operator_token: String,
 }
@@ -32,7 +32,7 @@ impl ClusterKey {
         let authority_key = (0..=u8::MAX)
             .find_map(|attempt| SigningKey::from_slice(&expand(&[b'c', b'a', attempt])).ok())
             .expect("256 numbers in a row can't all be unusable");
-        let authority = Authority::new(authority_key);
+        let authority = CertificateAuthority::new(authority_key);
         let operator_token =
             format!("q1_{}_{}", authority.pin(), base32(&expand(b"operator token")));
         Self { authority, hkdf, operator_token }

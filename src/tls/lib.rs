@@ -16,13 +16,13 @@
 mod authority;
 mod aws;
 mod cluster_key;
-mod outside;
+mod external;
 mod peer;
 mod server;
 
 pub use authority::pin_of;
 pub use aws::{AWS_SCHEME, AwsKeyId, AwsRequest, AwsSecrets, AwsSignature};
 pub use cluster_key::{ClusterKey, KEY_BYTES};
-pub use outside::{OutsideCertificate, OutsideError};
+pub use external::{ExternalCertificate, ExternalCertificateError};
 pub use peer::node_of;
 pub use server::{Error, PeerConfigs, ServerIdentity};

@@ -16,8 +16,8 @@ use rustls::{
 };
 
 use crate::{
-    ClusterKey, OutsideCertificate, OutsideError,
-    authority::Authority,
+    ClusterKey, ExternalCertificate, ExternalCertificateError,
+    authority::CertificateAuthority,
     peer::{self, PeerVerifier},
 };
 
@@ -40,7 +40,7 @@ pub enum Error {
 pub struct ServerIdentity {
     /// The IP addresses among the server's hosts.
     addresses: Vec<IpAddr>,
-    certificates: Arc<Certificates>,
+    certificates: Arc<ClusterCertResolver>,
     verifier: Arc<PeerVerifier>,
 }
 
@@ -75,7 +75,7 @@ impl ServerIdentity {
             let certificate = certificate(authority, names.clone(), &own_key)?;
             Ok((authority.server_name().to_owned(), Arc::new(certificate)))
         });
-        let certificates = Arc::new(Certificates(certificates.collect::<Result<_, _>>()?));
+        let certificates = Arc::new(ClusterCertResolver(certificates.collect::<Result<_, _>>()?));
         let addresses = names.iter().filter_map(|name| match name {
             SanType::IpAddress(address) => Some(*address),
             _ => None,
@@ -94,21 +94,25 @@ impl ServerIdentity {
     }
 
     /// Like [`ServerIdentity::for_clients`], but clients that dial a name or an address of `outside` get that certificate.
-    pub fn for_clients_with(&self, outside: OutsideCertificate) -> ServerConfig {
+    pub fn for_clients_with(&self, outside: ExternalCertificate) -> ServerConfig {
         let has_address = self.is_addressed_by(&outside);
-        Self::config(Arc::new(WithOutside { own: self.certificates.clone(), outside, has_address }))
+        Self::config(Arc::new(ExternalCertResolver {
+            own: self.certificates.clone(),
+            outside,
+            has_address,
+        }))
     }
 
     /// Checks that some client could get `outside` from this server.
     ///
     /// # Errors
-    /// [`OutsideError::OtherAddress`].
-    pub fn check(&self, outside: &OutsideCertificate) -> Result<(), OutsideError> {
+    /// [`ExternalCertificateError::OtherAddress`].
+    pub fn check(&self, outside: &ExternalCertificate) -> Result<(), ExternalCertificateError> {
         let is_served = outside.has_host_name() || self.is_addressed_by(outside);
-        is_served.then_some(()).ok_or(OutsideError::OtherAddress)
+        is_served.then_some(()).ok_or(ExternalCertificateError::OtherAddress)
     }
 
-    fn is_addressed_by(&self, outside: &OutsideCertificate) -> bool {
+    fn is_addressed_by(&self, outside: &ExternalCertificate) -> bool {
         self.addresses.iter().any(|address| outside.has_name(&(*address).into()))
     }
 
@@ -158,15 +162,15 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 /// A certificate for each cluster key, in their order, with the name by which clients choose it.
 #[derive(Debug)]
-struct Certificates(Vec<(String, Arc<CertifiedKey>)>);
+struct ClusterCertResolver(Vec<(String, Arc<CertifiedKey>)>);
 
-impl Certificates {
+impl ClusterCertResolver {
     fn first(&self) -> Arc<CertifiedKey> {
         self.0[0].1.clone()
     }
 }
 
-impl ResolvesServerCert for Certificates {
+impl ResolvesServerCert for ClusterCertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let named = self.0.iter().find(|(name, _)| Some(name.as_str()) == hello.server_name());
         Some(named.map_or_else(|| self.first(), |(_, certificate)| certificate.clone()))
@@ -175,14 +179,14 @@ impl ResolvesServerCert for Certificates {
 
 /// Chooses between the cluster's certificates and an external one.
 #[derive(Debug)]
-struct WithOutside {
-    own: Arc<Certificates>,
-    outside: OutsideCertificate,
+struct ExternalCertResolver {
+    own: Arc<ClusterCertResolver>,
+    outside: ExternalCertificate,
     /// Whether `outside` has an address of this server. Clients that dial an address send no name.
     has_address: bool,
 }
 
-impl ResolvesServerCert for WithOutside {
+impl ResolvesServerCert for ExternalCertResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let is_outside = hello.server_name().map_or(self.has_address, |name| {
             let is_of_pin = self.own.0.iter().any(|(own, _)| own == name);
@@ -193,7 +197,7 @@ impl ResolvesServerCert for WithOutside {
 }
 
 fn certificate(
-    authority: &Authority,
+    authority: &CertificateAuthority,
     mut names: Vec<SanType>,
     key: &KeyPair,
 ) -> Result<CertifiedKey, Error> {

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use tls::OutsideCertificate;
+use tls::ExternalCertificate;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
@@ -86,8 +86,8 @@ impl Files {
         Ok((read("tls_cert_file", &self.certificate)?, read("tls_key_file", &self.key)?))
     }
 
-    fn parse(&self, (chain, key): &Contents, tls: &Tls) -> Result<OutsideCertificate, Failure> {
-        let parsed = OutsideCertificate::parse(chain, key);
+    fn parse(&self, (chain, key): &Contents, tls: &Tls) -> Result<ExternalCertificate, Failure> {
+        let parsed = ExternalCertificate::parse(chain, key);
         let checked = parsed.and_then(|parsed| tls.check_outside(&parsed).map(|()| parsed));
         checked.map_err(|error| {
             if error.is_of_key() {

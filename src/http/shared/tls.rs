@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use tls::{AwsSecrets, ClusterKey, OutsideCertificate, OutsideError, ServerIdentity};
+use tls::{AwsSecrets, ClusterKey, ExternalCertificate, ExternalCertificateError, ServerIdentity};
 use tokio::time::Instant;
 use tokio_rustls::rustls::ServerConfig;
 
@@ -29,7 +29,7 @@ pub struct Tls(Arc<RwLock<Certificates>>);
 struct Certificates {
     config: Arc<ServerConfig>,
     identity: ServerIdentity,
-    outside: Option<OutsideCertificate>,
+    outside: Option<ExternalCertificate>,
     /// The certificates of the authorities, as PEM.
     authorities: String,
     /// The pin of the first authority, for new access tokens.
@@ -70,7 +70,7 @@ impl Tls {
     }
 
     /// Serves this certificate to new connections that dial one of its names.
-    pub fn set_outside(&self, certificate: OutsideCertificate) {
+    pub fn set_outside(&self, certificate: ExternalCertificate) {
         self.change(|now| now.outside = Some(certificate));
     }
 
@@ -78,7 +78,10 @@ impl Tls {
     ///
     /// # Errors
     /// See [`ServerIdentity::check`].
-    pub fn check_outside(&self, certificate: &OutsideCertificate) -> Result<(), OutsideError> {
+    pub fn check_outside(
+        &self,
+        certificate: &ExternalCertificate,
+    ) -> Result<(), ExternalCertificateError> {
         self.now().identity.check(certificate)
     }
 
@@ -89,7 +92,7 @@ impl Tls {
 
     /// The end of the certificate from elsewhere, ms since the Unix epoch.
     pub(in crate::http) fn outside_expires_at_ms(&self) -> Option<u64> {
-        self.now().outside.as_ref().map(OutsideCertificate::expires_at_ms)
+        self.now().outside.as_ref().map(ExternalCertificate::expires_at_ms)
     }
 
     fn change(&self, change: impl FnOnce(&mut Certificates)) {
@@ -218,7 +221,7 @@ fn shown(time: Duration) -> String {
 }
 
 /// The problem of a certificate whose renewal is overdue.
-fn expiry(me: &str, certificate: &OutsideCertificate, now_ms: u64) -> Trouble {
+fn expiry(me: &str, certificate: &ExternalCertificate, now_ms: u64) -> Trouble {
     let (severity, end) = match certificate.expires_at_ms().checked_sub(now_ms) {
         Some(left_ms) => (Severity::Warning, format!("expires in {}", for_people(left_ms))),
         None => (Severity::Critical, "has expired".to_owned()),

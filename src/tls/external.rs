@@ -24,7 +24,7 @@ const FOR_SERVERS: [&[u8]; 2] = [&[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1], &[6, 4, 0x5
 
 /// A certificate from another CA than the cluster's, with its chain and its private key.
 #[derive(Debug, Clone)]
-pub struct OutsideCertificate {
+pub struct ExternalCertificate {
     pub(crate) certified: Arc<CertifiedKey>,
     /// The beginning and the end of its validity, ms since the Unix epoch.
     valid_ms: (u64, u64),
@@ -32,7 +32,7 @@ pub struct OutsideCertificate {
 
 /// The reason why two files aren't a certificate and its key. It never shows a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum OutsideError {
+pub enum ExternalCertificateError {
     /// The file has no certificate as PEM.
     #[error(
         "must have the server's certificate, then those of its CAs (`-----BEGIN CERTIFICATE-----`)"
@@ -93,46 +93,47 @@ pub enum OutsideError {
     OtherKey,
 }
 
-impl OutsideError {
+impl ExternalCertificateError {
     /// Whether the problem is in the key's file. Otherwise it is in the certificate's.
     pub fn is_of_key(self) -> bool {
         matches!(self, Self::NoKey | Self::EncryptedKey | Self::UnsupportedKey | Self::OtherKey)
     }
 }
 
-impl OutsideCertificate {
+impl ExternalCertificate {
     /// Reads a chain of certificates and the first one's private key, both as PEM.
     ///
     /// # Errors
-    /// [`OutsideError`].
-    pub fn parse(chain_pem: &[u8], key_pem: &[u8]) -> Result<Self, OutsideError> {
+    /// [`ExternalCertificateError`].
+    pub fn parse(chain_pem: &[u8], key_pem: &[u8]) -> Result<Self, ExternalCertificateError> {
         let key_pem = &without_byte_order_marks(key_pem);
         let chain: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(&without_byte_order_marks(chain_pem)).collect();
-        let chain = chain.map_err(|_| OutsideError::Damaged)?;
+        let chain = chain.map_err(|_| ExternalCertificateError::Damaged)?;
         let own = chain.first().ok_or_else(|| without_certificate(chain_pem, key_pem))?;
         EndEntityCert::try_from(own).map_err(|error| match error {
-            webpki::Error::UnsupportedCertVersion => OutsideError::Version1,
-            _ => OutsideError::Damaged,
+            webpki::Error::UnsupportedCertVersion => ExternalCertificateError::Version1,
+            _ => ExternalCertificateError::Damaged,
         })?;
-        let valid_ms = validity(own).ok_or(OutsideError::Damaged)?;
+        let valid_ms = validity(own).ok_or(ExternalCertificateError::Damaged)?;
         if contains(key_pem, b"BEGIN ENCRYPTED") || contains(key_pem, b"4,ENCRYPTED") {
-            return Err(OutsideError::EncryptedKey);
+            return Err(ExternalCertificateError::EncryptedKey);
         }
-        let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(|_| OutsideError::NoKey)?;
+        let key =
+            PrivateKeyDer::from_pem_slice(key_pem).map_err(|_| ExternalCertificateError::NoKey)?;
         let key = provider().key_provider.load_private_key(key);
-        let key = key.map_err(|_| OutsideError::UnsupportedKey)?;
+        let key = key.map_err(|_| ExternalCertificateError::UnsupportedKey)?;
         let has_key = |certificate: &CertificateDer<'static>| {
             CertifiedKey::new(vec![certificate.clone()], Arc::clone(&key)).keys_match().is_ok()
         };
         match chain.iter().position(has_key) {
-            None => Err(OutsideError::OtherKey),
-            Some(1..) => Err(OutsideError::Order),
-            Some(0) if !contains(own, ALTERNATIVE_NAMES) => Err(OutsideError::Nameless),
+            None => Err(ExternalCertificateError::OtherKey),
+            Some(1..) => Err(ExternalCertificateError::Order),
+            Some(0) if !contains(own, ALTERNATIVE_NAMES) => Err(ExternalCertificateError::Nameless),
             Some(0)
                 if contains(own, PURPOSES) && !FOR_SERVERS.iter().any(|it| contains(own, it)) =>
             {
-                Err(OutsideError::NotForServers)
+                Err(ExternalCertificateError::NotForServers)
             }
             Some(0) => Ok(Self { certified: Arc::new(CertifiedKey::new(chain, key)), valid_ms }),
         }
@@ -169,13 +170,13 @@ impl OutsideCertificate {
 }
 
 /// Finds out what a file has in place of a certificate.
-fn without_certificate(chain: &[u8], key: &[u8]) -> OutsideError {
+fn without_certificate(chain: &[u8], key: &[u8]) -> ExternalCertificateError {
     if PrivateKeyDer::from_pem_slice(chain).is_ok() && CertificateDer::from_pem_slice(key).is_ok() {
-        OutsideError::Swapped
+        ExternalCertificateError::Swapped
     } else if validity(&CertificateDer::from(chain)).is_some() {
-        OutsideError::Binary
+        ExternalCertificateError::Binary
     } else {
-        OutsideError::NoCertificate
+        ExternalCertificateError::NoCertificate
     }
 }
 
@@ -253,40 +254,53 @@ mod tests {
         let ((own, key), (nameless, other_key)) = (issue(&["queue.test"]), issue(&[]));
         let (chain, nameless) = (own.pem(), nameless.pem());
         for (chain, key, fault) in [
-            (String::new(), key.clone(), OutsideError::NoCertificate),
-            (key.clone(), chain.clone(), OutsideError::Swapped),
-            (chain[..200].to_owned(), key.clone(), OutsideError::Damaged),
-            (pem("CERTIFICATE", &of_version_1(own.der())), key.clone(), OutsideError::Version1),
-            (format!("{nameless}{chain}"), key.clone(), OutsideError::Order),
-            (nameless.clone(), other_key.clone(), OutsideError::Nameless),
-            (chain.clone(), chain.clone(), OutsideError::NoKey),
-            (chain.clone(), pem("ENCRYPTED PRIVATE KEY", &[0x30, 0]), OutsideError::EncryptedKey),
-            (chain.clone(), pem("PRIVATE KEY", &[0x30, 0]), OutsideError::UnsupportedKey),
-            (chain.clone(), other_key, OutsideError::OtherKey),
+            (String::new(), key.clone(), ExternalCertificateError::NoCertificate),
+            (key.clone(), chain.clone(), ExternalCertificateError::Swapped),
+            (chain[..200].to_owned(), key.clone(), ExternalCertificateError::Damaged),
+            (
+                pem("CERTIFICATE", &of_version_1(own.der())),
+                key.clone(),
+                ExternalCertificateError::Version1,
+            ),
+            (format!("{nameless}{chain}"), key.clone(), ExternalCertificateError::Order),
+            (nameless.clone(), other_key.clone(), ExternalCertificateError::Nameless),
+            (chain.clone(), chain.clone(), ExternalCertificateError::NoKey),
+            (
+                chain.clone(),
+                pem("ENCRYPTED PRIVATE KEY", &[0x30, 0]),
+                ExternalCertificateError::EncryptedKey,
+            ),
+            (
+                chain.clone(),
+                pem("PRIVATE KEY", &[0x30, 0]),
+                ExternalCertificateError::UnsupportedKey,
+            ),
+            (chain.clone(), other_key, ExternalCertificateError::OtherKey),
         ] {
             assert_eq!(
-                OutsideCertificate::parse(chain.as_bytes(), key.as_bytes()).err(),
+                ExternalCertificate::parse(chain.as_bytes(), key.as_bytes()).err(),
                 Some(fault)
             );
         }
-        let binary = OutsideCertificate::parse(own.der(), key.as_bytes());
-        assert_eq!(binary.err(), Some(OutsideError::Binary));
+        let binary = ExternalCertificate::parse(own.der(), key.as_bytes());
+        assert_eq!(binary.err(), Some(ExternalCertificateError::Binary));
         let both = format!("{chain}{nameless}{key}");
-        OutsideCertificate::parse(both.as_bytes(), both.as_bytes()).expect("one file may have all");
+        ExternalCertificate::parse(both.as_bytes(), both.as_bytes())
+            .expect("one file may have all");
 
         let marked = format!("\u{feff}{chain}\u{feff}{key}").replace('\n', "\r\n");
-        OutsideCertificate::parse(marked.as_bytes(), marked.as_bytes()).expect("saved on Windows");
+        ExternalCertificate::parse(marked.as_bytes(), marked.as_bytes()).expect("saved on Windows");
 
         let (of_address, key) = issue(&["127.0.0.9"]);
         let of_address =
-            OutsideCertificate::parse(of_address.pem().as_bytes(), key.as_bytes()).unwrap();
+            ExternalCertificate::parse(of_address.pem().as_bytes(), key.as_bytes()).unwrap();
         let check = |host: &str| {
             let keys = [crate::ClusterKey::derive(&[1; 32])];
             crate::ServerIdentity::new(&keys, "n1", &[host.to_owned()]).unwrap().check(&of_address)
         };
         assert_eq!(
             [check("127.0.0.9"), check("127.0.0.1")],
-            [Ok(()), Err(OutsideError::OtherAddress)]
+            [Ok(()), Err(ExternalCertificateError::OtherAddress)]
         );
     }
 
@@ -299,9 +313,9 @@ mod tests {
             let mut params = CertificateParams::new(["queue.test".to_owned()]).unwrap();
             params.extended_key_usages = purposes;
             let pem = params.self_signed(&key).unwrap().pem();
-            OutsideCertificate::parse(pem.as_bytes(), key.serialize_pem().as_bytes()).err()
+            ExternalCertificate::parse(pem.as_bytes(), key.serialize_pem().as_bytes()).err()
         });
-        assert_eq!(faults, [None, Some(OutsideError::NotForServers)]);
+        assert_eq!(faults, [None, Some(ExternalCertificateError::NotForServers)]);
     }
 
     #[test]
@@ -316,7 +330,7 @@ mod tests {
                 (date_time_ymd(2030, 1, 1), date_time_ymd(year, 1, day));
             let pem = params.self_signed(&key).unwrap().pem();
             let read =
-                OutsideCertificate::parse(pem.as_bytes(), key.serialize_pem().as_bytes()).unwrap();
+                ExternalCertificate::parse(pem.as_bytes(), key.serialize_pem().as_bytes()).unwrap();
             assert_eq!(read.expires_at_ms(), expires_at_s * 1000);
             assert_eq!(read.expires_at_ms() - read.renew_at_ms(), hours_before * 3_600_000);
         }
