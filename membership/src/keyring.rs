@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_names_its_line_and_no_key() {
+    fn an_error_names_its_line_and_no_key() {
         assert_eq!(
             fault(&format!("# ours\n{}", &KEY[1..])),
             "line 2 of the keyring has 63 characters where a key has 64"

@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_own_bulletin_is_repeated() {
+    fn the_own_record_is_repeated() {
         let mut metadata_store = MetadataStore::default();
         assert!(metadata_store.receive_item(&record(1, 1, b""), None).unwrap().is_some());
         assert!(metadata_store.receive_item(&record(1, 1, b""), None).unwrap().is_some());
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn bulletins_are_bounded() {
+    fn the_number_of_records_is_bounded() {
         let mut metadata_store = MetadataStore::default();
         for number in 0..2 * RECORDS_MAX {
             let name = Arc::from(format!("n{number}"));

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patience_grows_with_the_number_of_members() {
+    fn the_suspicion_timeout_grows_with_the_number_of_members() {
         let suspicion_ms =
             |members| TimingProfile::Lan.config(members).suspect_to_down_after.as_millis();
         assert_eq!([1, 5, 50, 64].map(suspicion_ms), [300; 4]);

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_that_is_down_keeps_what_it_was_and_may_be_told_of_it_late() {
+    fn a_down_member_keeps_its_metadata_which_may_arrive_late() {
         let address = "127.0.0.1:1".parse().unwrap();
         let life = Identity::new("w", address, 1).unwrap();
         let mut roster = Roster::default();

@@ -131,7 +131,7 @@ fn meta() -> SnapshotMeta {
 }
 
 #[test]
-fn a_hello_and_its_answers_keep_their_bytes() {
+fn a_hello_and_its_replies_keep_their_bytes() {
     golden(
         &Hello {
             cluster: "c".to_owned(),
@@ -190,7 +190,7 @@ fn a_hello_and_its_answers_keep_their_bytes() {
 }
 
 #[test]
-fn what_is_said_on_a_lifeline_keeps_its_bytes() {
+fn lifeline_messages_keep_their_bytes() {
     golden(&Pong { opened_in: 3 }, "0300000000000000");
     golden(
         &LeaderQuery { term: 3, leader: 2, last_log_id: Some(id(4).into()) },
@@ -203,7 +203,7 @@ fn what_is_said_on_a_lifeline_keeps_its_bytes() {
 }
 
 #[test]
-fn appends_and_their_answers_keep_their_bytes() {
+fn appends_and_their_responses_keep_their_bytes() {
     golden_append(
         &AppendRequest {
             vote: vote(),

@@ -570,7 +570,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(10);
 
     #[tokio::test]
-    async fn an_entry_keeps_its_room_until_it_is_answered_though_its_caller_gave_up() {
+    async fn an_entry_keeps_its_reservation_until_it_completes_though_its_caller_gave_up() {
         let capacity = Arc::new(Semaphore::new(1));
         let held = capacity.clone().acquire_owned().await.unwrap();
         let held = ProposalReservation { _in_memory: held, _on_disk: None };

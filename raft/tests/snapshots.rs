@@ -255,7 +255,7 @@ impl raft::SnapshotExporter for RepeatingExporter {
 }
 
 #[test]
-fn a_file_that_is_made_while_it_is_sent_takes_no_room_and_can_be_read_from_anywhere() {
+fn a_streamed_export_takes_no_disk_space_and_can_be_read_at_any_offset() {
     let disk = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let store = open(&disk).unwrap();
     let expected = write(&store, "meta", &large().repeat(9)).unwrap();

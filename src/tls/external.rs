@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_of_the_files_has_its_own_error() {
+    fn each_problem_with_the_files_has_its_own_error() {
         let issue = |names: &[&str]| {
             let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
             let key = KeyPair::generate().unwrap();

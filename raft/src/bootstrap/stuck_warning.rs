@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_promise_is_told_of_once_a_minute_and_a_new_one_not_for_the_age_of_the_old() {
+    fn a_stuck_promise_is_logged_once_a_minute_and_a_new_one_resets_the_timer() {
         let set = |attempt| VoterSet { proposer: 7, attempt, cluster_id: 1, voters: vec![] };
         let mut reminder = StuckPromiseWarning::default();
         let start = Instant::now();

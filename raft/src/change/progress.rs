@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_change_has_the_place_and_the_same_one_follows_it() {
+    fn one_change_holds_the_permit_and_an_equal_change_follows_it() {
         let changes = ChangeTracker::default();
         let add = Change::Add { label: "n4".into(), address: "h:1".into() };
         let remove = Change::Remove { label: "n1".into() };
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_whose_task_ends_early_is_unknown_and_leaves_its_place() {
+    fn a_change_whose_task_ends_early_is_unknown_and_releases_its_permit() {
         let changes = ChangeTracker::default();
         let (permit, state) = changes.begin(&Change::Remove { label: "n1".into() }).unwrap();
         drop(permit);

@@ -133,7 +133,7 @@ mod tests {
     use crate::consensus::types::{Membership, StoredMembership};
 
     #[test]
-    fn a_full_disk_is_told_in_words_for_people() {
+    fn a_full_disk_is_reported_without_type_names() {
         let full = std::io::Error::other("cannot write to /data: no space left");
         let error = openraft::StorageError::<TypeConfig>::write_logs(
             openraft::errors::ErrorSource::from_error(&full),

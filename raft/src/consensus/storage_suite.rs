@@ -126,7 +126,7 @@ async fn a_read_for_a_follower_that_a_purge_overtook_gives_nothing_rather_than_a
 }
 
 #[tokio::test]
-async fn a_machine_from_a_snapshot_is_told_when_it_has_taken_its_place() {
+async fn a_restored_machine_is_notified_once_it_is_installed() {
     let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
     let blocking = BlockingExecutor::on(&*disk);
     let snapshots = SnapshotStore::open(disk, Path::new("/snapshots")).unwrap();

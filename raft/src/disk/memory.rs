@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_takes_room_before_its_sync() {
+    fn a_write_takes_space_before_its_fsync() {
         let (disk, file) = disk_with_a_file_of_60_bytes();
         assert_eq!(file.write_at(&[1; 41], 60).unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert_eq!((disk.free(), disk.refused()), (40, 1));
@@ -458,7 +458,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removed_file_takes_room_until_it_is_closed() {
+    fn a_removed_file_takes_space_until_it_is_closed() {
         let (disk, file) = disk_with_a_file_of_60_bytes();
         disk.remove(Path::new("/d/a")).unwrap();
         assert_eq!(disk.free(), 40);
@@ -467,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_whose_room_was_used_again_stays_removed() {
+    fn a_file_whose_space_was_reused_stays_removed() {
         let (disk, file) = disk_with_a_file_of_60_bytes();
         file.sync_data().unwrap();
         disk.sync_dir(Path::new("/d")).unwrap();

@@ -143,7 +143,7 @@ mod tests {
     // openraft hides the fields of a configuration. Claim: it has exactly the fields that are
     // encoded.
     #[test]
-    fn a_configuration_has_no_field_without_a_place() {
+    fn every_field_of_a_configuration_is_encoded() {
         let membership = types::Membership::default();
         assert_eq!(format!("{membership:?}"), "Membership { configs: [], nodes: {} }");
     }

@@ -84,7 +84,7 @@ mod tests {
     // openraft hides the fields of a stored configuration. Claim: it has exactly the fields that
     // are encoded.
     #[test]
-    fn a_stored_configuration_has_no_field_without_a_place() {
+    fn every_field_of_a_stored_configuration_is_encoded() {
         let stored = types::StoredMembership::default();
         let membership = types::Membership::default();
         let expected = format!("StoredMembership {{ log_id: None, membership: {membership:?} }}");

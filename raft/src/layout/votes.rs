@@ -209,7 +209,7 @@ mod tests {
 
     // openraft hides the fields of a transfer. Claim: it has exactly the fields that are encoded.
     #[test]
-    fn a_transfer_has_no_field_without_a_place() {
+    fn every_field_of_a_transfer_is_encoded() {
         let from = Vote { term: 3, voted_for: 2, committed: true }.into();
         let transfer = types::TransferRequest::new(from, 4, None);
         let told = format!("{transfer:?}").replace(&format!("{from:?}"), "_");

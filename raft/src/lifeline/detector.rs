@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn of_whom_nothing_was_ever_heard_nothing_is_said() {
+    fn a_peer_that_never_responded_is_not_suspected() {
         let mut detector = detector();
         detector.on_refused(2);
         detector.on_witness(2);

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_better_voter_that_stands_already_is_left_the_field() {
+    fn a_better_voter_that_is_already_a_candidate_goes_first() {
         let stands = |id| {
             let vote = Vote { committed: false, ..elected(TERM + 1, id) };
             LeaderQueryReply { vote, ..deaf(log(5, 11)) }

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_truncated_index_placed_again_stands_where_it_was_placed_last() {
+    fn a_truncated_and_rewritten_index_has_its_latest_location() {
         let mut entry_index = EntryIndex::default();
         for index in 5..10 {
             entry_index.apply(&IndexUpdate::Insert(index, location(1)));

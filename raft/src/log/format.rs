@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_record_in_another_place_is_a_bad_record() {
+    fn a_valid_record_at_another_position_is_invalid() {
         let mut encoded = Vec::new();
         encode(&entry(), POSITION, &mut encoded);
         assert!(decode(&encoded, POSITION).is_some());

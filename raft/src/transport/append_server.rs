@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lane_is_of_one_peer_and_one_purpose() {
+    async fn each_peer_and_channel_has_its_own_slot() {
         let slots = ConnectionSlots::default();
         let mut appends = slots.enter(1, Channel::Append);
         let mut heartbeats = slots.enter(1, Channel::Heartbeat);

@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_answer_of_an_http_server_is_recognized() {
+    async fn the_response_of_an_http_server_is_recognized() {
         let answer = reader(b"HTTP/1.1 400 Bad Request\r\n\r\n", 4096).await.next().await;
         assert!(matches!(answer, Err(FrameError::Http)), "{answer:?}");
     }

@@ -20,7 +20,7 @@ const MOMENT: Duration = Duration::from_millis(2);
 // commits the entry. The old leader reports this commit to the other follower in a request that never arrives. Then
 // that follower's late response arrives, with the same log id that a response to this request would have.
 #[tokio::test(start_paused = true)]
-async fn late_answers_confirm_no_read_at_a_leader_that_was_replaced() {
+async fn late_responses_confirm_no_read_at_a_leader_that_was_replaced() {
     let wired = MemoryCluster::start(3, |_| {}).await;
     let old = wired.leader().await;
     let [heir, voter] = [(old + 1) % 3, (old + 2) % 3];

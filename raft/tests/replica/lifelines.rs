@@ -221,7 +221,7 @@ async fn a_witness_shortens_the_silence_of_a_leader_that_hangs() {
 // continues. Claim: from the second time on, suspicions wait until the silence is over, and no new leader is
 // elected.
 #[tokio::test(start_paused = true)]
-async fn voters_that_have_suspected_wrongly_are_more_patient() {
+async fn voters_that_have_suspected_wrongly_back_off() {
     let wired = MemoryCluster::start(3, with_lifeline(SLOW)).await;
     let mut elections = Vec::new();
     for _ in 0..12 {

@@ -285,7 +285,7 @@ async fn a_declined_snapshot_is_offered_again_without_another_export() {
 // Claims: while its snapshot is declined, a leader writes newer ones, which may be smaller. That ends when the peer takes one,
 // because the peer then needs the log after it.
 #[tokio::test(start_paused = true)]
-async fn a_leader_frees_room_only_while_its_snapshot_is_declined() {
+async fn a_leader_frees_space_only_while_its_snapshot_is_declined() {
     let [leader, _other, mut late] = one_behind().await;
     late.probe.free_bytes.store(SHORT, SeqCst);
     late.start().await;
@@ -305,7 +305,7 @@ async fn a_leader_frees_room_only_while_its_snapshot_is_declined() {
 // Situation: the leader's snapshot is damaged, which only a check of the whole file would show. Claims: there is no such check
 // while exports fail for the machine's own reasons. Once an export meets the damage, the snapshot is written anew.
 #[tokio::test(start_paused = true)]
-async fn a_snapshot_is_only_mended_after_an_export_has_met_damage() {
+async fn a_snapshot_is_only_repaired_after_an_export_has_found_damage() {
     let [leader, _other, mut late] = one_behind().await;
     let snapshots = leader.probe.snapshots.load(SeqCst);
     leader.probe.damage_snapshot(ErrorKind::InvalidData);
@@ -331,7 +331,7 @@ async fn a_snapshot_that_the_disk_cannot_read_is_written_anew() {
 // Situation: a follower has no space for a long entry, and the leader dies before anybody else has it. Claim: the entry
 // doesn't hold up the short ones of the next leader, which needs this follower.
 #[tokio::test(start_paused = true)]
-async fn an_entry_that_waits_for_room_does_not_hold_up_the_next_leader() {
+async fn an_entry_that_waits_for_space_does_not_hold_up_the_next_leader() {
     let [mut first, mut next, short] = three().await;
     next.replica.take().unwrap().stop().await;
     short.probe.free_bytes.store(SHORT, SeqCst);
@@ -346,7 +346,7 @@ async fn an_entry_that_waits_for_room_does_not_hold_up_the_next_leader() {
 // Situation: the leader's log begins after the end of a follower's, with an entry for which the follower has no space. Claim:
 // the leader learns that the follower needs its snapshot.
 #[tokio::test(start_paused = true)]
-async fn entries_beyond_the_end_of_the_log_are_refused_without_room() {
+async fn entries_beyond_the_end_of_the_log_are_refused_even_without_free_space() {
     let [leader, _other, mut late] = one_behind_by(2).await;
     late.probe.free_bytes.store(SHORT, SeqCst);
     late.start().await;

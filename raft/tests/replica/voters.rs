@@ -505,7 +505,7 @@ fn lag(at: &Node, label: &str) -> Option<LagReason> {
 // Situation: a follower comes back at another address. Claims: every node reports that. A change that names the
 // new address makes the follower follow again, and repeating the change finds nothing to do.
 #[tokio::test(start_paused = true)]
-async fn a_voter_at_another_address_is_told_of_and_follows_once_it_is_added_there() {
+async fn a_voter_at_another_address_is_reported_and_follows_once_it_is_added_there() {
     let mut wired = MemoryCluster::start(3, |_| {}).await;
     let moved = (wired.leader().await + 1) % 3;
     wired.move_away(moved).await;

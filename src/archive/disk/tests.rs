@@ -127,7 +127,7 @@ fn nothing_is_written_while_the_disk_has_less_than_its_reserve() {
 }
 
 #[test]
-fn the_archive_takes_only_the_room_that_it_is_allowed_and_gives_it_back() {
+fn the_archive_takes_only_the_space_that_it_is_allowed_and_releases_it() {
     let parent = tempfile::tempdir().unwrap();
     let archive = started(options(&parent));
     archive.offer(samples::offered(samples::departed(2)));

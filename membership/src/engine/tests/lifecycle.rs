@@ -212,7 +212,7 @@ fn another_name_at_an_address_ends_the_life_that_was_there() {
 }
 
 #[test]
-fn the_time_of_an_answer_is_measured() {
+fn the_round_trip_time_is_measured() {
     let mut world = SimulatedCluster::of(3, TimingProfile::Lan, 1);
     world.run_ms(3_000);
     for (viewer, seen) in [(0, 1), (1, 2), (2, 0)] {

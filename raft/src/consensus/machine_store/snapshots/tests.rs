@@ -182,7 +182,7 @@ async fn files_are_only_given_up_if_that_is_still_right_after_the_wait() {
 // Claims: a peer that declines doesn't cost another peer the log after its snapshot, and cancels nobody else's request for
 // space.
 #[tokio::test(start_paused = true)]
-async fn a_declined_offer_wants_no_room_during_another_transfer() {
+async fn a_declined_offer_reclaims_no_space_during_another_transfer() {
     let (store, _disk) = on_a_full_disk();
     let is_wanted = || store.usage().unwrap().is_wanted;
     let export = || Arc::clone(&store.snapshots.notes().exports);
