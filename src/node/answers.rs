@@ -8,7 +8,7 @@ use raft::{PeerId, net::BoxFuture};
 use super::{
     claim::AnswerRoom,
     parts::Node,
-    peers::{Answer, Contact, ForwardedClaimWith, Request, Response, Setback, Submitted},
+    peers::{Answer, AttemptError, Contact, ForwardedClaimWith, Request, Response, Submitted},
 };
 use crate::queue::Outcome;
 
@@ -90,7 +90,7 @@ async fn on_submit(
     node: &Node,
     submitted: Vec<Submitted>,
     remaining: Duration,
-) -> Vec<Result<Vec<Outcome>, Setback>> {
+) -> Vec<Result<Vec<Outcome>, AttemptError>> {
     // Enqueue all submissions before waiting for the first, so that they share a log entry.
     let take_in = |submitted| node.requests.take_in(submitted, remaining);
     let pending: Vec<_> = submitted.into_iter().map(take_in).collect();
@@ -99,7 +99,7 @@ async fn on_submit(
     for pending in pending {
         let attempt = match pending {
             Ok(pending) => pending.outcome().await,
-            Err(setback) => Err(setback),
+            Err(attempt_error) => Err(attempt_error),
         };
         let attempt = attempt.and_then(|outcomes| node.claims.grants().fit(outcomes, &mut room));
         answers.push(attempt);

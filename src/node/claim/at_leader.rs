@@ -13,7 +13,7 @@ use super::{
 use crate::{
     node::{
         basics::{Lifecycle, Phase},
-        peers::Setback,
+        peers::AttemptError,
         request::Requests,
         routing::{Route, Routing},
         shared::Shared,
@@ -60,11 +60,11 @@ impl ClaimsAtLeader {
     }
 
     /// Handles a claim from another node that considers this node the leader.
-    pub(super) async fn run(self: Arc<Self>, mut claimant: Claimant<Setback>) {
+    pub(super) async fn run(self: Arc<Self>, mut claimant: Claimant<AttemptError>) {
         let route = self.routing.route();
         let result = match route {
             Route::Here { .. } => self.claim(&route, &mut claimant).await,
-            Route::Nowhere | Route::There { .. } => Err(Setback::NotProposed),
+            Route::Nowhere | Route::There { .. } => Err(AttemptError::NotProposed),
         };
         // The node that sent the claim knows whether it tried before, and releases the jobs that it
         // doesn't want.
@@ -76,7 +76,7 @@ impl ClaimsAtLeader {
         &self,
         route: &Route,
         claimant: &mut Claimant<E>,
-    ) -> Result<Outcome, Setback> {
+    ) -> Result<Outcome, AttemptError> {
         if let Look::Answer(outcome) = self.look_for(claimant, None).await? {
             return Ok(outcome);
         }
@@ -134,7 +134,7 @@ impl ClaimsAtLeader {
         &self,
         claimant: &Claimant<E>,
         place: Option<&PlaceInLine>,
-    ) -> Result<Look, Setback> {
+    ) -> Result<Look, AttemptError> {
         if !self.would_grant(&claimant.asked) {
             return Ok(Look::Nothing);
         }
@@ -152,12 +152,12 @@ impl ClaimsAtLeader {
         route: &Route,
         claimant: &mut Claimant<E>,
         until: Instant,
-    ) -> Result<(), Setback> {
+    ) -> Result<(), AttemptError> {
         let is_clients = matches!(claimant.caller, Caller::Client);
         tokio::select! {
             biased;
-            () = self.routing.rerouted(route) => Err(Setback::NotProposed),
-            () = self.lifecycle.reached(Phase::Draining), if is_clients => Err(Setback::NotProposed),
+            () = self.routing.rerouted(route) => Err(AttemptError::NotProposed),
+            () = self.lifecycle.reached(Phase::Draining), if is_clients => Err(AttemptError::NotProposed),
             () = claimant.reply.closed() => Ok(()),
             () = place.woken() => Ok(()),
             () = sleep_until(until) => Ok(()),
@@ -165,11 +165,11 @@ impl ClaimsAtLeader {
     }
 
     /// The empty response, from a linearizable read, which writes nothing to the log.
-    async fn answer_nothing<E>(&self, claimant: &Claimant<E>) -> Result<Outcome, Setback> {
+    async fn answer_nothing<E>(&self, claimant: &Claimant<E>) -> Result<Outcome, AttemptError> {
         let barrier =
             timeout_at(claimant.deadline, self.requests.reads().reach_barrier_here()).await;
         if barrier != Ok(true) {
-            return Err(Setback::NotProposed);
+            return Err(AttemptError::NotProposed);
         }
         let (would_grant, rev) = self
             .replica
@@ -180,14 +180,14 @@ impl ClaimsAtLeader {
         Ok(Outcome { rev, result: Ok(Answer::Claimed(Vec::new())) })
     }
 
-    async fn propose<E>(&self, claimant: &Claimant<E>) -> Result<Outcome, Setback> {
+    async fn propose<E>(&self, claimant: &Claimant<E>) -> Result<Outcome, AttemptError> {
         // Don't propose a claim of a node that is gone: a job granted to it would stay with the dead node
         // until its loss is certain. If the node is there after all, it learns this and sends the claim
         // again.
         if let Caller::Node(node) = &claimant.caller
             && node.is_gone()
         {
-            return Err(Setback::NotProposed);
+            return Err(AttemptError::NotProposed);
         }
         let outcomes = self.requests.propose(claimant.work.clone(), claimant.deadline).await?;
         Ok(self.grants.answer_of(outcomes))

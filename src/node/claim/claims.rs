@@ -16,7 +16,7 @@ use super::{
 use crate::{
     node::{
         basics::{Lifecycle, Phase, Reason, Unavailable},
-        peers::Setback,
+        peers::AttemptError,
         request::{ATTEMPT_PATIENCE, Pace, Requests, Tries, Work},
         routing::{Route, Routing},
         shared::Shared,
@@ -218,7 +218,7 @@ impl Claims {
                 return Err(self.requests.give_up(*tries));
             };
             let attempt = match &route {
-                Route::Nowhere => Err(Setback::NotProposed),
+                Route::Nowhere => Err(AttemptError::NotProposed),
                 Route::Here { .. } => self.at_leader.claim(&route, claimant).await,
                 Route::There { .. } => self.claim_there(&route, claimant).await,
             };
@@ -235,7 +235,7 @@ impl Claims {
                     return settled.map_err(|_| self.requests.give_up(*tries));
                 }
                 Ok(outcome) => return Ok(outcome),
-                Err(setback) => tries.note(setback)?,
+                Err(attempt_error) => tries.note(attempt_error)?,
             }
             // `hold` limits each period without a leader. The wait for a job doesn't count.
             if mem::take(&mut claimant.has_waited) {
@@ -266,7 +266,7 @@ impl Claims {
         &self,
         route: &Route,
         claimant: &mut Claimant<Unavailable>,
-    ) -> Result<Outcome, Setback> {
+    ) -> Result<Outcome, AttemptError> {
         // This replica's state is a moment old, but nearly always right. The claim can then share a request
         // with other commands.
         if self.at_leader.would_grant(&claimant.asked) {

@@ -15,7 +15,7 @@ use super::{Claimant, WaitingClaims};
 use crate::{
     node::{
         basics::Lifecycle,
-        peers::Setback,
+        peers::AttemptError,
         request::{Requests, Work},
         state::{ANSWER_BYTES, answer_bytes, fitting},
     },
@@ -70,11 +70,11 @@ impl Grants {
         &self,
         mut outcomes: Vec<Outcome>,
         room: &mut AnswerRoom,
-    ) -> Result<Vec<Outcome>, Setback> {
+    ) -> Result<Vec<Outcome>, AttemptError> {
         for outcome in &mut outcomes {
             self.cut(outcome);
         }
-        room.take(&outcomes).then_some(outcomes).ok_or(Setback::Unknown)
+        room.take(&outcomes).then_some(outcomes).ok_or(AttemptError::Unknown)
     }
 
     /// Sends a claim's outcome to the claim's caller.

@@ -12,7 +12,7 @@ use crate::node::{
     basics::{Unavailable, whole_ms},
     health::{LaggingVoter, LogVersion},
     leader::TRANSFER_PATIENCE,
-    peers::{Request, Response, Setback},
+    peers::{AttemptError, Request, Response},
     request::{ATTEMPT_PATIENCE, Pace, Tries},
     routing::Route,
 };
@@ -43,15 +43,15 @@ impl Handle {
         while let Some(route) = routing.route_by(deadline).await {
             let left = wait_until.saturating_duration_since(Instant::now());
             let state = match &route {
-                Route::Nowhere => Err(Setback::NotProposed),
+                Route::Nowhere => Err(AttemptError::NotProposed),
                 Route::Here { .. } => Ok(node.voter_changes.make(change.clone(), left).await),
                 Route::There { .. } => {
                     let request =
                         Request::ChangeVoters { change: change.clone(), wait_ms: whole_ms(left) };
                     match routing.ask(&route, &request, left + WAY_BACK).await {
                         Ok(Response::VotersChanged(state)) => Ok(state),
-                        Ok(_) => Err(Setback::NotProposed),
-                        Err(setback) => Err(setback),
+                        Ok(_) => Err(AttemptError::NotProposed),
+                        Err(attempt_error) => Err(attempt_error),
                     }
                 }
             };
@@ -60,12 +60,12 @@ impl Handle {
                 // it.
                 Ok(ChangeState::Ended(Err(
                     ChangeError::NotLeader { .. } | ChangeError::Stopped,
-                ))) => tries.note(Setback::Unknown)?,
+                ))) => tries.note(AttemptError::Unknown)?,
                 Ok(ChangeState::Underway(progress)) if Instant::now() < wait_until => {
                     seen = Some(ChangeState::Underway(progress));
                 }
                 Ok(state) => return Ok(state),
-                Err(setback) => tries.note(setback)?,
+                Err(attempt_error) => tries.note(attempt_error)?,
             }
             if Instant::now() >= deadline {
                 break;
@@ -97,23 +97,23 @@ impl Handle {
             }
             is_first = false;
             let handed = match &route {
-                Route::Nowhere => Err(Setback::NotProposed),
+                Route::Nowhere => Err(AttemptError::NotProposed),
                 Route::Here { .. } => Ok(node.hand_over.to_voter(to).await),
                 Route::There { .. } => {
                     let request = Request::HandOver { to: to.to_owned() };
                     match routing.ask(&route, &request, TRANSFER_PATIENCE + WAY_BACK).await {
                         Ok(Response::HandedOver(handed)) => Ok(handed),
-                        Ok(_) => Err(Setback::NotProposed),
-                        Err(setback) => Err(setback),
+                        Ok(_) => Err(AttemptError::NotProposed),
+                        Err(attempt_error) => Err(attempt_error),
                     }
                 }
             };
             match handed {
                 // The new leader isn't known on this node yet.
-                Ok(Ok(())) => tries.note(Setback::Unknown)?,
+                Ok(Ok(())) => tries.note(AttemptError::Unknown)?,
                 Ok(Err(ChangeError::NotLeader { .. })) => {}
                 Ok(Err(refused)) => return Ok(Err(refused)),
-                Err(setback) => tries.note(setback)?,
+                Err(attempt_error) => tries.note(attempt_error)?,
             }
             if Instant::now() >= deadline {
                 break;

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Asker, Cause, Contact, ForwardedClaim, ForwardedClaimWith, Hearing, MemoryLack, OpenTo,
-    PayloadCopy, Readiness, Setback, Settlement, Verdict, VoterHealth, VoterRoom, Withdrawal,
+    Asker, AttemptError, Cause, Contact, ForwardedClaim, ForwardedClaimWith, Hearing, MemoryLack,
+    OpenTo, PayloadCopy, Readiness, Settlement, Verdict, VoterHealth, VoterRoom, Withdrawal,
 };
 use crate::{
     node::basics::codec::{self, CodecError, GROUP},
@@ -121,9 +121,9 @@ pub(crate) struct Submitted {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Response {
     /// The response to [`Request::Submit`]: one result for each submission, in their order.
-    Submitted(Vec<Result<Vec<Outcome>, Setback>>),
+    Submitted(Vec<Result<Vec<Outcome>, AttemptError>>),
     /// The response to a claim: its outcome.
-    Claimed(Result<Outcome, Setback>),
+    Claimed(Result<Outcome, AttemptError>),
     /// There is no job for the claim yet: a [`Request::Settle`] will follow.
     Waiting,
     /// The response to [`Request::Settle`].
@@ -134,7 +134,7 @@ pub(crate) enum Response {
     /// The response to [`Request::Forget`]: the claim is removed, or was already gone.
     Forgotten,
     /// The response to [`Request::ReadIndex`]: the log index.
-    ReadIndex(Result<u64, Setback>),
+    ReadIndex(Result<u64, AttemptError>),
     /// The response to [`Request::Resigning`], [`Request::ListenFor`], [`Request::SlowDisk`] and [`Request::MemoryLack`].
     Noted,
     /// The response to [`Request::Ping`].

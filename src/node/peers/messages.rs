@@ -17,7 +17,7 @@ pub const SHORTAGE_RETRY_AFTER_MS: u64 = 2_000;
 
 /// The reasons why an attempt had no outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Setback {
+pub(crate) enum AttemptError {
     /// Certainly not proposed by this attempt: the node didn't lead, or the deadline came first. Try another
     /// node.
     NotProposed,
@@ -37,7 +37,7 @@ pub(crate) enum Setback {
     DiskFull,
 }
 
-impl From<Reason> for Setback {
+impl From<Reason> for AttemptError {
     fn from(reason: Reason) -> Self {
         match reason {
             Reason::Overloaded { retry_after_ms } => Self::Overloaded { retry_after_ms },
@@ -92,7 +92,7 @@ pub(crate) struct Settlement {
     /// The claim's [`ForwardedClaim::ticket`].
     pub(crate) ticket: u64,
     /// The claim's outcome.
-    pub(crate) outcome: Result<Outcome, Setback>,
+    pub(crate) outcome: Result<Outcome, AttemptError>,
 }
 
 /// Sent by the follower: the claim's caller is gone, so the leader should cancel the claim.

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     node::{
         health::{NoCopy, Payloads},
-        peers::Setback,
+        peers::AttemptError,
         state::{fitting, granted},
     },
     queue::{Answer, Claimed, Command, Fail, Holding, Outcome, PayloadBytes, Release, Retry, Rev},
@@ -55,10 +55,10 @@ impl Answering {
     }
 
     /// After an error the worker repeats its claim, and gets the same jobs.
-    async fn fill(&self, outcomes: &mut [Outcome]) -> Result<(), Setback> {
+    async fn fill(&self, outcomes: &mut [Outcome]) -> Result<(), AttemptError> {
         for outcome in outcomes {
             let filled = self.payloads.fill(granted(outcome)).await;
-            let missing = filled.map_err(|_| Setback::Unknown)?;
+            let missing = filled.map_err(|_| AttemptError::Unknown)?;
             if granted(outcome).any(|payload| payload.stored().is_some()) {
                 self.take_back(outcome, &missing).await?;
             }
@@ -71,7 +71,7 @@ impl Answering {
         &self,
         outcome: &mut Outcome,
         missing: &[(Rev, NoCopy)],
-    ) -> Result<(), Setback> {
+    ) -> Result<(), AttemptError> {
         let Ok(Answer::Claimed(jobs)) = &mut outcome.result else { return Ok(()) };
         let mut ends = Vec::new();
         // Without these, more jobs would fit into the response, whose payloads weren't read.
@@ -99,7 +99,7 @@ impl Answering {
         }
         for work in Work::cut(&ends) {
             let ended = self.proposed.submit(work, Instant::now() + TAKE_BACK_PATIENCE).await;
-            ended.map_err(|_| Setback::Unknown)?;
+            ended.map_err(|_| AttemptError::Unknown)?;
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ use super::{
     tries::Attempt,
     work::Work,
 };
-use crate::{node::peers::Setback, queue::Outcome};
+use crate::{node::peers::AttemptError, queue::Outcome};
 
 /// Work that waits for a slot in a batch.
 #[derive(Debug)]
@@ -46,9 +46,9 @@ impl Submission {
 }
 
 /// Gives every submission of a batch the same response.
-pub(super) fn answer_all(batch: Vec<Submission>, setback: Setback) {
+pub(super) fn answer_all(batch: Vec<Submission>, attempt_error: AttemptError) {
     for submission in batch {
-        submission.answer(Err(setback));
+        submission.answer(Err(attempt_error));
     }
 }
 
@@ -80,9 +80,9 @@ impl Waiting {
     fn push(&mut self, submission: Submission) {
         let work = &submission.work;
         if self.is_closed {
-            submission.answer(Err(Setback::NotProposed));
+            submission.answer(Err(AttemptError::NotProposed));
         } else if backlog_of(work, &mut self.backlog).is_some_and(|backlog| !backlog.admit(work)) {
-            submission.answer(Err(Setback::Overloaded { retry_after_ms: RETRY_AFTER_MS }));
+            submission.answer(Err(AttemptError::Overloaded { retry_after_ms: RETRY_AFTER_MS }));
         } else {
             self.lanes[work.lane as usize].push_back(submission);
         }
@@ -118,7 +118,7 @@ impl Waiting {
                     backlog.remove(&next.work);
                 }
                 if is_dead {
-                    next.answer(Err(Setback::NotProposed));
+                    next.answer(Err(AttemptError::NotProposed));
                     continue;
                 }
                 load.steps += next.work.steps;
@@ -200,7 +200,7 @@ impl Batcher {
         let mut waiting = self.lock();
         waiting.is_closed = true;
         for submission in waiting.lanes.iter_mut().flat_map(|lane| lane.drain(..)) {
-            submission.answer(Err(Setback::NotProposed));
+            submission.answer(Err(AttemptError::NotProposed));
         }
     }
 
@@ -228,7 +228,7 @@ impl Pending<'_> {
         // passed. So work that isn't taken by now never will be.
         let _waiting = self.batcher.lock();
         let was_taken = self.was_taken.load(Ordering::Relaxed);
-        Err(if was_taken { Setback::Unknown } else { Setback::NotProposed })
+        Err(if was_taken { AttemptError::Unknown } else { AttemptError::NotProposed })
     }
 }
 

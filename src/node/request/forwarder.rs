@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::batcher::{Batcher, Submission, answer_all};
 use crate::node::{
     basics::whole_ms,
-    peers::{Request, Response, Setback, Submitted},
+    peers::{AttemptError, Request, Response, Submitted},
     routing::Routing,
 };
 
@@ -41,10 +41,10 @@ async fn forward(routing: Arc<Routing>, batch: Vec<Submission>) {
                 submission.answer(attempt);
             }
         }
-        Ok(Response::Declined) => answer_all(batch, Setback::NotProposed),
+        Ok(Response::Declined) => answer_all(batch, AttemptError::NotProposed),
         // A response of the wrong kind is a bug of the leader, so it is unknown whether the leader
         // applied the batch.
-        Ok(_) => answer_all(batch, Setback::Unknown),
-        Err(setback) => answer_all(batch, setback),
+        Ok(_) => answer_all(batch, AttemptError::Unknown),
+        Err(attempt_error) => answer_all(batch, attempt_error),
     }
 }

@@ -16,7 +16,7 @@ use super::work::Work;
 use crate::node::{
     basics::Reason,
     health::{Health, Step},
-    peers::Setback,
+    peers::AttemptError,
     state::Machine,
 };
 
@@ -66,8 +66,8 @@ impl Guard {
         self.health.disk_step(0) >= refused_from
     }
 
-    /// Lets work into this node's log, if need be with shorter texts. After [`Setback::NotProposed`] it may be let in a moment later.
-    pub(super) fn admit(&self, mut work: Work) -> Result<Work, Setback> {
+    /// Lets work into this node's log, if need be with shorter texts. After [`AttemptError::NotProposed`] it may be let in a moment later.
+    pub(super) fn admit(&self, mut work: Work) -> Result<Work, AttemptError> {
         self.check_memory(&work)?;
         if !work.schedules.is_empty() {
             self.replica.look(|machine| work.count_schedules(machine.state()));
@@ -82,11 +82,11 @@ impl Guard {
             return Err(if step >= work.refused_from {
                 self.refusal()
             } else {
-                Setback::NotProposed
+                AttemptError::NotProposed
             });
         }
         if work.copied_bytes > 0 && coming_bytes >= COPIED_BYTES_MAX {
-            return Err(Setback::NotProposed);
+            return Err(AttemptError::NotProposed);
         }
         if work.refused_from == Step::Short {
             *self.short_since.lock().expect(UNPOISONED) = None;
@@ -101,12 +101,12 @@ impl Guard {
     }
 
     /// Work waits while the leader may still free some space, or hand over to a voter with more space.
-    fn refusal(&self) -> Setback {
+    fn refusal(&self) -> AttemptError {
         let since = *self.short_since.lock().expect(UNPOISONED).get_or_insert_with(Instant::now);
         if since.elapsed() < MAKING_ROOM || self.health.may_hand_over_for_disk() {
-            Setback::NotProposed
+            AttemptError::NotProposed
         } else {
-            Setback::DiskFull
+            AttemptError::DiskFull
         }
     }
 }

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::node::{
     basics::codec,
-    peers::Setback,
+    peers::AttemptError,
     routing::{Route, Routing},
     state::Machine,
 };
@@ -67,7 +67,7 @@ impl Proposer {
             Route::Nowhere | Route::There { .. } => None,
         };
         let Some(stamp) = stamp else {
-            answer_all(batch, Setback::NotProposed);
+            answer_all(batch, AttemptError::NotProposed);
             return;
         };
         let commands: Vec<_> =
@@ -91,8 +91,8 @@ impl Proposer {
                 ProposeError::NotLeader { .. }
                 | ProposeError::Stopped
                 | ProposeError::TooLarge { .. },
-            ) => answer_all(batch, Setback::NotProposed),
-            Err(ProposeError::Unknown) => answer_all(batch, Setback::Unknown),
+            ) => answer_all(batch, AttemptError::NotProposed),
+            Err(ProposeError::Unknown) => answer_all(batch, AttemptError::Unknown),
         }
     }
 

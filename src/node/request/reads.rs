@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::node::{
-    peers::{Request, Response, Setback},
+    peers::{AttemptError, Request, Response},
     routing::{Route, Routing},
     state::Machine,
 };
@@ -52,12 +52,15 @@ impl Reads {
     }
 
     /// The index for a read on another node. Fails if this node doesn't lead.
-    pub(crate) async fn index_for_peer(&self, remaining: Duration) -> Result<LogIndex, Setback> {
+    pub(crate) async fn index_for_peer(
+        &self,
+        remaining: Duration,
+    ) -> Result<LogIndex, AttemptError> {
         if !self.routing.leads() {
-            return Err(Setback::NotProposed);
+            return Err(AttemptError::NotProposed);
         }
         let index = timeout(remaining, self.replica.read_index()).await;
-        index.ok().and_then(Result::ok).ok_or(Setback::NotProposed)
+        index.ok().and_then(Result::ok).ok_or(AttemptError::NotProposed)
     }
 
     /// Runs rounds until the future is dropped.

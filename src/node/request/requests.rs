@@ -21,7 +21,7 @@ use crate::{
     node::{
         basics::{Lifecycle, OwnThreads, Phase, Reason, Unavailable},
         health::{Health, Payloads},
-        peers::{Setback, Submitted},
+        peers::{AttemptError, Submitted},
         routing::{Route, Routing},
         shared::Shared,
     },
@@ -149,13 +149,13 @@ impl Requests {
         while let Some(route) = self.routing.route_by(deadline).await {
             let attempt_by = deadline.max(Instant::now() + ATTEMPT_PATIENCE);
             let attempt = match &route {
-                Route::Nowhere => Err(Setback::NotProposed),
+                Route::Nowhere => Err(AttemptError::NotProposed),
                 Route::Here { .. } => self.propose(work.clone(), attempt_by).await,
                 Route::There { .. } => self.forward(work.clone(), attempt_by).await,
             };
             match attempt {
                 Ok(outcomes) => return Ok(outcomes),
-                Err(setback) => tries.note(setback)?,
+                Err(attempt_error) => tries.note(attempt_error)?,
             }
             if Instant::now() >= deadline {
                 break;
@@ -180,15 +180,15 @@ impl Requests {
         &self,
         submitted: Submitted,
         remaining: Duration,
-    ) -> Result<Pending<'_>, Setback> {
+    ) -> Result<Pending<'_>, AttemptError> {
         if !self.routing.leads() {
-            return Err(Setback::NotProposed);
+            return Err(AttemptError::NotProposed);
         }
         let deadline =
             Instant::now() + remaining.min(Duration::from_millis(submitted.remaining_ms));
         let work = Work::received(submitted.commands).map_err(|reason| {
             tracing::warn!(%reason, "refused a peer's unreadable command");
-            Setback::NotProposed
+            AttemptError::NotProposed
         })?;
         let work = self.guard.admit(work)?;
         Ok(self.proposed.enqueue(work.admit(&self.admission)?, deadline))

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use crate::{
     node::{
         basics::{Reason, Unavailable},
-        peers::Setback,
+        peers::AttemptError,
         routing::{Route, Routing},
     },
     queue::Outcome,
@@ -18,7 +18,7 @@ use crate::{
 pub(crate) const ATTEMPT_PATIENCE: Duration = Duration::from_millis(500);
 
 /// The result of one attempt: one outcome for each command.
-pub(super) type Attempt = Result<Vec<Outcome>, Setback>;
+pub(super) type Attempt = Result<Vec<Outcome>, AttemptError>;
 
 /// Remembers whether a request without an outcome may have been proposed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,22 +33,22 @@ impl Tries {
     }
 
     /// Records a failed attempt. An error ends the request: it was refused, and certainly never proposed.
-    pub(crate) fn note(&mut self, setback: Setback) -> Result<(), Unavailable> {
-        match setback {
-            Setback::Unknown => self.may_be_proposed = true,
-            Setback::Overloaded { retry_after_ms } if !self.may_be_proposed => {
+    pub(crate) fn note(&mut self, attempt_error: AttemptError) -> Result<(), Unavailable> {
+        match attempt_error {
+            AttemptError::Unknown => self.may_be_proposed = true,
+            AttemptError::Overloaded { retry_after_ms } if !self.may_be_proposed => {
                 return Err(Unavailable::NotApplied(Reason::Overloaded { retry_after_ms }));
             }
-            Setback::TooManyWaiters { retry_after_ms } if !self.may_be_proposed => {
+            AttemptError::TooManyWaiters { retry_after_ms } if !self.may_be_proposed => {
                 return Err(Unavailable::NotApplied(Reason::TooManyWaiters { retry_after_ms }));
             }
-            Setback::DiskFull if !self.may_be_proposed => {
+            AttemptError::DiskFull if !self.may_be_proposed => {
                 return Err(Unavailable::NotApplied(Reason::DiskFull));
             }
-            Setback::NotProposed
-            | Setback::Overloaded { .. }
-            | Setback::TooManyWaiters { .. }
-            | Setback::DiskFull => {}
+            AttemptError::NotProposed
+            | AttemptError::Overloaded { .. }
+            | AttemptError::TooManyWaiters { .. }
+            | AttemptError::DiskFull => {}
         }
         Ok(())
     }
@@ -117,18 +117,21 @@ mod tests {
 
     #[test]
     fn no_refusal_makes_an_unknown_outcome_certain() {
-        let refusal = Setback::Overloaded { retry_after_ms: 5 };
+        let refusal = AttemptError::Overloaded { retry_after_ms: 5 };
         let mut tries = Tries::default();
-        tries.note(Setback::NotProposed).unwrap();
-        assert_eq!(tries.note(Setback::DiskFull), Err(Unavailable::NotApplied(Reason::DiskFull)));
+        tries.note(AttemptError::NotProposed).unwrap();
+        assert_eq!(
+            tries.note(AttemptError::DiskFull),
+            Err(Unavailable::NotApplied(Reason::DiskFull))
+        );
         assert_eq!(
             tries.note(refusal),
             Err(Unavailable::NotApplied(Reason::Overloaded { retry_after_ms: 5 }))
         );
-        tries.note(Setback::Unknown).unwrap();
+        tries.note(AttemptError::Unknown).unwrap();
         tries.note(refusal).unwrap();
-        tries.note(Setback::DiskFull).unwrap();
-        tries.note(Setback::NotProposed).unwrap();
+        tries.note(AttemptError::DiskFull).unwrap();
+        tries.note(AttemptError::NotProposed).unwrap();
         assert!(tries.may_be_proposed());
     }
 }

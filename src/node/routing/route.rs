@@ -13,7 +13,7 @@ use tokio::{
 use super::LeaderChanges;
 use crate::node::{
     basics::{Lifecycle, Phase},
-    peers::{NoAnswer, Peers, Request, Response, Setback},
+    peers::{AttemptError, NoAnswer, Peers, Request, Response},
     shared::Shared,
     state::Machine,
 };
@@ -168,19 +168,19 @@ impl Routing {
         route: &Route,
         request: &Request,
         patience: Duration,
-    ) -> Result<Response, Setback> {
-        let Route::There { leader, .. } = route else { return Err(Setback::NotProposed) };
+    ) -> Result<Response, AttemptError> {
+        let Route::There { leader, .. } = route else { return Err(AttemptError::NotProposed) };
         let answer = tokio::select! {
             biased;
             answer = self.peers.ask(leader, request.encode(), patience) => answer,
             () = self.rerouted(route) => Err(NoAnswer::Lost),
         };
         answer.map_err(|missing| match missing {
-            NoAnswer::Unreachable => Setback::NotProposed,
-            NoAnswer::Lost => Setback::Unknown,
+            NoAnswer::Unreachable => AttemptError::NotProposed,
+            NoAnswer::Lost => AttemptError::Unknown,
             NoAnswer::Unreadable(reason) => {
                 tracing::warn!(leader = leader.label, %reason, "the leader's response is unreadable");
-                Setback::Unknown
+                AttemptError::Unknown
             }
         })
     }

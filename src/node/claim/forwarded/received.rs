@@ -21,7 +21,7 @@ use crate::{
         basics::Lifecycle,
         claim::{Caller, Claimant, ClaimsAtLeader, Delivery, WaitingWorker, WaitingWorkers},
         peers::{
-            ForwardedClaim, ForwardedClaimWith, NoAnswer, Peers, Request, Response, Setback,
+            AttemptError, ForwardedClaim, ForwardedClaimWith, NoAnswer, Peers, Request, Response,
             Settlement, Withdrawal,
         },
         request::{Permit, Requests, Work},
@@ -40,7 +40,7 @@ const CALL_PATIENCE: Duration = Duration::from_secs(1);
 const REACH_PAUSE: Duration = Duration::from_millis(20);
 
 /// Receives the result of a claim, in place of a client.
-type Awaited = oneshot::Receiver<Result<Delivery, Setback>>;
+type Awaited = oneshot::Receiver<Result<Delivery, AttemptError>>;
 
 /// The claims of other nodes that are here.
 #[derive(Debug)]
@@ -70,15 +70,16 @@ impl ReceivedClaims {
         self: &Arc<Self>,
         from: PeerId,
         ForwardedClaimWith { forwarded, capacity, rank }: ForwardedClaimWith,
-    ) -> Result<Response, Setback> {
+    ) -> Result<Response, AttemptError> {
         if !self.at_leader.leads() {
-            return Err(Setback::NotProposed);
+            return Err(AttemptError::NotProposed);
         }
         let ForwardedClaim { claim, wait_ms, remaining_ms, ticket, may_come_again } = forwarded;
         let asked = Arc::new(RankedClaim { with: ClaimWith { claim, capacity }, rank });
         let claim = &asked.with.claim;
         let work = Work::one(&asked.command());
-        let permit = self.requests.admission().admit_claim(work.bytes).map_err(Setback::from)?;
+        let permit =
+            self.requests.admission().admit_claim(work.bytes).map_err(AttemptError::from)?;
         let now = Instant::now();
         let (reply, mut outcome) = oneshot::channel();
         let (begins_to_wait, mut waits) = oneshot::channel();
@@ -101,7 +102,7 @@ impl ReceivedClaims {
         tokio::select! {
             biased;
             delivery = &mut outcome => {
-                let delivery = delivery.unwrap_or(Err(Setback::Unknown))?;
+                let delivery = delivery.unwrap_or(Err(AttemptError::Unknown))?;
                 return Ok(Response::Claimed(Ok(delivery.take())));
             }
             Ok(()) = &mut waits => {}
@@ -131,14 +132,14 @@ impl ReceivedClaims {
     ) {
         let delivery = tokio::select! {
             biased;
-            delivery = &mut outcome => delivery.unwrap_or(Err(Setback::Unknown)),
+            delivery = &mut outcome => delivery.unwrap_or(Err(AttemptError::Unknown)),
             // Dropping `outcome` tells the claim that nobody waits for it any more.
             () = claim.called_off() => return,
         };
         let Some(peer) = self.peers.find(claim.from) else { return };
         let outcome = match &delivery {
             Ok(delivery) => Ok(delivery.outcome().clone()),
-            Err(setback) => Err(*setback),
+            Err(attempt_error) => Err(*attempt_error),
         };
         let settle = Request::Settle(Settlement { ticket: claim.ticket, outcome });
         if self.is_taken(&peer, &settle).await

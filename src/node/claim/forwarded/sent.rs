@@ -19,7 +19,8 @@ use crate::{
         basics::{Lifecycle, Phase, Unavailable, whole_ms},
         claim::Claimant,
         peers::{
-            ForwardedClaim, ForwardedClaimWith, Request, Response, Setback, Settlement, Withdrawal,
+            AttemptError, ForwardedClaim, ForwardedClaimWith, Request, Response, Settlement,
+            Withdrawal,
         },
         request::ATTEMPT_PATIENCE,
         routing::{Route, Routing},
@@ -62,7 +63,7 @@ impl SentClaims {
         &self,
         route: &Route,
         claimant: &mut Claimant<Unavailable>,
-    ) -> Result<Outcome, Setback> {
+    ) -> Result<Outcome, AttemptError> {
         let now = Instant::now();
         let wait_until = if claimant.is_abandoned() { now } else { claimant.wait_until };
         let remaining = claimant.deadline.saturating_duration_since(now);
@@ -86,8 +87,8 @@ impl SentClaims {
         match self.routing.ask(route, &request, patience).await? {
             Response::Claimed(outcome) => return outcome,
             Response::Waiting => claimant.has_waited = true,
-            Response::Declined => return Err(Setback::NotProposed),
-            _ => return Err(Setback::Unknown),
+            Response::Declined => return Err(AttemptError::NotProposed),
+            _ => return Err(AttemptError::Unknown),
         }
         tokio::select! {
             biased;
@@ -95,10 +96,10 @@ impl SentClaims {
             () = claimant.reply.closed() => self.call_off(route, settled),
             // If the leader grants it a job meanwhile, the claim's last search learns so.
             () = self.lifecycle.reached(Phase::Draining) => {
-                settled.close().unwrap_or(Err(Setback::Unknown))
+                settled.close().unwrap_or(Err(AttemptError::Unknown))
             }
-            () = self.routing.rerouted(route) => Err(Setback::Unknown),
-            () = sleep_until(wait_until + SETTLE_PATIENCE) => Err(Setback::Unknown),
+            () = self.routing.rerouted(route) => Err(AttemptError::Unknown),
+            () = sleep_until(wait_until + SETTLE_PATIENCE) => Err(AttemptError::Unknown),
         }
     }
 
@@ -127,7 +128,7 @@ impl SentClaims {
     }
 
     /// Withdraws a claim from the leader, which releases any job that it grants to nobody.
-    fn call_off(&self, route: &Route, mut settled: Settled) -> Result<Outcome, Setback> {
+    fn call_off(&self, route: &Route, mut settled: Settled) -> Result<Outcome, AttemptError> {
         if let Some(outcome) = settled.close() {
             return outcome;
         }
@@ -138,7 +139,7 @@ impl SentClaims {
             // isn't wanted here, and so is released.
             let _ = routing.ask(&route, &forget, FORGET_PATIENCE).await;
         });
-        Err(Setback::NotProposed)
+        Err(AttemptError::NotProposed)
     }
 }
 
@@ -147,7 +148,7 @@ impl SentClaims {
 struct Tickets {
     next: AtomicU64,
     issued: Notify,
-    waiting: Mutex<BTreeMap<u64, oneshot::Sender<Result<Outcome, Setback>>>>,
+    waiting: Mutex<BTreeMap<u64, oneshot::Sender<Result<Outcome, AttemptError>>>>,
 }
 
 impl Tickets {
@@ -170,7 +171,7 @@ impl Tickets {
     }
 
     /// Passes on an outcome from the leader. Returns `false` if no claim waits for it.
-    fn settle(&self, ticket: u64, outcome: Result<Outcome, Setback>) -> bool {
+    fn settle(&self, ticket: u64, outcome: Result<Outcome, AttemptError>) -> bool {
         let waiting = self.lock().remove(&ticket);
         waiting.is_some_and(|waiting| waiting.send(outcome).is_ok())
     }
@@ -180,7 +181,9 @@ impl Tickets {
         self.lock().clear();
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<Result<Outcome, Setback>>>> {
+    fn lock(
+        &self,
+    ) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<Result<Outcome, AttemptError>>>> {
         self.waiting.lock().expect("nothing panics while the tickets are locked")
     }
 }
@@ -191,17 +194,17 @@ struct Settled {
     tickets: Arc<Tickets>,
     /// The claim's name between the two nodes.
     ticket: u64,
-    outcome: oneshot::Receiver<Result<Outcome, Setback>>,
+    outcome: oneshot::Receiver<Result<Outcome, AttemptError>>,
 }
 
 impl Settled {
     /// Waits for the outcome from the leader.
-    async fn outcome(&mut self) -> Result<Outcome, Setback> {
-        (&mut self.outcome).await.unwrap_or(Err(Setback::Unknown))
+    async fn outcome(&mut self) -> Result<Outcome, AttemptError> {
+        (&mut self.outcome).await.unwrap_or(Err(AttemptError::Unknown))
     }
 
     /// Stops waiting. Returns an outcome that has already arrived; a later outcome isn't wanted.
-    fn close(&mut self) -> Option<Result<Outcome, Setback>> {
+    fn close(&mut self) -> Option<Result<Outcome, AttemptError>> {
         self.outcome.close();
         self.outcome.try_recv().ok()
     }

@@ -11,7 +11,7 @@ use super::{super::*, cluster::*};
 use crate::{
     node::{
         claim::{Caller, Claimant},
-        peers::{Request, Setback},
+        peers::{AttemptError, Request},
         request::Work,
         samples::{add, claim, complete, id, queue, worker},
     },
@@ -279,7 +279,7 @@ async fn only_an_entry_tells_a_repeated_claim_of_nothing() {
         is_superseded: Arc::default(),
     };
     let mut tries = Tries::default();
-    tries.note(Setback::Unknown).unwrap();
+    tries.note(AttemptError::Unknown).unwrap();
     let before = node.shared.replica.status_now().last_log_index;
     let outcome = node.claims.claim_somewhere(&mut claimant, &mut tries).await.unwrap();
     assert_eq!(grant_of(&outcome), None);

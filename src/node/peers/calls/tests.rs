@@ -278,7 +278,7 @@ fn requests_keep_the_bytes_of_their_format() {
     let requests = [
         ("submit", Request::Submit(vec![submitted])),
         ("claim", Request::Claim(claiming)),
-        ("settle", Request::Settle(Settlement { ticket: 3, outcome: Err(Setback::Unknown) })),
+        ("settle", Request::Settle(Settlement { ticket: 3, outcome: Err(AttemptError::Unknown) })),
         ("forget", Request::Forget(Withdrawal { ticket: 3 })),
         ("read_index", Request::ReadIndex),
         ("resigning", Request::Resigning { term: 8 }),
@@ -314,11 +314,11 @@ fn requests_keep_the_bytes_of_their_format() {
 #[test]
 fn responses_keep_the_bytes_of_their_format() {
     let refusals = [
-        Setback::NotProposed,
-        Setback::Overloaded { retry_after_ms: 1 },
-        Setback::TooManyWaiters { retry_after_ms: 2 },
-        Setback::Unknown,
-        Setback::DiskFull,
+        AttemptError::NotProposed,
+        AttemptError::Overloaded { retry_after_ms: 1 },
+        AttemptError::TooManyWaiters { retry_after_ms: 2 },
+        AttemptError::Unknown,
+        AttemptError::DiskFull,
     ];
     let submitted = std::iter::once(Ok(outcomes())).chain(refusals.map(Err)).collect();
     let claimed = Outcome { rev: Rev(7), result: Ok(Answer::Claimed(Vec::new())) };
@@ -347,7 +347,7 @@ fn responses_keep_the_bytes_of_their_format() {
         ("voters_unknown", Response::VotersChanged(raft::ChangeState::Ended(unknown.clone()))),
         ("handed_over", Response::HandedOver(unknown.map(drop))),
         ("operated", Response::Submitted(vec![Ok(outcomes_of_operations())])),
-        ("not_read", Response::ReadIndex(Err(Setback::Unknown))),
+        ("not_read", Response::ReadIndex(Err(AttemptError::Unknown))),
         ("no_cause", Response::Cause(None)),
         ("down", Response::WorkerDown(Verdict::Down)),
         ("not_down", Response::WorkerDown(Verdict::NotDown)),

@@ -87,7 +87,7 @@ async fn what_is_past_its_deadline_or_abandoned_is_never_taken() {
     waiting.push(late);
     waiting.push(abandoned);
     assert!(waiting.take(now).is_empty());
-    assert_eq!(answer.try_recv(), Ok(Err(Setback::NotProposed)));
+    assert_eq!(answer.try_recv(), Ok(Err(AttemptError::NotProposed)));
 }
 
 #[tokio::test]
@@ -114,7 +114,7 @@ async fn adds_are_refused_only_when_there_are_too_many() {
     let add_jobs = |jobs| batcher.enqueue(work_of(Lane::Add, jobs, 0), much_later);
     let add = || add_jobs(BATCH_STEPS);
     let is_refused = |pending: &mut Pending<'_>| {
-        matches!(pending.answer.try_recv(), Ok(Err(Setback::Overloaded { .. })))
+        matches!(pending.answer.try_recv(), Ok(Err(AttemptError::Overloaded { .. })))
     };
     let take = || drop(batcher.lock().take(Instant::now()));
     let mut waiting: Vec<_> = (0..20).map(|_| add()).collect();
@@ -198,8 +198,8 @@ async fn at_its_deadline_a_request_knows_whether_it_was_taken() {
     let taken = gated.batcher.enqueue(work_of(Lane::Add, 1, 0), deadline);
     tokio::time::sleep(Duration::from_millis(1)).await;
     let waiting = gated.batcher.enqueue(work_of(Lane::Add, 1, 0), deadline);
-    assert_eq!(taken.outcome().await, Err(Setback::Unknown));
-    assert_eq!(waiting.outcome().await, Err(Setback::NotProposed));
+    assert_eq!(taken.outcome().await, Err(AttemptError::Unknown));
+    assert_eq!(waiting.outcome().await, Err(AttemptError::NotProposed));
     gated.gate.add_permits(1);
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(gated.carried.load(Ordering::Relaxed), 1, "what was too late is never carried");
@@ -211,9 +211,9 @@ async fn a_closed_batcher_refuses_what_waits_and_what_comes() {
     let batcher = Batcher::default();
     let waiting = batcher.enqueue(work_of(Lane::Add, 1, 0), Instant::now() + SOON);
     batcher.close();
-    assert_eq!(waiting.outcome().await, Err(Setback::NotProposed));
+    assert_eq!(waiting.outcome().await, Err(AttemptError::NotProposed));
     let late = batcher.submit(work_of(Lane::Add, 1, 0), Instant::now() + SOON).await;
-    assert_eq!(late, Err(Setback::NotProposed));
+    assert_eq!(late, Err(AttemptError::NotProposed));
 }
 
 #[tokio::test]
