@@ -22,7 +22,7 @@ use super::{
     parts::Node,
     peers::{Asker, Request, Response},
     report::Onsets,
-    request::{ATTEMPT_PATIENCE, Pace, Tries},
+    request::{ATTEMPT_PATIENCE, Backoff, RetryState},
     routing::Route,
     shared::Shared,
     state::Machine,
@@ -235,7 +235,7 @@ impl Handle {
         }
         let _permit = requests.admission().admit_read().map_err(Unavailable::NotApplied)?;
         let deadline = Instant::now() + hold;
-        let mut pace = Pace::default();
+        let mut backoff = Backoff::default();
         loop {
             let attempt_by = deadline.max(Instant::now() + ATTEMPT_PATIENCE);
             if requests.reads().reach_barrier(attempt_by).await
@@ -245,9 +245,9 @@ impl Handle {
             }
             let route = routing.route_by(deadline).await;
             if Instant::now() >= deadline || route.is_none() {
-                return Err(requests.give_up(Tries::default()));
+                return Err(requests.give_up(RetryState::default()));
             }
-            pace.pause(routing, &route.unwrap_or(Route::Nowhere)).await;
+            backoff.pause(routing, &route.unwrap_or(Route::Nowhere)).await;
         }
     }
 

@@ -12,7 +12,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 use super::{Delivery, forwarded::SendingNode};
 use crate::{
-    node::request::{Tries, Work},
+    node::request::{RetryState, Work},
     queue::RankedClaim,
 };
 
@@ -59,8 +59,8 @@ impl<E> Claimant<E> {
     }
 
     /// Whether nobody needs the result: the caller has gone, and there is nothing to release.
-    pub(super) fn is_pointless(&self, tries: Tries) -> bool {
-        self.is_abandoned() && (!tries.may_be_proposed() || self.may_come_again)
+    pub(super) fn is_pointless(&self, retry: RetryState) -> bool {
+        self.is_abandoned() && (!retry.may_be_proposed() || self.may_come_again)
     }
 
     /// Whether the claim should still wait for a job.

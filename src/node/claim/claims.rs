@@ -17,7 +17,7 @@ use crate::{
     node::{
         basics::{Lifecycle, Phase, Reason, Unavailable},
         peers::AttemptError,
-        request::{ATTEMPT_PATIENCE, Pace, Requests, Tries, Work},
+        request::{ATTEMPT_PATIENCE, Backoff, Requests, RetryState, Work},
         routing::{Route, Routing},
         shared::Shared,
     },
@@ -195,9 +195,9 @@ impl Claims {
 
     /// Handles a claim until it has an outcome, at whichever node leads, even if the caller goes away.
     async fn run(self: Arc<Self>, mut claimant: Claimant<Unavailable>) {
-        let mut tries = Tries::default();
-        let result = self.claim_somewhere(&mut claimant, &mut tries).await;
-        let unwanted = if tries.may_be_proposed() { Unwanted::All } else { Unwanted::Fresh };
+        let mut retry = RetryState::default();
+        let result = self.claim_somewhere(&mut claimant, &mut retry).await;
+        let unwanted = if retry.may_be_proposed() { Unwanted::All } else { Unwanted::Fresh };
         self.grants.deliver(claimant, result, unwanted);
     }
 
@@ -205,9 +205,9 @@ impl Claims {
     pub(crate) async fn claim_somewhere(
         &self,
         claimant: &mut Claimant<Unavailable>,
-        tries: &mut Tries,
+        retry: &mut RetryState,
     ) -> Result<Outcome, Unavailable> {
-        let mut pace = Pace::default();
+        let mut backoff = Backoff::default();
         let mut held_since = Instant::now();
         loop {
             if !self.lets_wait() {
@@ -215,7 +215,7 @@ impl Claims {
             }
             let held_until = (held_since + claimant.hold).min(claimant.deadline);
             let Some(route) = self.routing.route_by(held_until).await else {
-                return Err(self.requests.give_up(*tries));
+                return Err(self.requests.give_up(*retry));
             };
             let attempt = match &route {
                 Route::Nowhere => Err(AttemptError::NotProposed),
@@ -227,34 +227,34 @@ impl Claims {
                 // log can tell.
                 Ok(outcome)
                     if is_nothing(&outcome)
-                        && tries.may_be_proposed()
-                        && !claimant.is_pointless(*tries) =>
+                        && retry.may_be_proposed()
+                        && !claimant.is_pointless(*retry) =>
                 {
                     let settled = self.requests.carry_out(claimant.work.clone(), claimant.deadline);
                     let settled = settled.await.map(|outcomes| self.grants.answer_of(outcomes));
-                    return settled.map_err(|_| self.requests.give_up(*tries));
+                    return settled.map_err(|_| self.requests.give_up(*retry));
                 }
                 Ok(outcome) => return Ok(outcome),
-                Err(attempt_error) => tries.note(attempt_error)?,
+                Err(attempt_error) => retry.note(attempt_error)?,
             }
             // `hold` limits each period without a leader. The wait for a job doesn't count.
             if mem::take(&mut claimant.has_waited) {
-                (held_since, pace) = (Instant::now(), Pace::default());
+                (held_since, backoff) = (Instant::now(), Backoff::default());
             }
-            if self.is_over(claimant, *tries, held_since) {
-                return Err(self.requests.give_up_on(&claimant.work, *tries));
+            if self.is_over(claimant, *retry, held_since) {
+                return Err(self.requests.give_up_on(&claimant.work, *retry));
             }
-            pace.pause(&self.routing, &route).await;
+            backoff.pause(&self.routing, &route).await;
         }
     }
 
     /// Whether to stop trying a claim that has no outcome yet.
-    fn is_over<E>(&self, claimant: &Claimant<E>, tries: Tries, held_since: Instant) -> bool {
+    fn is_over<E>(&self, claimant: &Claimant<E>, retry: RetryState, held_since: Instant) -> bool {
         // When this node ends all waits, a waiting claim still searches once more and gets its response, however
         // long it was held.
         let is_sent_home = !self.lets_wait() && claimant.has_wait_left();
         let is_held_too_long = !is_sent_home && held_since.elapsed() >= claimant.hold;
-        claimant.is_pointless(tries) || is_held_too_long || Instant::now() >= claimant.deadline
+        claimant.is_pointless(retry) || is_held_too_long || Instant::now() >= claimant.deadline
     }
 
     fn lets_wait(&self) -> bool {

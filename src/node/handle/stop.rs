@@ -10,8 +10,8 @@ use crate::node::{basics::Phase, leader::TRY_PATIENCE, parts::Node, routing::Rou
 /// How often a stopping leader tries to find a successor. A failed attempt takes up to [`TRY_PATIENCE`], and then as long
 /// again until this node leads again. All attempts fit into the 5 s that requests wait for a leader by default (3 × 2 ×
 /// 700 ms).
-const HAND_OVER_TRIES: u32 = 3;
-const _: () = assert!(HAND_OVER_TRIES as u128 * 2 * TRY_PATIENCE.as_millis() < 5_000);
+const HAND_OVER_ATTEMPTS: u32 = 3;
+const _: () = assert!(HAND_OVER_ATTEMPTS as u128 * 2 * TRY_PATIENCE.as_millis() < 5_000);
 /// How long a stopping node continues to work on open requests.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -26,7 +26,7 @@ impl Handle {
     /// The node serves requests as before, afterwards through the new leader.
     pub async fn leave(&self) {
         if self.shared().lifecycle.advance(Phase::Leaving).is_some() {
-            self.hand_over_at_last(HAND_OVER_TRIES).await;
+            self.hand_over_at_last(HAND_OVER_ATTEMPTS).await;
         }
     }
 
@@ -55,8 +55,8 @@ impl Handle {
         };
         let drained_by = Instant::now() + DRAIN_PATIENCE;
         // After `leave`, this node may have been elected again. Then it tries only once more.
-        let tries = if before == Phase::Running { HAND_OVER_TRIES } else { 1 };
-        self.hand_over_at_last(tries).await;
+        let attempts = if before == Phase::Running { HAND_OVER_ATTEMPTS } else { 1 };
+        self.hand_over_at_last(attempts).await;
         if let Some(gossip) = &node.gossip {
             gossip.leave().await;
         }
@@ -67,11 +67,11 @@ impl Handle {
     }
 
     /// Hands the leadership over, if this node leads and there is another voter.
-    async fn hand_over_at_last(&self, tries: u32) {
+    async fn hand_over_at_last(&self, attempts: u32) {
         let node = self.node();
         let mut route = node.routing.route();
         let mut in_vain = BTreeSet::new();
-        for _ in 0..tries {
+        for _ in 0..attempts {
             let is_alone = node.shared.replica.status().borrow().voters.len() < 2;
             let leads = matches!(route, Route::Here { .. });
             if is_alone || !leads || node.hand_over.to_best_voter(TRY_PATIENCE, &mut in_vain).await

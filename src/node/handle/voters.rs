@@ -13,7 +13,7 @@ use crate::node::{
     health::{LaggingVoter, LogVersion},
     leader::TRANSFER_PATIENCE,
     peers::{AttemptError, Request, Response},
-    request::{ATTEMPT_PATIENCE, Pace, Tries},
+    request::{ATTEMPT_PATIENCE, Backoff, RetryState},
     routing::Route,
 };
 
@@ -38,7 +38,7 @@ impl Handle {
         let routing = &node.routing;
         let wait_until = Instant::now() + wait;
         let deadline = Instant::now() + hold.max(wait).max(ATTEMPT_PATIENCE);
-        let (mut tries, mut pace) = (Tries::default(), Pace::default());
+        let (mut retry, mut backoff) = (RetryState::default(), Backoff::default());
         let mut seen = None;
         while let Some(route) = routing.route_by(deadline).await {
             let left = wait_until.saturating_duration_since(Instant::now());
@@ -60,19 +60,19 @@ impl Handle {
                 // it.
                 Ok(ChangeState::Ended(Err(
                     ChangeError::NotLeader { .. } | ChangeError::Stopped,
-                ))) => tries.note(AttemptError::Unknown)?,
+                ))) => retry.note(AttemptError::Unknown)?,
                 Ok(ChangeState::Underway(progress)) if Instant::now() < wait_until => {
                     seen = Some(ChangeState::Underway(progress));
                 }
                 Ok(state) => return Ok(state),
-                Err(attempt_error) => tries.note(attempt_error)?,
+                Err(attempt_error) => retry.note(attempt_error)?,
             }
             if Instant::now() >= deadline {
                 break;
             }
-            pace.pause(routing, &route).await;
+            backoff.pause(routing, &route).await;
         }
-        seen.ok_or_else(|| node.requests.give_up(tries))
+        seen.ok_or_else(|| node.requests.give_up(retry))
     }
 
     /// Makes the leader hand the leadership over to the voter `to`. `true` if that voter already led.
@@ -89,7 +89,7 @@ impl Handle {
         let node = self.node();
         let routing = &node.routing;
         let deadline = Instant::now() + hold.max(TRANSFER_PATIENCE);
-        let (mut tries, mut pace) = (Tries::default(), Pace::default());
+        let (mut retry, mut backoff) = (RetryState::default(), Backoff::default());
         let mut is_first = true;
         while let Some(route) = routing.route_by(deadline).await {
             if self.leader().as_deref() == Some(to) {
@@ -110,17 +110,17 @@ impl Handle {
             };
             match handed {
                 // The new leader isn't known on this node yet.
-                Ok(Ok(())) => tries.note(AttemptError::Unknown)?,
+                Ok(Ok(())) => retry.note(AttemptError::Unknown)?,
                 Ok(Err(ChangeError::NotLeader { .. })) => {}
                 Ok(Err(refused)) => return Ok(Err(refused)),
-                Err(attempt_error) => tries.note(attempt_error)?,
+                Err(attempt_error) => retry.note(attempt_error)?,
             }
             if Instant::now() >= deadline {
                 break;
             }
-            pace.pause(routing, &route).await;
+            backoff.pause(routing, &route).await;
         }
-        Err(node.requests.give_up(tries))
+        Err(node.requests.give_up(retry))
     }
 
     /// Makes this node the leader. A live leader hands over to it; without a leader, it stands for election.

@@ -20,7 +20,7 @@ use tokio::{
 use super::{
     admission::{Lane, RETRY_AFTER_MS},
     backlog::Backlog,
-    tries::Attempt,
+    retry::AttemptResult,
     work::Work,
 };
 use crate::{node::peers::AttemptError, queue::Outcome};
@@ -35,12 +35,12 @@ pub(super) struct Submission {
     /// After this time the work must not be proposed.
     pub(crate) deadline: Instant,
     was_taken: Arc<AtomicBool>,
-    reply: oneshot::Sender<Attempt>,
+    reply: oneshot::Sender<AttemptResult>,
 }
 
 impl Submission {
     /// Sends the response to the caller, which may be gone.
-    pub(crate) fn answer(self, attempt: Attempt) {
+    pub(crate) fn answer(self, attempt: AttemptResult) {
         let _ = self.reply.send(attempt);
     }
 }
@@ -152,7 +152,7 @@ impl Batcher {
 
     /// Waits for one attempt at `work`, at most until `deadline`. If the future is dropped, work that
     /// isn't in a batch yet is withdrawn.
-    pub(crate) async fn submit(&self, work: Work, deadline: Instant) -> Attempt {
+    pub(crate) async fn submit(&self, work: Work, deadline: Instant) -> AttemptResult {
         self.enqueue(work, deadline).outcome().await
     }
 
@@ -215,12 +215,12 @@ pub(crate) struct Pending<'a> {
     batcher: &'a Batcher,
     deadline: Instant,
     was_taken: Arc<AtomicBool>,
-    answer: oneshot::Receiver<Attempt>,
+    answer: oneshot::Receiver<AttemptResult>,
 }
 
 impl Pending<'_> {
     /// The result of the attempt, at the latest at its deadline.
-    pub(crate) async fn outcome(self) -> Attempt {
+    pub(crate) async fn outcome(self) -> AttemptResult {
         if let Ok(Ok(attempt)) = timeout_at(self.deadline, self.answer).await {
             return attempt;
         }

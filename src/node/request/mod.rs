@@ -18,12 +18,12 @@ mod guard;
 mod proposer;
 mod reads;
 mod requests;
-mod tries;
+mod retry;
 mod work;
 
 pub(crate) use admission::{Lane, Permit};
 pub use admission::{LaneLoad, Limits};
 pub(crate) use cluster_clock::{ClusterClock, Lost};
 pub(crate) use requests::Requests;
-pub(crate) use tries::{ATTEMPT_PATIENCE, Pace, Tries};
+pub(crate) use retry::{ATTEMPT_PATIENCE, Backoff, RetryState};
 pub(crate) use work::Work;

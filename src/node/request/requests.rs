@@ -14,7 +14,7 @@ use super::{
     guard::Guard,
     proposer::Proposer,
     reads::Reads,
-    tries::{ATTEMPT_PATIENCE, Attempt, Pace, Tries},
+    retry::{ATTEMPT_PATIENCE, AttemptResult, Backoff, RetryState},
     work::Work,
 };
 use crate::{
@@ -144,8 +144,8 @@ impl Requests {
         work: Work,
         deadline: Instant,
     ) -> Result<Vec<Outcome>, Unavailable> {
-        let mut tries = Tries::default();
-        let mut pace = Pace::default();
+        let mut retry = RetryState::default();
+        let mut backoff = Backoff::default();
         while let Some(route) = self.routing.route_by(deadline).await {
             let attempt_by = deadline.max(Instant::now() + ATTEMPT_PATIENCE);
             let attempt = match &route {
@@ -155,23 +155,23 @@ impl Requests {
             };
             match attempt {
                 Ok(outcomes) => return Ok(outcomes),
-                Err(attempt_error) => tries.note(attempt_error)?,
+                Err(attempt_error) => retry.note(attempt_error)?,
             }
             if Instant::now() >= deadline {
                 break;
             }
-            pace.pause(&self.routing, &route).await;
+            backoff.pause(&self.routing, &route).await;
         }
-        Err(self.give_up_on(&work, tries))
+        Err(self.give_up_on(&work, retry))
     }
 
     /// Makes one attempt on this node, which leads.
-    pub(crate) async fn propose(&self, work: Work, deadline: Instant) -> Attempt {
+    pub(crate) async fn propose(&self, work: Work, deadline: Instant) -> AttemptResult {
         self.proposed.submit(self.guard.admit(work)?, deadline).await
     }
 
     /// Makes one attempt through another node, which leads.
-    pub(crate) async fn forward(&self, work: Work, deadline: Instant) -> Attempt {
+    pub(crate) async fn forward(&self, work: Work, deadline: Instant) -> AttemptResult {
         self.forwarded.submit(work, deadline).await
     }
 
@@ -200,8 +200,8 @@ impl Requests {
     }
 
     /// The error for work whose deadline has passed. It may have waited for space on a disk.
-    pub(crate) fn give_up_on(&self, work: &Work, tries: Tries) -> Unavailable {
-        match self.give_up(tries) {
+    pub(crate) fn give_up_on(&self, work: &Work, retry: RetryState) -> Unavailable {
+        match self.give_up(retry) {
             Unavailable::NotApplied(Reason::NoLeader)
                 if self.routing.route() != Route::Nowhere
                     && self.guard.lacks_disk_for(work.refused_from) =>
@@ -213,8 +213,8 @@ impl Requests {
     }
 
     /// The error for a request whose deadline has passed.
-    pub(crate) fn give_up(&self, tries: Tries) -> Unavailable {
-        if tries.may_be_proposed() {
+    pub(crate) fn give_up(&self, retry: RetryState) -> Unavailable {
+        if retry.may_be_proposed() {
             Unavailable::OutcomeUnknown
         } else if self.lifecycle.phase() > Phase::Running {
             Unavailable::NotApplied(Reason::ShuttingDown)

@@ -28,7 +28,7 @@ const SETTLED_MAX: usize = 64;
 /// How long the new leader may take to say why it leads, how often it is asked, and the pause between two
 /// questions.
 const ASK_PATIENCE: Duration = Duration::from_millis(300);
-const ASK_TRIES: usize = 5;
+const ASK_ATTEMPTS: usize = 5;
 const ASK_PAUSE: Duration = Duration::from_millis(50);
 /// How long a former leader has to respond to a ping.
 const PING_PATIENCE: Duration = Duration::from_millis(300);
@@ -136,7 +136,7 @@ impl LeaderChanges {
             return Some(cause);
         }
         let me = self.replica.status().borrow().me.id;
-        for _ in 0..ASK_TRIES {
+        for _ in 0..ASK_ATTEMPTS {
             let status = self.replica.status().borrow().clone();
             let leader = status.leader.filter(|leader| status.term == term && leader.id != me)?;
             let request = Request::Cause { term }.encode();

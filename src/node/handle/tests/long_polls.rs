@@ -278,10 +278,10 @@ async fn only_an_entry_tells_a_repeated_claim_of_nothing() {
         may_come_again: true,
         is_superseded: Arc::default(),
     };
-    let mut tries = Tries::default();
-    tries.note(AttemptError::Unknown).unwrap();
+    let mut retry = RetryState::default();
+    retry.note(AttemptError::Unknown).unwrap();
     let before = node.shared.replica.status_now().last_log_index;
-    let outcome = node.claims.claim_somewhere(&mut claimant, &mut tries).await.unwrap();
+    let outcome = node.claims.claim_somewhere(&mut claimant, &mut retry).await.unwrap();
     assert_eq!(grant_of(&outcome), None);
     assert!(node.shared.replica.status_now().last_log_index > before);
     cluster.end().await;

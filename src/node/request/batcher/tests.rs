@@ -15,7 +15,7 @@ use crate::{
     queue::{Answer, Once, Rev},
 };
 
-fn submission(work: Work, deadline: Instant) -> (Submission, oneshot::Receiver<Attempt>) {
+fn submission(work: Work, deadline: Instant) -> (Submission, oneshot::Receiver<AttemptResult>) {
     let (reply, answer) = oneshot::channel();
     let arrived = Instant::now();
     (Submission { work, arrived, deadline, was_taken: Arc::default(), reply }, answer)

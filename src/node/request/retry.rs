@@ -18,15 +18,15 @@ use crate::{
 pub(crate) const ATTEMPT_PATIENCE: Duration = Duration::from_millis(500);
 
 /// The result of one attempt: one outcome for each command.
-pub(super) type Attempt = Result<Vec<Outcome>, AttemptError>;
+pub(super) type AttemptResult = Result<Vec<Outcome>, AttemptError>;
 
 /// Remembers whether a request without an outcome may have been proposed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Tries {
+pub(crate) struct RetryState {
     may_be_proposed: bool,
 }
 
-impl Tries {
+impl RetryState {
     /// Whether an attempt may have been proposed. If so, a later refusal doesn't make the outcome certain.
     pub(crate) fn may_be_proposed(self) -> bool {
         self.may_be_proposed
@@ -56,11 +56,11 @@ impl Tries {
 
 /// The backoff after a failed attempt. Ends early when the leader changes.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Backoff {
     next: Duration,
 }
 
-impl Pace {
+impl Backoff {
     const FIRST: Duration = Duration::from_millis(2);
     const LONGEST: Duration = Duration::from_millis(50);
 
@@ -79,7 +79,7 @@ impl Pace {
     }
 }
 
-impl Default for Pace {
+impl Default for Backoff {
     fn default() -> Self {
         Self { next: Self::FIRST }
     }
@@ -93,9 +93,9 @@ mod tests {
 
     use super::*;
 
-    async fn pause_ms(pace: &mut Pace, rerouted: impl Future<Output = ()>) -> u128 {
+    async fn pause_ms(backoff: &mut Backoff, rerouted: impl Future<Output = ()>) -> u128 {
         let before = Instant::now();
-        pace.pause_unless(rerouted).await;
+        backoff.pause_unless(rerouted).await;
         before.elapsed().as_millis()
     }
 
@@ -103,35 +103,35 @@ mod tests {
     // the longest, and start again with the shortest after the change.
     #[tokio::test(start_paused = true)]
     async fn patience_starts_over_with_a_new_leader() {
-        let mut pace = Pace::default();
+        let mut backoff = Backoff::default();
         for expected in [2, 4, 8, 16, 32, 50, 50] {
-            assert_eq!(pause_ms(&mut pace, pending()).await, expected);
+            assert_eq!(pause_ms(&mut backoff, pending()).await, expected);
         }
-        assert_eq!(pause_ms(&mut pace, ready(())).await, 0);
+        assert_eq!(pause_ms(&mut backoff, ready(())).await, 0);
         for expected in [2, 4] {
-            assert_eq!(pause_ms(&mut pace, pending()).await, expected);
+            assert_eq!(pause_ms(&mut backoff, pending()).await, expected);
         }
-        assert_eq!(pause_ms(&mut pace, tokio::time::sleep(Duration::from_millis(3))).await, 3);
-        assert_eq!(pause_ms(&mut pace, pending()).await, 2);
+        assert_eq!(pause_ms(&mut backoff, tokio::time::sleep(Duration::from_millis(3))).await, 3);
+        assert_eq!(pause_ms(&mut backoff, pending()).await, 2);
     }
 
     #[test]
     fn no_refusal_makes_an_unknown_outcome_certain() {
         let refusal = AttemptError::Overloaded { retry_after_ms: 5 };
-        let mut tries = Tries::default();
-        tries.note(AttemptError::NotProposed).unwrap();
+        let mut retry = RetryState::default();
+        retry.note(AttemptError::NotProposed).unwrap();
         assert_eq!(
-            tries.note(AttemptError::DiskFull),
+            retry.note(AttemptError::DiskFull),
             Err(Unavailable::NotApplied(Reason::DiskFull))
         );
         assert_eq!(
-            tries.note(refusal),
+            retry.note(refusal),
             Err(Unavailable::NotApplied(Reason::Overloaded { retry_after_ms: 5 }))
         );
-        tries.note(AttemptError::Unknown).unwrap();
-        tries.note(refusal).unwrap();
-        tries.note(AttemptError::DiskFull).unwrap();
-        tries.note(AttemptError::NotProposed).unwrap();
-        assert!(tries.may_be_proposed());
+        retry.note(AttemptError::Unknown).unwrap();
+        retry.note(refusal).unwrap();
+        retry.note(AttemptError::DiskFull).unwrap();
+        retry.note(AttemptError::NotProposed).unwrap();
+        assert!(retry.may_be_proposed());
     }
 }
