@@ -15,7 +15,7 @@ use super::{
     events::{self, Events},
     health::{Disk, GossipWatch, Health, LaggingVoters, Memory, OpenCallers, Payloads, Upgrade},
     holders::MissedWorkers,
-    leader::{DeadWorkers, HandOver, Leader, Office, Relief, Room, Ticks, VoterChanges},
+    leader::{DeadWorkers, HandOver, Leader, Relief, Room, TermStart, Ticks, VoterChanges},
     members::{Gossip, GossipOptions, MemberEnvironment, MemberOptions, ReplicaSubject, Sessions},
     parts::Node,
     peers::{Answer, Inbox, Peers},
@@ -198,7 +198,7 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
     });
     let leader = Leader {
         routing: Arc::clone(routing),
-        office: Arc::new(Office::new(
+        term_start: Arc::new(TermStart::new(
             shared,
             Arc::new(shared.replica.clone()),
             routing,

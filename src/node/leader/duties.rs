@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raft::Role;
 use tokio::task::JoinSet;
 
-use super::{DeadWorkers, Office, Relief, Room, Ticks};
+use super::{DeadWorkers, Relief, Room, TermStart, Ticks};
 use crate::node::{
     routing::{Route, Routing},
     schedules::Keeper,
@@ -15,7 +15,7 @@ use crate::node::{
 #[derive(Debug)]
 pub(in crate::node) struct Leader {
     pub(in crate::node) routing: Arc<Routing>,
-    pub(in crate::node) office: Arc<Office>,
+    pub(in crate::node) term_start: Arc<TermStart>,
     pub(in crate::node) ticks: Arc<Ticks>,
     pub(in crate::node) room: Arc<Room>,
     pub(in crate::node) keeper: Arc<Keeper>,
@@ -41,7 +41,7 @@ impl Leader {
 
     /// Leads in this term. Must be dropped when the term is over.
     async fn lead(&self, term: u64) {
-        self.office.take(term).await;
+        self.term_start.take(term).await;
         self.routing.open(term);
         let mut view = self.routing.view();
         // A leader whose quorum is silent for a moment remains the leader, but has no work meanwhile.
@@ -50,7 +50,7 @@ impl Leader {
             work.spawn(Arc::clone(&self.ticks).run(term));
             work.spawn(Arc::clone(&self.room).make());
             work.spawn(Arc::clone(&self.keeper).run());
-            work.spawn(Arc::clone(&self.office).keep_up_to_date());
+            work.spawn(Arc::clone(&self.term_start).keep_up_to_date());
             work.spawn(Arc::clone(&self.relief).watch_disk());
             work.spawn(Arc::clone(&self.relief).watch_clock());
             if let Some(dead_workers) = &self.dead_workers {

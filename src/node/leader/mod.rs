@@ -11,19 +11,19 @@
 mod dead_workers;
 mod duties;
 mod hand_over;
-mod office;
 mod relief;
 mod room;
+mod term_start;
 mod ticks;
 mod voter_changes;
 
 pub(super) use dead_workers::DeadWorkers;
 pub(super) use duties::Leader;
 pub(super) use hand_over::{HandOver, TRANSFER_PATIENCE, TRY_PATIENCE};
-#[cfg(test)]
-pub(super) use office::Log;
-pub(super) use office::Office;
 pub(super) use relief::Relief;
 pub(super) use room::Room;
+#[cfg(test)]
+pub(super) use term_start::EntryWriter;
+pub(super) use term_start::TermStart;
 pub(super) use ticks::Ticks;
 pub(super) use voter_changes::VoterChanges;

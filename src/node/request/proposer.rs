@@ -24,7 +24,7 @@ use crate::node::{
 const ENTRIES_IN_FLIGHT: usize = 2;
 /// How long an entry may still get its outcome after this node lost the leadership. The next leader usually
 /// commits the entries that were in flight.
-const AFTER_OFFICE: Duration = Duration::from_millis(100);
+const AFTER_TERM_END: Duration = Duration::from_millis(100);
 /// How long an entry keeps its in-flight slot after the deadline of its last caller.
 const AFTER_DEADLINE: Duration = Duration::from_secs(1);
 
@@ -98,17 +98,17 @@ impl Proposer {
 
     /// Returns when an entry in flight can no longer be expected to get its outcome.
     async fn give_up(&self, route: &Route, last_deadline: Option<Instant>) {
-        let out_of_office = async {
+        let term_not_started = async {
             // If this node becomes the leader of the same term again, the entry can still be acknowledged.
             while self.routing.route() == *route {
                 self.routing.rerouted(route).await;
-                sleep(AFTER_OFFICE).await;
+                sleep(AFTER_TERM_END).await;
             }
         };
         let too_late = last_deadline.unwrap_or_else(Instant::now) + AFTER_DEADLINE;
         tokio::select! {
             biased;
-            () = out_of_office => {}
+            () = term_not_started => {}
             () = sleep_until(too_late) => {}
         }
     }

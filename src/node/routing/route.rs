@@ -1,6 +1,6 @@
 //! Decides which node executes requests: this node, another node, or none yet.
 //!
-//! A node that Raft elects doesn't accept requests at once, but only when it has started its term (`leader/office.rs`).
+//! A node that Raft elects doesn't accept requests at once, but only when it has started its term (`leader/term_start.rs`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -38,7 +38,7 @@ pub(crate) struct LeaderView {
     /// The leader, this node included.
     pub(crate) leader: Option<Peer>,
     /// Whether this node leads and may stamp entries.
-    pub(crate) is_in_office: bool,
+    pub(crate) is_term_started: bool,
     /// Whether this node isn't a voter and has had no contact with a leader for [`MISSING_MAX`]: it was removed from the
     /// cluster.
     pub(crate) is_outside: bool,
@@ -72,7 +72,7 @@ impl LeaderView {
             term: status.term,
             role: status.role,
             leader: status.leader.clone(),
-            is_in_office: self.is_in_office && leads_on,
+            is_term_started: self.is_term_started && leads_on,
             is_outside: self.is_outside && status.role == Role::Learner && status.leader.is_none(),
         }
     }
@@ -89,7 +89,7 @@ impl LeaderView {
     /// The current destination of requests.
     pub(crate) fn route(&self) -> Route {
         match (&self.leader, self.role) {
-            (Some(_), Role::Leader) if self.is_in_office => Route::Here { term: self.term },
+            (Some(_), Role::Leader) if self.is_term_started => Route::Here { term: self.term },
             (None, _) | (_, Role::Leader) => Route::Nowhere,
             (Some(leader), _) => Route::There { term: self.term, leader: leader.clone() },
         }
@@ -250,7 +250,7 @@ impl Routing {
     pub(crate) fn open(&self, term: u64) {
         self.view.send_if_modified(|view| {
             let still_leads = view.leads(term);
-            view.is_in_office |= still_leads;
+            view.is_term_started |= still_leads;
             still_leads
         });
         self.has_caught_up.send_replace(true);
@@ -281,15 +281,15 @@ mod tests {
         raft::Status { term, role, leader: leader.map(peer), ..raft::Status::default() }
     }
 
-    fn in_office(term: u64) -> LeaderView {
+    fn term_started(term: u64) -> LeaderView {
         let view = LeaderView::default().followed_by(&status(term, Role::Leader, Some(1)));
         assert_eq!(view.route(), Route::Nowhere, "its term has not started yet");
-        LeaderView { is_in_office: true, ..view }
+        LeaderView { is_term_started: true, ..view }
     }
 
     #[test]
-    fn a_leader_unnamed_for_a_moment_keeps_its_office() {
-        let before = in_office(3);
+    fn a_leader_unnamed_for_a_moment_stays_in_its_term() {
+        let before = term_started(3);
         let silent = before.followed_by(&status(3, Role::Leader, None));
         assert_eq!(silent.route(), Route::Nowhere);
         assert!(silent.leads(3), "a term starts only once");
@@ -297,11 +297,11 @@ mod tests {
     }
 
     #[test]
-    fn office_ends_with_the_term_or_the_role() {
-        let before = in_office(3);
+    fn leadership_ends_with_the_term_or_the_role() {
+        let before = term_started(3);
         let elected_again = before.followed_by(&status(5, Role::Leader, Some(1)));
         let follower = before.followed_by(&status(3, Role::Follower, Some(1)));
-        assert!(!elected_again.is_in_office && !follower.is_in_office);
+        assert!(!elected_again.is_term_started && !follower.is_term_started);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::cluster::*;
 use crate::node::{
-    leader::{Log, Office},
+    leader::{EntryWriter, TermStart},
     samples::add,
     state::Machine,
 };
@@ -15,7 +15,7 @@ use crate::node::{
 #[derive(Debug)]
 struct Failing(Mutex<Vec<ProposeError>>, Replica<Machine>);
 
-impl Log for Failing {
+impl EntryWriter for Failing {
     fn write(&self, entry: Bytes) -> BoxFuture<'_, Result<(), ProposeError>> {
         match self.0.lock().unwrap().pop() {
             Some(error) => Box::pin(async { Err(error) }),
@@ -35,9 +35,9 @@ async fn a_new_cluster_is_closed_although_its_first_entry_is_refused() {
     let errors = vec![ProposeError::Unknown, ProposeError::NotLeader { leader: None }];
     let log = Arc::new(Failing(Mutex::new(errors), node.shared.replica.clone()));
     let (routing, health) = (&node.routing, &node.health);
-    let office =
-        Office::new(&node.shared, log, routing, health, &node.upgrade, &node.requests, true);
-    timeout(PATIENCE, office.take(handle.status().raft.term)).await.expect("the term starts");
+    let term_start =
+        TermStart::new(&node.shared, log, routing, health, &node.upgrade, &node.requests, true);
+    timeout(PATIENCE, term_start.take(handle.status().raft.term)).await.expect("the term starts");
     submit(handle, add("first")).await;
     assert!(handle.is_closed(), "the cluster came up open");
     cluster.end().await;

@@ -37,12 +37,12 @@ const SWITCH_EVERY: Duration = Duration::from_secs(1);
 const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The log into which a leader writes its first entries.
-pub(in crate::node) trait Log: fmt::Debug + Send + Sync {
+pub(in crate::node) trait EntryWriter: fmt::Debug + Send + Sync {
     /// See [`Replica::propose`].
     fn write(&self, entry: Bytes) -> BoxFuture<'_, Result<(), ProposeError>>;
 }
 
-impl Log for Replica<Machine> {
+impl EntryWriter for Replica<Machine> {
     fn write(&self, entry: Bytes) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move { self.propose(entry).await.map(drop) })
     }
@@ -50,9 +50,9 @@ impl Log for Replica<Machine> {
 
 /// Starts this node's term as the leader.
 #[derive(Debug)]
-pub(in crate::node) struct Office {
+pub(in crate::node) struct TermStart {
     replica: Replica<Machine>,
-    log: Arc<dyn Log>,
+    log: Arc<dyn EntryWriter>,
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
     health: Arc<Health>,
@@ -62,10 +62,10 @@ pub(in crate::node) struct Office {
     founds_closed: bool,
 }
 
-impl Office {
+impl TermStart {
     pub(in crate::node) fn new(
         shared: &Shared,
-        log: Arc<dyn Log>,
+        log: Arc<dyn EntryWriter>,
         routing: &Arc<Routing>,
         health: &Arc<Health>,
         upgrade: &Arc<Upgrade>,
