@@ -15,7 +15,7 @@ use super::{
     events::{self, Events},
     health::{Disk, GossipWatch, Health, LaggingVoters, Memory, OpenCallers, Payloads, Upgrade},
     holders::MissedWorkers,
-    leader::{DeadWorkers, HandOver, Leader, Relief, Room, TermStart, Ticks, VoterChanges},
+    leader::{DeadWorkers, HandOver, Leader, Room, StepDown, TermStart, Ticks, VoterChanges},
     members::{Gossip, GossipOptions, MemberEnvironment, MemberOptions, ReplicaSubject, Sessions},
     parts::Node,
     peers::{Answer, Inbox, Peers},
@@ -210,7 +210,7 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
         ticks: Arc::new(Ticks::new(shared, requests)),
         room: Arc::new(Room::new(shared, health, requests)),
         keeper: Arc::new(Keeper::new(shared.replica.clone(), present, Arc::clone(requests))),
-        relief: Arc::new(Relief::new(health, &node.hand_over)),
+        step_down: Arc::new(StepDown::new(health, &node.hand_over)),
         dead_workers,
     };
     life.spawn_until_stopped(leader.run());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raft::Role;
 use tokio::task::JoinSet;
 
-use super::{DeadWorkers, Relief, Room, TermStart, Ticks};
+use super::{DeadWorkers, Room, StepDown, TermStart, Ticks};
 use crate::node::{
     routing::{Route, Routing},
     schedules::Keeper,
@@ -19,7 +19,7 @@ pub(in crate::node) struct Leader {
     pub(in crate::node) ticks: Arc<Ticks>,
     pub(in crate::node) room: Arc<Room>,
     pub(in crate::node) keeper: Arc<Keeper>,
-    pub(in crate::node) relief: Arc<Relief>,
+    pub(in crate::node) step_down: Arc<StepDown>,
     /// `None` without gossip.
     pub(in crate::node) dead_workers: Option<Arc<DeadWorkers>>,
 }
@@ -51,8 +51,8 @@ impl Leader {
             work.spawn(Arc::clone(&self.room).make());
             work.spawn(Arc::clone(&self.keeper).run());
             work.spawn(Arc::clone(&self.term_start).keep_up_to_date());
-            work.spawn(Arc::clone(&self.relief).watch_disk());
-            work.spawn(Arc::clone(&self.relief).watch_clock());
+            work.spawn(Arc::clone(&self.step_down).watch_disk());
+            work.spawn(Arc::clone(&self.step_down).watch_clock());
             if let Some(dead_workers) = &self.dead_workers {
                 work.spawn(Arc::clone(dead_workers).run());
             }

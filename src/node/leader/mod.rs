@@ -11,8 +11,8 @@
 mod dead_workers;
 mod duties;
 mod hand_over;
-mod relief;
 mod room;
+mod step_down;
 mod term_start;
 mod ticks;
 mod voter_changes;
@@ -20,8 +20,8 @@ mod voter_changes;
 pub(super) use dead_workers::DeadWorkers;
 pub(super) use duties::Leader;
 pub(super) use hand_over::{HandOver, TRANSFER_PATIENCE, TRY_PATIENCE};
-pub(super) use relief::Relief;
 pub(super) use room::Room;
+pub(super) use step_down::StepDown;
 #[cfg(test)]
 pub(super) use term_start::EntryWriter;
 pub(super) use term_start::TermStart;

@@ -23,7 +23,7 @@ const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
 /// Hands over while this node leads but shouldn't. Remembers its attempts beyond a term, because a failed attempt also
 /// ends the term.
 #[derive(Debug)]
-pub(in crate::node) struct Relief {
+pub(in crate::node) struct StepDown {
     health: Arc<Health>,
     hand_over: HandOver,
     /// The last time that a full disk was the reason.
@@ -32,7 +32,7 @@ pub(in crate::node) struct Relief {
     tried: AsyncMutex<BTreeSet<String>>,
 }
 
-impl Relief {
+impl StepDown {
     pub(in crate::node) fn new(health: &Arc<Health>, hand_over: &HandOver) -> Self {
         Self {
             health: Arc::clone(health),
