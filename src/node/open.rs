@@ -21,7 +21,7 @@ use super::{
     peers::{Answer, Inbox, Peers},
     request::Requests,
     routing::{LeaderChanges, Routing},
-    schedules::{Keeper, Present},
+    schedules::{ScheduleClock, Scheduler},
     shared::Shared,
     state::{
         ArchiveReads, Backups, Machine, Observers, PayloadFolder, PayloadStore, QueueWatch,
@@ -190,7 +190,7 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
     requests.start(shared, &node.payloads, &node.raft_threads);
     node.claims.start();
     life.spawn_until_stopped(Arc::clone(&node.missed_workers).run(Arc::clone(requests)));
-    let present = Arc::new(Present::new(Arc::clone(&shared.clock), Arc::clone(health)));
+    let present = Arc::new(ScheduleClock::new(Arc::clone(&shared.clock), Arc::clone(health)));
     life.spawn_until_stopped(Arc::clone(&present).run());
     let dead_workers = gossip.clone().map(|gossip| {
         let (sessions, missed) = (&node.sessions, &node.missed_workers);
@@ -209,7 +209,7 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
         )),
         ticks: Arc::new(Ticks::new(shared, requests)),
         room: Arc::new(Room::new(shared, health, requests)),
-        keeper: Arc::new(Keeper::new(shared.replica.clone(), present, Arc::clone(requests))),
+        scheduler: Arc::new(Scheduler::new(shared.replica.clone(), present, Arc::clone(requests))),
         step_down: Arc::new(StepDown::new(health, &node.hand_over)),
         dead_workers,
     };

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use super::{DeadWorkers, Room, StepDown, TermStart, Ticks};
 use crate::node::{
     routing::{Route, Routing},
-    schedules::Keeper,
+    schedules::Scheduler,
 };
 
 /// Leads, whenever this node is elected.
@@ -18,7 +18,7 @@ pub(in crate::node) struct Leader {
     pub(in crate::node) term_start: Arc<TermStart>,
     pub(in crate::node) ticks: Arc<Ticks>,
     pub(in crate::node) room: Arc<Room>,
-    pub(in crate::node) keeper: Arc<Keeper>,
+    pub(in crate::node) scheduler: Arc<Scheduler>,
     pub(in crate::node) step_down: Arc<StepDown>,
     /// `None` without gossip.
     pub(in crate::node) dead_workers: Option<Arc<DeadWorkers>>,
@@ -49,7 +49,7 @@ impl Leader {
             let mut work = JoinSet::new(); // Dropped, it ends all of the work.
             work.spawn(Arc::clone(&self.ticks).run(term));
             work.spawn(Arc::clone(&self.room).make());
-            work.spawn(Arc::clone(&self.keeper).run());
+            work.spawn(Arc::clone(&self.scheduler).run());
             work.spawn(Arc::clone(&self.term_start).keep_up_to_date());
             work.spawn(Arc::clone(&self.step_down).watch_disk());
             work.spawn(Arc::clone(&self.step_down).watch_clock());

@@ -17,10 +17,10 @@ use crate::queue::{JobId, ScheduleName, Times, WallMs};
 
 /// The times of one schedule.
 #[derive(Debug, Clone)]
-pub struct Calendar(Kind);
+pub struct Calendar(CalendarRule);
 
 #[derive(Debug, Clone)]
-enum Kind {
+enum CalendarRule {
     Cron(Box<Cron>, TimeZone),
     Every(u64),
 }
@@ -42,7 +42,7 @@ impl Calendar {
     /// [`InvalidTimes`]: the cron expression can't be parsed, or the time zone is unknown.
     pub fn of(times: &Times) -> Result<Self, InvalidTimes> {
         let (expression, time_zone) = match times {
-            Times::Every(period_ms) => return Ok(Self(Kind::Every((*period_ms).max(1)))),
+            Times::Every(period_ms) => return Ok(Self(CalendarRule::Every((*period_ms).max(1)))),
             Times::Cron { expression, time_zone } => (expression, time_zone),
         };
         let invalid = |field, reason| InvalidTimes { field, reason };
@@ -59,14 +59,14 @@ impl Calendar {
             let reason = "must be the name of a time zone, such as `Europe/Berlin` or `UTC`";
             invalid("time_zone", reason.to_owned())
         })?;
-        Ok(Self(Kind::Cron(Box::new(cron), zone)))
+        Ok(Self(CalendarRule::Cron(Box::new(cron), zone)))
     }
 
     /// The first time after `at`; `None` if there is none.
     pub fn next_after(&self, at: WallMs) -> Option<WallMs> {
         match &self.0 {
-            Kind::Every(period_ms) => Some(WallMs((at.0 / period_ms + 1) * period_ms)),
-            Kind::Cron(cron, zone) => {
+            CalendarRule::Every(period_ms) => Some(WallMs((at.0 / period_ms + 1) * period_ms)),
+            CalendarRule::Cron(cron, zone) => {
                 let next = cron.find_next_occurrence(&zoned(at, zone)?, false).ok()?;
                 in_ms(&next).filter(|next| *next > at)
             }
@@ -76,8 +76,8 @@ impl Calendar {
     /// The last time up to and including `at`.
     pub fn last_until(&self, at: WallMs) -> Option<WallMs> {
         match &self.0 {
-            Kind::Every(period_ms) => Some(WallMs(at.0 / period_ms * period_ms)),
-            Kind::Cron(cron, zone) => {
+            CalendarRule::Every(period_ms) => Some(WallMs(at.0 / period_ms * period_ms)),
+            CalendarRule::Cron(cron, zone) => {
                 let last = cron.find_previous_occurrence(&zoned(at, zone)?, true).ok()?;
                 in_ms(&last).filter(|last| *last <= at)
             }

@@ -1,4 +1,4 @@
-//! Recurring jobs. `Calendar` computes the times of a schedule, and the leader's `Keeper` adds the jobs.
+//! Recurring jobs. `Calendar` computes the times of a schedule, and the leader's `Scheduler` adds the jobs.
 //!
 //! ```text
 //!   state: the next time of each schedule ─▶ Scheduler (on the leader): is it due? ─▶ Command::Fire, one entry
@@ -6,9 +6,9 @@
 //! ```
 
 mod calendar;
-mod keeper;
-mod present;
+mod schedule_clock;
+mod scheduler;
 
 pub use calendar::{Calendar, InvalidTimes};
-pub(super) use keeper::Keeper;
-pub(super) use present::Present;
+pub(super) use schedule_clock::ScheduleClock;
+pub(super) use scheduler::Scheduler;

@@ -27,14 +27,14 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Determines the current time.
 #[derive(Debug)]
-pub(in crate::node) struct Present {
+pub(in crate::node) struct ScheduleClock {
     clock: Arc<dyn Clock>,
     health: Arc<Health>,
     /// The last accepted time, and the value of the monotonic clock at that moment, ms.
     known: Mutex<Option<(u64, u64)>>,
 }
 
-impl Present {
+impl ScheduleClock {
     pub(in crate::node) fn new(clock: Arc<dyn Clock>, health: Arc<Health>) -> Self {
         Self { clock, health, known: Mutex::default() }
     }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     calendar::{Calendar, job_at},
-    present::Present,
+    schedule_clock::ScheduleClock,
 };
 use crate::{
     node::{request::Requests, state::Machine},
@@ -30,7 +30,7 @@ const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
 /// The pause before a schedule is tried again whose job was refused.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The pause before the times of a schedule are computed again that this node can't compute.
-const FAULT_PAUSE: Duration = Duration::from_mins(1);
+const ERROR_PAUSE: Duration = Duration::from_mins(1);
 /// A time counts as missed if its job would be added later than this, ms.
 const LATE_MS: u64 = 60_000;
 /// Missed times are counted up to this number.
@@ -38,18 +38,18 @@ const COUNTED_MAX: usize = 1000;
 
 /// Adds the jobs of schedules at their times.
 #[derive(Debug)]
-pub(in crate::node) struct Keeper {
-    present: Arc<Present>,
+pub(in crate::node) struct Scheduler {
+    present: Arc<ScheduleClock>,
     replica: Replica<Machine>,
     requests: Arc<Requests>,
     /// The schedules whose jobs were refused or whose times can't be computed, and when to try them again.
     refused: Mutex<BTreeMap<ScheduleName, Instant>>,
 }
 
-impl Keeper {
+impl Scheduler {
     pub(in crate::node) fn new(
         replica: Replica<Machine>,
-        present: Arc<Present>,
+        present: Arc<ScheduleClock>,
         requests: Arc<Requests>,
     ) -> Self {
         Self { present, replica, requests, refused: Mutex::default() }
@@ -88,7 +88,7 @@ impl Keeper {
             |schedule| {
                 let fire = fire_of(schedule, now);
                 if fire.is_none() {
-                    let again_at = Instant::now() + FAULT_PAUSE;
+                    let again_at = Instant::now() + ERROR_PAUSE;
                     self.refused().insert(schedule.name.clone(), again_at);
                 }
                 Some((schedule, fire?))
@@ -119,20 +119,20 @@ impl Keeper {
 /// The first of these commands, as far as their jobs fit one entry. The last one may end before its schedule has caught up. The
 /// next check does the rest.
 fn within_one_entry<'due>(due: impl Iterator<Item = (&'due Schedule, Fire)>) -> Vec<Fire> {
-    let (mut fires, mut room) = (Vec::new(), MADE_BYTES_MAX);
+    let (mut fires, mut bytes_left) = (Vec::new(), MADE_BYTES_MAX);
     for (schedule, mut fire) in due {
         let jobs = match schedule.overlap {
             Overlap::Add => fire.times.len(),
             Overlap::Skip => fire.times.len().min(1),
         };
-        let fitting = (room / schedule.job_bytes()).max(usize::from(fires.is_empty()));
+        let fitting = (bytes_left / schedule.job_bytes()).max(usize::from(fires.is_empty()));
         if jobs > fitting {
             fire.next = Some(fire.times[fitting].0);
             fire.times.truncate(fitting);
             fires.extend((fitting > 0).then_some(fire));
             break;
         }
-        room = room.saturating_sub(jobs * schedule.job_bytes());
+        bytes_left = bytes_left.saturating_sub(jobs * schedule.job_bytes());
         fires.push(fire);
     }
     fires
