@@ -11,7 +11,7 @@ use crate::{
     node::{
         basics::{Reason, Unavailable},
         events::{EventId, Listener},
-        health::Step,
+        health::Pressure,
         holders::{ConnectionEnd, LeaseWatch},
         peers::{Contact, Request, Response},
         report::{Ages, Figures, MemoryShortage, Overview, Shortage, Status, Trouble},
@@ -78,8 +78,9 @@ impl Handle {
     /// The shortage of disk or memory that makes the cluster refuse claims, as text for people.
     pub fn shortage_for_claims(&self) -> Option<String> {
         let health = &self.node().health;
-        let disk = self.shortage().filter(|_| health.disk_step(0) >= Step::Spent);
-        let memory = self.memory_shortage().filter(|_| health.memory_step() >= Step::Spent);
+        let disk = self.shortage().filter(|_| health.disk_pressure(0) >= Pressure::NoClaims);
+        let memory =
+            self.memory_shortage().filter(|_| health.memory_pressure() >= Pressure::NoClaims);
         disk.map(|disk| disk.to_string()).or_else(|| memory.map(|memory| memory.to_string()))
     }
 

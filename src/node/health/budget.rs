@@ -27,25 +27,25 @@ pub(super) const RESERVE_BYTES_USED: u64 = 256 << 20;
 
 /// How short of disk or memory a voter is. Each level includes those before it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Step {
+pub(crate) enum Pressure {
     /// Everything is accepted.
     #[default]
-    Roomy,
+    None,
     /// Finished jobs leave early.
-    Nearly,
+    Evicting,
     /// Their results leave, too. New jobs, payloads, tags and schedules are refused.
-    Short,
+    NoAdds,
     /// Long results, `then` and the operations that remove nothing are refused. Errors are cut, and progress is dropped.
-    Tight,
+    NoResults,
     /// Claims are refused.
-    Spent,
+    NoClaims,
     /// Everything is refused, because the log has no space.
     Full,
 }
 
 impl DiskRoom {
     /// The step at which this disk is with this state, and with `more_bytes` on their way into it.
-    pub(crate) fn step(&self, state: Footprint, more_bytes: u64) -> Step {
+    pub(crate) fn pressure(&self, state: Footprint, more_bytes: u64) -> Pressure {
         let reserve_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED);
         // The reserve has space for a few requests, so these are refused exactly while the disk is reported as short.
         let coming_bytes = more_bytes.saturating_sub(reserve_bytes / 16);
@@ -53,19 +53,19 @@ impl DiskRoom {
         let state = Footprint { snapshot_bytes, ..state };
         let needed_bytes = self.needed_bytes(state);
         if self.free_bytes < reserve_bytes / 16 {
-            Step::Full
+            Pressure::Full
         } else if self.free_bytes < reserve_bytes / 4 {
-            Step::Spent
+            Pressure::NoClaims
         } else if self.total_bytes < reserve_bytes / 2 + 2 * snapshot_bytes + state.payload_bytes
             || self.free_bytes < reserve_bytes / 2 + state.snapshot_bytes - coming_bytes
         {
-            Step::Tight
+            Pressure::NoResults
         } else if self.total_bytes < needed_bytes || self.lacks_files.is_some() || self.is_stalled {
-            Step::Short
+            Pressure::NoAdds
         } else if self.total_bytes - needed_bytes < (self.total_bytes - self.reserve_bytes) / 8 {
-            Step::Nearly
+            Pressure::Evicting
         } else {
-            Step::Roomy
+            Pressure::None
         }
     }
 
@@ -94,9 +94,9 @@ impl DiskRoom {
 
 /// The disks that limit the queue.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Budget(Arc<[(Peer, DiskRoom)]>);
+pub(crate) struct DiskBudget(Arc<[(Peer, DiskRoom)]>);
 
-impl Budget {
+impl DiskBudget {
     /// Chooses among the voters that respond, each with its disk if that is known. Voters whose disks others have filled only count
     /// if one of them leads, or if a majority of all `voters` needs them.
     pub(super) fn of(
@@ -117,15 +117,15 @@ impl Budget {
     }
 
     /// The step of the cluster with this state, and with `more_bytes` on their way into it.
-    pub(crate) fn step(&self, state: Footprint, more_bytes: u64) -> Step {
-        self.0.iter().map(|(_, room)| room.step(state, more_bytes)).max().unwrap_or_default()
+    pub(crate) fn pressure(&self, state: Footprint, more_bytes: u64) -> Pressure {
+        self.0.iter().map(|(_, room)| room.pressure(state, more_bytes)).max().unwrap_or_default()
     }
 
     /// The voters that make the cluster refuse new jobs, the shortest last.
     pub(crate) fn short(&self, state: Footprint) -> Vec<(Peer, DiskRoom)> {
         let mut short = self.0.to_vec();
-        short.retain(|(_, room)| room.step(state, 0) >= Step::Short);
-        short.sort_by_key(|(_, room)| room.step(state, 0));
+        short.retain(|(_, room)| room.pressure(state, 0) >= Pressure::NoAdds);
+        short.sort_by_key(|(_, room)| room.pressure(state, 0));
         short
     }
 }
@@ -146,24 +146,27 @@ mod tests {
     }
 
     #[test]
-    fn the_steps_follow_the_state_and_not_the_outdated_files() {
-        use Step::{Full, Nearly, Roomy, Short, Spent, Tight};
+    fn pressure_follows_the_state_and_not_the_outdated_files() {
+        use Pressure::{Evicting, Full, NoAdds, NoClaims, NoResults, None};
         for free_mb in [138, 1000] {
-            let of = |payload_mb| disk(free_mb, 1600).step(state(10, payload_mb), 0);
-            assert_eq!([0, 523, 524, 607, 608].map(of), [Roomy, Roomy, Nearly, Nearly, Short]);
-            assert_eq!([1452, 1453].map(of), [Short, Tight]);
+            let of = |payload_mb| disk(free_mb, 1600).pressure(state(10, payload_mb), 0);
+            assert_eq!([0, 523, 524, 607, 608].map(of), [None, None, Evicting, Evicting, NoAdds]);
+            assert_eq!([1452, 1453].map(of), [NoAdds, NoResults]);
         }
-        let of = |free_mb| disk(free_mb, 1600).step(state(0, 0), 0);
-        assert_eq!([128, 127, 64, 63, 16, 15].map(of), [Roomy, Tight, Tight, Spent, Spent, Full]);
-        let with = |more_mb| disk(1000, 1600).step(state(10, 607), more_mb * MB);
-        assert_eq!([16, 17].map(with), [Nearly, Short]);
+        let of = |free_mb| disk(free_mb, 1600).pressure(state(0, 0), 0);
+        assert_eq!(
+            [128, 127, 64, 63, 16, 15].map(of),
+            [None, NoResults, NoResults, NoClaims, NoClaims, Full]
+        );
+        let with = |more_mb| disk(1000, 1600).pressure(state(10, 607), more_mb * MB);
+        assert_eq!([16, 17].map(with), [Evicting, NoAdds]);
     }
 
     #[test]
     fn the_wanted_space_exceeds_the_free_space_exactly_while_the_disk_is_short() {
         for (free_mb, payload_mb) in [(900, 607), (900, 608), (138, 607), (138, 608), (137, 0)] {
             let (disk, state) = (disk(free_mb, 1600), state(10, payload_mb));
-            let is_short = disk.step(state, 0) >= Step::Short;
+            let is_short = disk.pressure(state, 0) >= Pressure::NoAdds;
             assert_eq!(disk.wanted_bytes(state) > disk.free_bytes, is_short);
         }
     }
@@ -173,18 +176,18 @@ mod tests {
         let peer = |id| Peer { id, ..Peer::default() };
         let short = |disks: &[DiskRoom], leader| {
             let answering = (1..).zip(disks).map(|(id, disk)| (peer(id), Some(*disk))).collect();
-            let budget = Budget::of(answering, 3, Some(&peer(leader)));
+            let budget = DiskBudget::of(answering, 3, Some(&peer(leader)));
             budget.short(state(0, 200)).iter().map(|(voter, _)| voter.id).collect::<Vec<_>>()
         };
-        let (roomy, small) = (disk(5000, 5200), disk(400, 600));
+        let (large, small) = (disk(5000, 5200), disk(400, 600));
         let (filled, tiny) = (disk(0, 400), disk(50, 250));
-        assert_eq!(short(&[roomy, roomy, small], 1), [3], "a small disk limits the queue");
-        assert_eq!(short(&[roomy, roomy, filled], 1), [0; 0]);
-        assert_eq!(short(&[roomy, roomy, tiny], 1), [0; 0]);
-        assert_eq!(short(&[roomy, roomy, filled], 3), [3], "it leads");
-        assert_eq!(short(&[roomy, filled], 1), [2], "the third is down");
+        assert_eq!(short(&[large, large, small], 1), [3], "a small disk limits the queue");
+        assert_eq!(short(&[large, large, filled], 1), [0; 0]);
+        assert_eq!(short(&[large, large, tiny], 1), [0; 0]);
+        assert_eq!(short(&[large, large, filled], 3), [3], "it leads");
+        assert_eq!(short(&[large, filled], 1), [2], "the third is down");
         assert_eq!(
-            short(&[roomy, filled, tiny], 1),
+            short(&[large, filled, tiny], 1),
             [3],
             "the one with more space makes the majority"
         );

@@ -18,7 +18,7 @@ use tokio::{task::spawn_blocking, time::sleep};
 use self::counted::{CountedDisk, Counts};
 use super::{
     Health,
-    budget::{RESERVE_BYTES_USED, Step},
+    budget::{Pressure, RESERVE_BYTES_USED},
 };
 use crate::node::{
     peers::{DiskRoom, Files},
@@ -210,7 +210,7 @@ impl Disk {
         // Between two measurements, the queue may have grown a little beyond the budget.
         let ends_shortage = spare_bytes == 0
             && with.needed_bytes(state) <= with.total_bytes + self.reserve_bytes / 2;
-        let is_tight = without.step(state, 0) >= Step::Tight;
+        let is_tight = without.pressure(state, 0) >= Pressure::NoResults;
         if archive_bytes > SMALL_ARCHIVE_BYTES && (ends_shortage || is_tight) {
             self.archive.clear();
         }
@@ -237,13 +237,13 @@ pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
             tracing::warn!(%error, "cannot read how much space the disk has");
         }
         was_readable = looked.is_ok();
-        health.draw_up_budget();
+        health.update_budget();
         disk.keep_archive_out(health.footprint());
-        let step = health.own_disk_step();
+        let pressure = health.own_disk_pressure();
         if disk.room().is_some_and(|room| room.lacks_files.is_some()) {
             replica.reclaim_space();
         }
-        match (was_short, step >= Step::Short) {
+        match (was_short, pressure >= Pressure::NoAdds) {
             (false, true) => {
                 let (free_bytes, wanted_bytes) = (disk.free_bytes(), health.own().wanted_bytes);
                 let lacks = disk.room().and_then(|room| room.lacks_files);
@@ -257,8 +257,8 @@ pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
             (true, false) => tracing::info!("the disk has enough space again"),
             _ => {}
         }
-        was_short = step >= Step::Short;
-        sleep(if step == Step::Roomy { LOOK_EVERY } else { LOOK_CLOSELY_EVERY }).await;
+        was_short = pressure >= Pressure::NoAdds;
+        sleep(if pressure == Pressure::None { LOOK_EVERY } else { LOOK_CLOSELY_EVERY }).await;
     }
 }
 

@@ -14,7 +14,7 @@ mod upgrade;
 mod voters;
 mod wall_clock;
 
-pub(crate) use budget::Step;
+pub(crate) use budget::Pressure;
 pub(crate) use disk::Disk;
 pub use disk::{FileSystem, Space};
 pub(crate) use gossip::{GossipFaults, GossipWatch};

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use super::{
-    budget::{Budget, Step},
+    budget::{DiskBudget, Pressure},
     disk::{self, Disk},
     memory::{self, Memory},
     slow_disk,
@@ -136,7 +136,7 @@ pub(crate) struct Health {
     observers: Arc<Observers>,
     disk: Arc<Disk>,
     /// The disks that limit the queue, as of the last measurements and reports.
-    budget: Mutex<Budget>,
+    budget: Mutex<DiskBudget>,
     memory: Memory,
     /// Whether another voter reports [`VoterRoom::is_memory_spent`].
     is_memory_spent: AtomicBool,
@@ -173,7 +173,7 @@ impl Health {
     /// Starts to watch the disk, the clock and the other voters.
     pub(crate) fn start(self: &Arc<Self>, shared: &Shared) {
         let lifecycle = &shared.lifecycle;
-        self.draw_up_budget();
+        self.update_budget();
         lifecycle.spawn_until_stopped(disk::watch(Arc::clone(self), shared.replica.clone()));
         lifecycle.spawn_until_stopped(WallClocks::new(shared, Arc::clone(self)).watch());
         lifecycle.spawn_until_stopped(watch(Arc::clone(self)));
@@ -214,13 +214,13 @@ impl Health {
     }
 
     /// How short this node's own disk is.
-    pub(crate) fn own_disk_step(&self) -> Step {
-        self.disk.room().map_or(Step::Roomy, |room| room.step(self.footprint(), 0))
+    pub(crate) fn own_disk_pressure(&self) -> Pressure {
+        self.disk.room().map_or(Pressure::None, |room| room.pressure(self.footprint(), 0))
     }
 
     /// How short the shortest disk that counts is, with `more_bytes` on their way into the state.
-    pub(crate) fn disk_step(&self, more_bytes: u64) -> Step {
-        self.budget().step(self.footprint(), more_bytes)
+    pub(crate) fn disk_pressure(&self, more_bytes: u64) -> Pressure {
+        self.budget().pressure(self.footprint(), more_bytes)
     }
 
     /// The voters whose disks make the cluster refuse new jobs, the shortest last.
@@ -240,7 +240,7 @@ impl Health {
     }
 
     /// Chooses the disks that limit the queue anew.
-    pub(crate) fn draw_up_budget(&self) {
+    pub(crate) fn update_budget(&self) {
         let ((me, voters), leader) = (self.peers.me_and_voters(), self.peers.leader());
         let (count, mut is_memory_spent) = (voters.len(), false);
         let answering = voters.into_iter().filter_map(|voter| {
@@ -252,12 +252,12 @@ impl Health {
             is_memory_spent |= room.is_memory_spent;
             Some((voter, room.disk))
         });
-        let budget = Budget::of(answering.collect(), count, leader.as_ref());
+        let budget = DiskBudget::of(answering.collect(), count, leader.as_ref());
         *self.budget() = budget;
         self.is_memory_spent.store(is_memory_spent, Ordering::Relaxed);
     }
 
-    fn budget(&self) -> MutexGuard<'_, Budget> {
+    fn budget(&self) -> MutexGuard<'_, DiskBudget> {
         self.budget.lock().expect("nothing panics while the budget is locked")
     }
 
@@ -351,7 +351,7 @@ impl Health {
                 known.hear(answer.ok().as_ref(), self.footprint(), Instant::now());
             }
         }
-        self.draw_up_budget();
+        self.update_budget();
     }
 
     /// Notes that a voter's disk takes this long to fsync the log.
@@ -381,16 +381,16 @@ impl Health {
     }
 
     /// How short of memory the voter with the least headroom is.
-    pub(crate) fn memory_step(&self) -> Step {
+    pub(crate) fn memory_pressure(&self) -> Pressure {
         let lacks = self.memory_lacks_of(MemoryDegree::Nearly);
         match lacks.iter().map(|(_, lack)| lack.degree).max() {
-            None => Step::Roomy,
-            Some(MemoryDegree::Nearly) => Step::Nearly,
-            Some(MemoryDegree::Short) => Step::Short,
+            None => Pressure::None,
+            Some(MemoryDegree::Nearly) => Pressure::Evicting,
+            Some(MemoryDegree::Short) => Pressure::NoAdds,
             Some(MemoryDegree::Severe) => {
                 let is_spent =
                     self.memory.is_spent() || self.is_memory_spent.load(Ordering::Relaxed);
-                if is_spent { Step::Spent } else { Step::Tight }
+                if is_spent { Pressure::NoClaims } else { Pressure::NoResults }
             }
         }
     }

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     node::{
-        health::{Health, Step},
+        health::{Health, Pressure},
         request::{Requests, Work},
         shared::Shared,
         state::Machine,
@@ -57,16 +57,16 @@ impl Room {
             self.replica.reclaim_space();
         }
         let disk = if self.health.may_hand_over_for_disk() {
-            Step::Roomy
+            Pressure::None
         } else {
-            self.health.disk_step(0)
+            self.health.disk_pressure(0)
         };
-        let step = disk.max(self.health.memory_step());
-        if step == Step::Roomy {
+        let pressure = disk.max(self.health.memory_pressure());
+        if pressure == Pressure::None {
             return false;
         }
         // Callers may still wait for results. These only go when the cluster refuses new jobs otherwise.
-        let with_results = step >= Step::Short;
+        let with_results = pressure >= Pressure::NoAdds;
         let command = &Command::MakeRoom(MakeRoom { most: JOBS_MAX, with_results });
         if self.replica.look(|machine| machine.state().version()) < command.since() {
             return false;

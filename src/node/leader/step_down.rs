@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::hand_over::{HandOver, TRY_PATIENCE};
-use crate::node::health::{Health, Step};
+use crate::node::health::{Health, Pressure};
 
 /// How often a leader checks its disk.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -47,8 +47,8 @@ impl StepDown {
     pub(super) async fn watch_disk(self: Arc<Self>) {
         let disk = self.health.disk();
         loop {
-            self.health.draw_up_budget();
-            if self.health.own_disk_step() >= Step::Short {
+            self.health.update_budget();
+            if self.health.own_disk_pressure() >= Pressure::NoAdds {
                 self.find_disk_space().await;
             } else {
                 disk.refuse(false);

@@ -2,7 +2,7 @@
 
 use super::work::Work;
 use crate::{
-    node::health::Step,
+    node::health::Pressure,
     queue::{Action, BulkAction, Command, Complete, Existence, JobChange, ScheduleName, State},
 };
 
@@ -12,17 +12,17 @@ const SHORT_BYTES: usize = 256;
 const JOB_BYTES: usize = 200;
 
 /// The step of a shortage from which a command is refused.
-pub(super) fn refused_from(command: &Command) -> Step {
+pub(super) fn refused_from(command: &Command) -> Pressure {
     match command {
         Command::Add(_)
         | Command::AddWith(_)
         | Command::AddUnique(_)
         | Command::AddTo(_)
-        | Command::Fire(_) => Step::Short,
+        | Command::Fire(_) => Pressure::NoAdds,
         Command::Complete(complete) => completion_refused_from(complete),
         Command::CompleteWith(with) => completion_refused_from(&with.complete),
         Command::CompleteUnique(unique) => completion_refused_from(&unique.with.complete),
-        Command::Claim(_) | Command::ClaimWith(_) => Step::Spent,
+        Command::Claim(_) | Command::ClaimWith(_) => Pressure::NoClaims,
         Command::Operate(operation) => action_refused_from(&operation.action),
         Command::Within(within) => refused_from(&within.command),
         Command::Start(_)
@@ -36,26 +36,27 @@ pub(super) fn refused_from(command: &Command) -> Step {
         | Command::WorkerDown(_)
         | Command::Switch(_)
         | Command::TakeOver(_)
-        | Command::MakeRoom(_) => Step::Full,
+        | Command::MakeRoom(_) => Pressure::Full,
     }
 }
 
-fn completion_refused_from(complete: &Complete) -> Step {
+fn completion_refused_from(complete: &Complete) -> Pressure {
     let is_long = complete.result.as_ref().is_some_and(|result| result.len() > SHORT_BYTES);
-    if is_long || !complete.then.is_empty() { Step::Tight } else { Step::Full }
+    if is_long || !complete.then.is_empty() { Pressure::NoResults } else { Pressure::Full }
 }
 
-fn action_refused_from(action: &Action) -> Step {
-    let of_change = |change| if added_bytes(change) > 0 { Step::Short } else { Step::Tight };
+fn action_refused_from(action: &Action) -> Pressure {
+    let of_change =
+        |change| if added_bytes(change) > 0 { Pressure::NoAdds } else { Pressure::NoResults };
     match action {
-        Action::SetSchedule(_) | Action::RunSchedule { .. } => Step::Short,
+        Action::SetSchedule(_) | Action::RunSchedule { .. } => Pressure::NoAdds,
         // A token for `add` may create queues through the SQS API.
-        Action::ConfigureQueue(it) if it.only_if == Some(Existence::IsNew) => Step::Short,
+        Action::ConfigureQueue(it) if it.only_if == Some(Existence::IsNew) => Pressure::NoAdds,
         Action::ChangeJob(one) => of_change(&one.change),
         Action::OnJobs(on) => match &on.action {
             BulkAction::Change(change) => of_change(change),
-            BulkAction::Retry => Step::Tight,
-            BulkAction::Cancel | BulkAction::Discard => Step::Full,
+            BulkAction::Retry => Pressure::NoResults,
+            BulkAction::Cancel | BulkAction::Discard => Pressure::Full,
         },
         // An operator may need these to get a backlog going, but there is no limit to the queues, pauses and workers that they create.
         Action::RetryJob(_)
@@ -64,7 +65,7 @@ fn action_refused_from(action: &Action) -> Step {
         | Action::PlaceQueue { .. }
         | Action::ConfigureQueue(_)
         | Action::PauseShare { ms: 1.., .. }
-        | Action::DrainWorker { .. } => Step::Tight,
+        | Action::DrainWorker { .. } => Pressure::NoResults,
         Action::PauseQueue { .. }
         | Action::PauseShare { ms: 0, .. }
         | Action::PurgeQueue(_)
@@ -78,7 +79,7 @@ fn action_refused_from(action: &Action) -> Step {
         | Action::RevokeToken(_)
         | Action::CloseCluster { .. }
         | Action::Audit(_)
-        | Action::NoteTokenUse { .. } => Step::Full,
+        | Action::NoteTokenUse { .. } => Pressure::Full,
     }
 }
 
@@ -229,18 +230,18 @@ mod tests {
     };
 
     /// The step from which the sample of a command must be refused. Don't add a wildcard: every new command needs a decision.
-    fn expected_step(sample: &Command) -> Step {
+    fn expected_step(sample: &Command) -> Pressure {
         match sample {
             Command::Add(_)
             | Command::AddWith(_)
             | Command::AddUnique(_)
             | Command::AddTo(_)
-            | Command::Fire(_) => Step::Short,
+            | Command::Fire(_) => Pressure::NoAdds,
             // These samples have follow-up jobs.
             Command::Complete(_) | Command::CompleteWith(_) | Command::CompleteUnique(_) => {
-                Step::Tight
+                Pressure::NoResults
             }
-            Command::Claim(_) | Command::ClaimWith(_) => Step::Spent,
+            Command::Claim(_) | Command::ClaimWith(_) => Pressure::NoClaims,
             Command::Start(_)
             | Command::Heartbeat(_)
             | Command::SetLease(_)
@@ -252,7 +253,7 @@ mod tests {
             | Command::WorkerDown(_)
             | Command::Switch(_)
             | Command::TakeOver(_)
-            | Command::MakeRoom(_) => Step::Full,
+            | Command::MakeRoom(_) => Pressure::Full,
             Command::Within(within) => expected_step(&within.command),
             Command::Operate(operation) => expected_step_of_action(&operation.action),
         }
@@ -260,10 +261,10 @@ mod tests {
 
     /// Like [`expected_step`]. The samples of changes have a payload, and the other samples pause a share and configure an
     /// existing queue.
-    fn expected_step_of_action(sample: &Action) -> Step {
+    fn expected_step_of_action(sample: &Action) -> Pressure {
         match sample {
             Action::SetSchedule(_) | Action::RunSchedule { .. } | Action::ChangeJob(_) => {
-                Step::Short
+                Pressure::NoAdds
             }
             Action::RetryJob(_)
             | Action::RetryJobs(_)
@@ -271,7 +272,7 @@ mod tests {
             | Action::PlaceQueue { .. }
             | Action::ConfigureQueue(_)
             | Action::PauseShare { .. }
-            | Action::DrainWorker { .. } => Step::Tight,
+            | Action::DrainWorker { .. } => Pressure::NoResults,
             Action::PauseQueue { .. }
             | Action::PurgeQueue(_)
             | Action::DeleteQueue(_)
@@ -284,11 +285,11 @@ mod tests {
             | Action::RevokeToken(_)
             | Action::CloseCluster { .. }
             | Action::Audit(_)
-            | Action::NoteTokenUse { .. } => Step::Full,
+            | Action::NoteTokenUse { .. } => Pressure::Full,
             Action::OnJobs(on) => match on.action {
-                BulkAction::Change(_) => Step::Short,
-                BulkAction::Retry => Step::Tight,
-                BulkAction::Cancel | BulkAction::Discard => Step::Full,
+                BulkAction::Change(_) => Pressure::NoAdds,
+                BulkAction::Retry => Pressure::NoResults,
+                BulkAction::Cancel | BulkAction::Discard => Pressure::Full,
             },
         }
     }
@@ -336,7 +337,7 @@ mod tests {
             refused_from(&Command::Complete(Complete { result, then, ..complete.clone() }))
         };
         let completions = [(256, vec![]), (257, vec![]), (0, vec![samples::new_job("k")])];
-        assert_eq!(completions.map(of), [Step::Full, Step::Tight, Step::Tight]);
+        assert_eq!(completions.map(of), [Pressure::Full, Pressure::NoResults, Pressure::NoResults]);
     }
 
     #[test]
@@ -354,10 +355,13 @@ mod tests {
         };
         change.change = JobChange { priority: Some(1), ..JobChange::default() };
         create.only_if = Some(Existence::IsNew);
-        assert_eq!(action_refused_from(&Action::ChangeJob(change)), Step::Tight);
-        assert_eq!(action_refused_from(&Action::ConfigureQueue(create)), Step::Short);
-        assert_eq!(action_refused_from(&Action::PauseShare { queue, share, ms: 0 }), Step::Full);
-        assert_eq!(refused_from(&samples::reach().limit(sample("add"))), Step::Short);
+        assert_eq!(action_refused_from(&Action::ChangeJob(change)), Pressure::NoResults);
+        assert_eq!(action_refused_from(&Action::ConfigureQueue(create)), Pressure::NoAdds);
+        assert_eq!(
+            action_refused_from(&Action::PauseShare { queue, share, ms: 0 }),
+            Pressure::Full
+        );
+        assert_eq!(refused_from(&samples::reach().limit(sample("add"))), Pressure::NoAdds);
     }
 
     #[test]
@@ -373,7 +377,7 @@ mod tests {
         };
         let (request_id, action) = (RequestId::parse("r").unwrap(), Action::OnJobs(Box::new(on)));
         let work = Work::one(&Command::Operate(Operation { request_id, action }));
-        assert_eq!((work.refused_from, work.copied_bytes), (Step::Short, 5000));
+        assert_eq!((work.refused_from, work.copied_bytes), (Pressure::NoAdds, 5000));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::work::Work;
 use crate::node::{
     basics::Reason,
-    health::{Health, Step},
+    health::{Health, Pressure},
     peers::AttemptError,
     state::Machine,
 };
@@ -55,15 +55,16 @@ impl Guard {
     /// Refuses work that a voter has no memory for. Every node knows the voters that are short, and refuses its own clients. The
     /// leader refuses what other nodes don't know yet.
     pub(super) fn check_memory(&self, work: &Work) -> Result<(), Reason> {
-        if work.refused_from < Step::Full && self.health.memory_step() >= work.refused_from {
+        if work.refused_from < Pressure::Full && self.health.memory_pressure() >= work.refused_from
+        {
             return Err(Reason::MemoryFull);
         }
         Ok(())
     }
 
     /// Whether work waits because a disk is short.
-    pub(super) fn lacks_disk_for(&self, refused_from: Step) -> bool {
-        self.health.disk_step(0) >= refused_from
+    pub(super) fn lacks_disk_for(&self, refused_from: Pressure) -> bool {
+        self.health.disk_pressure(0) >= refused_from
     }
 
     /// Lets work into this node's log, if need be with shorter texts. After [`AttemptError::NotProposed`] it may be let in a moment later.
@@ -73,13 +74,13 @@ impl Guard {
             self.replica.look(|machine| work.count_schedules(machine.state()));
         }
         let coming_bytes = self.coming_bytes.load(Ordering::Relaxed);
-        let mut step = self.health.disk_step(coming_bytes + work.made_bytes());
-        if work.has_texts && step.max(self.health.memory_step()) >= Step::Tight {
+        let mut pressure = self.health.disk_pressure(coming_bytes + work.made_bytes());
+        if work.has_texts && pressure.max(self.health.memory_pressure()) >= Pressure::NoResults {
             work = work.with_short_texts();
         }
-        if step >= work.refused_from {
-            step = self.health.disk_step(work.made_bytes());
-            return Err(if step >= work.refused_from {
+        if pressure >= work.refused_from {
+            pressure = self.health.disk_pressure(work.made_bytes());
+            return Err(if pressure >= work.refused_from {
                 self.refusal()
             } else {
                 AttemptError::NotProposed
@@ -88,10 +89,10 @@ impl Guard {
         if work.copied_bytes > 0 && coming_bytes >= COPIED_BYTES_MAX {
             return Err(AttemptError::NotProposed);
         }
-        if work.refused_from == Step::Short {
+        if work.refused_from == Pressure::NoAdds {
             *self.short_since.lock().expect(UNPOISONED) = None;
         }
-        if work.has_texts || work.refused_from <= Step::Tight {
+        if work.has_texts || work.refused_from <= Pressure::NoResults {
             let bytes = work.made_bytes();
             self.health.memory().note_added(bytes);
             self.coming_bytes.fetch_add(bytes, Ordering::Relaxed);

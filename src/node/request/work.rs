@@ -15,7 +15,7 @@ use crate::{
             Reason,
             codec::{self, CodecError},
         },
-        health::Step,
+        health::Pressure,
     },
     queue::{Action, Claim, Command, DiscardJobs, NewJob, RetryJobs, ScheduleName},
 };
@@ -39,7 +39,7 @@ pub(crate) struct Work {
     /// The lane of the least urgent command.
     pub(crate) lane: Lane,
     /// The step of a shortage from which one of the commands is refused.
-    pub(super) refused_from: Step,
+    pub(super) refused_from: Pressure,
     /// Whether a command has a long error or progress, which it can do without.
     pub(super) has_texts: bool,
     /// The bytes that the commands give to jobs beyond their own size.
@@ -61,7 +61,7 @@ impl Work {
             bytes: 0,
             steps: 0,
             lane: Lane::Holder,
-            refused_from: Step::Full,
+            refused_from: Pressure::Full,
             has_texts: false,
             copied_bytes: 0,
             schedules: Vec::new(),

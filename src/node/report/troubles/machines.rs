@@ -5,7 +5,7 @@ use super::{
     trouble::{MemoryShortage, Severity, Trouble, TroubleCode},
     words::{bytes, names, short, span},
 };
-use crate::{node::health::Step, queue::JobId};
+use crate::{node::health::Pressure, queue::JobId};
 
 /// Wall clocks that differ by more than this are reported, ms.
 const APART_MS: u64 = 1_000;
@@ -41,17 +41,17 @@ fn disk(seen: &Seen, voter: &Voter) -> Option<Trouble> {
     let hands_over = seen.leader.as_ref() == Some(label)
         && shortage.room.is_crowded()
         && seen.voters.iter().any(has_room);
-    let so = match shortage.step {
+    let so = match shortage.pressure {
         _ if !is_counted => {
             "The others go on without it, and it falls behind when the disk is full."
         }
         _ if hands_over => {
             "It leads and will hand over to a voter with enough space. New jobs wait until then."
         }
-        Step::Full => "All changes are refused.",
-        Step::Spent => "New jobs, long results and claims are refused.",
-        Step::Tight => "New jobs and long results are refused.",
-        Step::Roomy | Step::Nearly | Step::Short => "New jobs are refused.",
+        Pressure::Full => "All changes are refused.",
+        Pressure::NoClaims => "New jobs, long results and claims are refused.",
+        Pressure::NoResults => "New jobs and long results are refused.",
+        Pressure::None | Pressure::Evicting | Pressure::NoAdds => "New jobs are refused.",
     };
     let severity = if *is_counted { Severity::Critical } else { Severity::Warning };
     let text = format!("{shortage}. {so}").replacen("the disk", "The disk", 1);

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     node::{
-        health::Step,
+        health::Pressure,
         parts::Node,
         peers::{DiskRoom, Files, MemoryLack},
         state::Footprint,
@@ -172,7 +172,7 @@ pub struct Shortage {
     /// The free space that it requires for new jobs, bytes.
     pub wanted_bytes: u64,
     pub(super) room: DiskRoom,
-    pub(super) step: Step,
+    pub(super) pressure: Pressure,
 }
 
 impl std::fmt::Display for Shortage {
@@ -250,14 +250,14 @@ impl MemoryShortage {
 impl Shortage {
     /// The shortage of a voter's disk with this state; `None` if it has enough space.
     pub(super) fn of_voter(node: &str, room: DiskRoom, state: Footprint) -> Option<Self> {
-        let (free_bytes, wanted_bytes, step) =
-            (room.free_bytes, room.wanted_bytes(state), room.step(state, 0));
-        (step >= Step::Short).then(|| Self {
+        let (free_bytes, wanted_bytes, pressure) =
+            (room.free_bytes, room.wanted_bytes(state), room.pressure(state, 0));
+        (pressure >= Pressure::NoAdds).then(|| Self {
             node: node.to_owned(),
             free_bytes,
             wanted_bytes,
             room,
-            step,
+            pressure,
         })
     }
 
