@@ -16,7 +16,7 @@ use bytes::Bytes;
 use load::{Load, granted};
 use mimalloc::MiMalloc;
 use queue::{
-    Add, Answer, Command, Complete, JobId, MakeRoom, NewJob, Once, Payload, State, Version,
+    Add, Answer, Command, Complete, EvictFinishedJobs, JobId, NewJob, Once, Payload, State, Version,
 };
 
 /// That of the server.
@@ -85,7 +85,7 @@ fn serve(state: &mut State, load: &mut Load, jobs: u64, bytes_max: u64) -> bool 
     claim.max = u32::try_from(jobs).expect("a moderate rate");
     let mut commands = vec![Command::Add(Add { jobs: new }), Command::Claim(claim)];
     if state.weight() > bytes_max {
-        commands.push(Command::MakeRoom(MakeRoom { most: 600, with_results: true }));
+        commands.push(Command::MakeRoom(EvictFinishedJobs { most: 600, with_results: true }));
     }
     let applied = state.apply(load.entry(commands));
     let Ok(answer) = &applied.outcomes[1].result else { return false };

@@ -2,7 +2,7 @@
 
 use std::{io, path::Path, sync::Arc};
 
-use quorate::node::{FileSystem, Space};
+use quorate::node::{DiskMeter, FileSystem};
 
 use super::orders::Orders;
 
@@ -10,7 +10,7 @@ use super::orders::Orders;
 #[derive(Debug)]
 pub struct OrderedSpace(pub Arc<Orders>);
 
-impl Space for OrderedSpace {
+impl DiskMeter for OrderedSpace {
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
         let ordered = self.0.free_bytes.take().and_then(|bytes| u64::try_from(bytes).ok());
         ordered.map_or_else(|| FileSystem.free_bytes(directory), Ok)

@@ -11,7 +11,7 @@ use std::{
 };
 
 use quorate::{
-    node::{Consistency, Handle, MemoryMeter, MemoryNow, Space},
+    node::{Consistency, DiskMeter, Handle, MemoryMeter, MemoryNow},
     queue::State,
 };
 use raft::disk::MemoryDisk;
@@ -43,7 +43,7 @@ pub fn memory_limit_bytes(rng: &mut StdRng) -> u64 {
 #[derive(Debug)]
 pub struct SimSpace(pub Arc<MemoryDisk>);
 
-impl Space for SimSpace {
+impl DiskMeter for SimSpace {
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
         Ok(self.0.free())
     }

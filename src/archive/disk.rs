@@ -18,7 +18,7 @@ use super::{
     writer,
 };
 use crate::{
-    node::{Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, Space},
+    node::{Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, DiskMeter},
     queue::{JobId, JobView},
 };
 
@@ -39,7 +39,7 @@ pub struct Options {
     /// Nothing is written while the disk has less free space than this, bytes.
     pub reserve_bytes: u64,
     /// Tells how much space is free on the disk.
-    pub space: Arc<dyn Space>,
+    pub space: Arc<dyn DiskMeter>,
 }
 
 /// An archive on this machine's disk. It accepts jobs from the start, and can be read once it is open.

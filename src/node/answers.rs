@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use raft::{PeerId, net::BoxFuture};
 
 use super::{
-    claim::AnswerRoom,
+    claim::ResponseBudget,
     parts::Node,
     peers::{Answer, AttemptError, Contact, ForwardedClaimWith, Request, Response, Submitted},
 };
@@ -50,7 +50,7 @@ async fn answer(node: &Node, from: PeerId, request: Request, remaining: Duration
         }
         Request::HandOver { to } => Response::HandedOver(node.hand_over.to_voter(&to).await),
         Request::Health => Response::Health(node.health.own()),
-        Request::Room => Response::Room(node.health.own(), node.health.own_room()),
+        Request::Room => Response::Room(node.health.own(), node.health.own_space()),
         Request::Payload(payload) => Response::Payload(node.payloads.copy(payload).await),
         Request::Readiness(readiness) => {
             Response::Readiness(node.upgrade.on_readiness(from, readiness))
@@ -95,13 +95,13 @@ async fn on_submit(
     let take_in = |submitted| node.requests.take_in(submitted, remaining);
     let pending: Vec<_> = submitted.into_iter().map(take_in).collect();
     let mut answers = Vec::with_capacity(pending.len());
-    let mut room = AnswerRoom::default();
+    let mut budget = ResponseBudget::default();
     for pending in pending {
         let attempt = match pending {
             Ok(pending) => pending.outcome().await,
             Err(attempt_error) => Err(attempt_error),
         };
-        let attempt = attempt.and_then(|outcomes| node.claims.grants().fit(outcomes, &mut room));
+        let attempt = attempt.and_then(|outcomes| node.claims.grants().fit(outcomes, &mut budget));
         answers.push(attempt);
     }
     answers

@@ -47,8 +47,8 @@ pub use events::{
 };
 pub use handle::{Consistency, Handle, Lockout, View};
 pub use health::{
-    FileSystem, LaggingVoter, LogVersion, MachineMemory, MemoryMeter, MemoryNow, MemoryUse, Space,
-    WallClock,
+    DiskMeter, FileSystem, LaggingVoter, LogVersion, MachineMemory, MemoryMeter, MemoryNow,
+    MemoryUse, WallClock,
 };
 pub use holders::{ConnectionEnd, LeaseNews, LeaseWatch};
 pub use members::{

@@ -6,7 +6,7 @@ use membership::DatagramNet;
 
 use super::{
     basics::Clock,
-    health::{FileSystem, MachineMemory, MemoryMeter, Space},
+    health::{DiskMeter, FileSystem, MachineMemory, MemoryMeter},
     members::{GossipOptions, MemberEnvironment},
     request::Limits,
     state::{Archive, NoArchive},
@@ -45,7 +45,7 @@ pub struct Environment {
     /// The clocks.
     pub clock: Arc<dyn Clock>,
     /// Measures the free space of the disk.
-    pub space: Arc<dyn Space>,
+    pub space: Arc<dyn DiskMeter>,
     /// Measures the memory of the process.
     pub memory: Arc<dyn MemoryMeter>,
     /// Stores finished jobs after they have left the replicated state.

@@ -8,11 +8,11 @@ use super::Asker;
 use crate::queue::{
     Action, Add, AddTo, AddUnique, AddWith, AuditRecord, Beat, BoundDeadLetters, BulkAction,
     Cancel, CancelLate, ChangeJob, Claim, ClaimWith, ClockMs, Command, Complete, CompleteUnique,
-    CompleteWith, Conditions, ConfigureQueue, CreateToken, Delay, DiscardJobs, Entry, Existence,
-    Fail, Fire, GroupName, Has, Heartbeat, Holding, JobChange, JobId, JobNumber, JobState,
-    MakeRoom, Missed, Need, NewJob, OnDependencyFailure, OnDuplicate, OnJobs, Operation, Overlap,
-    Patch, PauseShare, Payload, Permission, QueueName, QueuePattern, Release, RequestId, Retry,
-    RetryJobs, Rev, ScheduleName, Scope, SecretHash, SetLease, SetPlacement, SetQueue,
+    CompleteWith, Conditions, ConfigureQueue, CreateToken, Delay, DiscardJobs, Entry,
+    EvictFinishedJobs, Existence, Fail, Fire, GroupName, Has, Heartbeat, Holding, JobChange, JobId,
+    JobNumber, JobState, Missed, Need, NewJob, OnDependencyFailure, OnDuplicate, OnJobs, Operation,
+    Overlap, Patch, PauseShare, Payload, Permission, QueueName, QueuePattern, Release, RequestId,
+    Retry, RetryJobs, Rev, ScheduleName, Scope, SecretHash, SetLease, SetPlacement, SetQueue,
     SetRetryPolicy, SetSchedule, SetShareLimits, ShareName, Stamp, TakeOver, Times, Token,
     TokenName, UNIQUE_TAG, Version, WallMs, WorkType, WorkerDown, WorkerId,
 };
@@ -414,7 +414,7 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
     let since_4 = actions_since_4()
         .into_iter()
         .map(operate)
-        .chain([fire(), Command::MakeRoom(MakeRoom { most: 600, with_results: true })]);
+        .chain([fire(), Command::MakeRoom(EvictFinishedJobs { most: 600, with_results: true })]);
     let commands = commands.chain(since_4).chain(actions_since_5().map(operate));
     let commands = commands.chain(commands_since_6()).chain(actions_since_6().map(operate));
     commands.map(|command| (name(&command), command)).collect()

@@ -6,7 +6,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use quorate::node::{MemoryMeter, MemoryNow, Space};
+use quorate::node::{DiskMeter, MemoryMeter, MemoryNow};
 
 /// The reserve of tests with a [`Gauge`], bytes. `ROOMY` is enough free space beside it, and `CROWDED` is too little for new jobs, but
 /// enough for all else.
@@ -31,7 +31,7 @@ impl Small {
     }
 }
 
-impl Space for Small {
+impl DiskMeter for Small {
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
         let used_bytes = bytes_in(directory);
         self.most_used_bytes.fetch_max(used_bytes, Ordering::Relaxed);
@@ -62,7 +62,7 @@ impl Gauge {
     }
 }
 
-impl Space for Gauge {
+impl DiskMeter for Gauge {
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
         Ok(self.0.load(Ordering::Relaxed))
     }

@@ -14,8 +14,8 @@ use membership::TimingProfile;
 use quorate::{
     http::{Access, Hold, HttpOptions, Limits, Operator, Server, Tls, serve},
     node::{
-        self, Archive, Clock, Consistency, FileSystem, GossipOptions, Handle, MachineClock,
-        MachineMemory, MemoryMeter, NoArchive, Node, NodeOptions, RaftRuntime, Space,
+        self, Archive, Clock, Consistency, DiskMeter, FileSystem, GossipOptions, Handle,
+        MachineClock, MachineMemory, MemoryMeter, NoArchive, Node, NodeOptions, RaftRuntime,
     },
 };
 use raft::{Bootstrap, Disk, OsNet, Timing, disk::OsDisk};
@@ -94,7 +94,7 @@ pub(crate) struct Setup {
     pub(crate) key: Option<u8>,
     pub(crate) node: node::Limits,
     pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) space: Arc<dyn Space>,
+    pub(crate) space: Arc<dyn DiskMeter>,
     pub(crate) disk_reserve_bytes: u64,
     pub(crate) memory: Arc<dyn MemoryMeter>,
     pub(crate) archive: Arc<dyn Archive>,

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use queue::{
     Add, Answer, Applied, Backoff, Beat, Cancel, Claim, Claimed, ClockMs, Command, Complete, Delay,
-    Entry, Fail, GroupName, Heartbeat, Holding, JobId, Limits, MakeRoom, NewJob,
+    Entry, EvictFinishedJobs, Fail, GroupName, Heartbeat, Holding, JobId, Limits, NewJob,
     OnDependencyFailure, Operation, Payload, QueueName, Release, RequestId, Retry, Stamp, TakeOver,
     Token, Version, WallMs, WorkType, WorkerDown, WorkerId,
 };
@@ -165,7 +165,7 @@ impl Generator {
         if self.profile.version > 4 && self.profile.releases < 10 && self.one_in(6) {
             let jobs = [0, 1, 3, 600][self.below(4) as usize];
             let with_results = !self.one_in(3);
-            commands.push(Command::MakeRoom(MakeRoom { most: jobs, with_results }));
+            commands.push(Command::MakeRoom(EvictFinishedJobs { most: jobs, with_results }));
         }
         if self.profile.has_tokens {
             self.add_tokens(&mut commands);

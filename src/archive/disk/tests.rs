@@ -86,7 +86,7 @@ struct BlockingSpace {
     answers: Mutex<Receiver<u64>>,
 }
 
-impl Space for BlockingSpace {
+impl DiskMeter for BlockingSpace {
     fn free_bytes(&self, _: &Path) -> io::Result<u64> {
         self.asked.send(()).unwrap();
         Ok(self.answers.lock().unwrap().recv().unwrap())

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::node::{Clock, FileSystem, MachineClock, MachineMemory, MemoryMeter, Space};
+use crate::node::{Clock, DiskMeter, FileSystem, MachineClock, MachineMemory, MemoryMeter};
 
 /// Requests, responses and commands on their way may each take this part of the memory, a 32nd.
 const IN_FLIGHT_PART: u64 = 32;
@@ -15,7 +15,7 @@ pub struct Platform {
     /// The two clocks.
     pub clock: Arc<dyn Clock>,
     /// Returns the free space of the disk.
-    pub space: Arc<dyn Space>,
+    pub space: Arc<dyn DiskMeter>,
     /// Measures the memory.
     pub memory: Arc<dyn MemoryMeter>,
 }

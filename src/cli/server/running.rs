@@ -25,8 +25,8 @@ use crate::{
     config::{Bootstrap, Config, Derived, GossipProfile, TimingPreset},
     http::{self, Access, Exposure, Hold, HttpOptions},
     node::{
-        self, Archive, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError, RaftRuntime,
-        Space, TlsNet,
+        self, Archive, DiskMeter, GossipOptions, Handle, NoArchive, Node, NodeOptions, OpenError,
+        RaftRuntime, TlsNet,
     },
     queue::GossipKeys,
 };
@@ -223,7 +223,7 @@ fn cannot_listen(key: &str, address: &str, error: &io::Error) -> Failure {
 }
 
 /// Creates the configured archive without opening it.
-fn archive(config: &Config, space: &Arc<dyn Space>) -> Option<DiskArchive> {
+fn archive(config: &Config, space: &Arc<dyn DiskMeter>) -> Option<DiskArchive> {
     (config.archive_max_bytes > 0).then(|| {
         DiskArchive::new(archive::Options {
             directory: config.data_dir.join("archive"),

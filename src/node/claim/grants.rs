@@ -69,12 +69,12 @@ impl Grants {
     pub(crate) fn fit(
         &self,
         mut outcomes: Vec<Outcome>,
-        room: &mut AnswerRoom,
+        budget: &mut ResponseBudget,
     ) -> Result<Vec<Outcome>, AttemptError> {
         for outcome in &mut outcomes {
             self.cut(outcome);
         }
-        room.take(&outcomes).then_some(outcomes).ok_or(AttemptError::Unknown)
+        budget.take(&outcomes).then_some(outcomes).ok_or(AttemptError::Unknown)
     }
 
     /// Sends a claim's outcome to the claim's caller.
@@ -203,11 +203,11 @@ pub(super) fn granted(jobs: &[Claimed]) -> impl Iterator<Item = &Grant> {
 
 /// The space left in one response to a peer: enough for the payloads of one claim, or of several small claims.
 #[derive(Debug, Default)]
-pub(crate) struct AnswerRoom {
+pub(crate) struct ResponseBudget {
     taken: usize,
 }
 
-impl AnswerRoom {
+impl ResponseBudget {
     /// Reserves the space for these outcomes, if there is enough. The first payloads always fit, and so do outcomes
     /// without payloads.
     fn take(&mut self, outcomes: &[Outcome]) -> bool {
@@ -273,14 +273,14 @@ mod tests {
             let result = Ok(Answer::Claimed(granted_payloads(&[bytes])));
             [Outcome { rev: queue::Rev(1), result }]
         };
-        let mut room = AnswerRoom::default();
-        assert!(room.take(&claimed(ANSWER_BYTES + 1)), "the first has it, however large");
-        assert!(!room.take(&claimed(1)));
-        assert!(room.take(&claimed(0)), "what has no payload takes none");
-        let mut room = AnswerRoom::default();
-        assert!(room.take(&claimed(ANSWER_BYTES / 2)));
-        assert!(!room.take(&claimed(ANSWER_BYTES)));
-        assert!(room.take(&claimed(ANSWER_BYTES / 2)));
+        let mut budget = ResponseBudget::default();
+        assert!(budget.take(&claimed(ANSWER_BYTES + 1)), "the first has it, however large");
+        assert!(!budget.take(&claimed(1)));
+        assert!(budget.take(&claimed(0)), "what has no payload takes none");
+        let mut budget = ResponseBudget::default();
+        assert!(budget.take(&claimed(ANSWER_BYTES / 2)));
+        assert!(!budget.take(&claimed(ANSWER_BYTES)));
+        assert!(budget.take(&claimed(ANSWER_BYTES / 2)));
     }
 
     #[test]

@@ -18,7 +18,7 @@ mod workers;
 use at_leader::ClaimsAtLeader;
 pub(crate) use claimant::{Caller, Claimant};
 pub(crate) use claims::{Claims, claimed_by};
-pub(crate) use grants::AnswerRoom;
+pub(crate) use grants::ResponseBudget;
 use grants::{Delivery, Grants};
 pub(crate) use waiting::WaitingClaims;
 use workers::WaitingWorker;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use raft::Peer;
 
 use crate::node::{
-    peers::{DiskRoom, Files},
+    peers::{Files, VoterDiskSpace},
     state::Footprint,
 };
 
@@ -43,7 +43,7 @@ pub(crate) enum Pressure {
     Full,
 }
 
-impl DiskRoom {
+impl VoterDiskSpace {
     /// The step at which this disk is with this state, and with `more_bytes` on their way into it.
     pub(crate) fn pressure(&self, state: Footprint, more_bytes: u64) -> Pressure {
         let reserve_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED);
@@ -94,13 +94,13 @@ impl DiskRoom {
 
 /// The disks that limit the queue.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct DiskBudget(Arc<[(Peer, DiskRoom)]>);
+pub(crate) struct DiskBudget(Arc<[(Peer, VoterDiskSpace)]>);
 
 impl DiskBudget {
     /// Chooses among the voters that respond, each with its disk if that is known. Voters whose disks others have filled only count
     /// if one of them leads, or if a majority of all `voters` needs them.
     pub(super) fn of(
-        answering: Vec<(Peer, Option<DiskRoom>)>,
+        answering: Vec<(Peer, Option<VoterDiskSpace>)>,
         voters: usize,
         leader: Option<&Peer>,
     ) -> Self {
@@ -122,7 +122,7 @@ impl DiskBudget {
     }
 
     /// The voters that make the cluster refuse new jobs, the shortest last.
-    pub(crate) fn short(&self, state: Footprint) -> Vec<(Peer, DiskRoom)> {
+    pub(crate) fn short(&self, state: Footprint) -> Vec<(Peer, VoterDiskSpace)> {
         let mut short = self.0.to_vec();
         short.retain(|(_, room)| room.pressure(state, 0) >= Pressure::NoAdds);
         short.sort_by_key(|(_, room)| room.pressure(state, 0));
@@ -136,9 +136,14 @@ mod tests {
 
     const MB: u64 = 1 << 20;
 
-    fn disk(free_mb: u64, total_mb: u64) -> DiskRoom {
+    fn disk(free_mb: u64, total_mb: u64) -> VoterDiskSpace {
         let (free_bytes, total_bytes) = (free_mb * MB, total_mb * MB);
-        DiskRoom { free_bytes, total_bytes, reserve_bytes: 256 * MB, ..DiskRoom::default() }
+        VoterDiskSpace {
+            free_bytes,
+            total_bytes,
+            reserve_bytes: 256 * MB,
+            ..VoterDiskSpace::default()
+        }
     }
 
     fn state(snapshot_mb: u64, payload_mb: u64) -> Footprint {
@@ -174,7 +179,7 @@ mod tests {
     #[test]
     fn a_disk_that_others_filled_counts_only_when_it_is_needed() {
         let peer = |id| Peer { id, ..Peer::default() };
-        let short = |disks: &[DiskRoom], leader| {
+        let short = |disks: &[VoterDiskSpace], leader| {
             let answering = (1..).zip(disks).map(|(id, disk)| (peer(id), Some(*disk))).collect();
             let budget = DiskBudget::of(answering, 3, Some(&peer(leader)));
             budget.short(state(0, 200)).iter().map(|(voter, _)| voter.id).collect::<Vec<_>>()

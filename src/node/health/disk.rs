@@ -21,7 +21,7 @@ use super::{
     budget::{Pressure, RESERVE_BYTES_USED},
 };
 use crate::node::{
-    peers::{DiskRoom, Files},
+    peers::{Files, VoterDiskSpace},
     state::{Archive, Footprint, Machine},
 };
 
@@ -34,7 +34,7 @@ const INODES_MIN: u64 = 256;
 const SMALL_ARCHIVE_BYTES: u64 = 2 << 20;
 
 /// Reports how much free space a disk has.
-pub trait Space: fmt::Debug + Send + Sync {
+pub trait DiskMeter: fmt::Debug + Send + Sync {
     /// The bytes that this process may still write to the file system of `directory`. May block.
     fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
 
@@ -48,7 +48,7 @@ pub trait Space: fmt::Debug + Send + Sync {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct FileSystem;
 
-impl Space for FileSystem {
+impl DiskMeter for FileSystem {
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
         let file_system = rustix::fs::statvfs(directory)?;
         // Excludes the space that is reserved for the superuser.
@@ -65,7 +65,7 @@ impl Space for FileSystem {
 /// This node's disk, as far as it is known.
 #[derive(Debug)]
 pub(crate) struct Disk {
-    space: Arc<dyn Space>,
+    space: Arc<dyn DiskMeter>,
     directory: PathBuf,
     /// The setting `disk_reserve_bytes`; 0 turns all checks off.
     reserve_bytes: u64,
@@ -92,7 +92,7 @@ struct Measured {
 impl Disk {
     /// Watches the disk of `directory`. Also returns `disk` as the node must use it, so that its files are counted.
     pub(crate) fn new(
-        (disk, space): (Arc<dyn raft::Disk>, Arc<dyn Space>),
+        (disk, space): (Arc<dyn raft::Disk>, Arc<dyn DiskMeter>),
         directory: &Path,
         archive: Arc<dyn Archive>,
         reserve_bytes: u64,
@@ -122,9 +122,9 @@ impl Disk {
 
     /// The disk space at the last measurement; `None` before the first. The archive counts as the node's own, because it can be
     /// deleted.
-    pub(crate) fn room(&self) -> Option<DiskRoom> {
+    pub(crate) fn room(&self) -> Option<VoterDiskSpace> {
         let Measured { room, archive_bytes, lacks_files } = (*self.measured())?;
-        Some(DiskRoom {
+        Some(VoterDiskSpace {
             free_bytes: room.free_bytes,
             total_bytes: room.total_bytes + archive_bytes,
             reserve_bytes: self.reserve_bytes,
@@ -203,7 +203,7 @@ impl Disk {
         else {
             return;
         };
-        let without = DiskRoom { total_bytes: with.total_bytes - archive_bytes, ..with };
+        let without = VoterDiskSpace { total_bytes: with.total_bytes - archive_bytes, ..with };
         let spare_bytes = without.total_bytes.saturating_sub(with.needed_bytes(state));
         let free_bytes = with.free_bytes.saturating_sub(self.reserve_bytes + state.snapshot_bytes);
         self.archive.allow(spare_bytes.min(free_bytes) / 2);
@@ -276,7 +276,7 @@ mod tests {
     #[derive(Debug)]
     struct Fixed(Mutex<Option<(u64, u64)>>);
 
-    impl Space for Fixed {
+    impl DiskMeter for Fixed {
         fn free_bytes(&self, _: &Path) -> io::Result<u64> {
             self.0.lock().unwrap().map(|free| free.0).ok_or(io::ErrorKind::TimedOut.into())
         }

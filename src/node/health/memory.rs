@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_that_a_purge_freed_counts_as_room() {
+    fn memory_that_a_purge_freed_counts_as_headroom() {
         let small = memory(221, 4000, Some(210 * MB));
         assert_eq!(degree(&small, 130), Some(Short));
         assert_eq!(degree(&small, 35), None, "only the tombstones are left");
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn close_to_the_limit_only_a_light_state_has_room() {
+    fn close_to_the_limit_only_a_small_state_has_headroom() {
         let full = memory(950, 4000, None);
         assert_eq!(degree(&full, 700), Some(Severe));
         assert_eq!(degree(&full, 380), Some(Short), "694 MB are too near to the limit");

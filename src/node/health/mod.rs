@@ -16,7 +16,7 @@ mod wall_clock;
 
 pub(crate) use budget::Pressure;
 pub(crate) use disk::Disk;
-pub use disk::{FileSystem, Space};
+pub use disk::{DiskMeter, FileSystem};
 pub(crate) use gossip::{GossipFaults, GossipWatch};
 pub use lagging::LaggingVoter;
 pub(crate) use lagging::LaggingVoters;

@@ -27,8 +27,8 @@ use super::{
 };
 use crate::node::{
     peers::{
-        DiskRoom, MemoryDegree, MemoryLack, NoAnswer, Peers, Request, Response, VoterHealth,
-        VoterRoom,
+        MemoryDegree, MemoryLack, NoAnswer, Peers, Request, Response, VoterDiskSpace, VoterHealth,
+        VoterSpace,
     },
     shared::Shared,
     state::{Footprint, Observers},
@@ -54,7 +54,7 @@ pub(crate) struct Known {
     /// The voter's last report. Once the voter has fallen silent, the report no longer counts.
     pub(crate) said: Option<VoterHealth>,
     /// The same for its disk space and memory.
-    pub(crate) room: VoterRoom,
+    pub(crate) room: VoterSpace,
     /// The time of that report.
     reported_at: Instant,
     /// The time at which the voter said that it doesn't know [`Request::Room`]. Its build is older, and is asked for less.
@@ -68,7 +68,7 @@ impl Known {
         Self {
             heard_at: now,
             said: None,
-            room: VoterRoom::default(),
+            room: VoterSpace::default(),
             reported_at: now,
             declined_at: None,
             clock_ms: None,
@@ -91,9 +91,9 @@ impl Known {
     }
 
     /// The voter's disk space and memory, if its report is recent. A voter may respond to other requests while its reports get lost.
-    fn recent_room(&self, now: Instant) -> VoterRoom {
+    fn recent_space(&self, now: Instant) -> VoterSpace {
         let is_recent = now.saturating_duration_since(self.reported_at) < SILENCE_MAX;
-        if is_recent { self.room } else { VoterRoom::default() }
+        if is_recent { self.room } else { VoterSpace::default() }
     }
 
     fn question(&self) -> Request {
@@ -107,13 +107,13 @@ impl Known {
         (self.said, self.room) = match answer {
             Some(Response::Room(health, room)) => (Some(*health), *room),
             Some(Response::Health(health)) => {
-                let disk = health.free_bytes.map(|free_bytes| DiskRoom {
+                let disk = health.free_bytes.map(|free_bytes| VoterDiskSpace {
                     free_bytes,
                     total_bytes: free_bytes + state.snapshot_bytes + state.payload_bytes,
                     reserve_bytes: health.wanted_bytes,
-                    ..DiskRoom::default()
+                    ..VoterDiskSpace::default()
                 });
-                (Some(*health), VoterRoom { disk, is_memory_spent: false })
+                (Some(*health), VoterSpace { disk, is_memory_spent: false })
             }
             _ if self.question() == Request::Room => {
                 self.declined_at = Some(now);
@@ -122,7 +122,7 @@ impl Known {
             // A node that is still opening declines everything, so it may know the first question after all.
             _ => {
                 self.declined_at = None;
-                (None, VoterRoom::default())
+                (None, VoterSpace::default())
             }
         };
         self.reported_at = now;
@@ -138,7 +138,7 @@ pub(crate) struct Health {
     /// The disks that limit the queue, as of the last measurements and reports.
     budget: Mutex<DiskBudget>,
     memory: Memory,
-    /// Whether another voter reports [`VoterRoom::is_memory_spent`].
+    /// Whether another voter reports [`VoterSpace::is_memory_spent`].
     is_memory_spent: AtomicBool,
     wall_clock: watch::Sender<WallClock>,
     /// How far each other voter's clock was ahead of this node's in the last comparison, ms; `None` if that voter didn't
@@ -204,8 +204,8 @@ impl Health {
     }
 
     /// The disk space and memory that this node reports about itself.
-    pub(crate) fn own_room(&self) -> VoterRoom {
-        VoterRoom { disk: self.disk.room(), is_memory_spent: self.memory.is_spent() }
+    pub(crate) fn own_space(&self) -> VoterSpace {
+        VoterSpace { disk: self.disk.room(), is_memory_spent: self.memory.is_spent() }
     }
 
     /// The space that the queue takes on a disk.
@@ -224,7 +224,7 @@ impl Health {
     }
 
     /// The voters whose disks make the cluster refuse new jobs, the shortest last.
-    pub(crate) fn short_of_disk(&self) -> Vec<(Peer, DiskRoom)> {
+    pub(crate) fn short_of_disk(&self) -> Vec<(Peer, VoterDiskSpace)> {
         self.budget().short(self.footprint())
     }
 
@@ -245,9 +245,11 @@ impl Health {
         let (count, mut is_memory_spent) = (voters.len(), false);
         let answering = voters.into_iter().filter_map(|voter| {
             let room = match self.of(voter.id) {
-                _ if voter.id == me => VoterRoom { disk: self.disk.room(), is_memory_spent: false },
+                _ if voter.id == me => {
+                    VoterSpace { disk: self.disk.room(), is_memory_spent: false }
+                }
                 Some(known) if known.is_silent() => return None,
-                known => known.map(|known| known.recent_room(Instant::now())).unwrap_or_default(),
+                known => known.map(|known| known.recent_space(Instant::now())).unwrap_or_default(),
             };
             is_memory_spent |= room.is_memory_spent;
             Some((voter, room.disk))
@@ -440,7 +442,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_voter_with_clearly_more_than_it_wants_has_room() {
+    fn a_voter_with_clearly_more_than_it_needs_has_headroom() {
         let has_room = |free_bytes, wanted_bytes| {
             VoterHealth { free_bytes, wanted_bytes, ..VoterHealth::default() }.has_room()
         };
@@ -453,14 +455,14 @@ mod tests {
     // Situation: a voter reports a full disk, and then only its responses about the clock arrive. Claim: the old report
     // refuses nothing.
     #[test]
-    fn an_old_report_of_room_does_not_count() {
+    fn an_old_report_of_free_space_does_not_count() {
         let now = Instant::now();
         let mut known = Known::new(now);
-        let full = VoterRoom { disk: Some(DiskRoom::default()), is_memory_spent: true };
+        let full = VoterSpace { disk: Some(VoterDiskSpace::default()), is_memory_spent: true };
         known.hear(Some(&Response::Room(VoterHealth::default(), full)), Footprint::default(), now);
         known.heard_at = now + SILENCE_MAX;
-        assert_eq!(known.recent_room(now + LOOK_EVERY), full);
-        assert_eq!(known.recent_room(now + SILENCE_MAX), VoterRoom::default());
+        assert_eq!(known.recent_space(now + LOOK_EVERY), full);
+        assert_eq!(known.recent_space(now + SILENCE_MAX), VoterSpace::default());
     }
 
     #[test]

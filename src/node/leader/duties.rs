@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raft::Role;
 use tokio::task::JoinSet;
 
-use super::{DeadWorkers, Room, StepDown, TermStart, Ticks};
+use super::{DeadWorkers, Evictor, StepDown, TermStart, Ticks};
 use crate::node::{
     routing::{Route, Routing},
     schedules::Scheduler,
@@ -17,7 +17,7 @@ pub(in crate::node) struct Leader {
     pub(in crate::node) routing: Arc<Routing>,
     pub(in crate::node) term_start: Arc<TermStart>,
     pub(in crate::node) ticks: Arc<Ticks>,
-    pub(in crate::node) room: Arc<Room>,
+    pub(in crate::node) evictor: Arc<Evictor>,
     pub(in crate::node) scheduler: Arc<Scheduler>,
     pub(in crate::node) step_down: Arc<StepDown>,
     /// `None` without gossip.
@@ -48,7 +48,7 @@ impl Leader {
         while view.wait_for(|view| view.route() == Route::Here { term }).await.is_ok() {
             let mut work = JoinSet::new(); // Dropped, it ends all of the work.
             work.spawn(Arc::clone(&self.ticks).run(term));
-            work.spawn(Arc::clone(&self.room).make());
+            work.spawn(Arc::clone(&self.evictor).make());
             work.spawn(Arc::clone(&self.scheduler).run());
             work.spawn(Arc::clone(&self.term_start).keep_up_to_date());
             work.spawn(Arc::clone(&self.step_down).watch_disk());

@@ -10,8 +10,8 @@
 
 mod dead_workers;
 mod duties;
+mod evictor;
 mod hand_over;
-mod room;
 mod step_down;
 mod term_start;
 mod ticks;
@@ -19,8 +19,8 @@ mod voter_changes;
 
 pub(super) use dead_workers::DeadWorkers;
 pub(super) use duties::Leader;
+pub(super) use evictor::Evictor;
 pub(super) use hand_over::{HandOver, TRANSFER_PATIENCE, TRY_PATIENCE};
-pub(super) use room::Room;
 pub(super) use step_down::StepDown;
 #[cfg(test)]
 pub(super) use term_start::EntryWriter;

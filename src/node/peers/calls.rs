@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Asker, AttemptError, Cause, Contact, ForwardedClaim, ForwardedClaimWith, Hearing, MemoryLack,
-    OpenTo, PayloadCopy, Readiness, Settlement, Verdict, VoterHealth, VoterRoom, Withdrawal,
+    OpenTo, PayloadCopy, Readiness, Settlement, Verdict, VoterHealth, VoterSpace, Withdrawal,
 };
 use crate::{
     node::basics::codec::{self, CodecError, GROUP},
@@ -168,7 +168,7 @@ pub(crate) enum Response {
     /// The response to [`Request::Contact`].
     Contact(Contact),
     /// The response to [`Request::Room`].
-    Room(VoterHealth, VoterRoom),
+    Room(VoterHealth, VoterSpace),
     /// The response to [`Request::Payload`].
     Payload(PayloadCopy),
     /// The response to [`Request::CallersSince`].

@@ -223,16 +223,16 @@ impl VoterHealth {
 
 /// The disk space and memory that a voter reports about itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VoterRoom {
+pub(crate) struct VoterSpace {
     /// Its disk; `None` if the voter doesn't check.
-    pub(crate) disk: Option<DiskRoom>,
+    pub(crate) disk: Option<VoterDiskSpace>,
     /// Whether the system is about to end the voter for lack of memory.
     pub(crate) is_memory_spent: bool,
 }
 
 /// The space on a voter's disk. `health/budget.rs` says what follows from it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DiskRoom {
+pub(crate) struct VoterDiskSpace {
     /// The free space, bytes.
     pub(crate) free_bytes: u64,
     /// The free space and the voter's own files, bytes.

@@ -11,8 +11,8 @@ pub(crate) use calls::{Request, Response, Submitted};
 pub(crate) use inbox::{Answer, Inbox};
 pub use messages::{Asker, Cause, Contact, OpenCaller, PeerProgress, SHORTAGE_RETRY_AFTER_MS};
 pub(crate) use messages::{
-    AttemptError, DiskRoom, Files, ForwardedClaim, ForwardedClaimWith, Heard, Hearing,
-    MemoryDegree, MemoryLack, OpenTo, PayloadCopy, Readiness, Settlement, Verdict, VoterHealth,
-    VoterRoom, Withdrawal,
+    AttemptError, Files, ForwardedClaim, ForwardedClaimWith, Heard, Hearing, MemoryDegree,
+    MemoryLack, OpenTo, PayloadCopy, Readiness, Settlement, Verdict, VoterDiskSpace, VoterHealth,
+    VoterSpace, Withdrawal,
 };
 pub use tls_net::TlsNet;

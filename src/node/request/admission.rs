@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_cancels_leaves_heartbeats_their_room() {
+    fn a_flood_of_cancels_leaves_capacity_for_heartbeats() {
         let admission = small();
         let lane_of = |wanted: &str| {
             let commands = samples::one_of_each();

@@ -21,7 +21,7 @@ use crate::node::{
 };
 
 /// For this long after a disk became short, work waits instead of being refused. The leader removes finished jobs meanwhile.
-const MAKING_ROOM: Duration = Duration::from_millis(1_500);
+const EVICTION_GRACE: Duration = Duration::from_millis(1_500);
 /// Work that makes more than its own size waits while this many bytes are on their way into the state. Nothing else limits it, and
 /// the memory is measured only after it is applied.
 const COPIED_BYTES_MAX: u64 = 16 << 20;
@@ -104,7 +104,7 @@ impl Guard {
     /// Work waits while the leader may still free some space, or hand over to a voter with more space.
     fn refusal(&self) -> AttemptError {
         let since = *self.short_since.lock().expect(UNPOISONED).get_or_insert_with(Instant::now);
-        if since.elapsed() < MAKING_ROOM || self.health.may_hand_over_for_disk() {
+        if since.elapsed() < EVICTION_GRACE || self.health.may_hand_over_for_disk() {
             AttemptError::NotProposed
         } else {
             AttemptError::DiskFull

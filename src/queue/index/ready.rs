@@ -25,7 +25,7 @@ use crate::{
     Claim, QueueName, ShareName, WorkType,
     index::by_name::ByName,
     model::{
-        conditions::Room,
+        conditions::FreeCapacity,
         job::{Job, Rank},
     },
     queues::share_limits::Share,
@@ -78,7 +78,12 @@ impl Ready {
     /// Returns the next job for a claim by a worker with this free capacity. `passed` counts how many of the claim's first
     /// queues have no job for it; start with 0. Grants don't change that, so the search for the claim's next job skips these
     /// queues.
-    pub(crate) fn next(&self, claim: &Claim, room: &Room<'_>, passed: &mut usize) -> Option<Rank> {
+    pub(crate) fn next(
+        &self,
+        claim: &Claim,
+        room: &FreeCapacity<'_>,
+        passed: &mut usize,
+    ) -> Option<Rank> {
         let types = &claim.work_types;
         if claim.queues.is_empty() {
             let first = self.heads.first(types, room);
@@ -101,7 +106,12 @@ impl Ready {
     }
 
     /// The first job of a queue that has one of these types and that the worker has free capacity for.
-    fn next_in(&self, queue: &QueueName, types: &[WorkType], room: &Room<'_>) -> Option<Rank> {
+    fn next_in(
+        &self,
+        queue: &QueueName,
+        types: &[WorkType],
+        room: &FreeCapacity<'_>,
+    ) -> Option<Rank> {
         self.first_in(queue, |shelf| shelf.first(types, room))
     }
 
@@ -442,7 +452,7 @@ mod tests {
         };
         let mut passed = 0;
         let capacity = Capacity::new();
-        let room = Room { capacity: &capacity, taken: None };
+        let room = FreeCapacity { capacity: &capacity, taken: None };
         assert!(bench.state.indexes.ready.next(&claim, &room, &mut passed).is_some());
         assert_eq!(passed, 2);
         assert_eq!(bench.claim_with(claim.clone()).len(), 1);

@@ -145,12 +145,12 @@ impl State {
 
     /// Whether a dead letter must and can be deleted now.
     pub(crate) fn has_letter_to_drop(&self) -> bool {
-        self.has_room_for_tombstones() && self.next_dropped().is_some()
+        self.can_add_tombstones() && self.next_dropped().is_some()
     }
 
     /// Deletes the next dead letter that must go. `false` if there is none, or no capacity for its tombstone.
     pub(crate) fn drop_dead_letter(&mut self) -> bool {
-        let next = self.next_dropped().filter(|_| self.has_room_for_tombstones());
+        let next = self.next_dropped().filter(|_| self.can_add_tombstones());
         let Some((number, is_beyond)) = next else { return false };
         self.dead_letters.dropped += u64::from(is_beyond);
         self.bury(number);
@@ -201,7 +201,7 @@ impl State {
     }
 
     fn discard_all(&mut self, numbers: &[JobNumber]) -> Result<Answer, Rejection> {
-        if numbers.len() as u64 > self.room_for_tombstones() {
+        if numbers.len() as u64 > self.free_tombstone_slots() {
             return Err(self.full());
         }
         if !numbers.is_empty() {

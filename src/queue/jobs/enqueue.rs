@@ -57,7 +57,7 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Result<Vec<Added>, Rejection> {
         // Checked after idempotency, so that repeats get their reply even when the queue accepts no new jobs.
-        if checked.has_new() && !self.has_room_for_tombstones() {
+        if checked.has_new() && !self.can_add_tombstones() {
             return Err(self.full());
         }
         if !self.indexes.bounds.on_adds.is_empty() || !checked.conditions.is_empty() {
@@ -66,7 +66,7 @@ impl State {
             } else {
                 self.foresee_merges(checked.new_jobs(), modes)
             };
-            self.check_room(&checked, &merges)?;
+            self.check_headroom(&checked, &merges)?;
             self.check_distinct_needs(&checked, &merges)?;
         }
         Ok(self.enqueue(checked, modes, private, changes))
@@ -122,7 +122,11 @@ impl State {
 
     /// Checks that each queue has capacity for all of its new jobs. A merged add needs capacity only for the bytes in
     /// `merges`.
-    fn check_room(&self, checked: &Checked, merges: &BTreeMap<u32, u64>) -> Result<(), Rejection> {
+    fn check_headroom(
+        &self,
+        checked: &Checked,
+        merges: &BTreeMap<u32, u64>,
+    ) -> Result<(), Rejection> {
         if self.indexes.bounds.on_adds.is_empty() {
             return Ok(());
         }

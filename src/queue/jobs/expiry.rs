@@ -32,7 +32,7 @@ impl State {
             || self.indexes.sessions.is_behind()
             || self.indexes.dependents.next().is_some()
             || !self.indexes.bounds.purging.is_empty()
-            || (self.has_room_for_tombstones() && timers.due_to_reap(self.clock).is_some())
+            || (self.can_add_tombstones() && timers.due_to_reap(self.clock).is_some())
             || self.has_letter_to_drop()
             || self.remains.get_min().is_some_and(|first| first.1.until <= self.clock)
             || self.next_forgotten().is_some_and(|due| due <= self.clock)
@@ -52,19 +52,19 @@ impl State {
     /// Returns the time at which a tombstone can replace the next finished job.
     pub(crate) fn next_burial(&self) -> Option<ClockMs> {
         let reap_at = self.indexes.timers.next_reap()?;
-        if self.has_room_for_tombstones() {
+        if self.can_add_tombstones() {
             return Some(reap_at);
         }
         self.tombstones.first_until().map(|until| until.max(reap_at))
     }
 
-    pub(crate) fn has_room_for_tombstones(&self) -> bool {
-        self.room_for_tombstones() > 0
+    pub(crate) fn can_add_tombstones(&self) -> bool {
+        self.free_tombstone_slots() > 0
     }
 
     /// Returns how many tombstones may be added now. From version 5 on, their memory is limited instead of their
     /// number.
-    pub(crate) fn room_for_tombstones(&self) -> u64 {
+    pub(crate) fn free_tombstone_slots(&self) -> u64 {
         if self.version >= Version::FIFTH {
             return u64::MAX;
         }
@@ -140,7 +140,7 @@ impl State {
     /// a tombstone.
     fn bury_next(&mut self) -> bool {
         let due = self.indexes.timers.due_to_reap(self.clock);
-        let Some(number) = due.filter(|_| self.has_room_for_tombstones()) else { return false };
+        let Some(number) = due.filter(|_| self.can_add_tombstones()) else { return false };
         if self.becomes_dead_letter(self.job_numbered(number)) {
             self.keep_dead_letter(number);
         } else if self.is_needed(number) {

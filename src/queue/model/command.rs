@@ -63,7 +63,7 @@ pub enum Command {
     Fire(Box<Fire>),
     /// Removes finished jobs before the end of their retention. The leader proposes it while a
     /// voter is short of memory.
-    MakeRoom(MakeRoom),
+    MakeRoom(EvictFinishedJobs),
     /// A command of a token for some queues.
     Within(Box<Within>),
     /// Adds jobs, some of them unique.
@@ -94,7 +94,7 @@ impl Command {
 
 /// How much a shortage of memory removes from the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct MakeRoom {
+pub struct EvictFinishedJobs {
     /// The most finished jobs and results to remove.
     pub most: u32,
     /// Whether results go, too, once no job is left to remove.

@@ -68,7 +68,7 @@ pub struct Conditional {
 }
 
 /// A worker's free capacity for another job.
-pub(crate) struct Room<'state> {
+pub(crate) struct FreeCapacity<'state> {
     pub(crate) capacity: &'state Capacity,
     /// The amounts that the worker's current jobs use.
     pub(crate) taken: Option<&'state BTreeMap<Arc<str>, u64>>,
@@ -119,10 +119,10 @@ impl Conditional {
 
 /// Whether a worker with this capacity could run a job with these needs if it held no other job.
 pub fn could_take(capacity: &Capacity, needs: &Needs) -> bool {
-    Room { capacity, taken: None }.is_enough_for(needs)
+    FreeCapacity { capacity, taken: None }.is_enough_for(needs)
 }
 
-impl Room<'_> {
+impl FreeCapacity<'_> {
     /// Whether the free capacity is enough for a job with these needs.
     pub(crate) fn is_enough_for(&self, needs: &Needs) -> bool {
         needs.iter().all(|(name, need)| match (need, self.capacity.get(name)) {

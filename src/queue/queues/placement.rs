@@ -6,7 +6,7 @@ use crate::{
     Capacity, Claim, JobNumber, LEASE_MS_MAX, Patch, QueueName, Rejection, State, WorkType,
     WorkerId,
     model::{
-        conditions::Room,
+        conditions::FreeCapacity,
         job::{Job, Rank},
     },
     queues::queue::check_range,
@@ -61,7 +61,7 @@ impl State {
         capacity: &Capacity,
         passed: &mut usize,
     ) -> Option<Rank> {
-        let room = Room { capacity, taken: self.indexes.loads.of(&claim.worker) };
+        let room = FreeCapacity { capacity, taken: self.indexes.loads.of(&claim.worker) };
         let ready = &self.indexes.ready;
         let Some(job) = ready.reservations.job_for(&claim.worker) else {
             return ready.next(claim, &room, passed);
@@ -108,7 +108,7 @@ impl State {
         if !may_reserve {
             return None;
         }
-        let first = ready.next(claim, &Room { capacity, taken: None }, &mut 0)?;
+        let first = ready.next(claim, &FreeCapacity { capacity, taken: None }, &mut 0)?;
         let job = self.job_numbered(first.number());
         let queue = self.queues.get(&job.attributes.queue).filter(|_| first != next)?;
         Some((queue.name.clone(), job.number, queue.placement.reserve_after_ms?))

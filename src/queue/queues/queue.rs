@@ -63,7 +63,7 @@ pub(crate) struct Window {
 const WINDOW_MS: u64 = 1_000;
 
 /// The capacity that a queue has for new jobs.
-pub(crate) struct Room<'state> {
+pub(crate) struct QueueHeadroom<'state> {
     queue: &'state QueueName,
     /// `None` if the queue has no limits. Then the jobs aren't counted.
     settings: Option<&'state QueueSettings>,
@@ -129,7 +129,7 @@ impl QueueRecord {
     }
 }
 
-impl Room<'_> {
+impl QueueHeadroom<'_> {
     /// Reserves capacity for one job. Returns [`Rejection::Full`] and takes nothing if there isn't enough.
     pub(crate) fn take(&mut self, bytes: u64) -> Result<(), Rejection> {
         self.take_all(1, bytes)
@@ -311,8 +311,8 @@ impl State {
     }
 
     /// The capacity that a queue has for new jobs.
-    pub(crate) fn room<'state>(&'state self, queue: &'state QueueName) -> Room<'state> {
-        let mut room = Room { queue, settings: None, unfinished: 0, bytes: 0 };
+    pub(crate) fn room<'state>(&'state self, queue: &'state QueueName) -> QueueHeadroom<'state> {
+        let mut room = QueueHeadroom { queue, settings: None, unfinished: 0, bytes: 0 };
         if self.indexes.bounds.on_adds.contains(queue) {
             room.settings = self.queues.get(queue).map(|record| &record.settings);
             room.unfinished = self.indexes.counts.of(queue).unfinished();

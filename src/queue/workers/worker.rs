@@ -190,7 +190,7 @@ impl State {
         if self.workers.contains_key(worker) {
             return Ok(());
         }
-        if !self.has_room_for_workers() {
+        if !self.can_add_workers() {
             return Err(self.too_many_workers());
         }
         self.store_worker(WorkerRecord::new(worker.clone(), self.clock, self.wall));
@@ -220,7 +220,7 @@ impl State {
         }
     }
 
-    fn has_room_for_workers(&self) -> bool {
+    fn can_add_workers(&self) -> bool {
         (self.workers.len() as u64) < self.limits.workers_max
     }
 

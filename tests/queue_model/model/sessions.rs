@@ -54,7 +54,7 @@ impl Model {
 
     pub(super) fn worker_down(&mut self, down: &WorkerDown) -> Result<Answer, Rejection> {
         let WorkerDown { worker: id, session } = down;
-        let (clock, wall, has_room) = (self.clock, self.wall, self.has_room_for_workers());
+        let (clock, wall, has_room) = (self.clock, self.wall, self.can_add_workers());
         if self.is_over(id, *session) {
             return Ok(Answer::WorkerDown(Once::Duplicate));
         }

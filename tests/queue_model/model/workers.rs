@@ -19,7 +19,7 @@ pub(crate) struct Worker {
 }
 
 impl Model {
-    pub(super) fn has_room_for_workers(&self) -> bool {
+    pub(super) fn can_add_workers(&self) -> bool {
         (self.workers.len() as u64) < self.limits.workers_max
     }
 
@@ -63,7 +63,7 @@ impl Model {
     }
 
     pub(super) fn note_grants_to(&mut self, claim: &Claim) {
-        let (clock, wall, has_room) = (self.clock, self.wall, self.has_room_for_workers());
+        let (clock, wall, has_room) = (self.clock, self.wall, self.can_add_workers());
         if let Some(worker) = self.worker_mut(&claim.worker) {
             if worker.labels != claim.labels || clock >= worker.seen + 10_000 {
                 worker.labels.clone_from(&claim.labels);
@@ -98,7 +98,7 @@ impl Model {
     }
 
     pub(super) fn drain(&mut self, id: &WorkerId, drains: bool) -> Result<Answer, Rejection> {
-        let (clock, wall, has_room) = (self.clock, self.wall, self.has_room_for_workers());
+        let (clock, wall, has_room) = (self.clock, self.wall, self.can_add_workers());
         if drains && self.worker_mut(id).is_none() {
             if !has_room {
                 let first = self.next_worker_gone().map_or(0, |due| due.0);

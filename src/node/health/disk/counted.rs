@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_takes_room_until_it_is_removed_and_closed() {
+    fn a_file_takes_space_until_it_is_removed_and_closed() {
         let below = Arc::new(MemoryDisk::new(PowerLossMode::Lose, 1));
         let (log, payloads) = (Path::new("/log/1"), Path::new("/payloads/1"));
         for folder in ["/log", "/payloads"] {

@@ -53,7 +53,7 @@ fn an_unknown_or_cut_card_is_an_error() {
 }
 
 #[test]
-fn the_last_labels_are_left_out_for_want_of_room() {
+fn the_last_labels_are_left_out_if_they_do_not_fit() {
     let labels: BTreeMap<_, _> = (0..20).map(|number| label(number, 100)).collect();
     let bytes = Card { labels: labels.clone(), ..voter() }.fitted().encode();
     assert!(bytes.len() <= CARD_BYTES_MAX);

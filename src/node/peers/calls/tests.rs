@@ -1,5 +1,5 @@
 use super::{
-    super::{DiskRoom, Files},
+    super::{Files, VoterDiskSpace},
     *,
 };
 use crate::{
@@ -356,7 +356,7 @@ fn responses_keep_the_bytes_of_their_format() {
     let heard = [Heard::Nothing, Heard::Waits, Heard::Something];
     let address = [10, 0, 0, 1].into();
     let caller = OpenCaller { address, has_token: true, is_encrypted: false, ms_ago: 5 };
-    let disk = DiskRoom {
+    let disk = VoterDiskSpace {
         free_bytes: 1,
         total_bytes: 2,
         reserve_bytes: 3,
@@ -371,7 +371,7 @@ fn responses_keep_the_bytes_of_their_format() {
         ("hearing", Response::Hearing(Hearing { heard: heard.into(), present: 7 })),
         ("callers", Response::Callers(OpenTo { has_cluster_key: true, callers: vec![caller] })),
         ("contact", Response::Contact(contact())),
-        ("room", Response::Room(health(), VoterRoom { disk: Some(disk), is_memory_spent: true })),
+        ("room", Response::Room(health(), VoterSpace { disk: Some(disk), is_memory_spent: true })),
         ("payload", Response::Payload(PayloadCopy::Here(Bytes::from_static(b"abc")))),
         ("payload_lacking", Response::Payload(PayloadCopy::Lacking)),
         ("payload_unknown", Response::Payload(PayloadCopy::Unknown)),

@@ -181,7 +181,7 @@ mod tests {
     use super::{super::seen::tests::seen_by, *};
     use crate::node::{
         Shortage,
-        peers::{DiskRoom, MemoryDegree, MemoryLack, VoterHealth},
+        peers::{MemoryDegree, MemoryLack, VoterDiskSpace, VoterHealth},
         state::{ArchiveStatus, Footprint},
     };
 
@@ -195,11 +195,11 @@ mod tests {
         let state = Footprint { snapshot_bytes: 0, payload_bytes: 100 << 20 };
         for (number, (voter, free_mb)) in seen.voters.iter_mut().zip(free_mb).enumerate() {
             let (free_bytes, total_bytes) = (free_mb << 20, (free_mb + 100) << 20);
-            let room = DiskRoom {
+            let room = VoterDiskSpace {
                 free_bytes,
                 total_bytes,
                 reserve_bytes: 300 << 20,
-                ..DiskRoom::default()
+                ..VoterDiskSpace::default()
             };
             let (free_bytes, wanted_bytes) = (Some(free_bytes), room.wanted_bytes(state));
             voter.said = Some(VoterHealth { free_bytes, wanted_bytes, ..VoterHealth::default() });

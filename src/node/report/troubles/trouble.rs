@@ -11,7 +11,7 @@ use crate::{
     node::{
         health::Pressure,
         parts::Node,
-        peers::{DiskRoom, Files, MemoryLack},
+        peers::{Files, MemoryLack, VoterDiskSpace},
         state::Footprint,
     },
     queue::WallMs,
@@ -171,7 +171,7 @@ pub struct Shortage {
     pub free_bytes: u64,
     /// The free space that it requires for new jobs, bytes.
     pub wanted_bytes: u64,
-    pub(super) room: DiskRoom,
+    pub(super) room: VoterDiskSpace,
     pub(super) pressure: Pressure,
 }
 
@@ -249,7 +249,7 @@ impl MemoryShortage {
 
 impl Shortage {
     /// The shortage of a voter's disk with this state; `None` if it has enough space.
-    pub(super) fn of_voter(node: &str, room: DiskRoom, state: Footprint) -> Option<Self> {
+    pub(super) fn of_voter(node: &str, room: VoterDiskSpace, state: Footprint) -> Option<Self> {
         let (free_bytes, wanted_bytes, pressure) =
             (room.free_bytes, room.wanted_bytes(state), room.pressure(state, 0));
         (pressure >= Pressure::NoAdds).then(|| Self {

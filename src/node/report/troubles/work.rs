@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_letters_without_room_are_told_before_they_go() {
+    fn dead_letters_near_their_limit_are_reported_before_they_are_dropped() {
         let with = |jobs, jobs_max| {
             let bounds = DeadLetterBounds { jobs_max, bytes_max: 2 << 20 };
             let letters = DeadLettersView { bounds, jobs, bytes: 1 << 20, dropped: 3 };

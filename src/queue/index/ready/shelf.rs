@@ -6,7 +6,7 @@ use crate::{
     Needs, WorkType,
     index::{by_name::ByName, numbers::Numbers},
     model::{
-        conditions::Room,
+        conditions::FreeCapacity,
         job::{Job, Rank},
     },
 };
@@ -30,7 +30,7 @@ pub(super) type NewHead = (Option<Rank>, Option<Rank>);
 
 impl Shelf {
     /// The first job of these types that a worker has free capacity for. Costs one lookup for each different set of needs.
-    pub(super) fn first(&self, types: &[WorkType], room: &Room<'_>) -> Option<Rank> {
+    pub(super) fn first(&self, types: &[WorkType], room: &FreeCapacity<'_>) -> Option<Rank> {
         let plain = self.plain.first(types);
         if self.by_needs.is_empty() || room.capacity.is_empty() {
             return plain;

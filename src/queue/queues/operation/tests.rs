@@ -131,7 +131,7 @@ fn operations_beyond_the_limit_are_refused_until_the_oldest_is_forgotten() {
 }
 
 #[test]
-fn bulk_retry_needs_room_for_its_limit_and_uses_room_for_the_jobs_put_back() {
+fn bulk_retry_needs_capacity_for_its_limit_and_uses_it_for_the_retried_jobs() {
     let limits = Limits { memory_max: 6, ..Limits::default() };
     let mut bench = bench_with_completed(2, limits);
     let refused = bench.act(retry(6));

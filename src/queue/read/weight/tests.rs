@@ -123,7 +123,7 @@ impl Fed {
 
     fn make_room(&mut self) {
         self.pass(2_000);
-        let room = MakeRoom { most: 600, with_results: false };
+        let room = EvictFinishedJobs { most: 600, with_results: false };
         while self.run([Command::MakeRoom(room)]) != [Answer::RoomMade(0)] {}
     }
 }

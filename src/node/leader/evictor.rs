@@ -13,7 +13,7 @@ use crate::{
         shared::Shared,
         state::Machine,
     },
-    queue::{Answer, Command, MakeRoom},
+    queue::{Answer, Command, EvictFinishedJobs},
 };
 
 /// How many jobs one entry removes at most.
@@ -25,13 +25,13 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Evicts finished jobs to free memory and disk space on all voters.
 #[derive(Debug)]
-pub(in crate::node) struct Room {
+pub(in crate::node) struct Evictor {
     replica: Replica<Machine>,
     health: Arc<Health>,
     requests: Arc<Requests>,
 }
 
-impl Room {
+impl Evictor {
     pub(in crate::node) fn new(
         shared: &Shared,
         health: &Arc<Health>,
@@ -67,7 +67,7 @@ impl Room {
         }
         // Callers may still wait for results. These only go when the cluster refuses new jobs otherwise.
         let with_results = pressure >= Pressure::NoAdds;
-        let command = &Command::MakeRoom(MakeRoom { most: JOBS_MAX, with_results });
+        let command = &Command::MakeRoom(EvictFinishedJobs { most: JOBS_MAX, with_results });
         if self.replica.look(|machine| machine.state().version()) < command.since() {
             return false;
         }

@@ -1,6 +1,6 @@
 //! Jobs that leave before their time because memory is short, as version 5 of the log has it.
 
-use queue::{Answer, JobState, MakeRoom};
+use queue::{Answer, EvictFinishedJobs, JobState};
 
 use super::{Model, Rule};
 
@@ -22,7 +22,7 @@ impl Model {
         true
     }
 
-    pub(super) fn make_room(&mut self, room: MakeRoom) -> Answer {
+    pub(super) fn make_room(&mut self, room: EvictFinishedJobs) -> Answer {
         let most = room.most.min(self.limits.steps_max);
         let steps = (0..most).take_while(|_| self.one_job_leaves_early(room.with_results)).count();
         Answer::RoomMade(u32::try_from(steps).unwrap())
