@@ -52,8 +52,8 @@ pub use health::{
 };
 pub use holders::{ConnectionEnd, LeaseNews, LeaseWatch};
 pub use members::{
-    Card, Gossip, GossipFigures, GossipOptions, Kind, Member, MemberEnvironment, MemberOptions,
-    MemberState, WorkerEvent, WorkerMember,
+    Gossip, GossipFigures, GossipOptions, Member, MemberEnvironment, MemberMetadata, MemberOptions,
+    MemberRole, MemberState, WorkerEvent, WorkerMember,
 };
 pub use options::{Environment, NodeOptions};
 pub use parts::Node;

@@ -22,7 +22,7 @@ use crate::{
         input::key_files::keyring,
     },
     client::{Client, ClientError},
-    node::{self, Gossip, Kind, MemberEnvironment, MemberOptions, OpenError},
+    node::{self, Gossip, MemberEnvironment, MemberOptions, MemberRole, OpenError},
     queue::{GOSSIP_STEP_MS, WorkerId},
     wire::{MemberKind, MemberState, PeersResponse},
     worker::may_pass,
@@ -184,7 +184,7 @@ pub(super) async fn gossip_until(
 /// Whether most voters respond to this worker's probes. Then they probe it, too, and notice its death within a
 /// second.
 fn is_watched_by_voters(members: &[node::Member]) -> bool {
-    let voters = || members.iter().filter(|member| member.kind == Some(Kind::Voter));
+    let voters = || members.iter().filter(|member| member.kind == Some(MemberRole::Voter));
     let answers = |member: &&node::Member| {
         member.state == node::MemberState::Alive && member.rtt_us.is_some()
     };

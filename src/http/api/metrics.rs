@@ -18,7 +18,7 @@ use crate::{
     },
     node::{
         Ages, Consistency, EventFigures, Figures, GossipFigures, Handle, HistogramSnapshot,
-        JobCounts, JobFigures, Kind, MemberState, MemoryUse, Status, TokenEnd, Trouble,
+        JobCounts, JobFigures, MemberRole, MemberState, MemoryUse, Status, TokenEnd, Trouble,
         TroubleCode,
     },
     queue::{DeadLettersView, JobState, QueueName, QueueTotals, Rev, State, Totals, WallMs},
@@ -181,9 +181,9 @@ fn register_events(registry: &mut Registry, figures: &EventFigures) {
 fn register_gossip(registry: &mut Registry, figures: &GossipFigures) {
     let members = Family::<Labels<2>, Gauge>::default();
     for state in MemberState::ALL {
-        for kind in Kind::ALL.map(Some).into_iter().chain([None]) {
+        for kind in MemberRole::ALL.map(Some).into_iter().chain([None]) {
             let count = figures.members.get(&(state, kind)).copied().unwrap_or(0);
-            let kind = kind.map_or("unknown", Kind::as_str);
+            let kind = kind.map_or("unknown", MemberRole::as_str);
             let labels = [("state", state.as_str().to_owned()), ("kind", kind.to_owned())];
             members.get_or_create(&labels).set(i64::try_from(count).unwrap_or(i64::MAX));
         }
@@ -205,7 +205,7 @@ fn register_gossip(registry: &mut Registry, figures: &GossipFigures) {
     let help = "How often other members declared this node down although it was running";
     registry.register("gossip_rejoins", help, rejoins);
     let unreadable = Counter::<u64>::default();
-    unreadable.inc_by(figures.unreadable_cards);
+    unreadable.inc_by(figures.unreadable_metadata);
     let help = "Descriptions of members that this version can't read";
     registry.register("gossip_unreadable_cards", help, unreadable);
 }

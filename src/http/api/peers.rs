@@ -7,7 +7,7 @@ use crate::{
         answer::{Answer, Failure},
         call::Call,
     },
-    node::{self, Card, Consistency, Gossip, Kind, Member},
+    node::{self, Consistency, Gossip, Member, MemberMetadata, MemberRole},
     wire::{
         ApiError, Code, Freshness, GossipKeysResponse, MemberKind, MemberState, PeerMember,
         PeersResponse,
@@ -58,19 +58,23 @@ pub(super) async fn gossip_keys(call: Call) -> Result<Answer, Failure> {
 }
 
 fn peer(member: Member, now_ms: u64, free_bytes: &BTreeMap<String, u64>) -> PeerMember {
-    let is_node = member.kind != Some(Kind::Worker);
-    let card = member.card.as_ref();
-    let said = |text: fn(&Card) -> &String| card.map(text).filter(|text| !text.is_empty()).cloned();
+    let is_node = member.kind != Some(MemberRole::Worker);
+    let metadata = member.metadata.as_ref();
+    let said = |text: fn(&MemberMetadata) -> &String| {
+        metadata.map(text).filter(|text| !text.is_empty()).cloned()
+    };
     PeerMember {
         state: state(member.state),
         kind: member.kind.map(kind),
         incarnation: member.incarnation,
         gossip_addr: member.address.to_string(),
-        peer_addr: said(|card| &card.raft_address),
-        http_addr: said(|card| &card.http_address),
-        session: card.filter(|card| card.kind == Kind::Worker).map(|card| card.session),
-        version: said(|card| &card.version),
-        labels: card.map(|card| card.labels.clone()).unwrap_or_default(),
+        peer_addr: said(|metadata| &metadata.raft_address),
+        http_addr: said(|metadata| &metadata.http_address),
+        session: metadata
+            .filter(|metadata| metadata.kind == MemberRole::Worker)
+            .map(|metadata| metadata.session),
+        version: said(|metadata| &metadata.version),
+        labels: metadata.map(|metadata| metadata.labels.clone()).unwrap_or_default(),
         rtt_us: member.rtt_us,
         free_bytes: free_bytes.get(&member.name).copied().filter(|_| is_node),
         since_at_ms: member.since_wall_ms,
@@ -88,11 +92,11 @@ fn state(state: node::MemberState) -> MemberState {
     }
 }
 
-pub(super) fn kind(kind: Kind) -> MemberKind {
+pub(super) fn kind(kind: MemberRole) -> MemberKind {
     match kind {
-        Kind::Voter => MemberKind::Voter,
-        Kind::Learner => MemberKind::Learner,
-        Kind::Worker => MemberKind::Worker,
-        Kind::Fresh => MemberKind::Fresh,
+        MemberRole::Voter => MemberKind::Voter,
+        MemberRole::Learner => MemberKind::Learner,
+        MemberRole::Worker => MemberKind::Worker,
+        MemberRole::Fresh => MemberKind::Fresh,
     }
 }

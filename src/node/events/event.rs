@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use crate::{
     node::{
-        members::{Kind, MemberState},
+        members::{MemberRole, MemberState},
         routing::LeaderChange,
     },
     queue::{AuditRecord, Rev, Transition},
@@ -43,7 +43,7 @@ pub struct Host {
     /// The member's name: a node's label, a worker's `node_id`.
     pub name: String,
     /// The member's kind, as in [`Member::kind`](crate::node::Member::kind).
-    pub kind: Option<Kind>,
+    pub kind: Option<MemberRole>,
     /// The member's current state.
     pub state: MemberState,
     /// The number of the member's current life.

@@ -111,11 +111,12 @@ impl LaggingVoters {
     fn said_address(&self, voter: &Peer) -> Option<String> {
         let members = self.gossip.as_ref()?.members();
         let alive = members.into_iter().filter(|member| member.state == MemberState::Alive);
-        let mut cards = alive.filter_map(|member| member.card);
-        let card = cards.find(|card| card.raft_id == voter.id)?;
+        let mut cards = alive.filter_map(|member| member.metadata);
+        let metadata = cards.find(|metadata| metadata.raft_id == voter.id)?;
         // Workers can forge their metadata, and operators copy this address into a shell.
         let is_plain = |it: char| it.is_ascii_alphanumeric() || ".:-_[]%".contains(it);
-        Some(card.raft_address).filter(|said| *said != voter.address && said.chars().all(is_plain))
+        Some(metadata.raft_address)
+            .filter(|said| *said != voter.address && said.chars().all(is_plain))
     }
 }
 

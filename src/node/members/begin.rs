@@ -94,7 +94,7 @@ impl Start {
         let options = Options {
             name: options.name,
             cluster: options.cluster,
-            cluster_id: NonZeroU64::new(inner.subject.card().cluster_id),
+            cluster_id: NonZeroU64::new(inner.subject.metadata().cluster_id),
             listen: options.listen,
             advertise: address,
             profile: options.profile,

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use super::{Kind, MemberState};
+use super::{MemberRole, MemberState};
 
 /// The counters of gossip.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GossipFigures {
     /// The number of members by state and kind, this node included. The kind is that of
     /// [`Member::kind`](super::Member::kind).
-    pub members: BTreeMap<(MemberState, Option<Kind>), usize>,
+    pub members: BTreeMap<(MemberState, Option<MemberRole>), usize>,
     /// The number of times that received metadata could not be read, since the start.
-    pub unreadable_cards: u64,
+    pub unreadable_metadata: u64,
     /// The membership layer's counters for its datagrams.
     pub(super) layer: membership::Metrics,
 }
 
 impl GossipFigures {
     /// The number of members that are `wanted`.
-    pub fn count(&self, wanted: impl Fn(MemberState, Option<Kind>) -> bool) -> usize {
+    pub fn count(&self, wanted: impl Fn(MemberState, Option<MemberRole>) -> bool) -> usize {
         let members = self.members.iter().filter(|((state, kind), _)| wanted(*state, *kind));
         members.map(|(_, count)| count).sum()
     }
@@ -67,7 +67,7 @@ impl GossipFigures {
 
     /// The number of living nodes in the cluster. Includes this node, even while it is in no cluster.
     pub fn alive_peers(&self) -> usize {
-        let in_cluster = |kind| matches!(kind, Some(Kind::Voter | Kind::Learner));
+        let in_cluster = |kind| matches!(kind, Some(MemberRole::Voter | MemberRole::Learner));
         self.count(|state, kind| state == MemberState::Alive && in_cluster(kind)).max(1)
     }
 }

@@ -13,7 +13,7 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-use super::{Card, Kind, Member, MemberState, gossip::Inner, workers::WorkerEvent};
+use super::{Member, MemberMetadata, MemberRole, MemberState, gossip::Inner, workers::WorkerEvent};
 
 /// How often to check for news of this node.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -48,7 +48,7 @@ pub(super) async fn follow(
 struct Follower {
     membership: Membership,
     /// The metadata that was last published.
-    said: Option<Card>,
+    said: Option<MemberMetadata>,
     /// The addresses that were last passed to the membership.
     joined: Vec<String>,
     /// The addresses of nodes that were last reported to the subject.
@@ -58,14 +58,14 @@ struct Follower {
 impl Follower {
     /// Publishes news of the subject, and reports news of the members to it.
     fn look(&mut self, inner: &Inner) {
-        let card = inner.subject.card();
-        if self.said.as_ref() != Some(&card) {
-            if let Some(cluster_id) = NonZeroU64::new(card.cluster_id) {
+        let metadata = inner.subject.metadata();
+        if self.said.as_ref() != Some(&metadata) {
+            if let Some(cluster_id) = NonZeroU64::new(metadata.cluster_id) {
                 self.membership.belong_to(cluster_id);
             }
-            let fitted = card.clone().fitted();
-            if fitted.labels.len() < card.labels.len() && self.said.is_none() {
-                let left_out = card.labels.len() - fitted.labels.len();
+            let fitted = metadata.clone().fitted();
+            if fitted.labels.len() < metadata.labels.len() && self.said.is_none() {
+                let left_out = metadata.labels.len() - fitted.labels.len();
                 tracing::warn!(left_out, "some labels of this node don't fit into gossip");
             }
             self.membership.publish(fitted.encode());
@@ -76,14 +76,14 @@ impl Follower {
             self.joined = addresses;
         }
         // Only a fresh node has to find other nodes, so only then are the members searched.
-        if card.kind == Kind::Fresh {
+        if metadata.kind == MemberRole::Fresh {
             let nodes = inner.members().into_iter().filter_map(address_of_node).collect();
             if self.told.as_ref() != Some(&nodes) {
                 inner.subject.on_nodes(nodes.iter().cloned().collect());
                 self.told = Some(nodes);
             }
         }
-        self.said = Some(card);
+        self.said = Some(metadata);
     }
 }
 
@@ -96,9 +96,10 @@ impl Inner {
                 self.tell(self.seen(member));
             }
             Event::Metadata(member) => {
-                if let Some(Err(error)) = member.metadata.as_ref().map(|bytes| Card::decode(bytes))
+                if let Some(Err(error)) =
+                    member.metadata.as_ref().map(|bytes| MemberMetadata::decode(bytes))
                 {
-                    self.unreadable_cards.fetch_add(1, Ordering::Relaxed);
+                    self.unreadable_metadata.fetch_add(1, Ordering::Relaxed);
                     let name = member.identity.name();
                     tracing::debug!(name, %error, "a member's metadata is unreadable");
                 }
@@ -133,6 +134,6 @@ impl Inner {
 /// The address on which another node listens for its peers, unless the node is down.
 fn address_of_node(member: Member) -> Option<String> {
     let is_wanted = !member.is_self && member.state != MemberState::Down;
-    let card = member.card.filter(|card| is_wanted && card.kind.is_node())?;
-    Some(card.raft_address).filter(|address| !address.is_empty())
+    let metadata = member.metadata.filter(|metadata| is_wanted && metadata.kind.is_node())?;
+    Some(metadata.raft_address).filter(|address| !address.is_empty())
 }

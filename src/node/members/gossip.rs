@@ -14,7 +14,7 @@ use membership::{Keyring, Membership, TimingProfile};
 use tokio::sync::{broadcast, watch};
 
 use super::{
-    Card, GossipFigures, Member, MemberEnvironment, MemberOptions, begin,
+    GossipFigures, Member, MemberEnvironment, MemberMetadata, MemberOptions, begin,
     subject::{Subject, Worker},
     workers::{WorkerEvent, WorkerMember},
 };
@@ -42,7 +42,7 @@ pub(super) struct Inner {
     /// Empty until the advertised name could be resolved.
     pub(super) membership: OnceLock<Membership>,
     pub(super) subject: Arc<dyn Subject>,
-    pub(super) unreadable_cards: AtomicU64,
+    pub(super) unreadable_metadata: AtomicU64,
     pub(super) changes: broadcast::Sender<Member>,
     pub(super) worker_events: broadcast::Sender<WorkerEvent>,
     threads: OwnThreads,
@@ -67,7 +67,7 @@ impl Gossip {
             profile: options.profile,
             membership: OnceLock::new(),
             subject,
-            unreadable_cards: AtomicU64::new(0),
+            unreadable_metadata: AtomicU64::new(0),
             changes: broadcast::Sender::new(EVENTS_MAX),
             worker_events: broadcast::Sender::new(EVENTS_MAX),
             threads: OwnThreads::start(environment.runtime, "gossip", GOSSIP_THREADS)?,
@@ -89,7 +89,8 @@ impl Gossip {
         environment: MemberEnvironment,
     ) -> Result<Self, OpenError> {
         let first = *session.borrow();
-        let subject = Arc::new(Worker { card: Card::of_worker(first, labels), session });
+        let subject =
+            Arc::new(Worker { metadata: MemberMetadata::of_worker(first, labels), session });
         Self::open(options, subject, environment).await
     }
 
@@ -145,7 +146,7 @@ impl Gossip {
     /// The counters.
     pub fn figures(&self) -> GossipFigures {
         let mut figures = GossipFigures {
-            unreadable_cards: self.inner.unreadable_cards.load(Ordering::Relaxed),
+            unreadable_metadata: self.inner.unreadable_metadata.load(Ordering::Relaxed),
             layer: self.inner.membership.get().map(Membership::metrics).unwrap_or_default(),
             ..GossipFigures::default()
         };
@@ -181,8 +182,8 @@ impl Inner {
     /// Converts a member of the membership layer.
     pub(super) fn seen(&self, member: membership::Member) -> Member {
         let name = member.identity.name();
-        let card = member.metadata.and_then(|bytes| Card::decode(&bytes).ok());
-        let known = self.subject.kind_of(name, card.as_ref());
+        let metadata = member.metadata.and_then(|bytes| MemberMetadata::decode(&bytes).ok());
+        let known = self.subject.kind_of(name, metadata.as_ref());
         Member {
             is_self: name == self.name,
             name: name.to_owned(),
@@ -191,8 +192,8 @@ impl Inner {
             state: member.state,
             since_wall_ms: member.since_ms,
             rtt_us: member.rtt_us,
-            kind: known.or_else(|| card.as_ref().map(|card| card.kind)),
-            card,
+            kind: known.or_else(|| metadata.as_ref().map(|metadata| metadata.kind)),
+            metadata,
         }
     }
 }

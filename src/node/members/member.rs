@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::{Card, Kind, MemberState};
+use super::{MemberMetadata, MemberRole, MemberState};
 
 /// A member of gossip, a node or a command worker, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,9 +22,9 @@ pub struct Member {
     pub rtt_us: Option<u64>,
     /// The member's kind: from the configuration that this node's replica knows if the member is in it,
     /// otherwise from the member's metadata; `None` without metadata.
-    pub kind: Option<Kind>,
+    pub kind: Option<MemberRole>,
     /// The member's metadata; `None` if it hasn't arrived yet or can't be read.
-    pub card: Option<Card>,
+    pub metadata: Option<MemberMetadata>,
     /// Whether it is this node.
     pub is_self: bool,
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use raft::{Peer, Replica, Role, Status};
 
-use super::{Card, GossipOptions, Kind, subject::Subject};
+use super::{GossipOptions, MemberMetadata, MemberRole, subject::Subject};
 use crate::node::state::Machine;
 
 /// A node's replica, as far as gossip needs it.
@@ -23,10 +23,10 @@ impl ReplicaSubject {
 }
 
 impl Subject for ReplicaSubject {
-    fn card(&self) -> Card {
+    fn metadata(&self) -> MemberMetadata {
         let status = self.replica.status();
         let status = status.borrow();
-        Card {
+        MemberMetadata {
             kind: kind(&status),
             session: 0,
             cluster_id: status.cluster_id,
@@ -38,8 +38,8 @@ impl Subject for ReplicaSubject {
         }
     }
 
-    fn kind_of(&self, name: &str, said: Option<&Card>) -> Option<Kind> {
-        configured(&self.replica.status().borrow(), name, said.map(|card| card.raft_id))
+    fn kind_of(&self, name: &str, said: Option<&MemberMetadata>) -> Option<MemberRole> {
+        configured(&self.replica.status().borrow(), name, said.map(|metadata| metadata.raft_id))
     }
 
     fn addresses(&self) -> Vec<String> {
@@ -70,24 +70,24 @@ fn leads_another(status: &Status, name: &str) -> bool {
 }
 
 /// A node's kind, according to Raft's configuration.
-fn kind(status: &Status) -> Kind {
+fn kind(status: &Status) -> MemberRole {
     if status.role == Role::Fresh {
-        Kind::Fresh
+        MemberRole::Fresh
     } else if status.voters.iter().any(|voter| voter.id == status.me.id) {
-        Kind::Voter
+        MemberRole::Voter
     } else {
-        Kind::Learner
+        MemberRole::Learner
     }
 }
 
 /// The kind of the member with this name, according to the configuration; `None` if it isn't in there. A
 /// member with another Raft id than the configured id isn't: it has an empty directory, or isn't a node.
-fn configured(status: &Status, name: &str, raft_id: Option<u64>) -> Option<Kind> {
+fn configured(status: &Status, name: &str, raft_id: Option<u64>) -> Option<MemberRole> {
     let is_it = |peer: &Peer| peer.label == name && raft_id.is_none_or(|said| said == peer.id);
     if status.voters.iter().any(is_it) {
-        Some(Kind::Voter)
+        Some(MemberRole::Voter)
     } else {
-        status.learners.iter().any(is_it).then_some(Kind::Learner)
+        status.learners.iter().any(is_it).then_some(MemberRole::Learner)
     }
 }
 
@@ -107,11 +107,11 @@ mod tests {
             voters: voters.iter().copied().map(peer).collect(),
             ..Status::default()
         };
-        assert_eq!(kind(&status(Role::Fresh, &[])), Kind::Fresh);
-        assert_eq!(kind(&status(Role::Leader, &[2, 1])), Kind::Voter);
-        assert_eq!(kind(&status(Role::Follower, &[1])), Kind::Voter);
-        assert_eq!(kind(&status(Role::Learner, &[2, 3])), Kind::Learner);
-        assert_eq!(kind(&status(Role::Follower, &[2, 3])), Kind::Learner, "it was removed");
+        assert_eq!(kind(&status(Role::Fresh, &[])), MemberRole::Fresh);
+        assert_eq!(kind(&status(Role::Leader, &[2, 1])), MemberRole::Voter);
+        assert_eq!(kind(&status(Role::Follower, &[1])), MemberRole::Voter);
+        assert_eq!(kind(&status(Role::Learner, &[2, 3])), MemberRole::Learner);
+        assert_eq!(kind(&status(Role::Follower, &[2, 3])), MemberRole::Learner, "it was removed");
     }
 
     #[test]
@@ -142,9 +142,13 @@ mod tests {
             learners: vec![labelled(3, "n3")],
             ..Status::default()
         };
-        assert_eq!(configured(&status, "n2", Some(2)), Some(Kind::Voter));
-        assert_eq!(configured(&status, "n2", None), Some(Kind::Voter), "it has said nothing yet");
-        assert_eq!(configured(&status, "n3", Some(3)), Some(Kind::Learner));
+        assert_eq!(configured(&status, "n2", Some(2)), Some(MemberRole::Voter));
+        assert_eq!(
+            configured(&status, "n2", None),
+            Some(MemberRole::Voter),
+            "it has said nothing yet"
+        );
+        assert_eq!(configured(&status, "n3", Some(3)), Some(MemberRole::Learner));
         assert_eq!(configured(&status, "n2", Some(9)), None, "an empty directory, the same label");
         assert_eq!(configured(&status, "n2", Some(0)), None, "a command worker of that name");
         assert_eq!(configured(&status, "n4", Some(4)), None, "it is not in there");

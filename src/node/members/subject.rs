@@ -2,17 +2,17 @@
 
 use tokio::sync::watch;
 
-use super::{Card, Kind};
+use super::{MemberMetadata, MemberRole};
 
 /// The process that gossips, as far as gossip needs it: provides the metadata to publish, and receives news
 /// of the members. The calls must not block, because they are made between two datagrams.
 pub(in crate::node) trait Subject: Send + Sync + 'static {
     /// The current metadata of the process.
-    fn card(&self) -> Card;
+    fn metadata(&self) -> MemberMetadata;
 
     /// The kind of the member with this name, from the process's own knowledge. `said` is the member's
     /// metadata. `None` if the process doesn't know the member, so that only its metadata counts.
-    fn kind_of(&self, name: &str, said: Option<&Card>) -> Option<Kind>;
+    fn kind_of(&self, name: &str, said: Option<&MemberMetadata>) -> Option<MemberRole>;
 
     /// Further addresses of nodes that it knows, `host:port`, besides the seeds that it was configured
     /// with.
@@ -29,16 +29,16 @@ pub(in crate::node) trait Subject: Send + Sync + 'static {
 
 /// A command worker. Its metadata only changes with its session, and it ignores news of the members.
 pub(super) struct Worker {
-    pub(super) card: Card,
+    pub(super) metadata: MemberMetadata,
     pub(super) session: watch::Receiver<u64>,
 }
 
 impl Subject for Worker {
-    fn card(&self) -> Card {
-        Card { session: *self.session.borrow(), ..self.card.clone() }
+    fn metadata(&self) -> MemberMetadata {
+        MemberMetadata { session: *self.session.borrow(), ..self.metadata.clone() }
     }
 
-    fn kind_of(&self, _name: &str, _said: Option<&Card>) -> Option<Kind> {
+    fn kind_of(&self, _name: &str, _said: Option<&MemberMetadata>) -> Option<MemberRole> {
         None
     }
 

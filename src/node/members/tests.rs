@@ -13,7 +13,8 @@ use test_support::wait_for_async;
 use tokio::{sync::broadcast, time::timeout};
 
 use super::{
-    Card, Gossip, Kind, Member, MemberEnvironment, MemberOptions, MemberState, WorkerEvent,
+    Gossip, Member, MemberEnvironment, MemberMetadata, MemberOptions, MemberRole, MemberState,
+    WorkerEvent,
 };
 use crate::node::{
     basics::RaftRuntime,
@@ -25,19 +26,20 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// A node that records the news it receives.
 #[derive(Debug)]
 struct Noting {
-    card: Mutex<Card>,
+    metadata: Mutex<MemberMetadata>,
     suspects: Mutex<Vec<String>>,
     nodes: Mutex<Vec<Vec<String>>>,
     addresses: Vec<String>,
     /// The kinds of members that the node knows, by name.
-    known: BTreeMap<&'static str, Kind>,
+    known: BTreeMap<&'static str, MemberRole>,
 }
 
 impl Noting {
-    fn of(kind: Kind, raft_address: &str) -> Arc<Self> {
-        let card = Card { kind, raft_address: raft_address.to_owned(), ..node_card() };
+    fn of(kind: MemberRole, raft_address: &str) -> Arc<Self> {
+        let metadata =
+            MemberMetadata { kind, raft_address: raft_address.to_owned(), ..node_metadata() };
         Arc::new(Self {
-            card: Mutex::new(card),
+            metadata: Mutex::new(metadata),
             suspects: Mutex::default(),
             nodes: Mutex::default(),
             addresses: vec![],
@@ -47,11 +49,11 @@ impl Noting {
 }
 
 impl Subject for Noting {
-    fn card(&self) -> Card {
-        self.card.lock().unwrap().clone()
+    fn metadata(&self) -> MemberMetadata {
+        self.metadata.lock().unwrap().clone()
     }
 
-    fn kind_of(&self, name: &str, _said: Option<&Card>) -> Option<Kind> {
+    fn kind_of(&self, name: &str, _said: Option<&MemberMetadata>) -> Option<MemberRole> {
         self.known.get(name).copied()
     }
 
@@ -68,13 +70,16 @@ impl Subject for Noting {
     }
 }
 
-fn node_card() -> Card {
-    Card { http_address: "127.0.0.1:1".to_owned(), ..Card::of_worker(0, [].into()) }
+fn node_metadata() -> MemberMetadata {
+    MemberMetadata {
+        http_address: "127.0.0.1:1".to_owned(),
+        ..MemberMetadata::of_worker(0, [].into())
+    }
 }
 
 fn worker(session: u64) -> Arc<Worker> {
     Arc::new(Worker {
-        card: Card::of_worker(session, [].into()),
+        metadata: MemberMetadata::of_worker(session, [].into()),
         session: tokio::sync::watch::channel(session).1,
     })
 }
@@ -118,10 +123,10 @@ fn find(gossip: &Gossip, name: &str) -> Option<Member> {
     gossip.members().into_iter().find(|member| member.name == name)
 }
 
-async fn knows(gossip: &Gossip, name: &str, kind: Kind, state: MemberState) {
+async fn knows(gossip: &Gossip, name: &str, kind: MemberRole, state: MemberState) {
     eventually(&format!("{name} is a {kind} and {state:?}"), async || {
         find(gossip, name).is_some_and(|member| {
-            member.state == state && member.card.is_some_and(|card| card.kind == kind)
+            member.state == state && member.metadata.is_some_and(|metadata| metadata.kind == kind)
         })
     })
     .await;
@@ -139,12 +144,12 @@ async fn down(events: &mut broadcast::Receiver<WorkerEvent>) -> (String, u64) {
 
 #[tokio::test]
 async fn a_worker_is_listed_and_its_end_is_told() {
-    let node = member("n1", Noting::of(Kind::Voter, "n1:1"), &[]).await;
+    let node = member("n1", Noting::of(MemberRole::Voter, "n1:1"), &[]).await;
     let mut events = node.worker_events();
     let killed = member("w1", worker(71), &[&node]).await;
     let leaving = member("w2", worker(72), &[&node]).await;
     for name in ["w1", "w2"] {
-        knows(&node, name, Kind::Worker, MemberState::Alive).await;
+        knows(&node, name, MemberRole::Worker, MemberState::Alive).await;
     }
     let workers: Vec<_> =
         node.workers().into_iter().map(|worker| (worker.name, worker.session)).collect();
@@ -158,9 +163,9 @@ async fn a_worker_is_listed_and_its_end_is_told() {
 
 #[tokio::test]
 async fn a_workers_new_session_replaces_the_old_one() {
-    let node = member("n1", Noting::of(Kind::Voter, "n1:1"), &[]).await;
+    let node = member("n1", Noting::of(MemberRole::Voter, "n1:1"), &[]).await;
     let first = member("w", worker(1), &[&node]).await;
-    knows(&node, "w", Kind::Worker, MemberState::Alive).await;
+    knows(&node, "w", MemberRole::Worker, MemberState::Alive).await;
     first.stop().await;
     let _second = member("w", worker(2), &[&node]).await;
     eventually("the later session is shown", async || {
@@ -172,14 +177,14 @@ async fn a_workers_new_session_replaces_the_old_one() {
 
 #[tokio::test]
 async fn a_failed_probe_is_told_before_the_member_is_down() {
-    let noting = Noting::of(Kind::Voter, "n1:1");
+    let noting = Noting::of(MemberRole::Voter, "n1:1");
     let node = member("n1", noting.clone(), &[]).await;
     let mut changes = node.changes();
-    let killed = member("n2", Noting::of(Kind::Voter, "n2:1"), &[&node]).await;
-    knows(&node, "n2", Kind::Voter, MemberState::Alive).await;
+    let killed = member("n2", Noting::of(MemberRole::Voter, "n2:1"), &[&node]).await;
+    knows(&node, "n2", MemberRole::Voter, MemberState::Alive).await;
     killed.stop().await;
     // There is no other member that could report n2, so the node's own probe must have failed.
-    knows(&node, "n2", Kind::Voter, MemberState::Down).await;
+    knows(&node, "n2", MemberRole::Voter, MemberState::Down).await;
     eventually("it was told", async || {
         noting.suspects.lock().unwrap().last().is_some_and(|name| name == "n2")
     })
@@ -194,11 +199,12 @@ async fn a_failed_probe_is_told_before_the_member_is_down() {
 
 #[tokio::test]
 async fn only_a_fresh_node_is_told_where_nodes_are() {
-    let (fresh, voter) = (Noting::of(Kind::Fresh, "n1:1"), Noting::of(Kind::Voter, "n2:1"));
+    let (fresh, voter) =
+        (Noting::of(MemberRole::Fresh, "n1:1"), Noting::of(MemberRole::Voter, "n2:1"));
     let one = member("n1", fresh.clone(), &[]).await;
     let other = member("n2", voter.clone(), &[&one]).await;
     let _worker = member("w", worker(1), &[&other]).await;
-    knows(&one, "w", Kind::Worker, MemberState::Alive).await;
+    knows(&one, "w", MemberRole::Worker, MemberState::Alive).await;
     eventually("it is told of the other node alone", async || {
         fresh.nodes.lock().unwrap().last() == Some(&vec!["n2:1".to_owned()])
     })
@@ -212,38 +218,38 @@ async fn only_a_fresh_node_is_told_where_nodes_are() {
 }
 
 #[tokio::test]
-async fn a_card_is_published_again_when_it_changes() {
-    let noting = Noting::of(Kind::Fresh, "n1:1");
+async fn metadata_is_published_again_when_it_changes() {
+    let noting = Noting::of(MemberRole::Fresh, "n1:1");
     let one = member("n1", noting.clone(), &[]).await;
-    let other = member("n2", Noting::of(Kind::Voter, "n2:1"), &[&one]).await;
-    knows(&other, "n1", Kind::Fresh, MemberState::Alive).await;
-    noting.card.lock().unwrap().kind = Kind::Learner;
-    knows(&other, "n1", Kind::Learner, MemberState::Alive).await;
+    let other = member("n2", Noting::of(MemberRole::Voter, "n2:1"), &[&one]).await;
+    knows(&other, "n1", MemberRole::Fresh, MemberState::Alive).await;
+    noting.metadata.lock().unwrap().kind = MemberRole::Learner;
+    knows(&other, "n1", MemberRole::Learner, MemberState::Alive).await;
     assert_eq!(other.figures().alive_peers(), 2);
 }
 
 #[tokio::test]
 async fn members_are_found_where_the_subject_knows_nodes_to_be() {
-    let one = member("n1", Noting::of(Kind::Voter, "n1:1"), &[]).await;
+    let one = member("n1", Noting::of(MemberRole::Voter, "n1:1"), &[]).await;
     let address = find(&one, "n1").unwrap().address.to_string();
     let subject = Noting {
-        card: Mutex::new(Card { kind: Kind::Voter, ..node_card() }),
+        metadata: Mutex::new(MemberMetadata { kind: MemberRole::Voter, ..node_metadata() }),
         suspects: Mutex::default(),
         nodes: Mutex::default(),
         addresses: vec![address],
         known: BTreeMap::new(),
     };
     let _other = member("n2", Arc::new(subject), &[]).await;
-    knows(&one, "n2", Kind::Voter, MemberState::Alive).await;
+    knows(&one, "n2", MemberRole::Voter, MemberState::Alive).await;
 }
 
 #[tokio::test]
 async fn only_members_with_the_key_are_heard() {
     let keyring = |byte| Keyring::parse(&Keyring::generate([byte; 32])).unwrap();
-    let voter = |address| Noting::of(Kind::Voter, address);
+    let voter = |address| Noting::of(MemberRole::Voter, address);
     let one = sealed_member("n1", voter("n1:1"), &[], Some(keyring(1))).await;
     let other = sealed_member("n2", voter("n2:1"), &[&one], Some(keyring(1))).await;
-    knows(&one, "n2", Kind::Voter, MemberState::Alive).await;
+    knows(&one, "n2", MemberRole::Voter, MemberState::Alive).await;
     let wrong = sealed_member("n3", voter("n3:1"), &[&one], Some(keyring(2))).await;
     let open = member("n4", voter("n4:1"), &[&one]).await;
     let dropped = |gossip: &Gossip, fates: [&str; 2]| {
@@ -283,19 +289,19 @@ async fn a_node_starts_although_its_name_leads_nowhere() {
 // from its metadata. Claim: the node's own knowledge of n2 comes before the metadata, also in the event that n2 is down.
 #[tokio::test]
 async fn the_nodes_own_knowledge_of_a_member_comes_first() {
-    let mut knowing = Noting::of(Kind::Voter, "n1:1");
-    Arc::get_mut(&mut knowing).unwrap().known = [("n2", Kind::Voter)].into();
+    let mut knowing = Noting::of(MemberRole::Voter, "n1:1");
+    Arc::get_mut(&mut knowing).unwrap().known = [("n2", MemberRole::Voter)].into();
     let node = member("n1", knowing, &[]).await;
     let mut changes = node.changes();
-    let stale = member("n2", Noting::of(Kind::Learner, "n2:1"), &[&node]).await;
-    let learner = member("n3", Noting::of(Kind::Learner, "n3:1"), &[&node]).await;
+    let stale = member("n2", Noting::of(MemberRole::Learner, "n2:1"), &[&node]).await;
+    let learner = member("n3", Noting::of(MemberRole::Learner, "n3:1"), &[&node]).await;
     for name in ["n2", "n3"] {
-        knows(&node, name, Kind::Learner, MemberState::Alive).await;
+        knows(&node, name, MemberRole::Learner, MemberState::Alive).await;
     }
     let kind = |name| find(&node, name).and_then(|member| member.kind);
-    assert_eq!((kind("n2"), kind("n3")), (Some(Kind::Voter), Some(Kind::Learner)));
+    assert_eq!((kind("n2"), kind("n3")), (Some(MemberRole::Voter), Some(MemberRole::Learner)));
     let figures = node.figures();
-    assert_eq!(figures.count(|_, kind| kind == Some(Kind::Learner)), 1);
+    assert_eq!(figures.count(|_, kind| kind == Some(MemberRole::Learner)), 1);
     stale.leave().await;
     let down = async {
         loop {
@@ -305,6 +311,6 @@ async fn the_nodes_own_knowledge_of_a_member_comes_first() {
             }
         }
     };
-    assert_eq!(timeout(PATIENCE, down).await.unwrap().kind, Some(Kind::Voter));
+    assert_eq!(timeout(PATIENCE, down).await.unwrap().kind, Some(MemberRole::Voter));
     learner.stop().await;
 }

@@ -1,6 +1,6 @@
 //! The command workers among the members of gossip, as the other modules of the node need them.
 
-use super::{Kind, Member, MemberState};
+use super::{Member, MemberRole, MemberState};
 
 /// A command worker, as this node's gossip sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,10 +39,10 @@ pub enum WorkerEvent {
 impl WorkerMember {
     /// The member as a command worker; `None` if it isn't a command worker.
     pub(super) fn of(member: Member) -> Option<Self> {
-        let card = member.card.filter(|card| card.kind == Kind::Worker)?;
+        let metadata = member.metadata.filter(|metadata| metadata.kind == MemberRole::Worker)?;
         Some(Self {
             name: member.name,
-            session: card.session,
+            session: metadata.session,
             state: member.state,
             since_wall_ms: member.since_wall_ms,
         })

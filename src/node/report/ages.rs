@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     node::{
         claim::WaitingWorkers,
-        members::{Gossip, Kind, Member, MemberState},
+        members::{Gossip, Member, MemberRole, MemberState},
         parts::Node,
         state::QueueWatch,
     },
@@ -27,7 +27,7 @@ impl Ages {
     pub(in crate::node) fn of(node: &Node) -> Self {
         let members = node.gossip.as_ref().map(Gossip::members).unwrap_or_default();
         let is_alive = |member: &Member| {
-            member.state == MemberState::Alive && member.kind == Some(Kind::Worker)
+            member.state == MemberState::Alive && member.kind == Some(MemberRole::Worker)
         };
         Self {
             queues: Arc::clone(&node.queues),

@@ -4,7 +4,7 @@ use raft::Bootstrap;
 use super::{super::*, cluster::*};
 use crate::node::{
     NodeOptions,
-    members::{GossipOptions, Kind, MemberState},
+    members::{GossipOptions, MemberRole, MemberState},
 };
 
 /// Lets a node gossip with only the next node as its seed, and tells its replica about no other node. The members have
@@ -23,10 +23,11 @@ fn by_gossip_alone(options: &mut NodeOptions) {
     });
 }
 
-fn count(node: &Handle, kind: Kind, state: MemberState) -> usize {
+fn count(node: &Handle, kind: MemberRole, state: MemberState) -> usize {
     let members = node.gossip().expect("it gossips").members().into_iter();
     let is_so = |member: &crate::node::Member| {
-        member.state == state && member.card.as_ref().is_some_and(|card| card.kind == kind)
+        member.state == state
+            && member.metadata.as_ref().is_some_and(|metadata| metadata.kind == kind)
     };
     members.filter(is_so).count()
 }
@@ -39,7 +40,7 @@ async fn replicas_that_know_nobody_found_one_cluster_by_gossip() {
     for node in cluster.running() {
         assert_eq!(node.status().raft.voters.len(), 3);
         eventually("three voters are alive", async || {
-            count(node, Kind::Voter, MemberState::Alive) == 3
+            count(node, MemberRole::Voter, MemberState::Alive) == 3
         })
         .await;
     }
@@ -54,15 +55,17 @@ async fn a_leader_says_goodbye_after_it_has_handed_over() {
     let leader = cluster.leader().await;
     for node in cluster.running() {
         eventually("three voters are alive", async || {
-            count(node, Kind::Voter, MemberState::Alive) == 3
+            count(node, MemberRole::Voter, MemberState::Alive) == 3
         })
         .await;
     }
     let observer = cluster.node((leader + 1) % 3).clone();
     let leaving = cluster.node(leader).status().raft.me;
     let watching = tokio::spawn(async move {
-        eventually("it has left", async || count(&observer, Kind::Voter, MemberState::Down) == 1)
-            .await;
+        eventually("it has left", async || {
+            count(&observer, MemberRole::Voter, MemberState::Down) == 1
+        })
+        .await;
         observer.status().raft.leader
     });
     cluster.stop(leader).await;

@@ -18,15 +18,15 @@ use serde::{Deserialize, Serialize};
 use crate::node::basics::codec::{self, CodecError};
 
 /// The number of the metadata's format.
-const CARD_FORMAT: u16 = 1;
+const METADATA_FORMAT: u16 = 1;
 /// The maximum size of the metadata, bytes.
-const CARD_BYTES_MAX: usize = membership::METADATA_BYTES_MAX;
+const METADATA_BYTES_MAX: usize = membership::METADATA_BYTES_MAX;
 /// The longest text that is accepted in the metadata, bytes. This version's own texts are shorter.
 const TEXT_BYTES_MAX: usize = 255;
 
 /// The kind of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Kind {
+pub enum MemberRole {
     /// A node that votes.
     Voter,
     /// A node that replicates without a vote.
@@ -37,7 +37,7 @@ pub enum Kind {
     Fresh,
 }
 
-impl Kind {
+impl MemberRole {
     /// All kinds.
     pub const ALL: [Self; 4] = [Self::Voter, Self::Learner, Self::Worker, Self::Fresh];
 
@@ -57,7 +57,7 @@ impl Kind {
     }
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for MemberRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
     }
@@ -65,9 +65,9 @@ impl fmt::Display for Kind {
 
 /// The metadata with which a member describes itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Card {
+pub struct MemberMetadata {
     /// The kind of the member.
-    pub kind: Kind,
+    pub kind: MemberRole,
     /// A worker's session, under which it claims; 0 for a node.
     pub session: u64,
     /// The id of the node's cluster; 0 for a fresh node and for a worker.
@@ -84,11 +84,11 @@ pub struct Card {
     pub labels: BTreeMap<String, String>,
 }
 
-impl Card {
+impl MemberMetadata {
     /// The metadata of a command worker that claims under `session`.
     pub fn of_worker(session: u64, labels: BTreeMap<String, String>) -> Self {
         Self {
-            kind: Kind::Worker,
+            kind: MemberRole::Worker,
             session,
             cluster_id: 0,
             raft_id: 0,
@@ -103,13 +103,13 @@ impl Card {
     /// name if there are too many.
     pub(super) fn fitted(mut self) -> Self {
         self.labels.retain(|key, value| is_plain(key) && is_plain(value));
-        while self.encode().len() > CARD_BYTES_MAX && self.labels.pop_last().is_some() {}
+        while self.encode().len() > METADATA_BYTES_MAX && self.labels.pop_last().is_some() {}
         self
     }
 
     /// Encodes the metadata.
     pub(super) fn encode(&self) -> Bytes {
-        codec::encode(CARD_FORMAT, self)
+        codec::encode(METADATA_FORMAT, self)
     }
 
     /// Decodes the metadata of another member. Its facts may be false, but all its texts are short and
@@ -118,12 +118,12 @@ impl Card {
     /// # Errors
     /// If the bytes aren't valid metadata, or have a format or a kind that this version doesn't know.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        if bytes.len() > CARD_BYTES_MAX {
-            return Err(CodecError::TooLong { bytes: bytes.len(), limit: CARD_BYTES_MAX });
+        if bytes.len() > METADATA_BYTES_MAX {
+            return Err(CodecError::TooLong { bytes: bytes.len(), limit: METADATA_BYTES_MAX });
         }
-        let card: Self = codec::decode_head(CARD_FORMAT, bytes)?;
-        if card.is_plain() {
-            Ok(card)
+        let metadata: Self = codec::decode_head(METADATA_FORMAT, bytes)?;
+        if metadata.is_plain() {
+            Ok(metadata)
         } else {
             Err(CodecError::Malformed("a text is too long, or has control characters".to_owned()))
         }
