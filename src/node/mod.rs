@@ -43,7 +43,7 @@ mod state;
 
 pub use basics::{Clock, MachineClock, OpenError, RaftRuntime, Reason, Unavailable};
 pub use events::{
-    Event, EventFigures, EventId, Gap, GapReason, Happening, Host, KEPT_FOR, Listener,
+    Event, EventFigures, EventId, EventKind, Gap, GapReason, KEPT_FOR, Listener, MemberChange,
 };
 pub use handle::{Consistency, Handle, Lockout, View};
 pub use health::{

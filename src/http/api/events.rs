@@ -27,7 +27,8 @@ use crate::{
         shared::Reach,
     },
     node::{
-        self, EventId, Happening, Host, LeaderChange, Listener, MemberState, Reason, Unavailable,
+        self, EventId, EventKind, LeaderChange, Listener, MemberChange, MemberState, Reason,
+        Unavailable,
     },
     queue::{QueueName, Transition, TransitionKind},
     wire::{ApiError, Code, Event, EventType, EventsQuery},
@@ -123,7 +124,7 @@ async fn feed(
     pieces: mpsc::Sender<Bytes>,
     heartbeat: Duration,
 ) {
-    let wanted = |what: &Happening| query.wants(type_of(what), queue_of(what));
+    let wanted = |what: &EventKind| query.wants(type_of(what), queue_of(what));
     // Sends an id at the start, so that a client that is cut off before the first event misses no events.
     let mut piece = format!("retry: {RETRY_MS}\nid: {}\n\n", listener.position());
     loop {
@@ -153,17 +154,17 @@ fn rendered(event: &Event) -> String {
     format!("id: {}\nevent: {}\ndata: {json}\n\n", event.id, event.event_type.as_str())
 }
 
-fn type_of(what: &Happening) -> EventType {
+fn type_of(what: &EventKind) -> EventType {
     match what {
-        Happening::LeaderElected(_) => EventType::LeaderElected,
-        Happening::Gap(_) => EventType::Gap,
-        Happening::Audit(..) => EventType::Audit,
-        Happening::Host(host) => match host.state {
+        EventKind::LeaderElected(_) => EventType::LeaderElected,
+        EventKind::Gap(_) => EventType::Gap,
+        EventKind::Audit(..) => EventType::Audit,
+        EventKind::Host(host) => match host.state {
             MemberState::Alive => EventType::HostOnline,
             MemberState::Suspect => EventType::HostSuspect,
             MemberState::Down => EventType::HostOffline,
         },
-        Happening::Job(transition) => match transition.kind {
+        EventKind::Job(transition) => match transition.kind {
             TransitionKind::Added => EventType::JobAdded,
             TransitionKind::Scheduled => EventType::JobScheduled,
             TransitionKind::Pending => EventType::JobPending,
@@ -182,33 +183,33 @@ fn type_of(what: &Happening) -> EventType {
     }
 }
 
-fn queue_of(what: &Happening) -> Option<&QueueName> {
+fn queue_of(what: &EventKind) -> Option<&QueueName> {
     match what {
-        Happening::Job(transition) => Some(&transition.queue),
-        Happening::LeaderElected(_)
-        | Happening::Host(_)
-        | Happening::Gap(_)
-        | Happening::Audit(..) => None,
+        EventKind::Job(transition) => Some(&transition.queue),
+        EventKind::LeaderElected(_)
+        | EventKind::Host(_)
+        | EventKind::Gap(_)
+        | EventKind::Audit(..) => None,
     }
 }
 
 fn shown(event: node::Event) -> Event {
     let shown = Event::new(event.id.to_string(), type_of(&event.what), event.at_ms);
     match event.what {
-        Happening::LeaderElected(LeaderChange { term, leader, gap_ms, cause, at_ms: _ }) => Event {
+        EventKind::LeaderElected(LeaderChange { term, leader, gap_ms, cause, at_ms: _ }) => Event {
             leader_id: Some(leader),
             term: Some(term),
             gap_ms: Some(gap_ms),
             cause: Some(cause.as_str().to_owned()),
             ..shown
         },
-        Happening::Host(host) => of_host(host, shown),
-        Happening::Job(transition) => of_job(transition, shown),
-        Happening::Audit(number, call) => {
+        EventKind::Host(host) => of_host(host, shown),
+        EventKind::Job(transition) => of_job(transition, shown),
+        EventKind::Audit(number, call) => {
             let call = Some(Box::new(audit::present(number, &call)));
             Event { call, ..shown }
         }
-        Happening::Gap(gap) => Event {
+        EventKind::Gap(gap) => Event {
             reason: Some(gap.reason.as_str().to_owned()),
             after: gap.after.map(|id| id.to_string()),
             missed: gap.missed,
@@ -218,7 +219,7 @@ fn shown(event: node::Event) -> Event {
     }
 }
 
-fn of_host(host: Host, shown: Event) -> Event {
+fn of_host(host: MemberChange, shown: Event) -> Event {
     Event {
         node_id: Some(host.name),
         kind: host.kind.map(kind),

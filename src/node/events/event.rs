@@ -19,16 +19,16 @@ pub struct Event {
     /// proposed it; for any other, by this node's clock.
     pub at_ms: u64,
     /// The change that the event reports.
-    pub what: Happening,
+    pub what: EventKind,
 }
 
 /// The kinds of changes that events report.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Happening {
+pub enum EventKind {
     /// The leader has changed. Its cause is known, or could not be found.
     LeaderElected(LeaderChange),
     /// A member of gossip has another state, or has restarted.
-    Host(Host),
+    Host(MemberChange),
     /// A job has changed.
     Job(Transition),
     /// A call is new in the audit, under this number.
@@ -39,7 +39,7 @@ pub enum Happening {
 
 /// A member of gossip that has appeared, doesn't respond, or is gone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Host {
+pub struct MemberChange {
     /// The member's name: a node's label, a worker's `node_id`.
     pub name: String,
     /// The member's kind, as in [`Member::kind`](crate::node::Member::kind).

@@ -12,7 +12,7 @@ use std::{
 use tokio::sync::watch;
 
 use super::{
-    Event, EventId, Gap, GapReason, Happening,
+    Event, EventId, EventKind, Gap, GapReason,
     ring::{Kept, Ring, Start},
 };
 use crate::{
@@ -128,7 +128,7 @@ impl Events {
     }
 
     /// Records one event.
-    pub(in crate::node) fn record_one(&self, at_ms: u64, what: Happening) {
+    pub(in crate::node) fn record_one(&self, at_ms: u64, what: EventKind) {
         if self.is_recording() {
             self.record([Kept { at_ms, what }]);
         }
@@ -217,7 +217,7 @@ impl Listeners for Events {
 
     fn on_jobs(&self, at: WallMs, transitions: Vec<Transition>) {
         let WallMs(at_ms) = at;
-        let events = transitions.into_iter().map(Happening::Job);
+        let events = transitions.into_iter().map(EventKind::Job);
         self.record(events.map(|what| Kept { at_ms, what }));
     }
 
@@ -225,13 +225,13 @@ impl Listeners for Events {
         let oldest_first = calls.into_iter().rev();
         self.record(oldest_first.map(|(number, call)| {
             let WallMs(at_ms) = call.at;
-            Kept { at_ms, what: Happening::Audit(number, call) }
+            Kept { at_ms, what: EventKind::Audit(number, call) }
         }));
     }
 
     fn on_snapshot(&self, at: WallMs, rev: Rev) {
         let gap = Gap { reason: GapReason::Snapshot, after: None, missed: None, rev };
-        self.record_one(at.0, Happening::Gap(gap));
+        self.record_one(at.0, EventKind::Gap(gap));
     }
 }
 
@@ -244,7 +244,7 @@ impl Cursor {
 
     /// Waits for the next wanted events and takes them. If the future is dropped before, it has only
     /// moved past unwanted events; see [`Cursor::position`].
-    pub(super) async fn next(&mut self, wanted: &(impl Fn(&Happening) -> bool + Sync)) -> Taken {
+    pub(super) async fn next(&mut self, wanted: &(impl Fn(&EventKind) -> bool + Sync)) -> Taken {
         let mut looks = 0;
         loop {
             self.seen.borrow_and_update();
@@ -262,7 +262,7 @@ impl Cursor {
         }
     }
 
-    fn take(&mut self, wanted: &impl Fn(&Happening) -> bool) -> Taken {
+    fn take(&mut self, wanted: &impl Fn(&EventKind) -> bool) -> Taken {
         let mut inner = self.events.lock();
         let mut taken = Taken { gap: self.gap.take(), ..Taken::default() };
         if let Start::Behind { first, missed } = inner.ring.after(self.next - 1) {
@@ -277,7 +277,7 @@ impl Cursor {
             else {
                 break;
             };
-            if matches!(kept.what, Happening::Gap(_)) || wanted(&kept.what) {
+            if matches!(kept.what, EventKind::Gap(_)) || wanted(&kept.what) {
                 let Kept { at_ms, what } = kept.clone();
                 taken.events.push(Event { id: self.events.id(self.next), at_ms, what });
             }
@@ -288,7 +288,7 @@ impl Cursor {
             inner.count(gap.reason, gap.missed);
         }
         for event in &taken.events {
-            if let Happening::Gap(Gap { reason, missed, .. }) = &event.what {
+            if let EventKind::Gap(Gap { reason, missed, .. }) = &event.what {
                 inner.count(*reason, *missed);
             }
         }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
-use super::{Events, Gap, GapReason, Happening, Host};
+use super::{EventKind, Events, Gap, GapReason, MemberChange};
 use crate::node::{members::Member, routing::LeaderChange, shared::Shared, state::Machine};
 
 /// Records each change until its sender ends.
 pub(in crate::node) async fn follow<T: Clone>(
     mut changes: Receiver<T>,
-    event_of: impl Fn(T) -> (u64, Happening),
+    event_of: impl Fn(T) -> (u64, EventKind),
     events: Arc<Events>,
     shared: Shared,
 ) {
@@ -21,7 +21,7 @@ pub(in crate::node) async fn follow<T: Clone>(
                 let rev = shared.replica.look(Machine::rev);
                 let gap =
                     Gap { reason: GapReason::Overrun, after: None, missed: Some(missed), rev };
-                (shared.clock.wall_ms(), Happening::Gap(gap))
+                (shared.clock.wall_ms(), EventKind::Gap(gap))
             }
             Err(RecvError::Closed) => return,
         };
@@ -30,12 +30,12 @@ pub(in crate::node) async fn follow<T: Clone>(
 }
 
 /// The event of a member whose state has changed, and its time.
-pub(in crate::node) fn of_member(member: Member) -> (u64, Happening) {
+pub(in crate::node) fn of_member(member: Member) -> (u64, EventKind) {
     let Member { name, kind, state, incarnation, since_wall_ms, .. } = member;
-    (since_wall_ms, Happening::Host(Host { name, kind, state, incarnation }))
+    (since_wall_ms, EventKind::Host(MemberChange { name, kind, state, incarnation }))
 }
 
 /// The event of a new leader, and its time.
-pub(in crate::node) fn of_leader(change: LeaderChange) -> (u64, Happening) {
-    (change.at_ms, Happening::LeaderElected(change))
+pub(in crate::node) fn of_leader(change: LeaderChange) -> (u64, EventKind) {
+    (change.at_ms, EventKind::LeaderElected(change))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    Event, EventId, Events, Gap, Happening,
+    Event, EventId, EventKind, Events, Gap,
     feed::{Cursor, Missing, Taken},
 };
 use crate::node::{
@@ -39,7 +39,7 @@ impl Listener {
     /// (`Handle::end_waits`). Dropping the future only loses the events that it was about to return.
     pub async fn next(
         &mut self,
-        wanted: &(impl Fn(&Happening) -> bool + Sync),
+        wanted: &(impl Fn(&EventKind) -> bool + Sync),
     ) -> Option<Vec<Event>> {
         let Taken { gap, events, .. } = tokio::select! {
             biased;
@@ -59,6 +59,6 @@ impl Listener {
         let rev = self.shared.replica.look(Machine::rev);
         let Missing { reason, after, until, missed } = missing;
         let gap = Gap { reason, after: Some(after), missed, rev };
-        Event { id: until, at_ms: self.shared.clock.wall_ms(), what: Happening::Gap(gap) }
+        Event { id: until, at_ms: self.shared.clock.wall_ms(), what: EventKind::Gap(gap) }
     }
 }

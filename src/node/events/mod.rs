@@ -26,7 +26,7 @@ mod follow;
 mod listener;
 mod ring;
 
-pub use event::{Event, EventId, Gap, GapReason, Happening, Host};
+pub use event::{Event, EventId, EventKind, Gap, GapReason, MemberChange};
 pub(super) use feed::Events;
 pub use feed::{EventFigures, KEPT_FOR};
 pub(super) use follow::{follow, of_leader, of_member};

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::Happening;
+use super::EventKind;
 
 /// The last events, at most `capacity` of them.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(super) struct Ring {
 #[derive(Debug, Clone)]
 pub(super) struct Kept {
     pub(super) at_ms: u64,
-    pub(super) what: Happening,
+    pub(super) what: EventKind,
 }
 
 /// The position at which a listener can continue after a certain number.
@@ -85,16 +85,16 @@ impl Ring {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::{events::Host, members::MemberState};
+    use crate::node::{events::MemberChange, members::MemberState};
 
     fn event(number: u64) -> Kept {
-        let host = Host {
+        let host = MemberChange {
             name: number.to_string(),
             kind: None,
             state: MemberState::Alive,
             incarnation: number,
         };
-        Kept { at_ms: number, what: Happening::Host(host) }
+        Kept { at_ms: number, what: EventKind::Host(host) }
     }
 
     fn ring(capacity: usize, events: u64) -> Ring {

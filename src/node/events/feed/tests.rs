@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use super::*;
-use crate::node::{basics::HandClock, events::Host, members::MemberState};
+use crate::node::{basics::HandClock, events::MemberChange, members::MemberState};
 
 struct Bench {
     clock: Arc<HandClock>,
@@ -28,12 +28,12 @@ impl Bench {
     }
 }
 
-fn host(name: u64) -> Happening {
+fn host(name: u64) -> EventKind {
     let state = MemberState::Alive;
-    Happening::Host(Host { name: name.to_string(), kind: None, state, incarnation: 1 })
+    EventKind::Host(MemberChange { name: name.to_string(), kind: None, state, incarnation: 1 })
 }
 
-fn all(_: &Happening) -> bool {
+fn all(_: &EventKind) -> bool {
     true
 }
 
@@ -61,7 +61,7 @@ async fn only_an_event_that_it_wants_wakes_a_listener() {
     let mut cursor = bench.listen(None);
     let events = Arc::clone(&bench.events);
     let task = tokio::spawn(async move {
-        let wants = |what: &Happening| *what == host(4);
+        let wants = |what: &EventKind| *what == host(4);
         names(&cursor.next(&wants).await)
     });
     for name in 3..=4 {
@@ -164,9 +164,9 @@ async fn a_gap_of_the_nodes_own_reaches_everyone() {
     let bench = Bench::new(1, 10);
     let mut cursor = bench.listen(None);
     let gap = Gap { reason: GapReason::Snapshot, after: None, missed: None, rev: Rev(9) };
-    bench.events.record_one(1, Happening::Gap(gap.clone()));
-    let taken = cursor.next(&|_: &Happening| false).await;
-    assert_eq!(taken.events[0].what, Happening::Gap(gap));
+    bench.events.record_one(1, EventKind::Gap(gap.clone()));
+    let taken = cursor.next(&|_: &EventKind| false).await;
+    assert_eq!(taken.events[0].what, EventKind::Gap(gap));
     assert_eq!(bench.events.figures().gaps["snapshot"], 1);
 }
 
@@ -186,6 +186,6 @@ async fn one_turn_takes_so_many_and_no_more() {
     let mut cursor = bench.listen(None);
     bench.record(1..=1_000);
     assert_eq!(cursor.next(&all).await.events.len(), TAKEN_MAX);
-    let late = |what: &Happening| *what == host(1_000);
+    let late = |what: &EventKind| *what == host(1_000);
     assert_eq!(names(&cursor.next(&late).await), [1_000]);
 }
