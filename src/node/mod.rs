@@ -43,7 +43,7 @@ mod state;
 
 pub use basics::{Clock, MachineClock, OpenError, RaftRuntime, Reason, Unavailable};
 pub use events::{
-    Event, EventFigures, EventId, EventKind, Gap, GapReason, KEPT_FOR, Listener, MemberChange,
+    Event, EventId, EventKind, EventMetrics, Gap, GapReason, KEPT_FOR, Listener, MemberChange,
 };
 pub use handle::{Consistency, Handle, Lockout, View};
 pub use health::{
@@ -52,7 +52,7 @@ pub use health::{
 };
 pub use holders::{ConnectionEnd, LeaseNews, LeaseWatch};
 pub use members::{
-    Gossip, GossipFigures, GossipOptions, Member, MemberEnvironment, MemberMetadata, MemberOptions,
+    Gossip, GossipMetrics, GossipOptions, Member, MemberEnvironment, MemberMetadata, MemberOptions,
     MemberRole, MemberState, WorkerEvent, WorkerMember,
 };
 pub use options::{Environment, NodeOptions};
@@ -60,7 +60,7 @@ pub use parts::Node;
 pub use peers::{Asker, Cause, Contact, OpenCaller, PeerProgress, SHORTAGE_RETRY_AFTER_MS, TlsNet};
 pub use raft::{Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, HistogramSnapshot};
 pub use report::{
-    Ages, Check, Figures, MemoryShortage, Overview, Severity, Shortage, Status, TokenEnd, Trouble,
+    Ages, Check, MemoryShortage, Metrics, Overview, Severity, Shortage, Status, TokenEnd, Trouble,
     TroubleCode,
 };
 pub use request::{LaneLoad, Limits};
@@ -68,7 +68,7 @@ pub use routing::LeaderChange;
 pub use schedules::{Calendar, InvalidTimes};
 pub use state::{
     Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupCheck, BackupFault,
-    Coverage, DepartedJob, Durations, JobCounts, JobFigures, NoArchive, Rates, RestoreError,
+    Coverage, DepartedJob, Durations, JobCounts, JobMetrics, NoArchive, Rates, RestoreError,
     Restored, STATISTICS_LOG_VERSION, Series, Statistics, Stretch, Usage, UsageKey, Window,
     restore,
 };

@@ -330,7 +330,7 @@ async fn a_listener_too_many_is_told_so_until_another_one_leaves() {
     assert!(details["retry_after_ms"].is_u64() && reply.headers.contains_key("retry-after"));
     assert!(reply.json()["error"].as_str().unwrap().contains("too many event listeners"));
     drop(stream);
-    eventually("a slot is free", async || site.handle.figures().events.listeners == 0).await;
+    eventually("a slot is free", async || site.handle.metrics().events.listeners == 0).await;
     Stream::open(&site, "", None).await;
 }
 
@@ -386,7 +386,7 @@ async fn a_client_that_takes_nothing_is_cut_off_and_holds_nobody_up() {
     let mut stuck = socket.connect(site.address).await.unwrap();
     stuck.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     let mut other = Stream::open(&site, "?types=job_cancelled", None).await;
-    let listeners = || site.handle.figures().events.listeners;
+    let listeners = || site.handle.metrics().events.listeners;
     let more_and_more = async {
         while listeners() < 2 {
             pause().await;

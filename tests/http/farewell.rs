@@ -63,7 +63,7 @@ async fn who_waits_is_answered_when_the_server_stops() {
         assert!(is_last(&answered));
     };
     let stopped = async {
-        while site.handle.figures().claims_parked == 0 {
+        while site.handle.metrics().claims_parked == 0 {
             pause().await;
         }
         site.stop_serving().await;

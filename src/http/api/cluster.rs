@@ -10,7 +10,7 @@ use crate::{
         connection::Exposure,
         shared::Reach,
     },
-    node::{self, Consistency, GossipFigures, MemberState, Reason, TroubleCode, Unavailable},
+    node::{self, Consistency, GossipMetrics, MemberState, Reason, TroubleCode, Unavailable},
     queue::{JobState, QueueName, Scope},
     wire::{
         self, ApiError, Check, Code, ElectionStatus, Freshness, Health, NodeStatus, QueueStatus,
@@ -96,11 +96,11 @@ pub(super) async fn status(Scoped { call, scopes }: Scoped) -> Result<Answer, Fa
     // Without gossip the number of living nodes is unknown. While there is a leader, a majority lives, so
     // assume all.
     let assumed = if raft.leader.is_some() { configured } else { 1 };
-    let gossip = call.server.handle.gossip().map(|gossip| gossip.figures());
+    let gossip = call.server.handle.gossip().map(|gossip| gossip.metrics());
     let body = NodeStatus {
         node_id: raft.me.label,
         role: role(raft.role, raft.leader.is_some()),
-        alive_peers: gossip.as_ref().map_or(assumed, GossipFigures::alive_peers),
+        alive_peers: gossip.as_ref().map_or(assumed, GossipMetrics::alive_peers),
         leader_id: raft.leader.map(|leader| leader.label),
         term: raft.term,
         voters: raft.voters.into_iter().map(|peer| peer.label).collect(),
@@ -154,7 +154,7 @@ fn open_to(call: &Call) -> Option<String> {
         .then(|| format!("everyone who reaches {}", server.bound))
 }
 
-fn swim(gossip: &GossipFigures) -> wire::Swim {
+fn swim(gossip: &GossipMetrics) -> wire::Swim {
     wire::Swim {
         members: gossip.count(|_, _| true),
         suspect: gossip.count(|state, _| state == MemberState::Suspect),

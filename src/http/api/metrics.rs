@@ -17,8 +17,8 @@ use crate::{
         shared::Tls,
     },
     node::{
-        Ages, Consistency, EventFigures, Figures, GossipFigures, Handle, HistogramSnapshot,
-        JobCounts, JobFigures, MemberRole, MemberState, MemoryUse, Status, TokenEnd, Trouble,
+        Ages, Consistency, EventMetrics, GossipMetrics, Handle, HistogramSnapshot, JobCounts,
+        JobMetrics, MemberRole, MemberState, MemoryUse, Metrics, Status, TokenEnd, Trouble,
         TroubleCode,
     },
     queue::{DeadLettersView, JobState, QueueName, QueueTotals, Rev, State, Totals, WallMs},
@@ -106,7 +106,7 @@ fn truth(is_true: bool) -> Gauge {
 }
 
 fn register_node(registry: &mut Registry, handle: &Handle) {
-    let (status, figures) = (&handle.status(), &handle.figures());
+    let (status, metrics) = (&handle.status(), &handle.metrics());
     let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
     registry.register("build", "The version of the running binary", build);
     let uptime = Decimal::default();
@@ -117,21 +117,21 @@ fn register_node(registry: &mut Registry, handle: &Handle) {
         "1 while GET /ready answers 200",
         truth(status.is_ready && !handle.is_leaving()),
     );
-    if let Some(bytes) = figures.disk_free_bytes {
+    if let Some(bytes) = metrics.disk_free_bytes {
         let help = "Free space on the data directory's disk";
         registry.register_with_unit("disk_free", help, Unit::Bytes, number(bytes));
     }
-    if let Some(MemoryUse { used_bytes, max_bytes }) = figures.memory {
+    if let Some(MemoryUse { used_bytes, max_bytes }) = metrics.memory {
         let (used, max) = (number(used_bytes), number(max_bytes));
         registry.register_with_unit("memory_used", "Memory that this node uses", Unit::Bytes, used);
         let help = "Memory that this node may use before new jobs are refused";
         registry.register_with_unit("memory_max", help, Unit::Bytes, max);
     }
-    register_costs(registry, figures);
-    register_changes(registry, &figures.jobs);
-    register_wall_clock(registry, figures);
+    register_costs(registry, metrics);
+    register_changes(registry, &metrics.jobs);
+    register_wall_clock(registry, metrics);
     register_raft(registry, status);
-    if let Some(lifelines) = figures.lifelines {
+    if let Some(lifelines) = metrics.lifelines {
         registry.register(
             "lifelines",
             "Other voters that answer pings of this node",
@@ -139,7 +139,7 @@ fn register_node(registry: &mut Registry, handle: &Handle) {
         );
     }
     let changes = Family::<Labels<1>, Counter>::default();
-    for (cause, count) in &figures.leader_changes {
+    for (cause, count) in &metrics.leader_changes {
         changes.get_or_create(&[("cause", (*cause).to_owned())]).inc_by(*count);
     }
     let help = "Changes of leader that this node has seen, by cause";
@@ -148,41 +148,41 @@ fn register_node(registry: &mut Registry, handle: &Handle) {
     gap.set(seconds(status.changes.first().map_or(0, |change| change.gap_ms)));
     let help = "Time between the old and the new leader at the last change of leader";
     registry.register_with_unit("write_gap", help, Unit::Seconds, gap);
-    register_under_way(registry, figures);
-    register_events(registry, &figures.events);
-    if let Some(gossip) = &figures.gossip {
+    register_under_way(registry, metrics);
+    register_events(registry, &metrics.events);
+    if let Some(gossip) = &metrics.gossip {
         register_gossip(registry, gossip);
     }
 }
 
-fn register_events(registry: &mut Registry, figures: &EventFigures) {
-    let listeners = number(figures.listeners);
+fn register_events(registry: &mut Registry, metrics: &EventMetrics) {
+    let listeners = number(metrics.listeners);
     registry.register(
         "event_listeners",
         "Clients that listen to GET /events of this node",
         listeners,
     );
     let recorded = Counter::<u64>::default();
-    recorded.inc_by(figures.recorded);
+    recorded.inc_by(metrics.recorded);
     let help = "Recorded events; the node records none while no client listens";
     registry.register("events", help, recorded);
     let gaps = Family::<Labels<1>, Counter>::default();
-    for (reason, count) in &figures.gaps {
+    for (reason, count) in &metrics.gaps {
         gaps.get_or_create(&[("reason", (*reason).to_owned())]).inc_by(*count);
     }
     let help = "Gaps in the event streams of clients, by reason";
     registry.register("event_gaps", help, gaps);
     let missed = Counter::<u64>::default();
-    missed.inc_by(figures.missed);
+    missed.inc_by(metrics.missed);
     let help = "Events that clients missed in these gaps, if their number is known";
     registry.register("events_missed", help, missed);
 }
 
-fn register_gossip(registry: &mut Registry, figures: &GossipFigures) {
+fn register_gossip(registry: &mut Registry, metrics: &GossipMetrics) {
     let members = Family::<Labels<2>, Gauge>::default();
     for state in MemberState::ALL {
         for kind in MemberRole::ALL.map(Some).into_iter().chain([None]) {
-            let count = figures.members.get(&(state, kind)).copied().unwrap_or(0);
+            let count = metrics.members.get(&(state, kind)).copied().unwrap_or(0);
             let kind = kind.map_or("unknown", MemberRole::as_str);
             let labels = [("state", state.as_str().to_owned()), ("kind", kind.to_owned())];
             members.get_or_create(&labels).set(i64::try_from(count).unwrap_or(i64::MAX));
@@ -191,45 +191,45 @@ fn register_gossip(registry: &mut Registry, figures: &GossipFigures) {
     let help = "Members that gossip knows, by state and kind";
     registry.register("member_state", help, members);
     let datagrams = Family::<Labels<1>, Counter>::default();
-    for (fate, count) in figures.datagrams() {
+    for (fate, count) in metrics.datagrams() {
         datagrams.get_or_create(&[("fate", fate.to_owned())]).inc_by(count);
     }
     let help = "Gossip datagrams, by result";
     registry.register("gossip_datagrams", help, datagrams);
     let failed = Counter::<u64>::default();
-    failed.inc_by(figures.probes_failed());
+    failed.inc_by(metrics.probes_failed());
     let help = "Probes of this node that a member answered neither directly nor through others";
     registry.register("gossip_failed_probes", help, failed);
     let rejoins = Counter::<u64>::default();
-    rejoins.inc_by(figures.rejoins());
+    rejoins.inc_by(metrics.rejoins());
     let help = "How often other members declared this node down although it was running";
     registry.register("gossip_rejoins", help, rejoins);
     let unreadable = Counter::<u64>::default();
-    unreadable.inc_by(figures.unreadable_metadata);
+    unreadable.inc_by(metrics.unreadable_metadata);
     let help = "Descriptions of members that this version can't read";
     registry.register("gossip_unreadable_cards", help, unreadable);
 }
 
 /// Registers the CPU time of this process, and its writes to the Raft log.
-fn register_costs(registry: &mut Registry, figures: &Figures) {
-    let processor = Counter::<f64, AtomicU64>::default();
-    processor.inc_by(figures.processor.as_secs_f64());
+fn register_costs(registry: &mut Registry, metrics: &Metrics) {
+    let cpu = Counter::<f64, AtomicU64>::default();
+    cpu.inc_by(metrics.cpu.as_secs_f64());
     let help = "Processor time of the process, in user mode and in the kernel";
-    registry.register_with_unit("cpu", help, Unit::Seconds, processor);
+    registry.register_with_unit("cpu", help, Unit::Seconds, cpu);
     let (syncs, written) = (Counter::<u64>::default(), Counter::<u64>::default());
-    syncs.inc_by(figures.log.syncs.count());
+    syncs.inc_by(metrics.log.syncs.count());
     registry.register("log_syncs", "Syncs of the Raft log to the disk", syncs);
     let help = "How long a sync of the Raft log takes";
-    registry.register_with_unit("log_sync", help, Unit::Seconds, Histogram(figures.log.syncs));
+    registry.register_with_unit("log_sync", help, Unit::Seconds, Histogram(metrics.log.syncs));
     let help = "Time from the arrival of an add at the leader to its outcome";
-    registry.register_with_unit("add", help, Unit::Seconds, Histogram(figures.adds));
-    written.inc_by(figures.log.written_bytes);
+    registry.register_with_unit("add", help, Unit::Seconds, Histogram(metrics.adds));
+    written.inc_by(metrics.log.written_bytes);
     let help = "Bytes written to the Raft log";
     registry.register_with_unit("log_written", help, Unit::Bytes, written);
 }
 
-fn register_wall_clock(registry: &mut Registry, figures: &Figures) {
-    if let Some(ahead_ms) = figures.wall_clock.ahead_ms {
+fn register_wall_clock(registry: &mut Registry, metrics: &Metrics) {
+    if let Some(ahead_ms) = metrics.wall_clock.ahead_ms {
         let ahead = Decimal::default();
         let size = seconds(ahead_ms.unsigned_abs());
         ahead.set(if ahead_ms < 0 { -size } else { size });
@@ -237,7 +237,7 @@ fn register_wall_clock(registry: &mut Registry, figures: &Figures) {
         registry.register_with_unit("wall_clock_ahead", help, Unit::Seconds, ahead);
     }
     let help = "1 while this node doesn't lead because its wall clock is wrong";
-    registry.register("wall_clock_aside", help, truth(figures.wall_clock.is_aside));
+    registry.register("wall_clock_aside", help, truth(metrics.wall_clock.is_aside));
 }
 
 fn register_raft(registry: &mut Registry, status: &Status) {
@@ -260,9 +260,9 @@ fn register_raft(registry: &mut Registry, status: &Status) {
     registry.register("raft_leader_known", help, truth(raft.leader.is_some()));
 }
 
-fn register_under_way(registry: &mut Registry, figures: &Figures) {
+fn register_under_way(registry: &mut Registry, metrics: &Metrics) {
     let (commands, bytes) = (Family::<Labels<1>, Gauge>::default(), Family::default());
-    for load in figures.lanes {
+    for load in metrics.lanes {
         let lane = [("lane", load.lane.to_owned())];
         commands.get_or_create_owned(&lane).set(i64::try_from(load.commands).unwrap_or(i64::MAX));
         let gauge: Gauge = bytes.get_or_create_owned(&lane);
@@ -273,11 +273,11 @@ fn register_under_way(registry: &mut Registry, figures: &Figures) {
     let help = "Size of these commands, by lane";
     registry.register_with_unit("commands_under_way", help, Unit::Bytes, bytes);
     let help = "Open claims, including those that wait for jobs";
-    registry.register("claims_under_way", help, number(figures.claims));
+    registry.register("claims_under_way", help, number(metrics.claims));
     let help = "Claims that wait for jobs at this node";
-    registry.register("claims_parked", help, number(figures.claims_parked));
+    registry.register("claims_parked", help, number(metrics.claims_parked));
     let help = "Open linearizable reads";
-    registry.register("reads_under_way", help, number(figures.reads));
+    registry.register("reads_under_way", help, number(metrics.reads));
 }
 
 /// The times since which pending jobs could run.
@@ -353,10 +353,10 @@ fn register_jobs(registry: &mut Registry, mut totals: Totals, waits: &Waits, Rev
 }
 
 /// Registers what happened to the jobs since the node started.
-fn register_changes(registry: &mut Registry, figures: &JobFigures) {
-    let others = (OTHER_QUEUES.to_owned(), figures.others);
+fn register_changes(registry: &mut Registry, metrics: &JobMetrics) {
+    let others = (OTHER_QUEUES.to_owned(), metrics.others);
     let others = Some(others).filter(|(_, counts)| *counts != JobCounts::default());
-    let queues = figures.queues.iter().map(|(queue, counts)| (queue.as_str().to_owned(), *counts));
+    let queues = metrics.queues.iter().map(|(queue, counts)| (queue.as_str().to_owned(), *counts));
     let queues: Vec<_> = queues.chain(others).collect();
     let counters: [(_, _, Count); 7] = [
         ("jobs_added", "Jobs that were added", |counts| counts.added),
@@ -379,9 +379,9 @@ fn register_changes(registry: &mut Registry, figures: &JobFigures) {
         registry.register(name, help, family);
     }
     let help = "How long jobs waited for a worker after they were ready";
-    registry.register_with_unit("job_wait", help, Unit::Seconds, Histogram(figures.waited));
+    registry.register_with_unit("job_wait", help, Unit::Seconds, Histogram(metrics.waited));
     let help = "How long attempts ran until their worker completed or failed them";
-    registry.register_with_unit("attempt_run", help, Unit::Seconds, Histogram(figures.ran));
+    registry.register_with_unit("attempt_run", help, Unit::Seconds, Histogram(metrics.ran));
 }
 
 fn register_dead_letters(registry: &mut Registry, letters: &DeadLettersView) {

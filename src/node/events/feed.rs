@@ -58,7 +58,7 @@ struct Inner {
 
 /// The counters for a node's events.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct EventFigures {
+pub struct EventMetrics {
     /// The current listeners.
     pub listeners: usize,
     /// Events recorded since the node started.
@@ -194,9 +194,9 @@ impl Events {
     }
 
     /// The counters.
-    pub(in crate::node) fn figures(&self) -> EventFigures {
+    pub(in crate::node) fn metrics(&self) -> EventMetrics {
         let inner = self.lock();
-        EventFigures {
+        EventMetrics {
             listeners: inner.listeners,
             recorded: inner.recorded,
             gaps: inner.gaps.iter().map(|(reason, count)| (reason.as_str(), *count)).collect(),

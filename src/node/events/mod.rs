@@ -28,6 +28,6 @@ mod ring;
 
 pub use event::{Event, EventId, EventKind, Gap, GapReason, MemberChange};
 pub(super) use feed::Events;
-pub use feed::{EventFigures, KEPT_FOR};
+pub use feed::{EventMetrics, KEPT_FOR};
 pub(super) use follow::{follow, of_leader, of_member};
 pub use listener::Listener;

@@ -14,7 +14,7 @@ use crate::{
         health::Pressure,
         holders::{ConnectionEnd, LeaseWatch},
         peers::{Contact, Request, Response},
-        report::{Ages, Figures, MemoryShortage, Overview, Shortage, Status, Trouble},
+        report::{Ages, MemoryShortage, Metrics, Overview, Shortage, Status, Trouble},
         routing::Route,
     },
     queue::WorkerId,
@@ -30,8 +30,8 @@ impl Handle {
     }
 
     /// The metrics of this node.
-    pub fn figures(&self) -> Figures {
-        Figures::of(self.node())
+    pub fn metrics(&self) -> Metrics {
+        Metrics::of(self.node())
     }
 
     /// The ages of jobs and of workers now.

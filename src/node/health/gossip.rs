@@ -51,9 +51,9 @@ impl GossipWatch {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut history = History::default();
         loop {
-            let figures = self.gossip.figures();
+            let metrics = self.gossip.metrics();
             let faults =
-                history.next(self.unheard(), figures.unopened(), figures.stale(), Instant::now());
+                history.next(self.unheard(), metrics.unopened(), metrics.stale(), Instant::now());
             *self.faults.lock().expect("nothing panics while the faults are locked") = faults;
             sleep(LOOK_EVERY).await;
         }

@@ -14,7 +14,7 @@ use membership::{Keyring, Membership, TimingProfile};
 use tokio::sync::{broadcast, watch};
 
 use super::{
-    GossipFigures, Member, MemberEnvironment, MemberMetadata, MemberOptions, begin,
+    GossipMetrics, Member, MemberEnvironment, MemberMetadata, MemberOptions, begin,
     subject::{Subject, Worker},
     workers::{WorkerEvent, WorkerMember},
 };
@@ -144,16 +144,16 @@ impl Gossip {
     }
 
     /// The counters.
-    pub fn figures(&self) -> GossipFigures {
-        let mut figures = GossipFigures {
+    pub fn metrics(&self) -> GossipMetrics {
+        let mut metrics = GossipMetrics {
             unreadable_metadata: self.inner.unreadable_metadata.load(Ordering::Relaxed),
             layer: self.inner.membership.get().map(Membership::metrics).unwrap_or_default(),
-            ..GossipFigures::default()
+            ..GossipMetrics::default()
         };
         for member in self.inner.members() {
-            *figures.members.entry((member.state, member.kind)).or_default() += 1;
+            *metrics.members.entry((member.state, member.kind)).or_default() += 1;
         }
-        figures
+        metrics
     }
 
     /// Announces that this member leaves, so that the other members needn't detect the end. Returns soon, even if no

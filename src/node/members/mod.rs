@@ -15,11 +15,11 @@
 //! candidates or in a cluster, and the promise to one set decides (guarantees, rule 7).
 
 mod begin;
-mod figures;
 mod follow;
 mod gossip;
 mod member;
 mod metadata;
+mod metrics;
 mod options;
 mod replica;
 mod sessions;
@@ -28,11 +28,11 @@ mod subject;
 mod tests;
 mod workers;
 
-pub use figures::GossipFigures;
 pub use gossip::Gossip;
 pub use member::Member;
 pub use membership::MemberState;
 pub use metadata::{MemberMetadata, MemberRole};
+pub use metrics::GossipMetrics;
 pub use options::{GossipOptions, MemberEnvironment, MemberOptions};
 pub(crate) use replica::ReplicaSubject;
 pub(crate) use sessions::{Sessions, holdings_in_reach};

@@ -225,7 +225,7 @@ async fn metadata_is_published_again_when_it_changes() {
     knows(&other, "n1", MemberRole::Fresh, MemberState::Alive).await;
     noting.metadata.lock().unwrap().kind = MemberRole::Learner;
     knows(&other, "n1", MemberRole::Learner, MemberState::Alive).await;
-    assert_eq!(other.figures().alive_peers(), 2);
+    assert_eq!(other.metrics().alive_peers(), 2);
 }
 
 #[tokio::test]
@@ -253,13 +253,13 @@ async fn only_members_with_the_key_are_heard() {
     let wrong = sealed_member("n3", voter("n3:1"), &[&one], Some(keyring(2))).await;
     let open = member("n4", voter("n4:1"), &[&one]).await;
     let dropped = |gossip: &Gossip, fates: [&str; 2]| {
-        let datagrams = gossip.figures().datagrams().into_iter();
+        let datagrams = gossip.metrics().datagrams().into_iter();
         datagrams.filter(|(fate, count)| fates.contains(fate) && *count > 0).count()
     };
     eventually("both were dropped and counted", async || {
         dropped(&one, ["unopened", "malformed"]) > 0
-            && wrong.figures().datagrams()[0].1 > 0
-            && open.figures().datagrams()[0].1 > 0
+            && wrong.metrics().datagrams()[0].1 > 0
+            && open.metrics().datagrams()[0].1 > 0
     })
     .await;
     for (gossip, count) in [(&one, 2), (&other, 2), (&wrong, 1), (&open, 1)] {
@@ -300,8 +300,8 @@ async fn the_nodes_own_knowledge_of_a_member_comes_first() {
     }
     let kind = |name| find(&node, name).and_then(|member| member.kind);
     assert_eq!((kind("n2"), kind("n3")), (Some(MemberRole::Voter), Some(MemberRole::Learner)));
-    let figures = node.figures();
-    assert_eq!(figures.count(|_, kind| kind == Some(MemberRole::Learner)), 1);
+    let metrics = node.metrics();
+    assert_eq!(metrics.count(|_, kind| kind == Some(MemberRole::Learner)), 1);
     stale.leave().await;
     let down = async {
         loop {

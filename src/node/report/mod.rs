@@ -3,12 +3,12 @@
 
 mod ages;
 mod contact;
-mod figures;
+mod metrics;
 mod status;
 mod troubles;
 
 pub use ages::Ages;
-pub use figures::Figures;
+pub use metrics::Metrics;
 pub use status::{Check, Status};
 pub(super) use troubles::Onsets;
 pub use troubles::{MemoryShortage, Overview, Severity, Shortage, TokenEnd, Trouble, TroubleCode};

@@ -35,5 +35,5 @@ pub use statistics::{
     Coverage, Durations, Rates, STATISTICS_LOG_VERSION, Series, Statistics, Stretch, Usage,
     UsageKey, Window,
 };
-pub use tallies::{JobCounts, JobFigures};
+pub use tallies::{JobCounts, JobMetrics};
 pub(crate) use unused::leave_unused_cluster;

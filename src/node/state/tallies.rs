@@ -63,7 +63,7 @@ impl JobCounts {
 
 /// What happened to the jobs until one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct JobFigures {
+pub struct JobMetrics {
     /// The counters of each queue.
     pub queues: BTreeMap<QueueName, JobCounts>,
     /// The counters of all further queues together.
@@ -140,9 +140,9 @@ impl Tallies {
     }
 
     /// The metrics so far.
-    pub(crate) fn figures(&self) -> JobFigures {
+    pub(crate) fn metrics(&self) -> JobMetrics {
         let inner = self.lock();
-        JobFigures {
+        JobMetrics {
             queues: inner.queues.clone(),
             others: inner.others,
             waited: self.waited.timings(),
@@ -227,10 +227,10 @@ mod tests {
             grants(&outcomes[0]).next().expect("a job is ready").token.0
         }
 
-        fn figures(&self) -> (JobCounts, HistogramSnapshot, HistogramSnapshot) {
-            let figures = self.tallies.figures();
-            let counts = figures.queues.get(&queue("default")).copied().unwrap_or_default();
-            (counts, figures.waited, figures.ran)
+        fn metrics(&self) -> (JobCounts, HistogramSnapshot, HistogramSnapshot) {
+            let metrics = self.tallies.metrics();
+            let counts = metrics.queues.get(&queue("default")).copied().unwrap_or_default();
+            (counts, metrics.waited, metrics.ran)
         }
     }
 
@@ -247,14 +247,14 @@ mod tests {
         bench.at(3_051, fail);
         bench.at(9_000, add("b"));
         bench.claim(9_007, "r2");
-        let (counts, waited, ran) = bench.figures();
+        let (counts, waited, ran) = bench.metrics();
         assert_eq!((counts.added, counts.attempts_failed, counts.failed), (2, 1, 0));
         assert_eq!((waited.count(), waited.sum), (2, Duration::from_millis(57)));
         assert_eq!((ran.count(), ran.sum), (1, Duration::from_secs(2)));
         bench.at(1_000_000, add("c"));
         let token = bench.claim(1_000_001, "r3");
         bench.at(1_000_002, complete("a", token));
-        let (counts, _, ran) = bench.figures();
+        let (counts, _, ran) = bench.metrics();
         assert_eq!((counts.attempts_lost, counts.completed, ran.count()), (1, 1, 2));
     }
 
@@ -263,9 +263,9 @@ mod tests {
         let mut bench = Bench::new();
         bench.at(900, add("a"));
         let token = bench.claim(999, "r1");
-        assert_eq!(bench.figures(), Bench::new().figures());
+        assert_eq!(bench.metrics(), Bench::new().metrics());
         bench.at(1_499, complete("a", token));
-        let (counts, _, ran) = bench.figures();
+        let (counts, _, ran) = bench.metrics();
         assert_eq!((counts.added, counts.completed), (0, 1));
         assert_eq!(ran.sum, Duration::from_millis(500), "the log knows when it began");
     }

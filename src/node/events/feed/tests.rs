@@ -94,8 +94,8 @@ async fn a_slow_listener_is_told_how_many_it_missed() {
     let reason = GapReason::TooSlow;
     assert_eq!(taken.gap, Some(Missing { reason, after: before, until, missed: Some(2) }));
     assert_eq!(names(&taken), [3, 4, 5]);
-    let figures = bench.events.figures();
-    assert_eq!((figures.recorded, figures.missed, figures.gaps["too_slow"]), (5, 2, 1));
+    let metrics = bench.events.metrics();
+    assert_eq!((metrics.recorded, metrics.missed, metrics.gaps["too_slow"]), (5, 2, 1));
 }
 
 #[tokio::test]
@@ -167,7 +167,7 @@ async fn a_gap_of_the_nodes_own_reaches_everyone() {
     bench.events.record_one(1, EventKind::Gap(gap.clone()));
     let taken = cursor.next(&|_: &EventKind| false).await;
     assert_eq!(taken.events[0].what, EventKind::Gap(gap));
-    assert_eq!(bench.events.figures().gaps["snapshot"], 1);
+    assert_eq!(bench.events.metrics().gaps["snapshot"], 1);
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn places_are_bounded_and_given_back() {
     let bench = Bench::new(1, 10);
     let cursor = bench.listen(None);
     assert!(matches!(bench.events.listen(None), Err(Reason::TooManyWaiters { .. })));
-    assert_eq!(bench.events.figures().listeners, 1);
+    assert_eq!(bench.events.metrics().listeners, 1);
     drop(cursor);
     bench.listen(None);
 }

@@ -397,7 +397,7 @@ async fn a_command_costs_the_log_one_sync() {
     const JOBS: u64 = 100;
     let cluster = Cluster::of(1).await;
     let node = cluster.node(0);
-    let before = node.figures().log;
+    let before = node.metrics().log;
     for number in 0..JOBS {
         let name = format!("job-{number:022}");
         let mut job = samples::new_job(&name);
@@ -406,7 +406,7 @@ async fn a_command_costs_the_log_one_sync() {
         let grant = claim_one(node, claim("w", &name), NO_WAIT).await;
         submit(node, complete(&name, grant.token.0)).await;
     }
-    let after = node.figures().log;
+    let after = node.metrics().log;
     let syncs = after.syncs.since(&before.syncs).count();
     assert!((3 * JOBS..3 * JOBS + JOBS / 20).contains(&syncs), "{syncs}");
     let bytes = (after.written_bytes - before.written_bytes) / JOBS;

@@ -192,14 +192,14 @@ async fn listeners_hear_of_jobs_and_of_a_snapshots_gap() {
     let (observers, _, events) = observed(Arc::new(NoArchive));
     let mut machine = machine(observers);
     apply(&mut machine, 1, vec![samples::add("a")]);
-    assert_eq!(events.figures().recorded, 0);
+    assert_eq!(events.metrics().recorded, 0);
     let _listener = events.listen(None).unwrap();
     apply(&mut machine, 2, vec![samples::add("b"), samples::add("b")]);
-    assert_eq!(events.figures().recorded, 1);
+    assert_eq!(events.metrics().recorded, 1);
     let mut bytes = Vec::new();
     Machine::write(&mut machine.freeze(), &mut bytes).unwrap();
     apply(&mut machine, 3, vec![samples::add("c")]);
-    assert_eq!(events.figures().recorded, 2);
+    assert_eq!(events.metrics().recorded, 2);
     machine.restore(&mut &bytes[..]).unwrap();
-    assert_eq!(events.figures().recorded, 3);
+    assert_eq!(events.metrics().recorded, 3);
 }

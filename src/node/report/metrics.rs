@@ -5,17 +5,17 @@ use std::{collections::BTreeMap, time::Duration};
 use raft::HistogramSnapshot;
 
 use crate::node::{
-    events::EventFigures,
+    events::EventMetrics,
     health::{MemoryUse, WallClock},
-    members::{Gossip, GossipFigures},
+    members::{Gossip, GossipMetrics},
     parts::Node,
     request::LaneLoad,
-    state::JobFigures,
+    state::JobMetrics,
 };
 
 /// A node's counters and loads at one moment, beside its [`super::Status`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Figures {
+pub struct Metrics {
     /// The commands in progress, by lane.
     pub lanes: [LaneLoad; 3],
     /// The claims in progress, including those that wait for a job.
@@ -42,16 +42,16 @@ pub struct Figures {
     /// How long adds took from their arrival at this node, while it led, to their outcome.
     pub adds: HistogramSnapshot,
     /// What happened to the jobs since the node started.
-    pub jobs: JobFigures,
+    pub jobs: JobMetrics,
     /// The CPU time that the process has used.
-    pub processor: Duration,
+    pub cpu: Duration,
     /// The counters for this node's events.
-    pub events: EventFigures,
+    pub events: EventMetrics,
     /// The counters for gossip; `None` while gossip is off.
-    pub gossip: Option<GossipFigures>,
+    pub gossip: Option<GossipMetrics>,
 }
 
-impl Figures {
+impl Metrics {
     pub(in crate::node) fn of(node: &Node) -> Self {
         let under_way = node.requests.admission().under_way();
         let replica = &node.shared.replica;
@@ -67,16 +67,16 @@ impl Figures {
             memory: node.health.memory().use_now(),
             log: replica.log_metrics(),
             adds: node.requests.adds(),
-            jobs: node.shared.observers.tallies().figures(),
-            processor: processor_time(),
-            events: node.events.figures(),
-            gossip: node.gossip.as_ref().map(Gossip::figures),
+            jobs: node.shared.observers.tallies().metrics(),
+            cpu: cpu_time(),
+            events: node.events.metrics(),
+            gossip: node.gossip.as_ref().map(Gossip::metrics),
         }
     }
 }
 
 /// The CPU time of all threads of this process, in user mode and in the kernel.
-fn processor_time() -> Duration {
+fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     let part = |part: i64| u64::try_from(part).unwrap_or_default();
     Duration::from_secs(part(time.tv_sec)) + Duration::from_nanos(part(time.tv_nsec))

@@ -6,7 +6,7 @@ use super::{MemberRole, MemberState};
 
 /// The counters of gossip.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct GossipFigures {
+pub struct GossipMetrics {
     /// The number of members by state and kind, this node included. The kind is that of
     /// [`Member::kind`](super::Member::kind).
     pub members: BTreeMap<(MemberState, Option<MemberRole>), usize>,
@@ -16,7 +16,7 @@ pub struct GossipFigures {
     pub(super) layer: membership::Metrics,
 }
 
-impl GossipFigures {
+impl GossipMetrics {
     /// The number of members that are `wanted`.
     pub fn count(&self, wanted: impl Fn(MemberState, Option<MemberRole>) -> bool) -> usize {
         let members = self.members.iter().filter(|((state, kind), _)| wanted(*state, *kind));
