@@ -21,7 +21,7 @@ use super::{
     members::Gossip,
     parts::Node,
     peers::{Asker, Request, Response},
-    report::Onsets,
+    report::ProblemStartTimes,
     request::{ATTEMPT_PATIENCE, Backoff, RetryState},
     routing::Route,
     shared::Shared,
@@ -50,7 +50,7 @@ pub struct Handle {
 struct Life {
     node: Arc<Node>,
     /// The times of the node's problems. They aren't a part of the node, because finding problems takes the whole node.
-    onsets: Arc<Onsets>,
+    onsets: Arc<ProblemStartTimes>,
 }
 
 impl Drop for Life {
@@ -83,7 +83,7 @@ pub struct View<T> {
 
 impl Handle {
     pub(super) fn new(node: Arc<Node>) -> Self {
-        let onsets = Arc::new(Onsets::default());
+        let onsets = Arc::new(ProblemStartTimes::default());
         node.shared.lifecycle.spawn_until_stopped(Arc::clone(&onsets).watch(Arc::downgrade(&node)));
         Self { life: Arc::new(Life { node, onsets }) }
     }

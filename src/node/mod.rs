@@ -60,8 +60,8 @@ pub use parts::Node;
 pub use peers::{Asker, Cause, Contact, OpenCaller, PeerProgress, SHORTAGE_RETRY_AFTER_MS, TlsNet};
 pub use raft::{Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, HistogramSnapshot};
 pub use report::{
-    Ages, Check, MemoryShortage, Metrics, Overview, Severity, Shortage, Status, TokenEnd, Trouble,
-    TroubleCode,
+    DiskShortage, JobAndWorkerAges, MemoryShortage, Metrics, Overview, Problem, ProblemCode,
+    ReadinessCheck, Severity, Status, TokenExpiry,
 };
 pub use request::{LaneLoad, Limits};
 pub use routing::LeaderChange;

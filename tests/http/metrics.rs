@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use quorate::node::TroubleCode;
+use quorate::node::ProblemCode;
 use tokio::time::timeout;
 
 use crate::support::{PATIENCE, Setup, Site, eventually};
@@ -92,8 +92,8 @@ async fn the_metrics_are_those_of_the_manual() {
     let page = include_str!("../../docs/troubleshooting.md");
     let (_, problems) = page.split_once("\n## Problems\n").expect("they have a section");
     let (problems, _) = problems.split_once("\n## ").expect("another section follows");
-    assert_eq!(names(problems).len(), TroubleCode::ALL.len());
-    for code in TroubleCode::ALL {
+    assert_eq!(names(problems).len(), ProblemCode::ALL.len());
+    for code in ProblemCode::ALL {
         let row = format!("| `{}` | {} |", code.as_str(), code.when());
         assert!(problems.contains(&row), "docs/troubleshooting.md, Problems:\n{row}");
         scrape.value(&format!(r#"queue_troubles{{code="{}"}}"#, code.as_str()));

@@ -11,7 +11,7 @@ use crate::{
         input::key_files::unusable,
     },
     config::{Config, Explained},
-    node::{Handle, Severity, Trouble, TroubleCode},
+    node::{Handle, Problem, ProblemCode, Severity},
     queue::WallMs,
 };
 
@@ -28,7 +28,7 @@ pub(super) struct NextStart {
     config: Config,
     /// The last reading that was checked, and whether the cluster was closed then.
     checked: Option<(Reading, bool)>,
-    fault: Option<(TroubleCode, Failure)>,
+    fault: Option<(ProblemCode, Failure)>,
 }
 
 impl NextStart {
@@ -58,7 +58,7 @@ impl NextStart {
     fn look(mut self, is_closed: bool) -> Self {
         match self.console.reread_file().unwrap_or_else(|| Ok(self.config.clone())) {
             Err(fault) => {
-                (self.checked, self.fault) = (None, Some((TroubleCode::SettingsUnusable, fault)));
+                (self.checked, self.fault) = (None, Some((ProblemCode::SettingsUnusable, fault)));
             }
             // A pipe can be read only once.
             Ok(next) if files(&next).any(|file| is_stream(file)) => {
@@ -77,8 +77,8 @@ impl NextStart {
     }
 
     /// Reads the files as a start does.
-    fn check(&self, next: &Config, is_closed: bool) -> Result<(), (TroubleCode, Failure)> {
-        let of_settings = |fault| (TroubleCode::SettingsUnusable, fault);
+    fn check(&self, next: &Config, is_closed: bool) -> Result<(), (ProblemCode, Failure)> {
+        let of_settings = |fault| (ProblemCode::SettingsUnusable, fault);
         let keys = credentials::cluster_keys(next).map_err(of_settings)?;
         match (&next.cluster_key_file, self.console.tls()) {
             (None, _) if is_closed => return Err(of_settings(credentials::lacks_key(next))),
@@ -92,7 +92,7 @@ impl NextStart {
             credentials::certificates(&next.node_id, next, &keys).map_err(of_settings)?;
         KeySource::of(next, keys).and_then(|_| credentials::access(next)).map_err(of_settings)?;
         certificate::check(next, certificates.as_ref().map(|(_, tls)| tls))
-            .map_err(|fault| (TroubleCode::CertificateUnusable, fault))
+            .map_err(|fault| (ProblemCode::CertificateUnusable, fault))
     }
 }
 
@@ -105,7 +105,7 @@ fn files(config: &Config) -> impl Iterator<Item = &PathBuf> {
         .flatten()
 }
 
-fn trouble(me: &str, code: TroubleCode, fault: &Failure) -> Trouble {
+fn trouble(me: &str, code: ProblemCode, fault: &Failure) -> Problem {
     let fault = fault.message().lines().collect::<Vec<_>>().join("; ");
     let text =
         format!("{me} works with what it read earlier, but its next start would fail: {fault}.");
@@ -113,5 +113,5 @@ fn trouble(me: &str, code: TroubleCode, fault: &Failure) -> Trouble {
         "Correct that on {me} before you restart it. The server notices it within seconds."
     );
     let headline = format!("The next start of {me} would fail");
-    Trouble::new(code, Severity::Warning, me, &headline, text, mend)
+    Problem::new(code, Severity::Warning, me, &headline, text, mend)
 }

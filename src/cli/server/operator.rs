@@ -22,7 +22,7 @@ use crate::{
     cli::base::Failure,
     config::{CHANGEABLE, Change, Config, Explained},
     http::{Access, Hold, Operator, Tls},
-    node::{TlsNet, Trouble},
+    node::{Problem, TlsNet},
     wire::{ApiError, Code, ReloadResponse, Setting},
 };
 
@@ -38,7 +38,7 @@ pub(crate) struct Console {
     reread: Reread,
     served: OnceLock<Served>,
     /// The reason why the next start would fail.
-    trouble: Mutex<Option<Trouble>>,
+    trouble: Mutex<Option<Problem>>,
 }
 
 /// Reads the configuration again, from the same sources as at the start.
@@ -112,7 +112,7 @@ impl Console {
     }
 
     /// Reports why the next start would fail, or that it wouldn't.
-    pub(super) fn set_trouble(&self, trouble: Option<Trouble>) {
+    pub(super) fn set_trouble(&self, trouble: Option<Problem>) {
         *self.trouble.lock().expect("nothing panics while the problem is locked") = trouble;
     }
 
@@ -146,7 +146,7 @@ impl Operator for Console {
         self.stop.notify_one();
     }
 
-    fn troubles(&self) -> Vec<Trouble> {
+    fn troubles(&self) -> Vec<Problem> {
         let trouble = self.trouble.lock().expect("nothing panics while the problem is locked");
         trouble.iter().cloned().collect()
     }

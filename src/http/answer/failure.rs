@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::response::Failure;
 use crate::{
-    node::{Handle, Reason, SHORTAGE_RETRY_AFTER_MS, Shortage, Unavailable},
+    node::{DiskShortage, Handle, Reason, SHORTAGE_RETRY_AFTER_MS, Unavailable},
     queue::{Answer, Outcome, Rejection, Rev},
     wire::{ApiError, Code},
 };
@@ -150,7 +150,7 @@ pub(crate) fn refusal(handle: &Handle, fault: Unavailable) -> Failure {
     };
     let mut failure = Failure::from(fault);
     if let Some(shortage) = shortage {
-        let Shortage { node, free_bytes, wanted_bytes, .. } = &shortage;
+        let DiskShortage { node, free_bytes, wanted_bytes, .. } = &shortage;
         let error = format!("Not applied: {shortage}. {}", shortage.remedy());
         let named = *failure.error;
         let named = ApiError { error, ..named };

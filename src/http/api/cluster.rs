@@ -10,7 +10,7 @@ use crate::{
         connection::Exposure,
         shared::Reach,
     },
-    node::{self, Consistency, GossipMetrics, MemberState, Reason, TroubleCode, Unavailable},
+    node::{self, Consistency, GossipMetrics, MemberState, ProblemCode, Reason, Unavailable},
     queue::{JobState, QueueName, Scope},
     wire::{
         self, ApiError, Check, Code, ElectionStatus, Freshness, Health, NodeStatus, QueueStatus,
@@ -50,7 +50,7 @@ pub(super) async fn ready(call: Call) -> Result<Answer, Failure> {
     Err(error.with("retry_after_ms", 1000).into())
 }
 
-fn check(check: node::Check) -> Check {
+fn check(check: node::ReadinessCheck) -> Check {
     Check { name: check.name.to_owned(), ok: check.is_ok, detail: check.detail }
 }
 
@@ -129,9 +129,9 @@ pub(super) async fn status(Scoped { call, scopes }: Scoped) -> Result<Answer, Fa
 fn neediest(
     queues: BTreeMap<QueueName, QueueStatus>,
     most: usize,
-    troubles: &[node::Trouble],
+    troubles: &[node::Problem],
 ) -> BTreeMap<QueueName, QueueStatus> {
-    use TroubleCode::{DeadLetters, JobsFailing, QueueUnattended};
+    use ProblemCode::{DeadLetters, JobsFailing, QueueUnattended};
     let of_queues =
         troubles.iter().filter(|it| matches!(it.code, DeadLetters | JobsFailing | QueueUnattended));
     let subjects: Vec<&str> = of_queues.map(|trouble| trouble.subject.as_str()).collect();
@@ -179,7 +179,7 @@ fn archive(status: node::ArchiveStatus) -> wire::ArchiveStatus {
     }
 }
 
-fn trouble(trouble: node::Trouble) -> wire::Trouble {
+fn trouble(trouble: node::Problem) -> wire::Trouble {
     wire::Trouble {
         code: trouble.code.as_str().to_owned(),
         severity: trouble.severity.as_str().to_owned(),

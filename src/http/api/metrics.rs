@@ -17,9 +17,9 @@ use crate::{
         shared::Tls,
     },
     node::{
-        Ages, Consistency, EventMetrics, GossipMetrics, Handle, HistogramSnapshot, JobCounts,
-        JobMetrics, MemberRole, MemberState, MemoryUse, Metrics, Status, TokenEnd, Trouble,
-        TroubleCode,
+        Consistency, EventMetrics, GossipMetrics, Handle, HistogramSnapshot, JobAndWorkerAges,
+        JobCounts, JobMetrics, MemberRole, MemberState, MemoryUse, Metrics, Problem, ProblemCode,
+        Status, TokenExpiry,
     },
     queue::{DeadLettersView, JobState, QueueName, QueueTotals, Rev, State, Totals, WallMs},
 };
@@ -282,7 +282,7 @@ fn register_under_way(registry: &mut Registry, metrics: &Metrics) {
 
 /// The times since which pending jobs could run.
 struct Waits {
-    ages: Ages,
+    ages: JobAndWorkerAges,
     wall: WallMs,
 }
 
@@ -300,9 +300,9 @@ impl Waits {
     }
 }
 
-fn register_troubles(registry: &mut Registry, troubles: &[Trouble]) {
+fn register_troubles(registry: &mut Registry, troubles: &[Problem]) {
     let gauges = Family::<Labels<1>, Gauge>::default();
-    for &code in TroubleCode::ALL {
+    for &code in ProblemCode::ALL {
         let count = troubles.iter().filter(|trouble| trouble.code == code).count();
         let gauge = gauges.get_or_create_owned(&[("code", code.as_str().to_owned())]);
         gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
@@ -315,7 +315,7 @@ fn register_troubles(registry: &mut Registry, troubles: &[Trouble]) {
 fn register_ends(registry: &mut Registry, handle: &Handle, tls: Option<&Tls>) {
     let now_ms = handle.agreed_wall_ms();
     let tokens = Family::<Labels<1>, Decimal>::default();
-    for end in TokenEnd::all(&handle.access(), WallMs(now_ms)) {
+    for end in TokenExpiry::all(&handle.access(), WallMs(now_ms)) {
         tokens.get_or_create(&[("token", end.name.to_string())]).set(seconds(end.left_ms));
     }
     let help = "Time until an access token that is in use expires";

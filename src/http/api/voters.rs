@@ -11,7 +11,7 @@ use crate::{
     },
     node::{
         Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, Handle, LaggingVoter,
-        TroubleCode,
+        ProblemCode,
     },
     wire::{
         ApiError, Code, Freshness, TakesAddress, TransferRequest, TransferResponse, VoterRequest,
@@ -88,7 +88,7 @@ async fn answer(
 
 /// Names the damaged payloads that keep a new node from getting its copy, and the fix.
 fn damage(node: &Handle) -> Option<String> {
-    let trouble = node.troubles().into_iter().find(|it| it.code == TroubleCode::PayloadDamaged)?;
+    let trouble = node.troubles().into_iter().find(|it| it.code == ProblemCode::PayloadDamaged)?;
     Some(format!("{} {}", trouble.text, trouble.mend))
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use crate::{
-    node::Trouble,
+    node::Problem,
     wire::{ApiError, ReloadResponse, Setting},
 };
 
@@ -23,7 +23,7 @@ pub trait Operator: fmt::Debug + Send + Sync {
     fn reload(&self) -> Result<ReloadResponse, ApiError>;
 
     /// The problems of the process's settings and files. Reads nothing. None by default.
-    fn troubles(&self) -> Vec<Trouble> {
+    fn troubles(&self) -> Vec<Problem> {
         Vec::new()
     }
 }

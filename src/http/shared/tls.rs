@@ -13,7 +13,7 @@ use tokio_rustls::rustls::ServerConfig;
 
 use super::access_file::hash;
 use crate::{
-    node::{Handle, Severity, Trouble, TroubleCode},
+    node::{Handle, Problem, ProblemCode, Severity},
     queue::{ACCESS_TOKENS_MAX, SecretHash, TokenName, TokenRecord, WallMs},
     wire::{AccessToken, for_people},
 };
@@ -156,7 +156,7 @@ impl Tls {
     }
 
     /// The problems of the certificates: one that expires or isn't valid yet, and a change of the cluster key that isn't finished.
-    pub(in crate::http) fn troubles(&self, handle: &Handle) -> Vec<Trouble> {
+    pub(in crate::http) fn troubles(&self, handle: &Handle) -> Vec<Problem> {
         let now = self.now().clone();
         let (me, now_ms) = (|| handle.status().raft.me.label, handle.agreed_wall_ms());
         let expiring = now.outside.as_ref().filter(|it| it.renew_at_ms() <= now_ms);
@@ -180,7 +180,7 @@ impl Tls {
 
 impl Certificates {
     /// Says which tokens still need another key than the first.
-    fn key_change(&self, me: &str, now_ms: u64) -> Trouble {
+    fn key_change(&self, me: &str, now_ms: u64) -> Problem {
         let uses = self.other_pins.lock().unwrap_or_else(PoisonError::into_inner);
         let mut uses: Vec<_> = uses.iter().map(|(token, at)| (at.elapsed(), token)).collect();
         uses.sort();
@@ -204,8 +204,8 @@ impl Certificates {
                     server sees its pin any more.";
         let headline = "The change of the cluster key isn't finished";
         let since = WallMs(now_ms.saturating_sub(self.since.elapsed().as_secs() * 1000));
-        Trouble::new(
-            TroubleCode::KeyChanging,
+        Problem::new(
+            ProblemCode::KeyChanging,
             Severity::Warning,
             me,
             headline,
@@ -221,7 +221,7 @@ fn shown(time: Duration) -> String {
 }
 
 /// The problem of a certificate whose renewal is overdue.
-fn expiry(me: &str, certificate: &ExternalCertificate, now_ms: u64) -> Trouble {
+fn expiry(me: &str, certificate: &ExternalCertificate, now_ms: u64) -> Problem {
     let (severity, end) = match certificate.expires_at_ms().checked_sub(now_ms) {
         Some(left_ms) => (Severity::Warning, format!("expires in {}", for_people(left_ms))),
         None => (Severity::Critical, "has expired".to_owned()),
@@ -232,20 +232,20 @@ fn expiry(me: &str, certificate: &ExternalCertificate, now_ms: u64) -> Trouble {
     );
     let mend = "Replace the files of `tls_cert_file` and `tls_key_file`; the server reads them within seconds. If the \
                 certificate is new, check the clocks of the servers.";
-    Trouble::new(TroubleCode::CertificateExpiring, severity, me, &headline, text, mend.to_owned())
+    Problem::new(ProblemCode::CertificateExpiring, severity, me, &headline, text, mend.to_owned())
         .dated(Some(WallMs(certificate.renew_at_ms())), None)
 }
 
 /// The problem of a certificate whose validity begins in `early_ms`.
-fn not_yet_valid(me: &str, early_ms: u64) -> Trouble {
+fn not_yet_valid(me: &str, early_ms: u64) -> Problem {
     let text = format!(
         "By the servers' clocks, the certificate in `tls_cert_file` of {me} is valid only in {}.",
         for_people(early_ms)
     );
     let mend = "Check the clocks of the servers. If they are right, browsers refuse this certificate: use the previous one until then.";
     let (code, headline) =
-        (TroubleCode::CertificateUnusable, "The certificate for browsers isn't valid yet");
-    Trouble::new(code, Severity::Warning, me, headline, text, mend.to_owned())
+        (ProblemCode::CertificateUnusable, "The certificate for browsers isn't valid yet");
+    Problem::new(code, Severity::Warning, me, headline, text, mend.to_owned())
 }
 
 fn operator(key: &ClusterKey) -> Option<SecretHash> {

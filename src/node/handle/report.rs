@@ -14,7 +14,9 @@ use crate::{
         health::Pressure,
         holders::{ConnectionEnd, LeaseWatch},
         peers::{Contact, Request, Response},
-        report::{Ages, MemoryShortage, Metrics, Overview, Shortage, Status, Trouble},
+        report::{
+            DiskShortage, JobAndWorkerAges, MemoryShortage, Metrics, Overview, Problem, Status,
+        },
         routing::Route,
     },
     queue::WorkerId,
@@ -35,12 +37,12 @@ impl Handle {
     }
 
     /// The ages of jobs and of workers now.
-    pub fn ages(&self) -> Ages {
-        Ages::of(self.node())
+    pub fn ages(&self) -> JobAndWorkerAges {
+        JobAndWorkerAges::of(self.node())
     }
 
     /// All problems that this node knows, the most urgent first.
-    pub fn troubles(&self) -> Vec<Trouble> {
+    pub fn troubles(&self) -> Vec<Problem> {
         self.overview().troubles
     }
 
@@ -66,8 +68,8 @@ impl Handle {
     }
 
     /// The lack of disk space that makes the cluster refuse adds, as far as this node knows.
-    pub fn shortage(&self) -> Option<Shortage> {
-        Shortage::of(self.node())
+    pub fn shortage(&self) -> Option<DiskShortage> {
+        DiskShortage::of(self.node())
     }
 
     /// The shortage of memory that makes the cluster refuse adds, as far as this node knows.

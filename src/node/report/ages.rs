@@ -15,7 +15,7 @@ use crate::{
 
 /// The ages of jobs and of workers at one moment, as far as this node can tell.
 #[derive(Debug)]
-pub struct Ages {
+pub struct JobAndWorkerAges {
     queues: Arc<QueueWatch>,
     workers: Arc<WaitingWorkers>,
     now: WallMs,
@@ -23,7 +23,7 @@ pub struct Ages {
     alive: BTreeSet<String>,
 }
 
-impl Ages {
+impl JobAndWorkerAges {
     pub(in crate::node) fn of(node: &Node) -> Self {
         let members = node.gossip.as_ref().map(Gossip::members).unwrap_or_default();
         let is_alive = |member: &Member| {

@@ -7,8 +7,10 @@ mod metrics;
 mod status;
 mod troubles;
 
-pub use ages::Ages;
+pub use ages::JobAndWorkerAges;
 pub use metrics::Metrics;
-pub use status::{Check, Status};
-pub(super) use troubles::Onsets;
-pub use troubles::{MemoryShortage, Overview, Severity, Shortage, TokenEnd, Trouble, TroubleCode};
+pub use status::{ReadinessCheck, Status};
+pub(super) use troubles::ProblemStartTimes;
+pub use troubles::{
+    DiskShortage, MemoryShortage, Overview, Problem, ProblemCode, Severity, TokenExpiry,
+};

@@ -2,8 +2,8 @@
 
 use raft::{Obstacle, Peer, Role};
 
-use super::Shortage;
-use super::troubles::words::count;
+use super::DiskShortage;
+use super::troubles::text::count;
 use crate::{
     node::{
         health::{SAME_KEY, WallClock},
@@ -41,14 +41,14 @@ pub struct Status {
     pub is_ready: bool,
     /// Whether a leader is known, whether this replica has caught up with it, and whether its disk,
     /// memory and clock are in order.
-    pub checks: Vec<Check>,
+    pub checks: Vec<ReadinessCheck>,
     /// The last changes of leader that this node saw, the newest first.
     pub changes: Vec<LeaderChange>,
 }
 
 /// One condition for a node to be ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Check {
+pub struct ReadinessCheck {
     /// The condition's name: `bootstrapped`, `leader_known`, `caught_up`, `disk`, `memory`, `wall_clock`.
     pub name: &'static str,
     /// Whether the condition is met.
@@ -71,7 +71,7 @@ impl Status {
             bootstrapped(&raft, replica.namesake().as_ref(), replica.obstacle()),
             leader_known(&raft),
             caught_up(&raft, node.routing.has_caught_up(), is_whole),
-            disk(&raft, Shortage::of_own(node, &raft.me.label).as_ref()),
+            disk(&raft, DiskShortage::of_own(node, &raft.me.label).as_ref()),
             memory(node.health.memory().lack(), node.health.memory().is_blind()),
             wall_clock(node.health.wall_clock()),
         ];
@@ -95,7 +95,11 @@ impl Status {
     }
 }
 
-fn bootstrapped(raft: &raft::Status, namesake: Option<&Peer>, obstacle: Option<Obstacle>) -> Check {
+fn bootstrapped(
+    raft: &raft::Status,
+    namesake: Option<&Peer>,
+    obstacle: Option<Obstacle>,
+) -> ReadinessCheck {
     let is_ok = raft.role != Role::Fresh;
     let detail = if is_ok {
         format!("a member of a cluster of {}", count(raft.voters.len() as u64, "voter"))
@@ -107,7 +111,7 @@ fn bootstrapped(raft: &raft::Status, namesake: Option<&Peer>, obstacle: Option<O
         let obstacle = obstacle.unwrap_or(Obstacle::NotAdded);
         format!("not in a cluster yet: {obstacle}. {}", way_out(&raft.me, &obstacle))
     };
-    Check { name: "bootstrapped", is_ok, detail }
+    ReadinessCheck { name: "bootstrapped", is_ok, detail }
 }
 
 /// What to do about an obstacle, as a sentence.
@@ -144,7 +148,7 @@ pub(super) fn way_out(me: &Peer, obstacle: &Obstacle) -> String {
     }
 }
 
-fn leader_known(raft: &raft::Status) -> Check {
+fn leader_known(raft: &raft::Status) -> ReadinessCheck {
     let detail = match (&raft.leader, raft.role) {
         (Some(leader), _) => format!("{} leads term {}", leader.label, raft.term),
         (None, Role::Learner) => {
@@ -153,10 +157,10 @@ fn leader_known(raft: &raft::Status) -> Check {
         }
         (None, _) => format!("no leader is known in term {}", raft.term),
     };
-    Check { name: "leader_known", is_ok: raft.leader.is_some(), detail }
+    ReadinessCheck { name: "leader_known", is_ok: raft.leader.is_some(), detail }
 }
 
-fn caught_up(raft: &raft::Status, has_caught_up: bool, is_whole: bool) -> Check {
+fn caught_up(raft: &raft::Status, has_caught_up: bool, is_whole: bool) -> ReadinessCheck {
     let lag = raft.commit_index.saturating_sub(raft.applied_index);
     let detail = if !is_whole {
         "reading a snapshot from the leader".to_owned()
@@ -166,28 +170,28 @@ fn caught_up(raft: &raft::Status, has_caught_up: bool, is_whole: bool) -> Check 
     } else {
         "still applying entries that were committed before this node started".to_owned()
     };
-    Check { name: "caught_up", is_ok: is_whole && has_caught_up && lag <= LAG_MAX, detail }
+    ReadinessCheck { name: "caught_up", is_ok: is_whole && has_caught_up && lag <= LAG_MAX, detail }
 }
 
-fn disk(raft: &raft::Status, lack: Option<&Shortage>) -> Check {
+fn disk(raft: &raft::Status, lack: Option<&DiskShortage>) -> ReadinessCheck {
     let detail = match (&raft.failure, lack) {
         (Some(failure), _) => failure.clone(),
         (None, Some(lack)) => lack.to_string(),
         (None, None) => "the log is writable".to_owned(),
     };
-    Check { name: DISK, is_ok: raft.failure.is_none() && lack.is_none(), detail }
+    ReadinessCheck { name: DISK, is_ok: raft.failure.is_none() && lack.is_none(), detail }
 }
 
-fn memory(lack: Option<MemoryLack>, is_blind: bool) -> Check {
+fn memory(lack: Option<MemoryLack>, is_blind: bool) -> ReadinessCheck {
     let detail = match lack {
         Some(lack) => format!("{lack}: the cluster refuses new jobs"),
         None if is_blind => "not checked: the memory guard needs the /proc of Linux".to_owned(),
         None => "there is enough memory".to_owned(),
     };
-    Check { name: MEMORY, is_ok: lack.is_none(), detail }
+    ReadinessCheck { name: MEMORY, is_ok: lack.is_none(), detail }
 }
 
-fn wall_clock(WallClock { ahead_ms, is_aside }: WallClock) -> Check {
+fn wall_clock(WallClock { ahead_ms, is_aside }: WallClock) -> ReadinessCheck {
     let detail = match ahead_ms {
         None => "no other voter's clock is known".to_owned(),
         Some(ahead_ms) if is_aside => {
@@ -195,5 +199,5 @@ fn wall_clock(WallClock { ahead_ms, is_aside }: WallClock) -> Check {
         }
         Some(ahead_ms) => format!("{ahead_ms} ms ahead of the voters' median"),
     };
-    Check { name: WALL_CLOCK, is_ok: !is_aside, detail }
+    ReadinessCheck { name: WALL_CLOCK, is_ok: !is_aside, detail }
 }

@@ -8,7 +8,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::{json, lost};
 use crate::{
-    node::{Ages, Asker},
+    node::{Asker, JobAndWorkerAges},
     queue::{
         AttemptView, Capacity, Conditions, Edit, Edited, Filter, Found, Has, JobId, JobNumber,
         JobOutline, JobState, JobView, Need, PayloadBytes, Placement, QueueName, QueueSettings,
@@ -152,7 +152,7 @@ pub(crate) fn job((found, now): Seen) -> Job {
 }
 
 /// The state's counts of jobs. The caller fills in the leader and the revision.
-pub(crate) fn totals(totals: Totals, wall: WallMs, ages: &Ages) -> WorkStatus {
+pub(crate) fn totals(totals: Totals, wall: WallMs, ages: &JobAndWorkerAges) -> WorkStatus {
     let now = ages.now(wall);
     let queues = totals.queues.into_iter();
     let status = |name: QueueName, totals| {
@@ -169,7 +169,7 @@ pub(crate) fn totals(totals: Totals, wall: WallMs, ages: &Ages) -> WorkStatus {
 }
 
 /// One queue; `None` when it does not exist.
-pub(crate) fn queue(state: &State, name: &QueueName, ages: &Ages) -> Option<Queue> {
+pub(crate) fn queue(state: &State, name: &QueueName, ages: &JobAndWorkerAges) -> Option<Queue> {
     Some(queue_waiting(state.queue(name)?, ages, ages.now(state.wall())))
 }
 
@@ -198,7 +198,7 @@ pub(crate) fn queues(
     state: &State,
     after: Option<&QueueName>,
     limit: usize,
-    ages: &Ages,
+    ages: &JobAndWorkerAges,
 ) -> (Vec<Queue>, Option<QueueName>) {
     let queues = state.queues_after(after, limit + 1).into_iter();
     let now = ages.now(state.wall());
@@ -206,7 +206,7 @@ pub(crate) fn queues(
     page(shown.collect(), limit, |queue| &queue.queue)
 }
 
-fn queue_waiting(view: QueueView, ages: &Ages, now: WallMs) -> Queue {
+fn queue_waiting(view: QueueView, ages: &JobAndWorkerAges, now: WallMs) -> Queue {
     let oldest_pending_ms = waited(&view.name, &view.totals, ages, now);
     queue_shown(view, oldest_pending_ms)
 }
@@ -243,7 +243,7 @@ fn queue_shown(view: QueueView, oldest_pending_ms: Option<u64>) -> Queue {
 pub(crate) fn worker(
     state: &State,
     id: &WorkerId,
-    ages: &Ages,
+    ages: &JobAndWorkerAges,
     askers: &[Asker],
 ) -> Option<Worker> {
     let asker = by_name(askers).remove(id.as_str());
@@ -257,7 +257,7 @@ pub(crate) fn workers(
     state: &State,
     after: Option<&WorkerId>,
     limit: usize,
-    ages: &Ages,
+    ages: &JobAndWorkerAges,
     askers: &[Asker],
 ) -> (Vec<Worker>, Option<WorkerId>) {
     let now = ages.now(state.wall());
@@ -283,7 +283,12 @@ fn by_name(askers: &[Asker]) -> BTreeMap<&str, &Asker> {
     askers.into_iter().map(|asker| (asker.worker.as_str(), asker)).collect()
 }
 
-fn worker_shown(view: WorkerView, ages: &Ages, now: WallMs, asker: Option<&Asker>) -> Worker {
+fn worker_shown(
+    view: WorkerView,
+    ages: &JobAndWorkerAges,
+    now: WallMs,
+    asker: Option<&Asker>,
+) -> Worker {
     let waiting = asker.filter(|asker| asker.is_waiting);
     let seen_at = if waiting.is_some() { now } else { ages.seen_at(&view, now) };
     Worker {
@@ -342,7 +347,12 @@ fn page<T, Name: Clone>(
     (items, last)
 }
 
-fn queue_status(name: &QueueName, totals: QueueTotals, ages: &Ages, now: WallMs) -> QueueStatus {
+fn queue_status(
+    name: &QueueName,
+    totals: QueueTotals,
+    ages: &JobAndWorkerAges,
+    now: WallMs,
+) -> QueueStatus {
     QueueStatus {
         oldest_pending_ms: waited(name, &totals, ages, now),
         by_state: totals.by_status,
@@ -351,7 +361,12 @@ fn queue_status(name: &QueueName, totals: QueueTotals, ages: &Ages, now: WallMs)
 }
 
 /// How long the oldest pending job could have run already, ms.
-fn waited(name: &QueueName, totals: &QueueTotals, ages: &Ages, now: WallMs) -> Option<u64> {
+fn waited(
+    name: &QueueName,
+    totals: &QueueTotals,
+    ages: &JobAndWorkerAges,
+    now: WallMs,
+) -> Option<u64> {
     totals.oldest_pending.map(|added| ages.waited_ms(name, added, now))
 }
 

@@ -199,9 +199,9 @@ async fn without_a_good_copy_only_that_job_suffers() {
     let state = node.read(Consistency::Linearizable, HOLD, |state| state.outline(&job)).await;
     assert_eq!(state.unwrap().value.unwrap().state, JobState::Failed);
     assert_eq!(node.unmended_payloads(5).await, (1, vec![job.clone()]));
-    let trouble = node.troubles().remove(0);
+    let problem = node.troubles().remove(0);
     assert_eq!(
-        (trouble.code.as_str(), &*trouble.headline),
+        (problem.code.as_str(), &*problem.headline),
         ("payload_damaged", "The payload of job j0 is damaged")
     );
     let payload =

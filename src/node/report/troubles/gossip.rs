@@ -3,19 +3,19 @@
 use membership::SKEW_MS_MAX;
 
 use super::{
-    seen::{Seen, Voter},
-    trouble::{Severity, Trouble, TroubleCode},
-    words::{names, short},
+    observations::{Observations, VoterStatus},
+    problem::{Problem, ProblemCode, Severity},
+    text::{names, short},
 };
 
 /// Says what is lost without gossip.
 const SO: &str =
     "Until that is fixed, the jobs of a dead worker may wait until their leases run out.";
 
-pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
+pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
     let (me, faults) = (&seen.me.label, &seen.gossip);
     let others = names(faults.unheard.iter().map(String::as_str));
-    let is_far_off = |voter: &Voter| {
+    let is_far_off = |voter: &VoterStatus| {
         faults.unheard.contains(&voter.label)
             && voter.clock_ms.is_some_and(|ms| ms.unsigned_abs() > SKEW_MS_MAX)
     };
@@ -26,7 +26,7 @@ pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
             format!("It gets no valid gossip from {others}.")
         };
         (
-            TroubleCode::GossipUnreadable,
+            ProblemCode::GossipUnreadable,
             format!("{} receives gossip that it can't open", short(me)),
             format!("{me} receives gossip that it can't open. {from} {SO}"),
             "Give all servers and workers the same `gossip_key_file` and the same `cluster`. Without that file, servers need the \
@@ -37,7 +37,7 @@ pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
         let from = if others.is_empty() { "a worker or a server" } else { &others };
         let seconds = SKEW_MS_MAX / 1000;
         (
-            TroubleCode::ClockOff,
+            ProblemCode::ClockOff,
             format!("{} drops gossip because a clock is wrong", short(me)),
             format!(
                 "{me} drops the gossip of {from}, because their clocks differ by more than {seconds} s. {SO}"
@@ -49,7 +49,7 @@ pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
     } else {
         let address = &seen.me.address;
         (
-            TroubleCode::GossipBlocked,
+            ProblemCode::GossipBlocked,
             format!("{} doesn't reach other voters over UDP", short(me)),
             format!("{me} reaches {others} over TCP, but not over UDP. {SO}"),
             format!(
@@ -58,12 +58,12 @@ pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
             ),
         )
     };
-    Some(Trouble::new(code, Severity::Warning, me, &headline, text, mend))
+    Some(Problem::new(code, Severity::Warning, me, &headline, text, mend))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::seen::tests::seen_by, *};
+    use super::{super::observations::tests::seen_by, *};
     use crate::node::health::GossipFaults;
 
     #[test]
@@ -83,8 +83,8 @@ mod tests {
         let of = |unheard: &[&str], has_unopened| {
             let unheard = unheard.iter().map(|label| (*label).to_owned()).collect();
             let gossip = GossipFaults { unheard, has_unopened, has_stale: false };
-            let trouble = troubles(&Seen { gossip, ..seen_by("n1", ["n1", "n2", "n3"]) });
-            trouble.map(|trouble| (trouble.code.as_str(), trouble.text.replace(SO, "")))
+            let problem = troubles(&Observations { gossip, ..seen_by("n1", ["n1", "n2", "n3"]) });
+            problem.map(|problem| (problem.code.as_str(), problem.text.replace(SO, "")))
         };
         assert_eq!(of(&[], false), None);
         let expected = "n1 reaches n2 and n3 over TCP, but not over UDP. ".to_owned();

@@ -1,16 +1,16 @@
 //! Finds problems of the machines: disks, memory, clocks and the archive.
 
 use super::{
-    seen::{Seen, Voter},
-    trouble::{MemoryShortage, Severity, Trouble, TroubleCode},
-    words::{bytes, names, short, span},
+    observations::{Observations, VoterStatus},
+    problem::{MemoryShortage, Problem, ProblemCode, Severity},
+    text::{bytes, names, short, span},
 };
 use crate::{node::health::Pressure, queue::JobId};
 
 /// Wall clocks that differ by more than this are reported, ms.
 const APART_MS: u64 = 1_000;
 
-pub(super) fn troubles(seen: &Seen) -> Vec<Trouble> {
+pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let disks = seen.voters.iter().filter_map(|voter| disk(seen, voter));
     let clocks = seen.voters.iter().filter_map(clock);
     let clocks: Vec<_> = clocks.collect();
@@ -25,19 +25,19 @@ pub(super) fn troubles(seen: &Seen) -> Vec<Trouble> {
     disks.chain(memory).chain(clocks).chain(alone).collect()
 }
 
-fn log(seen: &Seen) -> Option<Trouble> {
+fn log(seen: &Observations) -> Option<Problem> {
     let failure = seen.failure.as_ref()?;
     let me = &seen.me.label;
     let text = format!("{me} has stopped because it can't write its log: {failure}.");
     let mend = format!("Check the disk of {me}, then start {me} again.");
     let headline = format!("{} can't write its log", short(me));
-    Some(Trouble::new(TroubleCode::LogFailed, Severity::Critical, me, &headline, text, mend))
+    Some(Problem::new(ProblemCode::LogFailed, Severity::Critical, me, &headline, text, mend))
 }
 
-fn disk(seen: &Seen, voter: &Voter) -> Option<Trouble> {
+fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     let (shortage, is_counted) = voter.disk_lack.as_ref()?;
     let label = &voter.label;
-    let has_room = |other: &Voter| other.said.and_then(|said| said.has_room()) == Some(true);
+    let has_room = |other: &VoterStatus| other.said.and_then(|said| said.has_room()) == Some(true);
     let hands_over = seen.leader.as_ref() == Some(label)
         && shortage.room.is_crowded()
         && seen.voters.iter().any(has_room);
@@ -60,10 +60,10 @@ fn disk(seen: &Seen, voter: &Voter) -> Option<Trouble> {
     } else {
         format!("{} has no room for more data", short(label))
     };
-    Some(Trouble::new(TroubleCode::DiskShort, severity, label, &headline, text, shortage.remedy()))
+    Some(Problem::new(ProblemCode::DiskShort, severity, label, &headline, text, shortage.remedy()))
 }
 
-fn damaged_payloads(seen: &Seen) -> Option<Trouble> {
+fn damaged_payloads(seen: &Observations) -> Option<Problem> {
     let ((count, jobs), me) = (&seen.unmended, &seen.me.label);
     let first = jobs.first()?.as_str();
     let more = match count - jobs.len() {
@@ -89,20 +89,20 @@ fn damaged_payloads(seen: &Seen) -> Option<Trouble> {
         "Start the voters that are down. Or give each job its payload again (`queue change {first} --payload @FILE`), or discard \
          it once it has failed (`queue discard {first}`). Check the disk of {me}."
     );
-    Some(Trouble::new(TroubleCode::PayloadDamaged, Severity::Critical, me, &headline, text, mend))
+    Some(Problem::new(ProblemCode::PayloadDamaged, Severity::Critical, me, &headline, text, mend))
 }
 
-fn memory(seen: &Seen, voter: &Voter) -> Option<Trouble> {
+fn memory(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
     let is_only_voter = seen.voters.len() == 1;
     let shortage = MemoryShortage::of_voter(&voter.label, voter.memory_lack?, is_only_voter);
     let text = format!("{shortage}, so new jobs are refused.");
-    let (code, severity) = (TroubleCode::MemoryShort, Severity::Critical);
+    let (code, severity) = (ProblemCode::MemoryShort, Severity::Critical);
     let headline = format!("{} is short of memory, so new jobs are refused", short(&voter.label));
-    Some(Trouble::new(code, severity, &voter.label, &headline, text, shortage.remedy()))
+    Some(Problem::new(code, severity, &voter.label, &headline, text, shortage.remedy()))
 }
 
 /// Reports slow disks together, because their number matters: an entry needs the disks of a majority.
-fn slow_disks(seen: &Seen) -> Option<Trouble> {
+fn slow_disks(seen: &Observations) -> Option<Problem> {
     let slow = || seen.voters.iter().filter(|voter| voter.slow_sync_ms.is_some());
     let worst_ms = slow().filter_map(|voter| voter.slow_sync_ms).max()?;
     let labels = names(slow().map(|voter| voter.label.as_str()));
@@ -122,10 +122,10 @@ fn slow_disks(seen: &Seen) -> Option<Trouble> {
         1 => format!("The disk of {} is slow", short(&labels)),
         slow => format!("The disks of {slow} voters are slow"),
     };
-    Some(Trouble::new(TroubleCode::DiskSlow, severity, subject, &headline, text, mend))
+    Some(Problem::new(ProblemCode::DiskSlow, severity, subject, &headline, text, mend))
 }
 
-fn clock(voter: &Voter) -> Option<Trouble> {
+fn clock(voter: &VoterStatus) -> Option<Problem> {
     let said = voter.said.filter(|said| said.is_aside)?;
     let label = &voter.label;
     let off = said.ahead_ms.map_or_else(
@@ -138,12 +138,12 @@ fn clock(voter: &Voter) -> Option<Trouble> {
     let text = format!("The wall clock of {label} is {off}, so {label} doesn't lead.");
     let mend = format!("Correct the clock of {label}'s machine and synchronize it (NTP).");
     let headline = format!("The clock of {} is wrong", short(label));
-    Some(Trouble::new(TroubleCode::ClockOff, Severity::Warning, label, &headline, text, mend))
+    Some(Problem::new(ProblemCode::ClockOff, Severity::Warning, label, &headline, text, mend))
 }
 
 /// With only two clocks, nobody can tell which clock is wrong.
-fn clocks_apart(seen: &Seen) -> Option<Trouble> {
-    let off = |voter: &&Voter| voter.clock_ms.is_some_and(|ms| ms.unsigned_abs() > APART_MS);
+fn clocks_apart(seen: &Observations) -> Option<Problem> {
+    let off = |voter: &&VoterStatus| voter.clock_ms.is_some_and(|ms| ms.unsigned_abs() > APART_MS);
     let [me, other] = &seen.voters[..] else { return None };
     let voter = [me, other].into_iter().find(off)?;
     let between = apart(voter.clock_ms?.unsigned_abs());
@@ -153,7 +153,7 @@ fn clocks_apart(seen: &Seen) -> Option<Trouble> {
     );
     let mend = "Correct the wrong clock and synchronize both machines (NTP).".to_owned();
     let headline = format!("The clocks of the two voters differ by {between}");
-    Some(Trouble::new(TroubleCode::ClockOff, Severity::Warning, "", &headline, text, mend))
+    Some(Problem::new(ProblemCode::ClockOff, Severity::Warning, "", &headline, text, mend))
 }
 
 fn apart(ms: u64) -> String {
@@ -161,7 +161,7 @@ fn apart(ms: u64) -> String {
 }
 
 /// Reports the archive only after an error, not when it is turned off or still being opened.
-fn archive(seen: &Seen) -> Option<Trouble> {
+fn archive(seen: &Observations) -> Option<Problem> {
     let status = &seen.archive;
     let is_fault = !status.is_available && status.detail.starts_with("the archive is off");
     let me = &seen.me.label;
@@ -172,25 +172,25 @@ fn archive(seen: &Seen) -> Option<Trouble> {
     let mend = format!("Fix that, then restart {me}.");
     let headline = format!("{} no longer archives finished jobs", short(me));
     is_fault.then(|| {
-        Trouble::new(TroubleCode::ArchiveOff, Severity::Warning, me, &headline, text, mend)
+        Problem::new(ProblemCode::ArchiveOff, Severity::Warning, me, &headline, text, mend)
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::seen::tests::seen_by, *};
+    use super::{super::observations::tests::seen_by, *};
     use crate::node::{
-        Shortage,
+        DiskShortage,
         peers::{MemoryDegree, MemoryLack, VoterDiskSpace, VoterHealth},
         state::{ArchiveStatus, Footprint},
     };
 
-    fn texts(seen: &Seen) -> Vec<(Severity, String)> {
-        troubles(seen).into_iter().map(|trouble| (trouble.severity, trouble.text)).collect()
+    fn texts(seen: &Observations) -> Vec<(Severity, String)> {
+        troubles(seen).into_iter().map(|problem| (problem.severity, problem.text)).collect()
     }
 
     /// The first voter leads. Each has a reserve of 300 MB, and this much free beside its own files of 100 MB.
-    fn with_free(free_mb: [u64; 3], counted: usize) -> Seen {
+    fn with_free(free_mb: [u64; 3], counted: usize) -> Observations {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
         let state = Footprint { snapshot_bytes: 0, payload_bytes: 100 << 20 };
         for (number, (voter, free_mb)) in seen.voters.iter_mut().zip(free_mb).enumerate() {
@@ -203,8 +203,8 @@ mod tests {
             };
             let (free_bytes, wanted_bytes) = (Some(free_bytes), room.wanted_bytes(state));
             voter.said = Some(VoterHealth { free_bytes, wanted_bytes, ..VoterHealth::default() });
-            voter.disk_lack =
-                Shortage::of_voter(&voter.label, room, state).map(|lack| (lack, number == counted));
+            voter.disk_lack = DiskShortage::of_voter(&voter.label, room, state)
+                .map(|lack| (lack, number == counted));
         }
         seen
     }
@@ -234,15 +234,15 @@ mod tests {
             degree: MemoryDegree::Short,
         };
         seen.voters[1].memory_lack = Some(lack);
-        let [trouble] = &troubles(&seen)[..] else { panic!("one") };
+        let [problem] = &troubles(&seen)[..] else { panic!("one") };
         let expected = "n2 uses 512 MB of memory and may use 490 MB, so new jobs are refused.";
-        assert_eq!((trouble.severity, trouble.text.as_str()), (Severity::Critical, expected));
-        assert!(trouble.mend.contains("`queue remove-voter n2`"), "{}", trouble.mend);
+        assert_eq!((problem.severity, problem.text.as_str()), (Severity::Critical, expected));
+        assert!(problem.mend.contains("`queue remove-voter n2`"), "{}", problem.mend);
         let mut alone = seen_by("n1", ["n1"]);
         alone.voters[0].memory_lack = Some(MemoryLack { available_bytes: Some(9 << 20), ..lack });
-        let [trouble] = &troubles(&alone)[..] else { panic!("one") };
-        assert!(trouble.text.starts_with("n1's machine has only 9.0 MB"), "{}", trouble.text);
-        assert!(!trouble.mend.contains("remove-voter"), "{}", trouble.mend);
+        let [problem] = &troubles(&alone)[..] else { panic!("one") };
+        assert!(problem.text.starts_with("n1's machine has only 9.0 MB"), "{}", problem.text);
+        assert!(!problem.mend.contains("remove-voter"), "{}", problem.mend);
     }
 
     #[test]
@@ -276,10 +276,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_fault_makes_a_closed_archive_a_trouble() {
+    fn only_an_error_makes_a_closed_archive_a_problem() {
         let of = |detail: &str| {
             let archive = ArchiveStatus { detail: detail.to_owned(), ..ArchiveStatus::default() };
-            troubles(&Seen { archive, ..seen_by("n1", ["n1"]) }).len()
+            troubles(&Observations { archive, ..seen_by("n1", ["n1"]) }).len()
         };
         assert_eq!(of("the archive is off: its files are damaged"), 1);
         assert_eq!([of("this node keeps no archive"), of("the archive is opening")], [0, 0]);

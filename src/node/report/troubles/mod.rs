@@ -4,21 +4,21 @@
 //! ```text
 //!   the node ──▶ Observations ──▶ voters · machines · gossip · tokens · work ──▶ Problem, most severe first
 //! ```
-//! Each of the five modules is a pure function of [`Seen`](seen::Seen), with tests for its cases. [`Onsets`] remembers
+//! Each of the five modules is a pure function of [`Observations`](observations::Observations), with tests for its cases. [`ProblemStartTimes`] remembers
 //! since when the node sees each problem, and [`Overview`] has the summary that the dashboard and the CLI show first.
 
 mod gossip;
 mod machines;
-mod onsets;
+mod observations;
 mod overview;
-mod seen;
+mod problem;
+mod start_times;
+pub(super) mod text;
 mod tokens;
-mod trouble;
 mod voters;
-pub(super) mod words;
 mod work;
 
-pub(in crate::node) use onsets::Onsets;
 pub use overview::Overview;
-pub use tokens::TokenEnd;
-pub use trouble::{MemoryShortage, Severity, Shortage, Trouble, TroubleCode};
+pub use problem::{DiskShortage, MemoryShortage, Problem, ProblemCode, Severity};
+pub(in crate::node) use start_times::ProblemStartTimes;
+pub use tokens::TokenExpiry;

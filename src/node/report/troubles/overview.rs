@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::{
-    Onsets,
-    seen::Seen,
-    trouble::{Trouble, in_order},
-    words::{count, short, span},
+    ProblemStartTimes,
+    observations::Observations,
+    problem::{Problem, in_order},
+    text::{count, short, span},
 };
 use crate::{
     node::{parts::Node, peers::Cause},
@@ -21,22 +21,23 @@ pub struct Overview {
     /// The voters and the leader.
     pub summary: String,
     /// All problems that this node knows, the most urgent first.
-    pub troubles: Vec<Trouble>,
+    pub troubles: Vec<Problem>,
 }
 
 impl Overview {
-    pub(in crate::node) fn of(node: &Node, onsets: &Onsets) -> Self {
+    pub(in crate::node) fn of(node: &Node, onsets: &ProblemStartTimes) -> Self {
         node.queues.maybe_look();
-        let seen = Seen::of(node);
+        let seen = Observations::of(node);
         let troubles = onsets.troubles(&seen);
-        let headline =
-            troubles.first().map_or_else(|| without_trouble(&seen), |first| first.headline.clone());
+        let headline = troubles
+            .first()
+            .map_or_else(|| without_problems(&seen), |first| first.headline.clone());
         Self { headline, summary: format!("{}. {}.", voters(&seen), leader(&seen)), troubles }
     }
 
     /// Adds problems that only the server around the node knows.
     #[must_use]
-    pub fn with(mut self, more: impl IntoIterator<Item = Trouble>, now: WallMs) -> Self {
+    pub fn with(mut self, more: impl IntoIterator<Item = Problem>, now: WallMs) -> Self {
         self.troubles.extend(more);
         let troubles = in_order(self.troubles, now);
         let headline = troubles.first().map_or(self.headline, |first| first.headline.clone());
@@ -45,14 +46,14 @@ impl Overview {
 }
 
 /// A silent voter only becomes a problem after a while, so that a restart raises no alarm. Until then, not all is well either.
-fn without_trouble(seen: &Seen) -> String {
+fn without_problems(seen: &Observations) -> String {
     let silent = seen.voters.iter().find(|voter| voter.is_silent);
     silent.map_or("All is well".to_owned(), |voter| {
         format!("Work goes on without {}", short(&voter.label))
     })
 }
 
-fn voters(seen: &Seen) -> String {
+fn voters(seen: &Observations) -> String {
     let voters = count(seen.voters.len() as u64, "voter");
     let alive = seen.voters.iter().filter(|voter| !voter.is_silent).count();
     match seen.voters.len() {
@@ -63,7 +64,7 @@ fn voters(seen: &Seen) -> String {
     }
 }
 
-fn leader(seen: &Seen) -> String {
+fn leader(seen: &Observations) -> String {
     let Some(leader) = &seen.leader else { return "There is no leader".to_owned() };
     let name = short(leader);
     let Some(change) = seen.changes.first().filter(|change| change.leader == *leader) else {
@@ -77,17 +78,17 @@ fn leader(seen: &Seen) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::seen::tests::seen_by, *};
+    use super::{super::observations::tests::seen_by, *};
     use crate::node::routing::LeaderChange;
 
     #[test]
     fn silent_voters_are_not_counted_as_alive() {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
         assert_eq!(voters(&seen), "3 voters, all alive");
-        assert_eq!(without_trouble(&seen), "All is well");
+        assert_eq!(without_problems(&seen), "All is well");
         seen.voters[2].is_silent = true;
         assert_eq!(voters(&seen), "2 of 3 voters alive");
-        assert_eq!(without_trouble(&seen), "Work goes on without n3");
+        assert_eq!(without_problems(&seen), "Work goes on without n3");
     }
 
     #[test]
@@ -96,7 +97,7 @@ mod tests {
             let seen = seen_by("n1", ["n1", "n2", "n3"]);
             let (leader, at_ms) = ("n2".to_owned(), seen.now.0 - 900_000);
             let change = LeaderChange { term: 2, leader: leader.clone(), at_ms, gap_ms: 0, cause };
-            super::leader(&Seen { leader: Some(leader), changes: vec![change], ..seen })
+            super::leader(&Observations { leader: Some(leader), changes: vec![change], ..seen })
         };
         assert_eq!(said(Cause::Crash), "n2 has led for 15 min");
         assert_eq!(said(Cause::Start), "n2 has led for at least 15 min");

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{
-    seen::Seen,
-    trouble::{Severity, Trouble, TroubleCode},
-    words::{short, span},
+    observations::Observations,
+    problem::{Problem, ProblemCode, Severity},
+    text::{short, span},
 };
 use crate::queue::{AccessControl, TokenName, TokenRecord, WallMs};
 
@@ -19,7 +19,7 @@ const NAMED_MAX: usize = 5;
 
 /// The end of an access token that is in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TokenEnd {
+pub struct TokenExpiry {
     /// The token's name.
     pub name: TokenName,
     /// The time until it expires, ms.
@@ -28,7 +28,7 @@ pub struct TokenEnd {
     due: WallMs,
 }
 
-impl TokenEnd {
+impl TokenExpiry {
     /// The ends of all tokens that are in use and expire, the earliest first.
     pub fn all(access: &AccessControl, now: WallMs) -> Vec<Self> {
         let mut ends: Vec<_> = access.tokens().filter_map(|token| Self::of(token, now)).collect();
@@ -48,9 +48,9 @@ impl TokenEnd {
     }
 }
 
-pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
+pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
     let due: Vec<_> = seen.token_ends.iter().filter(|end| end.due <= seen.now).collect();
-    let left = |end: &TokenEnd| span(Duration::from_millis(end.left_ms));
+    let left = |end: &TokenExpiry| span(Duration::from_millis(end.left_ms));
     let first = *due.first()?;
     let name = first.name.to_string();
     let named = due.iter().take(NAMED_MAX).map(|end| format!("{} in {}", end.name, left(end)));
@@ -68,15 +68,15 @@ pub(super) fn troubles(seen: &Seen) -> Option<Trouble> {
     );
     let headline = format!("The access token {} expires in {}", short(&name), left(first));
     let subject = if due.len() == 1 { &*name } else { "" };
-    let trouble =
-        Trouble::new(TroubleCode::TokenExpiring, Severity::Warning, subject, &headline, text, mend);
+    let problem =
+        Problem::new(ProblemCode::TokenExpiring, Severity::Warning, subject, &headline, text, mend);
     let times = || due.iter().map(|end| end.due);
-    Some(trouble.dated(times().min(), times().max()))
+    Some(problem.dated(times().min(), times().max()))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::seen::tests::seen_by, *};
+    use super::{super::observations::tests::seen_by, *};
     use crate::queue::{Permission, SecretHash};
 
     #[test]
@@ -94,8 +94,8 @@ mod tests {
                 last_used_at: used.map(at),
                 is_exposed: false,
             };
-            let token_ends = TokenEnd::of(&token, at(now)).into_iter().collect();
-            troubles(&Seen { token_ends, now: at(now), ..seen_by("n1", ["n1"]) }).is_some()
+            let token_ends = TokenExpiry::of(&token, at(now)).into_iter().collect();
+            troubles(&Observations { token_ends, now: at(now), ..seen_by("n1", ["n1"]) }).is_some()
         };
         for (end, due) in [(90 * DAY, 76 * DAY), (10 * DAY, 8 * DAY), (3, 2)] {
             assert!(!is_reported(Some(end), Some(due - 1), due - 1), "{end}");

@@ -3,9 +3,9 @@
 use raft::{Obstacle, Role};
 
 use super::{
-    seen::{Seen, Voter},
-    trouble::{Severity, Trouble, TroubleCode},
-    words::{count, names, short},
+    observations::{Observations, VoterStatus},
+    problem::{Problem, ProblemCode, Severity},
+    text::{count, names, short},
 };
 use crate::{
     node::{
@@ -20,7 +20,7 @@ use crate::{
 const LOSSES_MAX: usize = 2;
 const LOSSES_WITHIN_MS: u64 = 600_000;
 
-pub(super) fn troubles(seen: &Seen) -> Vec<Trouble> {
+pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     if seen.role == Role::Fresh {
         return vec![in_no_cluster(seen)];
     }
@@ -33,11 +33,11 @@ pub(super) fn troubles(seen: &Seen) -> Vec<Trouble> {
         .collect()
 }
 
-fn in_no_cluster(seen: &Seen) -> Trouble {
+fn in_no_cluster(seen: &Observations) -> Problem {
     let label = &seen.me.label;
     let obstacle = seen.obstacle.clone().unwrap_or(Obstacle::NotAdded);
-    Trouble::new(
-        TroubleCode::NoCluster,
+    Problem::new(
+        ProblemCode::NoCluster,
         Severity::Critical,
         label,
         &format!("{} isn't in a cluster yet", short(label)),
@@ -47,11 +47,11 @@ fn in_no_cluster(seen: &Seen) -> Trouble {
 }
 
 /// Reports a node that is a cluster of its own, although its options name others.
-fn alone(seen: &Seen) -> Option<Trouble> {
-    let [Voter { label, is_me: true, .. }] = &seen.voters[..] else { return None };
+fn alone(seen: &Observations) -> Option<Problem> {
+    let [VoterStatus { label, is_me: true, .. }] = &seen.voters[..] else { return None };
     (seen.founders > 1).then(|| {
-        Trouble::new(
-            TroubleCode::AloneByMistake,
+        Problem::new(
+            ProblemCode::AloneByMistake,
             Severity::Warning,
             label,
             &format!("{} is a cluster of its own by mistake", short(label)),
@@ -66,14 +66,14 @@ fn alone(seen: &Seen) -> Option<Trouble> {
     })
 }
 
-fn no_leader(seen: &Seen) -> Option<Trouble> {
+fn no_leader(seen: &Observations) -> Option<Problem> {
     if seen.leader.is_some() {
         return None;
     }
     let me = &seen.me.label;
     if !seen.voters.iter().any(|voter| voter.is_me) {
-        return Some(Trouble::new(
-            TroubleCode::NoVote,
+        return Some(Problem::new(
+            ProblemCode::NoVote,
             Severity::Critical,
             me,
             &format!("{} isn't a voter and hears no leader", short(me)),
@@ -112,11 +112,11 @@ fn no_leader(seen: &Seen) -> Option<Trouble> {
         (text, mend)
     };
     let headline = "There is no leader, so all requests wait";
-    Some(Trouble::new(TroubleCode::NoLeader, Severity::Critical, "", headline, text, mend))
+    Some(Problem::new(ProblemCode::NoLeader, Severity::Critical, "", headline, text, mend))
 }
 
 /// Reports a voter that doesn't keep up, and whether the loss of another voter would stop the writes.
-fn of_voter(seen: &Seen, voter: &LaggingVoter) -> Trouble {
+fn of_voter(seen: &Observations, voter: &LaggingVoter) -> Problem {
     let LaggingVoter { label, reason, mend, has_other_key, .. } = voter;
     // Without a leader, the writes have already stopped, and another problem reports that.
     let is_last = seen.leader.is_some() && seen.to_spare == Some(0);
@@ -128,8 +128,8 @@ fn of_voter(seen: &Seen, voter: &LaggingVoter) -> Trouble {
         (false, true) => "doesn't answer",
         (false, false) => "doesn't keep up with the cluster",
     };
-    Trouble::new(
-        TroubleCode::VoterLagging,
+    Problem::new(
+        ProblemCode::VoterLagging,
         Severity::Warning,
         label,
         &format!("{} {fault}", short(label)),
@@ -138,7 +138,7 @@ fn of_voter(seen: &Seen, voter: &LaggingVoter) -> Trouble {
     )
 }
 
-fn leaders_lost(seen: &Seen) -> Option<Trouble> {
+fn leaders_lost(seen: &Observations) -> Option<Problem> {
     let is_loss = |cause: Cause| !matches!(cause, Cause::Start | Cause::Transfer);
     let is_recent = |at_ms: u64| seen.now.0.saturating_sub(at_ms) < LOSSES_WITHIN_MS;
     // The lost leader is the leader of the change before. `changes` begins with the latest change.
@@ -171,21 +171,21 @@ fn leaders_lost(seen: &Seen) -> Option<Trouble> {
             .to_owned();
     let headline = format!("{} leaders were lost in ten minutes", lost.len());
     let times = || lost.iter().map(|(_, change)| WallMs(change.at_ms));
-    let trouble =
-        Trouble::new(TroubleCode::LeadersLost, Severity::Warning, "", &headline, text, mend);
-    Some(trouble.dated(times().min(), times().max()))
+    let problem =
+        Problem::new(ProblemCode::LeadersLost, Severity::Warning, "", &headline, text, mend);
+    Some(problem.dated(times().min(), times().max()))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::seen::tests::seen_by, *};
+    use super::{super::observations::tests::seen_by, *};
     use crate::node::routing::LeaderChange;
 
-    fn texts(seen: &Seen) -> Vec<String> {
-        troubles(seen).into_iter().map(|trouble| trouble.text).collect()
+    fn texts(seen: &Observations) -> Vec<String> {
+        troubles(seen).into_iter().map(|problem| problem.text).collect()
     }
 
-    fn of_three(change: impl Fn(&mut Seen)) -> Seen {
+    fn of_three(change: impl Fn(&mut Observations)) -> Observations {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
         change(&mut seen);
         seen
@@ -208,12 +208,12 @@ mod tests {
         let of = |to_spare| {
             of_three(|seen| (seen.lagging, seen.to_spare) = (vec![lags("n3")], to_spare))
         };
-        let [trouble] = &troubles(&of(Some(0)))[..] else { panic!("one") };
+        let [problem] = &troubles(&of(Some(0)))[..] else { panic!("one") };
         assert_eq!(
-            trouble.text,
+            problem.text,
             "n3 does not answer. If another voter fails, all requests will wait."
         );
-        assert_eq!(trouble.mend, "To fix it: `queue replace-voter n3`.");
+        assert_eq!(problem.mend, "To fix it: `queue replace-voter n3`.");
         assert_eq!(texts(&of(Some(1))), ["n3 does not answer."], "of five");
     }
 
@@ -233,20 +233,20 @@ mod tests {
     #[test]
     fn a_server_that_is_alone_by_mistake_is_told() {
         let codes = |founders| {
-            let seen = Seen { founders, ..seen_by("n1", ["n1"]) };
-            troubles(&seen).into_iter().map(|trouble| trouble.code).collect::<Vec<_>>()
+            let seen = Observations { founders, ..seen_by("n1", ["n1"]) };
+            troubles(&seen).into_iter().map(|problem| problem.code).collect::<Vec<_>>()
         };
-        assert_eq!([codes(1), codes(3)], [vec![], vec![TroubleCode::AloneByMistake]]);
+        assert_eq!([codes(1), codes(3)], [vec![], vec![ProblemCode::AloneByMistake]]);
         assert_eq!(texts(&of_three(|seen| seen.founders = 5)), [""; 0], "it has others");
     }
 
     #[test]
     fn a_node_in_no_cluster_says_how_to_join() {
-        let fresh = Seen { role: Role::Fresh, leader: None, ..seen_by("n1", []) };
-        let [trouble] = &troubles(&fresh)[..] else { panic!("one") };
-        assert!(trouble.mend.contains("`queue add-voter n1 --peer-addr h:1`"), "{trouble:?}");
-        let removed = Seen { role: Role::Follower, leader: None, ..seen_by("n1", ["n2"]) };
-        assert_eq!(troubles(&removed)[0].code, TroubleCode::NoVote);
+        let fresh = Observations { role: Role::Fresh, leader: None, ..seen_by("n1", []) };
+        let [problem] = &troubles(&fresh)[..] else { panic!("one") };
+        assert!(problem.mend.contains("`queue add-voter n1 --peer-addr h:1`"), "{problem:?}");
+        let removed = Observations { role: Role::Follower, leader: None, ..seen_by("n1", ["n2"]) };
+        assert_eq!(troubles(&removed)[0].code, ProblemCode::NoVote);
     }
 
     #[test]

@@ -4,9 +4,9 @@
 use std::{cmp::Reverse, time::Duration};
 
 use super::{
-    seen::{Late, Seen},
-    trouble::{Severity, Trouble, TroubleCode, is_recent},
-    words::{bytes, count, quoted, short, span},
+    observations::{LateSchedule, Observations},
+    problem::{Problem, ProblemCode, Severity, is_recent},
+    text::{bytes, count, quoted, short, span},
 };
 use crate::{
     node::state::{QueueWork, Run},
@@ -25,13 +25,13 @@ const STILL_MIN: Duration = Duration::from_secs(5);
 /// The maximum number of queues that are listed separately for one type of problem.
 const NAMED_MAX: usize = 5;
 
-pub(super) fn troubles(seen: &Seen) -> Vec<Trouble> {
+pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let letters = [letters_dropped(seen), dead_letters(seen)].concat();
     [failing(seen), unattended(seen), late(seen), letters].concat()
 }
 
 /// The oldest dead letters are being deleted, or soon will be, because there are too many.
-fn letters_dropped(seen: &Seen) -> Vec<Trouble> {
+fn letters_dropped(seen: &Observations) -> Vec<Problem> {
     let Some(DeadLettersView { bounds, jobs, bytes: used, dropped }) = seen.dead_letters else {
         return vec![];
     };
@@ -40,8 +40,8 @@ fn letters_dropped(seen: &Seen) -> Vec<Trouble> {
         return vec![];
     }
     let (used, room) = (bytes(used), bytes(bounds.bytes_max));
-    vec![Trouble::new(
-        TroubleCode::DeadLetters,
+    vec![Problem::new(
+        ProblemCode::DeadLetters,
         Severity::Warning,
         "",
         "The dead letters are at their limit, or close to it",
@@ -54,14 +54,14 @@ fn letters_dropped(seen: &Seen) -> Vec<Trouble> {
     )]
 }
 
-fn dead_letters(seen: &Seen) -> Vec<Trouble> {
+fn dead_letters(seen: &Observations) -> Vec<Problem> {
     let mut queues: Vec<_> = seen.queues.iter().filter(|(_, queue)| queue.failed > 0).collect();
     let times = |queue: &QueueWork| queue.failures.map(|it| (it.first, it.last)).unzip();
     queues.sort_by_key(|(_, queue)| Reverse((is_recent(times(queue).1, seen.now), queue.failed)));
-    let trouble = |(name, queue): &&(QueueName, QueueWork)| {
+    let problem = |(name, queue): &&(QueueName, QueueWork)| {
         let jobs = count(queue.failed, "job");
-        Trouble::new(
-            TroubleCode::DeadLetters,
+        Problem::new(
+            ProblemCode::DeadLetters,
             Severity::Warning,
             name.as_str(),
             &format!(
@@ -78,21 +78,21 @@ fn dead_letters(seen: &Seen) -> Vec<Trouble> {
     };
     let rest = |jobs: String, queues: String| format!("{jobs} in {queues} failed, too.");
     let jobs = queues.iter().skip(NAMED_MAX).map(|(_, queue)| queue.failed).sum();
-    named(TroubleCode::DeadLetters, &queues, trouble, times, jobs, rest)
+    named(ProblemCode::DeadLetters, &queues, problem, times, jobs, rest)
 }
 
-fn failing(seen: &Seen) -> Vec<Trouble> {
+fn failing(seen: &Observations) -> Vec<Problem> {
     let goes_on = |run: &Run| {
         run.attempts >= FAILURES_MIN && seen.now.0.saturating_sub(run.at.0) < FAILURES_WITHIN_MS
     };
     let mut runs: Vec<_> = seen.failing.iter().filter(|(_, run)| goes_on(run)).collect();
     runs.sort_by_key(|(_, run)| Reverse(run.attempts));
-    let trouble = |(name, run): &&(QueueName, Run)| {
+    let problem = |(name, run): &&(QueueName, Run)| {
         let said = run.error.as_deref().map(quoted).filter(|said| !said.is_empty());
         let said =
             said.map_or_else(String::new, |said| format!(", the last with the error: {said}"));
-        Trouble::new(
-            TroubleCode::JobsFailing,
+        Problem::new(
+            ProblemCode::JobsFailing,
             Severity::Warning,
             name.as_str(),
             &format!("Jobs of queue {} keep failing", short(name.as_str())),
@@ -107,10 +107,10 @@ fn failing(seen: &Seen) -> Vec<Trouble> {
     let rest = |attempts: String, queues: String| format!("{attempts} in {queues} failed, too.");
     let attempts = runs.iter().skip(NAMED_MAX).map(|(_, run)| run.attempts).sum();
     let times = |run: &Run| (Some(run.since), Some(run.at));
-    named(TroubleCode::JobsFailing, &runs, trouble, times, attempts, rest)
+    named(ProblemCode::JobsFailing, &runs, problem, times, attempts, rest)
 }
 
-fn unattended(seen: &Seen) -> Vec<Trouble> {
+fn unattended(seen: &Observations) -> Vec<Problem> {
     // Without a leader no worker can get jobs, and another problem reports that.
     let waited =
         |queue: &QueueWork| queue.oldest.map_or(0, |since| seen.now.0.saturating_sub(since.0));
@@ -124,11 +124,11 @@ fn unattended(seen: &Seen) -> Vec<Trouble> {
     queues.sort_by_key(|(_, queue)| {
         Reverse((is_recent(queue.oldest.max(queue.grew_at), seen.now), waited(queue)))
     });
-    let trouble = |(name, queue): &&(QueueName, QueueWork)| {
+    let problem = |(name, queue): &&(QueueName, QueueWork)| {
         let (jobs, verb) = (count(queue.pending, "job"), verb(queue.pending, "waits", "wait"));
         let oldest = span(Duration::from_millis(waited(queue)));
-        Trouble::new(
-            TroubleCode::QueueUnattended,
+        Problem::new(
+            ProblemCode::QueueUnattended,
             Severity::Warning,
             name.as_str(),
             &format!("No worker takes {jobs} of queue {}", short(name.as_str())),
@@ -140,21 +140,21 @@ fn unattended(seen: &Seen) -> Vec<Trouble> {
     };
     let rest = |jobs: String, queues: String| format!("No worker takes {jobs} in {queues} either.");
     let jobs = queues.iter().skip(NAMED_MAX).map(|(_, queue)| queue.pending).sum();
-    named(TroubleCode::QueueUnattended, &queues, trouble, times, jobs, rest)
+    named(ProblemCode::QueueUnattended, &queues, problem, times, jobs, rest)
 }
 
 /// Schedules whose jobs are refused. Without a leader no schedule can add jobs, and another problem
 /// reports that.
-fn late(seen: &Seen) -> Vec<Trouble> {
+fn late(seen: &Observations) -> Vec<Problem> {
     let Some(first) = seen.late.first().filter(|_| seen.leader.is_some()) else { return vec![] };
-    let Late { schedule, queue, since } = first;
+    let LateSchedule { schedule, queue, since } = first;
     let wait = span(Duration::from_millis(seen.now.0.saturating_sub(since.0)));
     let others = match seen.late.len() as u64 - 1 {
         0 => String::new(),
         others => format!(", and {} as well", count(others, "other schedule")),
     };
-    let trouble = Trouble::new(
-        TroubleCode::ScheduleLate,
+    let problem = Problem::new(
+        ProblemCode::ScheduleLate,
         Severity::Warning,
         schedule.as_str(),
         &format!("Schedule {} can't add its job", short(schedule.as_str())),
@@ -165,35 +165,35 @@ fn late(seen: &Seen) -> Vec<Trouble> {
             "`queue queues {queue}` shows whether the queue is full. The leader's log says why the job is refused."
         ),
     );
-    vec![trouble.dated(Some(*since), None)]
+    vec![problem.dated(Some(*since), None)]
 }
 
 /// Reports the first queues separately, and summarises the others in one sentence. `times` says when a queue's problem
 /// began and when it last grew.
 fn named<T>(
-    code: TroubleCode,
+    code: ProblemCode,
     queues: &[&(QueueName, T)],
-    trouble: impl Fn(&&(QueueName, T)) -> Trouble,
+    problem: impl Fn(&&(QueueName, T)) -> Problem,
     times: impl Fn(&T) -> (Option<WallMs>, Option<WallMs>),
     of_others: u64,
     rest: impl Fn(String, String) -> String,
-) -> Vec<Trouble> {
+) -> Vec<Problem> {
     let dated = |queue: &&(QueueName, T)| {
         let (since, grew_at) = times(&queue.1);
-        trouble(queue).dated(since, grew_at)
+        problem(queue).dated(since, grew_at)
     };
     let mut troubles: Vec<_> = queues.iter().take(NAMED_MAX).map(dated).collect();
     let others = queues.len().saturating_sub(NAMED_MAX) as u64;
     if others > 0 {
-        let what = if code == TroubleCode::JobsFailing { "attempt" } else { "job" };
+        let what = if code == ProblemCode::JobsFailing { "attempt" } else { "job" };
         let text = rest(count(of_others, what), count(others, "further queue"));
         let mend = "`queue queues` shows all queues.".to_owned();
         let headline = text.trim_end_matches('.').to_owned();
         let times = || queues.iter().skip(NAMED_MAX).map(|queue| times(&queue.1));
         let since = times().filter_map(|(since, _)| since).min();
         let grew_at = times().filter_map(|(since, grew_at)| since.max(grew_at)).max();
-        let trouble = Trouble::new(code, Severity::Warning, "", &headline, text, mend);
-        troubles.push(trouble.dated(since, grew_at));
+        let problem = Problem::new(code, Severity::Warning, "", &headline, text, mend);
+        troubles.push(problem.dated(since, grew_at));
     }
     troubles
 }
@@ -206,18 +206,18 @@ fn verb(number: u64, of_one: &'static str, of_many: &'static str) -> &'static st
 mod tests {
     use tokio::time::Instant;
 
-    use super::{super::seen::tests::seen_by, *};
+    use super::{super::observations::tests::seen_by, *};
     use crate::{
         node::samples::{id, queue},
         queue::{DeadLetterBounds, ScheduleName},
     };
 
-    fn with(queues: Vec<(QueueName, QueueWork)>) -> Seen {
-        Seen { queues, ..seen_by("n1", ["n1"]) }
+    fn with(queues: Vec<(QueueName, QueueWork)>) -> Observations {
+        Observations { queues, ..seen_by("n1", ["n1"]) }
     }
 
-    fn texts(seen: &Seen) -> Vec<String> {
-        troubles(seen).into_iter().map(|trouble| trouble.text).collect()
+    fn texts(seen: &Observations) -> Vec<String> {
+        troubles(seen).into_iter().map(|problem| problem.text).collect()
     }
 
     #[test]
@@ -243,7 +243,7 @@ mod tests {
         let with = |jobs, jobs_max| {
             let bounds = DeadLetterBounds { jobs_max, bytes_max: 2 << 20 };
             let letters = DeadLettersView { bounds, jobs, bytes: 1 << 20, dropped: 3 };
-            texts(&Seen { dead_letters: Some(letters), ..seen_by("n1", ["n1"]) })
+            texts(&Observations { dead_letters: Some(letters), ..seen_by("n1", ["n1"]) })
         };
         let expected = "Dead letters: 90 of 100 kept (1.0 MB of 2.0 MB). Beyond that the oldest are deleted; 3 so far.";
         assert_eq!([with(90, 100), with(89, 100)], [vec![expected.to_owned()], vec![]]);
@@ -258,7 +258,9 @@ mod tests {
             since: WallMs(0),
             at: WallMs(1_000_000_000 - age_ms),
         };
-        let of = |run| texts(&Seen { failing: vec![(queue("q"), run)], ..seen_by("n1", ["n1"]) });
+        let of = |run| {
+            texts(&Observations { failing: vec![(queue("q"), run)], ..seen_by("n1", ["n1"]) })
+        };
         let expected = "Jobs of queue q keep failing: 5 attempts in a row, the last with the error: no such host";
         assert_eq!(of(run(5, 0)), [expected]);
         assert_eq!([of(run(4, 0)), of(run(9, FAILURES_WITHIN_MS))], [[""; 0], [""; 0]]);
@@ -266,17 +268,17 @@ mod tests {
 
     #[test]
     fn a_schedule_that_cannot_add_its_job_is_told_once_for_all() {
-        let late = |name: &str| Late {
+        let late = |name: &str| LateSchedule {
             schedule: ScheduleName::parse(name).unwrap(),
             queue: queue("q"),
             since: WallMs(1_000_000_000 - 300_000),
         };
-        let seen = |late| Seen { late, ..seen_by("n1", ["n1"]) };
+        let seen = |late| Observations { late, ..seen_by("n1", ["n1"]) };
         let expected = "Schedule a has been waiting for 5 min to add its job to queue q";
         assert_eq!(texts(&seen(vec![late("a")])), [format!("{expected}.")]);
         let two = format!("{expected}, and 1 other schedule as well.");
         assert_eq!(texts(&seen(vec![late("a"), late("b")])), [two]);
-        assert_eq!(texts(&Seen { leader: None, ..seen(vec![late("a")]) }), [""; 0]);
+        assert_eq!(texts(&Observations { leader: None, ..seen(vec![late("a")]) }), [""; 0]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -294,6 +296,6 @@ mod tests {
         let expected = "No worker takes jobs from queue q: 2 jobs wait, the oldest for 77 s.";
         assert_eq!(texts(&waits(77_000)), [expected]);
         assert_eq!(texts(&waits(5_000)), [""; 0]);
-        assert_eq!(texts(&Seen { leader: None, ..waits(77_000) }), [""; 0], "nobody can");
+        assert_eq!(texts(&Observations { leader: None, ..waits(77_000) }), [""; 0], "nobody can");
     }
 }

@@ -9,8 +9,8 @@ use std::{
 use tokio::time::sleep;
 
 use super::{
-    seen::Seen,
-    trouble::{Trouble, TroubleCode, in_order, troubles},
+    observations::Observations,
+    problem::{Problem, ProblemCode, in_order, troubles},
 };
 use crate::{node::parts::Node, queue::WallMs};
 
@@ -19,28 +19,28 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// The time at which this node first saw each of the current problems, by their code and subject.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Onsets(Mutex<BTreeMap<(TroubleCode, String), WallMs>>);
+pub(in crate::node) struct ProblemStartTimes(Mutex<BTreeMap<(ProblemCode, String), WallMs>>);
 
-impl Onsets {
+impl ProblemStartTimes {
     /// Checks the node again and again until the future is dropped.
     pub(in crate::node) async fn watch(self: Arc<Self>, node: Weak<Node>) {
         loop {
             sleep(LOOK_EVERY).await;
             let Some(node) = node.upgrade() else { return };
-            self.troubles(&Seen::of(&node));
+            self.troubles(&Observations::of(&node));
         }
     }
 
     /// Returns the current problems with their times, the most urgent first. Forgets the problems that have ended.
-    pub(super) fn troubles(&self, seen: &Seen) -> Vec<Trouble> {
+    pub(super) fn troubles(&self, seen: &Observations) -> Vec<Problem> {
         let mut troubles = troubles(seen);
         let mut onsets = self.0.lock().expect("nothing panics while the onsets are locked");
         let before = std::mem::take(&mut *onsets);
-        for trouble in &mut troubles {
-            let key = (trouble.code, trouble.subject.clone());
+        for problem in &mut troubles {
+            let key = (problem.code, problem.subject.clone());
             let onset = before.get(&key).copied().unwrap_or(seen.now);
             onsets.insert(key, onset);
-            trouble.since.get_or_insert(onset);
+            problem.since.get_or_insert(onset);
         }
         in_order(troubles, seen.now)
     }
@@ -48,15 +48,15 @@ impl Onsets {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::seen::tests::seen_by, *};
+    use super::{super::observations::tests::seen_by, *};
 
     #[test]
     fn a_problem_keeps_its_time_until_it_ends() {
-        let onsets = Onsets::default();
+        let onsets = ProblemStartTimes::default();
         let since = |now, leader: Option<&str>| {
             let (now, leader) = (WallMs(now), leader.map(str::to_owned));
-            let troubles = onsets.troubles(&Seen { leader, now, ..seen_by("n1", ["n1"]) });
-            troubles.first().and_then(|trouble| trouble.since).map(|since| since.0)
+            let troubles = onsets.troubles(&Observations { leader, now, ..seen_by("n1", ["n1"]) });
+            troubles.first().and_then(|problem| problem.since).map(|since| since.0)
         };
         let times = [since(1, None), since(2, None), since(3, Some("n1")), since(4, None)];
         assert_eq!(times, [Some(1), Some(1), None, Some(4)]);

@@ -2,10 +2,9 @@
 
 use super::{
     gossip, machines,
-    seen::Seen,
-    tokens, voters,
-    words::{bytes, compared_bytes, within},
-    work,
+    observations::Observations,
+    text::{bytes, compared_bytes, within},
+    tokens, voters, work,
 };
 use crate::{
     node::{
@@ -45,11 +44,11 @@ macro_rules! codes {
     ($($name:ident $code:literal $when:literal;)*) => {
         /// A stable name for a type of problem.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum TroubleCode {
+        pub enum ProblemCode {
             $(#[doc = $when] $name,)*
         }
 
-        impl TroubleCode {
+        impl ProblemCode {
             /// Every code, most urgent first.
             pub const ALL: &'static [Self] = &[$(Self::$name),*];
 
@@ -95,9 +94,9 @@ codes! {
 
 /// A current problem.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Trouble {
+pub struct Problem {
     /// The type of the problem.
-    pub code: TroubleCode,
+    pub code: ProblemCode,
     /// The severity of the problem.
     pub severity: Severity,
     /// The node or queue with the problem; empty if it concerns the whole cluster.
@@ -114,10 +113,10 @@ pub struct Trouble {
     pub mend: String,
 }
 
-impl Trouble {
+impl Problem {
     /// Describes a problem. A long headline is cut.
     pub fn new(
-        code: TroubleCode,
+        code: ProblemCode,
         severity: Severity,
         subject: &str,
         headline: &str,
@@ -141,30 +140,30 @@ pub(super) fn is_recent(at: Option<WallMs>, now: WallMs) -> bool {
 }
 
 /// Sorts problems by severity, then the recent ones first, then by their codes.
-pub(super) fn in_order(mut troubles: Vec<Trouble>, now: WallMs) -> Vec<Trouble> {
-    troubles.sort_by_key(|trouble| {
-        let is_recent = is_recent(trouble.grew_at.max(trouble.since), now);
+pub(super) fn in_order(mut troubles: Vec<Problem>, now: WallMs) -> Vec<Problem> {
+    troubles.sort_by_key(|problem| {
+        let is_recent = is_recent(problem.grew_at.max(problem.since), now);
         // Jobs that fail for good now are more urgent than jobs that are retried or wait.
-        let is_losing = is_recent && trouble.code == TroubleCode::DeadLetters;
-        let place = if is_losing { TroubleCode::JobsFailing } else { trouble.code };
-        (trouble.severity, !is_recent, place, !is_losing)
+        let is_losing = is_recent && problem.code == ProblemCode::DeadLetters;
+        let place = if is_losing { ProblemCode::JobsFailing } else { problem.code };
+        (problem.severity, !is_recent, place, !is_losing)
     });
     troubles
 }
 
 /// All current problems, the most severe first.
-pub(super) fn troubles(seen: &Seen) -> Vec<Trouble> {
+pub(super) fn troubles(seen: &Observations) -> Vec<Problem> {
     let all = [voters::troubles(seen), machines::troubles(seen), work::troubles(seen)];
     let mut troubles = all.concat();
     troubles.extend(gossip::troubles(seen));
     troubles.extend(tokens::troubles(seen));
-    troubles.sort_by_key(|trouble| (trouble.severity, trouble.code));
+    troubles.sort_by_key(|problem| (problem.severity, problem.code));
     troubles
 }
 
 /// A voter's disk is nearly full.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shortage {
+pub struct DiskShortage {
     /// The voter's name.
     pub node: String,
     /// The free space on its disk, bytes.
@@ -175,7 +174,7 @@ pub struct Shortage {
     pub(super) pressure: Pressure,
 }
 
-impl std::fmt::Display for Shortage {
+impl std::fmt::Display for DiskShortage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (node, (free, wanted)) =
             (&self.node, compared_bytes(self.free_bytes, self.wanted_bytes));
@@ -247,7 +246,7 @@ impl MemoryShortage {
     }
 }
 
-impl Shortage {
+impl DiskShortage {
     /// The shortage of a voter's disk with this state; `None` if it has enough space.
     pub(super) fn of_voter(node: &str, room: VoterDiskSpace, state: Footprint) -> Option<Self> {
         let (free_bytes, wanted_bytes, pressure) =
@@ -294,7 +293,7 @@ impl Shortage {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::seen::tests::seen_by, *};
+    use super::{super::observations::tests::seen_by, *};
     use crate::node::state::ArchiveStatus;
 
     #[test]
@@ -303,28 +302,28 @@ mod tests {
         assert_eq!(troubles(&well), []);
         let detail = "the archive is off: no room".to_owned();
         let archive = ArchiveStatus { detail, ..ArchiveStatus::default() };
-        let bad = Seen { archive, leader: None, ..well };
-        let codes: Vec<_> = troubles(&bad).iter().map(|trouble| trouble.code.as_str()).collect();
+        let bad = Observations { archive, leader: None, ..well };
+        let codes: Vec<_> = troubles(&bad).iter().map(|problem| problem.code.as_str()).collect();
         assert_eq!(codes, ["no_leader", "archive_off"]);
     }
 
     #[test]
     fn within_a_severity_recent_problems_come_first() {
-        use TroubleCode::{DeadLetters, JobsFailing, NoLeader, QueueUnattended, VoterLagging};
+        use ProblemCode::{DeadLetters, JobsFailing, NoLeader, QueueUnattended, VoterLagging};
         let (now, old) = (WallMs(RECENT_MS + 5), Some(WallMs(5)));
-        let trouble = |code, severity, grew_at| {
-            Trouble::new(code, severity, "", "", String::new(), String::new()).dated(old, grew_at)
+        let problem = |code, severity, grew_at| {
+            Problem::new(code, severity, "", "", String::new(), String::new()).dated(old, grew_at)
         };
-        let warning = |code, grew_at| trouble(code, Severity::Warning, grew_at);
+        let warning = |code, grew_at| problem(code, Severity::Warning, grew_at);
         let troubles = vec![
             warning(QueueUnattended, None),
             warning(JobsFailing, Some(now)),
             warning(DeadLetters, old),
             warning(DeadLetters, Some(WallMs(6))),
             warning(VoterLagging, None).dated(Some(now), None),
-            trouble(NoLeader, Severity::Critical, None),
+            problem(NoLeader, Severity::Critical, None),
         ];
-        let codes: Vec<_> = in_order(troubles, now).iter().map(|trouble| trouble.code).collect();
+        let codes: Vec<_> = in_order(troubles, now).iter().map(|problem| problem.code).collect();
         let expected =
             [NoLeader, VoterLagging, DeadLetters, JobsFailing, QueueUnattended, DeadLetters];
         assert_eq!(codes, expected);
@@ -333,8 +332,8 @@ mod tests {
     #[test]
     fn a_headline_is_one_short_line() {
         let headline = |text: &str| {
-            let (code, severity) = (TroubleCode::NoLeader, Severity::Critical);
-            Trouble::new(code, severity, "", text, String::new(), String::new()).headline
+            let (code, severity) = (ProblemCode::NoLeader, Severity::Critical);
+            Problem::new(code, severity, "", text, String::new(), String::new()).headline
         };
         assert_eq!(headline(&"é".repeat(80)), "é".repeat(80));
         assert_eq!(headline(&"é".repeat(81)), "é".repeat(79) + "…");

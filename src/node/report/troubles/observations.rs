@@ -2,7 +2,7 @@
 
 use raft::{Obstacle, Peer, Role};
 
-use super::{TokenEnd, trouble::Shortage};
+use super::{TokenExpiry, problem::DiskShortage};
 use crate::{
     node::{
         health::{GossipFaults, GossipWatch, LaggingVoter},
@@ -23,7 +23,7 @@ const UNMENDED_NAMED: usize = 5;
 
 /// A node's knowledge at one moment.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Seen {
+pub(super) struct Observations {
     /// This node.
     pub(super) me: Peer,
     /// This node's role in Raft.
@@ -37,7 +37,7 @@ pub(super) struct Seen {
     /// The reason why this node had to stop; `None` if it works.
     pub(super) failure: Option<String>,
     /// The voters by name, including this node if it is a voter.
-    pub(super) voters: Vec<Voter>,
+    pub(super) voters: Vec<VoterStatus>,
     /// The voters that don't keep up.
     pub(super) lagging: Vec<LaggingVoter>,
     /// How many more voters may fail before writes stop; `None` if there is no majority now.
@@ -53,20 +53,20 @@ pub(super) struct Seen {
     /// The queues whose attempts keep failing.
     pub(super) failing: Vec<(QueueName, Run)>,
     /// The schedules that are late, with the longest delay first.
-    pub(super) late: Vec<Late>,
+    pub(super) late: Vec<LateSchedule>,
     /// The archive of finished jobs.
     pub(super) archive: ArchiveStatus,
     /// The number of jobs whose payload has no good copy, and the first few of them.
     pub(super) unmended: (usize, Vec<JobId>),
     /// The access tokens that are in use and expire, the earliest first.
-    pub(super) token_ends: Vec<TokenEnd>,
+    pub(super) token_ends: Vec<TokenExpiry>,
     /// The current time.
     pub(super) now: WallMs,
 }
 
 /// A schedule that should have added a job by now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Late {
+pub(super) struct LateSchedule {
     /// The schedule's name.
     pub(super) schedule: ScheduleName,
     /// The queue of its jobs.
@@ -77,7 +77,7 @@ pub(super) struct Late {
 
 /// A voter, as this node knows it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Voter {
+pub(super) struct VoterStatus {
     /// The voter's name.
     pub(super) label: String,
     /// Whether the voter is this node.
@@ -91,12 +91,12 @@ pub(super) struct Voter {
     /// How long the voter's disk takes to fsync the log, ms, if that is slow.
     pub(super) slow_sync_ms: Option<u64>,
     /// The voter's shortage of disk, and whether the cluster refuses new jobs because of it.
-    pub(super) disk_lack: Option<(Shortage, bool)>,
+    pub(super) disk_lack: Option<(DiskShortage, bool)>,
     /// The voter's shortage of memory.
     pub(super) memory_lack: Option<MemoryLack>,
 }
 
-impl Seen {
+impl Observations {
     /// The node's knowledge, with the queues as of their last check.
     pub(super) fn of(node: &Node) -> Self {
         let (shared, health, lagging) = (&node.shared, &node.health, &node.lagging);
@@ -110,7 +110,7 @@ impl Seen {
             } else {
                 known.filter(|it| !it.is_silent()).and_then(|it| it.room.disk)
             };
-            Voter {
+            VoterStatus {
                 label: peer.label.clone(),
                 is_me,
                 is_silent: known.is_some_and(|known| known.is_silent()),
@@ -118,7 +118,7 @@ impl Seen {
                 clock_ms: known.and_then(|known| known.clock_ms),
                 slow_sync_ms: health.slow_sync_ms(peer.id),
                 disk_lack: disk
-                    .and_then(|room| Shortage::of_voter(&peer.label, room, health.footprint()))
+                    .and_then(|room| DiskShortage::of_voter(&peer.label, room, health.footprint()))
                     .map(|lack| (lack, short_of_disk.iter().any(|(short, _)| short.id == peer.id))),
                 memory_lack: short_of_memory
                     .iter()
@@ -153,19 +153,18 @@ impl Seen {
             archive: node.archive.status(),
             unmended: node.payloads.store().unmended(UNMENDED_NAMED),
             late,
-            token_ends: TokenEnd::all(&shared.observers.access(), now),
+            token_ends: TokenExpiry::all(&shared.observers.access(), now),
             now,
         }
     }
 }
 
 /// The schedules whose next time is more than [`LATE_MS`] ago.
-fn late(state: &State, now: WallMs) -> Vec<Late> {
+fn late(state: &State, now: WallMs) -> Vec<LateSchedule> {
     let before = WallMs(now.0.saturating_sub(LATE_MS));
-    let late = state
-        .due_schedules(before, LATE_MAX)
-        .into_iter()
-        .filter_map(|it| Some(Late { since: it.next?, queue: it.job.queue, schedule: it.name }));
+    let late = state.due_schedules(before, LATE_MAX).into_iter().filter_map(|it| {
+        Some(LateSchedule { since: it.next?, queue: it.job.queue, schedule: it.name })
+    });
     late.collect()
 }
 
@@ -174,21 +173,21 @@ pub(super) mod tests {
     use super::*;
 
     /// The knowledge of `me` in a healthy cluster that it leads.
-    pub(in super::super) fn seen_by<const N: usize>(me: &str, voters: [&str; N]) -> Seen {
-        let voter = |label: &str| Voter {
+    pub(in super::super) fn seen_by<const N: usize>(me: &str, voters: [&str; N]) -> Observations {
+        let voter = |label: &str| VoterStatus {
             label: label.to_owned(),
             is_me: label == me,
             said: Some(VoterHealth::default()),
-            ..Voter::default()
+            ..VoterStatus::default()
         };
-        Seen {
+        Observations {
             me: Peer { id: 1, label: me.to_owned(), address: "h:1".to_owned() },
             role: Role::Leader,
             leader: Some(me.to_owned()),
             voters: voters.into_iter().map(voter).collect(),
             to_spare: Some(1),
             now: WallMs(1_000_000_000),
-            ..Seen::default()
+            ..Observations::default()
         }
     }
 }
