@@ -13,7 +13,9 @@ use super::{
     basics::{Lifecycle, OpenError, OwnThreads, RaftRuntime},
     claim::{Claims, WaitingClaims},
     events::{self, Events},
-    health::{Disk, GossipWatch, Health, LaggingVoters, Memory, OpenCallers, Payloads, Upgrade},
+    health::{
+        Disk, GossipWatch, Health, LaggingVoters, Memory, OpenCallers, PayloadRepair, Upgrade,
+    },
     holders::MissedWorkers,
     leader::{DeadWorkers, Evictor, HandOver, Leader, StepDown, TermStart, Ticks, VoterChanges},
     members::{Gossip, GossipOptions, MemberEnvironment, MemberOptions, ReplicaSubject, Sessions},
@@ -112,7 +114,7 @@ impl Node {
             gossip_watch: gossip.clone().map(gossip_watch),
             archive: ArchiveReads::of(archive),
             backups: Backups::default(),
-            payloads: Arc::new(Payloads::new(&shared)),
+            payloads: Arc::new(PayloadRepair::new(&shared)),
             queues: Arc::new(QueueWatch::new(clock(), replica())),
             sessions: Arc::new(Sessions::new(clock(), replica(), gossip.clone())),
             lagging: LaggingVoters::new(replica(), gossip.clone()),
@@ -175,7 +177,7 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
     }
     life.spawn_until_stopped(Arc::clone(&node.queues).run());
     health.start(shared);
-    life.spawn_until_stopped(Arc::clone(&node.payloads).mend(Arc::clone(&folder)));
+    life.spawn_until_stopped(Arc::clone(&node.payloads).repair(Arc::clone(&folder)));
     life.spawn_until_stopped(Arc::clone(&node.payloads).check());
     let replica = shared.replica.clone();
     life.spawn_until_stopped(async move { replica.fail(folder.failed().await) });

@@ -11,7 +11,7 @@ use super::{
     basics::OwnThreads,
     claim::{Claims, WaitingClaims},
     events::Events,
-    health::{GossipWatch, Health, LaggingVoters, OpenCallers, Payloads, Upgrade},
+    health::{GossipWatch, Health, LaggingVoters, OpenCallers, PayloadRepair, Upgrade},
     holders::MissedWorkers,
     leader::{HandOver, VoterChanges},
     members::{Gossip, Sessions},
@@ -30,7 +30,7 @@ pub struct Node {
     /// The backup that is being written.
     pub(super) backups: Backups,
     /// Reads and repairs long payloads.
-    pub(super) payloads: Arc<Payloads>,
+    pub(super) payloads: Arc<PayloadRepair>,
     /// The jobs of each queue at this node's last check, and since when they wait.
     pub(super) queues: Arc<QueueWatch>,
     /// This node's gossip; `None` if gossip is turned off.

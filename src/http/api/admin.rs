@@ -77,7 +77,7 @@ pub(super) async fn snapshot(call: LocalCall) -> Result<Answer, Failure> {
 pub(super) async fn backup(call: LocalCall) -> Result<Response, Failure> {
     let call = call.0;
     let freshness = Freshness::parse(call.query.as_deref())?;
-    if let (count @ 1.., jobs) = call.server.handle.unmended_payloads(1).await
+    if let (count @ 1.., jobs) = call.server.handle.unrepaired_payloads(1).await
         && let Some(job) = jobs.first().map(JobId::as_str)
     {
         let error = format!(

@@ -55,10 +55,10 @@ impl Handle {
     }
 
     /// Repairs the damaged payloads that this node knows of. Returns how many have no good copy, and up to `most` of their jobs.
-    pub async fn unmended_payloads(&self, most: usize) -> (usize, Vec<JobId>) {
+    pub async fn unrepaired_payloads(&self, most: usize) -> (usize, Vec<JobId>) {
         let payloads = &self.node().payloads;
-        payloads.mend_known().await;
-        payloads.store().unmended(most)
+        payloads.repair_known().await;
+        payloads.store().unrepaired(most)
     }
 }
 
@@ -116,8 +116,8 @@ impl Handle {
         let runtime = self.shared().lifecycle.runtime();
         let (payloads, mending) = (Arc::clone(&self.node().payloads), runtime.clone());
         let (store, damaged) = (payloads.store(), payloads.store());
-        let mend =
+        let repair =
             move |payload: &StoredPayload| mending.block_on(payloads.read(&damaged, *payload)).ok();
-        Ok(Backup::of(frozen.value, store, mend, frozen.rev, place, runtime))
+        Ok(Backup::of(frozen.value, store, repair, frozen.rev, place, runtime))
     }
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     node::{
-        health::{NoCopy, Payloads},
+        health::{FetchError, PayloadRepair},
         peers::AttemptError,
         state::{fitting, granted},
     },
@@ -27,7 +27,7 @@ const LOST: &str = "the payload is damaged on every server: give the job a new o
 /// Responds to callers, while this node leads.
 #[derive(Debug, Clone)]
 pub(super) struct Answering {
-    pub(super) payloads: Arc<Payloads>,
+    pub(super) payloads: Arc<PayloadRepair>,
     /// The commands for this node's own log.
     pub(super) proposed: Arc<Batcher>,
 }
@@ -70,7 +70,7 @@ impl Answering {
     async fn take_back(
         &self,
         outcome: &mut Outcome,
-        missing: &[(Rev, NoCopy)],
+        missing: &[(Rev, FetchError)],
     ) -> Result<(), AttemptError> {
         let Ok(Answer::Claimed(jobs)) = &mut outcome.result else { return Ok(()) };
         let mut ends = Vec::new();
@@ -84,10 +84,10 @@ impl Answering {
             ends.push(match reason {
                 None if rev.is_none() && !is_excess => return false,
                 None => Command::Release(Release { holding, delay_ms: 0 }),
-                Some(NoCopy::Unknown) => {
+                Some(FetchError::Unknown) => {
                     Command::Release(Release { holding, delay_ms: UNKNOWN_DELAY_MS })
                 }
-                Some(NoCopy::Lost) => {
+                Some(FetchError::Lost) => {
                     Command::Fail(Fail { holding, error: Some(LOST.into()), retry: Retry::Never })
                 }
             });

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     node::{
         basics::{Lifecycle, OwnThreads, Phase, Reason, Unavailable},
-        health::{Health, Payloads},
+        health::{Health, PayloadRepair},
         peers::{AttemptError, Submitted},
         routing::{Route, Routing},
         shared::Shared,
@@ -72,7 +72,7 @@ impl Requests {
     pub(crate) fn start(
         &self,
         shared: &Shared,
-        payloads: &Arc<Payloads>,
+        payloads: &Arc<PayloadRepair>,
         raft_threads: &OwnThreads,
     ) {
         let (lifecycle, routing) = (&shared.lifecycle, || Arc::clone(&self.routing));

@@ -50,11 +50,11 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Starts to write the copy on a thread of its own. There, `mend` is asked for the payloads that are damaged.
+    /// Starts to write the copy on a thread of its own. There, `repair` is asked for the payloads that are damaged.
     pub(crate) fn of(
         (image, statistics): (Image, Statistics),
         payloads: Arc<PayloadStore>,
-        mend: impl Fn(&StoredPayload) -> Option<Bytes> + Send + 'static,
+        repair: impl Fn(&StoredPayload) -> Option<Bytes> + Send + 'static,
         rev: Rev,
         place: OwnedSemaphorePermit,
         runtime: &Handle,
@@ -62,7 +62,7 @@ impl Backup {
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         runtime.spawn_blocking(move || {
             if let Err(error) =
-                write(&image, &statistics, &payloads, mend, Sealed::new(sender.clone()))
+                write(&image, &statistics, &payloads, repair, Sealed::new(sender.clone()))
             {
                 // A client that still reads must learn that the backup is incomplete. Nobody receives the error if
                 // the client is gone.
@@ -107,7 +107,7 @@ fn write(
     image: &Image,
     statistics: &Statistics,
     payloads: &Arc<PayloadStore>,
-    mend: impl Fn(&StoredPayload) -> Option<Bytes>,
+    repair: impl Fn(&StoredPayload) -> Option<Bytes>,
     mut out: Sealed,
 ) -> io::Result<()> {
     payloads.flush()?;
@@ -118,7 +118,7 @@ fn write(
         image,
         statistics,
         Payloads::Inside(&mut |payload| {
-            bytes_of(payload).or_else(|error| mend(payload).ok_or(error))
+            bytes_of(payload).or_else(|error| repair(payload).ok_or(error))
         }),
         &mut out,
     )?;

@@ -199,10 +199,10 @@ impl StateMachine for Machine {
     }
 
     fn exporter(&self, head: &[u8]) -> Option<Box<dyn SnapshotExporter>> {
-        let (bytes_of, unmended) =
-            (Arc::new(self.payloads.reader()), self.payloads.unmended(1).1.pop());
+        let (bytes_of, unrepaired) =
+            (Arc::new(self.payloads.reader()), self.payloads.unrepaired(1).1.pop());
         snapshot::lists_files(head)
-            .then(|| Box::new(snapshot::Exporter { bytes_of, unmended }) as _)
+            .then(|| Box::new(snapshot::Exporter { bytes_of, unrepaired }) as _)
     }
 
     fn shed(&self) -> io::Result<()> {

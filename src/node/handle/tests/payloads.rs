@@ -152,7 +152,7 @@ async fn forgetful(voters: usize) -> Cluster {
 // Situation: each voter has another damaged payload, and one has lost all its files. Claim: readers and workers get the right bytes,
 // and each voter has them on its own disk afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_payload_is_mended_from_another_voter() {
+async fn a_damaged_payload_is_repaired_from_another_voter() {
     let mut cluster = forgetful(3).await;
     let (leader, followers) = (cluster.leader().await, cluster.followers().await);
     damage(&cluster, leader, 0).await;
@@ -198,7 +198,7 @@ async fn without_a_good_copy_only_that_job_suffers() {
     let job = samples::id("j0");
     let state = node.read(Consistency::Linearizable, HOLD, |state| state.outline(&job)).await;
     assert_eq!(state.unwrap().value.unwrap().state, JobState::Failed);
-    assert_eq!(node.unmended_payloads(5).await, (1, vec![job.clone()]));
+    assert_eq!(node.unrepaired_payloads(5).await, (1, vec![job.clone()]));
     let problem = node.troubles().remove(0);
     assert_eq!(
         (problem.code.as_str(), &*problem.headline),
@@ -211,7 +211,7 @@ async fn without_a_good_copy_only_that_job_suffers() {
         (RequestId::parse("c").unwrap(), Action::ChangeJob(Box::new(change)));
     submit(node, Command::Operate(Operation { request_id, action })).await;
     for node in cluster.running() {
-        eventually("it is mended", async || node.unmended_payloads(1).await.0 == 0).await;
+        eventually("it is mended", async || node.unrepaired_payloads(1).await.0 == 0).await;
         has_all(node).await;
     }
     cluster.end().await;

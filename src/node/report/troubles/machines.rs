@@ -64,7 +64,7 @@ fn disk(seen: &Observations, voter: &VoterStatus) -> Option<Problem> {
 }
 
 fn damaged_payloads(seen: &Observations) -> Option<Problem> {
-    let ((count, jobs), me) = (&seen.unmended, &seen.me.label);
+    let ((count, jobs), me) = (&seen.unrepaired, &seen.me.label);
     let first = jobs.first()?.as_str();
     let more = match count - jobs.len() {
         0 => String::new(),

@@ -19,7 +19,7 @@ const LATE_MS: u64 = 60_000;
 /// How many late schedules are examined.
 const LATE_MAX: usize = 100;
 /// How many jobs with a damaged payload are named.
-const UNMENDED_NAMED: usize = 5;
+const UNREPAIRED_NAMED: usize = 5;
 
 /// A node's knowledge at one moment.
 #[derive(Debug, Clone, Default)]
@@ -57,7 +57,7 @@ pub(super) struct Observations {
     /// The archive of finished jobs.
     pub(super) archive: ArchiveStatus,
     /// The number of jobs whose payload has no good copy, and the first few of them.
-    pub(super) unmended: (usize, Vec<JobId>),
+    pub(super) unrepaired: (usize, Vec<JobId>),
     /// The access tokens that are in use and expire, the earliest first.
     pub(super) token_ends: Vec<TokenExpiry>,
     /// The current time.
@@ -151,7 +151,7 @@ impl Observations {
             dead_letters: Some(dead_letters),
             failing,
             archive: node.archive.status(),
-            unmended: node.payloads.store().unmended(UNMENDED_NAMED),
+            unrepaired: node.payloads.store().unrepaired(UNREPAIRED_NAMED),
             late,
             token_ends: TokenExpiry::all(&shared.observers.access(), now),
             now,

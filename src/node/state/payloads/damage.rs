@@ -89,7 +89,7 @@ impl PayloadStore {
     ///
     /// # Errors
     /// The disk's own errors. Unless only space is lacking, they end this node.
-    pub(crate) fn mend(&self, payload: &StoredPayload, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn repair(&self, payload: &StoredPayload, bytes: &[u8]) -> io::Result<()> {
         if self.damage().is_shed {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -101,7 +101,7 @@ impl PayloadStore {
     }
 
     /// Notes that this job's payload has no good copy. Returns whether that is new.
-    pub(crate) fn note_unmended(&self, rev: Rev, job: &JobId) -> bool {
+    pub(crate) fn note_unrepaired(&self, rev: Rev, job: &JobId) -> bool {
         let mut damage = self.damage();
         damage.payloads.get_mut(&rev).is_some_and(|it| it.job.replace(job.clone()).is_none())
     }
@@ -112,7 +112,7 @@ impl PayloadStore {
     }
 
     /// The number of jobs whose payload has no good copy, and the first few of them.
-    pub(crate) fn unmended(&self, most: usize) -> (usize, Vec<JobId>) {
+    pub(crate) fn unrepaired(&self, most: usize) -> (usize, Vec<JobId>) {
         let damage = self.damage();
         let jobs = || damage.payloads.values().filter_map(|damaged| damaged.job.as_ref());
         (jobs().count(), jobs().take(most).cloned().collect())

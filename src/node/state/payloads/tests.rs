@@ -237,7 +237,7 @@ fn a_purge_frees_the_disk() {
 }
 
 #[test]
-fn a_damaged_payload_is_noted_and_mended_in_place() {
+fn a_damaged_payload_is_noted_and_repaired_in_place() {
     let mut node = Node::new();
     node.add(&["a", "b", "c", "d"]);
     node.snapshot();
@@ -253,7 +253,7 @@ fn a_damaged_payload_is_noted_and_mended_in_place() {
         stored.iter().map(|it| suspects.has(it)).collect::<Vec<_>>(),
         [true, true, true, false]
     );
-    node.store.mend(&stored[0], &payload("a")).unwrap();
+    node.store.repair(&stored[0], &payload("a")).unwrap();
     assert!(!node.store.has_damage());
     node.restart();
     node.has(&["a", "b", "c", "d"]);
@@ -307,7 +307,7 @@ fn a_snapshot_for_another_node_has_all_payloads() {
     node.add(&["a", "b", "c", "d", "e"]);
     node.snapshot();
     let mut exported = Vec::new();
-    let maker = snapshot::Exporter { bytes_of: Arc::new(node.store.reader()), unmended: None };
+    let maker = snapshot::Exporter { bytes_of: Arc::new(node.store.reader()), unrepaired: None };
     maker
         .open(Box::new(io::Cursor::new(node.snapshot.clone())))
         .read_to_end(&mut exported)
@@ -331,7 +331,7 @@ fn a_snapshot_with_an_unreadable_payload_has_no_length() {
     node.snapshot();
     node.restart();
     node.store.shed().unwrap();
-    let maker = snapshot::Exporter { bytes_of: Arc::new(node.store.reader()), unmended: None };
+    let maker = snapshot::Exporter { bytes_of: Arc::new(node.store.reader()), unrepaired: None };
     let error = maker.length(&mut &node.snapshot[..]).unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::InvalidData);
 }
@@ -364,11 +364,11 @@ fn shed_payloads_count_as_damaged_from_the_next_entry_on() {
     node.restart();
     let stored = *node.state.freeze().stored_payloads().next().unwrap();
     node.store.shed().unwrap();
-    assert!(node.read("a").is_err() && node.store.mend(&stored, &payload("a")).is_err());
+    assert!(node.read("a").is_err() && node.store.repair(&stored, &payload("a")).is_err());
     assert!(node.store.take_suspects().is_empty());
     node.store.before_entry(&entry(9, Vec::new()));
     assert!(node.store.take_suspects().has(&stored));
-    node.store.mend(&stored, &payload("a")).unwrap();
+    node.store.repair(&stored, &payload("a")).unwrap();
     node.add(&["e"]);
     node.has(&["a", "e"]);
 }

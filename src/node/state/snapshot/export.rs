@@ -26,7 +26,7 @@ type BytesOf = Arc<dyn Fn(&StoredPayload) -> io::Result<Bytes> + Send + Sync>;
 pub(crate) struct Exporter {
     pub(crate) bytes_of: BytesOf,
     /// A job whose payload is known to have no good copy.
-    pub(crate) unmended: Option<JobId>,
+    pub(crate) unrepaired: Option<JobId>,
 }
 
 /// Whether the snapshot that begins with these bytes lists files of this node.
@@ -36,7 +36,7 @@ pub(crate) fn lists_files(mut head: &[u8]) -> bool {
 
 impl raft::SnapshotExporter for Exporter {
     fn length(&self, snapshot: &mut dyn Read) -> io::Result<u64> {
-        if let Some(job) = &self.unmended {
+        if let Some(job) = &self.unrepaired {
             return Err(io::Error::other(format!(
                 "the payload of job {} is damaged",
                 job.as_str()

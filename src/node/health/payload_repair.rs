@@ -35,7 +35,7 @@ const CHECK_PAUSE_MAX: Duration = Duration::from_hours(24);
 
 /// The reasons why no good copy of a payload was found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NoCopy {
+pub(crate) enum FetchError {
     /// The bytes are wrong or gone on every voter.
     Lost,
     /// A voter didn't respond or couldn't check, and may have a good copy.
@@ -44,14 +44,14 @@ pub(crate) enum NoCopy {
 
 /// Reads this node's payloads, and repairs those that are damaged.
 #[derive(Debug)]
-pub(crate) struct Payloads {
+pub(crate) struct PayloadRepair {
     replica: Replica<Machine>,
     peers: Peers,
     /// Held while the known damage is looked into.
     turn: Mutex<()>,
 }
 
-impl Payloads {
+impl PayloadRepair {
     pub(crate) fn new(shared: &Shared) -> Self {
         Self { replica: shared.replica.clone(), peers: shared.peers.clone(), turn: Mutex::new(()) }
     }
@@ -69,7 +69,7 @@ impl Payloads {
     pub(crate) async fn fill<'a>(
         &self,
         payloads: impl Iterator<Item = &'a mut PayloadBytes> + Send,
-    ) -> io::Result<Vec<(Rev, NoCopy)>> {
+    ) -> io::Result<Vec<(Rev, FetchError)>> {
         let (store, mut missing) = (self.store(), Vec::new());
         let damaged = store.fill(payloads).await?;
         let deadline = Instant::now() + COPY_WITHIN;
@@ -113,13 +113,15 @@ impl Payloads {
         &self,
         store: &Arc<PayloadStore>,
         payload: StoredPayload,
-    ) -> Result<Bytes, NoCopy> {
+    ) -> Result<Bytes, FetchError> {
         let error = match store.on_thread(move |store| store.read(&payload)).await {
             Ok(bytes) => {
                 store.forget_damage(payload.rev);
                 return Ok(bytes);
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(NoCopy::Unknown),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(FetchError::Unknown);
+            }
             Err(error) => error,
         };
         let copy = match store.spare(payload.rev) {
@@ -127,27 +129,27 @@ impl Payloads {
             None => self.fetch(payload).await,
         };
         let is_certain = error.kind() == io::ErrorKind::InvalidData;
-        let bytes = copy.map_err(|reason| if is_certain { reason } else { NoCopy::Unknown })?;
+        let bytes = copy.map_err(|reason| if is_certain { reason } else { FetchError::Unknown })?;
         let right = bytes.clone();
         // Without space for it, the payload stays damaged and is tried again.
-        if store.on_thread(move |store| store.mend(&payload, &right)).await.is_ok() {
+        if store.on_thread(move |store| store.repair(&payload, &right)).await.is_ok() {
             tracing::info!(rev = payload.rev.0, "mended a payload");
         }
         Ok(bytes)
     }
 
     /// Asks the other voters, and returns the first good copy.
-    async fn fetch(&self, payload: StoredPayload) -> Result<Bytes, NoCopy> {
+    async fn fetch(&self, payload: StoredPayload) -> Result<Bytes, FetchError> {
         let request = Request::Payload(payload).encode();
         let mut asked = self.peers.ask_each(self.peers.voters(), &request, COPY_WITHIN);
-        let mut reason = NoCopy::Lost;
+        let mut reason = FetchError::Lost;
         while let Some(answered) = asked.join_next().await {
             match answered.map(|(_, answer)| answer) {
                 Ok(Ok(Response::Payload(PayloadCopy::Here(bytes)))) if payload.is_of(&bytes) => {
                     return Ok(bytes);
                 }
                 Ok(Ok(Response::Payload(PayloadCopy::Lacking))) => {}
-                _ => reason = NoCopy::Unknown,
+                _ => reason = FetchError::Unknown,
             }
         }
         Err(reason)
@@ -170,10 +172,10 @@ impl Payloads {
     }
 
     /// Repairs damage as soon as it is found, until the future is dropped.
-    pub(crate) async fn mend(self: Arc<Self>, folder: Arc<PayloadFolder>) {
+    pub(crate) async fn repair(self: Arc<Self>, folder: Arc<PayloadFolder>) {
         loop {
             let began = Instant::now();
-            self.mend_known().await;
+            self.repair_known().await;
             if self.store().has_damage() {
                 _ = timeout(TRY_AGAIN.max(20 * began.elapsed()), folder.damage_found()).await;
             } else {
@@ -183,7 +185,7 @@ impl Payloads {
     }
 
     /// Repairs the payloads that couldn't be read, and checks the others in their files. Names the jobs without a good copy.
-    pub(crate) async fn mend_known(&self) {
+    pub(crate) async fn repair_known(&self) {
         let _turn = self.turn.lock().await;
         let store = self.store();
         let suspects = store.take_suspects();
@@ -195,7 +197,7 @@ impl Payloads {
             for (job, payload) in jobs.into_iter().filter(|(_, payload)| suspects.has(payload)) {
                 unneeded.remove(&payload.rev);
                 if self.read(&store, payload).await.is_err()
-                    && store.note_unmended(payload.rev, &job)
+                    && store.note_unrepaired(payload.rev, &job)
                 {
                     tracing::error!(
                         job = job.as_str(),
@@ -214,7 +216,7 @@ impl Payloads {
         }
     }
 
-    /// Reads all payloads again and again, slowly, until the future is dropped. [`Payloads::mend`] is notified of the
+    /// Reads all payloads again and again, slowly, until the future is dropped. [`PayloadRepair::repair`] is notified of the
     /// damage.
     pub(crate) async fn check(self: Arc<Self>) {
         sleep(FIRST_CHECK).await;
