@@ -67,7 +67,7 @@ pub use request::{LaneLoad, Limits};
 pub use routing::LeaderChange;
 pub use schedules::{Calendar, InvalidTimes};
 pub use state::{
-    Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupCheck, BackupFault,
+    Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupCheck, BackupError,
     Coverage, DepartedJob, Durations, JobCounts, JobMetrics, NoArchive, Rates, RestoreError,
     Restored, STATISTICS_LOG_VERSION, Series, Statistics, Stretch, Usage, UsageKey, Window,
     restore,

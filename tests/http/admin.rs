@@ -7,7 +7,7 @@ use std::{
 
 use quorate::{
     http::Operator,
-    node::{BackupCheck, BackupFault},
+    node::{BackupCheck, BackupError},
     wire::{ApiError, ReloadResponse, Setting},
 };
 use serde_json::json;
@@ -145,7 +145,7 @@ fn unchunked(mut body: &[u8]) -> (Vec<u8>, bool) {
     (data, false)
 }
 
-fn judged(backup: &[u8]) -> Result<u64, BackupFault> {
+fn judged(backup: &[u8]) -> Result<u64, BackupError> {
     let mut check = BackupCheck::default();
     check.take(backup);
     check.finish()

@@ -31,7 +31,7 @@ use crate::{
         },
     },
     config::{Config, ProcessEnvironment, Raw, Side},
-    node::{self, BackupCheck, BackupFault, OpenError, RestoreError, Restored},
+    node::{self, BackupCheck, BackupError, OpenError, RestoreError, Restored},
     queue::WallMs,
 };
 
@@ -149,7 +149,7 @@ fn open(name: &Path, data_dir: &Path) -> Result<File, RestoreError> {
     match other_compression(&first) {
         Some(advice) => Err(RestoreError::Refused(advice.to_owned())),
         None if BackupCheck::may_begin_with(&first) => copy(source, &files::nearest(data_dir)),
-        None => Err(BackupFault::NotABackup.into()),
+        None => Err(BackupError::NotABackup.into()),
     }
 }
 
@@ -175,8 +175,8 @@ fn copy(mut source: Source, folder: &Path) -> Result<File, RestoreError> {
 /// Distinguishes decompression errors from disk errors.
 fn of_source(error: io::Error) -> RestoreError {
     match error.kind() {
-        io::ErrorKind::UnexpectedEof => BackupFault::Torn.into(),
-        io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData => BackupFault::Damaged.into(),
+        io::ErrorKind::UnexpectedEof => BackupError::Torn.into(),
+        io::ErrorKind::InvalidInput | io::ErrorKind::InvalidData => BackupError::Damaged.into(),
         _ => error.into(),
     }
 }
@@ -211,7 +211,7 @@ fn of_error(file: &Path, data_dir: &Path, error: RestoreError) -> Failure {
     let code = match error {
         RestoreError::Directory(error) => return of_open_error(&OpenError::Raft(error), data_dir),
         RestoreError::Unreadable(_) => "io",
-        RestoreError::Fault(_) => "torn_backup",
+        RestoreError::Invalid(_) => "torn_backup",
         RestoreError::Refused(_) => "unusable_backup",
     };
     Failure::new(Exit::FAILED, code, format!("{}: {error}", file.display()))

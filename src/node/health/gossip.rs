@@ -20,7 +20,7 @@ const LASTS: Duration = Duration::from_mins(1);
 
 /// The gossip problems that have lasted for a minute.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct GossipFaults {
+pub(crate) struct GossipProblems {
     /// The voters that respond over TCP but not by gossip.
     pub(crate) unheard: Vec<String>,
     /// Whether datagrams arrive that this node can't open.
@@ -34,17 +34,17 @@ pub(crate) struct GossipFaults {
 pub(crate) struct GossipWatch {
     health: Arc<Health>,
     gossip: Gossip,
-    faults: Mutex<GossipFaults>,
+    problems: Mutex<GossipProblems>,
 }
 
 impl GossipWatch {
     pub(crate) fn new(health: Arc<Health>, gossip: Gossip) -> Self {
-        Self { health, gossip, faults: Mutex::default() }
+        Self { health, gossip, problems: Mutex::default() }
     }
 
     /// The problems at the last check.
-    pub(crate) fn faults(&self) -> GossipFaults {
-        self.faults.lock().expect("nothing panics while the faults are locked").clone()
+    pub(crate) fn problems(&self) -> GossipProblems {
+        self.problems.lock().expect("nothing panics while the faults are locked").clone()
     }
 
     /// Looks again and again until the future is dropped.
@@ -52,9 +52,9 @@ impl GossipWatch {
         let mut history = History::default();
         loop {
             let metrics = self.gossip.metrics();
-            let faults =
+            let problems =
                 history.next(self.unheard(), metrics.unopened(), metrics.stale(), Instant::now());
-            *self.faults.lock().expect("nothing panics while the faults are locked") = faults;
+            *self.problems.lock().expect("nothing panics while the faults are locked") = problems;
             sleep(LOOK_EVERY).await;
         }
     }
@@ -87,13 +87,13 @@ impl History {
         unopened: u64,
         stale: u64,
         now: Instant,
-    ) -> GossipFaults {
+    ) -> GossipProblems {
         self.unheard.retain(|label, _| unheard.contains(label));
         for label in unheard {
             self.unheard.entry(label).or_insert(now);
         }
         let lasting = self.unheard.iter().filter(|(_, since)| now - **since >= LASTS);
-        GossipFaults {
+        GossipProblems {
             unheard: lasting.map(|(label, _)| label.clone()).collect(),
             has_unopened: self.unopened.last(unopened, now),
             has_stale: self.stale.last(stale, now),
@@ -128,12 +128,12 @@ mod tests {
     // Situation: a voter restarts, and another one sends with a wrong key for a while. Claim: only a problem that lasts for a
     // minute is reported, and it ends with its cause.
     #[test]
-    fn only_a_fault_that_lasts_is_reported() {
+    fn only_a_problem_that_lasts_is_reported() {
         let (start, mut history) = (Instant::now(), History::default());
         let mut at = |second, unheard: &[&str], unopened| {
             let unheard = unheard.iter().map(|label| (*label).to_owned()).collect();
-            let faults = history.next(unheard, unopened, 0, start + Duration::from_secs(second));
-            (faults.unheard.join(" "), faults.has_unopened)
+            let problems = history.next(unheard, unopened, 0, start + Duration::from_secs(second));
+            (problems.unheard.join(" "), problems.has_unopened)
         };
         let none = (String::new(), false);
         assert_eq!(at(0, &["n2"], 3), none);

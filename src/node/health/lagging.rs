@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_has_its_own_way_out() {
+    fn each_problem_has_its_own_fix() {
         let mend = |lag: &LagReason, said| explained(&n3(), lag, said).1;
         let away = LagReason::Unreached { reason: "refused".into() };
         assert_eq!(mend(&away, Some("h4:1")), "`queue add-voter n3 --peer-addr h4:1`");

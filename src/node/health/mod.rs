@@ -17,7 +17,7 @@ mod wall_clock;
 pub(crate) use budget::Pressure;
 pub(crate) use disk::Disk;
 pub use disk::{DiskMeter, FileSystem};
-pub(crate) use gossip::{GossipFaults, GossipWatch};
+pub(crate) use gossip::{GossipProblems, GossipWatch};
 pub use lagging::LaggingVoter;
 pub(crate) use lagging::LaggingVoters;
 pub(crate) use lagging::SAME_KEY;

@@ -166,7 +166,7 @@ fn send(pieces: &mpsc::Sender<io::Result<Bytes>>, piece: Bytes) -> io::Result<()
 
 /// The reasons why a file isn't a valid backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum BackupFault {
+pub enum BackupError {
     /// The file doesn't start like a backup.
     #[error("it isn't a backup of a queue")]
     NotABackup,
@@ -214,19 +214,19 @@ impl BackupCheck {
     /// Checks the backup as a whole. Returns its total length, bytes.
     ///
     /// # Errors
-    /// [`BackupFault`]: the file isn't a valid backup and must not be kept.
-    pub fn finish(self) -> Result<u64, BackupFault> {
-        let format = self.head.strip_prefix(MAGIC).ok_or(BackupFault::NotABackup)?;
+    /// [`BackupError`]: the file isn't a valid backup and must not be kept.
+    pub fn finish(self) -> Result<u64, BackupError> {
+        let format = self.head.strip_prefix(MAGIC).ok_or(BackupError::NotABackup)?;
         let format = format.try_into().map(u16::from_le_bytes);
-        let found = format.map_err(|_| BackupFault::NotABackup)?;
+        let found = format.map_err(|_| BackupError::NotABackup)?;
         if found != BACKUP_FORMAT {
-            return Err(BackupFault::UnknownFormat { found });
+            return Err(BackupError::UnknownFormat { found });
         }
-        let trailer = self.tail.strip_suffix(END).ok_or(BackupFault::Torn)?;
+        let trailer = self.tail.strip_suffix(END).ok_or(BackupError::Torn)?;
         let (length, checksum) = trailer.split_at(size_of::<u64>());
         let fits = length == self.length.to_le_bytes()
             && checksum == self.checksum.finalize().to_le_bytes();
-        fits.then_some(self.length + TRAILER_BYTES as u64).ok_or(BackupFault::Damaged)
+        fits.then_some(self.length + TRAILER_BYTES as u64).ok_or(BackupError::Damaged)
     }
 }
 
@@ -253,7 +253,7 @@ mod tests {
         bytes
     }
 
-    fn judged(bytes: &[u8], piece_bytes: usize) -> Result<u64, BackupFault> {
+    fn judged(bytes: &[u8], piece_bytes: usize) -> Result<u64, BackupError> {
         let mut check = BackupCheck::default();
         bytes.chunks(piece_bytes).for_each(|piece| check.take(piece));
         check.finish()
@@ -284,7 +284,7 @@ mod tests {
             assert!(judged(&changed, 64).is_err(), "byte {place}");
         }
         let longer = [&bytes[..], b"!"].concat();
-        assert_eq!(judged(&longer, 64), Err(BackupFault::Torn));
+        assert_eq!(judged(&longer, 64), Err(BackupError::Torn));
     }
 
     #[test]

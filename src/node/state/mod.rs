@@ -21,7 +21,7 @@ pub use archive::{
     Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, NoArchive,
 };
 pub(crate) use backup::Backups;
-pub use backup::{Backup, BackupCheck, BackupFault};
+pub use backup::{Backup, BackupCheck, BackupError};
 pub(crate) use failures::Run;
 pub(crate) use losses::{LosingWorker, Losses, WORKER_GONE};
 pub(crate) use machine::Machine;

@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     PayloadFolder, PayloadStore,
-    backup::{BackupCheck, BackupFault, HEAD_BYTES},
+    backup::{BackupCheck, BackupError, HEAD_BYTES},
     snapshot::{self, Payloads, SnapshotError},
 };
 use crate::queue::{self, Rev, WallMs};
@@ -27,7 +27,7 @@ pub enum RestoreError {
     Unreadable(#[from] io::Error),
     /// The file isn't a complete backup. Nothing was written.
     #[error(transparent)]
-    Fault(#[from] BackupFault),
+    Invalid(#[from] BackupError),
     /// This build can't read the queue in the backup. Nothing was written.
     #[error("it cannot be restored: {0}")]
     Refused(String),

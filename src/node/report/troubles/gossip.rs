@@ -13,13 +13,13 @@ const SO: &str =
     "Until that is fixed, the jobs of a dead worker may wait until their leases run out.";
 
 pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
-    let (me, faults) = (&seen.me.label, &seen.gossip);
-    let others = names(faults.unheard.iter().map(String::as_str));
+    let (me, problems) = (&seen.me.label, &seen.gossip);
+    let others = names(problems.unheard.iter().map(String::as_str));
     let is_far_off = |voter: &VoterStatus| {
-        faults.unheard.contains(&voter.label)
+        problems.unheard.contains(&voter.label)
             && voter.clock_ms.is_some_and(|ms| ms.unsigned_abs() > SKEW_MS_MAX)
     };
-    let (code, headline, text, mend) = if faults.has_unopened {
+    let (code, headline, text, mend) = if problems.has_unopened {
         let from = if others.is_empty() {
             "A worker or a server of another cluster may send it.".to_owned()
         } else {
@@ -33,7 +33,7 @@ pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
              same `cluster_key_file`, and workers a valid token."
                 .to_owned(),
         )
-    } else if faults.has_stale || seen.voters.iter().any(is_far_off) {
+    } else if problems.has_stale || seen.voters.iter().any(is_far_off) {
         let from = if others.is_empty() { "a worker or a server" } else { &others };
         let seconds = SKEW_MS_MAX / 1000;
         (
@@ -64,14 +64,14 @@ pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
 #[cfg(test)]
 mod tests {
     use super::{super::observations::tests::seen_by, *};
-    use crate::node::health::GossipFaults;
+    use crate::node::health::GossipProblems;
 
     #[test]
     fn a_clock_that_is_far_off_is_no_closed_port() {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
         seen.gossip.has_stale = true;
         assert!(troubles(&seen).unwrap().text.contains("gossip of a worker or a server, because"));
-        seen.gossip = GossipFaults { unheard: vec!["n3".into()], ..GossipFaults::default() };
+        seen.gossip = GossipProblems { unheard: vec!["n3".into()], ..GossipProblems::default() };
         for (clock_ms, code) in [(-31_000, "clock_off"), (2_000, "gossip_blocked")] {
             seen.voters[2].clock_ms = Some(clock_ms);
             assert_eq!(troubles(&seen).unwrap().code.as_str(), code);
@@ -82,7 +82,7 @@ mod tests {
     fn a_wrong_key_and_a_closed_port_are_told_apart() {
         let of = |unheard: &[&str], has_unopened| {
             let unheard = unheard.iter().map(|label| (*label).to_owned()).collect();
-            let gossip = GossipFaults { unheard, has_unopened, has_stale: false };
+            let gossip = GossipProblems { unheard, has_unopened, has_stale: false };
             let problem = troubles(&Observations { gossip, ..seen_by("n1", ["n1", "n2", "n3"]) });
             problem.map(|problem| (problem.code.as_str(), problem.text.replace(SO, "")))
         };

@@ -5,7 +5,7 @@ use raft::{Obstacle, Peer, Role};
 use super::{TokenExpiry, problem::DiskShortage};
 use crate::{
     node::{
-        health::{GossipFaults, GossipWatch, LaggingVoter},
+        health::{GossipProblems, GossipWatch, LaggingVoter},
         parts::Node,
         peers::{MemoryLack, VoterHealth},
         routing::LeaderChange,
@@ -43,7 +43,7 @@ pub(super) struct Observations {
     /// How many more voters may fail before writes stop; `None` if there is no majority now.
     pub(super) to_spare: Option<usize>,
     /// The problems of this node's gossip.
-    pub(super) gossip: GossipFaults,
+    pub(super) gossip: GossipProblems,
     /// The last changes of leader, latest first.
     pub(super) changes: Vec<LeaderChange>,
     /// The queues, by name.
@@ -145,7 +145,7 @@ impl Observations {
             voters,
             lagging: lagging.voters(),
             to_spare: lagging.to_spare(),
-            gossip: node.gossip_watch.as_deref().map(GossipWatch::faults).unwrap_or_default(),
+            gossip: node.gossip_watch.as_deref().map(GossipWatch::problems).unwrap_or_default(),
             changes: node.leader_changes.last(),
             queues: node.queues.work(),
             dead_letters: Some(dead_letters),
