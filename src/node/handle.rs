@@ -256,8 +256,8 @@ impl Handle {
     pub async fn ended(&self, job: &JobId, wait: Duration) -> Result<(), Unavailable> {
         self.must_run()?;
         let (shared, wait_until) = (self.shared(), Instant::now() + wait);
-        let places = self.node().requests.admission().limits().ended;
-        let watch = shared.observers.job_ends().watch(job, places);
+        let slots = self.node().requests.admission().limits().ended;
+        let watch = shared.observers.job_ends().watch(job, slots);
         let watch = watch.map_err(Unavailable::NotApplied)?;
         while !shared.replica.look(|machine| machine.has_ended(job)) {
             tokio::select! {

@@ -53,14 +53,14 @@ impl Grants {
     /// Releases the jobs that this response granted, because their worker doesn't get them. Earlier grants may be
     /// running.
     pub(super) fn refuse(&self, jobs: &[Claimed]) {
-        self.give_back(granted(jobs).filter(|grant| is_fresh(grant)));
+        self.release_unwanted(granted(jobs).filter(|grant| is_fresh(grant)));
     }
 
     /// Cuts a claim's outcome to the size of one response, and releases the rest.
     pub(super) fn cut(&self, outcome: &mut Outcome) {
         if let Ok(Answer::Claimed(jobs)) = &mut outcome.result {
             let excess = split_excess(jobs);
-            self.give_back(granted(&excess));
+            self.release_unwanted(granted(&excess));
         }
     }
 
@@ -102,7 +102,7 @@ impl Grants {
     }
 
     /// Releases granted jobs that nobody holds. Their attempts don't count.
-    pub(super) fn give_back<'a>(&self, grants: impl Iterator<Item = &'a Grant>) {
+    pub(super) fn release_unwanted<'a>(&self, grants: impl Iterator<Item = &'a Grant>) {
         let releases: Vec<Command> = grants
             .map(|grant| Holding { job: grant.job.clone(), token: grant.token })
             .map(|holding| Command::Release(Release { holding, delay_ms: 0 }))
@@ -156,7 +156,8 @@ impl Drop for Delivery {
                     self.grants.waiting.wake_all_of(&grant.queue);
                 }
             }
-            self.grants.give_back(granted(&jobs).filter(|grant| self.unwanted.includes(grant)));
+            self.grants
+                .release_unwanted(granted(&jobs).filter(|grant| self.unwanted.includes(grant)));
         }
     }
 }

@@ -36,7 +36,7 @@ const LOOKED_AT_MAX: usize = 512;
 #[derive(Debug)]
 pub(in crate::node) struct Events {
     run: u64,
-    places: usize,
+    slots: usize,
     clock: Arc<dyn Clock>,
     is_recording: AtomicBool,
     inner: Mutex<Inner>,
@@ -101,18 +101,18 @@ pub(super) struct Taken {
 }
 
 impl Events {
-    /// Keeps the last `kept` events for up to `places` listeners. `run` is a random number that names this run of the
+    /// Keeps the last `kept` events for up to `slots` listeners. `run` is a random number that names this run of the
     /// node.
     pub(in crate::node) fn new(
         kept: usize,
-        places: usize,
+        slots: usize,
         run: u64,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let ring = Ring::new(kept);
         Arc::new(Self {
             run,
-            places,
+            slots,
             clock,
             is_recording: AtomicBool::new(false),
             next: watch::Sender::new(ring.next()),
@@ -165,7 +165,7 @@ impl Events {
         after: Option<EventId>,
     ) -> Result<Cursor, Reason> {
         let mut inner = self.lock();
-        if inner.listeners >= self.places {
+        if inner.listeners >= self.slots {
             return Err(Reason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
         }
         inner.listeners += 1;

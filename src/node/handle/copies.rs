@@ -110,7 +110,7 @@ impl Handle {
         consistency: Consistency,
         hold: Duration,
     ) -> Result<Backup, Unavailable> {
-        let place = self.node().backups.enter().map_err(Unavailable::NotApplied)?;
+        let slot = self.node().backups.enter().map_err(Unavailable::NotApplied)?;
         let freeze = |machine: &Machine| (machine.state().freeze(), machine.statistics().clone());
         let frozen = self.read_machine(consistency, hold, freeze).await?;
         let runtime = self.shared().lifecycle.runtime();
@@ -118,6 +118,6 @@ impl Handle {
         let (store, damaged) = (payloads.store(), payloads.store());
         let repair =
             move |payload: &StoredPayload| mending.block_on(payloads.read(&damaged, *payload)).ok();
-        Ok(Backup::of(frozen.value, store, repair, frozen.rev, place, runtime))
+        Ok(Backup::of(frozen.value, store, repair, frozen.rev, slot, runtime))
     }
 }

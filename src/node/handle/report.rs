@@ -129,8 +129,8 @@ impl Handle {
         end: Arc<OnceLock<ConnectionEnd>>,
     ) -> Result<LeaseWatch, Unavailable> {
         self.must_run()?;
-        let (node, places) = (self.node(), self.node().requests.admission().limits().heartbeats);
-        let watch = LeaseWatch::begin(&node.shared, &node.missed_workers, worker, places, end);
+        let (node, slots) = (self.node(), self.node().requests.admission().limits().heartbeats);
+        let watch = LeaseWatch::begin(&node.shared, &node.missed_workers, worker, slots, end);
         watch.map_err(Unavailable::NotApplied)
     }
 }

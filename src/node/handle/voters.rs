@@ -18,7 +18,7 @@ use crate::node::{
 };
 
 /// Extra time for a call to the leader: the time that the response needs to travel back.
-const WAY_BACK: Duration = Duration::from_millis(500);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 
 impl Handle {
     /// Changes the voters. Returns when the change is complete, or its progress after `wait`. The same call can
@@ -48,7 +48,7 @@ impl Handle {
                 Route::There { .. } => {
                     let request =
                         Request::ChangeVoters { change: change.clone(), wait_ms: whole_ms(left) };
-                    match routing.ask(&route, &request, left + WAY_BACK).await {
+                    match routing.ask(&route, &request, left + RESPONSE_MARGIN).await {
                         Ok(Response::VotersChanged(state)) => Ok(state),
                         Ok(_) => Err(AttemptError::NotProposed),
                         Err(attempt_error) => Err(attempt_error),
@@ -101,7 +101,7 @@ impl Handle {
                 Route::Here { .. } => Ok(node.hand_over.to_voter(to).await),
                 Route::There { .. } => {
                     let request = Request::HandOver { to: to.to_owned() };
-                    match routing.ask(&route, &request, TRANSFER_PATIENCE + WAY_BACK).await {
+                    match routing.ask(&route, &request, TRANSFER_PATIENCE + RESPONSE_MARGIN).await {
                         Ok(Response::HandedOver(handed)) => Ok(handed),
                         Ok(_) => Err(AttemptError::NotProposed),
                         Err(attempt_error) => Err(attempt_error),

@@ -22,7 +22,7 @@ use crate::{
 #[derive(Debug)]
 pub struct LeaseWatch {
     shared: Shared,
-    place: LosingWorker,
+    slot: LosingWorker,
     missed: Option<Arc<MissedWorkers>>,
     end: Arc<OnceLock<ConnectionEnd>>,
 }
@@ -48,17 +48,17 @@ pub struct LeaseNews {
 }
 
 impl LeaseWatch {
-    /// Watches over the jobs that a worker holds now and claims later. Takes one of `places` slots.
+    /// Watches over the jobs that a worker holds now and claims later. Takes one of `slots` slots.
     pub(in crate::node) fn begin(
         shared: &Shared,
         missed: &Arc<MissedWorkers>,
         worker: &WorkerId,
-        places: usize,
+        slots: usize,
         end: Arc<OnceLock<ConnectionEnd>>,
     ) -> Result<Self, Reason> {
-        let place = shared.observers.losses().enter(worker, places)?;
+        let slot = shared.observers.losses().enter(worker, slots)?;
         missed.note(worker);
-        Ok(Self { shared: shared.clone(), place, missed: Some(Arc::clone(missed)), end })
+        Ok(Self { shared: shared.clone(), slot, missed: Some(Arc::clone(missed)), end })
     }
 
     /// Waits until the worker loses a job, is told to drain, `wait` has passed, or this node ends all waits
@@ -67,7 +67,7 @@ impl LeaseWatch {
         tokio::select! {
             biased;
             () = self.shared.lifecycle.reached(Phase::Draining) => {}
-            () = self.place.is_due() => {}
+            () = self.slot.is_due() => {}
             () = sleep_until(Instant::now() + wait) => {}
         }
         self.seen()
@@ -83,9 +83,9 @@ impl LeaseWatch {
         let (drain, rev) = self.shared.replica.look(|machine| {
             let state = machine.state();
             // While a snapshot is read, this is revision 0, so the leader's response counts.
-            (state.is_draining(self.place.worker()), state.rev())
+            (state.is_draining(self.slot.worker()), state.rev())
         });
-        LeaseNews { lost: self.place.take_lost(), drain, rev }
+        LeaseNews { lost: self.slot.take_lost(), drain, rev }
     }
 }
 
@@ -100,7 +100,7 @@ impl Drop for LeaseWatch {
                 Some(ConnectionEnd::CutOff) => Sign::CutOff,
                 Some(ConnectionEnd::Refused) => return,
             };
-            missed.suspect(self.place.worker(), sign);
+            missed.suspect(self.slot.worker(), sign);
         }
     }
 }

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_that_fall_in_a_storm_are_left_alone() {
+    fn workers_that_fail_in_a_storm_are_left_alone() {
         use MemberState::{Alive, Down, Suspect};
         let few = [member("a", Down, 1_000), member("b", Down, 1_100)];
         assert_eq!(names(&few), ["a", "b"], "two are no storm, even of two");
@@ -203,7 +203,7 @@ mod tests {
     // Situation: three of four command workers die at once, and gossip reports the first a little earlier than
     // the others.
     #[test]
-    fn suspected_agents_count_among_a_storm() {
+    fn suspected_workers_count_towards_a_storm() {
         use MemberState::{Alive, Down, Suspect};
         let mut workers = [
             member("a", Down, 10_400),

@@ -60,14 +60,14 @@ impl Answering {
             let filled = self.payloads.fill(granted(outcome)).await;
             let missing = filled.map_err(|_| AttemptError::Unknown)?;
             if granted(outcome).any(|payload| payload.stored().is_some()) {
-                self.take_back(outcome, &missing).await?;
+                self.release_grants(outcome, &missing).await?;
             }
         }
         Ok(())
     }
 
     /// Takes the jobs without a payload out of a claim's outcome, and ends their leases.
-    async fn take_back(
+    async fn release_grants(
         &self,
         outcome: &mut Outcome,
         missing: &[(Rev, FetchError)],

@@ -15,7 +15,7 @@ use crate::node::{
 const CALLS_IN_FLIGHT: usize = 8;
 /// Extra time for a call beyond the deadlines of its commands: the time that the response needs to
 /// travel back.
-const WAY_BACK: Duration = Duration::from_millis(50);
+const RESPONSE_MARGIN: Duration = Duration::from_millis(50);
 
 /// Sends batches to the leader until the future is dropped.
 pub(crate) async fn run(batcher: Arc<Batcher>, routing: Arc<Routing>) {
@@ -27,7 +27,7 @@ async fn forward(routing: Arc<Routing>, batch: Vec<Submission>) {
     let route = routing.route();
     let now = Instant::now();
     let remaining = |submission: &Submission| submission.deadline.saturating_duration_since(now);
-    let timeout = batch.iter().map(remaining).max().unwrap_or_default() + WAY_BACK;
+    let timeout = batch.iter().map(remaining).max().unwrap_or_default() + RESPONSE_MARGIN;
     let submitted = batch
         .iter()
         .map(|submission| Submitted {

@@ -56,7 +56,7 @@ impl Backup {
         payloads: Arc<PayloadStore>,
         repair: impl Fn(&StoredPayload) -> Option<Bytes> + Send + 'static,
         rev: Rev,
-        place: OwnedSemaphorePermit,
+        slot: OwnedSemaphorePermit,
         runtime: &Handle,
     ) -> Self {
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
@@ -68,7 +68,7 @@ impl Backup {
                 // the client is gone.
                 drop(sender.blocking_send(Err(error)));
             }
-            drop(place);
+            drop(slot);
         });
         Self { rev, pieces }
     }
@@ -98,8 +98,8 @@ impl Default for Backups {
 impl Backups {
     /// Takes the only slot, which [`Backup::of`] gives up when the copy is complete.
     pub(crate) fn enter(&self) -> Result<OwnedSemaphorePermit, Reason> {
-        let place = Arc::clone(&self.0).try_acquire_owned();
-        place.map_err(|_| Reason::Overloaded { retry_after_ms: RETRY_AFTER_MS })
+        let slot = Arc::clone(&self.0).try_acquire_owned();
+        slot.map_err(|_| Reason::Overloaded { retry_after_ms: RETRY_AFTER_MS })
     }
 }
 
@@ -278,10 +278,10 @@ mod tests {
     #[test]
     fn no_changed_byte_passes() {
         let bytes = backup();
-        for place in 0..bytes.len() {
+        for slot in 0..bytes.len() {
             let mut changed = bytes.clone();
-            changed[place] ^= 1;
-            assert!(judged(&changed, 64).is_err(), "byte {place}");
+            changed[slot] ^= 1;
+            assert!(judged(&changed, 64).is_err(), "byte {slot}");
         }
         let longer = [&bytes[..], b"!"].concat();
         assert_eq!(judged(&longer, 64), Err(BackupError::Torn));

@@ -25,11 +25,11 @@ struct Watches {
 }
 
 impl JobEnds {
-    /// Registers a waiting call, if fewer than `places` calls wait. Check the job only after this
+    /// Registers a waiting call, if fewer than `slots` calls wait. Check the job only after this
     /// call, so that an end in between isn't missed: it wakes the caller.
-    pub(crate) fn watch(self: &Arc<Self>, job: &JobId, places: usize) -> Result<Watch, Reason> {
+    pub(crate) fn watch(self: &Arc<Self>, job: &JobId, slots: usize) -> Result<Watch, Reason> {
         let mut watches = self.lock();
-        if watches.by_job.len() >= places {
+        if watches.by_job.len() >= slots {
             return Err(Reason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
         }
         watches.next += 1;
@@ -105,11 +105,11 @@ mod tests {
     }
 
     #[test]
-    fn places_are_bounded_and_given_back() {
+    fn slots_are_bounded_and_freed() {
         let ends = Arc::new(JobEnds::default());
-        let place = ends.watch(&job("a"), 1).unwrap();
+        let slot = ends.watch(&job("a"), 1).unwrap();
         assert!(matches!(ends.watch(&job("b"), 1), Err(Reason::TooManyWaiters { .. })));
-        drop(place);
+        drop(slot);
         ends.watch(&job("b"), 1).unwrap();
     }
 }

@@ -128,14 +128,14 @@ impl Losses {
         workers.len()
     }
 
-    /// Takes one of `places` slots for a call of this worker.
+    /// Takes one of `slots` slots for a call of this worker.
     pub(crate) fn enter(
         self: &Arc<Self>,
         worker: &WorkerId,
-        places: usize,
+        slots: usize,
     ) -> Result<LosingWorker, Reason> {
         let mut calls = self.lock();
-        if calls.waiting.len() >= places {
+        if calls.waiting.len() >= slots {
             return Err(Reason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
         }
         calls.next += 1;

@@ -171,7 +171,7 @@ async fn a_gap_of_the_nodes_own_reaches_everyone() {
 }
 
 #[test]
-fn places_are_bounded_and_given_back() {
+fn slots_are_bounded_and_freed() {
     let bench = Bench::new(1, 10);
     let cursor = bench.listen(None);
     assert!(matches!(bench.events.listen(None), Err(Reason::TooManyWaiters { .. })));

@@ -185,7 +185,7 @@ async fn a_long_poll_without_a_job_ends_with_its_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_goes_away_gives_up_its_place() {
+async fn a_caller_that_goes_away_frees_its_slot() {
     let cluster = Cluster::of(3).await;
     for number in 0..3 {
         let polling = poll_for_job(cluster.node(number), "gone");
@@ -409,7 +409,7 @@ async fn a_node_that_leaves_serves_to_the_end() {
 
 /// Both slots of a full queue become free before any claim takes a job. So two waiting claims must get a job each.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_free_place_of_a_limited_queue_wakes_one_claim() {
+async fn each_free_slot_of_a_limited_queue_wakes_one_claim() {
     let cluster = Cluster::of(1).await;
     let node = cluster.node(0);
     let set = SetQueue { max_leased: Patch::Set(2), ..SetQueue::unchanged(queue("default")) };

@@ -247,7 +247,7 @@ fn claims_stop_at_max_leased_and_the_end_of_a_lease_is_reported_for_every_type()
 }
 
 #[test]
-fn every_free_place_below_max_leased_is_reported() {
+fn every_free_slot_below_max_leased_is_reported() {
     let mut bench = Bench::new();
     set(&mut bench, SetQueue { max_leased: Patch::Set(2), ..keep() });
     add_all(&mut bench, &["1", "2", "3", "4"]);
@@ -266,7 +266,7 @@ fn every_free_place_below_max_leased_is_reported() {
 // Situation: jobs of very many types wait for slots of a limited queue. Claim: the end of a lease reports one change, not one
 // for each type.
 #[test]
-fn free_place_that_very_many_types_wait_for_is_one_change() {
+fn free_slot_that_very_many_types_wait_for_is_one_change() {
     let mut bench = Bench::new();
     set(&mut bench, SetQueue { max_leased: Patch::Set(2), ..keep() });
     let kinds = crate::jobs::dispatch::KINDS_TOLD_MAX + 1;
