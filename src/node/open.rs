@@ -11,7 +11,7 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use super::{
     Environment, Handle, NodeOptions,
     basics::{Lifecycle, OpenError, OwnThreads, RaftRuntime},
-    claim::{Claims, WaitingClaims},
+    claim::{ClaimRouter, WaitingClaims},
     events::{self, Events},
     health::{
         Disk, GossipWatch, Health, LaggingVoters, Memory, OpenCallers, PayloadRepair, Upgrade,
@@ -107,7 +107,8 @@ impl Node {
         let leader_changes = Arc::new(LeaderChanges::new(&shared));
         let health = Arc::new(Health::new(&shared, disk, memory));
         let requests = Arc::new(Requests::new(&shared, &routing, &health, limits));
-        let claims = Claims::new(&shared, &routing, &requests, &waiting_claims, rng.next_u64());
+        let claims =
+            ClaimRouter::new(&shared, &routing, &requests, &waiting_claims, rng.next_u64());
         let hand_over = HandOver::new(&shared, &health, &routing, &leader_changes);
         let gossip_watch = |gossip| Arc::new(GossipWatch::new(Arc::clone(&health), gossip));
         let node = Arc::new(Self {

@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 
 use super::{
     basics::OwnThreads,
-    claim::{Claims, WaitingClaims},
+    claim::{ClaimRouter, WaitingClaims},
     events::Events,
     health::{GossipWatch, Health, LaggingVoters, OpenCallers, PayloadRepair, Upgrade},
     holders::MissedWorkers,
@@ -54,7 +54,7 @@ pub struct Node {
     /// The events of this node.
     pub(super) events: Arc<Events>,
     /// The claims in progress.
-    pub(super) claims: Arc<Claims>,
+    pub(super) claims: Arc<ClaimRouter>,
     /// The claims that wait for a job.
     pub(super) waiting_claims: Arc<WaitingClaims>,
     /// The workers that may be gone, because their connection ended or gossip doesn't reach them.

@@ -6,9 +6,9 @@ use raft::Replica;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{
-    Caller, Claimant, Grants, WaitingClaims,
-    grants::{Unwanted, granted, is_nothing},
-    waiting::PlaceInLine,
+    Caller, GrantDispatcher, PendingClaim, WaitingClaims,
+    grants::{ReleaseScope, granted, is_nothing},
+    waiting::WaiterHandle,
 };
 use crate::{
     node::{
@@ -34,15 +34,15 @@ pub(crate) struct ClaimsAtLeader {
     routing: Arc<Routing>,
     requests: Arc<Requests>,
     waiting: Arc<WaitingClaims>,
-    grants: Arc<Grants>,
+    grants: Arc<GrantDispatcher>,
 }
 
 /// The result of one search for a job.
-enum Look {
+enum SearchResult {
     /// There is no job for this claim.
     Nothing,
     /// There was a job, but other claims were faster.
-    Beaten,
+    LostRace,
     /// The claim has an outcome.
     Answer(Outcome),
 }
@@ -53,14 +53,14 @@ impl ClaimsAtLeader {
         routing: Arc<Routing>,
         requests: Arc<Requests>,
         waiting: Arc<WaitingClaims>,
-        grants: Arc<Grants>,
+        grants: Arc<GrantDispatcher>,
     ) -> Self {
         let Shared { lifecycle, replica, .. } = shared.clone();
         Self { lifecycle, replica, routing, requests, waiting, grants }
     }
 
     /// Handles a claim from another node that considers this node the leader.
-    pub(super) async fn run(self: Arc<Self>, mut claimant: Claimant<AttemptError>) {
+    pub(super) async fn run(self: Arc<Self>, mut claimant: PendingClaim<AttemptError>) {
         let route = self.routing.route();
         let result = match route {
             Route::Here { .. } => self.claim(&route, &mut claimant).await,
@@ -68,16 +68,16 @@ impl ClaimsAtLeader {
         };
         // The node that sent the claim knows whether it tried before, and releases the jobs that it
         // doesn't want.
-        self.grants.deliver(claimant, result, Unwanted::Fresh);
+        self.grants.deliver(claimant, result, ReleaseScope::Fresh);
     }
 
     /// Claims at this node, the leader. The claim waits while there is no job for it.
     pub(super) async fn claim<E>(
         &self,
         route: &Route,
-        claimant: &mut Claimant<E>,
+        claimant: &mut PendingClaim<E>,
     ) -> Result<Outcome, AttemptError> {
-        if let Look::Answer(outcome) = self.look_for(claimant, None).await? {
+        if let SearchResult::Answer(outcome) = self.look_for(claimant, None).await? {
             return Ok(outcome);
         }
         if !claimant.has_wait_left() {
@@ -90,14 +90,14 @@ impl ClaimsAtLeader {
             let _ = told.send(());
         }
         while claimant.has_wait_left() {
-            place.stand_in_line();
+            place.start_waiting();
             match self.look_for(claimant, Some(&place)).await? {
-                Look::Answer(outcome) => {
+                SearchResult::Answer(outcome) => {
                     leave(place, &outcome);
                     return Ok(outcome);
                 }
-                Look::Beaten => {}
-                Look::Nothing => {
+                SearchResult::LostRace => {}
+                SearchResult::Nothing => {
                     let mut until = claimant.wait_until;
                     let worker = &claimant.asked.with.claim.worker;
                     let (is_draining, is_kept_free) = self.replica.look(|machine| {
@@ -132,25 +132,29 @@ impl ClaimsAtLeader {
     /// other claims.
     async fn look_for<E>(
         &self,
-        claimant: &Claimant<E>,
-        place: Option<&PlaceInLine>,
-    ) -> Result<Look, AttemptError> {
+        claimant: &PendingClaim<E>,
+        place: Option<&WaiterHandle>,
+    ) -> Result<SearchResult, AttemptError> {
         if !self.would_grant(&claimant.asked) {
-            return Ok(Look::Nothing);
+            return Ok(SearchResult::Nothing);
         }
         if let Some(place) = place {
             place.step_out();
         }
         let outcome = self.propose(claimant).await?;
-        Ok(if is_nothing(&outcome) { Look::Beaten } else { Look::Answer(outcome) })
+        Ok(if is_nothing(&outcome) {
+            SearchResult::LostRace
+        } else {
+            SearchResult::Answer(outcome)
+        })
     }
 
     /// Waits until a waiting claim should search again, at most until `until`.
     async fn wait_in<E>(
         &self,
-        place: &PlaceInLine,
+        place: &WaiterHandle,
         route: &Route,
-        claimant: &mut Claimant<E>,
+        claimant: &mut PendingClaim<E>,
         until: Instant,
     ) -> Result<(), AttemptError> {
         let is_clients = matches!(claimant.caller, Caller::Client);
@@ -165,7 +169,7 @@ impl ClaimsAtLeader {
     }
 
     /// The empty response, from a linearizable read, which writes nothing to the log.
-    async fn answer_nothing<E>(&self, claimant: &Claimant<E>) -> Result<Outcome, AttemptError> {
+    async fn answer_nothing<E>(&self, claimant: &PendingClaim<E>) -> Result<Outcome, AttemptError> {
         let barrier =
             timeout_at(claimant.deadline, self.requests.reads().reach_barrier_here()).await;
         if barrier != Ok(true) {
@@ -180,7 +184,7 @@ impl ClaimsAtLeader {
         Ok(Outcome { rev, result: Ok(Answer::Claimed(Vec::new())) })
     }
 
-    async fn propose<E>(&self, claimant: &Claimant<E>) -> Result<Outcome, AttemptError> {
+    async fn propose<E>(&self, claimant: &PendingClaim<E>) -> Result<Outcome, AttemptError> {
         // Don't propose a claim of a node that is gone: a job granted to it would stay with the dead node
         // until its loss is certain. If the node is there after all, it learns this and sends the claim
         // again.
@@ -199,7 +203,7 @@ fn would_grant(state: &State, asked: &RankedClaim) -> bool {
 }
 
 /// Leaves the wait list, and reports which jobs were granted.
-fn leave(place: PlaceInLine, outcome: &Outcome) {
+fn leave(place: WaiterHandle, outcome: &Outcome) {
     if let Ok(Answer::Claimed(jobs)) = &outcome.result {
         place.leave_with(granted(jobs).map(|grant| (&grant.queue, &grant.work_type)));
     }

@@ -26,7 +26,7 @@ pub(crate) enum Caller {
 }
 
 /// A claim in progress. `E` is the error that its caller gets.
-pub(crate) struct Claimant<E> {
+pub(crate) struct PendingClaim<E> {
     /// The caller that waits for the claim.
     pub(crate) caller: Caller,
     /// The claim.
@@ -52,7 +52,7 @@ pub(crate) struct Claimant<E> {
     pub(crate) is_superseded: Arc<AtomicBool>,
 }
 
-impl<E> Claimant<E> {
+impl<E> PendingClaim<E> {
     /// Whether the caller has gone, or has sent the claim again.
     pub(super) fn is_abandoned(&self) -> bool {
         self.reply.is_closed() || self.is_superseded.load(Ordering::Acquire)

@@ -9,9 +9,9 @@ use std::{mem, sync::Arc, time::Duration};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
-    Caller, Claimant, ClaimsAtLeader, Grants, WaitingClaims, WaitingWorkers,
+    Caller, ClaimsAtLeader, GrantDispatcher, PendingClaim, WaitingClaims, WaitingWorkers,
     forwarded::{ReceivedClaims, SentClaims},
-    grants::{Unwanted, is_nothing},
+    grants::{ReleaseScope, is_nothing},
 };
 use crate::{
     node::{
@@ -26,18 +26,18 @@ use crate::{
 
 /// The claims in progress at this node.
 #[derive(Debug)]
-pub(crate) struct Claims {
+pub(crate) struct ClaimRouter {
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
     requests: Arc<Requests>,
     workers: Arc<WaitingWorkers>,
-    grants: Arc<Grants>,
+    grants: Arc<GrantDispatcher>,
     at_leader: Arc<ClaimsAtLeader>,
     sent: Arc<SentClaims>,
     received: Arc<ReceivedClaims>,
 }
 
-impl Claims {
+impl ClaimRouter {
     /// `first_ticket` is random, so that a restarted node doesn't reuse the tickets of its earlier run.
     pub(crate) fn new(
         shared: &Shared,
@@ -48,7 +48,7 @@ impl Claims {
     ) -> Arc<Self> {
         let workers = Arc::new(WaitingWorkers::new(Arc::clone(&shared.clock)));
         let (lifecycle, waiting) = (shared.lifecycle.clone(), || Arc::clone(waiting));
-        let grants = Arc::new(Grants::new(lifecycle, Arc::clone(requests), waiting()));
+        let grants = Arc::new(GrantDispatcher::new(lifecycle, Arc::clone(requests), waiting()));
         let at_leader = ClaimsAtLeader::new(
             shared,
             Arc::clone(routing),
@@ -86,7 +86,7 @@ impl Claims {
     }
 
     /// Delivers granted jobs, or releases them.
-    pub(crate) fn grants(&self) -> &Grants {
+    pub(crate) fn grants(&self) -> &GrantDispatcher {
         &self.grants
     }
 
@@ -116,7 +116,7 @@ impl Claims {
         let asked = Arc::new(asked);
         let _waiting = self.workers.enter(&asked);
         let (reply, answer) = oneshot::channel();
-        let claimant = Claimant {
+        let claimant = PendingClaim {
             caller: Caller::Client,
             work,
             asked,
@@ -148,7 +148,7 @@ impl Claims {
         // The task releases the jobs if the caller goes away.
         self.lifecycle.spawn(async move {
             let ended = claims.end_and_claim_now(ends, &asked, deadline).await;
-            let unwanted = if may_come_again { Unwanted::Nothing } else { Unwanted::All };
+            let unwanted = if may_come_again { ReleaseScope::Nothing } else { ReleaseScope::All };
             let ended = ended.map(|(ended, claimed)| {
                 (ended, claims.grants.delivery(claimed, unwanted, Arc::default()))
             });
@@ -194,17 +194,18 @@ impl Claims {
     }
 
     /// Handles a claim until it has an outcome, at whichever node leads, even if the caller goes away.
-    async fn run(self: Arc<Self>, mut claimant: Claimant<Unavailable>) {
+    async fn run(self: Arc<Self>, mut claimant: PendingClaim<Unavailable>) {
         let mut retry = RetryState::default();
         let result = self.claim_somewhere(&mut claimant, &mut retry).await;
-        let unwanted = if retry.may_be_proposed() { Unwanted::All } else { Unwanted::Fresh };
+        let unwanted =
+            if retry.may_be_proposed() { ReleaseScope::All } else { ReleaseScope::Fresh };
         self.grants.deliver(claimant, result, unwanted);
     }
 
     /// Claims at the current leader, repeatedly, until there is an outcome or the time is up.
     pub(crate) async fn claim_somewhere(
         &self,
-        claimant: &mut Claimant<Unavailable>,
+        claimant: &mut PendingClaim<Unavailable>,
         retry: &mut RetryState,
     ) -> Result<Outcome, Unavailable> {
         let mut backoff = Backoff::default();
@@ -249,7 +250,12 @@ impl Claims {
     }
 
     /// Whether to stop trying a claim that has no outcome yet.
-    fn is_over<E>(&self, claimant: &Claimant<E>, retry: RetryState, held_since: Instant) -> bool {
+    fn is_over<E>(
+        &self,
+        claimant: &PendingClaim<E>,
+        retry: RetryState,
+        held_since: Instant,
+    ) -> bool {
         // When this node ends all waits, a waiting claim still searches once more and gets its response, however
         // long it was held.
         let is_sent_home = !self.lets_wait() && claimant.has_wait_left();
@@ -265,7 +271,7 @@ impl Claims {
     async fn claim_there(
         &self,
         route: &Route,
-        claimant: &mut Claimant<Unavailable>,
+        claimant: &mut PendingClaim<Unavailable>,
     ) -> Result<Outcome, AttemptError> {
         // This replica's state is a moment old, but nearly always right. The claim can then share a request
         // with other commands.

@@ -11,7 +11,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::{Claimant, WaitingClaims};
+use super::{PendingClaim, WaitingClaims};
 use crate::{
     node::{
         basics::Lifecycle,
@@ -27,13 +27,13 @@ const GIVE_BACK_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Delivers granted jobs, or releases them.
 #[derive(Debug)]
-pub(crate) struct Grants {
+pub(crate) struct GrantDispatcher {
     lifecycle: Lifecycle,
     requests: Arc<Requests>,
     waiting: Arc<WaitingClaims>,
 }
 
-impl Grants {
+impl GrantDispatcher {
     pub(super) fn new(
         lifecycle: Lifecycle,
         requests: Arc<Requests>,
@@ -80,11 +80,11 @@ impl Grants {
     /// Sends a claim's outcome to the claim's caller.
     pub(super) fn deliver<E>(
         self: &Arc<Self>,
-        claimant: Claimant<E>,
+        claimant: PendingClaim<E>,
         result: Result<Outcome, E>,
-        unwanted: Unwanted,
+        unwanted: ReleaseScope,
     ) {
-        let unwanted = if claimant.may_come_again { Unwanted::Nothing } else { unwanted };
+        let unwanted = if claimant.may_come_again { ReleaseScope::Nothing } else { unwanted };
         let (is_superseded, grants) = (claimant.is_superseded, Arc::clone(self));
         let delivery = result.map(|outcome| grants.delivery(outcome, unwanted, is_superseded));
         // If this fails, the delivery is dropped here, which releases its jobs.
@@ -95,7 +95,7 @@ impl Grants {
     pub(super) fn delivery(
         self: &Arc<Self>,
         outcome: Outcome,
-        unwanted: Unwanted,
+        unwanted: ReleaseScope,
         is_superseded: Arc<AtomicBool>,
     ) -> Delivery {
         Delivery { outcome: Some(outcome), unwanted, is_superseded, grants: Arc::clone(self) }
@@ -125,9 +125,9 @@ impl Grants {
 /// An outcome on its way to its caller. Its jobs are released unless the caller takes them.
 pub(crate) struct Delivery {
     outcome: Option<Outcome>,
-    unwanted: Unwanted,
+    unwanted: ReleaseScope,
     is_superseded: Arc<AtomicBool>,
-    grants: Arc<Grants>,
+    grants: Arc<GrantDispatcher>,
 }
 
 impl Delivery {
@@ -149,7 +149,7 @@ impl Drop for Delivery {
             return;
         }
         if let Some(Answer::Claimed(jobs)) = self.outcome.take().and_then(|it| it.result.ok()) {
-            if self.unwanted == Unwanted::Nothing {
+            if self.unwanted == ReleaseScope::Nothing {
                 // The client may have sent the claim again through another node, where it waits. Its job was
                 // already granted, so no news of the job would wake it.
                 for grant in granted(&jobs) {
@@ -164,7 +164,7 @@ impl Drop for Delivery {
 
 /// The granted jobs to release if nobody takes them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unwanted {
+pub(super) enum ReleaseScope {
     /// No jobs: the client named the claim, may send it again, and may have its response from another node. Ending the
     /// lease could take the job from a worker that runs it (S8).
     Nothing,
@@ -174,7 +174,7 @@ pub(super) enum Unwanted {
     All,
 }
 
-impl Unwanted {
+impl ReleaseScope {
     fn includes(self, grant: &Grant) -> bool {
         match self {
             Self::Nothing => false,

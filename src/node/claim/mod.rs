@@ -16,10 +16,10 @@ mod waiting;
 mod workers;
 
 use at_leader::ClaimsAtLeader;
-pub(crate) use claimant::{Caller, Claimant};
-pub(crate) use claims::{Claims, claimed_by};
+pub(crate) use claimant::{Caller, PendingClaim};
+pub(crate) use claims::{ClaimRouter, claimed_by};
 pub(crate) use grants::ResponseBudget;
-use grants::{Delivery, Grants};
+use grants::{Delivery, GrantDispatcher};
 pub(crate) use waiting::WaitingClaims;
 use workers::WaitingWorker;
 pub(crate) use workers::WaitingWorkers;

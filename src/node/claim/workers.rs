@@ -17,12 +17,12 @@ const WORKERS_MAX: usize = 10_000;
 #[derive(Debug)]
 pub(crate) struct WaitingWorkers {
     clock: Arc<dyn Clock>,
-    workers: Mutex<BTreeMap<WorkerId, Seen>>,
+    workers: Mutex<BTreeMap<WorkerId, WorkerActivity>>,
 }
 
 /// The facts about one worker that its claims show.
 #[derive(Debug, Clone, Default)]
-struct Seen {
+struct WorkerActivity {
     /// The number of the worker's claims that wait here for a job.
     waiting: usize,
     /// The time at which the worker's last claim ended, by this node's wall clock, ms.
@@ -55,7 +55,8 @@ impl WaitingWorkers {
 
     /// Like [`WaitingWorkers::seen_at`], for all workers of this name.
     pub(crate) fn name_seen_at(&self, name: &WorkerId, now: WallMs) -> WallMs {
-        let seen_at = |seen: &Seen| if seen.waiting > 0 { now } else { WallMs(seen.left_at_ms) };
+        let seen_at =
+            |seen: &WorkerActivity| if seen.waiting > 0 { now } else { WallMs(seen.left_at_ms) };
         self.lock().range(name.namesakes()).map(|(_, seen)| seen_at(seen)).max().unwrap_or_default()
     }
 
@@ -74,17 +75,17 @@ impl WaitingWorkers {
             seen.left_at_ms = now_ms;
         }
         if workers.len() > WORKERS_MAX {
-            let is_old = |seen: &Seen| now_ms.saturating_sub(seen.left_at_ms) > 60_000;
+            let is_old = |seen: &WorkerActivity| now_ms.saturating_sub(seen.left_at_ms) > 60_000;
             workers.retain(|_, seen| seen.waiting > 0 || !is_old(seen));
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<WorkerId, Seen>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<WorkerId, WorkerActivity>> {
         self.workers.lock().expect("nothing panics while the workers are locked")
     }
 }
 
-impl Seen {
+impl WorkerActivity {
     fn shown(&self, worker: &WorkerId, now_ms: u64) -> Option<Asker> {
         let asked = &self.asked.as_ref()?.with;
         let is_waiting = self.waiting > 0;

@@ -19,7 +19,7 @@ use super::sent::{PING_EVERY, PING_PATIENCE};
 use crate::{
     node::{
         basics::Lifecycle,
-        claim::{Caller, Claimant, ClaimsAtLeader, Delivery, WaitingWorker, WaitingWorkers},
+        claim::{Caller, ClaimsAtLeader, Delivery, PendingClaim, WaitingWorker, WaitingWorkers},
         peers::{
             AttemptError, ForwardedClaim, ForwardedClaimWith, NoAnswer, Peers, Request, Response,
             Settlement, Withdrawal,
@@ -40,7 +40,7 @@ const CALL_PATIENCE: Duration = Duration::from_secs(1);
 const REACH_PAUSE: Duration = Duration::from_millis(20);
 
 /// Receives the result of a claim, in place of a client.
-type Awaited = oneshot::Receiver<Result<Delivery, AttemptError>>;
+type DeliveryReceiver = oneshot::Receiver<Result<Delivery, AttemptError>>;
 
 /// The claims of other nodes that are here.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub(crate) struct ReceivedClaims {
     requests: Arc<Requests>,
     workers: Arc<WaitingWorkers>,
     at_leader: Arc<ClaimsAtLeader>,
-    register: Arc<Register>,
+    register: Arc<ClaimRegistry>,
 }
 
 impl ReceivedClaims {
@@ -85,7 +85,7 @@ impl ReceivedClaims {
         let (begins_to_wait, mut waits) = oneshot::channel();
         let received = self.register.receive(from, ticket, claim);
         let waiting = self.workers.enter(&asked);
-        let claimant = Claimant {
+        let claimant = PendingClaim {
             caller: Caller::Node(SendingNode { register: Arc::clone(&self.register), id: from }),
             work,
             asked,
@@ -96,7 +96,7 @@ impl ReceivedClaims {
             begins_to_wait: Some(begins_to_wait),
             has_waited: false,
             may_come_again,
-            is_superseded: Arc::clone(&received.call_off.is_superseded),
+            is_superseded: Arc::clone(&received.cancel.is_superseded),
         };
         tokio::spawn(Arc::clone(&self.at_leader).run(claimant));
         tokio::select! {
@@ -119,7 +119,7 @@ impl ReceivedClaims {
 
     /// Tells a follower that this node is there and still has its claims.
     pub(crate) fn on_ping(&self, from: PeerId) -> Response {
-        if self.register.hear(from) { Response::Pong } else { Response::Declined }
+        if self.register.note_contact(from) { Response::Pong } else { Response::Declined }
     }
 
     /// Waits for a claim's outcome and sends it to the node that the claim came from. Until then, `_counted` counts
@@ -127,14 +127,14 @@ impl ReceivedClaims {
     async fn settle(
         self: Arc<Self>,
         claim: ReceivedClaim,
-        mut outcome: Awaited,
+        mut outcome: DeliveryReceiver,
         _counted: (Permit, WaitingWorker),
     ) {
         let delivery = tokio::select! {
             biased;
             delivery = &mut outcome => delivery.unwrap_or(Err(AttemptError::Unknown)),
             // Dropping `outcome` tells the claim that nobody waits for it any more.
-            () = claim.called_off() => return,
+            () = claim.cancelled() => return,
         };
         let Some(peer) = self.peers.find(claim.from) else { return };
         let outcome = match &delivery {
@@ -170,62 +170,62 @@ impl ReceivedClaims {
 
 /// The claims that are here, by the peer that sent them.
 #[derive(Debug, Default)]
-struct Register {
-    known: Mutex<Known>,
+struct ClaimRegistry {
+    known: Mutex<RegistryState>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
-    claims: BTreeMap<(PeerId, u64), Arc<CallOff>>,
+struct RegistryState {
+    claims: BTreeMap<(PeerId, u64), Arc<CancelSignal>>,
     /// The last ticket under which a peer sent a claim with this identity.
-    tickets: BTreeMap<Identity, u64>,
+    tickets: BTreeMap<ClaimIdentity, u64>,
     /// The time at which each peer last sent a claim or asked whether this node is there.
-    heard: BTreeMap<PeerId, Instant>,
+    last_contact: BTreeMap<PeerId, Instant>,
     /// Peers that must still be notified that some of their claims were given up.
     given_up: BTreeSet<PeerId>,
 }
 
 /// The signals that cancel one claim.
 #[derive(Debug, Default)]
-struct CallOff {
-    told: Notify,
+struct CancelSignal {
+    notify: Notify,
     is_superseded: Arc<AtomicBool>,
 }
 
 /// Identifies a peer's claim, even when it is sent again.
-type Identity = (PeerId, WorkerId, RequestId);
+type ClaimIdentity = (PeerId, WorkerId, RequestId);
 
-impl Known {
+impl RegistryState {
     fn forget(&self, from: PeerId, ticket: u64) {
-        if let Some(call_off) = self.claims.get(&(from, ticket)) {
-            call_off.told.notify_one();
+        if let Some(cancel) = self.claims.get(&(from, ticket)) {
+            cancel.notify.notify_one();
         }
     }
 
-    /// Like [`Known::forget`], but because the claim was sent again: jobs granted to the old claim belong to the
+    /// Like [`RegistryState::forget`], but because the claim was sent again: jobs granted to the old claim belong to the
     /// new claim.
     fn supersede(&self, from: PeerId, ticket: u64) {
-        if let Some(call_off) = self.claims.get(&(from, ticket)) {
-            call_off.is_superseded.store(true, Ordering::Release);
-            call_off.told.notify_one();
+        if let Some(cancel) = self.claims.get(&(from, ticket)) {
+            cancel.is_superseded.store(true, Ordering::Release);
+            cancel.notify.notify_one();
         }
     }
 }
 
-impl Register {
+impl ClaimRegistry {
     /// Notes a claim from a peer. If the peer sent the same claim before, under a ticket that it has given up
     /// since, the earlier claim is cancelled: two waiting claims would take two jobs, and nobody would take the
     /// second job.
     fn receive(self: &Arc<Self>, from: PeerId, ticket: u64, claim: &Claim) -> ReceivedClaim {
         let identity = (from, claim.worker.clone(), claim.request_id.clone());
-        let call_off = Arc::new(CallOff::default());
+        let cancel = Arc::new(CancelSignal::default());
         let mut known = self.lock();
-        known.heard.insert(from, Instant::now());
+        known.last_contact.insert(from, Instant::now());
         if let Some(before) = known.tickets.insert(identity.clone(), ticket) {
             known.supersede(from, before);
         }
-        known.claims.insert((from, ticket), Arc::clone(&call_off));
-        ReceivedClaim { register: Arc::clone(self), from, ticket, identity, call_off }
+        known.claims.insert((from, ticket), Arc::clone(&cancel));
+        ReceivedClaim { register: Arc::clone(self), from, ticket, identity, cancel }
     }
 
     /// Cancels a claim, if it is still here.
@@ -235,16 +235,16 @@ impl Register {
 
     /// Notes that a peer asked whether this node is there. Peers ask that while their claims wait here. Returns
     /// `false` if some of these claims were given up since it last asked, so that it must send them again.
-    fn hear(&self, from: PeerId) -> bool {
+    fn note_contact(&self, from: PeerId) -> bool {
         let mut known = self.lock();
-        known.heard.insert(from, Instant::now());
+        known.last_contact.insert(from, Instant::now());
         !known.given_up.remove(&from)
     }
 
     /// Gives up a peer that has been silent for too long. Returns `false` if the peer is there.
     fn maybe_give_up(&self, peer: PeerId) -> bool {
         let mut known = self.lock();
-        let is_silent = known.heard.get(&peer).is_none_or(|at| at.elapsed() > SILENCE_MAX);
+        let is_silent = known.last_contact.get(&peer).is_none_or(|at| at.elapsed() > SILENCE_MAX);
         if is_silent {
             known.given_up.insert(peer);
         }
@@ -254,11 +254,11 @@ impl Register {
     /// Grants nothing to the claims of a peer until the peer makes contact again.
     fn give_up(&self, peer: PeerId) {
         let mut known = self.lock();
-        known.heard.remove(&peer);
+        known.last_contact.remove(&peer);
         known.given_up.insert(peer);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, RegistryState> {
         self.known.lock().expect("nothing panics while the claims are locked")
     }
 }
@@ -266,17 +266,17 @@ impl Register {
 /// One claim that came from a peer.
 #[derive(Debug)]
 struct ReceivedClaim {
-    register: Arc<Register>,
+    register: Arc<ClaimRegistry>,
     from: PeerId,
     ticket: u64,
-    identity: Identity,
-    call_off: Arc<CallOff>,
+    identity: ClaimIdentity,
+    cancel: Arc<CancelSignal>,
 }
 
 impl ReceivedClaim {
     /// Returns when the claim is cancelled.
-    async fn called_off(&self) {
-        self.call_off.told.notified().await;
+    async fn cancelled(&self) {
+        self.cancel.notify.notified().await;
     }
 }
 
@@ -293,7 +293,7 @@ impl Drop for ReceivedClaim {
 /// The node that a claim came from.
 #[derive(Debug)]
 pub(crate) struct SendingNode {
-    register: Arc<Register>,
+    register: Arc<ClaimRegistry>,
     id: PeerId,
 }
 
@@ -307,7 +307,7 @@ impl SendingNode {
 #[cfg(test)]
 impl ReceivedClaims {
     /// Cancels all claims of a peer.
-    pub(crate) fn call_off_all_of(&self, peer: PeerId) {
+    pub(crate) fn cancel_all_of(&self, peer: PeerId) {
         let known = self.register.lock();
         let its = known.claims.keys().filter(|(from, _)| *from == peer);
         its.for_each(|(from, ticket)| known.forget(*from, *ticket));
@@ -326,56 +326,53 @@ mod tests {
     use super::*;
     use crate::node::samples::claim;
 
-    async fn is_called_off(claim: &ReceivedClaim) -> bool {
-        tokio::time::timeout(Duration::ZERO, claim.called_off()).await.is_ok()
+    async fn is_cancelled(claim: &ReceivedClaim) -> bool {
+        tokio::time::timeout(Duration::ZERO, claim.cancelled()).await.is_ok()
     }
 
     #[tokio::test]
     async fn only_the_peer_that_sent_a_claim_calls_it_off() {
-        let register = Arc::new(Register::default());
+        let register = Arc::new(ClaimRegistry::default());
         let sent = register.receive(1, 7, &claim("w", "r"));
         register.forget(2, 7);
         register.forget(1, 8);
-        assert!(!is_called_off(&sent).await);
+        assert!(!is_cancelled(&sent).await);
         register.forget(1, 7);
-        assert!(is_called_off(&sent).await);
-        assert!(!sent.call_off.is_superseded.load(Ordering::Relaxed), "its grants go back");
+        assert!(is_cancelled(&sent).await);
+        assert!(!sent.cancel.is_superseded.load(Ordering::Relaxed), "its grants go back");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_silent_peer_is_given_up_and_told_later() {
-        let register = Arc::new(Register::default());
+        let register = Arc::new(ClaimRegistry::default());
         let _sent = [1, 2].map(|peer| register.receive(peer, 7, &claim("w", "r")));
         sleep(PING_EVERY + PING_PATIENCE).await;
-        assert!(register.hear(1));
+        assert!(register.note_contact(1));
         sleep(PING_EVERY + PING_PATIENCE).await;
         assert!(!register.maybe_give_up(1) && register.maybe_give_up(2));
         let _another = register.receive(2, 8, &claim("w", "q"));
         assert!(!register.maybe_give_up(2));
-        assert!(!register.hear(2), "the claim before is given up all the same");
-        assert!(register.hear(2), "it is notified once");
+        assert!(!register.note_contact(2), "the claim before is given up all the same");
+        assert!(register.note_contact(2), "it is notified once");
         register.give_up(1);
         assert!(register.maybe_give_up(1));
-        assert!(!register.hear(1));
+        assert!(!register.note_contact(1));
         assert!(!register.maybe_give_up(1));
     }
 
     #[tokio::test]
     async fn a_claim_sent_again_replaces_the_one_before() {
-        let register = Arc::new(Register::default());
+        let register = Arc::new(ClaimRegistry::default());
         let first = register.receive(1, 7, &claim("w", "r"));
         let others = [(2, "w", "r"), (1, "v", "r"), (1, "w", "q")]
             .map(|(from, worker, request)| register.receive(from, 8, &claim(worker, request)));
-        assert!(!is_called_off(&first).await);
+        assert!(!is_cancelled(&first).await);
         let second = register.receive(1, 9, &claim("w", "r"));
-        assert!(is_called_off(&first).await);
-        assert!(
-            first.call_off.is_superseded.load(Ordering::Relaxed),
-            "its grants are the second's"
-        );
+        assert!(is_cancelled(&first).await);
+        assert!(first.cancel.is_superseded.load(Ordering::Relaxed), "its grants are the second's");
         drop(first);
         let third = register.receive(1, 10, &claim("w", "r"));
-        assert!(is_called_off(&second).await, "the first's end did not hide the second");
+        assert!(is_cancelled(&second).await, "the first's end did not hide the second");
         drop((second, third, others));
         let known = register.lock();
         assert!(known.claims.is_empty() && known.tickets.is_empty());

@@ -17,7 +17,7 @@ use tokio::{
 use crate::{
     node::{
         basics::{Lifecycle, Phase, Unavailable, whole_ms},
-        claim::Claimant,
+        claim::PendingClaim,
         peers::{
             AttemptError, ForwardedClaim, ForwardedClaimWith, Request, Response, Settlement,
             Withdrawal,
@@ -43,7 +43,7 @@ pub(super) const PING_PATIENCE: Duration = Duration::from_secs(1);
 pub(crate) struct SentClaims {
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
-    tickets: Arc<Tickets>,
+    tickets: Arc<OpenTickets>,
 }
 
 impl SentClaims {
@@ -53,7 +53,7 @@ impl SentClaims {
         routing: Arc<Routing>,
         first_ticket: u64,
     ) -> Self {
-        let tickets = Tickets::starting_at(first_ticket);
+        let tickets = OpenTickets::starting_at(first_ticket);
         Self { lifecycle: shared.lifecycle.clone(), routing, tickets }
     }
 
@@ -62,7 +62,7 @@ impl SentClaims {
     pub(in crate::node::claim) async fn claim(
         &self,
         route: &Route,
-        claimant: &mut Claimant<Unavailable>,
+        claimant: &mut PendingClaim<Unavailable>,
     ) -> Result<Outcome, AttemptError> {
         let now = Instant::now();
         let wait_until = if claimant.is_abandoned() { now } else { claimant.wait_until };
@@ -93,7 +93,7 @@ impl SentClaims {
         tokio::select! {
             biased;
             outcome = settled.outcome() => outcome,
-            () = claimant.reply.closed() => self.call_off(route, settled),
+            () = claimant.reply.closed() => self.cancel(route, settled),
             // If the leader grants it a job meanwhile, the claim's last search learns so.
             () = self.lifecycle.reached(Phase::Draining) => {
                 settled.close().unwrap_or(Err(AttemptError::Unknown))
@@ -128,7 +128,7 @@ impl SentClaims {
     }
 
     /// Withdraws a claim from the leader, which releases any job that it grants to nobody.
-    fn call_off(&self, route: &Route, mut settled: Settled) -> Result<Outcome, AttemptError> {
+    fn cancel(&self, route: &Route, mut settled: OutcomeReceiver) -> Result<Outcome, AttemptError> {
         if let Some(outcome) = settled.close() {
             return outcome;
         }
@@ -145,13 +145,13 @@ impl SentClaims {
 
 /// The tickets of claims that wait at the leader.
 #[derive(Debug)]
-struct Tickets {
+struct OpenTickets {
     next: AtomicU64,
     issued: Notify,
     waiting: Mutex<BTreeMap<u64, oneshot::Sender<Result<Outcome, AttemptError>>>>,
 }
 
-impl Tickets {
+impl OpenTickets {
     /// `first` is random, so that a restarted node doesn't reuse the tickets of its earlier run.
     fn starting_at(first: u64) -> Arc<Self> {
         Arc::new(Self {
@@ -162,12 +162,12 @@ impl Tickets {
     }
 
     /// Issues a ticket that this process has not used.
-    fn issue(self: &Arc<Self>) -> Settled {
+    fn issue(self: &Arc<Self>) -> OutcomeReceiver {
         let ticket = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, outcome) = oneshot::channel();
         self.lock().insert(ticket, sender);
         self.issued.notify_one();
-        Settled { tickets: Arc::clone(self), ticket, outcome }
+        OutcomeReceiver { tickets: Arc::clone(self), ticket, outcome }
     }
 
     /// Passes on an outcome from the leader. Returns `false` if no claim waits for it.
@@ -190,14 +190,14 @@ impl Tickets {
 
 /// Receives the outcome of a waiting claim. Dropping this gives up the claim.
 #[derive(Debug)]
-struct Settled {
-    tickets: Arc<Tickets>,
+struct OutcomeReceiver {
+    tickets: Arc<OpenTickets>,
     /// The claim's name between the two nodes.
     ticket: u64,
     outcome: oneshot::Receiver<Result<Outcome, AttemptError>>,
 }
 
-impl Settled {
+impl OutcomeReceiver {
     /// Waits for the outcome from the leader.
     async fn outcome(&mut self) -> Result<Outcome, AttemptError> {
         (&mut self.outcome).await.unwrap_or(Err(AttemptError::Unknown))
@@ -210,7 +210,7 @@ impl Settled {
     }
 }
 
-impl Drop for Settled {
+impl Drop for OutcomeReceiver {
     fn drop(&mut self) {
         self.tickets.lock().remove(&self.ticket);
     }
@@ -227,7 +227,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_the_leader_says_reaches_the_one_who_waits_once() {
-        let tickets = Tickets::starting_at(u64::MAX);
+        let tickets = OpenTickets::starting_at(u64::MAX);
         let mut settled = tickets.issue();
         let other = tickets.issue();
         assert_ne!(settled.ticket, other.ticket);
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn no_outcome_is_lost_between_the_two_nodes() {
-        let tickets = Tickets::starting_at(0);
+        let tickets = OpenTickets::starting_at(0);
         let mut early = tickets.issue();
         assert!(tickets.settle(early.ticket, Ok(nothing())));
         assert_eq!(early.close(), Some(Ok(nothing())));

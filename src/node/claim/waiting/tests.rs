@@ -6,24 +6,24 @@ use crate::{
     queue::{Claim, ClaimWith, Has, Need},
 };
 
-fn ready(queue_name: &str, kind: &str) -> Ready {
+fn ready(queue_name: &str, kind: &str) -> ReadyJob {
     let (queue, work_type) = (queue(queue_name), work_type(kind));
-    Ready { queue, work_type, needs: Arc::default(), is_private: false }
+    ReadyJob { queue, work_type, needs: Arc::default(), is_private: false }
 }
 
 /// Adds a waiting claim for these queues and types; empty: any.
-fn in_line(line: &Arc<WaitingClaims>, queues: &[&str], kinds: &[&str]) -> PlaceInLine {
+fn in_line(line: &Arc<WaitingClaims>, queues: &[&str], kinds: &[&str]) -> WaiterHandle {
     let claim = Claim {
         queues: queues.iter().copied().map(queue).collect(),
         work_types: kinds.iter().copied().map(work_type).collect(),
         ..samples::claim("w", "r")
     };
     let mut place = line.join(&claim.into()).unwrap();
-    place.stand_in_line();
+    place.start_waiting();
     place
 }
 
-async fn is_woken(place: &PlaceInLine) -> bool {
+async fn is_woken(place: &WaiterHandle) -> bool {
     tokio::time::timeout(Duration::ZERO, place.woken()).await.is_ok()
 }
 
@@ -60,7 +60,7 @@ async fn a_claim_that_was_beaten_keeps_its_place() {
     let second = in_line(&waiting, &[], &[]);
     waiting.lock().wake(&ready("a", "x"));
     assert!(is_woken(&first).await);
-    first.stand_in_line();
+    first.start_waiting();
     first.stay(false);
     waiting.lock().wake(&ready("a", "x"));
     assert!(is_woken(&first).await);
@@ -119,7 +119,7 @@ fn a_line_that_is_left_holds_nothing() {
     drop(place);
     let line = waiting.lock();
     assert!(line.waiting.is_empty() && line.by_key.is_empty() && line.woken.is_empty());
-    assert!(line.able_by_key.is_empty() && line.able_by_worker.is_empty());
+    assert!(line.with_capacity_by_key.is_empty() && line.with_capacity_by_worker.is_empty());
     assert_eq!(line.keys, 0);
 }
 
@@ -142,16 +142,16 @@ async fn a_claim_that_stands_aside_passes_its_wake_ups_on() {
     let mut second = in_line(&waiting, &[], &[]);
     waiting.lock().wake(&ready("a", "x"));
     assert!(is_woken(&first).await);
-    first.stand_in_line();
+    first.start_waiting();
     first.stand_aside();
     assert!(is_woken(&second).await, "the wake-up of before");
-    second.stand_in_line();
+    second.start_waiting();
     second.stay(false);
-    first.stand_in_line();
+    first.start_waiting();
     waiting.lock().wake(&ready("a", "x"));
     first.stand_aside();
     assert!(is_woken(&second).await, "a wake-up that came meanwhile");
-    second.stand_in_line();
+    second.start_waiting();
     second.stay(false);
     waiting.lock().wake(&ready("a", "x"));
     assert!(is_woken(&second).await, "the first stands in line no more");
@@ -164,7 +164,7 @@ async fn a_claim_that_leaves_without_that_job_wakes_another() {
         let mut first = in_line(&waiting, &["b", "a"], &[]);
         let second = in_line(&waiting, &["a"], &[]);
         waiting.lock().wake(&ready("a", "x"));
-        first.stand_in_line();
+        first.start_waiting();
         first.step_out();
         if took_another {
             first.leave_with([(&queue("b"), &work_type("x"))].into_iter());
@@ -180,7 +180,7 @@ async fn one_job_spends_one_of_two_wake_ups() {
     let waiting = Arc::new(WaitingClaims::default());
     let mut first = in_line(&waiting, &[], &[]);
     waiting.lock().wake(&ready("a", "x"));
-    first.stand_in_line();
+    first.start_waiting();
     waiting.lock().wake(&ready("a", "x"));
     let second = in_line(&waiting, &[], &[]);
     let third = in_line(&waiting, &[], &[]);
@@ -206,16 +206,16 @@ async fn a_queue_that_opens_wakes_all_who_take_its_jobs() {
 }
 
 /// Adds a waiting claim for any job, of this rank, for a worker with this many cores.
-fn able(line: &Arc<WaitingClaims>, worker: &str, cores: u64, rank: u8) -> PlaceInLine {
+fn able(line: &Arc<WaitingClaims>, worker: &str, cores: u64, rank: u8) -> WaiterHandle {
     let capacity = [("cores".into(), Has::Amount(cores))].into();
     let with = ClaimWith { claim: samples::claim(worker, "r"), capacity };
     let mut place = line.join(&RankedClaim { with, rank }).unwrap();
-    place.stand_in_line();
+    place.start_waiting();
     place
 }
 
-fn with_cores(cores: u64) -> Ready {
-    Ready { needs: Arc::new([("cores".into(), Need::Amount(cores))].into()), ..ready("a", "x") }
+fn with_cores(cores: u64) -> ReadyJob {
+    ReadyJob { needs: Arc::new([("cores".into(), Need::Amount(cores))].into()), ..ready("a", "x") }
 }
 
 #[tokio::test]
@@ -229,7 +229,7 @@ async fn a_job_that_needs_something_wakes_the_first_worker_that_has_it() {
     assert!(is_woken(&large).await);
     // The worker finds nothing, because its other jobs use the cores. The next worker may have free
     // cores.
-    large.stand_in_line();
+    large.start_waiting();
     assert!(!is_woken(&larger).await);
     large.stay(false);
     assert!(is_woken(&larger).await);
@@ -257,7 +257,7 @@ async fn a_job_of_a_private_queue_wakes_those_alone_who_name_it() {
     let waiting = Arc::new(WaitingClaims::default());
     let any = in_line(&waiting, &[], &["x"]);
     let named = in_line(&waiting, &["a"], &[]);
-    waiting.lock().wake(&Ready { is_private: true, ..ready("a", "x") });
+    waiting.lock().wake(&ReadyJob { is_private: true, ..ready("a", "x") });
     assert!(is_woken(&named).await);
     assert!(!is_woken(&any).await);
 }

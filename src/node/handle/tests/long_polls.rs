@@ -10,7 +10,7 @@ use tokio::{sync::oneshot, task::JoinSet, time::timeout};
 use super::{super::*, cluster::*};
 use crate::{
     node::{
-        claim::{Caller, Claimant},
+        claim::{Caller, PendingClaim},
         peers::{AttemptError, Request},
         request::Work,
         samples::{add, claim, complete, id, queue, worker},
@@ -113,7 +113,7 @@ async fn a_returning_follower_resends_the_claims_that_were_given_up() {
     let peer = follower.status().raft.me.id;
     let polling = poll_for_job(follower, "r");
     wait_for_claims(&cluster, 1).await;
-    leader.node().claims.received().call_off_all_of(peer);
+    leader.node().claims.received().cancel_all_of(peer);
     wait_for_claims(&cluster, 0).await;
     leader.node().claims.received().give_up(peer);
     wait_for_claims(&cluster, 1).await;
@@ -265,7 +265,7 @@ async fn only_an_entry_tells_a_repeated_claim_of_nothing() {
     let node = cluster.node(cluster.leader().await).node();
     let claim = claim("w", "r");
     let (reply, _answer) = oneshot::channel();
-    let mut claimant = Claimant {
+    let mut claimant = PendingClaim {
         caller: Caller::Client,
         work: Work::one(&Command::Claim(claim.clone())),
         asked: Arc::new(claim.into()),

@@ -51,7 +51,7 @@ async fn an_entry_wakes_those_who_wait_for_its_jobs() {
     let (observers, waiting, _) = observed(Arc::new(NoArchive));
     let mut machine = machine(Arc::clone(&observers));
     let mut place = waiting.join(&claim("w", "r").into()).unwrap();
-    place.stand_in_line();
+    place.start_waiting();
     apply(&mut machine, 1, vec![samples::add("a")]);
     place.woken().await;
     let watch = observers.job_ends().watch(&samples::id("a"), 1).unwrap();
