@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::{
     Event, EventId, EventKind, Gap, GapReason,
-    ring::{Kept, Ring, Start},
+    ring::{ResumePoint, RingBuffer, StoredEvent},
 };
 use crate::{
     node::{
@@ -39,14 +39,14 @@ pub(in crate::node) struct Events {
     slots: usize,
     clock: Arc<dyn Clock>,
     is_recording: AtomicBool,
-    inner: Mutex<Inner>,
+    inner: Mutex<FeedState>,
     /// The number of the next event.
     next: watch::Sender<u64>,
 }
 
 #[derive(Debug)]
-struct Inner {
-    ring: Ring,
+struct FeedState {
+    ring: RingBuffer,
     listeners: usize,
     /// The time at which the last listener left, by the monotonic clock. Only valid while there is no
     /// listener.
@@ -77,12 +77,12 @@ pub(in crate::node) struct Cursor {
     /// The number of the next event to check.
     next: u64,
     /// The gap to report before anything else.
-    gap: Option<Missing>,
+    gap: Option<MissedRange>,
 }
 
 /// Events that a listener doesn't get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Missing {
+pub(super) struct MissedRange {
     pub(super) reason: GapReason,
     /// The last event that the listener got.
     pub(super) after: EventId,
@@ -93,8 +93,8 @@ pub(super) struct Missing {
 
 /// The result of a search for events.
 #[derive(Debug, Default)]
-pub(super) struct Taken {
-    pub(super) gap: Option<Missing>,
+pub(super) struct EventBatch {
+    pub(super) gap: Option<MissedRange>,
     pub(super) events: Vec<Event>,
     /// Whether there may already be more events.
     has_more: bool,
@@ -109,14 +109,14 @@ impl Events {
         run: u64,
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
-        let ring = Ring::new(kept);
+        let ring = RingBuffer::new(kept);
         Arc::new(Self {
             run,
             slots,
             clock,
             is_recording: AtomicBool::new(false),
             next: watch::Sender::new(ring.next()),
-            inner: Mutex::new(Inner {
+            inner: Mutex::new(FeedState {
                 ring,
                 listeners: 0,
                 deserted_ms: 0,
@@ -130,11 +130,11 @@ impl Events {
     /// Records one event.
     pub(in crate::node) fn record_one(&self, at_ms: u64, what: EventKind) {
         if self.is_recording() {
-            self.record([Kept { at_ms, what }]);
+            self.record([StoredEvent { at_ms, what }]);
         }
     }
 
-    fn record(&self, events: impl IntoIterator<Item = Kept>) {
+    fn record(&self, events: impl IntoIterator<Item = StoredEvent>) {
         let mut inner = self.lock();
         if inner.listeners == 0 {
             let deserted_for = self.clock.monotonic_ms().saturating_sub(inner.deserted_ms);
@@ -178,15 +178,16 @@ impl Events {
     }
 
     /// The number to start with, and the events that are missing before it.
-    fn start(&self, ring: &Ring, after: Option<EventId>) -> (u64, Option<Missing>) {
+    fn start(&self, ring: &RingBuffer, after: Option<EventId>) -> (u64, Option<MissedRange>) {
         let Some(after) = after else { return (ring.next(), None) };
-        let start = if after.run == self.run { ring.after(after.number) } else { Start::Unknown };
+        let start =
+            if after.run == self.run { ring.after(after.number) } else { ResumePoint::Unknown };
         let (next, reason, missed) = match start {
-            Start::At(number) => return (number, None),
-            Start::Behind { first, missed } => (first, GapReason::TooOld, missed),
-            Start::Unknown => (ring.next(), GapReason::OtherRun, None),
+            ResumePoint::At(number) => return (number, None),
+            ResumePoint::Behind { first, missed } => (first, GapReason::TooOld, missed),
+            ResumePoint::Unknown => (ring.next(), GapReason::OtherRun, None),
         };
-        (next, Some(Missing { reason, after, until: self.id(next - 1), missed }))
+        (next, Some(MissedRange { reason, after, until: self.id(next - 1), missed }))
     }
 
     fn id(&self, number: u64) -> EventId {
@@ -204,7 +205,7 @@ impl Events {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, FeedState> {
         self.inner.lock().expect("nothing panics while the events are locked")
     }
 }
@@ -218,14 +219,14 @@ impl Listeners for Events {
     fn on_jobs(&self, at: WallMs, transitions: Vec<Transition>) {
         let WallMs(at_ms) = at;
         let events = transitions.into_iter().map(EventKind::Job);
-        self.record(events.map(|what| Kept { at_ms, what }));
+        self.record(events.map(|what| StoredEvent { at_ms, what }));
     }
 
     fn on_audit(&self, calls: Vec<(u64, Arc<AuditRecord>)>) {
         let oldest_first = calls.into_iter().rev();
         self.record(oldest_first.map(|(number, call)| {
             let WallMs(at_ms) = call.at;
-            Kept { at_ms, what: EventKind::Audit(number, call) }
+            StoredEvent { at_ms, what: EventKind::Audit(number, call) }
         }));
     }
 
@@ -244,7 +245,10 @@ impl Cursor {
 
     /// Waits for the next wanted events and takes them. If the future is dropped before, it has only
     /// moved past unwanted events; see [`Cursor::position`].
-    pub(super) async fn next(&mut self, wanted: &(impl Fn(&EventKind) -> bool + Sync)) -> Taken {
+    pub(super) async fn next(
+        &mut self,
+        wanted: &(impl Fn(&EventKind) -> bool + Sync),
+    ) -> EventBatch {
         let mut looks = 0;
         loop {
             self.seen.borrow_and_update();
@@ -262,12 +266,12 @@ impl Cursor {
         }
     }
 
-    fn take(&mut self, wanted: &impl Fn(&EventKind) -> bool) -> Taken {
+    fn take(&mut self, wanted: &impl Fn(&EventKind) -> bool) -> EventBatch {
         let mut inner = self.events.lock();
-        let mut taken = Taken { gap: self.gap.take(), ..Taken::default() };
-        if let Start::Behind { first, missed } = inner.ring.after(self.next - 1) {
+        let mut taken = EventBatch { gap: self.gap.take(), ..EventBatch::default() };
+        if let ResumePoint::Behind { first, missed } = inner.ring.after(self.next - 1) {
             let (after, until) = (self.events.id(self.next - 1), self.events.id(first - 1));
-            let slow = Missing { reason: GapReason::TooSlow, after, until, missed };
+            let slow = MissedRange { reason: GapReason::TooSlow, after, until, missed };
             // The listener may have started behind a gap, and missed further events since.
             taken.gap = Some(taken.gap.map_or(slow, |untold| untold.and(slow)));
             self.next = first;
@@ -278,7 +282,7 @@ impl Cursor {
                 break;
             };
             if matches!(kept.what, EventKind::Gap(_)) || wanted(&kept.what) {
-                let Kept { at_ms, what } = kept.clone();
+                let StoredEvent { at_ms, what } = kept.clone();
                 taken.events.push(Event { id: self.events.id(self.next), at_ms, what });
             }
             self.next += 1;
@@ -296,7 +300,7 @@ impl Cursor {
     }
 }
 
-impl Missing {
+impl MissedRange {
     /// Joins this gap and the gap right after it.
     fn and(self, further: Self) -> Self {
         let missed = self.missed.zip(further.missed).map(|(before, after)| before + after);
@@ -304,7 +308,7 @@ impl Missing {
     }
 }
 
-impl Inner {
+impl FeedState {
     fn count(&mut self, reason: GapReason, missed: Option<u64>) {
         *self.gaps.entry(reason).or_default() += 1;
         self.missed += missed.unwrap_or(0);

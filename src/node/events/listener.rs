@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     Event, EventId, EventKind, Events, Gap,
-    feed::{Cursor, Missing, Taken},
+    feed::{Cursor, EventBatch, MissedRange},
 };
 use crate::node::{
     basics::{Phase, Reason},
@@ -41,12 +41,12 @@ impl Listener {
         &mut self,
         wanted: &(impl Fn(&EventKind) -> bool + Sync),
     ) -> Option<Vec<Event>> {
-        let Taken { gap, events, .. } = tokio::select! {
+        let EventBatch { gap, events, .. } = tokio::select! {
             biased;
             () = self.shared.lifecycle.reached(Phase::Draining) => return None,
             taken = self.cursor.next(wanted) => taken,
         };
-        let gap = gap.map(|missing| self.told(missing));
+        let gap = gap.map(|missing| self.gap_event(missing));
         Some(gap.into_iter().chain(events).collect())
     }
 
@@ -55,9 +55,9 @@ impl Listener {
         self.shared.lifecycle.reached(Phase::Draining).await;
     }
 
-    fn told(&self, missing: Missing) -> Event {
+    fn gap_event(&self, missing: MissedRange) -> Event {
         let rev = self.shared.replica.look(Machine::rev);
-        let Missing { reason, after, until, missed } = missing;
+        let MissedRange { reason, after, until, missed } = missing;
         let gap = Gap { reason, after: Some(after), missed, rev };
         Event { id: until, at_ms: self.shared.clock.wall_ms(), what: EventKind::Gap(gap) }
     }

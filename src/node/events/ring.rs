@@ -6,25 +6,25 @@ use super::EventKind;
 
 /// The last events, at most `capacity` of them.
 #[derive(Debug)]
-pub(super) struct Ring {
+pub(super) struct RingBuffer {
     capacity: usize,
     /// The number of the first kept event; if none is kept, the number of the next event.
     first: u64,
     /// Lower numbers were issued before a time in which nothing was recorded.
     recorded_from: u64,
-    kept: VecDeque<Kept>,
+    kept: VecDeque<StoredEvent>,
 }
 
 /// An event without its number.
 #[derive(Debug, Clone)]
-pub(super) struct Kept {
+pub(super) struct StoredEvent {
     pub(super) at_ms: u64,
     pub(super) what: EventKind,
 }
 
 /// The position at which a listener can continue after a certain number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Start {
+pub(super) enum ResumePoint {
     /// At this number. Nothing is missing.
     At(u64),
     /// At `first` or later. This many events are missing; `None` if the number is unknown.
@@ -33,7 +33,7 @@ pub(super) enum Start {
     Unknown,
 }
 
-impl Ring {
+impl RingBuffer {
     /// # Panics
     /// If `capacity` is 0.
     pub(super) fn new(capacity: usize) -> Self {
@@ -46,7 +46,7 @@ impl Ring {
         self.first + self.kept.len() as u64
     }
 
-    pub(super) fn push(&mut self, event: Kept) {
+    pub(super) fn push(&mut self, event: StoredEvent) {
         if self.kept.len() == self.capacity {
             self.kept.pop_front();
             self.first += 1;
@@ -63,20 +63,20 @@ impl Ring {
     }
 
     /// The position at which to continue after this number.
-    pub(super) fn after(&self, number: u64) -> Start {
+    pub(super) fn after(&self, number: u64) -> ResumePoint {
         let wanted = number.saturating_add(1);
         if wanted > self.next() {
-            return Start::Unknown;
+            return ResumePoint::Unknown;
         }
         if wanted >= self.first {
-            return Start::At(wanted);
+            return ResumePoint::At(wanted);
         }
         let missed = (wanted >= self.recorded_from).then(|| self.first - wanted);
-        Start::Behind { first: self.first, missed }
+        ResumePoint::Behind { first: self.first, missed }
     }
 
     /// The event with this number, if it is kept.
-    pub(super) fn get(&self, number: u64) -> Option<&Kept> {
+    pub(super) fn get(&self, number: u64) -> Option<&StoredEvent> {
         let place = number.checked_sub(self.first)?;
         self.kept.get(usize::try_from(place).ok()?)
     }
@@ -87,18 +87,18 @@ mod tests {
     use super::*;
     use crate::node::{events::MemberChange, members::MemberState};
 
-    fn event(number: u64) -> Kept {
+    fn event(number: u64) -> StoredEvent {
         let host = MemberChange {
             name: number.to_string(),
             kind: None,
             state: MemberState::Alive,
             incarnation: number,
         };
-        Kept { at_ms: number, what: EventKind::Host(host) }
+        StoredEvent { at_ms: number, what: EventKind::Host(host) }
     }
 
-    fn ring(capacity: usize, events: u64) -> Ring {
-        let mut ring = Ring::new(capacity);
+    fn ring(capacity: usize, events: u64) -> RingBuffer {
+        let mut ring = RingBuffer::new(capacity);
         (1..=events).for_each(|number| ring.push(event(number)));
         ring
     }
@@ -115,26 +115,26 @@ mod tests {
     #[test]
     fn a_listener_that_fell_behind_is_told_by_how_much() {
         let ring = ring(3, 5);
-        assert_eq!(ring.after(5), Start::At(6));
-        assert_eq!(ring.after(2), Start::At(3));
-        assert_eq!(ring.after(1), Start::Behind { first: 3, missed: Some(1) });
-        assert_eq!(ring.after(0), Start::Behind { first: 3, missed: Some(2) });
-        assert_eq!(ring.after(6), Start::Unknown);
-        assert_eq!(ring.after(u64::MAX), Start::Unknown);
-        assert_eq!(Ring::new(3).after(0), Start::At(1));
+        assert_eq!(ring.after(5), ResumePoint::At(6));
+        assert_eq!(ring.after(2), ResumePoint::At(3));
+        assert_eq!(ring.after(1), ResumePoint::Behind { first: 3, missed: Some(1) });
+        assert_eq!(ring.after(0), ResumePoint::Behind { first: 3, missed: Some(2) });
+        assert_eq!(ring.after(6), ResumePoint::Unknown);
+        assert_eq!(ring.after(u64::MAX), ResumePoint::Unknown);
+        assert_eq!(RingBuffer::new(3).after(0), ResumePoint::At(1));
     }
 
     #[test]
     fn nobody_takes_what_comes_after_an_interruption_for_the_next() {
         let mut ring = ring(3, 2);
         ring.interrupt();
-        assert_eq!(ring.after(2), Start::Behind { first: 4, missed: None });
+        assert_eq!(ring.after(2), ResumePoint::Behind { first: 4, missed: None });
         ring.push(event(4));
         assert_eq!(ring.get(4).map(|kept| kept.at_ms), Some(4));
-        assert_eq!(ring.after(2), Start::Behind { first: 4, missed: None });
-        assert_eq!(ring.after(4), Start::At(5));
+        assert_eq!(ring.after(2), ResumePoint::Behind { first: 4, missed: None });
+        assert_eq!(ring.after(4), ResumePoint::At(5));
         (5..=8).for_each(|number| ring.push(event(number)));
-        assert_eq!(ring.after(3), Start::Behind { first: 6, missed: Some(2) });
-        assert_eq!(ring.after(4), Start::Behind { first: 6, missed: Some(1) });
+        assert_eq!(ring.after(3), ResumePoint::Behind { first: 6, missed: Some(2) });
+        assert_eq!(ring.after(4), ResumePoint::Behind { first: 6, missed: Some(1) });
     }
 }

@@ -5,12 +5,12 @@ use std::sync::atomic::AtomicU64;
 use super::*;
 use crate::node::{basics::HandClock, events::MemberChange, members::MemberState};
 
-struct Bench {
+struct Fixture {
     clock: Arc<HandClock>,
     events: Arc<Events>,
 }
 
-impl Bench {
+impl Fixture {
     fn new(listeners: usize, events: usize) -> Self {
         let clock = Arc::new(HandClock { monotonic: AtomicU64::new(0), wall: AtomicU64::new(0) });
         let events = Events::new(events, listeners, 0xa, Arc::clone(&clock) as Arc<dyn Clock>);
@@ -37,13 +37,13 @@ fn all(_: &EventKind) -> bool {
     true
 }
 
-fn names(taken: &Taken) -> Vec<u64> {
+fn names(taken: &EventBatch) -> Vec<u64> {
     taken.events.iter().map(|event| event.at_ms).collect()
 }
 
 #[tokio::test]
 async fn a_listener_hears_later_events_in_order() {
-    let bench = Bench::new(2, 10);
+    let bench = Fixture::new(2, 10);
     bench.record([1]);
     assert!(!bench.events.is_recording(), "nobody listens");
     let mut cursor = bench.listen(None);
@@ -57,7 +57,7 @@ async fn a_listener_hears_later_events_in_order() {
 
 #[tokio::test]
 async fn only_an_event_that_it_wants_wakes_a_listener() {
-    let bench = Bench::new(2, 10);
+    let bench = Fixture::new(2, 10);
     let mut cursor = bench.listen(None);
     let events = Arc::clone(&bench.events);
     let task = tokio::spawn(async move {
@@ -73,7 +73,7 @@ async fn only_an_event_that_it_wants_wakes_a_listener() {
 
 #[tokio::test]
 async fn who_names_the_last_event_that_it_had_misses_nothing() {
-    let bench = Bench::new(2, 10);
+    let bench = Fixture::new(2, 10);
     let mut cursor = bench.listen(None);
     bench.record([1, 2]);
     let had = cursor.next(&all).await.events[0].id;
@@ -85,14 +85,14 @@ async fn who_names_the_last_event_that_it_had_misses_nothing() {
 
 #[tokio::test]
 async fn a_slow_listener_is_told_how_many_it_missed() {
-    let bench = Bench::new(1, 3);
+    let bench = Fixture::new(1, 3);
     let mut cursor = bench.listen(None);
     let before = cursor.position();
     bench.record(1..=5);
     let taken = cursor.next(&all).await;
     let until = EventId { number: before.number + 2, ..before };
     let reason = GapReason::TooSlow;
-    assert_eq!(taken.gap, Some(Missing { reason, after: before, until, missed: Some(2) }));
+    assert_eq!(taken.gap, Some(MissedRange { reason, after: before, until, missed: Some(2) }));
     assert_eq!(names(&taken), [3, 4, 5]);
     let metrics = bench.events.metrics();
     assert_eq!((metrics.recorded, metrics.missed, metrics.gaps["too_slow"]), (5, 2, 1));
@@ -100,7 +100,7 @@ async fn a_slow_listener_is_told_how_many_it_missed() {
 
 #[tokio::test]
 async fn an_unknown_event_id_is_a_gap() {
-    let bench = Bench::new(1, 2);
+    let bench = Fixture::new(1, 2);
     let mut cursor = bench.listen(None);
     bench.record(1..=2);
     let last = cursor.next(&all).await.events[1].id;
@@ -126,7 +126,7 @@ async fn an_unknown_event_id_is_a_gap() {
 
 #[tokio::test]
 async fn events_outlive_the_last_listener_for_a_while() {
-    let bench = Bench::new(1, 10);
+    let bench = Fixture::new(1, 10);
     let had = bench.listen(None).position();
     bench.clock.monotonic.fetch_add(whole_ms(KEPT_FOR), Ordering::Relaxed);
     bench.record([1]);
@@ -146,7 +146,7 @@ async fn events_outlive_the_last_listener_for_a_while() {
 
 #[tokio::test]
 async fn a_late_and_slow_listener_is_told_of_one_gap() {
-    let bench = Bench::new(1, 2);
+    let bench = Fixture::new(1, 2);
     let had = bench.listen(None).position();
     bench.record(1..=3);
     let mut cursor = bench.listen(Some(had));
@@ -155,13 +155,13 @@ async fn a_late_and_slow_listener_is_told_of_one_gap() {
     let taken = cursor.next(&all).await;
     let until = EventId { number: had.number + 3, ..had };
     let reason = GapReason::TooOld;
-    assert_eq!(taken.gap, Some(Missing { reason, after: had, until, missed: Some(3) }));
+    assert_eq!(taken.gap, Some(MissedRange { reason, after: had, until, missed: Some(3) }));
     assert_eq!(names(&taken), [4, 5]);
 }
 
 #[tokio::test]
 async fn a_gap_of_the_nodes_own_reaches_everyone() {
-    let bench = Bench::new(1, 10);
+    let bench = Fixture::new(1, 10);
     let mut cursor = bench.listen(None);
     let gap = Gap { reason: GapReason::Snapshot, after: None, missed: None, rev: Rev(9) };
     bench.events.record_one(1, EventKind::Gap(gap.clone()));
@@ -172,7 +172,7 @@ async fn a_gap_of_the_nodes_own_reaches_everyone() {
 
 #[test]
 fn slots_are_bounded_and_freed() {
-    let bench = Bench::new(1, 10);
+    let bench = Fixture::new(1, 10);
     let cursor = bench.listen(None);
     assert!(matches!(bench.events.listen(None), Err(Reason::TooManyWaiters { .. })));
     assert_eq!(bench.events.metrics().listeners, 1);
@@ -182,7 +182,7 @@ fn slots_are_bounded_and_freed() {
 
 #[tokio::test]
 async fn one_turn_takes_so_many_and_no_more() {
-    let bench = Bench::new(1, 4096);
+    let bench = Fixture::new(1, 4096);
     let mut cursor = bench.listen(None);
     bench.record(1..=1_000);
     assert_eq!(cursor.next(&all).await.events.len(), TAKEN_MAX);
