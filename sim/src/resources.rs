@@ -11,7 +11,7 @@ use std::{
 };
 
 use quorate::{
-    node::{Consistency, DiskMeter, Handle, MemoryMeter, MemoryNow},
+    node::{Consistency, DiskMeter, Handle, MemoryMeter, MemorySample},
     queue::State,
 };
 use raft::disk::MemoryDisk;
@@ -87,8 +87,8 @@ impl SimMemory {
 }
 
 impl MemoryMeter for SimMemory {
-    fn now(&self) -> io::Result<MemoryNow> {
-        Ok(MemoryNow {
+    fn now(&self) -> io::Result<MemorySample> {
+        Ok(MemorySample {
             process_bytes: self.process_bytes.load(Ordering::Relaxed),
             machine_bytes: MACHINE_BYTES,
             available_bytes: MACHINE_BYTES / 2,

@@ -1,9 +1,9 @@
 //! The interface to a node, for the HTTP server and all other code in the process.
 
-mod copies;
 mod lockout;
 mod report;
 mod stop;
+mod storage;
 mod voters;
 
 use std::{future, sync::Arc, time::Duration};
@@ -31,7 +31,7 @@ use crate::queue::{
     AccessControl, Answer, Claimed, Command, JobId, Outcome, RankedClaim, RequestId, Rev, State,
 };
 
-pub use lockout::Lockout;
+pub use lockout::LockoutReport;
 
 /// How long the leader may take to list the workers that ask for jobs.
 const ASKERS_WITHIN: Duration = Duration::from_secs(1);
@@ -42,18 +42,18 @@ const ASKERS_WITHIN_STALE: Duration = Duration::from_millis(200);
 /// it to the leader. Without a leader the call waits, at most for its `hold`.
 #[derive(Debug, Clone)]
 pub struct Handle {
-    life: Arc<Life>,
+    life: Arc<ShutdownGuard>,
 }
 
 /// Ends the node when its last handle is dropped.
 #[derive(Debug)]
-struct Life {
+struct ShutdownGuard {
     node: Arc<Node>,
     /// The times of the node's problems. They aren't a part of the node, because finding problems takes the whole node.
     onsets: Arc<ProblemStartTimes>,
 }
 
-impl Drop for Life {
+impl Drop for ShutdownGuard {
     fn drop(&mut self) {
         if self.node.shared.lifecycle.phase() != Phase::Stopped {
             let node = Arc::clone(&self.node);
@@ -85,7 +85,7 @@ impl Handle {
     pub(super) fn new(node: Arc<Node>) -> Self {
         let onsets = Arc::new(ProblemStartTimes::default());
         node.shared.lifecycle.spawn_until_stopped(Arc::clone(&onsets).watch(Arc::downgrade(&node)));
-        Self { life: Arc::new(Life { node, onsets }) }
+        Self { life: Arc::new(ShutdownGuard { node, onsets }) }
     }
 
     pub(super) fn node(&self) -> &Arc<Node> {

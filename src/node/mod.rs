@@ -45,10 +45,10 @@ pub use basics::{Clock, MachineClock, OpenError, RaftRuntime, Reason, Unavailabl
 pub use events::{
     Event, EventId, EventKind, EventMetrics, Gap, GapReason, KEPT_FOR, Listener, MemberChange,
 };
-pub use handle::{Consistency, Handle, Lockout, View};
+pub use handle::{Consistency, Handle, LockoutReport, View};
 pub use health::{
-    DiskMeter, FileSystem, LaggingVoter, LogVersion, MachineMemory, MemoryMeter, MemoryNow,
-    MemoryUse, WallClock,
+    ClockSkew, DiskMeter, FileSystem, LaggingVoter, LogVersion, MachineMemory, MemoryMeter,
+    MemorySample, MemoryUse,
 };
 pub use holders::{ConnectionEnd, LeaseNews, LeaseWatch};
 pub use members::{

@@ -14,7 +14,8 @@ use super::{
     claim::{ClaimRouter, WaitingClaims},
     events::{self, Events},
     health::{
-        Disk, GossipWatch, Health, LaggingVoters, Memory, OpenCallers, PayloadRepair, Upgrade,
+        DiskMonitor, GossipMonitor, HealthMonitor, InsecureCallers, LaggingVoters, MemoryMonitor,
+        PayloadRepair, UpgradeTracker,
     },
     holders::MissedWorkers,
     leader::{DeadWorkers, Evictor, HandOver, Leader, StepDown, TermStart, Ticks, VoterChanges},
@@ -60,14 +61,14 @@ impl Node {
         let (directory, reserve_bytes) = (&options.raft.data_dir, options.disk_reserve_bytes);
         let files = (stands_on.disk, space);
         let disk;
-        (disk, stands_on.disk) = Disk::new(
+        (disk, stands_on.disk) = DiskMonitor::new(
             files,
             directory,
             Arc::clone(&archive),
             reserve_bytes,
             options.limits.open_files,
         );
-        let memory = Memory::new(memory, options.memory_max_bytes);
+        let memory = MemoryMonitor::new(memory, options.memory_max_bytes);
         let mut rng = StdRng::seed_from_u64(stands_on.seed);
         let limits = options.limits;
         let events =
@@ -105,12 +106,12 @@ impl Node {
         let (clock, replica) = (|| Arc::clone(&shared.clock), || shared.replica.clone());
         let routing = Arc::new(Routing::new(&shared));
         let leader_changes = Arc::new(LeaderChanges::new(&shared));
-        let health = Arc::new(Health::new(&shared, disk, memory));
+        let health = Arc::new(HealthMonitor::new(&shared, disk, memory));
         let requests = Arc::new(Requests::new(&shared, &routing, &health, limits));
         let claims =
             ClaimRouter::new(&shared, &routing, &requests, &waiting_claims, rng.next_u64());
         let hand_over = HandOver::new(&shared, &health, &routing, &leader_changes);
-        let gossip_watch = |gossip| Arc::new(GossipWatch::new(Arc::clone(&health), gossip));
+        let gossip_watch = |gossip| Arc::new(GossipMonitor::new(Arc::clone(&health), gossip));
         let node = Arc::new(Self {
             gossip_watch: gossip.clone().map(gossip_watch),
             archive: ArchiveReads::of(archive),
@@ -119,11 +120,11 @@ impl Node {
             queues: Arc::new(QueueWatch::new(clock(), replica())),
             sessions: Arc::new(Sessions::new(clock(), replica(), gossip.clone())),
             lagging: LaggingVoters::new(replica(), gossip.clone()),
-            upgrade: Arc::new(Upgrade::new(&shared, options.hold_upgrade)),
+            upgrade: Arc::new(UpgradeTracker::new(&shared, options.hold_upgrade)),
             missed_workers: Arc::new(MissedWorkers::new(&shared, claims.workers())),
             voter_changes: VoterChanges::new(&shared, &routing, &hand_over),
             founders,
-            open_callers: Arc::new(OpenCallers::new(options.has_cluster_key, is_founding)),
+            open_callers: Arc::new(InsecureCallers::new(options.has_cluster_key, is_founding)),
             started_ms: shared.clock.monotonic_ms(),
             rng: Mutex::new(rng),
             shared,
@@ -148,7 +149,7 @@ impl Node {
 /// Waits until a replica has opened, and deletes the files of payloads that it doesn't need.
 async fn recover(
     opening: impl Future<Output = Result<Replica<Machine>, raft::OpenError>>,
-    disk: &Arc<Disk>,
+    disk: &Arc<DiskMonitor>,
     folder: &PayloadFolder,
 ) -> Result<Replica<Machine>, raft::OpenError> {
     let replica = tokio::select! { biased;
@@ -185,11 +186,11 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
     if let Some(watch) = &node.gossip_watch {
         life.spawn_until_stopped(Arc::clone(watch).run());
     }
-    life.spawn_until_stopped(node.lagging.clone().tell());
+    life.spawn_until_stopped(node.lagging.clone().report());
     let (observers, caught_up) = (Arc::clone(&shared.observers), Arc::clone(routing));
     let is_closed = move || caught_up.has_caught_up() && observers.is_closed();
     life.spawn_until_stopped(Arc::clone(&node.open_callers).watch(is_closed));
-    life.spawn_until_stopped(Arc::clone(&node.upgrade).tell());
+    life.spawn_until_stopped(Arc::clone(&node.upgrade).report());
     requests.start(shared, &node.payloads, &node.raft_threads);
     node.claims.start();
     life.spawn_until_stopped(Arc::clone(&node.missed_workers).run(Arc::clone(requests)));

@@ -11,7 +11,9 @@ use super::{
     basics::OwnThreads,
     claim::{ClaimRouter, WaitingClaims},
     events::Events,
-    health::{GossipWatch, Health, LaggingVoters, OpenCallers, PayloadRepair, Upgrade},
+    health::{
+        GossipMonitor, HealthMonitor, InsecureCallers, LaggingVoters, PayloadRepair, UpgradeTracker,
+    },
     holders::MissedWorkers,
     leader::{HandOver, VoterChanges},
     members::{Gossip, Sessions},
@@ -36,7 +38,7 @@ pub struct Node {
     /// This node's gossip; `None` if gossip is turned off.
     pub(super) gossip: Option<Gossip>,
     /// The problems of this node's gossip; `None` if gossip is turned off.
-    pub(super) gossip_watch: Option<Arc<GossipWatch>>,
+    pub(super) gossip_watch: Option<Arc<GossipMonitor>>,
     /// The last requests of command workers' sessions.
     pub(super) sessions: Arc<Sessions>,
     /// The leader, as this node sees it.
@@ -44,11 +46,11 @@ pub struct Node {
     /// The changes of leader that this node saw.
     pub(super) leader_changes: Arc<LeaderChanges>,
     /// The disks and clocks of this node and of the other voters.
-    pub(super) health: Arc<Health>,
+    pub(super) health: Arc<HealthMonitor>,
     /// The voters that don't keep up.
     pub(super) lagging: LaggingVoters,
     /// The versions of the log that the nodes know.
-    pub(super) upgrade: Arc<Upgrade>,
+    pub(super) upgrade: Arc<UpgradeTracker>,
     /// Brings commands into the log, and executes reads.
     pub(super) requests: Arc<Requests>,
     /// The events of this node.
@@ -66,7 +68,7 @@ pub struct Node {
     /// The number of voters that the node's options name for a new cluster.
     pub(super) founders: usize,
     /// The machines that a closed cluster would refuse.
-    pub(super) open_callers: Arc<OpenCallers>,
+    pub(super) open_callers: Arc<InsecureCallers>,
     /// The time at which the node started, by its monotonic clock, ms.
     pub(super) started_ms: u64,
     /// The threads of the replica.

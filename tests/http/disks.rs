@@ -6,7 +6,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use quorate::node::{DiskMeter, MemoryMeter, MemoryNow};
+use quorate::node::{DiskMeter, MemoryMeter, MemorySample};
 
 /// The reserve of tests with a [`Gauge`], bytes. `ROOMY` is enough free space beside it, and `CROWDED` is too little for new jobs, but
 /// enough for all else.
@@ -83,9 +83,9 @@ impl MemoryGauge {
 }
 
 impl MemoryMeter for MemoryGauge {
-    fn now(&self) -> io::Result<MemoryNow> {
+    fn now(&self) -> io::Result<MemorySample> {
         let available_bytes = self.0.load(Ordering::Relaxed) << 20;
-        Ok(MemoryNow { process_bytes: 1 << 20, machine_bytes: 8 << 30, available_bytes })
+        Ok(MemorySample { process_bytes: 1 << 20, machine_bytes: 8 << 30, available_bytes })
     }
 
     fn limit_bytes(&self) -> Option<u64> {

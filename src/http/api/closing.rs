@@ -7,7 +7,7 @@ use crate::{
         answer::{Answer, Failure},
         call::LocalCall,
     },
-    node::{Lockout, OpenCaller},
+    node::{LockoutReport, OpenCaller},
     queue::{Action, RequestId},
     wire::{AccessResponse, ApiError, CloseRequest, Code, OperationRequest, for_people},
 };
@@ -42,7 +42,7 @@ async fn answer(
 }
 
 /// Refuses to close the cluster if that would lock anybody out.
-fn check(lockout: &Lockout) -> Result<(), ApiError> {
+fn check(lockout: &LockoutReport) -> Result<(), ApiError> {
     if lockout.is_empty() {
         return Ok(());
     }
@@ -105,12 +105,12 @@ mod tests {
 
     #[test]
     fn the_error_names_everybody_who_would_be_locked_out() {
-        assert_eq!(check(&Lockout::default()), Ok(()));
+        assert_eq!(check(&LockoutReport::default()), Ok(()));
         let caller = |last, has_token| {
             let address = [10, 0, 0, last].into();
             (address, OpenCaller { address, has_token, is_encrypted: false, ms_ago: 180_000 })
         };
-        let lockout = Lockout {
+        let lockout = LockoutReport {
             nodes: [("n2".to_owned(), "has no cluster key")].into(),
             callers: [caller(1, false), caller(2, true)].into(),
             restarted: [("n1".to_owned(), Some(180_000)), ("n3".to_owned(), None)].into(),
@@ -126,7 +126,8 @@ mod tests {
         }
         assert_eq!(error.details["nodes"], serde_json::json!(["n2"]));
         let many = (0..50).map(|last| caller(last, true)).collect();
-        let error = check(&Lockout { callers: many, ..Lockout::default() }).unwrap_err();
+        let error =
+            check(&LockoutReport { callers: many, ..LockoutReport::default() }).unwrap_err();
         assert!(error.error.contains(" and 40 more"), "{}", error.error);
     }
 }

@@ -7,11 +7,11 @@ use super::Handle;
 use crate::node::peers::{NoAnswer, OpenCaller, OpenTo, Request, Response};
 
 /// How long another server may take to respond.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The servers and clients that a closed cluster would refuse.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Lockout {
+pub struct LockoutReport {
     /// The servers, each with the reason.
     pub nodes: BTreeMap<String, &'static str>,
     /// The clients' machines, by address.
@@ -28,17 +28,18 @@ impl Handle {
     }
 
     /// Asks all servers whom a closed cluster would lock out.
-    pub async fn lockout(&self) -> Lockout {
+    pub async fn lockout(&self) -> LockoutReport {
         let me = self.shared().replica.status().borrow().me.label.clone();
-        let mut lockout = Lockout::default();
+        let mut lockout = LockoutReport::default();
         let own = &self.node().open_callers;
         lockout.restarted.extend(own.known_for_ms().map(|ms| (me.clone(), Some(ms))));
         lockout.add(me, Ok(own.open_to()));
         let peers = &self.shared().peers;
-        let mut asked = peers.ask_each(peers.all(), &Request::CallersSince.encode(), ANSWER_WITHIN);
+        let mut asked =
+            peers.ask_each(peers.all(), &Request::CallersSince.encode(), RESPONSE_TIMEOUT);
         while let Some(Ok((peer, mut answer))) = asked.join_next().await {
             if matches!(answer, Ok(Response::Declined)) {
-                answer = peers.ask(&peer, Request::Callers.encode(), ANSWER_WITHIN).await;
+                answer = peers.ask(&peer, Request::Callers.encode(), RESPONSE_TIMEOUT).await;
             }
             let label = peer.label.clone();
             let open_to = match answer {
@@ -59,7 +60,7 @@ impl Handle {
     }
 }
 
-impl Lockout {
+impl LockoutReport {
     fn add(&mut self, node: String, answer: Result<OpenTo, &'static str>) {
         let reason = match answer {
             Ok(open_to) => {
@@ -93,7 +94,7 @@ mod tests {
     fn a_machine_counts_as_open_if_any_server_says_so() {
         let address = [10, 0, 0, 1].into();
         let caller = |has_token| OpenCaller { address, has_token, is_encrypted: true, ms_ago: 5 };
-        let mut lockout = Lockout::default();
+        let mut lockout = LockoutReport::default();
         for has_token in [true, false, true] {
             let open_to = OpenTo { has_cluster_key: true, callers: vec![caller(has_token)] };
             lockout.add("n1".into(), Ok(open_to));

@@ -56,7 +56,8 @@ impl Handle {
         let health = &self.node().health;
         let me = self.shared().replica.status().borrow().me.label.clone();
         let others = self.shared().peers.voters().into_iter();
-        let others = others.filter_map(|voter| Some((voter.label, health.of(voter.id)?.says()?)));
+        let others =
+            others.filter_map(|voter| Some((voter.label, health.of(voter.id)?.recent_report()?)));
         let all = others.chain([(me, health.own())]);
         all.filter_map(|(label, said)| Some((label, said.free_bytes?))).collect()
     }

@@ -15,9 +15,9 @@ use std::{
 use raft::Replica;
 use tokio::{task::spawn_blocking, time::sleep};
 
-use self::counted::{CountedDisk, Counts};
+use self::counted::{CountedDisk, DiskUsage};
 use super::{
-    Health,
+    HealthMonitor,
     budget::{Pressure, RESERVE_BYTES_USED},
 };
 use crate::node::{
@@ -26,8 +26,8 @@ use crate::node::{
 };
 
 /// How often to measure the disk, and how often while it is nearly short.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const LOOK_CLOSELY_EVERY: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A file system with fewer free inodes is short.
 const INODES_MIN: u64 = 256;
 /// An archive of up to this size isn't worth deleting, bytes.
@@ -64,7 +64,7 @@ impl DiskMeter for FileSystem {
 
 /// This node's disk, as far as it is known.
 #[derive(Debug)]
-pub(crate) struct Disk {
+pub(crate) struct DiskMonitor {
     space: Arc<dyn DiskMeter>,
     directory: PathBuf,
     /// The setting `disk_reserve_bytes`; 0 turns all checks off.
@@ -72,10 +72,10 @@ pub(crate) struct Disk {
     /// [`crate::node::Limits::open_files`].
     open_files_max: u64,
     is_threaded: bool,
-    counts: Arc<Counts>,
+    counts: Arc<DiskUsage>,
     archive: Arc<dyn Archive>,
     /// The result of the last measurement.
-    measured: Mutex<Option<Measured>>,
+    measured: Mutex<Option<DiskMeasurement>>,
     is_stalled: AtomicBool,
     /// Whether adds are refused while this disk is short, because no other voter could take over. Until
     /// that is known, adds wait. Has no meaning while this node doesn't lead.
@@ -83,13 +83,13 @@ pub(crate) struct Disk {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Measured {
+struct DiskMeasurement {
     room: raft::DiskSpace,
     archive_bytes: u64,
     lacks_files: Option<Files>,
 }
 
-impl Disk {
+impl DiskMonitor {
     /// Watches the disk of `directory`. Also returns `disk` as the node must use it, so that its files are counted.
     pub(crate) fn new(
         (disk, space): (Arc<dyn raft::Disk>, Arc<dyn DiskMeter>),
@@ -98,7 +98,7 @@ impl Disk {
         reserve_bytes: u64,
         open_files_max: u64,
     ) -> (Arc<Self>, Arc<dyn raft::Disk>) {
-        let counts = Arc::new(Counts::new(reserve_bytes.min(RESERVE_BYTES_USED)));
+        let counts = Arc::new(DiskUsage::new(reserve_bytes.min(RESERVE_BYTES_USED)));
         let (measured, is_stalled, is_refusing) = Default::default();
         let watched = Arc::new(Self {
             space,
@@ -123,7 +123,7 @@ impl Disk {
     /// The disk space at the last measurement; `None` before the first. The archive counts as the node's own, because it can be
     /// deleted.
     pub(crate) fn room(&self) -> Option<VoterDiskSpace> {
-        let Measured { room, archive_bytes, lacks_files } = (*self.measured())?;
+        let DiskMeasurement { room, archive_bytes, lacks_files } = (*self.measured())?;
         Some(VoterDiskSpace {
             free_bytes: room.free_bytes,
             total_bytes: room.total_bytes + archive_bytes,
@@ -167,7 +167,7 @@ impl Disk {
             (false, true) => Some(Files::Descriptors),
             (false, false) => None,
         };
-        *self.measured() = room.map(|room| Measured { room, archive_bytes, lacks_files });
+        *self.measured() = room.map(|room| DiskMeasurement { room, archive_bytes, lacks_files });
         Ok(())
     }
 
@@ -186,11 +186,12 @@ impl Disk {
 
     async fn watch_opening(self: &Arc<Self>) -> std::convert::Infallible {
         loop {
-            sleep(LOOK_CLOSELY_EVERY).await;
+            sleep(FAST_CHECK_INTERVAL).await;
             drop(self.look().await);
             // With open files, the replica has the directory to itself.
-            let is_in_the_way =
-                |it: Measured| it.room.beyond(0) == 0 && it.archive_bytes > SMALL_ARCHIVE_BYTES;
+            let is_in_the_way = |it: DiskMeasurement| {
+                it.room.beyond(0) == 0 && it.archive_bytes > SMALL_ARCHIVE_BYTES
+            };
             if self.counts.open_files() > 0 && self.measured().is_some_and(is_in_the_way) {
                 self.archive.clear();
             }
@@ -199,7 +200,8 @@ impl Disk {
 
     /// Lets the archive grow only into the space that the queue doesn't need. Deletes it when the queue needs its space.
     fn keep_archive_out(&self, state: Footprint) {
-        let (Some(with), Some(Measured { archive_bytes, .. })) = (self.room(), *self.measured())
+        let (Some(with), Some(DiskMeasurement { archive_bytes, .. })) =
+            (self.room(), *self.measured())
         else {
             return;
         };
@@ -216,13 +218,13 @@ impl Disk {
         }
     }
 
-    fn measured(&self) -> MutexGuard<'_, Option<Measured>> {
+    fn measured(&self) -> MutexGuard<'_, Option<DiskMeasurement>> {
         self.measured.lock().expect("nothing panics while the measurement is locked")
     }
 }
 
 /// Measures the disk repeatedly until the future is dropped. Logs each change once.
-pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
+pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>) {
     let disk = health.disk();
     if disk.reserve_bytes == 0 {
         return;
@@ -258,7 +260,7 @@ pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
             _ => {}
         }
         was_short = pressure >= Pressure::NoAdds;
-        sleep(if pressure == Pressure::None { LOOK_EVERY } else { LOOK_CLOSELY_EVERY }).await;
+        sleep(if pressure == Pressure::None { CHECK_INTERVAL } else { FAST_CHECK_INTERVAL }).await;
     }
 }
 
@@ -274,9 +276,9 @@ mod tests {
 
     /// A disk with this much free space and so many free inodes; `None`: a disk that doesn't respond.
     #[derive(Debug)]
-    struct Fixed(Mutex<Option<(u64, u64)>>);
+    struct FakeDisk(Mutex<Option<(u64, u64)>>);
 
-    impl DiskMeter for Fixed {
+    impl DiskMeter for FakeDisk {
         fn free_bytes(&self, _: &Path) -> io::Result<u64> {
             self.0.lock().unwrap().map(|free| free.0).ok_or(io::ErrorKind::TimedOut.into())
         }
@@ -288,9 +290,9 @@ mod tests {
 
     /// An archive of 100 MB that remembers how much it may write, and whether it was deleted.
     #[derive(Debug, Default)]
-    struct Told(Mutex<(u64, bool)>);
+    struct FakeArchive(Mutex<(u64, bool)>);
 
-    impl Archive for Told {
+    impl Archive for FakeArchive {
         fn offer(&self, _: Vec<DepartedJob>) {}
 
         fn find(&self, id: &JobId) -> Result<Option<JobView>, ArchiveUnavailable> {
@@ -318,14 +320,20 @@ mod tests {
         }
     }
 
-    fn disk(space: &Arc<Fixed>, archive: Arc<dyn Archive>) -> Arc<Disk> {
-        Disk::new((Arc::new(OsDisk), Arc::clone(space) as _), Path::new("/d"), archive, 100 * MB, 9)
-            .0
+    fn disk(space: &Arc<FakeDisk>, archive: Arc<dyn Archive>) -> Arc<DiskMonitor> {
+        DiskMonitor::new(
+            (Arc::new(OsDisk), Arc::clone(space) as _),
+            Path::new("/d"),
+            archive,
+            100 * MB,
+            9,
+        )
+        .0
     }
 
     #[tokio::test]
     async fn a_look_that_fails_keeps_what_was_known() {
-        let space = Arc::new(Fixed(Mutex::new(Some((5, INODES_MIN - 1)))));
+        let space = Arc::new(FakeDisk(Mutex::new(Some((5, INODES_MIN - 1)))));
         let disk = disk(&space, Arc::new(NoArchive));
         assert_eq!(disk.room(), None);
         disk.look().await.unwrap();
@@ -338,7 +346,7 @@ mod tests {
     #[tokio::test]
     async fn the_archive_is_deleted_only_if_that_ends_the_shortage_or_the_disk_is_tight() {
         let (space, archive) =
-            (Fixed(Mutex::new(Some((1500 * MB, 999)))), Arc::new(Told::default()));
+            (FakeDisk(Mutex::new(Some((1500 * MB, 999)))), Arc::new(FakeArchive::default()));
         let disk = disk(&Arc::new(space), Arc::clone(&archive) as _);
         disk.look().await.unwrap();
         let told = |payload_mb: u64| {

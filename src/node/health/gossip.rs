@@ -9,11 +9,11 @@ use std::{
 
 use tokio::time::{Instant, sleep};
 
-use super::Health;
+use super::HealthMonitor;
 use crate::node::members::{Gossip, MemberState};
 
 /// How often to look.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A problem is reported once it has lasted this long. A restarted server makes contact far sooner, and a server that
 /// knows no other member sends to the others every 15 seconds.
 const LASTS: Duration = Duration::from_mins(1);
@@ -22,7 +22,7 @@ const LASTS: Duration = Duration::from_mins(1);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct GossipProblems {
     /// The voters that respond over TCP but not by gossip.
-    pub(crate) unheard: Vec<String>,
+    pub(crate) unreachable_by_udp: Vec<String>,
     /// Whether datagrams arrive that this node can't open.
     pub(crate) has_unopened: bool,
     /// Whether datagrams arrive whose time is too far from this node's clock.
@@ -31,14 +31,14 @@ pub(crate) struct GossipProblems {
 
 /// Compares which voters this node reaches over TCP and by gossip.
 #[derive(Debug)]
-pub(crate) struct GossipWatch {
-    health: Arc<Health>,
+pub(crate) struct GossipMonitor {
+    health: Arc<HealthMonitor>,
     gossip: Gossip,
     problems: Mutex<GossipProblems>,
 }
 
-impl GossipWatch {
-    pub(crate) fn new(health: Arc<Health>, gossip: Gossip) -> Self {
+impl GossipMonitor {
+    pub(crate) fn new(health: Arc<HealthMonitor>, gossip: Gossip) -> Self {
         Self { health, gossip, problems: Mutex::default() }
     }
 
@@ -49,52 +49,56 @@ impl GossipWatch {
 
     /// Looks again and again until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut history = History::default();
+        let mut history = ProblemHistory::default();
         loop {
             let metrics = self.gossip.metrics();
-            let problems =
-                history.next(self.unheard(), metrics.unopened(), metrics.stale(), Instant::now());
+            let problems = history.next(
+                self.unreachable_by_udp(),
+                metrics.unopened(),
+                metrics.stale(),
+                Instant::now(),
+            );
             *self.problems.lock().expect("nothing panics while the faults are locked") = problems;
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
     /// The voters that respond over TCP now but are no living members.
-    fn unheard(&self) -> Vec<String> {
+    fn unreachable_by_udp(&self) -> Vec<String> {
         let members = self.gossip.members();
         let is_heard = |label: &str| {
             members.iter().any(|it| it.name == label && it.state != MemberState::Down)
         };
         let voters = self.health.peers.voters().into_iter();
-        let answers =
-            voters.filter(|peer| self.health.of(peer.id).is_some_and(|it| it.says().is_some()));
+        let answers = voters
+            .filter(|peer| self.health.of(peer.id).is_some_and(|it| it.recent_report().is_some()));
         answers.map(|peer| peer.label).filter(|label| !is_heard(label)).collect()
     }
 }
 
 /// The time since which each problem has lasted.
 #[derive(Debug, Default)]
-struct History {
-    unheard: BTreeMap<String, Instant>,
-    unopened: Drops,
-    stale: Drops,
+struct ProblemHistory {
+    unreachable_by_udp: BTreeMap<String, Instant>,
+    unopened: DroppedDatagrams,
+    stale: DroppedDatagrams,
 }
 
-impl History {
+impl ProblemHistory {
     fn next(
         &mut self,
-        unheard: Vec<String>,
+        unreachable_by_udp: Vec<String>,
         unopened: u64,
         stale: u64,
         now: Instant,
     ) -> GossipProblems {
-        self.unheard.retain(|label, _| unheard.contains(label));
-        for label in unheard {
-            self.unheard.entry(label).or_insert(now);
+        self.unreachable_by_udp.retain(|label, _| unreachable_by_udp.contains(label));
+        for label in unreachable_by_udp {
+            self.unreachable_by_udp.entry(label).or_insert(now);
         }
-        let lasting = self.unheard.iter().filter(|(_, since)| now - **since >= LASTS);
+        let lasting = self.unreachable_by_udp.iter().filter(|(_, since)| now - **since >= LASTS);
         GossipProblems {
-            unheard: lasting.map(|(label, _)| label.clone()).collect(),
+            unreachable_by_udp: lasting.map(|(label, _)| label.clone()).collect(),
             has_unopened: self.unopened.last(unopened, now),
             has_stale: self.stale.last(stale, now),
         }
@@ -103,13 +107,13 @@ impl History {
 
 /// The datagrams that were dropped for one reason.
 #[derive(Debug, Default)]
-struct Drops {
+struct DroppedDatagrams {
     count: u64,
     /// The first and the last time at which there were more.
     at: Option<(Instant, Instant)>,
 }
 
-impl Drops {
+impl DroppedDatagrams {
     /// Notes their number, and returns whether it has been growing for a minute.
     fn last(&mut self, count: u64, now: Instant) -> bool {
         self.at = self.at.filter(|(_, last)| now - *last < LASTS);
@@ -129,11 +133,13 @@ mod tests {
     // minute is reported, and it ends with its cause.
     #[test]
     fn only_a_problem_that_lasts_is_reported() {
-        let (start, mut history) = (Instant::now(), History::default());
-        let mut at = |second, unheard: &[&str], unopened| {
-            let unheard = unheard.iter().map(|label| (*label).to_owned()).collect();
-            let problems = history.next(unheard, unopened, 0, start + Duration::from_secs(second));
-            (problems.unheard.join(" "), problems.has_unopened)
+        let (start, mut history) = (Instant::now(), ProblemHistory::default());
+        let mut at = |second, unreachable_by_udp: &[&str], unopened| {
+            let unreachable_by_udp =
+                unreachable_by_udp.iter().map(|label| (*label).to_owned()).collect();
+            let problems =
+                history.next(unreachable_by_udp, unopened, 0, start + Duration::from_secs(second));
+            (problems.unreachable_by_udp.join(" "), problems.has_unopened)
         };
         let none = (String::new(), false);
         assert_eq!(at(0, &["n2"], 3), none);

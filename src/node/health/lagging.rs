@@ -59,7 +59,7 @@ impl LaggingVoters {
 
     /// Logs each voter that stops keeping up, whose fix changes, or that keeps up again, until the future is
     /// dropped.
-    pub(crate) async fn tell(self) {
+    pub(crate) async fn report(self) {
         let mut looks = self.replica.lagging();
         let mut told: BTreeMap<PeerId, LaggingVoter> = BTreeMap::new();
         loop {
@@ -98,7 +98,9 @@ impl LaggingVoters {
     fn explain(&self, VoterLag { voter, lag }: &VoterLag) -> LaggingVoter {
         let said = match lag {
             LagReason::Moved { address } => Some(address.clone()),
-            LagReason::Unreached { .. } | LagReason::Replaced { .. } => self.said_address(voter),
+            LagReason::Unreached { .. } | LagReason::Replaced { .. } => {
+                self.advertised_address(voter)
+            }
             LagReason::Distrusted(_) | LagReason::Behind { .. } | LagReason::Voteless => None,
         };
         let (reason, mend) = explained(voter, lag, said.as_deref());
@@ -108,7 +110,7 @@ impl LaggingVoters {
     }
 
     /// The address that the voter publishes by gossip, if it differs from the configured address.
-    fn said_address(&self, voter: &Peer) -> Option<String> {
+    fn advertised_address(&self, voter: &Peer) -> Option<String> {
         let members = self.gossip.as_ref()?.members();
         let alive = members.into_iter().filter(|member| member.state == MemberState::Alive);
         let mut cards = alive.filter_map(|member| member.metadata);

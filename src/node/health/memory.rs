@@ -19,19 +19,19 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::Health;
+use super::HealthMonitor;
 use crate::node::{
     peers::{MemoryDegree, MemoryLack},
     state::Machine,
 };
 
 /// How often to check the memory, and after how many bytes of new jobs to check it at once.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
-const LOOK_AFTER_BYTES: u64 = 16 << 20;
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const CHECK_AFTER_BYTES: u64 = 16 << 20;
 /// How often to read the memory limit. It may change while the process runs.
 const READ_LIMIT_EVERY: Duration = Duration::from_secs(10);
 /// How often a voter that is short of memory repeats it.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The part of the memory limit that may be used, percent, unless `memory_max_bytes` is set.
 const PART: u64 = 70;
@@ -48,7 +48,7 @@ const AVAILABLE_BYTES: u64 = 300 << 20;
 
 /// The memory of this process and its machine, bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MemoryNow {
+pub struct MemorySample {
     /// The memory that only this process uses. Files that the system caches don't count.
     pub process_bytes: u64,
     /// The memory of the machine.
@@ -60,7 +60,7 @@ pub struct MemoryNow {
 /// Measures the memory.
 pub trait MemoryMeter: fmt::Debug + Send + Sync {
     /// The current use of memory. Must not block.
-    fn now(&self) -> io::Result<MemoryNow>;
+    fn now(&self) -> io::Result<MemorySample>;
 
     /// The least memory limit of the groups that contain this process; `None` without a limit. Must not block.
     fn limit_bytes(&self) -> Option<u64>;
@@ -71,11 +71,11 @@ pub trait MemoryMeter: fmt::Debug + Send + Sync {
 pub struct MachineMemory;
 
 impl MemoryMeter for MachineMemory {
-    fn now(&self) -> io::Result<MemoryNow> {
+    fn now(&self) -> io::Result<MemorySample> {
         let status = fs::read_to_string("/proc/self/status")?;
         let machine = fs::read_to_string("/proc/meminfo")?;
         let missing = || io::Error::from(io::ErrorKind::InvalidData);
-        Ok(MemoryNow {
+        Ok(MemorySample {
             process_bytes: line(&status, "RssAnon:").ok_or_else(missing)?,
             machine_bytes: line(&machine, "MemTotal:").ok_or_else(missing)?,
             available_bytes: line(&machine, "MemAvailable:").ok_or_else(missing)?,
@@ -118,38 +118,38 @@ fn limit_of(groups: &str, root: &Path) -> Option<u64> {
 
 /// The memory of this node, as of the last check.
 #[derive(Debug)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryMonitor {
     meter: Arc<dyn MemoryMeter>,
     /// The setting `memory_max_bytes`; 0 turns the check off.
     set_max_bytes: Option<u64>,
-    known: Mutex<Known>,
+    known: Mutex<MemoryStatus>,
     /// The size of the jobs that were added since the last check.
     added_bytes: AtomicU64,
-    look_now: Notify,
+    check_now: Notify,
     /// Whether this system doesn't report how much memory is used.
     is_blind: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
-struct Known {
+struct MemoryStatus {
     limit_bytes: Option<u64>,
     /// `None` before the first check.
     use_now: Option<MemoryUse>,
     lack: Option<MemoryLack>,
     is_spent: bool,
-    kept: Kept,
+    kept: ReusableMemory,
 }
 
 /// Follows the memory that jobs have left and that the process still has. New jobs fill it without making the process grow.
 #[derive(Debug, Clone, Copy, Default)]
-struct Kept {
+struct ReusableMemory {
     /// The weight of the state that the process has memory for, bytes.
     weight: u64,
     /// The least size of the process since the state filled that memory, bytes.
     process_bytes: u64,
 }
 
-impl Kept {
+impl ReusableMemory {
     /// Returns that memory at this weight of the state and this size of the process, bytes.
     fn follow(&mut self, weight: u64, process_bytes: u64) -> u64 {
         let returned_bytes = self.process_bytes.saturating_sub(process_bytes);
@@ -170,10 +170,10 @@ pub struct MemoryUse {
     pub max_bytes: u64,
 }
 
-impl Memory {
+impl MemoryMonitor {
     pub(crate) fn new(meter: Arc<dyn MemoryMeter>, set_max_bytes: Option<u64>) -> Self {
-        let (known, added_bytes, look_now, is_blind) = Default::default();
-        Self { meter, set_max_bytes, known, added_bytes, look_now, is_blind }
+        let (known, added_bytes, check_now, is_blind) = Default::default();
+        Self { meter, set_max_bytes, known, added_bytes, check_now, is_blind }
     }
 
     /// Whether nothing is checked, because this system has no `/proc`.
@@ -191,7 +191,7 @@ impl Memory {
         self.need().filter(|lack| lack.degree >= MemoryDegree::Short)
     }
 
-    /// Like [`Memory::lack`], but already when finished jobs should leave early.
+    /// Like [`MemoryMonitor::lack`], but already when finished jobs should leave early.
     pub(super) fn need(&self) -> Option<MemoryLack> {
         self.lock().lack
     }
@@ -205,14 +205,14 @@ impl Memory {
     /// Notes that this many bytes are on their way into the state.
     pub(crate) fn note_added(&self, bytes: u64) {
         let added_bytes = self.added_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        if added_bytes >= LOOK_AFTER_BYTES {
+        if added_bytes >= CHECK_AFTER_BYTES {
             self.added_bytes.store(0, Ordering::Relaxed);
-            self.look_now.notify_one();
+            self.check_now.notify_one();
         }
     }
 
     /// Reads the memory limit.
-    fn look_at_limit(&self) {
+    fn read_limit(&self) {
         let limit_bytes = self.meter.limit_bytes();
         self.lock().limit_bytes = limit_bytes;
     }
@@ -242,7 +242,7 @@ impl Memory {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, MemoryStatus> {
         self.known.lock().expect("nothing panics while the memory is locked")
     }
 }
@@ -252,7 +252,7 @@ impl Memory {
 fn lack(
     used_bytes: u64,
     max_bytes: u64,
-    now: &MemoryNow,
+    now: &MemorySample,
     was_short: bool,
     is_severe: bool,
 ) -> Option<MemoryLack> {
@@ -278,16 +278,16 @@ fn lack(
 }
 
 /// Checks the memory repeatedly until the future is dropped. Logs each change once, and reports it to the other nodes.
-pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
+pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>) {
     let memory = health.memory();
     if memory.set_max_bytes == Some(0) {
         return;
     }
-    let (mut told, mut told_at, mut limit_read_at) = (None, Instant::now(), None::<Instant>);
+    let (mut told, mut reported_at, mut limit_read_at) = (None, Instant::now(), None::<Instant>);
     let mut was_readable = true;
     loop {
         if limit_read_at.is_none_or(|at| at.elapsed() >= READ_LIMIT_EVERY) {
-            memory.look_at_limit();
+            memory.read_limit();
             limit_read_at = Some(Instant::now());
         }
         match memory.look(replica.look(|machine| machine.state().weight())) {
@@ -315,11 +315,13 @@ pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
             }
             Some(_) | None => {}
         }
-        if degree(lack) != degree(told) || lack.is_some() && told_at.elapsed() >= TELL_EVERY {
-            health.tell_memory_lack(lack);
-            (told, told_at) = (lack, Instant::now());
+        if degree(lack) != degree(told)
+            || lack.is_some() && reported_at.elapsed() >= REPORT_INTERVAL
+        {
+            health.report_memory_lack(lack);
+            (told, reported_at) = (lack, Instant::now());
         }
-        _ = timeout(LOOK_EVERY, memory.look_now.notified()).await;
+        _ = timeout(CHECK_INTERVAL, memory.check_now.notified()).await;
     }
 }
 
@@ -334,14 +336,14 @@ mod tests {
 
     /// A process with this much memory, on a machine with 8 GB, in a group with 1000 MB.
     #[derive(Debug)]
-    struct Fixed {
+    struct FakeMemory {
         process_mb: u64,
         available_mb: u64,
     }
 
-    impl MemoryMeter for Fixed {
-        fn now(&self) -> io::Result<MemoryNow> {
-            Ok(MemoryNow {
+    impl MemoryMeter for FakeMemory {
+        fn now(&self) -> io::Result<MemorySample> {
+            Ok(MemorySample {
                 process_bytes: self.process_mb * MB,
                 machine_bytes: 8000 * MB,
                 available_bytes: self.available_mb * MB,
@@ -353,14 +355,15 @@ mod tests {
         }
     }
 
-    fn memory(process_mb: u64, available_mb: u64, set_max_bytes: Option<u64>) -> Memory {
-        let memory = Memory::new(Arc::new(Fixed { process_mb, available_mb }), set_max_bytes);
-        memory.look_at_limit();
+    fn memory(process_mb: u64, available_mb: u64, set_max_bytes: Option<u64>) -> MemoryMonitor {
+        let memory =
+            MemoryMonitor::new(Arc::new(FakeMemory { process_mb, available_mb }), set_max_bytes);
+        memory.read_limit();
         memory
     }
 
     /// How short the memory is.
-    fn degree(memory: &Memory, weight_mb: u64) -> Option<MemoryDegree> {
+    fn degree(memory: &MemoryMonitor, weight_mb: u64) -> Option<MemoryDegree> {
         memory.look(weight_mb * MB).unwrap();
         memory.need().map(|lack| lack.degree)
     }
@@ -397,7 +400,7 @@ mod tests {
 
     #[test]
     fn memory_that_the_system_got_back_is_not_counted_twice() {
-        let mut kept = Kept::default();
+        let mut kept = ReusableMemory::default();
         let mut follow = |(weight, process_bytes)| kept.follow(weight, process_bytes);
         assert_eq!([(130, 220), (30, 220), (30, 180)].map(&mut follow), [0, 100, 60]);
         let requests_come_and_go = [(30, 250), (30, 180), (30, 250), (30, 180)];

@@ -6,18 +6,18 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use raft::{HistogramSnapshot, Replica};
 use tokio::time::sleep;
 
-use super::Health;
+use super::HealthMonitor;
 use crate::node::{peers::Request, state::Machine};
 
 /// How often to check the fsync times, and how many checks to compare.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const LOOKS: usize = 7;
 /// An fsync that takes longer than this is slow, ms. It is one of the bounds of the log's histogram.
 const SLOW_MS: u64 = 100;
 /// With fewer fsyncs in a minute, nothing is reported.
 const SYNCS_MIN: u64 = 5;
 /// How long to wait for the responses.
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long an fsync takes on average, ms, if most fsyncs are slow.
 fn slow_ms(syncs: &HistogramSnapshot) -> Option<u64> {
@@ -27,11 +27,11 @@ fn slow_ms(syncs: &HistogramSnapshot) -> Option<u64> {
 }
 
 /// Checks the fsyncs of the last minute until the future is dropped.
-pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
+pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>) {
     let mut looks = VecDeque::from([replica.log_metrics().syncs]);
     let mut was_slow = false;
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
         let now = replica.log_metrics().syncs;
         let slow = looks.front().and_then(|before| slow_ms(&now.since(before)));
         looks.push_back(now);
@@ -48,7 +48,7 @@ pub(super) async fn watch(health: Arc<Health>, replica: Replica<Machine>) {
             health.note_slow_disk(replica.status().borrow().me.id, sync_ms);
             let request = Request::SlowDisk { sync_ms }.encode();
             let voters = health.peers.voters();
-            health.peers.ask_each(voters, &request, ANSWER_WITHIN).join_all().await;
+            health.peers.ask_each(voters, &request, RESPONSE_TIMEOUT).join_all().await;
         }
     }
 }

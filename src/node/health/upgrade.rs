@@ -29,11 +29,11 @@ use crate::{
     queue,
 };
 
-const TELL_EVERY: Duration = Duration::from_secs(1);
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause before a node that declined is asked again. It is asked sooner if it sends its own readiness. The pause
 /// is long because that node logs a line for each request.
-const TELL_AGAIN: Duration = Duration::from_mins(1);
+const REPORT_RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The version of the log that the cluster uses, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub struct LogVersion {
 
 /// The last response of a peer.
 #[derive(Debug, Clone, Copy)]
-struct Said {
+struct PeerReadiness {
     readiness: Readiness,
     /// The time at which the peer declined the request; `None` if it responded.
     declined_at: Option<Instant>,
@@ -57,17 +57,17 @@ struct Said {
 
 /// Knows which versions of the log the nodes support.
 #[derive(Debug)]
-pub(crate) struct Upgrade {
+pub(crate) struct UpgradeTracker {
     replica: Replica<Machine>,
     peers: Peers,
-    builds: Builds,
+    builds: PeerVersions,
 }
 
-impl Upgrade {
+impl UpgradeTracker {
     /// The upgrade of a node that holds the cluster at its version while `is_held` is set.
     pub(crate) fn new(shared: &Shared, is_held: Arc<AtomicBool>) -> Self {
         let Shared { replica, peers, .. } = shared.clone();
-        Self { replica, peers, builds: Builds { is_held, said: Mutex::default() } }
+        Self { replica, peers, builds: PeerVersions { is_held, said: Mutex::default() } }
     }
 
     /// The current version, and the reason why the next one waits.
@@ -85,12 +85,12 @@ impl Upgrade {
     }
 
     /// Sends this node's readiness to the others again and again, until the future is dropped.
-    pub(crate) async fn tell(self: Arc<Self>) {
+    pub(crate) async fn report(self: Arc<Self>) {
         loop {
             if self.in_force() < queue::VERSION {
-                self.tell_readiness().await;
+                self.report_readiness().await;
             }
-            sleep(TELL_EVERY).await;
+            sleep(REPORT_INTERVAL).await;
         }
     }
 
@@ -108,11 +108,11 @@ impl Upgrade {
     }
 
     /// Sends this node's readiness to the others, and records their responses.
-    pub(crate) async fn tell_readiness(&self) {
+    pub(crate) async fn report_readiness(&self) {
         let mut others = self.peers.all();
-        others.retain(|peer| self.builds.is_to_be_told(peer.id));
+        others.retain(|peer| self.builds.is_report_due(peer.id));
         let request = Request::Readiness(self.builds.readiness()).encode();
-        let mut told = self.peers.ask_each(others, &request, ANSWER_WITHIN);
+        let mut told = self.peers.ask_each(others, &request, RESPONSE_TIMEOUT);
         while let Some(Ok((peer, answer))) = told.join_next().await {
             match answer {
                 Ok(Response::Readiness(readiness)) => self.builds.hear(peer.id, Some(readiness)),
@@ -126,12 +126,12 @@ impl Upgrade {
 
 /// A node's knowledge about the builds of the other nodes.
 #[derive(Debug, Default)]
-struct Builds {
+struct PeerVersions {
     is_held: Arc<AtomicBool>,
-    said: Mutex<BTreeMap<PeerId, Said>>,
+    said: Mutex<BTreeMap<PeerId, PeerReadiness>>,
 }
 
-impl Builds {
+impl PeerVersions {
     /// This node's own readiness.
     fn readiness(&self) -> Readiness {
         Readiness { newest: queue::VERSION, is_held: self.is_held.load(Ordering::Relaxed) }
@@ -139,16 +139,16 @@ impl Builds {
 
     /// Records a peer's readiness; `None` if it declined.
     fn hear(&self, peer: PeerId, readiness: Option<Readiness>) {
-        let said = Said {
+        let said = PeerReadiness {
             readiness: readiness.unwrap_or(Readiness { newest: 1, is_held: false }),
             declined_at: readiness.is_none().then(Instant::now),
         };
         self.lock().insert(peer, said);
     }
 
-    fn is_to_be_told(&self, peer: PeerId) -> bool {
+    fn is_report_due(&self, peer: PeerId) -> bool {
         let declined_at = self.lock().get(&peer).and_then(|said| said.declined_at);
-        declined_at.is_none_or(|at| at.elapsed() >= TELL_AGAIN)
+        declined_at.is_none_or(|at| at.elapsed() >= REPORT_RETRY_INTERVAL)
     }
 
     /// The version to switch to from `in_force`, or the reason why the switch has to wait.
@@ -161,7 +161,7 @@ impl Builds {
         let mut next = mine.newest;
         for peer in others {
             let label = &peer.label;
-            let Some(Said { readiness, .. }) = said.get(&peer.id) else {
+            let Some(PeerReadiness { readiness, .. }) = said.get(&peer.id) else {
                 return Err(format!("{label}, whose release is still unknown"));
             };
             if readiness.newest <= in_force {
@@ -175,7 +175,7 @@ impl Builds {
         Ok(next)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, Said>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, PeerReadiness>> {
         self.said.lock().expect("nothing panics while the builds are locked")
     }
 }
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn the_switch_waits_for_every_replica_and_says_for_which() {
-        let builds = Builds::default();
+        let builds = PeerVersions::default();
         let peers = [peer(2), peer(3)];
         let next = || builds.next(1, &peers);
         builds.hear(2, Some(ready()));
@@ -211,21 +211,21 @@ mod tests {
 
     #[test]
     fn all_switch_to_the_newest_that_each_knows() {
-        let builds = Builds::default();
+        let builds = PeerVersions::default();
         builds.hear(2, Some(Readiness { newest: queue::VERSION + 1, ..ready() }));
         assert_eq!(builds.next(1, &[peer(2)]), Ok(queue::VERSION));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_node_that_declined_is_told_again_after_a_minute() {
-        let builds = Builds::default();
-        assert!(builds.is_to_be_told(2));
+        let builds = PeerVersions::default();
+        assert!(builds.is_report_due(2));
         builds.hear(2, None);
-        assert!(!builds.is_to_be_told(2));
-        tokio::time::advance(TELL_AGAIN).await;
-        assert!(builds.is_to_be_told(2));
+        assert!(!builds.is_report_due(2));
+        tokio::time::advance(REPORT_RETRY_INTERVAL).await;
+        assert!(builds.is_report_due(2));
         builds.hear(2, None);
         builds.hear(2, Some(ready()));
-        assert!(builds.is_to_be_told(2));
+        assert!(builds.is_report_due(2));
     }
 }

@@ -20,10 +20,10 @@ use tokio::{
 
 use super::{
     budget::{DiskBudget, Pressure},
-    disk::{self, Disk},
-    memory::{self, Memory},
+    disk::{self, DiskMonitor},
+    memory::{self, MemoryMonitor},
     slow_disk,
-    wall_clock::{self, WallClock, WallClocks},
+    wall_clock::{self, ClockSkew, ClockSkewMonitor},
 };
 use crate::node::{
     peers::{
@@ -35,8 +35,8 @@ use crate::node::{
 };
 
 /// How often to ask the other voters, and how long each may take to respond.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const ANSWER_WITHIN: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time after which a node that didn't know the question is asked again. It may have been upgraded, or was still opening.
 const ASK_AGAIN: Duration = Duration::from_secs(3);
 
@@ -48,9 +48,9 @@ const SLOW_FOR: Duration = Duration::from_secs(25);
 
 /// The facts that are known about one voter.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Known {
+pub(crate) struct VoterRecord {
     /// The time of its last response. Before its first response, the time of the first request.
-    heard_at: Instant,
+    last_contact_at: Instant,
     /// The voter's last report. Once the voter has fallen silent, the report no longer counts.
     pub(crate) said: Option<VoterHealth>,
     /// The same for its disk space and memory.
@@ -63,10 +63,10 @@ pub(crate) struct Known {
     pub(crate) clock_ms: Option<i64>,
 }
 
-impl Known {
+impl VoterRecord {
     fn new(now: Instant) -> Self {
         Self {
-            heard_at: now,
+            last_contact_at: now,
             said: None,
             room: VoterSpace::default(),
             reported_at: now,
@@ -76,18 +76,18 @@ impl Known {
     }
 
     /// The voter's last report, unless the voter has been silent for too long.
-    pub(crate) fn says(&self) -> Option<VoterHealth> {
+    pub(crate) fn recent_report(&self) -> Option<VoterHealth> {
         self.said.filter(|_| !self.is_silent())
     }
 
     /// Whether the voter hasn't responded for too long.
     pub(crate) fn is_silent(&self) -> bool {
-        self.heard_at.elapsed() >= SILENCE_MAX
+        self.last_contact_at.elapsed() >= SILENCE_MAX
     }
 
     /// See [`VoterHealth::has_room`]. `None` for a voter that is silent or wouldn't lead.
     pub(crate) fn has_room(&self) -> Option<bool> {
-        self.says().filter(|said| !said.is_aside)?.has_room()
+        self.recent_report().filter(|said| !said.is_aside)?.has_room()
     }
 
     /// The voter's disk space and memory, if its report is recent. A voter may respond to other requests while its reports get lost.
@@ -103,7 +103,7 @@ impl Known {
 
     /// Notes a response. An older build says only how much is free, so its own files are taken to be those of `state`.
     fn hear(&mut self, answer: Option<&Response>, state: Footprint, now: Instant) {
-        self.heard_at = now;
+        self.last_contact_at = now;
         (self.said, self.room) = match answer {
             Some(Response::Room(health, room)) => (Some(*health), *room),
             Some(Response::Health(health)) => {
@@ -131,29 +131,29 @@ impl Known {
 
 /// The health of this node, and of the other voters as far as it is known.
 #[derive(Debug)]
-pub(crate) struct Health {
+pub(crate) struct HealthMonitor {
     pub(super) peers: Peers,
     observers: Arc<Observers>,
-    disk: Arc<Disk>,
+    disk: Arc<DiskMonitor>,
     /// The disks that limit the queue, as of the last measurements and reports.
     budget: Mutex<DiskBudget>,
-    memory: Memory,
+    memory: MemoryMonitor,
     /// Whether another voter reports [`VoterSpace::is_memory_spent`].
     is_memory_spent: AtomicBool,
-    wall_clock: watch::Sender<WallClock>,
+    wall_clock: watch::Sender<ClockSkew>,
     /// How far each other voter's clock was ahead of this node's in the last comparison, ms; `None` if that voter didn't
     /// respond.
     compared: watch::Sender<Vec<Option<i64>>>,
     clock_wanted: Notify,
-    voters: Mutex<BTreeMap<PeerId, Known>>,
+    voters: Mutex<BTreeMap<PeerId, VoterRecord>>,
     /// The voters with slow disks, this node included: when they said so, and how long an fsync takes, ms.
     slow_disks: Mutex<BTreeMap<PeerId, (Instant, u64)>>,
     /// The other nodes that are short of memory, and when they said so.
     memory_lacks: Mutex<BTreeMap<PeerId, (Instant, MemoryLack)>>,
 }
 
-impl Health {
-    pub(crate) fn new(shared: &Shared, disk: Arc<Disk>, memory: Memory) -> Self {
+impl HealthMonitor {
+    pub(crate) fn new(shared: &Shared, disk: Arc<DiskMonitor>, memory: MemoryMonitor) -> Self {
         Self {
             peers: shared.peers.clone(),
             observers: Arc::clone(&shared.observers),
@@ -175,7 +175,7 @@ impl Health {
         let lifecycle = &shared.lifecycle;
         self.update_budget();
         lifecycle.spawn_until_stopped(disk::watch(Arc::clone(self), shared.replica.clone()));
-        lifecycle.spawn_until_stopped(WallClocks::new(shared, Arc::clone(self)).watch());
+        lifecycle.spawn_until_stopped(ClockSkewMonitor::new(shared, Arc::clone(self)).watch());
         lifecycle.spawn_until_stopped(watch(Arc::clone(self)));
         let replica = shared.replica.clone();
         lifecycle.spawn_until_stopped(slow_disk::watch(Arc::clone(self), replica));
@@ -183,12 +183,12 @@ impl Health {
     }
 
     /// This node's disk.
-    pub(crate) fn disk(&self) -> &Arc<Disk> {
+    pub(crate) fn disk(&self) -> &Arc<DiskMonitor> {
         &self.disk
     }
 
     /// This node's memory.
-    pub(crate) fn memory(&self) -> &Memory {
+    pub(crate) fn memory(&self) -> &MemoryMonitor {
         &self.memory
     }
 
@@ -235,7 +235,7 @@ impl Health {
 
     /// Whether another voter can't follow for lack of disk.
     pub(crate) fn knows_stalled_voter(&self) -> bool {
-        let is_stalled = |known: &Known| known.room.disk.is_some_and(|disk| disk.is_stalled);
+        let is_stalled = |known: &VoterRecord| known.room.disk.is_some_and(|disk| disk.is_stalled);
         self.lock().values().any(|known| !known.is_silent() && is_stalled(known))
     }
 
@@ -264,12 +264,12 @@ impl Health {
     }
 
     /// The difference between this node's wall clock and the voters' clocks.
-    pub(crate) fn wall_clock(&self) -> WallClock {
+    pub(crate) fn wall_clock(&self) -> ClockSkew {
         *self.wall_clock.borrow()
     }
 
-    /// Like [`Health::wall_clock`], with each new comparison.
-    pub(crate) fn wall_clocks(&self) -> watch::Receiver<WallClock> {
+    /// Like [`HealthMonitor::wall_clock`], with each new comparison.
+    pub(crate) fn wall_clocks(&self) -> watch::Receiver<ClockSkew> {
         self.wall_clock.subscribe()
     }
 
@@ -283,14 +283,14 @@ impl Health {
     }
 
     /// How far the wall clock of a former leader may be behind this node's, ms, as a negative number; 0 if none is.
-    /// `ahead_ms` is from [`Health::clock_ahead_ms`].
+    /// `ahead_ms` is from [`HealthMonitor::clock_ahead_ms`].
     pub(crate) fn slowest_leader_ms(&self, ahead_ms: i64) -> i64 {
         wall_clock::slowest_leader_ms(&self.compared.borrow(), ahead_ms)
     }
 
     /// How far each other voter's wall clock is ahead of this node's, ms, in a comparison that began after this call. A
     /// voter that didn't respond has `None`. Returns `None` if there was no such comparison by the deadline.
-    pub(crate) async fn clocks_anew(&self, deadline: Instant) -> Option<Vec<Option<i64>>> {
+    pub(crate) async fn refresh_clocks(&self, deadline: Instant) -> Option<Vec<Option<i64>>> {
         let mut compared = self.compared.subscribe();
         let twice = async {
             // The first comparison may have begun before this call.
@@ -309,14 +309,14 @@ impl Health {
     }
 
     /// Stores the result of a comparison of the clocks.
-    pub(super) fn judge_clock(&self, verdict: WallClock, others: Vec<Option<i64>>) {
+    pub(super) fn judge_clock(&self, verdict: ClockSkew, others: Vec<Option<i64>>) {
         // Callers that wait for the verdict then read the comparison.
         self.compared.send_replace(others);
         self.wall_clock.send_replace(verdict);
     }
 
     /// The facts that are known about another voter.
-    pub(crate) fn of(&self, voter: PeerId) -> Option<Known> {
+    pub(crate) fn of(&self, voter: PeerId) -> Option<VoterRecord> {
         self.lock().get(&voter).copied()
     }
 
@@ -324,10 +324,10 @@ impl Health {
     pub(super) fn note_clock(&self, voter: PeerId, ahead_ms: Option<i64>) {
         let now = Instant::now();
         let mut voters = self.lock();
-        let known = voters.entry(voter).or_insert_with(|| Known::new(now));
+        let known = voters.entry(voter).or_insert_with(|| VoterRecord::new(now));
         known.clock_ms = ahead_ms;
         if ahead_ms.is_some() {
-            known.heard_at = now;
+            known.last_contact_at = now;
         }
     }
 
@@ -339,10 +339,11 @@ impl Health {
             let mut known = self.lock();
             known.retain(|id, _| others.iter().any(|peer| peer.id == *id));
             for peer in others {
-                let question = known.entry(peer.id).or_insert_with(|| Known::new(now)).question();
+                let question =
+                    known.entry(peer.id).or_insert_with(|| VoterRecord::new(now)).question();
                 let peers = self.peers.clone();
                 asked.spawn(async move {
-                    (peer.id, peers.ask(&peer, question.encode(), ANSWER_WITHIN).await)
+                    (peer.id, peers.ask(&peer, question.encode(), RESPONSE_TIMEOUT).await)
                 });
             }
         }
@@ -370,9 +371,9 @@ impl Health {
     }
 
     /// Notifies all other nodes that this node is short of memory, or no longer is. Doesn't wait for their responses.
-    pub(super) fn tell_memory_lack(&self, lack: Option<MemoryLack>) {
+    pub(super) fn report_memory_lack(&self, lack: Option<MemoryLack>) {
         let request = Request::MemoryLack(lack).encode();
-        self.peers.ask_each(self.peers.all(), &request, ANSWER_WITHIN).detach_all();
+        self.peers.ask_each(self.peers.all(), &request, RESPONSE_TIMEOUT).detach_all();
     }
 
     /// Notes that a node is short of memory, or no longer is.
@@ -424,16 +425,16 @@ impl Health {
         self.memory_lacks.lock().expect("nothing panics while the lacks are locked")
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, Known>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, VoterRecord>> {
         self.voters.lock().expect("nothing panics while the voters are locked")
     }
 }
 
 /// Asks the other voters repeatedly until the future is dropped.
-async fn watch(health: Arc<Health>) {
+async fn watch(health: Arc<HealthMonitor>) {
     loop {
         health.ask_voters().await;
-        sleep(LOOK_EVERY).await;
+        sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -457,17 +458,17 @@ mod tests {
     #[test]
     fn an_old_report_of_free_space_does_not_count() {
         let now = Instant::now();
-        let mut known = Known::new(now);
+        let mut known = VoterRecord::new(now);
         let full = VoterSpace { disk: Some(VoterDiskSpace::default()), is_memory_spent: true };
         known.hear(Some(&Response::Room(VoterHealth::default(), full)), Footprint::default(), now);
-        known.heard_at = now + SILENCE_MAX;
-        assert_eq!(known.recent_space(now + LOOK_EVERY), full);
+        known.last_contact_at = now + SILENCE_MAX;
+        assert_eq!(known.recent_space(now + CHECK_INTERVAL), full);
         assert_eq!(known.recent_space(now + SILENCE_MAX), VoterSpace::default());
     }
 
     #[test]
     fn an_older_build_is_asked_what_it_knows() {
-        let (mut known, now) = (Known::new(Instant::now()), Instant::now());
+        let (mut known, now) = (VoterRecord::new(Instant::now()), Instant::now());
         let state = Footprint { snapshot_bytes: 1, payload_bytes: 20 };
         assert_eq!(known.question(), Request::Room);
         known.hear(Some(&Response::Declined), state, now);

@@ -10,7 +10,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::Health;
+use super::HealthMonitor;
 use crate::node::{
     basics::{Clock, whole_ms},
     peers::{Peers, Request, Response},
@@ -25,16 +25,16 @@ const ASIDE_MS: u64 = 1_000;
 const BACK_MS: u64 = 500;
 const _: () = assert!(BACK_MS < ASIDE_MS);
 /// How often the clocks are compared.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time for a response. A later response says too little about the clock: half of this time is far below
 /// [`ASIDE_MS`].
-const ANSWER_WITHIN: Duration = Duration::from_millis(200);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// The time between two log messages about the same problem.
 const REMINDER: Duration = Duration::from_mins(1);
 
 /// The difference between this node's wall clock and the voters' clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct WallClock {
+pub struct ClockSkew {
     /// How far it is ahead of the median of the clocks that were reported, its own included, ms; `None` if no other
     /// voter's clock is known.
     pub ahead_ms: Option<i64>,
@@ -42,7 +42,7 @@ pub struct WallClock {
     pub is_aside: bool,
 }
 
-impl WallClock {
+impl ClockSkew {
     /// Returns the time by the voters' clocks, ms since the Unix epoch. It is this node's time (`own_ms`), unless the
     /// voters' clocks say that it is more than a second off.
     pub fn agreed_ms(self, own_ms: u64) -> u64 {
@@ -57,11 +57,12 @@ impl WallClock {
     /// the earlier decision stays.
     fn judged(self, others: &[Option<i64>]) -> Self {
         let heard: Vec<i64> = others.iter().flatten().copied().collect();
-        let with_unheard = |clock: i64| {
+        let with_unreachable_by_udp = |clock: i64| {
             let all = others.iter().map(move |heard| heard.unwrap_or(clock));
             nearest_median(all.chain([0]).collect())
         };
-        let (least, greatest) = (with_unheard(i64::MIN), with_unheard(i64::MAX));
+        let (least, greatest) =
+            (with_unreachable_by_udp(i64::MIN), with_unreachable_by_udp(i64::MAX));
         let limit = if self.is_aside { BACK_MS } else { ASIDE_MS };
         let is_far = |median: i64| median.unsigned_abs() > limit;
         let is_one_side = least.signum() == greatest.signum();
@@ -83,7 +84,7 @@ impl WallClock {
 }
 
 /// How far the slowest clock of a voter that could lead is behind this node's clock, ms, as a negative number. `others` is as
-/// in [`WallClock::judged`]. An unknown clock may be as far behind the median as a leader's clock can be.
+/// in [`ClockSkew::judged`]. An unknown clock may be as far behind the median as a leader's clock can be.
 pub(super) fn slowest_leader_ms(others: &[Option<i64>], ahead_ms: i64) -> i64 {
     let least_ms = ahead_ms.saturating_neg().saturating_sub_unsigned(ASIDE_MS);
     let clocks = others.iter().map(|heard| heard.unwrap_or(least_ms).max(least_ms));
@@ -99,15 +100,15 @@ fn nearest_median(mut clocks: Vec<i64>) -> i64 {
 
 /// Asks the voters for their wall clocks.
 #[derive(Debug)]
-pub(super) struct WallClocks {
+pub(super) struct ClockSkewMonitor {
     clock: Arc<dyn Clock>,
     replica: Replica<Machine>,
     peers: Peers,
-    health: Arc<Health>,
+    health: Arc<HealthMonitor>,
 }
 
-impl WallClocks {
-    pub(super) fn new(shared: &Shared, health: Arc<Health>) -> Arc<Self> {
+impl ClockSkewMonitor {
+    pub(super) fn new(shared: &Shared, health: Arc<HealthMonitor>) -> Arc<Self> {
         let Shared { clock, replica, peers, .. } = shared.clone();
         Arc::new(Self { clock, replica, peers, health })
     }
@@ -121,7 +122,7 @@ impl WallClocks {
             let others = self.others().await;
             let now = match &others {
                 Some(others) => before.judged(others),
-                None => WallClock { ahead_ms: None, ..before },
+                None => ClockSkew { ahead_ms: None, ..before },
             };
             self.health.judge_clock(now, others.unwrap_or_default());
             self.replica.stand_aside(now.is_aside);
@@ -142,12 +143,12 @@ impl WallClocks {
             tokio::select! {
                 biased;
                 () = self.health.clock_wanted() => {}
-                () = sleep(LOOK_EVERY) => {}
+                () = sleep(CHECK_INTERVAL) => {}
             }
         }
     }
 
-    /// See [`WallClock::judged`]; `None` if this node isn't a voter.
+    /// See [`ClockSkew::judged`]; `None` if this node isn't a voter.
     async fn others(self: &Arc<Self>) -> Option<Vec<Option<i64>>> {
         let status = self.replica.status().borrow().clone();
         let me = status.me.id;
@@ -166,7 +167,7 @@ impl WallClocks {
 
     async fn ahead_of_mine(&self, voter: &Peer) -> Option<i64> {
         let (asked_ms, asked_at) = (self.clock.wall_ms(), Instant::now());
-        let answer = self.peers.ask(voter, Request::WallClock.encode(), ANSWER_WITHIN).await;
+        let answer = self.peers.ask(voter, Request::WallClock.encode(), RESPONSE_TIMEOUT).await;
         let round_trip = asked_at.elapsed();
         let Ok(Response::WallClock { wall_ms }) = answer else { return None };
         let mine_ms = asked_ms.saturating_add(whole_ms(round_trip / 2));
@@ -178,8 +179,8 @@ impl WallClocks {
 mod tests {
     use super::*;
 
-    fn judged(others: &[i64]) -> WallClock {
-        WallClock::default().judged(&heard(others))
+    fn judged(others: &[i64]) -> ClockSkew {
+        ClockSkew::default().judged(&heard(others))
     }
 
     fn heard(others: &[i64]) -> Vec<Option<i64>> {
@@ -188,15 +189,15 @@ mod tests {
 
     #[test]
     fn only_a_clock_far_from_the_median_does_not_lead() {
-        assert_eq!(judged(&[-5_000, -5_010]), WallClock { ahead_ms: Some(5_000), is_aside: true });
-        assert_eq!(judged(&[5_000, 10]), WallClock { ahead_ms: Some(-10), is_aside: false });
-        assert_eq!(judged(&[4_990, -10]), WallClock { ahead_ms: Some(0), is_aside: false });
+        assert_eq!(judged(&[-5_000, -5_010]), ClockSkew { ahead_ms: Some(5_000), is_aside: true });
+        assert_eq!(judged(&[5_000, 10]), ClockSkew { ahead_ms: Some(-10), is_aside: false });
+        assert_eq!(judged(&[4_990, -10]), ClockSkew { ahead_ms: Some(0), is_aside: false });
     }
 
     #[test]
     fn of_two_clocks_that_disagree_either_may_lead() {
-        assert_eq!(judged(&[60_000]), WallClock { ahead_ms: Some(0), is_aside: false });
-        assert_eq!(judged(&[-60_000]), WallClock { ahead_ms: Some(0), is_aside: false });
+        assert_eq!(judged(&[60_000]), ClockSkew { ahead_ms: Some(0), is_aside: false });
+        assert_eq!(judged(&[-60_000]), ClockSkew { ahead_ms: Some(0), is_aside: false });
     }
 
     #[test]
@@ -205,7 +206,7 @@ mod tests {
         assert_eq!(judged(&[-hour, -hour]).agreed_ms(10_000_000), 6_400_000);
         assert_eq!(judged(&[hour, hour]).agreed_ms(10_000_000), 13_600_000);
         assert_eq!(judged(&[900, 900]).agreed_ms(10_000_000), 10_000_000);
-        assert_eq!(WallClock::default().agreed_ms(10_000_000), 10_000_000);
+        assert_eq!(ClockSkew::default().agreed_ms(10_000_000), 10_000_000);
     }
 
     #[test]
@@ -226,14 +227,14 @@ mod tests {
     fn a_node_that_hears_nobody_keeps_its_verdict() {
         let aside = judged(&[2_000, 2_000]);
         assert!(aside.judged(&[None, None]).is_aside);
-        assert_eq!(WallClock::default().judged(&[None, None]), WallClock::default());
+        assert_eq!(ClockSkew::default().judged(&[None, None]), ClockSkew::default());
     }
 
     // Situation: some voters' clocks are unknown. Claim: the decision only changes if it would change whatever
     // these clocks show.
     #[test]
     fn clocks_that_were_not_heard_may_be_on_either_side() {
-        let fine = WallClock::default();
+        let fine = ClockSkew::default();
         assert!(!fine.judged(&[Some(60_000), None]).is_aside, "the third may agree with this one");
         let two_of_five = [Some(60_000), Some(60_000), None, None];
         assert!(!fine.judged(&two_of_five).is_aside, "two more may agree with this one");
@@ -244,14 +245,14 @@ mod tests {
         assert_eq!(aside.judged(&[Some(60_000), None]), aside, "nothing speaks for this one");
         assert_eq!(
             aside.judged(&[Some(100), None]),
-            WallClock { ahead_ms: Some(0), is_aside: false },
+            ClockSkew { ahead_ms: Some(0), is_aside: false },
             "two of three agree"
         );
     }
 
     #[test]
     fn the_only_voter_has_the_right_time() {
-        assert_eq!(judged(&[]), WallClock { ahead_ms: Some(0), is_aside: false });
+        assert_eq!(judged(&[]), ClockSkew { ahead_ms: Some(0), is_aside: false });
     }
 
     #[test]

@@ -37,7 +37,7 @@ const TOGETHER_MS: u64 = 5_000;
 const ASK_PATIENCE: Duration = Duration::from_millis(250);
 /// The pause before the next check: while the end of a session isn't agreed on, and otherwise.
 const AGAIN: Duration = Duration::from_millis(50);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the command may take. The next check proposes it again.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
 /// The most sessions to decide on in one check.
@@ -71,7 +71,7 @@ impl DeadWorkers {
     pub(super) async fn run(self: Arc<Self>) {
         let mut events = self.gossip.worker_events();
         loop {
-            let pause = if self.decide().await { LOOK_EVERY } else { AGAIN };
+            let pause = if self.decide().await { CHECK_INTERVAL } else { AGAIN };
             tokio::select! {
                 biased;
                 event = events.recv() => match event {

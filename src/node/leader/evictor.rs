@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     node::{
-        health::{Health, Pressure},
+        health::{HealthMonitor, Pressure},
         request::{Requests, Work},
         shared::Shared,
         state::Machine,
@@ -19,7 +19,7 @@ use crate::{
 /// How many jobs one entry removes at most.
 const JOBS_MAX: u32 = 600;
 /// How often to check whether eviction is needed, and how long to wait when nothing is left to remove.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the removal may take until it is applied.
 const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -27,14 +27,14 @@ const PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(in crate::node) struct Evictor {
     replica: Replica<Machine>,
-    health: Arc<Health>,
+    health: Arc<HealthMonitor>,
     requests: Arc<Requests>,
 }
 
 impl Evictor {
     pub(in crate::node) fn new(
         shared: &Shared,
-        health: &Arc<Health>,
+        health: &Arc<HealthMonitor>,
         requests: &Arc<Requests>,
     ) -> Self {
         let (health, requests) = (Arc::clone(health), Arc::clone(requests));
@@ -45,7 +45,7 @@ impl Evictor {
     pub(super) async fn make(self: Arc<Self>) {
         loop {
             if !self.has_removed().await {
-                sleep(LOOK_EVERY).await;
+                sleep(CHECK_INTERVAL).await;
             }
         }
     }

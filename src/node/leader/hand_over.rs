@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 use raft::{ChangeError, Replica};
 
 use crate::node::{
-    health::Health,
+    health::HealthMonitor,
     peers::{NoAnswer, Peers, Request},
     routing::{LeaderChanges, Route, Routing},
     shared::Shared,
@@ -26,7 +26,7 @@ pub(crate) const TRANSFER_PATIENCE: Duration = Duration::from_secs(2);
 pub(crate) struct HandOver {
     replica: Replica<Machine>,
     peers: Peers,
-    health: Arc<Health>,
+    health: Arc<HealthMonitor>,
     routing: Arc<Routing>,
     changes: Arc<LeaderChanges>,
 }
@@ -34,7 +34,7 @@ pub(crate) struct HandOver {
 impl HandOver {
     pub(crate) fn new(
         shared: &Shared,
-        health: &Arc<Health>,
+        health: &Arc<HealthMonitor>,
         routing: &Arc<Routing>,
         changes: &Arc<LeaderChanges>,
     ) -> Self {

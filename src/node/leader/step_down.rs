@@ -12,10 +12,10 @@ use tokio::{
 };
 
 use super::hand_over::{HandOver, TRY_PATIENCE};
-use crate::node::health::{Health, Pressure};
+use crate::node::health::{HealthMonitor, Pressure};
 
 /// How often a leader checks its disk.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a leader with little space waits between two attempts to hand over. Nothing is written during an attempt, and
 /// disks that fill up in turn must not cost an election each second.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
 /// ends the term.
 #[derive(Debug)]
 pub(in crate::node) struct StepDown {
-    health: Arc<Health>,
+    health: Arc<HealthMonitor>,
     hand_over: HandOver,
     /// The last time that a full disk was the reason.
     tried_at: Mutex<Option<Instant>>,
@@ -33,7 +33,7 @@ pub(in crate::node) struct StepDown {
 }
 
 impl StepDown {
-    pub(in crate::node) fn new(health: &Arc<Health>, hand_over: &HandOver) -> Self {
+    pub(in crate::node) fn new(health: &Arc<HealthMonitor>, hand_over: &HandOver) -> Self {
         Self {
             health: Arc::clone(health),
             hand_over: hand_over.clone(),
@@ -53,7 +53,7 @@ impl StepDown {
             } else {
                 disk.refuse(false);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::{
     node::{
         basics::{Lifecycle, codec},
-        health::{Health, Upgrade},
+        health::{HealthMonitor, UpgradeTracker},
         request::{ClusterClock, Lost, Requests, Work},
         routing::Routing,
         shared::Shared,
@@ -55,8 +55,8 @@ pub(in crate::node) struct TermStart {
     log: Arc<dyn EntryWriter>,
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
-    health: Arc<Health>,
-    upgrade: Arc<Upgrade>,
+    health: Arc<HealthMonitor>,
+    upgrade: Arc<UpgradeTracker>,
     requests: Arc<Requests>,
     /// Whether a new cluster is closed from its first entry.
     founds_closed: bool,
@@ -67,8 +67,8 @@ impl TermStart {
         shared: &Shared,
         log: Arc<dyn EntryWriter>,
         routing: &Arc<Routing>,
-        health: &Arc<Health>,
-        upgrade: &Arc<Upgrade>,
+        health: &Arc<HealthMonitor>,
+        upgrade: &Arc<UpgradeTracker>,
         requests: &Arc<Requests>,
         founds_closed: bool,
     ) -> Self {
@@ -135,7 +135,7 @@ impl TermStart {
         let mut version = self.upgrade.in_force();
         if version < queue::VERSION && matches!(lost, Lost::ByWall(_)) {
             // This node was restarted, and may not have heard from any other node yet.
-            self.upgrade.tell_readiness().await;
+            self.upgrade.report_readiness().await;
         }
         if is_new && self.founds_closed {
             version = founding_version(self.upgrade.next());

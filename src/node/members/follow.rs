@@ -16,7 +16,7 @@ use tokio::{
 use super::{Member, MemberMetadata, MemberRole, MemberState, gossip::Inner, workers::WorkerEvent};
 
 /// How often to check for news of this node.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Follows the membership until it or the last handle ends.
 pub(super) async fn follow(
@@ -25,7 +25,7 @@ pub(super) async fn follow(
     mut events: Receiver<Event>,
 ) {
     let mut follower = Follower { membership, said: None, joined: vec![], told: None };
-    let mut looks = interval(LOOK_EVERY);
+    let mut looks = interval(CHECK_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let event = tokio::select! {
@@ -93,7 +93,7 @@ impl Inner {
             Event::Suspect(member) => {
                 tracing::info!(name = member.identity.name(), "a member doesn't answer");
                 self.subject.on_suspect(member.identity.name());
-                self.tell(self.seen(member));
+                self.report(self.seen(member));
             }
             Event::Metadata(member) => {
                 if let Some(Err(error)) =
@@ -103,7 +103,7 @@ impl Inner {
                     let name = member.identity.name();
                     tracing::debug!(name, %error, "a member's metadata is unreadable");
                 }
-                self.tell_of_worker(self.seen(member));
+                self.publish_worker_event(self.seen(member));
             }
             Event::Up(member)
             | Event::Refuted(member)
@@ -112,18 +112,18 @@ impl Inner {
                 let member = self.seen(member);
                 let (name, state) = (&member.name, member.state.as_str());
                 tracing::info!(name, state, address = %member.address, "a member");
-                self.tell_of_worker(member.clone());
-                self.tell(member);
+                self.publish_worker_event(member.clone());
+                self.report(member);
             }
         }
     }
 
-    fn tell(&self, changed: Member) {
+    fn report(&self, changed: Member) {
         // Ignores errors, because there may be no listener.
         let _ = self.changes.send(changed);
     }
 
-    fn tell_of_worker(&self, member: Member) {
+    fn publish_worker_event(&self, member: Member) {
         if let Some(event) = WorkerEvent::of(member) {
             // Ignores errors, because there may be no listener.
             let _ = self.worker_events.send(event);

@@ -219,7 +219,7 @@ impl Shared {
             });
             let accepted = accepting.await.inspect_err(|error| {
                 if error.kind() == io::ErrorKind::InvalidData {
-                    self.say_refused(from, "it has no certificate from this cluster's CA");
+                    self.log_refusal(from, "it has no certificate from this cluster's CA");
                 }
             });
             return Ok(Stream::Tls(Box::new(accepted?.into())));
@@ -229,13 +229,13 @@ impl Shared {
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
         if self.is_closed() {
-            self.say_refused(from, "its connection isn't encrypted");
+            self.log_refusal(from, "its connection isn't encrypted");
             return Err(io::ErrorKind::PermissionDenied.into());
         }
         Ok(Stream::Clear { unread: Bytes::copy_from_slice(&head), socket })
     }
 
-    fn say_refused(&self, from: SocketAddr, reason: &str) {
+    fn log_refusal(&self, from: SocketAddr, reason: &str) {
         if self.is_news(&from.ip().to_string()) {
             tracing::warn!(
                 address = %from,

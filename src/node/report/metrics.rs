@@ -6,7 +6,7 @@ use raft::HistogramSnapshot;
 
 use crate::node::{
     events::EventMetrics,
-    health::{MemoryUse, WallClock},
+    health::{ClockSkew, MemoryUse},
     members::{Gossip, GossipMetrics},
     parts::Node,
     request::LaneLoad,
@@ -32,7 +32,7 @@ pub struct Metrics {
     /// off.
     pub lifelines: Option<usize>,
     /// The difference between this node's wall clock and the voters' clocks.
-    pub wall_clock: WallClock,
+    pub wall_clock: ClockSkew,
     /// The free space on this node's disk, bytes; `None` if the node doesn't check it.
     pub disk_free_bytes: Option<u64>,
     /// The memory that this node uses; `None` if the node doesn't check it.

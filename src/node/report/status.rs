@@ -6,7 +6,7 @@ use super::DiskShortage;
 use super::troubles::text::count;
 use crate::{
     node::{
-        health::{SAME_KEY, WallClock},
+        health::{ClockSkew, SAME_KEY},
         parts::Node,
         peers::MemoryLack,
         routing::LeaderChange,
@@ -191,7 +191,7 @@ fn memory(lack: Option<MemoryLack>, is_blind: bool) -> ReadinessCheck {
     ReadinessCheck { name: MEMORY, is_ok: lack.is_none(), detail }
 }
 
-fn wall_clock(WallClock { ahead_ms, is_aside }: WallClock) -> ReadinessCheck {
+fn wall_clock(ClockSkew { ahead_ms, is_aside }: ClockSkew) -> ReadinessCheck {
     let detail = match ahead_ms {
         None => "no other voter's clock is known".to_owned(),
         Some(ahead_ms) if is_aside => {

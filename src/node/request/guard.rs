@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::work::Work;
 use crate::node::{
     basics::Reason,
-    health::{Health, Pressure},
+    health::{HealthMonitor, Pressure},
     peers::AttemptError,
     state::Machine,
 };
@@ -30,7 +30,7 @@ const COPIED_BYTES_MAX: u64 = 16 << 20;
 #[derive(Debug)]
 pub(super) struct Guard {
     replica: Replica<Machine>,
-    health: Arc<Health>,
+    health: Arc<HealthMonitor>,
     /// The size of the work that was let in and isn't applied yet.
     coming_bytes: Arc<AtomicU64>,
     /// When work was first refused for lack of disk, since new jobs were last let in.
@@ -48,7 +48,7 @@ impl Drop for Charge {
 }
 
 impl Guard {
-    pub(super) fn new(replica: Replica<Machine>, health: Arc<Health>) -> Self {
+    pub(super) fn new(replica: Replica<Machine>, health: Arc<HealthMonitor>) -> Self {
         Self { replica, health, coming_bytes: Arc::default(), short_since: Mutex::default() }
     }
 

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     node::{
         basics::{Lifecycle, OwnThreads, Phase, Reason, Unavailable},
-        health::{Health, PayloadRepair},
+        health::{HealthMonitor, PayloadRepair},
         peers::{AttemptError, Submitted},
         routing::{Route, Routing},
         shared::Shared,
@@ -52,7 +52,7 @@ impl Requests {
     pub(crate) fn new(
         shared: &Shared,
         routing: &Arc<Routing>,
-        health: &Arc<Health>,
+        health: &Arc<HealthMonitor>,
         limits: Limits,
     ) -> Self {
         Self {

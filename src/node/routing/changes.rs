@@ -104,14 +104,14 @@ impl LeaderChanges {
         };
         let before = history.see(&seen);
         drop(history);
-        self.tell();
+        self.report();
         if let Some(before) = before {
             self.lifecycle.spawn(Arc::clone(self).explain(status.term, before));
         }
     }
 
     /// Sends the changes whose cause is settled.
-    fn tell(&self) {
+    fn report(&self) {
         for change in self.lock().take_settled() {
             // Ignores errors, because there may be no receiver.
             let _ = self.settled.send(change);
@@ -121,17 +121,17 @@ impl LeaderChanges {
     /// Finds the cause of a change of leader. The new leader knows best. If it doesn't, a former leader that
     /// refuses a connection has crashed, and otherwise the cause stays unknown.
     async fn explain(self: Arc<Self>, term: u64, before: Peer) {
-        let cause = match self.told_by_leader(term).await {
+        let cause = match self.cause_from_leader(term).await {
             Some(cause) => cause,
             None if self.refuses_connections(&before).await => Cause::Crash,
             None => Cause::Unknown,
         };
         self.lock().explain(term, cause);
-        self.tell();
+        self.report();
     }
 
     /// The cause according to the leader of this term, which may be this node.
-    async fn told_by_leader(&self, term: u64) -> Option<Cause> {
+    async fn cause_from_leader(&self, term: u64) -> Option<Cause> {
         if let Some(cause) = self.stood_because(term) {
             return Some(cause);
         }

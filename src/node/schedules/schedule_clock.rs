@@ -12,7 +12,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    node::{basics::Clock, health::Health},
+    node::{basics::Clock, health::HealthMonitor},
     queue::WallMs,
 };
 
@@ -21,7 +21,7 @@ const JUMP_MS: u64 = 250;
 /// Clocks agree if they differ by at most this much, ms.
 const AGREE_MS: u64 = 1_000;
 /// How often to follow the wall clock.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the other voters may take to respond.
 const PATIENCE: Duration = Duration::from_secs(1);
 
@@ -29,13 +29,13 @@ const PATIENCE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(in crate::node) struct ScheduleClock {
     clock: Arc<dyn Clock>,
-    health: Arc<Health>,
+    health: Arc<HealthMonitor>,
     /// The last accepted time, and the value of the monotonic clock at that moment, ms.
     known: Mutex<Option<(u64, u64)>>,
 }
 
 impl ScheduleClock {
-    pub(in crate::node) fn new(clock: Arc<dyn Clock>, health: Arc<Health>) -> Self {
+    pub(in crate::node) fn new(clock: Arc<dyn Clock>, health: Arc<HealthMonitor>) -> Self {
         Self { clock, health, known: Mutex::default() }
     }
 
@@ -44,7 +44,7 @@ impl ScheduleClock {
     pub(in crate::node) async fn run(self: Arc<Self>) {
         loop {
             self.follow();
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -74,7 +74,7 @@ impl ScheduleClock {
         {
             return Some(WallMs(wall));
         }
-        let others = self.health.clocks_anew(Instant::now() + PATIENCE).await?;
+        let others = self.health.refresh_clocks(Instant::now() + PATIENCE).await?;
         let (wall, monotonic) = (self.clock.wall_ms(), self.clock.monotonic_ms());
         let now = judged(wall, self.expected(monotonic), &others)?;
         self.know(now, monotonic);

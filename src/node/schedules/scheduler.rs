@@ -22,7 +22,7 @@ use crate::{
 
 /// The pause between two checks, unless a schedule is due earlier. A schedule that is set meanwhile is
 /// seen at the next check.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How many schedules one check handles.
 const DUE_MAX: usize = 200;
 /// How long the commands of a check may take. The next check repeats commands that were lost.
@@ -58,10 +58,10 @@ impl Scheduler {
     /// Adds jobs until the future is dropped.
     pub(in crate::node) async fn run(self: Arc<Self>) {
         loop {
-            let mut pause = LOOK_EVERY;
+            let mut pause = CHECK_INTERVAL;
             if let Some(now) = self.present.now().await {
                 self.keep(now).await;
-                pause = self.until_next(now).min(LOOK_EVERY);
+                pause = self.until_next(now).min(CHECK_INTERVAL);
             }
             sleep(pause).await;
         }
@@ -73,7 +73,7 @@ impl Scheduler {
         let left = next.map(|next| next.0.saturating_sub(now.0));
         // A schedule that is already due was refused, or was beyond the limit of one check. It is tried
         // again soon.
-        left.map_or(LOOK_EVERY, |left| Duration::from_millis(left.max(20)))
+        left.map_or(CHECK_INTERVAL, |left| Duration::from_millis(left.max(20)))
     }
 
     async fn keep(&self, now: WallMs) {

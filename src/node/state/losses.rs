@@ -83,7 +83,7 @@ impl Losses {
     }
 
     /// Notifies the waiting calls of an entry that was applied just now.
-    pub(crate) fn tell(&self, orders: &Orders, transitions: &[Transition]) {
+    pub(crate) fn report(&self, orders: &Orders, transitions: &[Transition]) {
         let mut calls = self.lock();
         for transition in transitions {
             let Some(attempt) = &transition.attempt else { continue };

@@ -150,7 +150,7 @@ impl StateMachine for Machine {
         self.payloads.take(applied.to_store);
         self.observers.publish_footprint(self.footprint());
         if let Some(orders) = orders {
-            losses.tell(&orders, &transitions);
+            losses.report(&orders, &transitions);
         }
         let waited_ms = self.observers.tallies().note(wall, &transitions, &applied.outcomes);
         self.statistics.count((wall, self.state.version()), &transitions, &waited_ms);
@@ -165,7 +165,7 @@ impl StateMachine for Machine {
         failures.note(ends, &applied.outcomes, &self.state);
         self.observers.publish_access(self.state.access());
         let departed = (applied.departed, &self.payloads);
-        self.observers.tell(applied.changes, self.state.deadlines(), departed);
+        self.observers.report(applied.changes, self.state.deadlines(), departed);
         applied.outcomes
     }
 

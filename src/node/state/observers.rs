@@ -151,7 +151,7 @@ impl Observers {
 
     /// Notifies all parts of an entry that was just applied. `departed` are the jobs that left the state, and the store of their
     /// payloads.
-    pub(super) fn tell(
+    pub(super) fn report(
         &self,
         changes: Vec<Change>,
         deadlines: Deadlines,

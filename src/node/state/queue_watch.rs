@@ -21,10 +21,10 @@ use crate::{
 };
 
 /// The pause between two checks of the queues. A check may take at most one part in `LOOK_SHARE` of the time.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LOOK_SHARE: u32 = 20;
 /// How many queues are read at once. The state is locked meanwhile.
-const QUEUES_A_LOOK: usize = 500;
+const QUEUES_PER_CHECK: usize = 500;
 /// With more queues than this, callers get the last regular check instead of a new one.
 const QUEUES_ON_REQUEST_MAX: usize = 100;
 /// How many checks are remembered for each queue. The first and the last are the most useful.
@@ -48,19 +48,19 @@ impl QueueWatch {
         loop {
             let began = Instant::now();
             self.look();
-            sleep(LOOK_EVERY.max(began.elapsed() * LOOK_SHARE)).await;
+            sleep(CHECK_INTERVAL.max(began.elapsed() * LOOK_SHARE)).await;
         }
     }
 
     /// Checks the queues now, unless they are so many that frequent callers would keep the node busy.
-    pub(crate) fn maybe_look(&self) {
+    pub(crate) fn maybe_check(&self) {
         let are_few = self.lock().len() <= QUEUES_ON_REQUEST_MAX;
         if are_few {
             self.look();
         }
     }
 
-    /// Checks every queue, [`QUEUES_A_LOOK`] at a time.
+    /// Checks every queue, [`QUEUES_PER_CHECK`] at a time.
     fn look(&self) {
         let at = Instant::now();
         let mut names = BTreeSet::new();
@@ -68,7 +68,7 @@ impl QueueWatch {
         loop {
             let seen = self.replica.look(|machine| {
                 let state = machine.whole()?;
-                let views = state.queues_after(after.as_ref(), QUEUES_A_LOOK);
+                let views = state.queues_after(after.as_ref(), QUEUES_PER_CHECK);
                 Some((self.failure_times(state, &views), views, state.wall()))
             });
             let Some((failures, views, wall)) = seen else { return };
@@ -84,7 +84,7 @@ impl QueueWatch {
                 seen.marks.note(Mark { at: now, added });
             }
             names.extend(views.iter().map(|view| view.name.clone()));
-            if views.len() < QUEUES_A_LOOK {
+            if views.len() < QUEUES_PER_CHECK {
                 queues.retain(|name, _| names.contains(name));
                 return;
             }

@@ -21,14 +21,14 @@ const SPARING_FOLDERS: [&str; 2] = ["payloads", "snapshots"];
 #[derive(Debug)]
 pub(super) struct CountedDisk {
     disk: Arc<dyn Disk>,
-    counts: Arc<Counts>,
+    counts: Arc<DiskUsage>,
     /// The files that were opened and aren't removed.
-    lengths: Mutex<BTreeMap<PathBuf, Arc<Length>>>,
+    lengths: Mutex<BTreeMap<PathBuf, Arc<FileLength>>>,
 }
 
 /// The totals of all files.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct DiskUsage {
     /// [`DiskSpace::reserve_bytes`].
     reserve_bytes: u64,
     is_measured: AtomicBool,
@@ -41,19 +41,19 @@ pub(super) struct Counts {
 
 /// The length of a file. It counts until the file is removed and closed.
 #[derive(Debug)]
-struct Length {
+struct FileLength {
     bytes: AtomicU64,
-    counts: Arc<Counts>,
+    counts: Arc<DiskUsage>,
 }
 
 #[derive(Debug)]
 struct CountedFile {
     file: Box<dyn File>,
-    length: Arc<Length>,
+    length: Arc<FileLength>,
     is_sparing: bool,
 }
 
-impl Counts {
+impl DiskUsage {
     pub(super) fn new(reserve_bytes: u64) -> Self {
         Self { reserve_bytes, ..Self::default() }
     }
@@ -96,18 +96,18 @@ impl Counts {
     }
 }
 
-impl Drop for Length {
+impl Drop for FileLength {
     fn drop(&mut self) {
         self.counts.count(*self.bytes.get_mut(), 0);
     }
 }
 
 impl CountedDisk {
-    pub(super) fn new(disk: Arc<dyn Disk>, counts: Arc<Counts>) -> Self {
+    pub(super) fn new(disk: Arc<dyn Disk>, counts: Arc<DiskUsage>) -> Self {
         Self { disk, counts, lengths: Mutex::default() }
     }
 
-    fn lengths(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Arc<Length>>> {
+    fn lengths(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Arc<FileLength>>> {
         self.lengths.lock().expect("nothing panics while the lengths are locked")
     }
 }
@@ -119,7 +119,7 @@ impl Disk for CountedDisk {
         let length = Arc::clone(self.lengths().entry(path.to_owned()).or_insert_with(|| {
             // The file's bytes weren't free before.
             counts.own_bytes.fetch_add(bytes.cast_signed(), Relaxed);
-            Arc::new(Length { bytes: bytes.into(), counts: Arc::clone(counts) })
+            Arc::new(FileLength { bytes: bytes.into(), counts: Arc::clone(counts) })
         }));
         counts.open_files.fetch_add(1, Relaxed);
         let is_in = |folder| path.parent().is_some_and(|parent| parent.ends_with(folder));
@@ -183,7 +183,8 @@ impl File for CountedFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        let (Length { bytes: length, counts }, end) = (&*self.length, offset + bytes.len() as u64);
+        let (FileLength { bytes: length, counts }, end) =
+            (&*self.length, offset + bytes.len() as u64);
         let growth = end.saturating_sub(length.load(Relaxed));
         let lacks_room = |space: DiskSpace| space.free_bytes < growth + space.floor_bytes();
         if self.is_sparing && growth > 0 && counts.space().is_some_and(lacks_room) {
@@ -230,7 +231,7 @@ mod tests {
             below.create_dir_all(Path::new(folder)).unwrap();
         }
         below.open(Path::new("/payloads/old")).unwrap().set_len(50).unwrap();
-        let counts = Arc::new(Counts::new(800));
+        let counts = Arc::new(DiskUsage::new(800));
         let disk = CountedDisk::new(below, Arc::clone(&counts));
         assert_eq!(disk.space(), None);
         counts.measure(|| Ok(950)).unwrap();

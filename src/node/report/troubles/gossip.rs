@@ -14,9 +14,9 @@ const SO: &str =
 
 pub(super) fn troubles(seen: &Observations) -> Option<Problem> {
     let (me, problems) = (&seen.me.label, &seen.gossip);
-    let others = names(problems.unheard.iter().map(String::as_str));
+    let others = names(problems.unreachable_by_udp.iter().map(String::as_str));
     let is_far_off = |voter: &VoterStatus| {
-        problems.unheard.contains(&voter.label)
+        problems.unreachable_by_udp.contains(&voter.label)
             && voter.clock_ms.is_some_and(|ms| ms.unsigned_abs() > SKEW_MS_MAX)
     };
     let (code, headline, text, mend) = if problems.has_unopened {
@@ -71,7 +71,8 @@ mod tests {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
         seen.gossip.has_stale = true;
         assert!(troubles(&seen).unwrap().text.contains("gossip of a worker or a server, because"));
-        seen.gossip = GossipProblems { unheard: vec!["n3".into()], ..GossipProblems::default() };
+        seen.gossip =
+            GossipProblems { unreachable_by_udp: vec!["n3".into()], ..GossipProblems::default() };
         for (clock_ms, code) in [(-31_000, "clock_off"), (2_000, "gossip_blocked")] {
             seen.voters[2].clock_ms = Some(clock_ms);
             assert_eq!(troubles(&seen).unwrap().code.as_str(), code);
@@ -80,9 +81,10 @@ mod tests {
 
     #[test]
     fn a_wrong_key_and_a_closed_port_are_told_apart() {
-        let of = |unheard: &[&str], has_unopened| {
-            let unheard = unheard.iter().map(|label| (*label).to_owned()).collect();
-            let gossip = GossipProblems { unheard, has_unopened, has_stale: false };
+        let of = |unreachable_by_udp: &[&str], has_unopened| {
+            let unreachable_by_udp =
+                unreachable_by_udp.iter().map(|label| (*label).to_owned()).collect();
+            let gossip = GossipProblems { unreachable_by_udp, has_unopened, has_stale: false };
             let problem = troubles(&Observations { gossip, ..seen_by("n1", ["n1", "n2", "n3"]) });
             problem.map(|problem| (problem.code.as_str(), problem.text.replace(SO, "")))
         };

@@ -5,7 +5,7 @@ use raft::{Obstacle, Peer, Role};
 use super::{TokenExpiry, problem::DiskShortage};
 use crate::{
     node::{
-        health::{GossipProblems, GossipWatch, LaggingVoter},
+        health::{GossipMonitor, GossipProblems, LaggingVoter},
         parts::Node,
         peers::{MemoryLack, VoterHealth},
         routing::LeaderChange,
@@ -114,7 +114,11 @@ impl Observations {
                 label: peer.label.clone(),
                 is_me,
                 is_silent: known.is_some_and(|known| known.is_silent()),
-                said: if is_me { Some(health.own()) } else { known.and_then(|it| it.says()) },
+                said: if is_me {
+                    Some(health.own())
+                } else {
+                    known.and_then(|it| it.recent_report())
+                },
                 clock_ms: known.and_then(|known| known.clock_ms),
                 slow_sync_ms: health.slow_sync_ms(peer.id),
                 disk_lack: disk
@@ -145,7 +149,7 @@ impl Observations {
             voters,
             lagging: lagging.voters(),
             to_spare: lagging.to_spare(),
-            gossip: node.gossip_watch.as_deref().map(GossipWatch::problems).unwrap_or_default(),
+            gossip: node.gossip_watch.as_deref().map(GossipMonitor::problems).unwrap_or_default(),
             changes: node.leader_changes.last(),
             queues: node.queues.work(),
             dead_letters: Some(dead_letters),

@@ -26,7 +26,7 @@ pub struct Overview {
 
 impl Overview {
     pub(in crate::node) fn of(node: &Node, onsets: &ProblemStartTimes) -> Self {
-        node.queues.maybe_look();
+        node.queues.maybe_check();
         let seen = Observations::of(node);
         let troubles = onsets.troubles(&seen);
         let headline = troubles

@@ -15,7 +15,7 @@ use super::{
 use crate::{node::parts::Node, queue::WallMs};
 
 /// The pause between two checks, and so the precision of the times while no caller asks.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The time at which this node first saw each of the current problems, by their code and subject.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ impl ProblemStartTimes {
     /// Checks the node again and again until the future is dropped.
     pub(in crate::node) async fn watch(self: Arc<Self>, node: Weak<Node>) {
         loop {
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
             let Some(node) = node.upgrade() else { return };
             self.troubles(&Observations::of(&node));
         }

@@ -22,14 +22,14 @@ const REMEMBERED_FOR: Duration = Duration::from_hours(24);
 /// The most machines that are remembered. Further ones replace that of the oldest call.
 const CALLERS_MAX: usize = 256;
 /// How often to look whether the cluster is closed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The machines whose last calls a closed cluster would refuse.
 #[derive(Debug)]
-pub(crate) struct OpenCallers {
+pub(crate) struct InsecureCallers {
     /// Whether this node has the cluster key.
     has_cluster_key: bool,
-    machines: Mutex<BTreeMap<IpAddr, Last>>,
+    machines: Mutex<BTreeMap<IpAddr, LastCall>>,
     /// When this node began to note calls.
     since: Instant,
     /// Whether the calls before that don't matter: there were none, or their machines were locked out since.
@@ -37,13 +37,13 @@ pub(crate) struct OpenCallers {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Last {
+struct LastCall {
     at: Instant,
     has_token: bool,
     is_encrypted: bool,
 }
 
-impl OpenCallers {
+impl InsecureCallers {
     /// `is_fresh` says whether this node starts without a cluster, and so has served no call before.
     pub(crate) fn new(has_cluster_key: bool, is_fresh: bool) -> Self {
         let (machines, since) = (Mutex::default(), Instant::now());
@@ -55,7 +55,7 @@ impl OpenCallers {
     pub(crate) async fn watch(self: Arc<Self>, is_closed: impl Fn() -> bool) {
         while self.has_cluster_key && self.known_for_ms().is_some() {
             self.is_complete.store(is_closed(), Ordering::Relaxed);
-            sleep(LOOK_EVERY).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -82,7 +82,7 @@ impl OpenCallers {
             let oldest = oldest.map(|(address, _)| *address);
             callers.retain(|address, _| Some(*address) != oldest);
         }
-        callers.insert(address, Last { at: Instant::now(), has_token, is_encrypted });
+        callers.insert(address, LastCall { at: Instant::now(), has_token, is_encrypted });
     }
 
     /// The response to other nodes.
@@ -91,8 +91,8 @@ impl OpenCallers {
     }
 
     fn recent(&self) -> Vec<OpenCaller> {
-        let recent = |(address, last): (&IpAddr, &Last)| {
-            let Last { at, has_token, is_encrypted } = *last;
+        let recent = |(address, last): (&IpAddr, &LastCall)| {
+            let LastCall { at, has_token, is_encrypted } = *last;
             let (address, ago) = (*address, at.elapsed());
             let ms_ago = whole_ms(ago);
             (ago < REMEMBERED_FOR).then_some(OpenCaller {
@@ -105,7 +105,7 @@ impl OpenCallers {
         self.lock().iter().filter_map(recent).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, Last>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, LastCall>> {
         self.machines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -120,7 +120,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_machine_is_listed_for_a_day_after_its_last_open_call() {
-        let callers = OpenCallers::new(true, true);
+        let callers = InsecureCallers::new(true, true);
         callers.note(address(1), false, true);
         callers.note(address(2), true, false);
         callers.note(address(3), true, true);
@@ -137,8 +137,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_restart_leaves_a_gap_for_a_day_unless_the_cluster_is_closed() {
-        assert_eq!(OpenCallers::new(true, true).known_for_ms(), None);
-        let [open, closed] = [(); 2].map(|()| Arc::new(OpenCallers::new(true, false)));
+        assert_eq!(InsecureCallers::new(true, true).known_for_ms(), None);
+        let [open, closed] = [(); 2].map(|()| Arc::new(InsecureCallers::new(true, false)));
         Arc::clone(&closed).watch(|| true).await;
         assert_eq!((open.known_for_ms(), closed.known_for_ms()), (Some(1_000), None));
         tokio::time::advance(REMEMBERED_FOR).await;
@@ -147,7 +147,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn strangers_use_up_no_memory() {
-        let callers = OpenCallers::new(true, true);
+        let callers = InsecureCallers::new(true, true);
         for number in 0..1_000 {
             callers.note(address(number), false, false);
             tokio::time::advance(Duration::from_millis(1)).await;
