@@ -20,7 +20,7 @@ use super::{
     claim::claimed_by,
     members::Gossip,
     parts::Node,
-    peers::{Asker, Request, Response},
+    peers::{PollingWorker, Request, Response},
     report::ProblemStartTimes,
     request::{ATTEMPT_PATIENCE, Backoff, RetryState},
     routing::Route,
@@ -34,9 +34,9 @@ use crate::queue::{
 pub use lockout::LockoutReport;
 
 /// How long the leader may take to list the workers that ask for jobs.
-const ASKERS_WITHIN: Duration = Duration::from_secs(1);
+const POLLERS_WITHIN: Duration = Duration::from_secs(1);
 /// How long the other voters may take for that, if a stale response is enough.
-const ASKERS_WITHIN_STALE: Duration = Duration::from_millis(200);
+const POLLERS_WITHIN_STALE: Duration = Duration::from_millis(200);
 
 /// A cheap handle to a running node; clones share the node. Every call works on any node, because a follower forwards
 /// it to the leader. Without a leader the call waits, at most for its `hold`.
@@ -271,43 +271,43 @@ impl Handle {
     }
 
     /// The workers that ask for jobs, or did so recently, by name. Includes the workers that the leader knows.
-    pub async fn askers(&self) -> Vec<Asker> {
+    pub async fn pollers(&self) -> Vec<PollingWorker> {
         match self.node().routing.route() {
-            Route::There { leader, .. } => self.askers_with(vec![leader], ASKERS_WITHIN).await,
-            Route::Here { .. } | Route::Nowhere => self.askers_here(),
+            Route::There { leader, .. } => self.pollers_with(vec![leader], POLLERS_WITHIN).await,
+            Route::Here { .. } | Route::Nowhere => self.pollers_here(),
         }
     }
 
-    /// Like [`Handle::askers`], with the workers of all voters that respond. The leader doesn't see the claims that find a
+    /// Like [`Handle::pollers`], with the workers of all voters that respond. The leader doesn't see the claims that find a
     /// job at once through a follower.
-    pub async fn askers_everywhere(&self, consistency: Consistency) -> Vec<Asker> {
+    pub async fn pollers_everywhere(&self, consistency: Consistency) -> Vec<PollingWorker> {
         let mut voters = self.shared().peers.voters();
         voters.retain(|voter| self.node().health.of(voter.id).is_none_or(|it| !it.is_silent()));
         let patience = match consistency {
-            Consistency::Linearizable => ASKERS_WITHIN,
-            Consistency::Stale => ASKERS_WITHIN_STALE,
+            Consistency::Linearizable => POLLERS_WITHIN,
+            Consistency::Stale => POLLERS_WITHIN_STALE,
         };
-        self.askers_with(voters, patience).await
+        self.pollers_with(voters, patience).await
     }
 
-    async fn askers_with(&self, peers: Vec<raft::Peer>, patience: Duration) -> Vec<Asker> {
-        let mut askers = self.askers_here();
-        let mut asked = self.shared().peers.ask_each(peers, &Request::Askers.encode(), patience);
+    async fn pollers_with(&self, peers: Vec<raft::Peer>, patience: Duration) -> Vec<PollingWorker> {
+        let mut pollers = self.pollers_here();
+        let mut asked = self.shared().peers.ask_each(peers, &Request::Pollers.encode(), patience);
         while let Some(answered) = asked.join_next().await {
-            if let Ok((_, Ok(Response::Askers(theirs)))) = answered {
-                askers.extend(theirs);
+            if let Ok((_, Ok(Response::Pollers(theirs)))) = answered {
+                pollers.extend(theirs);
             }
         }
         // For each worker, the latest request counts.
-        let age = |asker: &Asker| (!asker.is_waiting, asker.asked_ms_ago);
-        askers.sort_by(|one, other| (&one.worker, age(one)).cmp(&(&other.worker, age(other))));
-        askers.dedup_by(|later, first| later.worker == first.worker);
-        askers
+        let age = |poller: &PollingWorker| (!poller.is_waiting, poller.asked_ms_ago);
+        pollers.sort_by(|one, other| (&one.worker, age(one)).cmp(&(&other.worker, age(other))));
+        pollers.dedup_by(|later, first| later.worker == first.worker);
+        pollers
     }
 
     /// The workers that ask for jobs through this node.
-    pub fn askers_here(&self) -> Vec<Asker> {
-        self.node().claims.workers().askers()
+    pub fn pollers_here(&self) -> Vec<PollingWorker> {
+        self.node().claims.workers().pollers()
     }
 
     /// The access tokens that this node knows, and whether calls need one.

@@ -17,7 +17,6 @@
 //! without it ([`NodeOptions::gossip`]) all guarantees hold, but a dead command worker's jobs stay leased until their leases
 //! expire. Finished jobs that leave the state go to an [`Archive`]; this module only declares that trait.
 
-mod answers;
 mod basics;
 mod claim;
 mod events;
@@ -31,6 +30,7 @@ mod members;
 mod open;
 mod options;
 mod parts;
+mod peer_requests;
 mod peers;
 mod report;
 mod request;
@@ -57,7 +57,10 @@ pub use members::{
 };
 pub use options::{Environment, NodeOptions};
 pub use parts::Node;
-pub use peers::{Asker, Cause, Contact, OpenCaller, PeerProgress, SHORTAGE_RETRY_AFTER_MS, TlsNet};
+pub use peers::{
+    InsecureCaller, LeaderChangeCause, PeerProgress, PollingWorker, QuorumContact,
+    SHORTAGE_RETRY_AFTER_MS, TlsNet,
+};
 pub use raft::{Change, ChangeError, ChangeOutcome, ChangePhase, ChangeState, HistogramSnapshot};
 pub use report::{
     DiskShortage, JobAndWorkerAges, MemoryShortage, Metrics, Overview, Problem, ProblemCode,

@@ -21,7 +21,7 @@ use super::{
     leader::{DeadWorkers, Evictor, HandOver, Leader, StepDown, TermStart, Ticks, VoterChanges},
     members::{Gossip, GossipOptions, MemberEnvironment, MemberOptions, ReplicaSubject, Sessions},
     parts::Node,
-    peers::{Answer, Inbox, Peers},
+    peers::{Inbox, PeerClient, RequestHandler},
     request::Requests,
     routing::{LeaderChanges, Routing},
     schedules::{ScheduleClock, Scheduler},
@@ -101,7 +101,7 @@ impl Node {
             }
         };
         let lifecycle = Lifecycle::begin();
-        let peers = Peers::new(replica.clone(), lifecycle.clone());
+        let peers = PeerClient::new(replica.clone(), lifecycle.clone());
         let shared = Shared { clock, lifecycle, replica, peers, observers };
         let (clock, replica) = (|| Arc::clone(&shared.clock), || shared.replica.clone());
         let routing = Arc::new(Routing::new(&shared));
@@ -139,7 +139,7 @@ impl Node {
             hand_over,
             raft_threads,
         });
-        let answers: Arc<dyn Answer> = Arc::clone(&node) as _;
+        let answers: Arc<dyn RequestHandler> = Arc::clone(&node) as _;
         inbox.open(Arc::downgrade(&answers));
         start(&node, folder);
         Ok(Handle::new(node))

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 
-use super::Asker;
+use super::PollingWorker;
 use crate::queue::{
     Action, Add, AddTo, AddUnique, AddWith, AuditRecord, Beat, BoundDeadLetters, BulkAction,
     Cancel, CancelLate, ChangeJob, Claim, ClaimWith, ClockMs, Command, Complete, CompleteUnique,
@@ -20,8 +20,8 @@ use crate::queue::{
 pub(super) const SOON: Duration = Duration::from_secs(10);
 
 /// A worker that waits for work.
-pub(super) fn asker() -> Asker {
-    Asker {
+pub(super) fn poller() -> PollingWorker {
+    PollingWorker {
         worker: worker("w"),
         is_waiting: true,
         asked_ms_ago: 3,

@@ -6,7 +6,7 @@ use raft::Replica;
 
 use super::{
     basics::{Clock, Lifecycle},
-    peers::Peers,
+    peers::PeerClient,
     state::{Machine, Observers},
 };
 
@@ -21,7 +21,7 @@ pub(super) struct Shared {
     /// This node's replica of the queue.
     pub(super) replica: Replica<Machine>,
     /// The other nodes.
-    pub(super) peers: Peers,
+    pub(super) peers: PeerClient,
     /// The parts of the node that are notified of applied log entries.
     pub(super) observers: Arc<Observers>,
 }

@@ -90,7 +90,7 @@ async fn a_revoked_token_ends_streams_and_waiting_calls() {
     let waiting = site.try_send("POST", "/work/claim", &headers, wait);
     let stream = site.try_send("GET", "/work/get/absent-job?wait_ms=30s", &headers, b"");
     let revoke = async {
-        let is_waiting = || site.handle.askers_here().iter().any(|asker| asker.is_waiting);
+        let is_waiting = || site.handle.pollers_here().iter().any(|poller| poller.is_waiting);
         while !is_waiting() {
             pause().await;
         }

@@ -265,7 +265,7 @@ async fn a_call_that_is_cut_for_its_token_is_no_death() {
     };
     let revoke = async {
         site.job_when("kept", "state", json!("running")).await;
-        while !site.handle.askers_here().iter().any(|asker| asker.is_waiting) {
+        while !site.handle.pollers_here().iter().any(|poller| poller.is_waiting) {
             pause().await;
         }
         assert_eq!(site.send("DELETE", "/tokens/old", &[], b"").await.status, 200);

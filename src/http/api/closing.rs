@@ -7,7 +7,7 @@ use crate::{
         answer::{Answer, Failure},
         call::LocalCall,
     },
-    node::{LockoutReport, OpenCaller},
+    node::{InsecureCaller, LockoutReport},
     queue::{Action, RequestId},
     wire::{AccessResponse, ApiError, CloseRequest, Code, OperationRequest, for_people},
 };
@@ -91,7 +91,7 @@ fn check(lockout: &LockoutReport) -> Result<(), ApiError> {
     Err(error.with("callers", callers).with("restarted", restarted))
 }
 
-fn shown(caller: &OpenCaller) -> String {
+fn shown(caller: &InsecureCaller) -> String {
     let lacks = match (caller.has_token, caller.is_encrypted) {
         (false, _) => "without an access token",
         (true, _) => "unencrypted",
@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(check(&LockoutReport::default()), Ok(()));
         let caller = |last, has_token| {
             let address = [10, 0, 0, last].into();
-            (address, OpenCaller { address, has_token, is_encrypted: false, ms_ago: 180_000 })
+            (address, InsecureCaller { address, has_token, is_encrypted: false, ms_ago: 180_000 })
         };
         let lockout = LockoutReport {
             nodes: [("n2".to_owned(), "has no cluster key")].into(),

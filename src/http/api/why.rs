@@ -56,13 +56,13 @@ async fn answer(
         Some(Looked::Nothing) => (queue.cloned(), None, vec![why::nothing_to_do(queue)]),
         Some(Looked::Left(job, state)) => (None, Some((job, state)), vec![why::ended(state, None)]),
         Some(Looked::Job(waits, error)) => {
-            let askers = match consistency {
-                Consistency::Linearizable => handle.askers().await,
-                Consistency::Stale => handle.askers_here(),
+            let pollers = match consistency {
+                Consistency::Linearizable => handle.pollers().await,
+                Consistency::Stale => handle.pollers_here(),
             };
             let now = why::Now { clock, wall_ms: handle.agreed_wall_ms() };
             let shortage = handle.shortage_for_claims();
-            let reasons = why::reasons(&waits, error.as_deref(), &askers, shortage, now);
+            let reasons = why::reasons(&waits, error.as_deref(), &pollers, shortage, now);
             (Some(waits.queue), Some((waits.job, waits.state)), reasons)
         }
     };

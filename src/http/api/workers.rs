@@ -6,7 +6,7 @@ use crate::{
         call::{Call, consistency},
         convert::present::look,
     },
-    node::{Asker, View},
+    node::{PollingWorker, View},
     queue::{Action, WorkerId},
     wire::{
         ApiError, Code, Done, Freshness, NamesQuery, OperationRequest, WorkerOperated,
@@ -17,8 +17,8 @@ use crate::{
 pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
     let query = NamesQuery::parse(call.query.as_deref(), WorkerId::parse)?;
     let (after, limit) = (query.after.as_ref(), query.limit as usize);
-    let (ages, askers) = (call.server.handle.ages(), askers(&call, query.freshness).await);
-    let looked = |state: &queue::State| look::workers(state, after, limit, &ages, &askers);
+    let (ages, pollers) = (call.server.handle.ages(), pollers(&call, query.freshness).await);
+    let looked = |state: &queue::State| look::workers(state, after, limit, &ages, &pollers);
     let view = call.server.handle.read(consistency(query.freshness), call.hold, looked).await?;
     let (rev, (workers, next)) = (view.rev, view.value);
     let body = WorkersResponse { count: workers.len(), workers, next, rev };
@@ -28,8 +28,8 @@ pub(super) async fn list(call: Call) -> Result<Answer, Failure> {
 pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
     let id = call.named("node_id", WorkerId::parse)?;
     let freshness = Freshness::parse(call.query.as_deref())?;
-    let (ages, askers) = (call.server.handle.ages(), askers(&call, freshness).await);
-    let looked = |state: &queue::State| look::worker(state, &id, &ages, &askers);
+    let (ages, pollers) = (call.server.handle.ages(), pollers(&call, freshness).await);
+    let looked = |state: &queue::State| look::worker(state, &id, &ages, &pollers);
     let view = call.server.handle.read(consistency(freshness), call.hold, looked).await?;
     let View { value: Some(worker), rev } = view else {
         let error = ApiError::new(Code::NotFound, format!("There is no worker {id}."));
@@ -40,8 +40,8 @@ pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
 }
 
 /// The workers that ask for jobs, or did so before they got busy, through any voter.
-async fn askers(call: &Call, freshness: Freshness) -> Vec<Asker> {
-    call.server.handle.askers_everywhere(consistency(freshness)).await
+async fn pollers(call: &Call, freshness: Freshness) -> Vec<PollingWorker> {
+    call.server.handle.pollers_everywhere(consistency(freshness)).await
 }
 
 pub(super) async fn drain(call: Call) -> Result<Answer, Failure> {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    node::{basics::Clock, peers::Asker},
+    node::{basics::Clock, peers::PollingWorker},
     queue::{RankedClaim, WallMs, WorkerId},
 };
 
@@ -61,7 +61,7 @@ impl WaitingWorkers {
     }
 
     /// All remembered workers, by name.
-    pub(crate) fn askers(&self) -> Vec<Asker> {
+    pub(crate) fn pollers(&self) -> Vec<PollingWorker> {
         let now_ms = self.clock.wall_ms();
         let workers = self.lock();
         workers.iter().filter_map(|(worker, seen)| seen.shown(worker, now_ms)).collect()
@@ -86,11 +86,11 @@ impl WaitingWorkers {
 }
 
 impl WorkerActivity {
-    fn shown(&self, worker: &WorkerId, now_ms: u64) -> Option<Asker> {
+    fn shown(&self, worker: &WorkerId, now_ms: u64) -> Option<PollingWorker> {
         let asked = &self.asked.as_ref()?.with;
         let is_waiting = self.waiting > 0;
         let ended_ms_ago = now_ms.saturating_sub(self.left_at_ms);
-        Some(Asker {
+        Some(PollingWorker {
             worker: worker.clone(),
             is_waiting,
             asked_ms_ago: if is_waiting { 0 } else { ended_ms_ago },

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use super::Handle;
-use crate::node::peers::{NoAnswer, OpenCaller, OpenTo, Request, Response};
+use crate::node::peers::{InsecureAccess, InsecureCaller, NoResponse, Request, Response};
 
 /// How long another server may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -15,7 +15,7 @@ pub struct LockoutReport {
     /// The servers, each with the reason.
     pub nodes: BTreeMap<String, &'static str>,
     /// The clients' machines, by address.
-    pub callers: BTreeMap<IpAddr, OpenCaller>,
+    pub callers: BTreeMap<IpAddr, InsecureCaller>,
     /// The servers that may have forgotten clients in a restart, each with how far back it knows them, ms. `None` for a server
     /// of a release that doesn't report this.
     pub restarted: BTreeMap<String, Option<u64>>,
@@ -51,8 +51,8 @@ impl Handle {
                     lockout.restarted.insert(label, None);
                     Ok(open_to)
                 }
-                Ok(_) | Err(NoAnswer::Unreadable(_)) => Err("runs an earlier release"),
-                Err(NoAnswer::Unreachable | NoAnswer::Lost) => Err("doesn't answer"),
+                Ok(_) | Err(NoResponse::Unreadable(_)) => Err("runs an earlier release"),
+                Err(NoResponse::Unreachable | NoResponse::Lost) => Err("doesn't answer"),
             };
             lockout.add(peer.label, open_to);
         }
@@ -61,7 +61,7 @@ impl Handle {
 }
 
 impl LockoutReport {
-    fn add(&mut self, node: String, answer: Result<OpenTo, &'static str>) {
+    fn add(&mut self, node: String, answer: Result<InsecureAccess, &'static str>) {
         let reason = match answer {
             Ok(open_to) => {
                 for caller in open_to.callers {
@@ -93,10 +93,12 @@ mod tests {
     #[test]
     fn a_machine_counts_as_open_if_any_server_says_so() {
         let address = [10, 0, 0, 1].into();
-        let caller = |has_token| OpenCaller { address, has_token, is_encrypted: true, ms_ago: 5 };
+        let caller =
+            |has_token| InsecureCaller { address, has_token, is_encrypted: true, ms_ago: 5 };
         let mut lockout = LockoutReport::default();
         for has_token in [true, false, true] {
-            let open_to = OpenTo { has_cluster_key: true, callers: vec![caller(has_token)] };
+            let open_to =
+                InsecureAccess { has_cluster_key: true, callers: vec![caller(has_token)] };
             lockout.add("n1".into(), Ok(open_to));
         }
         assert_eq!(lockout.callers[&address], caller(false));

@@ -13,7 +13,7 @@ use crate::{
         events::{EventId, Listener},
         health::Pressure,
         holders::{ConnectionEnd, LeaseWatch},
-        peers::{Contact, Request, Response},
+        peers::{QuorumContact, Request, Response},
         report::{
             DiskShortage, JobAndWorkerAges, MemoryShortage, Metrics, Overview, Problem, Status,
         },
@@ -88,13 +88,13 @@ impl Handle {
     }
 
     /// This node's contact with the other voters.
-    pub fn contact(&self) -> Contact {
-        Contact::of(self.node())
+    pub fn contact(&self) -> QuorumContact {
+        QuorumContact::of(self.node())
     }
 
     /// The leader's contact with the other voters. Returns this node's if no leader responds, or the leader's version is too
     /// old for the question.
-    pub async fn contact_of_leader(&self) -> Contact {
+    pub async fn contact_of_leader(&self) -> QuorumContact {
         if let Route::There { leader, .. } = self.node().routing.route() {
             let asked = self.shared().peers.ask(&leader, Request::Contact.encode(), CONTACT_WITHIN);
             if let Ok(Response::Contact(contact)) = asked.await

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::node::{
     basics::whole_ms,
-    peers::{OpenCaller, OpenTo},
+    peers::{InsecureAccess, InsecureCaller},
 };
 
 /// How long a machine is remembered after its last call.
@@ -86,16 +86,16 @@ impl InsecureCallers {
     }
 
     /// The response to other nodes.
-    pub(crate) fn open_to(&self) -> OpenTo {
-        OpenTo { has_cluster_key: self.has_cluster_key, callers: self.recent() }
+    pub(crate) fn open_to(&self) -> InsecureAccess {
+        InsecureAccess { has_cluster_key: self.has_cluster_key, callers: self.recent() }
     }
 
-    fn recent(&self) -> Vec<OpenCaller> {
+    fn recent(&self) -> Vec<InsecureCaller> {
         let recent = |(address, last): (&IpAddr, &LastCall)| {
             let LastCall { at, has_token, is_encrypted } = *last;
             let (address, ago) = (*address, at.elapsed());
             let ms_ago = whole_ms(ago);
-            (ago < REMEMBERED_FOR).then_some(OpenCaller {
+            (ago < REMEMBERED_FOR).then_some(InsecureCaller {
                 address,
                 has_token,
                 is_encrypted,

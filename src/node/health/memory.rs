@@ -21,7 +21,7 @@ use tokio::{
 
 use super::HealthMonitor;
 use crate::node::{
-    peers::{MemoryDegree, MemoryLack},
+    peers::{LowMemory, MemorySeverity},
     state::Machine,
 };
 
@@ -135,7 +135,7 @@ struct MemoryStatus {
     limit_bytes: Option<u64>,
     /// `None` before the first check.
     use_now: Option<MemoryUse>,
-    lack: Option<MemoryLack>,
+    lack: Option<LowMemory>,
     is_spent: bool,
     kept: ReusableMemory,
 }
@@ -187,12 +187,12 @@ impl MemoryMonitor {
     }
 
     /// The shortage at the last check; `None` if there is enough memory.
-    pub(crate) fn lack(&self) -> Option<MemoryLack> {
-        self.need().filter(|lack| lack.degree >= MemoryDegree::Short)
+    pub(crate) fn lack(&self) -> Option<LowMemory> {
+        self.need().filter(|lack| lack.degree >= MemorySeverity::Short)
     }
 
     /// Like [`MemoryMonitor::lack`], but already when finished jobs should leave early.
-    pub(super) fn need(&self) -> Option<MemoryLack> {
+    pub(super) fn need(&self) -> Option<LowMemory> {
         self.lock().lack
     }
 
@@ -233,7 +233,7 @@ impl MemoryMonitor {
         let most_bytes = weight + weight / 10 * 3 + beside_jobs;
         let used_bytes = now.process_bytes.saturating_sub(room_bytes).min(most_bytes);
         known.use_now = Some(MemoryUse { used_bytes, max_bytes });
-        let was_short = known.lack.is_some_and(|lack| lack.degree >= MemoryDegree::Short);
+        let was_short = known.lack.is_some_and(|lack| lack.degree >= MemorySeverity::Short);
         let severe_bytes =
             limit_bytes.saturating_sub(IN_FLIGHT_BYTES).min(max_bytes / 100 * SEVERE);
         let is_severe = used_bytes >= severe_bytes;
@@ -255,7 +255,7 @@ fn lack(
     now: &MemorySample,
     was_short: bool,
     is_severe: bool,
-) -> Option<MemoryLack> {
+) -> Option<LowMemory> {
     let wanted_bytes = AVAILABLE_BYTES.min(now.machine_bytes / 20);
     let available_bytes = now.available_bytes;
     let (most_bytes, least_bytes) = if was_short {
@@ -268,13 +268,13 @@ fn lack(
     let is_short = is_over || available_bytes < least_bytes;
     let is_nearly_short = used_bytes >= max_bytes / 7 * 6 || available_bytes < least_bytes / 4 * 5;
     let degree = match (is_short, is_nearly_short) {
-        (true, _) if is_severe => MemoryDegree::Severe,
-        (true, _) => MemoryDegree::Short,
-        (false, true) => MemoryDegree::Nearly,
+        (true, _) if is_severe => MemorySeverity::Severe,
+        (true, _) => MemorySeverity::Short,
+        (false, true) => MemorySeverity::Nearly,
         (false, false) => return None,
     };
     let available_bytes = (!is_over && available_bytes < least_bytes).then_some(available_bytes);
-    Some(MemoryLack { used_bytes, max_bytes, available_bytes, degree })
+    Some(LowMemory { used_bytes, max_bytes, available_bytes, degree })
 }
 
 /// Checks the memory repeatedly until the future is dropped. Logs each change once, and reports it to the other nodes.
@@ -304,8 +304,8 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
             Err(_) => {}
         }
         let lack = memory.need();
-        let degree = |lack: Option<MemoryLack>| lack.map(|lack| lack.degree);
-        let is_short = |lack: Option<MemoryLack>| degree(lack) >= Some(MemoryDegree::Short);
+        let degree = |lack: Option<LowMemory>| lack.map(|lack| lack.degree);
+        let is_short = |lack: Option<LowMemory>| degree(lack) >= Some(MemorySeverity::Short);
         match lack {
             Some(lack) if is_short(Some(lack)) && !is_short(told) => {
                 tracing::warn!("short of memory: {lack}");
@@ -328,7 +328,7 @@ pub(super) async fn watch(health: Arc<HealthMonitor>, replica: Replica<Machine>)
 #[cfg(test)]
 mod tests {
     use super::{
-        MemoryDegree::{Nearly, Severe, Short},
+        MemorySeverity::{Nearly, Severe, Short},
         *,
     };
 
@@ -363,7 +363,7 @@ mod tests {
     }
 
     /// How short the memory is.
-    fn degree(memory: &MemoryMonitor, weight_mb: u64) -> Option<MemoryDegree> {
+    fn degree(memory: &MemoryMonitor, weight_mb: u64) -> Option<MemorySeverity> {
         memory.look(weight_mb * MB).unwrap();
         memory.need().map(|lack| lack.degree)
     }

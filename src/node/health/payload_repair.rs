@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{
     node::{
-        peers::{PayloadCopy, Peers, Request, Response},
+        peers::{PayloadCopy, PeerClient, Request, Response},
         shared::Shared,
         state::{Machine, PayloadFolder, PayloadStore},
     },
@@ -46,7 +46,7 @@ pub(crate) enum FetchError {
 #[derive(Debug)]
 pub(crate) struct PayloadRepair {
     replica: Replica<Machine>,
-    peers: Peers,
+    peers: PeerClient,
     /// Held while the known damage is looked into.
     turn: Mutex<()>,
 }

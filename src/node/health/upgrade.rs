@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     node::{
-        peers::{NoAnswer, Peers, Readiness, Request, Response},
+        peers::{NoResponse, PeerClient, Request, Response, UpgradeReadiness},
         shared::Shared,
         state::Machine,
     },
@@ -50,7 +50,7 @@ pub struct LogVersion {
 /// The last response of a peer.
 #[derive(Debug, Clone, Copy)]
 struct PeerReadiness {
-    readiness: Readiness,
+    readiness: UpgradeReadiness,
     /// The time at which the peer declined the request; `None` if it responded.
     declined_at: Option<Instant>,
 }
@@ -59,7 +59,7 @@ struct PeerReadiness {
 #[derive(Debug)]
 pub(crate) struct UpgradeTracker {
     replica: Replica<Machine>,
-    peers: Peers,
+    peers: PeerClient,
     builds: PeerVersions,
 }
 
@@ -79,7 +79,11 @@ impl UpgradeTracker {
     }
 
     /// Records a peer's readiness, and returns this node's own.
-    pub(crate) fn on_readiness(&self, peer: PeerId, readiness: Readiness) -> Readiness {
+    pub(crate) fn on_readiness(
+        &self,
+        peer: PeerId,
+        readiness: UpgradeReadiness,
+    ) -> UpgradeReadiness {
         self.builds.hear(peer, Some(readiness));
         self.builds.readiness()
     }
@@ -116,9 +120,9 @@ impl UpgradeTracker {
         while let Some(Ok((peer, answer))) = told.join_next().await {
             match answer {
                 Ok(Response::Readiness(readiness)) => self.builds.hear(peer.id, Some(readiness)),
-                Ok(_) | Err(NoAnswer::Unreadable(_)) => self.builds.hear(peer.id, None),
+                Ok(_) | Err(NoResponse::Unreadable(_)) => self.builds.hear(peer.id, None),
                 // The peer is down.
-                Err(NoAnswer::Unreachable | NoAnswer::Lost) => {}
+                Err(NoResponse::Unreachable | NoResponse::Lost) => {}
             }
         }
     }
@@ -133,14 +137,14 @@ struct PeerVersions {
 
 impl PeerVersions {
     /// This node's own readiness.
-    fn readiness(&self) -> Readiness {
-        Readiness { newest: queue::VERSION, is_held: self.is_held.load(Ordering::Relaxed) }
+    fn readiness(&self) -> UpgradeReadiness {
+        UpgradeReadiness { newest: queue::VERSION, is_held: self.is_held.load(Ordering::Relaxed) }
     }
 
     /// Records a peer's readiness; `None` if it declined.
-    fn hear(&self, peer: PeerId, readiness: Option<Readiness>) {
+    fn hear(&self, peer: PeerId, readiness: Option<UpgradeReadiness>) {
         let said = PeerReadiness {
-            readiness: readiness.unwrap_or(Readiness { newest: 1, is_held: false }),
+            readiness: readiness.unwrap_or(UpgradeReadiness { newest: 1, is_held: false }),
             declined_at: readiness.is_none().then(Instant::now),
         };
         self.lock().insert(peer, said);
@@ -188,8 +192,8 @@ mod tests {
         Peer { id, label: format!("n{id}"), address: String::new() }
     }
 
-    fn ready() -> Readiness {
-        Readiness { newest: queue::VERSION, is_held: false }
+    fn ready() -> UpgradeReadiness {
+        UpgradeReadiness { newest: queue::VERSION, is_held: false }
     }
 
     #[test]
@@ -201,7 +205,7 @@ mod tests {
         assert_eq!(next().unwrap_err(), "n3, whose release is still unknown");
         builds.hear(3, None);
         assert_eq!(next().unwrap_err(), "n3, which runs an earlier release");
-        builds.hear(3, Some(Readiness { is_held: true, ..ready() }));
+        builds.hear(3, Some(UpgradeReadiness { is_held: true, ..ready() }));
         assert_eq!(next().unwrap_err(), "n3, where `hold_upgrade` is set");
         builds.hear(3, Some(ready()));
         assert_eq!(next(), Ok(queue::VERSION));
@@ -212,7 +216,7 @@ mod tests {
     #[test]
     fn all_switch_to_the_newest_that_each_knows() {
         let builds = PeerVersions::default();
-        builds.hear(2, Some(Readiness { newest: queue::VERSION + 1, ..ready() }));
+        builds.hear(2, Some(UpgradeReadiness { newest: queue::VERSION + 1, ..ready() }));
         assert_eq!(builds.next(1, &[peer(2)]), Ok(queue::VERSION));
     }
 

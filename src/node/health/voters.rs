@@ -27,8 +27,8 @@ use super::{
 };
 use crate::node::{
     peers::{
-        MemoryDegree, MemoryLack, NoAnswer, Peers, Request, Response, VoterDiskSpace, VoterHealth,
-        VoterSpace,
+        LowMemory, MemorySeverity, NoResponse, PeerClient, Request, Response, VoterDiskSpace,
+        VoterHealth, VoterSpace,
     },
     shared::Shared,
     state::{Footprint, Observers},
@@ -132,7 +132,7 @@ impl VoterRecord {
 /// The health of this node, and of the other voters as far as it is known.
 #[derive(Debug)]
 pub(crate) struct HealthMonitor {
-    pub(super) peers: Peers,
+    pub(super) peers: PeerClient,
     observers: Arc<Observers>,
     disk: Arc<DiskMonitor>,
     /// The disks that limit the queue, as of the last measurements and reports.
@@ -149,7 +149,7 @@ pub(crate) struct HealthMonitor {
     /// The voters with slow disks, this node included: when they said so, and how long an fsync takes, ms.
     slow_disks: Mutex<BTreeMap<PeerId, (Instant, u64)>>,
     /// The other nodes that are short of memory, and when they said so.
-    memory_lacks: Mutex<BTreeMap<PeerId, (Instant, MemoryLack)>>,
+    memory_lacks: Mutex<BTreeMap<PeerId, (Instant, LowMemory)>>,
 }
 
 impl HealthMonitor {
@@ -348,7 +348,7 @@ impl HealthMonitor {
             }
         }
         while let Some(Ok((id, answer))) = asked.join_next().await {
-            if !matches!(answer, Err(NoAnswer::Unreachable | NoAnswer::Lost))
+            if !matches!(answer, Err(NoResponse::Unreachable | NoResponse::Lost))
                 && let Some(known) = self.lock().get_mut(&id)
             {
                 known.hear(answer.ok().as_ref(), self.footprint(), Instant::now());
@@ -371,13 +371,13 @@ impl HealthMonitor {
     }
 
     /// Notifies all other nodes that this node is short of memory, or no longer is. Doesn't wait for their responses.
-    pub(super) fn report_memory_lack(&self, lack: Option<MemoryLack>) {
+    pub(super) fn report_memory_lack(&self, lack: Option<LowMemory>) {
         let request = Request::MemoryLack(lack).encode();
         self.peers.ask_each(self.peers.all(), &request, RESPONSE_TIMEOUT).detach_all();
     }
 
     /// Notes that a node is short of memory, or no longer is.
-    pub(crate) fn note_memory_lack(&self, node: PeerId, lack: Option<MemoryLack>) {
+    pub(crate) fn note_memory_lack(&self, node: PeerId, lack: Option<LowMemory>) {
         let mut lacks = self.memory_lacks();
         lacks.retain(|id, (at, _)| at.elapsed() < SILENCE_MAX && *id != node);
         lacks.extend(lack.map(|lack| (node, (Instant::now(), lack))));
@@ -385,12 +385,12 @@ impl HealthMonitor {
 
     /// How short of memory the voter with the least headroom is.
     pub(crate) fn memory_pressure(&self) -> Pressure {
-        let lacks = self.memory_lacks_of(MemoryDegree::Nearly);
+        let lacks = self.memory_lacks_of(MemorySeverity::Nearly);
         match lacks.iter().map(|(_, lack)| lack.degree).max() {
             None => Pressure::None,
-            Some(MemoryDegree::Nearly) => Pressure::Evicting,
-            Some(MemoryDegree::Short) => Pressure::NoAdds,
-            Some(MemoryDegree::Severe) => {
+            Some(MemorySeverity::Nearly) => Pressure::Evicting,
+            Some(MemorySeverity::Short) => Pressure::NoAdds,
+            Some(MemorySeverity::Severe) => {
                 let is_spent =
                     self.memory.is_spent() || self.is_memory_spent.load(Ordering::Relaxed);
                 if is_spent { Pressure::NoClaims } else { Pressure::NoResults }
@@ -399,12 +399,12 @@ impl HealthMonitor {
     }
 
     /// The voters that are short of memory, this node included.
-    pub(crate) fn short_of_memory(&self) -> Vec<(Peer, MemoryLack)> {
-        self.memory_lacks_of(MemoryDegree::Short)
+    pub(crate) fn short_of_memory(&self) -> Vec<(Peer, LowMemory)> {
+        self.memory_lacks_of(MemorySeverity::Short)
     }
 
     /// The voters whose memory is at least this short.
-    fn memory_lacks_of(&self, degree: MemoryDegree) -> Vec<(Peer, MemoryLack)> {
+    fn memory_lacks_of(&self, degree: MemorySeverity) -> Vec<(Peer, LowMemory)> {
         let (own, others) = (self.memory.need(), self.memory_lacks().clone());
         if own.is_none() && others.is_empty() {
             return Vec::new();
@@ -421,7 +421,7 @@ impl HealthMonitor {
         lacks.filter(|(_, lack)| lack.degree >= degree).collect()
     }
 
-    fn memory_lacks(&self) -> MutexGuard<'_, BTreeMap<PeerId, (Instant, MemoryLack)>> {
+    fn memory_lacks(&self) -> MutexGuard<'_, BTreeMap<PeerId, (Instant, LowMemory)>> {
         self.memory_lacks.lock().expect("nothing panics while the lacks are locked")
     }
 

@@ -13,7 +13,7 @@ use tokio::{
 use super::HealthMonitor;
 use crate::node::{
     basics::{Clock, whole_ms},
-    peers::{Peers, Request, Response},
+    peers::{PeerClient, Request, Response},
     shared::Shared,
     state::Machine,
 };
@@ -103,7 +103,7 @@ fn nearest_median(mut clocks: Vec<i64>) -> i64 {
 pub(super) struct ClockSkewMonitor {
     clock: Arc<dyn Clock>,
     replica: Replica<Machine>,
-    peers: Peers,
+    peers: PeerClient,
     health: Arc<HealthMonitor>,
 }
 

@@ -28,7 +28,7 @@ use crate::{
     node::{
         claim::WaitingWorkers,
         members::holdings_in_reach,
-        peers::{Heard, Hearing, Request, Response},
+        peers::{LivenessReport, Request, Response, WorkerLiveness},
         request::{Requests, Work},
         shared::Shared,
         state::WORKER_GONE,
@@ -179,16 +179,19 @@ impl MissedWorkers {
     }
 
     /// The signs of life from these workers since this node listens for them.
-    pub(in crate::node) fn hearing_of(&self, workers: &[WorkerId]) -> Hearing {
+    pub(in crate::node) fn liveness_of(&self, workers: &[WorkerId]) -> LivenessReport {
         let awaited = self.awaited();
         let heard = workers.iter().map(|worker| match awaited.get(worker) {
-            None | Some((true, _)) => Heard::Something,
+            None | Some((true, _)) => WorkerLiveness::Something,
             Some(_) if self.claims.seen_at(worker, WallMs(u64::MAX)) == WallMs(u64::MAX) => {
-                Heard::Waits
+                WorkerLiveness::Waits
             }
-            Some(_) => Heard::Nothing,
+            Some(_) => WorkerLiveness::Nothing,
         });
-        Hearing { heard: heard.collect(), present: self.shared.observers.losses().count_workers() }
+        LivenessReport {
+            heard: heard.collect(),
+            present: self.shared.observers.losses().count_workers(),
+        }
     }
 
     /// Finds out which suspects are gone, and hands their jobs on.
@@ -219,15 +222,15 @@ impl MissedWorkers {
             let workers: Vec<WorkerId> = suspects.keys().cloned().collect();
             let is_cut_off = suspects.values().any(|sign| *sign == Sign::CutOff);
             let silence = if is_cut_off { SILENCE_OF_MANY } else { SILENCE };
-            let Some((hearing, rev)) = self.ask_about(&workers, silence).await else { return };
+            let Some((liveness, rev)) = self.ask_about(&workers, silence).await else { return };
             let mut gone = Vec::new();
-            for (worker, heard) in workers.into_iter().zip(hearing.heard) {
+            for (worker, heard) in workers.into_iter().zip(liveness.heard) {
                 match (heard, suspects.get(&worker)) {
-                    (Heard::Something, _) => {
+                    (WorkerLiveness::Something, _) => {
                         self.note(&worker);
                         suspects.remove(&worker);
                     }
-                    (Heard::Waits, Some(Sign::Connection | Sign::CutOff)) => {}
+                    (WorkerLiveness::Waits, Some(Sign::Connection | Sign::CutOff)) => {}
                     _ => {
                         suspects.remove(&worker);
                         gone.push(worker);
@@ -235,7 +238,7 @@ impl MissedWorkers {
                 }
             }
             let missed = self.awaited().values().filter(|(is_heard, _)| !is_heard).count();
-            if is_storm(missed, hearing.present) {
+            if is_storm(missed, liveness.present) {
                 tracing::warn!(
                     missed,
                     "many workers disappeared at once, so their jobs stay leased until their leases end"
@@ -255,7 +258,7 @@ impl MissedWorkers {
         self: &Arc<Self>,
         workers: &[WorkerId],
         silence: Duration,
-    ) -> Option<(Hearing, Rev)> {
+    ) -> Option<(LivenessReport, Rev)> {
         let (began, peers) = (Instant::now(), &self.shared.peers);
         self.listen_for(workers);
         let request = Request::ListenFor { workers: workers.to_vec() }.encode();
@@ -263,25 +266,25 @@ impl MissedWorkers {
         wait_out(began, silence).await;
         drop(told);
         let rev = self.shared.replica.look(|machine| machine.state().rev());
-        let mut hearing = self.hearing_of_all(workers).await;
-        if hearing.is_none() {
+        let mut liveness = self.liveness_of_all(workers).await;
+        if liveness.is_none() {
             // A node may only have stalled.
-            hearing = self.hearing_of_all(workers).await;
+            liveness = self.liveness_of_all(workers).await;
         }
-        Some((hearing?, rev))
+        Some((liveness?, rev))
     }
 
     /// What all nodes have heard of these workers; `None` if no majority responded.
-    async fn hearing_of_all(&self, workers: &[WorkerId]) -> Option<Hearing> {
+    async fn liveness_of_all(&self, workers: &[WorkerId]) -> Option<LivenessReport> {
         let (peers, status) = (&self.shared.peers, self.shared.replica.status().borrow().clone());
         let votes = |id| status.voters.iter().any(|voter| voter.id == id);
-        let (mut answered, mut all) = (usize::from(votes(status.me.id)), self.hearing_of(workers));
+        let (mut answered, mut all) = (usize::from(votes(status.me.id)), self.liveness_of(workers));
         let request = Request::HearingOf { workers: workers.to_vec() }.encode();
         let mut asked = peers.ask_each(peers.all(), &request, ASK_PATIENCE);
         while let Some(Ok((peer, answer))) = asked.join_next().await {
-            if let Ok(Response::Hearing(hearing)) = answer {
+            if let Ok(Response::Hearing(liveness)) = answer {
                 answered += usize::from(votes(peer.id));
-                all.add(&hearing);
+                all.add(&liveness);
             }
         }
         (answered > status.voters.len() / 2).then_some(all)
@@ -320,7 +323,7 @@ impl MissedWorkers {
     }
 }
 
-impl Hearing {
+impl LivenessReport {
     /// Adds what another node heard.
     fn add(&mut self, other: &Self) {
         for (heard, also) in self.heard.iter_mut().zip(&other.heard) {

@@ -23,7 +23,7 @@ use crate::{
     node::{
         holders::{MissedWorkers, is_storm},
         members::{Gossip, MemberState, Sessions, WorkerEvent, WorkerMember},
-        peers::{Peers, Request, Response, Verdict},
+        peers::{PeerClient, Request, Response, SessionVerdict},
         request::{Requests, Work},
         shared::Shared,
         state::Machine,
@@ -47,7 +47,7 @@ const DECIDED_MAX: usize = 256;
 #[derive(Debug)]
 pub(in crate::node) struct DeadWorkers {
     replica: Replica<Machine>,
-    peers: Peers,
+    peers: PeerClient,
     gossip: Gossip,
     sessions: Arc<Sessions>,
     requests: Arc<Requests>,
@@ -133,9 +133,9 @@ impl DeadWorkers {
 }
 
 /// Whether these verdicts end a session in a cluster with this many voters.
-fn is_agreed(verdicts: &[Verdict], voters: usize) -> bool {
+fn is_agreed(verdicts: &[SessionVerdict], voters: usize) -> bool {
     let count = |wanted| verdicts.iter().filter(|verdict| **verdict == wanted).count();
-    count(Verdict::Asked) == 0 && count(Verdict::Down) > voters / 2
+    count(SessionVerdict::Asked) == 0 && count(SessionVerdict::Down) > voters / 2
 }
 
 /// The command workers that are down and didn't fail in a storm. In a storm, more than a quarter of the command workers,
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_majority_must_see_a_worker_down_and_nobody_object() {
-        use Verdict::{Asked, Down, NotDown};
+        use SessionVerdict::{Asked, Down, NotDown};
         assert!(is_agreed(&[Down], 1));
         assert!(is_agreed(&[Down, Down], 3), "the third did not answer");
         assert!(is_agreed(&[Down, Down, NotDown], 3));

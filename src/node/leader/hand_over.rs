@@ -6,7 +6,7 @@ use raft::{ChangeError, Replica};
 
 use crate::node::{
     health::HealthMonitor,
-    peers::{NoAnswer, Peers, Request},
+    peers::{NoResponse, PeerClient, Request},
     routing::{LeaderChanges, Route, Routing},
     shared::Shared,
     state::Machine,
@@ -25,7 +25,7 @@ pub(crate) const TRANSFER_PATIENCE: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone)]
 pub(crate) struct HandOver {
     replica: Replica<Machine>,
-    peers: Peers,
+    peers: PeerClient,
     health: Arc<HealthMonitor>,
     routing: Arc<Routing>,
     changes: Arc<LeaderChanges>,
@@ -116,7 +116,7 @@ impl HandOver {
         let mut told = self.peers.ask_each(self.peers.all(), &request, NOTICE_PATIENCE);
         let mut answered = Vec::new();
         while let Some(Ok((peer, answer))) = told.join_next().await {
-            let is_there = !matches!(answer, Err(NoAnswer::Unreachable | NoAnswer::Lost));
+            let is_there = !matches!(answer, Err(NoResponse::Unreachable | NoResponse::Lost));
             if is_there && voters.contains(&peer) {
                 answered.push(peer.label);
             }

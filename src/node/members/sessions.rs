@@ -10,7 +10,7 @@ use raft::Replica;
 
 use super::{Gossip, MemberState, WorkerMember};
 use crate::{
-    node::{basics::Clock, peers::Verdict, state::Machine},
+    node::{basics::Clock, peers::SessionVerdict, state::Machine},
     queue::{Claim, Command, Holding, State, WorkerId},
 };
 
@@ -62,8 +62,8 @@ impl Sessions {
     }
 
     /// This node's view of a worker's session.
-    pub(crate) fn verdict_on(&self, worker: &WorkerId, session: u64) -> Verdict {
-        let Some(gossip) = &self.gossip else { return Verdict::NotDown };
+    pub(crate) fn verdict_on(&self, worker: &WorkerId, session: u64) -> SessionVerdict {
+        let Some(gossip) = &self.gossip else { return SessionVerdict::NotDown };
         let found = gossip
             .workers()
             .into_iter()
@@ -71,12 +71,12 @@ impl Sessions {
         match found {
             Some(WorkerMember { state: MemberState::Down, since_wall_ms, .. }) => {
                 if self.last_requests.has_asked_since(worker, session, since_wall_ms) {
-                    Verdict::Asked
+                    SessionVerdict::Asked
                 } else {
-                    Verdict::Down
+                    SessionVerdict::Down
                 }
             }
-            Some(_) | None => Verdict::NotDown,
+            Some(_) | None => SessionVerdict::NotDown,
         }
     }
 }

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Asker, AttemptError, Cause, Contact, ForwardedClaim, ForwardedClaimWith, Hearing, MemoryLack,
-    OpenTo, PayloadCopy, Readiness, Settlement, Verdict, VoterHealth, VoterSpace, Withdrawal,
+    AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
+    InsecureAccess, LeaderChangeCause, LivenessReport, LowMemory, PayloadCopy, PollingWorker,
+    QuorumContact, SessionVerdict, UpgradeReadiness, VoterHealth, VoterSpace,
 };
 use crate::{
     node::basics::codec::{self, CodecError, GROUP},
@@ -28,14 +29,14 @@ const CALL_BYTES_MAX: usize = raft::ENTRY_BYTES_MAX;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// Executes commands.
-    Submit(Vec<Submitted>),
+    Submit(Vec<CommandBatch>),
     /// Claims jobs. If the claim has to wait, the response says so at once, so that it doesn't delay the
     /// sender's other requests.
     Claim(ForwardedClaim),
     /// From the leader: the outcome of a claim that waited.
-    Settle(Settlement),
+    Settle(ClaimResult),
     /// The caller of a waiting claim is gone: the leader removes the claim.
-    Forget(Withdrawal),
+    Forget(ClaimCancellation),
     /// Requests the log index that a linearizable read must wait for.
     ReadIndex,
     /// The sender leads in this term and is about to hand the leadership over.
@@ -74,11 +75,11 @@ pub(crate) enum Request {
     /// Requests the state of the receiver's disk and clock.
     Health,
     /// The sender's readiness for a later version of the log. The receiver responds with its own.
-    Readiness(Readiness),
+    Readiness(UpgradeReadiness),
     /// Like [`Request::Claim`], with the fields that version 3 of the log added.
-    ClaimWith(ForwardedClaimWith),
+    ClaimWith(ForwardedRankedClaim),
     /// Requests the workers that currently ask for jobs.
-    Askers,
+    Pollers,
     /// These workers may be gone: the receiver notes their calls from now on, and ends their waiting heartbeats.
     ListenFor {
         /// The workers.
@@ -95,7 +96,7 @@ pub(crate) enum Request {
         sync_ms: u64,
     },
     /// The sender is short of memory, or no longer is. Repeated while it is short.
-    MemoryLack(Option<MemoryLack>),
+    MemoryLack(Option<LowMemory>),
     /// Asks whom a closed cluster would lock out.
     Callers,
     /// Requests the receiver's contact with the other voters.
@@ -110,7 +111,7 @@ pub(crate) enum Request {
 
 /// The commands of one caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Submitted {
+pub(crate) struct CommandBatch {
     /// The commands, encoded as in a log entry.
     pub(crate) commands: Vec<Bytes>,
     /// After this time, ms, the commands must not be proposed.
@@ -148,9 +149,9 @@ pub(crate) enum Response {
         wall_ms: u64,
     },
     /// The response to [`Request::Cause`]; `None` if the receiver doesn't know the cause either.
-    Cause(Option<Cause>),
+    Cause(Option<LeaderChangeCause>),
     /// The response to [`Request::WorkerDown`].
-    WorkerDown(Verdict),
+    WorkerDown(SessionVerdict),
     /// The response to [`Request::ChangeVoters`].
     VotersChanged(raft::ChangeState),
     /// The response to [`Request::HandOver`].
@@ -158,15 +159,15 @@ pub(crate) enum Response {
     /// The response to [`Request::Health`].
     Health(VoterHealth),
     /// The response to [`Request::Readiness`].
-    Readiness(Readiness),
-    /// The response to [`Request::Askers`].
-    Askers(Vec<Asker>),
+    Readiness(UpgradeReadiness),
+    /// The response to [`Request::Pollers`].
+    Pollers(Vec<PollingWorker>),
     /// The response to [`Request::HearingOf`].
-    Hearing(Hearing),
+    Hearing(LivenessReport),
     /// The response to [`Request::Callers`].
-    Callers(OpenTo),
+    Callers(InsecureAccess),
     /// The response to [`Request::Contact`].
-    Contact(Contact),
+    Contact(QuorumContact),
     /// The response to [`Request::Room`].
     Room(VoterHealth, VoterSpace),
     /// The response to [`Request::Payload`].
@@ -174,7 +175,7 @@ pub(crate) enum Response {
     /// The response to [`Request::CallersSince`].
     CallersSince {
         /// The callers.
-        open_to: OpenTo,
+        open_to: InsecureAccess,
         /// How far back the receiver knows them, ms, if it may have forgotten some in a restart.
         known_for_ms: Option<u64>,
     },

@@ -12,7 +12,7 @@ use raft::{CallHandler, PeerId, net::BoxFuture};
 use super::calls::{Request, Response};
 
 /// Handles the requests of other nodes.
-pub(crate) trait Answer: fmt::Debug + Send + Sync {
+pub(crate) trait RequestHandler: fmt::Debug + Send + Sync {
     /// The response to a request of the node `from`. The future is dropped after `remaining`, when that node no longer
     /// waits.
     fn answer(
@@ -27,12 +27,12 @@ pub(crate) trait Answer: fmt::Debug + Send + Sync {
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
     /// Weak, because Raft holds the inbox and the node holds Raft.
-    node: OnceLock<Weak<dyn Answer>>,
+    node: OnceLock<Weak<dyn RequestHandler>>,
 }
 
 impl Inbox {
     /// Lets this node handle requests from now on. Must be called only once.
-    pub(crate) fn open(&self, node: Weak<dyn Answer>) {
+    pub(crate) fn open(&self, node: Weak<dyn RequestHandler>) {
         self.node.set(node).expect("one node answers");
     }
 }

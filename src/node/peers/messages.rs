@@ -70,7 +70,7 @@ pub(crate) struct ForwardedClaim {
 
 /// A forwarded claim with the fields that a newer version added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ForwardedClaimWith {
+pub(crate) struct ForwardedRankedClaim {
     /// The fields that every claim has.
     pub(crate) forwarded: ForwardedClaim,
     /// The resources that the claim's worker has.
@@ -79,7 +79,7 @@ pub(crate) struct ForwardedClaimWith {
     pub(crate) rank: u8,
 }
 
-impl ForwardedClaimWith {
+impl ForwardedRankedClaim {
     /// A claim without a capacity or a rank.
     pub(crate) fn plain(forwarded: ForwardedClaim) -> Self {
         Self { forwarded, capacity: Capacity::new(), rank: 0 }
@@ -88,7 +88,7 @@ impl ForwardedClaimWith {
 
 /// Sent by the leader: the outcome of a waiting claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Settlement {
+pub(crate) struct ClaimResult {
     /// The claim's [`ForwardedClaim::ticket`].
     pub(crate) ticket: u64,
     /// The claim's outcome.
@@ -97,14 +97,14 @@ pub(crate) struct Settlement {
 
 /// Sent by the follower: the claim's caller is gone, so the leader should cancel the claim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Withdrawal {
+pub(crate) struct ClaimCancellation {
     /// The claim's [`ForwardedClaim::ticket`].
     pub(crate) ticket: u64,
 }
 
 /// A worker that asks for jobs, or did so recently.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Asker {
+pub struct PollingWorker {
     /// The worker's name.
     pub worker: WorkerId,
     /// Whether a claim of the worker waits now.
@@ -125,7 +125,7 @@ pub struct Asker {
 
 /// The signs of life from a worker since this node was asked to listen for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Heard {
+pub(crate) enum WorkerLiveness {
     /// The worker has sent nothing.
     Nothing,
     /// The worker has sent nothing, but an earlier claim still waits here.
@@ -136,16 +136,16 @@ pub(crate) enum Heard {
 
 /// A node's response about several workers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Hearing {
+pub(crate) struct LivenessReport {
     /// The response for each worker, in the order of the question.
-    pub(crate) heard: Vec<Heard>,
+    pub(crate) heard: Vec<WorkerLiveness>,
     /// The number of workers whose heartbeat waits at the node.
     pub(crate) present: usize,
 }
 
 /// A voter's view of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Verdict {
+pub(crate) enum SessionVerdict {
     /// The session is down, and has requested nothing since.
     Down,
     /// The session isn't down or isn't known, or the voter knows another session of the worker.
@@ -156,7 +156,7 @@ pub(crate) enum Verdict {
 
 /// The cause of a change of leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Cause {
+pub enum LeaderChangeCause {
     /// The first leader that this node knew.
     Start,
     /// The former leader announced that it would hand over.
@@ -171,7 +171,7 @@ pub enum Cause {
     Unknown,
 }
 
-impl Cause {
+impl LeaderChangeCause {
     /// The cause's name in the API.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -185,7 +185,7 @@ impl Cause {
     }
 }
 
-impl From<SuspicionReason> for Cause {
+impl From<SuspicionReason> for LeaderChangeCause {
     fn from(suspicion: SuspicionReason) -> Self {
         match suspicion {
             SuspicionReason::Refused | SuspicionReason::Restarted => Self::Crash,
@@ -240,14 +240,14 @@ pub(crate) struct VoterDiskSpace {
     /// The voter's `disk_reserve_bytes`.
     pub(crate) reserve_bytes: u64,
     /// What the voter lacks for more files, if anything.
-    pub(crate) lacks_files: Option<Files>,
+    pub(crate) lacks_files: Option<FileResource>,
     /// Whether the voter can't follow the leader, because its disk has no space for the changes that it has missed.
     pub(crate) is_stalled: bool,
 }
 
 /// What a file needs beside space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Files {
+pub(crate) enum FileResource {
     /// An inode of the file system.
     Inodes,
     /// A file descriptor of the process.
@@ -267,7 +267,7 @@ pub(crate) enum PayloadCopy {
 
 /// A node's shortage of memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MemoryLack {
+pub(crate) struct LowMemory {
     /// The memory that the node uses, bytes.
     pub(crate) used_bytes: u64,
     /// The memory that the node may use, bytes.
@@ -275,12 +275,12 @@ pub(crate) struct MemoryLack {
     /// The available memory of the node's machine, bytes, if that is what is short.
     pub(crate) available_bytes: Option<u64>,
     /// What follows from it.
-    pub(crate) degree: MemoryDegree,
+    pub(crate) degree: MemorySeverity,
 }
 
 /// How short of memory a node is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum MemoryDegree {
+pub(crate) enum MemorySeverity {
     /// Finished jobs should leave early. Everything is accepted.
     Nearly,
     /// New jobs are refused.
@@ -289,7 +289,7 @@ pub(crate) enum MemoryDegree {
     Severe,
 }
 
-impl fmt::Display for MemoryLack {
+impl fmt::Display for LowMemory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { used_bytes, max_bytes, available_bytes, .. } = self;
         match available_bytes {
@@ -301,7 +301,7 @@ impl fmt::Display for MemoryLack {
 
 /// A node's readiness for a later version of the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Readiness {
+pub(crate) struct UpgradeReadiness {
     /// The newest version that the node's build knows.
     pub(crate) newest: u32,
     /// Whether the node's options keep the cluster at its current version.
@@ -310,7 +310,7 @@ pub(crate) struct Readiness {
 
 /// A machine whose last call a closed cluster would refuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OpenCaller {
+pub struct InsecureCaller {
     /// The machine's address.
     pub address: IpAddr,
     /// Whether the call had an access token.
@@ -323,16 +323,16 @@ pub struct OpenCaller {
 
 /// A node's response to the question whom a closed cluster would lock out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct OpenTo {
+pub(crate) struct InsecureAccess {
     /// Whether the node has the cluster key.
     pub(crate) has_cluster_key: bool,
     /// The machines that called the node.
-    pub(crate) callers: Vec<OpenCaller>,
+    pub(crate) callers: Vec<InsecureCaller>,
 }
 
 /// A node's contact with the other voters. Only a leader has any.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Contact {
+pub struct QuorumContact {
     /// The node's name.
     pub node: String,
     /// The leader's name, if the node knows a leader.
@@ -368,12 +368,15 @@ mod tests {
 
     #[test]
     fn what_a_voter_saw_of_the_leader_is_the_cause() {
-        assert_eq!(Cause::from(SuspicionReason::Refused), Cause::Crash);
-        assert_eq!(Cause::from(SuspicionReason::Restarted), Cause::Crash);
-        assert_eq!(Cause::from(SuspicionReason::Silent { takes_connections: true }), Cause::Hang);
+        assert_eq!(LeaderChangeCause::from(SuspicionReason::Refused), LeaderChangeCause::Crash);
+        assert_eq!(LeaderChangeCause::from(SuspicionReason::Restarted), LeaderChangeCause::Crash);
         assert_eq!(
-            Cause::from(SuspicionReason::Silent { takes_connections: false }),
-            Cause::Partition
+            LeaderChangeCause::from(SuspicionReason::Silent { takes_connections: true }),
+            LeaderChangeCause::Hang
+        );
+        assert_eq!(
+            LeaderChangeCause::from(SuspicionReason::Silent { takes_connections: false }),
+            LeaderChangeCause::Partition
         );
     }
 }

@@ -1,18 +1,21 @@
-//! The RPCs between nodes. This module makes no decisions: the node handles requests through [`Answer`].
+//! The RPCs between nodes. This module makes no decisions: the node handles requests through [`RequestHandler`].
 
-mod ask;
 mod calls;
+mod client;
 mod inbox;
 mod messages;
 mod tls_net;
 
-pub(crate) use ask::{NoAnswer, Peers};
-pub(crate) use calls::{Request, Response, Submitted};
-pub(crate) use inbox::{Answer, Inbox};
-pub use messages::{Asker, Cause, Contact, OpenCaller, PeerProgress, SHORTAGE_RETRY_AFTER_MS};
+pub(crate) use calls::{CommandBatch, Request, Response};
+pub(crate) use client::{NoResponse, PeerClient};
+pub(crate) use inbox::{Inbox, RequestHandler};
 pub(crate) use messages::{
-    AttemptError, Files, ForwardedClaim, ForwardedClaimWith, Heard, Hearing, MemoryDegree,
-    MemoryLack, OpenTo, PayloadCopy, Readiness, Settlement, Verdict, VoterDiskSpace, VoterHealth,
-    VoterSpace, Withdrawal,
+    AttemptError, ClaimCancellation, ClaimResult, FileResource, ForwardedClaim,
+    ForwardedRankedClaim, InsecureAccess, LivenessReport, LowMemory, MemorySeverity, PayloadCopy,
+    SessionVerdict, UpgradeReadiness, VoterDiskSpace, VoterHealth, VoterSpace, WorkerLiveness,
+};
+pub use messages::{
+    InsecureCaller, LeaderChangeCause, PeerProgress, PollingWorker, QuorumContact,
+    SHORTAGE_RETRY_AFTER_MS,
 };
 pub use tls_net::TlsNet;

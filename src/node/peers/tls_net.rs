@@ -54,9 +54,9 @@ const LOGGED_MAX: usize = 64;
 
 /// Encrypts the connections of another network between servers that have the cluster key. Clones share their state.
 #[derive(Debug, Clone)]
-pub struct TlsNet(Arc<Shared>);
+pub struct TlsNet(Arc<TlsNetState>);
 
-struct Shared {
+struct TlsNetState {
     inner: Arc<dyn Net>,
     configs: RwLock<PeerConfigs>,
     is_closed: Arc<AtomicBool>,
@@ -64,7 +64,7 @@ struct Shared {
     logged: Mutex<BTreeSet<String>>,
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for TlsNetState {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Shared").field("inner", &self.inner).finish_non_exhaustive()
     }
@@ -75,7 +75,7 @@ impl TlsNet {
     /// true, such peers are refused, and their connections end.
     pub fn new(inner: Arc<dyn Net>, configs: PeerConfigs, is_closed: Arc<AtomicBool>) -> Self {
         let (configs, logged) = (RwLock::new(configs), Mutex::default());
-        Self(Arc::new(Shared { inner, configs, is_closed, logged }))
+        Self(Arc::new(TlsNetState { inner, configs, is_closed, logged }))
     }
 
     /// Uses other keys for new connections.
@@ -83,11 +83,11 @@ impl TlsNet {
         *self.0.configs.write().expect("no holder of this lock panics") = configs;
     }
 
-    fn open<F>(&self, opening: impl FnOnce(Arc<Shared>) -> F) -> Box<dyn Connection>
+    fn open<F>(&self, opening: impl FnOnce(Arc<TlsNetState>) -> F) -> Box<dyn Connection>
     where
         F: Future<Output = io::Result<Stream>> + Send + 'static,
     {
-        let state = State::Opening(Box::pin(opening(self.0.clone())));
+        let state = ConnectionState::Opening(Box::pin(opening(self.0.clone())));
         Box::new(PeerConnection {
             state,
             is_closed: self.0.is_closed.clone(),
@@ -130,7 +130,7 @@ impl Net for TlsNet {
         let connection: Box<dyn Any> = connection;
         let connection = connection.downcast::<PeerConnection>();
         let mut connection = connection.expect("every connection of this network is one");
-        let State::Open(stream) = &mut connection.state else {
+        let ConnectionState::Open(stream) = &mut connection.state else {
             return Err(io::ErrorKind::NotConnected.into());
         };
         let socket = match stream {
@@ -152,7 +152,8 @@ impl Listener for TlsListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Connection>, SocketAddr)>> {
         Box::pin(async move {
             let (socket, from) = self.inner.accept().await?;
-            let accept = |shared: Arc<Shared>| async move { shared.accept(socket, from).await };
+            let accept =
+                |shared: Arc<TlsNetState>| async move { shared.accept(socket, from).await };
             Ok((self.net.open(accept), from))
         })
     }
@@ -162,7 +163,7 @@ impl Listener for TlsListener {
     }
 }
 
-impl Shared {
+impl TlsNetState {
     fn configs(&self) -> PeerConfigs {
         self.configs.read().expect("no holder of this lock panics").clone()
     }
@@ -255,13 +256,13 @@ impl Shared {
 
 /// A connection to a peer. Whoever first reads or writes drives the handshake.
 struct PeerConnection {
-    state: State,
+    state: ConnectionState,
     is_closed: Arc<AtomicBool>,
     /// The name in the peer's certificate, once the handshake is done. It stays unset in clear.
     node: Arc<OnceLock<String>>,
 }
 
-enum State {
+enum ConnectionState {
     Opening(BoxFuture<'static, io::Result<Stream>>),
     Open(Stream),
     Failed,
@@ -278,23 +279,27 @@ enum Stream {
 
 impl PeerConnection {
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut Stream>> {
-        if let State::Opening(opening) = &mut self.state {
+        if let ConnectionState::Opening(opening) = &mut self.state {
             let opened = ready!(opening.as_mut().poll(context));
-            self.state = State::Failed;
+            self.state = ConnectionState::Failed;
             let opened = opened?;
             if let Stream::Tls(stream) = &opened {
                 let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
                 // No server has the empty name, so a certificate without a name is refused.
                 self.node.get_or_init(|| certificate.and_then(tls::node_of).unwrap_or_default());
             }
-            self.state = State::Open(opened);
+            self.state = ConnectionState::Open(opened);
         }
         Poll::Ready(match &mut self.state {
-            State::Open(Stream::Clear { .. }) if self.is_closed.load(Ordering::Relaxed) => {
+            ConnectionState::Open(Stream::Clear { .. })
+                if self.is_closed.load(Ordering::Relaxed) =>
+            {
                 Err(io::ErrorKind::ConnectionAborted.into())
             }
-            State::Open(stream) => Ok(stream),
-            State::Opening(_) | State::Failed => Err(io::ErrorKind::NotConnected.into()),
+            ConnectionState::Open(stream) => Ok(stream),
+            ConnectionState::Opening(_) | ConnectionState::Failed => {
+                Err(io::ErrorKind::NotConnected.into())
+            }
         })
     }
 

@@ -3,10 +3,10 @@
 use super::Status;
 use crate::node::{
     parts::Node,
-    peers::{Contact, PeerProgress},
+    peers::{PeerProgress, QuorumContact},
 };
 
-impl Contact {
+impl QuorumContact {
     pub(in crate::node) fn of(node: &Node) -> Self {
         let (raft, quorum) = (Status::of(node).raft, node.shared.replica.quorum());
         let is_leader = raft.leader.as_ref().is_some_and(|leader| leader.id == raft.me.id);

@@ -8,7 +8,7 @@ use crate::{
     node::{
         health::{ClockSkew, SAME_KEY},
         parts::Node,
-        peers::MemoryLack,
+        peers::LowMemory,
         routing::LeaderChange,
     },
     queue::Rev,
@@ -182,7 +182,7 @@ fn disk(raft: &raft::Status, lack: Option<&DiskShortage>) -> ReadinessCheck {
     ReadinessCheck { name: DISK, is_ok: raft.failure.is_none() && lack.is_none(), detail }
 }
 
-fn memory(lack: Option<MemoryLack>, is_blind: bool) -> ReadinessCheck {
+fn memory(lack: Option<LowMemory>, is_blind: bool) -> ReadinessCheck {
     let detail = match lack {
         Some(lack) => format!("{lack}: the cluster refuses new jobs"),
         None if is_blind => "not checked: the memory guard needs the /proc of Linux".to_owned(),

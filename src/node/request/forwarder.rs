@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::batcher::{Batcher, Submission, answer_all};
 use crate::node::{
     basics::whole_ms,
-    peers::{AttemptError, Request, Response, Submitted},
+    peers::{AttemptError, CommandBatch, Request, Response},
     routing::Routing,
 };
 
@@ -30,7 +30,7 @@ async fn forward(routing: Arc<Routing>, batch: Vec<Submission>) {
     let timeout = batch.iter().map(remaining).max().unwrap_or_default() + RESPONSE_MARGIN;
     let submitted = batch
         .iter()
-        .map(|submission| Submitted {
+        .map(|submission| CommandBatch {
             commands: submission.work.commands.clone(),
             remaining_ms: whole_ms(remaining(submission)),
         })

@@ -21,7 +21,7 @@ use crate::{
     node::{
         basics::{Lifecycle, OwnThreads, Phase, Reason, Unavailable},
         health::{HealthMonitor, PayloadRepair},
-        peers::{AttemptError, Submitted},
+        peers::{AttemptError, CommandBatch},
         routing::{Route, Routing},
         shared::Shared,
     },
@@ -178,7 +178,7 @@ impl Requests {
     /// Queues commands that another node forwarded. Fails if this node doesn't lead.
     pub(crate) fn take_in(
         &self,
-        submitted: Submitted,
+        submitted: CommandBatch,
         remaining: Duration,
     ) -> Result<Pending<'_>, AttemptError> {
         if !self.routing.leads() {

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::node::{
     basics::{Clock, Lifecycle, whole_ms},
-    peers::{Cause, NoAnswer, Peers, Request, Response},
+    peers::{LeaderChangeCause, NoResponse, PeerClient, Request, Response},
     shared::Shared,
     state::Machine,
 };
@@ -40,7 +40,7 @@ const REFUSED_WITHIN: Duration = Duration::from_millis(100);
 pub(crate) struct LeaderChanges {
     clock: Arc<dyn Clock>,
     replica: Replica<Machine>,
-    peers: Peers,
+    peers: PeerClient,
     lifecycle: Lifecycle,
     settled: broadcast::Sender<LeaderChange>,
     history: Mutex<History>,
@@ -70,7 +70,7 @@ impl LeaderChanges {
 
     /// The reason why this term has its leader, if this node knows it. The leader itself knows best why it stood
     /// for election before its timer expired.
-    pub(crate) fn cause_of(&self, term: u64) -> Option<Cause> {
+    pub(crate) fn cause_of(&self, term: u64) -> Option<LeaderChangeCause> {
         self.stood_because(term).or_else(|| self.lock().cause_of(term))
     }
 
@@ -123,15 +123,15 @@ impl LeaderChanges {
     async fn explain(self: Arc<Self>, term: u64, before: Peer) {
         let cause = match self.cause_from_leader(term).await {
             Some(cause) => cause,
-            None if self.refuses_connections(&before).await => Cause::Crash,
-            None => Cause::Unknown,
+            None if self.refuses_connections(&before).await => LeaderChangeCause::Crash,
+            None => LeaderChangeCause::Unknown,
         };
         self.lock().explain(term, cause);
         self.report();
     }
 
     /// The cause according to the leader of this term, which may be this node.
-    async fn cause_from_leader(&self, term: u64) -> Option<Cause> {
+    async fn cause_from_leader(&self, term: u64) -> Option<LeaderChangeCause> {
         if let Some(cause) = self.stood_because(term) {
             return Some(cause);
         }
@@ -150,7 +150,7 @@ impl LeaderChanges {
     }
 
     /// The reason why this replica stood for election in this term before its timer expired, if it did.
-    fn stood_because(&self, term: u64) -> Option<Cause> {
+    fn stood_because(&self, term: u64) -> Option<LeaderChangeCause> {
         let early_election = self.replica.status().borrow().early_election?;
         (early_election.term == term).then(|| early_election.suspicion.into())
     }
@@ -161,7 +161,7 @@ impl LeaderChanges {
         }
         let asked_at = Instant::now();
         let answer = self.peers.ask(peer, Request::Ping.encode(), PING_PATIENCE).await;
-        answer == Err(NoAnswer::Unreachable) && asked_at.elapsed() < REFUSED_WITHIN
+        answer == Err(NoResponse::Unreachable) && asked_at.elapsed() < REFUSED_WITHIN
     }
 
     fn lock(&self) -> MutexGuard<'_, History> {

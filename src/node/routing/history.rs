@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raft::Peer;
 
-use crate::node::peers::Cause;
+use crate::node::peers::LeaderChangeCause;
 
 /// The most changes to remember.
 const CHANGES_MAX: usize = 32;
@@ -25,7 +25,7 @@ pub struct LeaderChange {
     /// saw them, ms.
     pub gap_ms: u64,
     /// The cause of the change.
-    pub cause: Cause,
+    pub cause: LeaderChangeCause,
 }
 
 /// The history of leaders, as this node saw it.
@@ -92,9 +92,9 @@ impl History {
             })
         };
         let cause = match &before {
-            None => Cause::Start,
-            Some((term, _)) if has_resigned(*term) => Cause::Transfer,
-            Some(_) => Cause::Unknown,
+            None => LeaderChangeCause::Start,
+            Some((term, _)) if has_resigned(*term) => LeaderChangeCause::Transfer,
+            Some(_) => LeaderChangeCause::Unknown,
         };
         let missing_ms = missing_since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
         let gap_ms = silent_ms.unwrap_or(0).max(missing_ms);
@@ -112,7 +112,7 @@ impl History {
         let change = LeaderChange { term, leader, at_ms: wall_ms, gap_ms, cause };
         self.changes.push_front(change.clone());
         self.changes.truncate(CHANGES_MAX);
-        if cause != Cause::Unknown {
+        if cause != LeaderChangeCause::Unknown {
             self.count(cause);
             self.settled.push(change);
             return None;
@@ -120,7 +120,7 @@ impl History {
         before.map(|(_, peer)| peer)
     }
 
-    fn count(&mut self, cause: Cause) {
+    fn count(&mut self, cause: LeaderChangeCause) {
         *self.counts.entry(cause.as_str()).or_default() += 1;
     }
 
@@ -135,13 +135,13 @@ impl History {
     }
 
     /// Sets the cause of the change to `term` after a search for it.
-    pub(super) fn explain(&mut self, term: u64, cause: Cause) {
+    pub(super) fn explain(&mut self, term: u64, cause: LeaderChangeCause) {
         self.count(cause);
         let change = self.changes.iter_mut().find(|change| change.term == term);
         let Some(change) = change else { return };
         change.cause = cause;
         let (gap_ms, cause_name) = (change.gap_ms, cause.as_str());
-        if cause == Cause::Transfer {
+        if cause == LeaderChangeCause::Transfer {
             tracing::info!(term, cause = cause_name, "found out why the leader has changed");
         } else {
             tracing::warn!(term, gap_ms, cause = cause_name, "the former leader was lost");
@@ -155,10 +155,11 @@ impl History {
     }
 
     /// The reason why this term has its leader, if this node knows it.
-    pub(super) fn cause_of(&self, term: u64) -> Option<Cause> {
+    pub(super) fn cause_of(&self, term: u64) -> Option<LeaderChangeCause> {
         let change = self.changes.iter().find(|change| change.term == term)?;
         // If this node knew no earlier leader, that says nothing to nodes that did.
-        Some(change.cause).filter(|cause| !matches!(cause, Cause::Unknown | Cause::Start))
+        Some(change.cause)
+            .filter(|cause| !matches!(cause, LeaderChangeCause::Unknown | LeaderChangeCause::Start))
     }
 }
 
@@ -185,7 +186,7 @@ mod tests {
             leader: "n1".into(),
             at_ms: 9_000,
             gap_ms: 40,
-            cause: Cause::Start,
+            cause: LeaderChangeCause::Start,
         };
         assert_eq!(history.changes(), [expected]);
     }
@@ -196,11 +197,11 @@ mod tests {
         see(&mut history, 1, 1, 0);
         history.resign(1, 4);
         assert_eq!(see(&mut history, 2, 2, 5), None);
-        assert_eq!(history.cause_of(2), Some(Cause::Transfer));
+        assert_eq!(history.cause_of(2), Some(LeaderChangeCause::Transfer));
         assert_eq!(see(&mut history, 3, 3, 5), Some(peer(2)));
         assert_eq!(history.cause_of(3), None);
-        history.explain(3, Cause::Crash);
-        assert_eq!(history.cause_of(3), Some(Cause::Crash));
+        history.explain(3, LeaderChangeCause::Crash);
+        assert_eq!(history.cause_of(3), Some(LeaderChangeCause::Crash));
         assert_eq!(
             history.changes().iter().map(|change| change.term).collect::<Vec<_>>(),
             [3, 2, 1]
@@ -209,7 +210,15 @@ mod tests {
         assert_eq!(history.counts(), counts.into_iter().collect());
         let settled = history.take_settled();
         let told: Vec<_> = settled.iter().map(|change| (change.term, change.cause)).collect();
-        assert_eq!(told, [(1, Cause::Start), (2, Cause::Transfer), (3, Cause::Crash)], "each once");
+        assert_eq!(
+            told,
+            [
+                (1, LeaderChangeCause::Start),
+                (2, LeaderChangeCause::Transfer),
+                (3, LeaderChangeCause::Crash)
+            ],
+            "each once"
+        );
         assert_eq!(history.take_settled(), []);
     }
 

@@ -13,7 +13,7 @@ use tokio::{
 use super::LeaderChanges;
 use crate::node::{
     basics::{Lifecycle, Phase},
-    peers::{AttemptError, NoAnswer, Peers, Request, Response},
+    peers::{AttemptError, NoResponse, PeerClient, Request, Response},
     shared::Shared,
     state::Machine,
 };
@@ -100,7 +100,7 @@ impl LeaderView {
 #[derive(Debug)]
 pub(crate) struct Routing {
     replica: Replica<Machine>,
-    peers: Peers,
+    peers: PeerClient,
     lifecycle: Lifecycle,
     view: watch::Sender<LeaderView>,
     has_caught_up: watch::Sender<bool>,
@@ -173,12 +173,12 @@ impl Routing {
         let answer = tokio::select! {
             biased;
             answer = self.peers.ask(leader, request.encode(), patience) => answer,
-            () = self.rerouted(route) => Err(NoAnswer::Lost),
+            () = self.rerouted(route) => Err(NoResponse::Lost),
         };
         answer.map_err(|missing| match missing {
-            NoAnswer::Unreachable => AttemptError::NotProposed,
-            NoAnswer::Lost => AttemptError::Unknown,
-            NoAnswer::Unreadable(reason) => {
+            NoResponse::Unreachable => AttemptError::NotProposed,
+            NoResponse::Lost => AttemptError::Unknown,
+            NoResponse::Unreadable(reason) => {
                 tracing::warn!(leader = leader.label, %reason, "the leader's response is unreadable");
                 AttemptError::Unknown
             }

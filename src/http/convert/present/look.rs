@@ -8,7 +8,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::{json, lost};
 use crate::{
-    node::{Asker, JobAndWorkerAges},
+    node::{JobAndWorkerAges, PollingWorker},
     queue::{
         AttemptView, Capacity, Conditions, Edit, Edited, Filter, Found, Has, JobId, JobNumber,
         JobOutline, JobState, JobView, Need, PayloadBytes, Placement, QueueName, QueueSettings,
@@ -244,12 +244,12 @@ pub(crate) fn worker(
     state: &State,
     id: &WorkerId,
     ages: &JobAndWorkerAges,
-    askers: &[Asker],
+    pollers: &[PollingWorker],
 ) -> Option<Worker> {
-    let asker = by_name(askers).remove(id.as_str());
+    let poller = by_name(pollers).remove(id.as_str());
     let now = ages.now(state.wall());
-    let known = state.worker(id).map(|known| worker_shown(known, ages, now, asker));
-    known.or_else(|| asker.filter(|asker| asker.is_waiting).map(|asker| newcomer(asker, now)))
+    let known = state.worker(id).map(|known| worker_shown(known, ages, now, poller));
+    known.or_else(|| poller.filter(|poller| poller.is_waiting).map(|poller| newcomer(poller, now)))
 }
 
 /// At most `limit` workers after `after`, and the name to continue after.
@@ -258,38 +258,39 @@ pub(crate) fn workers(
     after: Option<&WorkerId>,
     limit: usize,
     ages: &JobAndWorkerAges,
-    askers: &[Asker],
+    pollers: &[PollingWorker],
 ) -> (Vec<Worker>, Option<WorkerId>) {
     let now = ages.now(state.wall());
-    let by_name = by_name(askers);
+    let by_name = by_name(pollers);
     let known = state.workers(after, limit + 1).into_iter().map(|known| {
-        let asker = by_name.get(known.id.as_str()).copied();
-        worker_shown(known, ages, now, asker)
+        let poller = by_name.get(known.id.as_str()).copied();
+        worker_shown(known, ages, now, poller)
     });
     let is_new = |id: &WorkerId| {
         after.is_none_or(|after| id.as_str() > after.as_str()) && state.worker(id).is_none()
     };
-    let newcomers = by_name.values().filter(|asker| asker.is_waiting && is_new(&asker.worker));
-    let mut shown: Vec<Worker> = known.chain(newcomers.map(|asker| newcomer(asker, now))).collect();
+    let newcomers = by_name.values().filter(|poller| poller.is_waiting && is_new(&poller.worker));
+    let mut shown: Vec<Worker> =
+        known.chain(newcomers.map(|poller| newcomer(poller, now))).collect();
     shown.sort_by(|one, other| one.node_id.cmp(&other.node_id));
     shown.truncate(limit + 1);
     page(shown, limit, |worker| &worker.node_id)
 }
 
 /// The latest request under each name.
-fn by_name(askers: &[Asker]) -> BTreeMap<&str, &Asker> {
-    let mut askers: Vec<&Asker> = askers.iter().collect();
-    askers.sort_by_key(|asker| (asker.is_waiting, std::cmp::Reverse(asker.asked_ms_ago)));
-    askers.into_iter().map(|asker| (asker.worker.as_str(), asker)).collect()
+fn by_name(pollers: &[PollingWorker]) -> BTreeMap<&str, &PollingWorker> {
+    let mut pollers: Vec<&PollingWorker> = pollers.iter().collect();
+    pollers.sort_by_key(|poller| (poller.is_waiting, std::cmp::Reverse(poller.asked_ms_ago)));
+    pollers.into_iter().map(|poller| (poller.worker.as_str(), poller)).collect()
 }
 
 fn worker_shown(
     view: WorkerView,
     ages: &JobAndWorkerAges,
     now: WallMs,
-    asker: Option<&Asker>,
+    poller: Option<&PollingWorker>,
 ) -> Worker {
-    let waiting = asker.filter(|asker| asker.is_waiting);
+    let waiting = poller.filter(|poller| poller.is_waiting);
     let seen_at = if waiting.is_some() { now } else { ages.seen_at(&view, now) };
     Worker {
         node_id: view.id,
@@ -299,25 +300,25 @@ fn worker_shown(
         draining: view.is_draining,
         held: view.held,
         waiting: waiting.is_some(),
-        queues: waiting.map(|asker| asker.queues.clone()).unwrap_or_default(),
-        capacity: asker.map(|asker| capacity(&asker.capacity)).unwrap_or_default(),
+        queues: waiting.map(|poller| poller.queues.clone()).unwrap_or_default(),
+        capacity: poller.map(|poller| capacity(&poller.capacity)).unwrap_or_default(),
         last_seen_at_ms: seen_at.0,
         last_seen_ms_ago: now.0.saturating_sub(seen_at.0),
     }
 }
 
 /// A worker that waits for its first job.
-fn newcomer(asker: &Asker, now: WallMs) -> Worker {
+fn newcomer(poller: &PollingWorker, now: WallMs) -> Worker {
     Worker {
-        node_id: asker.worker.plain(),
-        labels: asker.labels.clone(),
-        session: asker.session,
+        node_id: poller.worker.plain(),
+        labels: poller.labels.clone(),
+        session: poller.session,
         down: false,
         draining: false,
         held: 0,
         waiting: true,
-        queues: asker.queues.clone(),
-        capacity: capacity(&asker.capacity),
+        queues: poller.queues.clone(),
+        capacity: capacity(&poller.capacity),
         last_seen_at_ms: now.0,
         last_seen_ms_ago: 0,
     }

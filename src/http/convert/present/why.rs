@@ -1,7 +1,7 @@
 //! Explains why no worker is processing a job.
 
 use crate::{
-    node::Asker,
+    node::PollingWorker,
     queue::{
         ClockMs, Has, JobId, JobState, Need, Needs, Obstacle, QueueName, Waits, are_asked_for,
         could_take,
@@ -26,7 +26,7 @@ pub(crate) struct Now {
 pub(crate) fn reasons(
     waits: &Waits,
     error: Option<&str>,
-    askers: &[Asker],
+    pollers: &[PollingWorker],
     shortage: Option<String>,
     now: Now,
 ) -> Vec<Reason> {
@@ -43,9 +43,10 @@ pub(crate) fn reasons(
         reasons.push(reason(WhyCode::Other, format!("all claims are refused, because {shortage}")));
         return reasons;
     }
-    let asking: Vec<&Asker> = askers.iter().filter(|asker| asks_for(asker, waits)).collect();
-    let is_able = |asker: &&&Asker| could_take(&asker.capacity, &waits.needs);
-    let able: Vec<&Asker> = asking.iter().filter(is_able).copied().collect();
+    let asking: Vec<&PollingWorker> =
+        pollers.iter().filter(|poller| asks_for(poller, waits)).collect();
+    let is_able = |poller: &&&PollingWorker| could_take(&poller.capacity, &waits.needs);
+    let able: Vec<&PollingWorker> = asking.iter().filter(is_able).copied().collect();
     if able.is_empty() && !asking.is_empty() {
         reasons.push(no_fit(&waits.needs, &asking));
     } else if reasons.is_empty() {
@@ -183,15 +184,15 @@ fn dependencies(
 }
 
 /// Whether the worker's last claim included jobs of this queue and type.
-fn asks_for(asker: &Asker, waits: &Waits) -> bool {
-    let named = (&asker.queues[..], &asker.work_types[..]);
+fn asks_for(poller: &PollingWorker, waits: &Waits) -> bool {
+    let named = (&poller.queues[..], &poller.work_types[..]);
     are_asked_for(named, (&waits.queue, &waits.work_type), waits.is_private)
 }
 
 /// Says that no worker has everything that the job needs, with the most that workers have.
-fn no_fit(needs: &Needs, asking: &[&Asker]) -> Reason {
+fn no_fit(needs: &Needs, asking: &[&PollingWorker]) -> Reason {
     let of_need = |(name, need): (&std::sync::Arc<str>, &Need)| {
-        let have = asking.iter().filter_map(|asker| asker.capacity.get(name));
+        let have = asking.iter().filter_map(|poller| poller.capacity.get(name));
         match need {
             Need::Amount(amount) => {
                 let amounts = have.filter_map(|has| match has {
@@ -214,17 +215,17 @@ fn no_fit(needs: &Needs, asking: &[&Asker]) -> Reason {
 }
 
 /// Says that the queue would grant the job at once, but no worker asks for it.
-fn of_workers(waits: &Waits, able: &[&Asker]) -> Reason {
+fn of_workers(waits: &Waits, able: &[&PollingWorker]) -> Reason {
     let (queue, work_type) = (&waits.queue, &waits.work_type);
-    if able.iter().any(|asker| asker.is_waiting) {
+    if able.iter().any(|poller| poller.is_waiting) {
         return reason(WhyCode::Next, "a waiting worker gets it now".to_owned());
     }
-    let mut last: Vec<&&Asker> = able.iter().collect();
-    last.sort_by_key(|asker| asker.asked_ms_ago);
+    let mut last: Vec<&&PollingWorker> = able.iter().collect();
+    last.sort_by_key(|poller| poller.asked_ms_ago);
     let named = last
         .iter()
         .take(WORKERS_NAMED)
-        .map(|asker| format!("{} {} ago", asker.worker, for_people(asker.asked_ms_ago)));
+        .map(|poller| format!("{} {} ago", poller.worker, for_people(poller.asked_ms_ago)));
     let named: Vec<String> = named.collect();
     let named = if named.is_empty() {
         "none has asked recently".to_owned()

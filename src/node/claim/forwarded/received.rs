@@ -21,8 +21,8 @@ use crate::{
         basics::Lifecycle,
         claim::{Caller, ClaimsAtLeader, Delivery, PendingClaim, WaitingWorker, WaitingWorkers},
         peers::{
-            AttemptError, ForwardedClaim, ForwardedClaimWith, NoAnswer, Peers, Request, Response,
-            Settlement, Withdrawal,
+            AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
+            NoResponse, PeerClient, Request, Response,
         },
         request::{Permit, Requests, Work},
         shared::Shared,
@@ -46,7 +46,7 @@ type DeliveryReceiver = oneshot::Receiver<Result<Delivery, AttemptError>>;
 #[derive(Debug)]
 pub(crate) struct ReceivedClaims {
     lifecycle: Lifecycle,
-    peers: Peers,
+    peers: PeerClient,
     requests: Arc<Requests>,
     workers: Arc<WaitingWorkers>,
     at_leader: Arc<ClaimsAtLeader>,
@@ -69,7 +69,7 @@ impl ReceivedClaims {
     pub(crate) async fn on_claim(
         self: &Arc<Self>,
         from: PeerId,
-        ForwardedClaimWith { forwarded, capacity, rank }: ForwardedClaimWith,
+        ForwardedRankedClaim { forwarded, capacity, rank }: ForwardedRankedClaim,
     ) -> Result<Response, AttemptError> {
         if !self.at_leader.leads() {
             return Err(AttemptError::NotProposed);
@@ -112,7 +112,11 @@ impl ReceivedClaims {
     }
 
     /// Cancels a claim for the follower that sent it.
-    pub(crate) fn on_forget(&self, from: PeerId, Withdrawal { ticket }: Withdrawal) -> Response {
+    pub(crate) fn on_forget(
+        &self,
+        from: PeerId,
+        ClaimCancellation { ticket }: ClaimCancellation,
+    ) -> Response {
         self.register.forget(from, ticket);
         Response::Forgotten
     }
@@ -141,7 +145,7 @@ impl ReceivedClaims {
             Ok(delivery) => Ok(delivery.outcome().clone()),
             Err(attempt_error) => Err(*attempt_error),
         };
-        let settle = Request::Settle(Settlement { ticket: claim.ticket, outcome });
+        let settle = Request::Settle(ClaimResult { ticket: claim.ticket, outcome });
         if self.is_taken(&peer, &settle).await
             && let Ok(delivery) = delivery
         {
@@ -158,9 +162,9 @@ impl ReceivedClaims {
         while Instant::now() < give_up_at {
             match self.peers.ask(peer, request.clone(), CALL_PATIENCE).await {
                 Ok(Response::Settled { is_wanted: false } | Response::Declined) => return false,
-                Ok(_) | Err(NoAnswer::Lost | NoAnswer::Unreadable(_)) => return true,
-                Err(NoAnswer::Unreachable) if self.register.maybe_give_up(peer.id) => break,
-                Err(NoAnswer::Unreachable) => sleep(REACH_PAUSE).await,
+                Ok(_) | Err(NoResponse::Lost | NoResponse::Unreadable(_)) => return true,
+                Err(NoResponse::Unreachable) if self.register.maybe_give_up(peer.id) => break,
+                Err(NoResponse::Unreachable) => sleep(REACH_PAUSE).await,
             }
         }
         self.register.give_up(peer.id);

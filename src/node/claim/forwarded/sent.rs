@@ -19,8 +19,8 @@ use crate::{
         basics::{Lifecycle, Phase, Unavailable, whole_ms},
         claim::PendingClaim,
         peers::{
-            AttemptError, ForwardedClaim, ForwardedClaimWith, Request, Response, Settlement,
-            Withdrawal,
+            AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
+            Request, Response,
         },
         request::ATTEMPT_PATIENCE,
         routing::{Route, Routing},
@@ -81,7 +81,7 @@ impl SentClaims {
             Request::Claim(forwarded)
         } else {
             let (capacity, rank) = (capacity.clone(), *rank);
-            Request::ClaimWith(ForwardedClaimWith { forwarded, capacity, rank })
+            Request::ClaimWith(ForwardedRankedClaim { forwarded, capacity, rank })
         };
         let patience = claimant.hold.max(ATTEMPT_PATIENCE).min(remaining);
         match self.routing.ask(route, &request, patience).await? {
@@ -123,7 +123,7 @@ impl SentClaims {
     }
 
     /// Accepts the outcome of one of this node's claims from the leader.
-    pub(crate) fn on_settle(&self, Settlement { ticket, outcome }: Settlement) -> Response {
+    pub(crate) fn on_settle(&self, ClaimResult { ticket, outcome }: ClaimResult) -> Response {
         Response::Settled { is_wanted: self.tickets.settle(ticket, outcome) }
     }
 
@@ -133,7 +133,7 @@ impl SentClaims {
             return outcome;
         }
         let (routing, route) = (Arc::clone(&self.routing), route.clone());
-        let forget = Request::Forget(Withdrawal { ticket: settled.ticket });
+        let forget = Request::Forget(ClaimCancellation { ticket: settled.ticket });
         self.lifecycle.spawn(async move {
             // If this request is lost, the claim stays in the wait list until its wait is over. A job that it is granted
             // isn't wanted here, and so is released.

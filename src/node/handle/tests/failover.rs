@@ -7,7 +7,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use super::{super::*, cluster::*};
 use crate::{
-    node::{peers::Cause, samples::add},
+    node::{peers::LeaderChangeCause, samples::add},
     queue::{Answer, JobState},
 };
 
@@ -99,7 +99,11 @@ async fn a_leader_that_stops_hands_over_and_nobody_notices() {
     for survivor in survivors.clone() {
         told.spawn(async move {
             eventually("the change has its cause", async || {
-                survivor.status().changes.iter().any(|change| change.cause == Cause::Transfer)
+                survivor
+                    .status()
+                    .changes
+                    .iter()
+                    .any(|change| change.cause == LeaderChangeCause::Transfer)
             })
             .await;
         });
@@ -145,13 +149,13 @@ async fn a_leader_that_is_asked_to_hands_over_under_load() {
 async fn a_crash_and_a_start_are_told_apart() {
     let mut cluster = Cluster::of(3).await;
     for node in cluster.running() {
-        assert_eq!(node.status().changes.last().unwrap().cause, Cause::Start);
+        assert_eq!(node.status().changes.last().unwrap().cause, LeaderChangeCause::Start);
     }
     let leader = cluster.leader().await;
     cluster.crash(leader).await;
     let next = cluster.node(cluster.leader().await);
     eventually("the change has its cause", async || {
-        next.status().changes.iter().any(|change| change.cause == Cause::Crash)
+        next.status().changes.iter().any(|change| change.cause == LeaderChangeCause::Crash)
     })
     .await;
     cluster.end().await;

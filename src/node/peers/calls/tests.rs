@@ -1,11 +1,11 @@
 use super::{
-    super::{Files, VoterDiskSpace},
+    super::{FileResource, VoterDiskSpace},
     *,
 };
 use crate::{
     node::{
         basics::codec::tests::assert_golden,
-        peers::{Heard, MemoryDegree, OpenCaller, PeerProgress},
+        peers::{InsecureCaller, MemorySeverity, PeerProgress, WorkerLiveness},
         samples::{self, id, queue, work_type},
     },
     queue::{
@@ -14,9 +14,9 @@ use crate::{
     },
 };
 
-fn contact() -> Contact {
+fn contact() -> QuorumContact {
     let (label, acknowledged_ms_ago) = ("n2".to_owned(), Some(3));
-    Contact {
+    QuorumContact {
         node: "n1".to_owned(),
         leader: Some("n1".to_owned()),
         is_leader: true,
@@ -254,7 +254,7 @@ fn replace() -> raft::Change {
 /// api 1.hold.deadline.carried
 #[test]
 fn requests_keep_the_bytes_of_their_format() {
-    let submitted = Submitted { commands: vec![Bytes::from_static(b"xy")], remaining_ms: 5_000 };
+    let submitted = CommandBatch { commands: vec![Bytes::from_static(b"xy")], remaining_ms: 5_000 };
     let claiming = ForwardedClaim {
         claim: samples::claim("w", "r"),
         wait_ms: 1,
@@ -262,24 +262,24 @@ fn requests_keep_the_bytes_of_their_format() {
         ticket: 3,
         may_come_again: false,
     };
-    let with = ForwardedClaimWith {
+    let with = ForwardedRankedClaim {
         forwarded: claiming.clone(),
         capacity: [("cores".into(), Has::Amount(8))].into(),
         rank: 70,
     };
     let add = raft::Change::Add { label: "n4".into(), address: "h:1".into() };
     let remove = raft::Change::Remove { label: "n4".into() };
-    let lack = MemoryLack {
+    let lack = LowMemory {
         used_bytes: 3,
         max_bytes: 2,
         available_bytes: None,
-        degree: MemoryDegree::Severe,
+        degree: MemorySeverity::Severe,
     };
     let requests = [
         ("submit", Request::Submit(vec![submitted])),
         ("claim", Request::Claim(claiming)),
-        ("settle", Request::Settle(Settlement { ticket: 3, outcome: Err(AttemptError::Unknown) })),
-        ("forget", Request::Forget(Withdrawal { ticket: 3 })),
+        ("settle", Request::Settle(ClaimResult { ticket: 3, outcome: Err(AttemptError::Unknown) })),
+        ("forget", Request::Forget(ClaimCancellation { ticket: 3 })),
         ("read_index", Request::ReadIndex),
         ("resigning", Request::Resigning { term: 8 }),
         ("ping", Request::Ping),
@@ -291,9 +291,9 @@ fn requests_keep_the_bytes_of_their_format() {
         ("add_voter", Request::ChangeVoters { change: add, wait_ms: 5 }),
         ("remove_voter", Request::ChangeVoters { change: remove, wait_ms: 5 }),
         ("condition", Request::Health),
-        ("readiness", Request::Readiness(Readiness { newest: 2, is_held: true })),
+        ("readiness", Request::Readiness(UpgradeReadiness { newest: 2, is_held: true })),
         ("claim_with", Request::ClaimWith(with)),
-        ("askers", Request::Askers),
+        ("askers", Request::Pollers),
         ("listen_for", Request::ListenFor { workers: vec![WorkerId::parse("w").unwrap()] }),
         ("hearing_of", Request::HearingOf { workers: vec![WorkerId::parse("w").unwrap()] }),
         ("slow_disk", Request::SlowDisk { sync_ms: 450 }),
@@ -328,7 +328,13 @@ fn responses_keep_the_bytes_of_their_format() {
     let ended = change_errors().into_iter().map(|error| {
         ("voters_not_changed", Response::VotersChanged(raft::ChangeState::Ended(Err(error))))
     });
-    let causes = [Cause::Start, Cause::Transfer, Cause::Crash, Cause::Hang, Cause::Unknown];
+    let causes = [
+        LeaderChangeCause::Start,
+        LeaderChangeCause::Transfer,
+        LeaderChangeCause::Crash,
+        LeaderChangeCause::Hang,
+        LeaderChangeCause::Unknown,
+    ];
     let causes = causes.into_iter().map(|cause| (cause.as_str(), Response::Cause(Some(cause))));
     let responses = [
         ("submitted", Response::Submitted(submitted)),
@@ -341,35 +347,38 @@ fn responses_keep_the_bytes_of_their_format() {
         ("pong", Response::Pong),
         ("declined", Response::Declined),
         ("wall_clock", Response::WallClock { wall_ms: 9 }),
-        ("cause", Response::Cause(Some(Cause::Partition))),
-        ("worker_down", Response::WorkerDown(Verdict::Asked)),
+        ("cause", Response::Cause(Some(LeaderChangeCause::Partition))),
+        ("worker_down", Response::WorkerDown(SessionVerdict::Asked)),
         ("voters_underway", Response::VotersChanged(raft::ChangeState::Underway(progress))),
         ("voters_unknown", Response::VotersChanged(raft::ChangeState::Ended(unknown.clone()))),
         ("handed_over", Response::HandedOver(unknown.map(drop))),
         ("operated", Response::Submitted(vec![Ok(outcomes_of_operations())])),
         ("not_read", Response::ReadIndex(Err(AttemptError::Unknown))),
         ("no_cause", Response::Cause(None)),
-        ("down", Response::WorkerDown(Verdict::Down)),
-        ("not_down", Response::WorkerDown(Verdict::NotDown)),
+        ("down", Response::WorkerDown(SessionVerdict::Down)),
+        ("not_down", Response::WorkerDown(SessionVerdict::NotDown)),
         ("condition", Response::Health(health())),
     ];
-    let heard = [Heard::Nothing, Heard::Waits, Heard::Something];
+    let heard = [WorkerLiveness::Nothing, WorkerLiveness::Waits, WorkerLiveness::Something];
     let address = [10, 0, 0, 1].into();
-    let caller = OpenCaller { address, has_token: true, is_encrypted: false, ms_ago: 5 };
+    let caller = InsecureCaller { address, has_token: true, is_encrypted: false, ms_ago: 5 };
     let disk = VoterDiskSpace {
         free_bytes: 1,
         total_bytes: 2,
         reserve_bytes: 3,
-        lacks_files: Some(Files::Descriptors),
+        lacks_files: Some(FileResource::Descriptors),
         is_stalled: true,
     };
     let since_2 = [
-        ("readiness", Response::Readiness(Readiness { newest: 2, is_held: false })),
+        ("readiness", Response::Readiness(UpgradeReadiness { newest: 2, is_held: false })),
         ("operated_since_2", Response::Submitted(vec![Ok(outcomes_since_2())])),
-        ("askers", Response::Askers(vec![samples::asker()])),
+        ("askers", Response::Pollers(vec![samples::poller()])),
         ("operated_since_4", Response::Submitted(vec![Ok(outcomes_since_4())])),
-        ("hearing", Response::Hearing(Hearing { heard: heard.into(), present: 7 })),
-        ("callers", Response::Callers(OpenTo { has_cluster_key: true, callers: vec![caller] })),
+        ("hearing", Response::Hearing(LivenessReport { heard: heard.into(), present: 7 })),
+        (
+            "callers",
+            Response::Callers(InsecureAccess { has_cluster_key: true, callers: vec![caller] }),
+        ),
         ("contact", Response::Contact(contact())),
         ("room", Response::Room(health(), VoterSpace { disk: Some(disk), is_memory_spent: true })),
         ("payload", Response::Payload(PayloadCopy::Here(Bytes::from_static(b"abc")))),
@@ -378,7 +387,7 @@ fn responses_keep_the_bytes_of_their_format() {
         (
             "callers_since",
             Response::CallersSince {
-                open_to: OpenTo { has_cluster_key: true, callers: vec![] },
+                open_to: InsecureAccess { has_cluster_key: true, callers: vec![] },
                 known_for_ms: Some(7),
             },
         ),

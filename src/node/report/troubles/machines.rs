@@ -181,7 +181,7 @@ mod tests {
     use super::{super::observations::tests::seen_by, *};
     use crate::node::{
         DiskShortage,
-        peers::{MemoryDegree, MemoryLack, VoterDiskSpace, VoterHealth},
+        peers::{LowMemory, MemorySeverity, VoterDiskSpace, VoterHealth},
         state::{ArchiveStatus, Footprint},
     };
 
@@ -227,11 +227,11 @@ mod tests {
     fn a_voter_short_of_memory_is_named_with_the_ways_out() {
         let mut seen = seen_by("n1", ["n1", "n2", "n3"]);
         let (used_bytes, max_bytes) = (512 << 20, 490 << 20);
-        let lack = MemoryLack {
+        let lack = LowMemory {
             used_bytes,
             max_bytes,
             available_bytes: None,
-            degree: MemoryDegree::Short,
+            degree: MemorySeverity::Short,
         };
         seen.voters[1].memory_lack = Some(lack);
         let [problem] = &troubles(&seen)[..] else { panic!("one") };
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!((problem.severity, problem.text.as_str()), (Severity::Critical, expected));
         assert!(problem.mend.contains("`queue remove-voter n2`"), "{}", problem.mend);
         let mut alone = seen_by("n1", ["n1"]);
-        alone.voters[0].memory_lack = Some(MemoryLack { available_bytes: Some(9 << 20), ..lack });
+        alone.voters[0].memory_lack = Some(LowMemory { available_bytes: Some(9 << 20), ..lack });
         let [problem] = &troubles(&alone)[..] else { panic!("one") };
         assert!(problem.text.starts_with("n1's machine has only 9.0 MB"), "{}", problem.text);
         assert!(!problem.mend.contains("remove-voter"), "{}", problem.mend);

@@ -7,7 +7,7 @@ use crate::{
     node::{
         health::{GossipMonitor, GossipProblems, LaggingVoter},
         parts::Node,
-        peers::{MemoryLack, VoterHealth},
+        peers::{LowMemory, VoterHealth},
         routing::LeaderChange,
         state::{ArchiveStatus, QueueWork, Run},
     },
@@ -93,7 +93,7 @@ pub(super) struct VoterStatus {
     /// The voter's shortage of disk, and whether the cluster refuses new jobs because of it.
     pub(super) disk_lack: Option<(DiskShortage, bool)>,
     /// The voter's shortage of memory.
-    pub(super) memory_lack: Option<MemoryLack>,
+    pub(super) memory_lack: Option<LowMemory>,
 }
 
 impl Observations {

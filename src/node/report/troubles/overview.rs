@@ -9,7 +9,7 @@ use super::{
     text::{count, short, span},
 };
 use crate::{
-    node::{parts::Node, peers::Cause},
+    node::{parts::Node, peers::LeaderChangeCause},
     queue::WallMs,
 };
 
@@ -72,7 +72,7 @@ fn leader(seen: &Observations) -> String {
     };
     let led = span(Duration::from_millis(seen.now.0.saturating_sub(change.at_ms).max(1_000)));
     // The first leader that a node sees may have led long before the node started.
-    let is_older = change.cause == Cause::Start && *leader != seen.me.label;
+    let is_older = change.cause == LeaderChangeCause::Start && *leader != seen.me.label;
     format!("{name} has led for {}{led}", if is_older { "at least " } else { "" })
 }
 
@@ -99,7 +99,7 @@ mod tests {
             let change = LeaderChange { term: 2, leader: leader.clone(), at_ms, gap_ms: 0, cause };
             super::leader(&Observations { leader: Some(leader), changes: vec![change], ..seen })
         };
-        assert_eq!(said(Cause::Crash), "n2 has led for 15 min");
-        assert_eq!(said(Cause::Start), "n2 has led for at least 15 min");
+        assert_eq!(said(LeaderChangeCause::Crash), "n2 has led for 15 min");
+        assert_eq!(said(LeaderChangeCause::Start), "n2 has led for at least 15 min");
     }
 }

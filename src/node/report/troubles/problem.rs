@@ -10,7 +10,7 @@ use crate::{
     node::{
         health::Pressure,
         parts::Node,
-        peers::{Files, MemoryLack, VoterDiskSpace},
+        peers::{FileResource, LowMemory, VoterDiskSpace},
         state::Footprint,
     },
     queue::WallMs,
@@ -182,8 +182,8 @@ impl std::fmt::Display for DiskShortage {
             _ if self.free_bytes < self.wanted_bytes => {
                 write!(f, "the disk of {node} has {free} free and needs {wanted}")
             }
-            Some(Files::Inodes) => write!(f, "the disk of {node} has almost no free inodes"),
-            Some(Files::Descriptors) => write!(f, "{node} may open almost no more files"),
+            Some(FileResource::Inodes) => write!(f, "the disk of {node} has almost no free inodes"),
+            Some(FileResource::Descriptors) => write!(f, "{node} may open almost no more files"),
             None => write!(
                 f,
                 "the disk of {node} has {free} free, too little to catch up with the others"
@@ -220,8 +220,8 @@ impl std::fmt::Display for MemoryShortage {
 }
 
 impl MemoryShortage {
-    pub(super) fn of_voter(node: &str, lack: MemoryLack, is_only_voter: bool) -> Self {
-        let MemoryLack { used_bytes, max_bytes, available_bytes, .. } = lack;
+    pub(super) fn of_voter(node: &str, lack: LowMemory, is_only_voter: bool) -> Self {
+        let LowMemory { used_bytes, max_bytes, available_bytes, .. } = lack;
         Self { node: node.to_owned(), used_bytes, max_bytes, available_bytes, is_only_voter }
     }
 
@@ -275,10 +275,10 @@ impl DiskShortage {
     pub fn remedy(&self) -> String {
         let node = &self.node;
         match self.room.lacks_files.filter(|_| self.free_bytes >= self.wanted_bytes) {
-            Some(Files::Inodes) => {
+            Some(FileResource::Inodes) => {
                 format!("Delete other files on the disk with {node}'s data directory.")
             }
-            Some(Files::Descriptors) => format!(
+            Some(FileResource::Descriptors) => format!(
                 "Raise the limit of open files of {node} (`ulimit -n`), or lower `max_connections`."
             ),
             None if self.room.is_crowded() => {

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     node::{
         health::{LaggingVoter, SAME_KEY},
-        peers::Cause,
+        peers::LeaderChangeCause,
         report::status::way_out,
     },
     queue::WallMs,
@@ -139,7 +139,9 @@ fn of_voter(seen: &Observations, voter: &LaggingVoter) -> Problem {
 }
 
 fn leaders_lost(seen: &Observations) -> Option<Problem> {
-    let is_loss = |cause: Cause| !matches!(cause, Cause::Start | Cause::Transfer);
+    let is_loss = |cause: LeaderChangeCause| {
+        !matches!(cause, LeaderChangeCause::Start | LeaderChangeCause::Transfer)
+    };
     let is_recent = |at_ms: u64| seen.now.0.saturating_sub(at_ms) < LOSSES_WITHIN_MS;
     // The lost leader is the leader of the change before. `changes` begins with the latest change.
     let lost: Vec<_> = seen
@@ -156,10 +158,12 @@ fn leaders_lost(seen: &Observations) -> Option<Problem> {
     }
     let what = lost.iter().map(|(leader, change)| {
         let how = match change.cause {
-            Cause::Crash => "crashed",
-            Cause::Hang => "hung",
-            Cause::Partition => "was cut off",
-            Cause::Start | Cause::Transfer | Cause::Unknown => "fell silent",
+            LeaderChangeCause::Crash => "crashed",
+            LeaderChangeCause::Hang => "hung",
+            LeaderChangeCause::Partition => "was cut off",
+            LeaderChangeCause::Start | LeaderChangeCause::Transfer | LeaderChangeCause::Unknown => {
+                "fell silent"
+            }
         };
         format!("{leader} {how}")
     });
@@ -258,14 +262,27 @@ mod tests {
             gap_ms: 0,
             cause,
         };
-        let of = |causes: [Cause; 4]| {
+        let of = |causes: [LeaderChangeCause; 4]| {
             let changes = causes.into_iter().zip([4, 3, 2, 1]);
             let changes = changes.map(|(cause, term)| change(term, cause)).collect();
             texts(&of_three(|seen| seen.changes = Vec::clone(&changes)))
         };
-        let lost = of([Cause::Crash, Cause::Hang, Cause::Partition, Cause::Start]);
+        let lost = of([
+            LeaderChangeCause::Crash,
+            LeaderChangeCause::Hang,
+            LeaderChangeCause::Partition,
+            LeaderChangeCause::Start,
+        ]);
         let expected = "3 leaders were lost in ten minutes: n1 crashed, n3 hung, n2 was cut off.";
         assert_eq!(lost, [expected]);
-        assert_eq!(of([Cause::Crash, Cause::Transfer, Cause::Hang, Cause::Start]), [""; 0]);
+        assert_eq!(
+            of([
+                LeaderChangeCause::Crash,
+                LeaderChangeCause::Transfer,
+                LeaderChangeCause::Hang,
+                LeaderChangeCause::Start
+            ]),
+            [""; 0]
+        );
     }
 }

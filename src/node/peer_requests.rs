@@ -8,11 +8,14 @@ use raft::{PeerId, net::BoxFuture};
 use super::{
     claim::ResponseBudget,
     parts::Node,
-    peers::{Answer, AttemptError, Contact, ForwardedClaimWith, Request, Response, Submitted},
+    peers::{
+        AttemptError, CommandBatch, ForwardedRankedClaim, QuorumContact, Request, RequestHandler,
+        Response,
+    },
 };
 use crate::queue::Outcome;
 
-impl Answer for Node {
+impl RequestHandler for Node {
     fn answer(
         self: Arc<Self>,
         from: PeerId,
@@ -28,7 +31,7 @@ async fn answer(node: &Node, from: PeerId, request: Request, remaining: Duration
         Request::Submit(submitted) => {
             Response::Submitted(on_submit(node, submitted, remaining).await)
         }
-        Request::Claim(claim) => on_claim(node, from, ForwardedClaimWith::plain(claim)).await,
+        Request::Claim(claim) => on_claim(node, from, ForwardedRankedClaim::plain(claim)).await,
         Request::ClaimWith(claim) => on_claim(node, from, claim).await,
         Request::Settle(settlement) => node.claims.sent().on_settle(settlement),
         Request::Forget(withdrawal) => node.claims.received().on_forget(from, withdrawal),
@@ -55,13 +58,13 @@ async fn answer(node: &Node, from: PeerId, request: Request, remaining: Duration
         Request::Readiness(readiness) => {
             Response::Readiness(node.upgrade.on_readiness(from, readiness))
         }
-        Request::Askers => Response::Askers(node.claims.workers().askers()),
+        Request::Pollers => Response::Pollers(node.claims.workers().pollers()),
         Request::ListenFor { workers } => {
             node.missed_workers.listen_for(&workers);
             Response::Noted
         }
         Request::HearingOf { workers } => {
-            Response::Hearing(node.missed_workers.hearing_of(&workers))
+            Response::Hearing(node.missed_workers.liveness_of(&workers))
         }
         Request::SlowDisk { sync_ms } => {
             node.health.note_slow_disk(from, sync_ms);
@@ -76,19 +79,19 @@ async fn answer(node: &Node, from: PeerId, request: Request, remaining: Duration
             open_to: node.open_callers.open_to(),
             known_for_ms: node.open_callers.known_for_ms(),
         },
-        Request::Contact => Response::Contact(Contact::of(node)),
+        Request::Contact => Response::Contact(QuorumContact::of(node)),
         Request::WallClock => Response::WallClock { wall_ms: node.shared.clock.wall_ms() },
     }
 }
 
-async fn on_claim(node: &Node, from: PeerId, claim: ForwardedClaimWith) -> Response {
+async fn on_claim(node: &Node, from: PeerId, claim: ForwardedRankedClaim) -> Response {
     let response = node.claims.received().on_claim(from, claim).await;
     response.unwrap_or_else(|refusal| Response::Claimed(Err(refusal)))
 }
 
 async fn on_submit(
     node: &Node,
-    submitted: Vec<Submitted>,
+    submitted: Vec<CommandBatch>,
     remaining: Duration,
 ) -> Vec<Result<Vec<Outcome>, AttemptError>> {
     // Enqueue all submissions before waiting for the first, so that they share a log entry.

@@ -14,7 +14,7 @@ use crate::node::{
 
 /// The reasons why a peer gave no usable response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum NoAnswer {
+pub(crate) enum NoResponse {
     /// The request certainly did not arrive.
     Unreachable,
     /// The request may have arrived.
@@ -24,16 +24,16 @@ pub(crate) enum NoAnswer {
 }
 
 /// A peer and its response.
-type Answered = (Peer, Result<Response, NoAnswer>);
+type PeerResponse = (Peer, Result<Response, NoResponse>);
 
 /// The other members of the Raft configuration, and the connections to them.
 #[derive(Debug, Clone)]
-pub(crate) struct Peers {
+pub(crate) struct PeerClient {
     replica: Replica<Machine>,
     lifecycle: Lifecycle,
 }
 
-impl Peers {
+impl PeerClient {
     pub(crate) fn new(replica: Replica<Machine>, lifecycle: Lifecycle) -> Self {
         Self { replica, lifecycle }
     }
@@ -44,11 +44,11 @@ impl Peers {
         peer: &Peer,
         request: Bytes,
         patience: Duration,
-    ) -> Result<Response, NoAnswer> {
+    ) -> Result<Response, NoResponse> {
         match self.replica.call(peer, request, patience).await {
-            Ok(answer) => Response::decode(&answer).map_err(NoAnswer::Unreadable),
-            Err(CallError::Unreachable) => Err(NoAnswer::Unreachable),
-            Err(CallError::Lost) => Err(NoAnswer::Lost),
+            Ok(answer) => Response::decode(&answer).map_err(NoResponse::Unreadable),
+            Err(CallError::Unreachable) => Err(NoResponse::Unreachable),
+            Err(CallError::Lost) => Err(NoResponse::Lost),
         }
     }
 
@@ -59,7 +59,7 @@ impl Peers {
         peers: Vec<Peer>,
         request: &Bytes,
         patience: Duration,
-    ) -> JoinSet<Answered> {
+    ) -> JoinSet<PeerResponse> {
         let mut asked = JoinSet::new();
         for peer in peers {
             let (this, request) = (self.clone(), request.clone());
