@@ -111,7 +111,7 @@ impl Handle {
     ) -> Result<Vec<Outcome>, Unavailable> {
         self.must_run()?;
         self.node().sessions.note_holders(&commands);
-        self.node().missed_workers.note_holders(&commands);
+        self.node().suspect_workers.note_holders(&commands);
         let submitted = self.node().requests.submit(&commands, Instant::now() + hold).await;
         let Err(refusal @ Unavailable::NotApplied(Reason::DiskFull | Reason::MemoryFull)) =
             submitted
@@ -178,9 +178,9 @@ impl Handle {
         self.must_run()?;
         let (node, asked) = (self.node(), claim.into());
         node.sessions.note_holders(&ends);
-        node.missed_workers.note_holders(&ends);
+        node.suspect_workers.note_holders(&ends);
         node.sessions.note_claim(&asked.with.claim);
-        node.missed_workers.note(&asked.with.claim.worker);
+        node.suspect_workers.note(&asked.with.claim.worker);
         let deadline = Instant::now() + hold;
         let (ended, mut claimed, rev) =
             node.claims.end_and_claim(ends, asked, deadline, is_named).await?;
@@ -200,7 +200,7 @@ impl Handle {
     ) -> Result<Outcome, Unavailable> {
         self.must_run()?;
         self.node().sessions.note_claim(&asked.with.claim);
-        self.node().missed_workers.note(&asked.with.claim.worker);
+        self.node().suspect_workers.note(&asked.with.claim.worker);
         self.node().claims.claim(asked, wait_until, hold, may_come_again).await
     }
 

@@ -50,7 +50,7 @@ pub use health::{
     ClockSkew, DiskMeter, FileSystem, LaggingVoter, LogVersion, MachineMemory, MemoryMeter,
     MemorySample, MemoryUse,
 };
-pub use holders::{ConnectionEnd, LeaseNews, LeaseWatch};
+pub use holders::{DisconnectReason, LeaseUpdate, LeaseWatch};
 pub use members::{
     Gossip, GossipMetrics, GossipOptions, Member, MemberEnvironment, MemberMetadata, MemberOptions,
     MemberRole, MemberState, WorkerEvent, WorkerMember,

@@ -10,16 +10,21 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 
 use super::{
     Environment, Handle, NodeOptions,
-    basics::{Lifecycle, OpenError, OwnThreads, RaftRuntime},
+    basics::{DedicatedRuntime, Lifecycle, OpenError, RaftRuntime},
     claim::{ClaimRouter, WaitingClaims},
     events::{self, Events},
     health::{
         DiskMonitor, GossipMonitor, HealthMonitor, InsecureCallers, LaggingVoters, MemoryMonitor,
         PayloadRepair, UpgradeTracker,
     },
-    holders::MissedWorkers,
-    leader::{DeadWorkers, Evictor, HandOver, Leader, StepDown, TermStart, Ticks, VoterChanges},
-    members::{Gossip, GossipOptions, MemberEnvironment, MemberOptions, ReplicaSubject, Sessions},
+    holders::SuspectWorkers,
+    leader::{
+        DeadWorkerReaper, Evictor, Leader, LeaderTransfer, StepDown, TermStart, Ticker,
+        VoterChanges,
+    },
+    members::{
+        Gossip, GossipOptions, MemberEnvironment, MemberOptions, ReplicaDelegate, WorkerSessions,
+    },
     parts::Node,
     peers::{Inbox, PeerClient, RequestHandler},
     request::Requests,
@@ -85,7 +90,7 @@ impl Node {
             Arc::clone(&options.is_closed),
         ));
         let inbox = Arc::new(Inbox::default());
-        let raft_threads = OwnThreads::start(raft_runtime, "raft", RAFT_THREADS)?;
+        let raft_threads = DedicatedRuntime::start(raft_runtime, "raft", RAFT_THREADS)?;
         let member = options.gossip.as_ref().map(|gossip| gossip.member(&options.raft));
         let folder = PayloadFolder::of(Arc::clone(&stands_on.disk), &options.raft);
         let machine = Machine::new(Arc::clone(&observers), PayloadStore::new(Arc::clone(&folder)));
@@ -110,7 +115,7 @@ impl Node {
         let requests = Arc::new(Requests::new(&shared, &routing, &health, limits));
         let claims =
             ClaimRouter::new(&shared, &routing, &requests, &waiting_claims, rng.next_u64());
-        let hand_over = HandOver::new(&shared, &health, &routing, &leader_changes);
+        let hand_over = LeaderTransfer::new(&shared, &health, &routing, &leader_changes);
         let gossip_watch = |gossip| Arc::new(GossipMonitor::new(Arc::clone(&health), gossip));
         let node = Arc::new(Self {
             gossip_watch: gossip.clone().map(gossip_watch),
@@ -118,10 +123,10 @@ impl Node {
             backups: Backups::default(),
             payloads: Arc::new(PayloadRepair::new(&shared)),
             queues: Arc::new(QueueWatch::new(clock(), replica())),
-            sessions: Arc::new(Sessions::new(clock(), replica(), gossip.clone())),
+            sessions: Arc::new(WorkerSessions::new(clock(), replica(), gossip.clone())),
             lagging: LaggingVoters::new(replica(), gossip.clone()),
             upgrade: Arc::new(UpgradeTracker::new(&shared, options.hold_upgrade)),
-            missed_workers: Arc::new(MissedWorkers::new(&shared, claims.workers())),
+            suspect_workers: Arc::new(SuspectWorkers::new(&shared, claims.workers())),
             voter_changes: VoterChanges::new(&shared, &routing, &hand_over),
             founders,
             open_callers: Arc::new(InsecureCallers::new(options.has_cluster_key, is_founding)),
@@ -193,12 +198,12 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
     life.spawn_until_stopped(Arc::clone(&node.upgrade).report());
     requests.start(shared, &node.payloads, &node.raft_threads);
     node.claims.start();
-    life.spawn_until_stopped(Arc::clone(&node.missed_workers).run(Arc::clone(requests)));
+    life.spawn_until_stopped(Arc::clone(&node.suspect_workers).run(Arc::clone(requests)));
     let present = Arc::new(ScheduleClock::new(Arc::clone(&shared.clock), Arc::clone(health)));
     life.spawn_until_stopped(Arc::clone(&present).run());
     let dead_workers = gossip.clone().map(|gossip| {
-        let (sessions, missed) = (&node.sessions, &node.missed_workers);
-        Arc::new(DeadWorkers::new(shared, gossip, sessions, requests, missed))
+        let (sessions, missed) = (&node.sessions, &node.suspect_workers);
+        Arc::new(DeadWorkerReaper::new(shared, gossip, sessions, requests, missed))
     });
     let leader = Leader {
         routing: Arc::clone(routing),
@@ -211,7 +216,7 @@ fn start(node: &Node, folder: Arc<PayloadFolder>) {
             requests,
             node.open_callers.has_cluster_key(),
         )),
-        ticks: Arc::new(Ticks::new(shared, requests)),
+        ticks: Arc::new(Ticker::new(shared, requests)),
         evictor: Arc::new(Evictor::new(shared, health, requests)),
         scheduler: Arc::new(Scheduler::new(shared.replica.clone(), present, Arc::clone(requests))),
         step_down: Arc::new(StepDown::new(health, &node.hand_over)),
@@ -231,7 +236,7 @@ async fn open_gossip(
     if replica.status_now().cluster_id != 0 {
         member.seeds.clear();
     }
-    let subject = Arc::new(ReplicaSubject::new(replica.clone(), options));
+    let subject = Arc::new(ReplicaDelegate::new(replica.clone(), options));
     let opened = Gossip::open(member, subject, environment).await;
     if opened.is_err() {
         replica.stop().await;

@@ -8,15 +8,15 @@ use std::{
 use rand::rngs::StdRng;
 
 use super::{
-    basics::OwnThreads,
+    basics::DedicatedRuntime,
     claim::{ClaimRouter, WaitingClaims},
     events::Events,
     health::{
         GossipMonitor, HealthMonitor, InsecureCallers, LaggingVoters, PayloadRepair, UpgradeTracker,
     },
-    holders::MissedWorkers,
-    leader::{HandOver, VoterChanges},
-    members::{Gossip, Sessions},
+    holders::SuspectWorkers,
+    leader::{LeaderTransfer, VoterChanges},
+    members::{Gossip, WorkerSessions},
     request::Requests,
     routing::{LeaderChanges, Routing},
     shared::Shared,
@@ -40,7 +40,7 @@ pub struct Node {
     /// The problems of this node's gossip; `None` if gossip is turned off.
     pub(super) gossip_watch: Option<Arc<GossipMonitor>>,
     /// The last requests of command workers' sessions.
-    pub(super) sessions: Arc<Sessions>,
+    pub(super) sessions: Arc<WorkerSessions>,
     /// The leader, as this node sees it.
     pub(super) routing: Arc<Routing>,
     /// The changes of leader that this node saw.
@@ -60,9 +60,9 @@ pub struct Node {
     /// The claims that wait for a job.
     pub(super) waiting_claims: Arc<WaitingClaims>,
     /// The workers that may be gone, because their connection ended or gossip doesn't reach them.
-    pub(super) missed_workers: Arc<MissedWorkers>,
+    pub(super) suspect_workers: Arc<SuspectWorkers>,
     /// Hands the leadership to another voter.
-    pub(super) hand_over: HandOver,
+    pub(super) hand_over: LeaderTransfer,
     /// Changes the voters, while this node leads.
     pub(super) voter_changes: VoterChanges,
     /// The number of voters that the node's options name for a new cluster.
@@ -72,7 +72,7 @@ pub struct Node {
     /// The time at which the node started, by its monotonic clock, ms.
     pub(super) started_ms: u64,
     /// The threads of the replica.
-    pub(super) raft_threads: OwnThreads,
+    pub(super) raft_threads: DedicatedRuntime,
     /// The source of new ids.
     pub(super) rng: Mutex<StdRng>,
 }

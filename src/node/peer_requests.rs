@@ -60,11 +60,11 @@ async fn answer(node: &Node, from: PeerId, request: Request, remaining: Duration
         }
         Request::Pollers => Response::Pollers(node.claims.workers().pollers()),
         Request::ListenFor { workers } => {
-            node.missed_workers.listen_for(&workers);
+            node.suspect_workers.listen_for(&workers);
             Response::Noted
         }
         Request::HearingOf { workers } => {
-            Response::Hearing(node.missed_workers.liveness_of(&workers))
+            Response::Hearing(node.suspect_workers.liveness_of(&workers))
         }
         Request::SlowDisk { sync_ms } => {
             node.health.note_slow_disk(from, sync_ms);

@@ -22,7 +22,7 @@ use super::{
     limits::Limits,
 };
 use crate::{
-    node::ConnectionEnd,
+    node::DisconnectReason,
     wire::{ApiError, Code},
 };
 
@@ -56,7 +56,7 @@ pub(crate) struct Activity {
     shared_bytes_max: usize,
     now: Mutex<Doing>,
     /// The reason why the connection ended, if the client didn't close it.
-    ended_by: Arc<OnceLock<ConnectionEnd>>,
+    ended_by: Arc<OnceLock<DisconnectReason>>,
     /// The credentials of the requests in flight.
     pub(crate) in_use: Arc<InUse>,
 }
@@ -188,14 +188,14 @@ impl Activity {
 
     /// Marks the connection as vital: its end will mean that the client is gone, so the kernel should notice the end
     /// soon. The returned cell gets the reason for the end, unless the client closes the connection.
-    pub(crate) fn mark_vital(&self) -> Arc<OnceLock<ConnectionEnd>> {
+    pub(crate) fn mark_vital(&self) -> Arc<OnceLock<DisconnectReason>> {
         self.pass_end();
         self.doing().is_vital = true;
         Arc::clone(&self.ended_by)
     }
 
     /// Notes why the connection is about to end. The first reason counts.
-    pub(crate) fn on_end(&self, reason: ConnectionEnd) {
+    pub(crate) fn on_end(&self, reason: DisconnectReason) {
         _ = self.ended_by.set(reason);
     }
 

@@ -31,7 +31,7 @@ use crate::{
         connection::{Activity, Exposure, Limits, Peer},
         shared::{Budget, Meters, RateLimits, ServerState, TokenUse},
     },
-    node::{ConnectionEnd, Handle},
+    node::{DisconnectReason, Handle},
     queue::WallMs,
 };
 
@@ -269,7 +269,7 @@ impl Front {
                 }
             }
             () = activity.in_use.refused(handle.access_changes(), || WallMs(handle.agreed_wall_ms())) => {
-                activity.on_end(ConnectionEnd::Refused);
+                activity.on_end(DisconnectReason::Refused);
                 tracing::debug!(from = %peer.from, "closed a connection whose access token is no longer valid");
             }
             overdue = activity.overdue() => tracing::debug!(?overdue, "closed a connection that missed a deadline"),

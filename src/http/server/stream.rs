@@ -18,7 +18,7 @@ use tokio::{
 use super::socket::Socket;
 use crate::{
     http::connection::Activity,
-    node::ConnectionEnd,
+    node::DisconnectReason,
     wire::{ApiError, Code},
 };
 
@@ -51,7 +51,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
         let before = buffer.filled().len();
         let read = ready!(Pin::new(&mut self.inner).poll_read(context, buffer));
         if read.as_ref().is_err_and(|fault| fault.kind() == io::ErrorKind::TimedOut) {
-            self.activity.on_end(ConnectionEnd::CutOff);
+            self.activity.on_end(DisconnectReason::CutOff);
         }
         read?;
         if buffer.filled().len() > before {

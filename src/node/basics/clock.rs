@@ -52,12 +52,12 @@ pub(crate) mod tests {
 
     /// A clock that a test sets.
     #[derive(Debug, Default)]
-    pub(crate) struct HandClock {
+    pub(crate) struct ManualClock {
         pub(crate) monotonic: AtomicU64,
         pub(crate) wall: AtomicU64,
     }
 
-    impl Clock for HandClock {
+    impl Clock for ManualClock {
         fn monotonic_ms(&self) -> u64 {
             self.monotonic.load(Ordering::Relaxed)
         }

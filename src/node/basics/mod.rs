@@ -9,9 +9,9 @@ mod unavailable;
 pub(crate) use clock::whole_ms;
 pub use clock::{Clock, MachineClock};
 pub(crate) use lifecycle::{Lifecycle, Phase};
-pub(crate) use threads::OwnThreads;
+pub(crate) use threads::DedicatedRuntime;
 pub use threads::RaftRuntime;
 pub use unavailable::{OpenError, Reason, Unavailable};
 
 #[cfg(test)]
-pub(crate) use clock::tests::HandClock;
+pub(crate) use clock::tests::ManualClock;

@@ -22,9 +22,9 @@ pub enum RaftRuntime {
 /// An optional runtime with its own threads. It ends without blocking, even when dropped in async
 /// code.
 #[derive(Debug)]
-pub(crate) struct OwnThreads(Mutex<Option<Runtime>>);
+pub(crate) struct DedicatedRuntime(Mutex<Option<Runtime>>);
 
-impl OwnThreads {
+impl DedicatedRuntime {
     /// Starts `threads` threads with this name if `choice` is [`RaftRuntime::Own`]; otherwise there
     /// is no separate runtime.
     pub(crate) fn start(
@@ -81,7 +81,7 @@ impl OwnThreads {
     }
 }
 
-impl Drop for OwnThreads {
+impl Drop for DedicatedRuntime {
     fn drop(&mut self) {
         self.end();
     }

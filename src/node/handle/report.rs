@@ -12,7 +12,7 @@ use crate::{
         basics::{Reason, Unavailable},
         events::{EventId, Listener},
         health::Pressure,
-        holders::{ConnectionEnd, LeaseWatch},
+        holders::{DisconnectReason, LeaseWatch},
         peers::{QuorumContact, Request, Response},
         report::{
             DiskShortage, JobAndWorkerAges, MemoryShortage, Metrics, Overview, Problem, Status,
@@ -127,11 +127,11 @@ impl Handle {
     pub fn watch_leases(
         &self,
         worker: &WorkerId,
-        end: Arc<OnceLock<ConnectionEnd>>,
+        end: Arc<OnceLock<DisconnectReason>>,
     ) -> Result<LeaseWatch, Unavailable> {
         self.must_run()?;
         let (node, slots) = (self.node(), self.node().requests.admission().limits().heartbeats);
-        let watch = LeaseWatch::begin(&node.shared, &node.missed_workers, worker, slots, end);
+        let watch = LeaseWatch::begin(&node.shared, &node.suspect_workers, worker, slots, end);
         watch.map_err(Unavailable::NotApplied)
     }
 }

@@ -1,8 +1,8 @@
 //! Failure detection for workers that hold leases. A worker whose long-polling heartbeat waits here is notified at once
 //! of the leases that it loses, and is suspected soon after its connection ends.
 
-mod missed;
+mod suspects;
 mod watch;
 
-pub(super) use missed::{MissedWorkers, is_storm};
-pub use watch::{ConnectionEnd, LeaseNews, LeaseWatch};
+pub(super) use suspects::{SuspectWorkers, is_storm};
+pub use watch::{DisconnectReason, LeaseUpdate, LeaseWatch};

@@ -7,7 +7,7 @@ use std::{
 
 use tokio::time::{Instant, sleep_until};
 
-use super::{MissedWorkers, missed::Sign};
+use super::{SuspectWorkers, suspects::SuspicionReason};
 use crate::{
     node::{
         basics::{Phase, Reason},
@@ -23,13 +23,13 @@ use crate::{
 pub struct LeaseWatch {
     shared: Shared,
     slot: LosingWorker,
-    missed: Option<Arc<MissedWorkers>>,
-    end: Arc<OnceLock<ConnectionEnd>>,
+    missed: Option<Arc<SuspectWorkers>>,
+    end: Arc<OnceLock<DisconnectReason>>,
 }
 
 /// The reason why a worker's connection ended, if the worker didn't close it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ConnectionEnd {
+pub enum DisconnectReason {
     /// The worker's machine no longer responded.
     CutOff,
     /// This server closed it, because an access token ended or the cluster was closed. That says nothing about the worker.
@@ -38,7 +38,7 @@ pub enum ConnectionEnd {
 
 /// The news for a worker since its call began.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LeaseNews {
+pub struct LeaseUpdate {
     /// The jobs that the worker lost without ending them itself.
     pub lost: Vec<Beaten>,
     /// Whether the worker should claim no more jobs.
@@ -51,10 +51,10 @@ impl LeaseWatch {
     /// Watches over the jobs that a worker holds now and claims later. Takes one of `slots` slots.
     pub(in crate::node) fn begin(
         shared: &Shared,
-        missed: &Arc<MissedWorkers>,
+        missed: &Arc<SuspectWorkers>,
         worker: &WorkerId,
         slots: usize,
-        end: Arc<OnceLock<ConnectionEnd>>,
+        end: Arc<OnceLock<DisconnectReason>>,
     ) -> Result<Self, Reason> {
         let slot = shared.observers.losses().enter(worker, slots)?;
         missed.note(worker);
@@ -63,7 +63,7 @@ impl LeaseWatch {
 
     /// Waits until the worker loses a job, is told to drain, `wait` has passed, or this node ends all waits
     /// (`Handle::lets_wait`). May also return early without news.
-    pub async fn news(&self, wait: Duration) -> LeaseNews {
+    pub async fn news(&self, wait: Duration) -> LeaseUpdate {
         tokio::select! {
             biased;
             () = self.shared.lifecycle.reached(Phase::Draining) => {}
@@ -79,13 +79,13 @@ impl LeaseWatch {
     }
 
     /// The news so far.
-    pub fn seen(&self) -> LeaseNews {
+    pub fn seen(&self) -> LeaseUpdate {
         let (drain, rev) = self.shared.replica.look(|machine| {
             let state = machine.state();
             // While a snapshot is read, this is revision 0, so the leader's response counts.
             (state.is_draining(self.slot.worker()), state.rev())
         });
-        LeaseNews { lost: self.slot.take_lost(), drain, rev }
+        LeaseUpdate { lost: self.slot.take_lost(), drain, rev }
     }
 }
 
@@ -96,9 +96,9 @@ impl Drop for LeaseWatch {
             && self.shared.lifecycle.phase() < Phase::Draining
         {
             let sign = match self.end.get() {
-                None => Sign::Connection,
-                Some(ConnectionEnd::CutOff) => Sign::CutOff,
-                Some(ConnectionEnd::Refused) => return,
+                None => SuspicionReason::Connection,
+                Some(DisconnectReason::CutOff) => SuspicionReason::CutOff,
+                Some(DisconnectReason::Refused) => return,
             };
             missed.suspect(self.slot.worker(), sign);
         }

@@ -21,8 +21,8 @@ use tokio::{
 
 use crate::{
     node::{
-        holders::{MissedWorkers, is_storm},
-        members::{Gossip, MemberState, Sessions, WorkerEvent, WorkerMember},
+        holders::{SuspectWorkers, is_storm},
+        members::{Gossip, MemberState, WorkerEvent, WorkerMember, WorkerSessions},
         peers::{PeerClient, Request, Response, SessionVerdict},
         request::{Requests, Work},
         shared::Shared,
@@ -45,22 +45,22 @@ const DECIDED_MAX: usize = 256;
 
 /// Ends the sessions of dead command workers.
 #[derive(Debug)]
-pub(in crate::node) struct DeadWorkers {
+pub(in crate::node) struct DeadWorkerReaper {
     replica: Replica<Machine>,
     peers: PeerClient,
     gossip: Gossip,
-    sessions: Arc<Sessions>,
+    sessions: Arc<WorkerSessions>,
     requests: Arc<Requests>,
-    missed: Arc<MissedWorkers>,
+    missed: Arc<SuspectWorkers>,
 }
 
-impl DeadWorkers {
+impl DeadWorkerReaper {
     pub(in crate::node) fn new(
         shared: &Shared,
         gossip: Gossip,
-        sessions: &Arc<Sessions>,
+        sessions: &Arc<WorkerSessions>,
         requests: &Arc<Requests>,
-        missed: &Arc<MissedWorkers>,
+        missed: &Arc<SuspectWorkers>,
     ) -> Self {
         let Shared { replica, peers, .. } = shared.clone();
         let (sessions, requests) = (Arc::clone(sessions), Arc::clone(requests));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raft::Role;
 use tokio::task::JoinSet;
 
-use super::{DeadWorkers, Evictor, StepDown, TermStart, Ticks};
+use super::{DeadWorkerReaper, Evictor, StepDown, TermStart, Ticker};
 use crate::node::{
     routing::{Route, Routing},
     schedules::Scheduler,
@@ -16,12 +16,12 @@ use crate::node::{
 pub(in crate::node) struct Leader {
     pub(in crate::node) routing: Arc<Routing>,
     pub(in crate::node) term_start: Arc<TermStart>,
-    pub(in crate::node) ticks: Arc<Ticks>,
+    pub(in crate::node) ticks: Arc<Ticker>,
     pub(in crate::node) evictor: Arc<Evictor>,
     pub(in crate::node) scheduler: Arc<Scheduler>,
     pub(in crate::node) step_down: Arc<StepDown>,
     /// `None` without gossip.
-    pub(in crate::node) dead_workers: Option<Arc<DeadWorkers>>,
+    pub(in crate::node) dead_workers: Option<Arc<DeadWorkerReaper>>,
 }
 
 impl Leader {

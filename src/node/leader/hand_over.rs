@@ -23,7 +23,7 @@ pub(crate) const TRANSFER_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Hands over the leadership, if this node has it. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct HandOver {
+pub(crate) struct LeaderTransfer {
     replica: Replica<Machine>,
     peers: PeerClient,
     health: Arc<HealthMonitor>,
@@ -31,7 +31,7 @@ pub(crate) struct HandOver {
     changes: Arc<LeaderChanges>,
 }
 
-impl HandOver {
+impl LeaderTransfer {
     pub(crate) fn new(
         shared: &Shared,
         health: &Arc<HealthMonitor>,
@@ -54,13 +54,13 @@ impl HandOver {
         self.to_one(patience, tried, |_| true).await
     }
 
-    /// Like [`HandOver::to_best_voter`], but only to a voter that is known to have enough disk space.
+    /// Like [`LeaderTransfer::to_best_voter`], but only to a voter that is known to have enough disk space.
     pub(crate) async fn to_voter_with_disk_space(&self) -> bool {
-        let has_room = |candidate: &Candidate| candidate.has_room == Some(true);
+        let has_room = |candidate: &TransferCandidate| candidate.has_room == Some(true);
         self.to_one(TRY_PATIENCE, &mut BTreeSet::new(), has_room).await
     }
 
-    /// Whether there is a voter for [`HandOver::to_voter_with_disk_space`].
+    /// Whether there is a voter for [`LeaderTransfer::to_voter_with_disk_space`].
     pub(crate) fn knows_voter_with_disk_space(&self) -> bool {
         self.candidates(&[]).iter().any(|candidate| candidate.has_room == Some(true))
     }
@@ -89,7 +89,7 @@ impl HandOver {
         &self,
         patience: Duration,
         tried: &mut BTreeSet<String>,
-        may_lead: impl Fn(&Candidate) -> bool,
+        may_lead: impl Fn(&TransferCandidate) -> bool,
     ) -> bool {
         let Some(answered) = self.announce().await else { return false };
         let candidates = self.candidates(&answered).into_iter().filter(may_lead).collect();
@@ -132,12 +132,12 @@ impl HandOver {
     }
 
     /// The other voters. Voters in `answered` come first, in that order.
-    fn candidates(&self, answered: &[String]) -> Vec<Candidate> {
+    fn candidates(&self, answered: &[String]) -> Vec<TransferCandidate> {
         let me = self.replica.status().borrow().me.id;
         let peers = self.replica.quorum().map(|quorum| quorum.peers).unwrap_or_default();
         let voters = peers.into_iter().filter(|known| known.is_voter && known.peer.id != me);
         let mut candidates: Vec<_> = voters
-            .map(|known| Candidate {
+            .map(|known| TransferCandidate {
                 place: answered.iter().position(|label| *label == known.peer.label),
                 has_room: self.health.of(known.peer.id).and_then(|known| known.has_room()),
                 label: known.peer.label,
@@ -151,7 +151,7 @@ impl HandOver {
 
 /// A voter that could take over the leadership.
 #[derive(Debug)]
-struct Candidate {
+struct TransferCandidate {
     label: String,
     /// The voter's position among those that acknowledged the announcement; `None` if it didn't respond.
     place: Option<usize>,
@@ -164,7 +164,7 @@ struct Candidate {
 /// Prefers a voter that responded, because in an idle cluster a voter that hangs has as long a log as any. Then
 /// prefers a voter that wasn't tried in vain, a voter whose disk isn't nearly full, the longest log, and the
 /// first to respond, in this order.
-fn successor(candidates: Vec<Candidate>, tried: &BTreeSet<String>) -> Option<String> {
+fn successor(candidates: Vec<TransferCandidate>, tried: &BTreeSet<String>) -> Option<String> {
     let best = candidates.into_iter().min_by_key(|candidate| {
         let is_tried = tried.contains(&candidate.label);
         let is_short = candidate.has_room == Some(false);
@@ -177,8 +177,8 @@ fn successor(candidates: Vec<Candidate>, tried: &BTreeSet<String>) -> Option<Str
 mod tests {
     use super::*;
 
-    fn candidate(label: &str, place: Option<usize>, match_index: u64) -> Candidate {
-        Candidate { label: label.to_owned(), place, match_index, has_room: None }
+    fn candidate(label: &str, place: Option<usize>, match_index: u64) -> TransferCandidate {
+        TransferCandidate { label: label.to_owned(), place, match_index, has_room: None }
     }
 
     // Situation: two of the four other voters respond. Claim: both are tried before either is tried again, and
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(of(longer).as_deref(), Some("longer"));
         let equal = vec![candidate("first", Some(0), 10), candidate("second", Some(1), 10)];
         assert_eq!(of(equal).as_deref(), Some("first"));
-        let short = Candidate { has_room: Some(false), ..candidate("short", Some(0), 10) };
+        let short = TransferCandidate { has_room: Some(false), ..candidate("short", Some(0), 10) };
         let behind = vec![short, candidate("roomy", Some(1), 9)];
         assert_eq!(of(behind).as_deref(), Some("roomy"), "it would have to hand over again");
         let silent = vec![candidate("a", None, 3), candidate("b", None, 10)];

@@ -17,13 +17,13 @@ mod term_start;
 mod ticks;
 mod voter_changes;
 
-pub(super) use dead_workers::DeadWorkers;
+pub(super) use dead_workers::DeadWorkerReaper;
 pub(super) use duties::Leader;
 pub(super) use evictor::Evictor;
-pub(super) use hand_over::{HandOver, TRANSFER_PATIENCE, TRY_PATIENCE};
+pub(super) use hand_over::{LeaderTransfer, TRANSFER_PATIENCE, TRY_PATIENCE};
 pub(super) use step_down::StepDown;
 #[cfg(test)]
 pub(super) use term_start::EntryWriter;
 pub(super) use term_start::TermStart;
-pub(super) use ticks::Ticks;
+pub(super) use ticks::Ticker;
 pub(super) use voter_changes::VoterChanges;

@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::hand_over::{HandOver, TRY_PATIENCE};
+use super::hand_over::{LeaderTransfer, TRY_PATIENCE};
 use crate::node::health::{HealthMonitor, Pressure};
 
 /// How often a leader checks its disk.
@@ -25,7 +25,7 @@ const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(in crate::node) struct StepDown {
     health: Arc<HealthMonitor>,
-    hand_over: HandOver,
+    hand_over: LeaderTransfer,
     /// The last time that a full disk was the reason.
     tried_at: Mutex<Option<Instant>>,
     /// The voters that were to take over from this node since its wall clock is wrong.
@@ -33,7 +33,7 @@ pub(in crate::node) struct StepDown {
 }
 
 impl StepDown {
-    pub(in crate::node) fn new(health: &Arc<HealthMonitor>, hand_over: &HandOver) -> Self {
+    pub(in crate::node) fn new(health: &Arc<HealthMonitor>, hand_over: &LeaderTransfer) -> Self {
         Self {
             health: Arc::clone(health),
             hand_over: hand_over.clone(),

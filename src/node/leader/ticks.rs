@@ -28,13 +28,13 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Writes the leader's ticks.
 #[derive(Debug)]
-pub(in crate::node) struct Ticks {
+pub(in crate::node) struct Ticker {
     replica: Replica<Machine>,
     requests: Arc<Requests>,
     deadlines: watch::Receiver<Deadlines>,
 }
 
-impl Ticks {
+impl Ticker {
     pub(in crate::node) fn new(shared: &Shared, requests: &Arc<Requests>) -> Self {
         let (replica, deadlines) = (shared.replica.clone(), shared.observers.deadlines());
         Self { replica, requests: Arc::clone(requests), deadlines }

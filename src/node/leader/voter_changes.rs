@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use raft::{Change, ChangeError, ChangeState, Replica};
 use tokio::time::timeout;
 
-use super::{HandOver, TRANSFER_PATIENCE};
+use super::{LeaderTransfer, TRANSFER_PATIENCE};
 use crate::node::{routing::Routing, shared::Shared, state::Machine};
 
 /// Changes the voters, while this node leads.
@@ -13,11 +13,11 @@ use crate::node::{routing::Routing, shared::Shared, state::Machine};
 pub(crate) struct VoterChanges {
     replica: Replica<Machine>,
     routing: Arc<Routing>,
-    hand_over: HandOver,
+    hand_over: LeaderTransfer,
 }
 
 impl VoterChanges {
-    pub(crate) fn new(shared: &Shared, routing: &Arc<Routing>, hand_over: &HandOver) -> Self {
+    pub(crate) fn new(shared: &Shared, routing: &Arc<Routing>, hand_over: &LeaderTransfer) -> Self {
         let (replica, routing) = (shared.replica.clone(), Arc::clone(routing));
         Self { replica, routing, hand_over: hand_over.clone() }
     }

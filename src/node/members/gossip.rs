@@ -14,11 +14,12 @@ use membership::{Keyring, Membership, TimingProfile};
 use tokio::sync::{broadcast, watch};
 
 use super::{
-    GossipMetrics, Member, MemberEnvironment, MemberMetadata, MemberOptions, begin,
-    subject::{Subject, Worker},
+    GossipMetrics, Member, MemberEnvironment, MemberMetadata, MemberOptions,
+    delegate::{GossipDelegate, WorkerDelegate},
+    start,
     workers::{WorkerEvent, WorkerMember},
 };
-use crate::node::basics::{OpenError, OwnThreads};
+use crate::node::basics::{DedicatedRuntime, OpenError};
 
 /// One thread is enough, because all of gossip's steps are short.
 const GOSSIP_THREADS: usize = 1;
@@ -31,49 +32,49 @@ const LEAVE_PATIENCE: Duration = Duration::from_millis(300);
 /// it look dead. It ends with its last clone.
 #[derive(Debug, Clone)]
 pub struct Gossip {
-    inner: Arc<Inner>,
+    inner: Arc<GossipState>,
 }
 
 /// The data that the clones share with the task that follows the membership.
-pub(super) struct Inner {
+pub(super) struct GossipState {
     name: String,
     cluster: String,
     profile: TimingProfile,
     /// Empty until the advertised name could be resolved.
     pub(super) membership: OnceLock<Membership>,
-    pub(super) subject: Arc<dyn Subject>,
+    pub(super) delegate: Arc<dyn GossipDelegate>,
     pub(super) unreadable_metadata: AtomicU64,
     pub(super) changes: broadcast::Sender<Member>,
     pub(super) worker_events: broadcast::Sender<WorkerEvent>,
-    threads: OwnThreads,
+    threads: DedicatedRuntime,
     /// The current keys; `None`: the datagrams are in clear.
     keyring: Mutex<Option<Keyring>>,
 }
 
 impl Gossip {
-    /// Starts to gossip for `subject`. If the advertised name can't be resolved yet, keeps trying in the
+    /// Starts to gossip for `delegate`. If the advertised name can't be resolved yet, keeps trying in the
     /// background after this has returned.
     ///
     /// # Errors
     /// [`OpenError`]; then nothing runs.
     pub(in crate::node) async fn open(
         options: MemberOptions,
-        subject: Arc<dyn Subject>,
+        delegate: Arc<dyn GossipDelegate>,
         environment: MemberEnvironment,
     ) -> Result<Self, OpenError> {
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(GossipState {
             name: options.name.clone(),
             cluster: options.cluster.clone(),
             profile: options.profile,
             membership: OnceLock::new(),
-            subject,
+            delegate,
             unreadable_metadata: AtomicU64::new(0),
             changes: broadcast::Sender::new(EVENTS_MAX),
             worker_events: broadcast::Sender::new(EVENTS_MAX),
-            threads: OwnThreads::start(environment.runtime, "gossip", GOSSIP_THREADS)?,
+            threads: DedicatedRuntime::start(environment.runtime, "gossip", GOSSIP_THREADS)?,
             keyring: Mutex::new(options.keyring.clone()),
         });
-        let beginning = begin::begin(Arc::clone(&inner), options, environment);
+        let beginning = start::begin(Arc::clone(&inner), options, environment);
         inner.threads.run(beginning).await?;
         Ok(Self { inner })
     }
@@ -89,9 +90,11 @@ impl Gossip {
         environment: MemberEnvironment,
     ) -> Result<Self, OpenError> {
         let first = *session.borrow();
-        let subject =
-            Arc::new(Worker { metadata: MemberMetadata::of_worker(first, labels), session });
-        Self::open(options, subject, environment).await
+        let delegate = Arc::new(WorkerDelegate {
+            metadata: MemberMetadata::of_worker(first, labels),
+            session,
+        });
+        Self::open(options, delegate, environment).await
     }
 
     /// The name of the cluster in which it gossips.
@@ -173,7 +176,7 @@ impl Gossip {
     }
 }
 
-impl Inner {
+impl GossipState {
     pub(super) fn members(&self) -> Vec<Member> {
         let members = self.membership.get().map(Membership::members).unwrap_or_default();
         members.into_iter().map(|member| self.seen(member)).collect()
@@ -183,7 +186,7 @@ impl Inner {
     pub(super) fn seen(&self, member: membership::Member) -> Member {
         let name = member.identity.name();
         let metadata = member.metadata.and_then(|bytes| MemberMetadata::decode(&bytes).ok());
-        let known = self.subject.kind_of(name, metadata.as_ref());
+        let known = self.delegate.kind_of(name, metadata.as_ref());
         Member {
             is_self: name == self.name,
             name: name.to_owned(),
@@ -198,7 +201,7 @@ impl Inner {
     }
 }
 
-impl fmt::Debug for Inner {
+impl fmt::Debug for GossipState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Inner").field("name", &self.name).finish_non_exhaustive()
     }

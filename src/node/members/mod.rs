@@ -14,8 +14,7 @@
 //! learns the addresses of other nodes. It asks them, over the peers' connections, whether they are
 //! candidates or in a cluster, and the promise to one set decides (guarantees, rule 7).
 
-mod begin;
-mod follow;
+mod delegate;
 mod gossip;
 mod member;
 mod metadata;
@@ -23,9 +22,10 @@ mod metrics;
 mod options;
 mod replica;
 mod sessions;
-mod subject;
+mod start;
 #[cfg(test)]
 mod tests;
+mod watcher;
 mod workers;
 
 pub use gossip::Gossip;
@@ -34,6 +34,6 @@ pub use membership::MemberState;
 pub use metadata::{MemberMetadata, MemberRole};
 pub use metrics::GossipMetrics;
 pub use options::{GossipOptions, MemberEnvironment, MemberOptions};
-pub(crate) use replica::ReplicaSubject;
-pub(crate) use sessions::{Sessions, holdings_in_reach};
+pub(crate) use replica::ReplicaDelegate;
+pub(crate) use sessions::{WorkerSessions, holdings_in_reach};
 pub use workers::{WorkerEvent, WorkerMember};

@@ -5,24 +5,24 @@ use std::collections::BTreeMap;
 
 use raft::{Peer, Replica, Role, Status};
 
-use super::{GossipOptions, MemberMetadata, MemberRole, subject::Subject};
+use super::{GossipOptions, MemberMetadata, MemberRole, delegate::GossipDelegate};
 use crate::node::state::Machine;
 
 /// A node's replica, as far as gossip needs it.
-pub(crate) struct ReplicaSubject {
+pub(crate) struct ReplicaDelegate {
     replica: Replica<Machine>,
     http_address: String,
     labels: BTreeMap<String, String>,
 }
 
-impl ReplicaSubject {
+impl ReplicaDelegate {
     pub(crate) fn new(replica: Replica<Machine>, options: GossipOptions) -> Self {
         let GossipOptions { http_address, labels, .. } = options;
         Self { replica, http_address, labels }
     }
 }
 
-impl Subject for ReplicaSubject {
+impl GossipDelegate for ReplicaDelegate {
     fn metadata(&self) -> MemberMetadata {
         let status = self.replica.status();
         let status = status.borrow();

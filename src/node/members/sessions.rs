@@ -19,14 +19,14 @@ const WORKERS_MAX: usize = 100_000;
 
 /// The sessions of command workers, as this node knows them.
 #[derive(Debug)]
-pub(crate) struct Sessions {
+pub(crate) struct WorkerSessions {
     clock: Arc<dyn Clock>,
     replica: Replica<Machine>,
     gossip: Option<Gossip>,
     last_requests: LastRequests,
 }
 
-impl Sessions {
+impl WorkerSessions {
     /// Without gossip, no session is ever seen as down.
     pub(crate) fn new(
         clock: Arc<dyn Clock>,
@@ -157,7 +157,7 @@ impl LastRequests {
 }
 
 #[cfg(test)]
-impl Sessions {
+impl WorkerSessions {
     /// Whether this session has ever requested something from this node.
     pub(crate) fn has_heard_of(&self, worker: &WorkerId, session: u64) -> bool {
         self.last_requests.has_asked_since(worker, session, 0)

@@ -92,10 +92,10 @@ mod tests {
     use std::sync::atomic::Ordering;
 
     use super::*;
-    use crate::node::basics::HandClock;
+    use crate::node::basics::ManualClock;
 
-    fn at(monotonic: u64, wall: u64) -> (Arc<HandClock>, ClusterClock) {
-        let machine = Arc::new(HandClock { monotonic: monotonic.into(), wall: wall.into() });
+    fn at(monotonic: u64, wall: u64) -> (Arc<ManualClock>, ClusterClock) {
+        let machine = Arc::new(ManualClock { monotonic: monotonic.into(), wall: wall.into() });
         (machine.clone(), ClusterClock::new(machine))
     }
 

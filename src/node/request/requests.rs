@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     node::{
-        basics::{Lifecycle, OwnThreads, Phase, Reason, Unavailable},
+        basics::{DedicatedRuntime, Lifecycle, Phase, Reason, Unavailable},
         health::{HealthMonitor, PayloadRepair},
         peers::{AttemptError, CommandBatch},
         routing::{Route, Routing},
@@ -73,7 +73,7 @@ impl Requests {
         &self,
         shared: &Shared,
         payloads: &Arc<PayloadRepair>,
-        raft_threads: &OwnThreads,
+        raft_threads: &DedicatedRuntime,
     ) {
         let (lifecycle, routing) = (&shared.lifecycle, || Arc::clone(&self.routing));
         let cluster_clock = Arc::clone(&self.cluster_clock);

@@ -3,16 +3,16 @@
 use std::sync::atomic::AtomicU64;
 
 use super::*;
-use crate::node::{basics::HandClock, events::MemberChange, members::MemberState};
+use crate::node::{basics::ManualClock, events::MemberChange, members::MemberState};
 
 struct Fixture {
-    clock: Arc<HandClock>,
+    clock: Arc<ManualClock>,
     events: Arc<Events>,
 }
 
 impl Fixture {
     fn new(listeners: usize, events: usize) -> Self {
-        let clock = Arc::new(HandClock { monotonic: AtomicU64::new(0), wall: AtomicU64::new(0) });
+        let clock = Arc::new(ManualClock { monotonic: AtomicU64::new(0), wall: AtomicU64::new(0) });
         let events = Events::new(events, listeners, 0xa, Arc::clone(&clock) as Arc<dyn Clock>);
         Self { clock, events }
     }

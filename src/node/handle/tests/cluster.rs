@@ -44,12 +44,12 @@ pub(super) async fn eventually<F: Future<Output = bool>>(what: &str, condition: 
 
 /// The machine's clocks, with a wall clock that a test can set forward.
 #[derive(Debug)]
-struct FastClock {
+struct AdjustableClock {
     machine: MachineClock,
     ahead_ms: AtomicU64,
 }
 
-impl Clock for FastClock {
+impl Clock for AdjustableClock {
     fn monotonic_ms(&self) -> u64 {
         self.machine.monotonic_ms()
     }
@@ -63,7 +63,7 @@ impl Clock for FastClock {
 pub(super) struct Cluster {
     options: Vec<NodeOptions>,
     nodes: Vec<Option<Handle>>,
-    clocks: Vec<Arc<FastClock>>,
+    clocks: Vec<Arc<AdjustableClock>>,
     _directories: Vec<TempDir>,
 }
 
@@ -110,8 +110,12 @@ impl Cluster {
             })
             .collect();
         let nodes = vec![None; voters];
-        let clock =
-            |_| Arc::new(FastClock { machine: MachineClock::start(), ahead_ms: AtomicU64::new(0) });
+        let clock = |_| {
+            Arc::new(AdjustableClock {
+                machine: MachineClock::start(),
+                ahead_ms: AtomicU64::new(0),
+            })
+        };
         let clocks = (0..voters).map(clock).collect();
         let mut cluster = Self { options, nodes, clocks, _directories: directories };
         for number in 0..voters {

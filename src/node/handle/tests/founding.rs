@@ -13,9 +13,9 @@ use crate::node::{
 
 /// A log that fails with each of these errors, without writing, and then works.
 #[derive(Debug)]
-struct Failing(Mutex<Vec<ProposeError>>, Replica<Machine>);
+struct FailingLog(Mutex<Vec<ProposeError>>, Replica<Machine>);
 
-impl EntryWriter for Failing {
+impl EntryWriter for FailingLog {
     fn write(&self, entry: Bytes) -> BoxFuture<'_, Result<(), ProposeError>> {
         match self.0.lock().unwrap().pop() {
             Some(error) => Box::pin(async { Err(error) }),
@@ -33,7 +33,7 @@ async fn a_new_cluster_is_closed_although_its_first_entry_is_refused() {
     let cluster = Cluster::with(1, |options| options.hold_upgrade = Arc::new(true.into())).await;
     let (handle, node) = (cluster.node(0), cluster.node(0).node());
     let errors = vec![ProposeError::Unknown, ProposeError::NotLeader { leader: None }];
-    let log = Arc::new(Failing(Mutex::new(errors), node.shared.replica.clone()));
+    let log = Arc::new(FailingLog(Mutex::new(errors), node.shared.replica.clone()));
     let (routing, health) = (&node.routing, &node.health);
     let term_start =
         TermStart::new(&node.shared, log, routing, health, &node.upgrade, &node.requests, true);

@@ -6,7 +6,7 @@ use super::{MemberMetadata, MemberRole};
 
 /// The process that gossips, as far as gossip needs it: provides the metadata to publish, and receives news
 /// of the members. The calls must not block, because they are made between two datagrams.
-pub(in crate::node) trait Subject: Send + Sync + 'static {
+pub(in crate::node) trait GossipDelegate: Send + Sync + 'static {
     /// The current metadata of the process.
     fn metadata(&self) -> MemberMetadata;
 
@@ -28,12 +28,12 @@ pub(in crate::node) trait Subject: Send + Sync + 'static {
 }
 
 /// A command worker. Its metadata only changes with its session, and it ignores news of the members.
-pub(super) struct Worker {
+pub(super) struct WorkerDelegate {
     pub(super) metadata: MemberMetadata,
     pub(super) session: watch::Receiver<u64>,
 }
 
-impl Subject for Worker {
+impl GossipDelegate for WorkerDelegate {
     fn metadata(&self) -> MemberMetadata {
         MemberMetadata { session: *self.session.borrow(), ..self.metadata.clone() }
     }

@@ -66,7 +66,7 @@ const COMMIT_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The reason why a worker may be gone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::node) enum Sign {
+pub(in crate::node) enum SuspicionReason {
     /// The connection of the worker's waiting heartbeat ended.
     Connection,
     /// The connection ended because the worker's machine no longer responded. The kernel notices that at a different
@@ -78,10 +78,10 @@ pub(in crate::node) enum Sign {
 
 /// The workers that may be gone, and those that this node listens for.
 #[derive(Debug)]
-pub(in crate::node) struct MissedWorkers {
+pub(in crate::node) struct SuspectWorkers {
     shared: Shared,
     claims: Arc<WaitingWorkers>,
-    suspects: Mutex<BTreeMap<WorkerId, Sign>>,
+    suspects: Mutex<BTreeMap<WorkerId, SuspicionReason>>,
     is_suspicious: Notify,
     /// For each worker, whether it has made contact, and since when this node listens for it.
     awaited: Mutex<BTreeMap<WorkerId, (bool, Instant)>>,
@@ -89,7 +89,7 @@ pub(in crate::node) struct MissedWorkers {
     count: AtomicUsize,
 }
 
-impl MissedWorkers {
+impl SuspectWorkers {
     pub(in crate::node) fn new(shared: &Shared, claims: &Arc<WaitingWorkers>) -> Self {
         Self {
             shared: shared.clone(),
@@ -102,7 +102,7 @@ impl MissedWorkers {
     }
 
     /// Starts to find out whether this worker is gone.
-    pub(in crate::node) fn suspect(&self, worker: &WorkerId, sign: Sign) {
+    pub(in crate::node) fn suspect(&self, worker: &WorkerId, sign: SuspicionReason) {
         let mut suspects = self.suspects();
         if suspects.len() < SUSPECTS_MAX {
             suspects.insert(worker.clone(), sign);
@@ -122,7 +122,7 @@ impl MissedWorkers {
             state.holders_named(&name).filter(has_no_session).cloned().collect()
         });
         for worker in &without_session {
-            self.suspect(worker, Sign::Gossip);
+            self.suspect(worker, SuspicionReason::Gossip);
         }
     }
 
@@ -208,7 +208,7 @@ impl MissedWorkers {
 
     async fn look_for(
         self: &Arc<Self>,
-        mut suspects: BTreeMap<WorkerId, Sign>,
+        mut suspects: BTreeMap<WorkerId, SuspicionReason>,
         requests: &Requests,
     ) {
         let until = Instant::now() + SUSPECTED_FOR;
@@ -220,7 +220,7 @@ impl MissedWorkers {
                 return;
             }
             let workers: Vec<WorkerId> = suspects.keys().cloned().collect();
-            let is_cut_off = suspects.values().any(|sign| *sign == Sign::CutOff);
+            let is_cut_off = suspects.values().any(|sign| *sign == SuspicionReason::CutOff);
             let silence = if is_cut_off { SILENCE_OF_MANY } else { SILENCE };
             let Some((liveness, rev)) = self.ask_about(&workers, silence).await else { return };
             let mut gone = Vec::new();
@@ -230,7 +230,10 @@ impl MissedWorkers {
                         self.note(&worker);
                         suspects.remove(&worker);
                     }
-                    (WorkerLiveness::Waits, Some(Sign::Connection | Sign::CutOff)) => {}
+                    (
+                        WorkerLiveness::Waits,
+                        Some(SuspicionReason::Connection | SuspicionReason::CutOff),
+                    ) => {}
                     _ => {
                         suspects.remove(&worker);
                         gone.push(worker);
@@ -314,7 +317,7 @@ impl MissedWorkers {
         tracing::warn!(%worker, "cannot end the leases of a worker that is gone; its jobs wait until they end");
     }
 
-    fn suspects(&self) -> MutexGuard<'_, BTreeMap<WorkerId, Sign>> {
+    fn suspects(&self) -> MutexGuard<'_, BTreeMap<WorkerId, SuspicionReason>> {
         self.suspects.lock().expect("nothing panics while the suspects are locked")
     }
 

@@ -13,18 +13,20 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-use super::{Member, MemberMetadata, MemberRole, MemberState, gossip::Inner, workers::WorkerEvent};
+use super::{
+    Member, MemberMetadata, MemberRole, MemberState, gossip::GossipState, workers::WorkerEvent,
+};
 
 /// How often to check for news of this node.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Follows the membership until it or the last handle ends.
 pub(super) async fn follow(
-    inner: Weak<Inner>,
+    inner: Weak<GossipState>,
     membership: Membership,
     mut events: Receiver<Event>,
 ) {
-    let mut follower = Follower { membership, said: None, joined: vec![], told: None };
+    let mut follower = MembershipWatcher { membership, said: None, joined: vec![], told: None };
     let mut looks = interval(CHECK_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -45,7 +47,7 @@ pub(super) async fn follow(
 }
 
 /// The facts that were last published and reported.
-struct Follower {
+struct MembershipWatcher {
     membership: Membership,
     /// The metadata that was last published.
     said: Option<MemberMetadata>,
@@ -55,10 +57,10 @@ struct Follower {
     told: Option<BTreeSet<String>>,
 }
 
-impl Follower {
+impl MembershipWatcher {
     /// Publishes news of the subject, and reports news of the members to it.
-    fn look(&mut self, inner: &Inner) {
-        let metadata = inner.subject.metadata();
+    fn look(&mut self, inner: &GossipState) {
+        let metadata = inner.delegate.metadata();
         if self.said.as_ref() != Some(&metadata) {
             if let Some(cluster_id) = NonZeroU64::new(metadata.cluster_id) {
                 self.membership.belong_to(cluster_id);
@@ -70,7 +72,7 @@ impl Follower {
             }
             self.membership.publish(fitted.encode());
         }
-        let addresses = inner.subject.addresses();
+        let addresses = inner.delegate.addresses();
         if self.joined != addresses {
             self.membership.join(addresses.clone());
             self.joined = addresses;
@@ -79,7 +81,7 @@ impl Follower {
         if metadata.kind == MemberRole::Fresh {
             let nodes = inner.members().into_iter().filter_map(address_of_node).collect();
             if self.told.as_ref() != Some(&nodes) {
-                inner.subject.on_nodes(nodes.iter().cloned().collect());
+                inner.delegate.on_nodes(nodes.iter().cloned().collect());
                 self.told = Some(nodes);
             }
         }
@@ -87,12 +89,12 @@ impl Follower {
     }
 }
 
-impl Inner {
+impl GossipState {
     fn on_event(&self, event: Event) {
         match event {
             Event::Suspect(member) => {
                 tracing::info!(name = member.identity.name(), "a member doesn't answer");
-                self.subject.on_suspect(member.identity.name());
+                self.delegate.on_suspect(member.identity.name());
                 self.report(self.seen(member));
             }
             Event::Metadata(member) => {

@@ -11,7 +11,7 @@ use std::{
 use membership::{Environment, Membership, Options};
 use tokio::time::{sleep, timeout};
 
-use super::{MemberEnvironment, MemberOptions, follow, gossip::Inner};
+use super::{MemberEnvironment, MemberOptions, gossip::GossipState, watcher};
 
 /// How long one look-up of the node's own name may take, and the pause between two look-ups.
 const LOOK_UP_PATIENCE: Duration = Duration::from_secs(3);
@@ -20,11 +20,11 @@ const LOOK_UP_PAUSE: Duration = Duration::from_secs(1);
 /// Starts gossip. If the advertised name can't be resolved yet, keeps trying in the background.
 /// Everything ends with the runtime, or with the membership.
 pub(super) async fn begin(
-    inner: Arc<Inner>,
+    inner: Arc<GossipState>,
     options: MemberOptions,
     environment: MemberEnvironment,
 ) -> Result<(), membership::OpenError> {
-    let start = Start { options, environment };
+    let start = StartParams { options, environment };
     match start.resolve().await {
         Ok(address) => start.run(&inner, address).await,
         Err(error) => {
@@ -37,13 +37,13 @@ pub(super) async fn begin(
 }
 
 /// The data needed to start.
-struct Start {
+struct StartParams {
     options: MemberOptions,
     environment: MemberEnvironment,
 }
 
-impl Start {
-    async fn run_when_resolved(self, inner: Weak<Inner>) {
+impl StartParams {
+    async fn run_when_resolved(self, inner: Weak<GossipState>) {
         let address = loop {
             sleep(LOOK_UP_PAUSE).await;
             if inner.strong_count() == 0 {
@@ -80,7 +80,7 @@ impl Start {
 
     async fn run(
         self,
-        inner: &Arc<Inner>,
+        inner: &Arc<GossipState>,
         address: SocketAddr,
     ) -> Result<(), membership::OpenError> {
         let Self { options, environment } = self;
@@ -94,7 +94,7 @@ impl Start {
         let options = Options {
             name: options.name,
             cluster: options.cluster,
-            cluster_id: NonZeroU64::new(inner.subject.metadata().cluster_id),
+            cluster_id: NonZeroU64::new(inner.delegate.metadata().cluster_id),
             listen: options.listen,
             advertise: address,
             profile: options.profile,
@@ -110,7 +110,7 @@ impl Start {
         }
         let events = membership.events();
         let _ = inner.membership.set(membership.clone());
-        tokio::spawn(follow::follow(Arc::downgrade(inner), membership, events));
+        tokio::spawn(watcher::follow(Arc::downgrade(inner), membership, events));
         Ok(())
     }
 }
