@@ -27,7 +27,7 @@ use super::{
     },
     parts::Node,
     peers::{Inbox, PeerClient, RequestHandler},
-    request::Requests,
+    request::RequestExecutor,
     routing::{LeaderChanges, Routing},
     schedules::{ScheduleClock, Scheduler},
     shared::Shared,
@@ -112,7 +112,7 @@ impl Node {
         let routing = Arc::new(Routing::new(&shared));
         let leader_changes = Arc::new(LeaderChanges::new(&shared));
         let health = Arc::new(HealthMonitor::new(&shared, disk, memory));
-        let requests = Arc::new(Requests::new(&shared, &routing, &health, limits));
+        let requests = Arc::new(RequestExecutor::new(&shared, &routing, &health, limits));
         let claims =
             ClaimRouter::new(&shared, &routing, &requests, &waiting_claims, rng.next_u64());
         let hand_over = LeaderTransfer::new(&shared, &health, &routing, &leader_changes);

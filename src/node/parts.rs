@@ -17,7 +17,7 @@ use super::{
     holders::SuspectWorkers,
     leader::{LeaderTransfer, VoterChanges},
     members::{Gossip, WorkerSessions},
-    request::Requests,
+    request::RequestExecutor,
     routing::{LeaderChanges, Routing},
     shared::Shared,
     state::{ArchiveReads, Backups, QueueWatch},
@@ -52,7 +52,7 @@ pub struct Node {
     /// The versions of the log that the nodes know.
     pub(super) upgrade: Arc<UpgradeTracker>,
     /// Brings commands into the log, and executes reads.
-    pub(super) requests: Arc<Requests>,
+    pub(super) requests: Arc<RequestExecutor>,
     /// The events of this node.
     pub(super) events: Arc<Events>,
     /// The claims in progress.

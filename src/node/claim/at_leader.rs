@@ -14,7 +14,7 @@ use crate::{
     node::{
         basics::{Lifecycle, Phase},
         peers::AttemptError,
-        request::Requests,
+        request::RequestExecutor,
         routing::{Route, Routing},
         shared::Shared,
         state::Machine,
@@ -32,7 +32,7 @@ pub(crate) struct ClaimsAtLeader {
     lifecycle: Lifecycle,
     replica: Replica<Machine>,
     routing: Arc<Routing>,
-    requests: Arc<Requests>,
+    requests: Arc<RequestExecutor>,
     waiting: Arc<WaitingClaims>,
     grants: Arc<GrantDispatcher>,
 }
@@ -51,7 +51,7 @@ impl ClaimsAtLeader {
     pub(super) fn new(
         shared: &Shared,
         routing: Arc<Routing>,
-        requests: Arc<Requests>,
+        requests: Arc<RequestExecutor>,
         waiting: Arc<WaitingClaims>,
         grants: Arc<GrantDispatcher>,
     ) -> Self {

@@ -12,7 +12,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 use super::{Delivery, forwarded::SendingNode};
 use crate::{
-    node::request::{RetryState, Work},
+    node::request::{EncodedCommands, RetryState},
     queue::RankedClaim,
 };
 
@@ -32,7 +32,7 @@ pub(crate) struct PendingClaim<E> {
     /// The claim.
     pub(crate) asked: Arc<RankedClaim>,
     /// The claim, encoded for an entry of the log.
-    pub(crate) work: Work,
+    pub(crate) work: EncodedCommands,
     /// The time until which the claim waits for a job.
     pub(crate) wait_until: Instant,
     /// How long the claim is held while there is no leader.

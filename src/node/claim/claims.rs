@@ -17,7 +17,7 @@ use crate::{
     node::{
         basics::{Lifecycle, Phase, Reason, Unavailable},
         peers::AttemptError,
-        request::{ATTEMPT_PATIENCE, Backoff, Requests, RetryState, Work},
+        request::{ATTEMPT_PATIENCE, Backoff, EncodedCommands, RequestExecutor, RetryState},
         routing::{Route, Routing},
         shared::Shared,
     },
@@ -29,7 +29,7 @@ use crate::{
 pub(crate) struct ClaimRouter {
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
-    requests: Arc<Requests>,
+    requests: Arc<RequestExecutor>,
     workers: Arc<WaitingWorkers>,
     grants: Arc<GrantDispatcher>,
     at_leader: Arc<ClaimsAtLeader>,
@@ -42,7 +42,7 @@ impl ClaimRouter {
     pub(crate) fn new(
         shared: &Shared,
         routing: &Arc<Routing>,
-        requests: &Arc<Requests>,
+        requests: &Arc<RequestExecutor>,
         waiting: &Arc<WaitingClaims>,
         first_ticket: u64,
     ) -> Arc<Self> {
@@ -109,7 +109,7 @@ impl ClaimRouter {
         hold: Duration,
         may_come_again: bool,
     ) -> Result<Outcome, Unavailable> {
-        let work = Work::one(&asked.command());
+        let work = EncodedCommands::one(&asked.command());
         self.requests.check_memory(&work)?;
         let permit = self.requests.admission().admit_claim(work.bytes);
         let _permit = permit.map_err(Unavailable::NotApplied)?;

@@ -16,7 +16,7 @@ use crate::{
     node::{
         basics::Lifecycle,
         peers::AttemptError,
-        request::{Requests, Work},
+        request::{EncodedCommands, RequestExecutor},
         state::{ANSWER_BYTES, answer_bytes, fitting},
     },
     queue::{Answer, Claimed, Command, Grant, Holding, Outcome, Release},
@@ -29,14 +29,14 @@ const GIVE_BACK_PATIENCE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct GrantDispatcher {
     lifecycle: Lifecycle,
-    requests: Arc<Requests>,
+    requests: Arc<RequestExecutor>,
     waiting: Arc<WaitingClaims>,
 }
 
 impl GrantDispatcher {
     pub(super) fn new(
         lifecycle: Lifecycle,
-        requests: Arc<Requests>,
+        requests: Arc<RequestExecutor>,
         waiting: Arc<WaitingClaims>,
     ) -> Self {
         Self { lifecycle, requests, waiting }
@@ -113,7 +113,7 @@ impl GrantDispatcher {
         let requests = Arc::clone(&self.requests);
         self.lifecycle.spawn(async move {
             let deadline = Instant::now() + GIVE_BACK_PATIENCE;
-            for work in Work::cut(&releases) {
+            for work in EncodedCommands::cut(&releases) {
                 if let Err(reason) = requests.carry_out(work, deadline).await {
                     tracing::warn!(%reason, "granted jobs that no worker took stay leased until their leases end");
                 }

@@ -29,7 +29,7 @@ use crate::{
         claim::WaitingWorkers,
         members::holdings_in_reach,
         peers::{LivenessReport, Request, Response, WorkerLiveness},
-        request::{Requests, Work},
+        request::{EncodedCommands, RequestExecutor},
         shared::Shared,
         state::WORKER_GONE,
     },
@@ -195,7 +195,7 @@ impl SuspectWorkers {
     }
 
     /// Finds out which suspects are gone, and hands their jobs on.
-    pub(in crate::node) async fn run(self: Arc<Self>, requests: Arc<Requests>) {
+    pub(in crate::node) async fn run(self: Arc<Self>, requests: Arc<RequestExecutor>) {
         loop {
             self.is_suspicious.notified().await;
             sleep(GATHER).await;
@@ -209,7 +209,7 @@ impl SuspectWorkers {
     async fn look_for(
         self: &Arc<Self>,
         mut suspects: BTreeMap<WorkerId, SuspicionReason>,
-        requests: &Requests,
+        requests: &RequestExecutor,
     ) {
         let until = Instant::now() + SUSPECTED_FOR;
         while Instant::now() < until {
@@ -294,7 +294,7 @@ impl SuspectWorkers {
     }
 
     /// Ends the leases that a worker was granted up to this revision. Each counts as a failed attempt.
-    async fn hand_on(&self, worker: &WorkerId, until: Rev, requests: &Requests) {
+    async fn hand_on(&self, worker: &WorkerId, until: Rev, requests: &RequestExecutor) {
         'batches: loop {
             let is_current = requests.reads().reach_barrier(Instant::now() + COMMIT_PATIENCE).await;
             if !is_current {
@@ -307,7 +307,7 @@ impl SuspectWorkers {
             if commands.is_empty() {
                 return;
             }
-            for work in Work::cut(&commands) {
+            for work in EncodedCommands::cut(&commands) {
                 let done = requests.carry_out(work, Instant::now() + COMMIT_PATIENCE);
                 if !matches!(timeout(COMMIT_PATIENCE, done).await, Ok(Ok(_))) {
                     break 'batches;

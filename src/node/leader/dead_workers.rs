@@ -24,7 +24,7 @@ use crate::{
         holders::{SuspectWorkers, is_storm},
         members::{Gossip, MemberState, WorkerEvent, WorkerMember, WorkerSessions},
         peers::{PeerClient, Request, Response, SessionVerdict},
-        request::{Requests, Work},
+        request::{EncodedCommands, RequestExecutor},
         shared::Shared,
         state::Machine,
     },
@@ -50,7 +50,7 @@ pub(in crate::node) struct DeadWorkerReaper {
     peers: PeerClient,
     gossip: Gossip,
     sessions: Arc<WorkerSessions>,
-    requests: Arc<Requests>,
+    requests: Arc<RequestExecutor>,
     missed: Arc<SuspectWorkers>,
 }
 
@@ -59,7 +59,7 @@ impl DeadWorkerReaper {
         shared: &Shared,
         gossip: Gossip,
         sessions: &Arc<WorkerSessions>,
-        requests: &Arc<Requests>,
+        requests: &Arc<RequestExecutor>,
         missed: &Arc<SuspectWorkers>,
     ) -> Self {
         let Shared { replica, peers, .. } = shared.clone();
@@ -109,7 +109,8 @@ impl DeadWorkerReaper {
                     return false;
                 }
                 tracing::info!(%worker, session, "a worker is down: its jobs go to other workers");
-                let down = Work::one(&Command::WorkerDown(WorkerDown { worker, session }));
+                let down =
+                    EncodedCommands::one(&Command::WorkerDown(WorkerDown { worker, session }));
                 let done = this.requests.carry_out(down, Instant::now() + COMMIT_PATIENCE);
                 matches!(timeout(COMMIT_PATIENCE, done).await, Ok(Ok(_)))
             });

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use crate::{
     node::{
         health::{HealthMonitor, Pressure},
-        request::{Requests, Work},
+        request::{EncodedCommands, RequestExecutor},
         shared::Shared,
         state::Machine,
     },
@@ -28,14 +28,14 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(in crate::node) struct Evictor {
     replica: Replica<Machine>,
     health: Arc<HealthMonitor>,
-    requests: Arc<Requests>,
+    requests: Arc<RequestExecutor>,
 }
 
 impl Evictor {
     pub(in crate::node) fn new(
         shared: &Shared,
         health: &Arc<HealthMonitor>,
-        requests: &Arc<Requests>,
+        requests: &Arc<RequestExecutor>,
     ) -> Self {
         let (health, requests) = (Arc::clone(health), Arc::clone(requests));
         Self { replica: shared.replica.clone(), health, requests }
@@ -71,7 +71,8 @@ impl Evictor {
         if self.replica.look(|machine| machine.state().version()) < command.since() {
             return false;
         }
-        let proposed = self.requests.propose(Work::one(command), Instant::now() + PATIENCE);
+        let proposed =
+            self.requests.propose(EncodedCommands::one(command), Instant::now() + PATIENCE);
         let outcomes = proposed.await.unwrap_or_default();
         outcomes.iter().any(|outcome| matches!(outcome.result, Ok(Answer::RoomMade(1..))))
     }

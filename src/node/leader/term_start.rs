@@ -17,7 +17,7 @@ use crate::{
     node::{
         basics::{Lifecycle, codec},
         health::{HealthMonitor, UpgradeTracker},
-        request::{ClusterClock, Lost, Requests, Work},
+        request::{ClusterClock, EncodedCommands, RequestExecutor, TermGap},
         routing::Routing,
         shared::Shared,
         state::Machine,
@@ -57,7 +57,7 @@ pub(in crate::node) struct TermStart {
     routing: Arc<Routing>,
     health: Arc<HealthMonitor>,
     upgrade: Arc<UpgradeTracker>,
-    requests: Arc<Requests>,
+    requests: Arc<RequestExecutor>,
     /// Whether a new cluster is closed from its first entry.
     founds_closed: bool,
 }
@@ -69,7 +69,7 @@ impl TermStart {
         routing: &Arc<Routing>,
         health: &Arc<HealthMonitor>,
         upgrade: &Arc<UpgradeTracker>,
-        requests: &Arc<Requests>,
+        requests: &Arc<RequestExecutor>,
         founds_closed: bool,
     ) -> Self {
         let Shared { replica, lifecycle, .. } = shared.clone();
@@ -101,7 +101,7 @@ impl TermStart {
                     to = next,
                     "all servers support a later version of the log: switching"
                 );
-                let switch = Work::one(&Command::Switch(Version(next)));
+                let switch = EncodedCommands::one(&Command::Switch(Version(next)));
                 let submitted = self.requests.propose(switch, Instant::now() + COMMIT_PATIENCE);
                 if !matches!(timeout(COMMIT_PATIENCE, submitted).await, Ok(Ok(_))) {
                     tracing::warn!(
@@ -133,7 +133,7 @@ impl TermStart {
     async fn write_first_entries(&self, term: u64, is_new: bool) {
         let Some(lost) = self.clock().lost(term) else { return };
         let mut version = self.upgrade.in_force();
-        if version < queue::VERSION && matches!(lost, Lost::ByWall(_)) {
+        if version < queue::VERSION && matches!(lost, TermGap::ByWall(_)) {
             // This node was restarted, and may not have heard from any other node yet.
             self.upgrade.report_readiness().await;
         }
@@ -166,12 +166,12 @@ impl TermStart {
     }
 
     /// The lost time, ms; `None` if it is unknown.
-    async fn measure(&self, lost: Lost) -> Option<i64> {
+    async fn measure(&self, lost: TermGap) -> Option<i64> {
         match lost {
-            Lost::Counted(ms) => Some(i64::try_from(ms).unwrap_or(i64::MAX)),
-            Lost::ByWall(0) => Some(0),
+            TermGap::Counted(ms) => Some(i64::try_from(ms).unwrap_or(i64::MAX)),
+            TermGap::ByWall(0) => Some(0),
             // Another voter wrote the last entry. If its clock is behind this one's, less time was lost than it seems.
-            Lost::ByWall(ms) => {
+            TermGap::ByWall(ms) => {
                 let ahead_ms = self.health.clock_ahead_ms(Instant::now() + CLOCK_PATIENCE).await?;
                 let last_leader_ms = self.health.slowest_leader_ms(ahead_ms);
                 Some(ms.saturating_add(last_leader_ms).max(0))

@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{
     node::{
-        request::{Requests, Work},
+        request::{EncodedCommands, RequestExecutor},
         shared::Shared,
         state::Machine,
     },
@@ -30,12 +30,12 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(in crate::node) struct Ticker {
     replica: Replica<Machine>,
-    requests: Arc<Requests>,
+    requests: Arc<RequestExecutor>,
     deadlines: watch::Receiver<Deadlines>,
 }
 
 impl Ticker {
-    pub(in crate::node) fn new(shared: &Shared, requests: &Arc<Requests>) -> Self {
+    pub(in crate::node) fn new(shared: &Shared, requests: &Arc<RequestExecutor>) -> Self {
         let (replica, deadlines) = (shared.replica.clone(), shared.observers.deadlines());
         Self { replica, requests: Arc::clone(requests), deadlines }
     }
@@ -65,7 +65,7 @@ impl Ticker {
 
     async fn tick(&self) {
         let deadline = Instant::now() + TICK_PATIENCE;
-        if self.requests.propose(Work::tick(), deadline).await.is_err() {
+        if self.requests.propose(EncodedCommands::tick(), deadline).await.is_err() {
             sleep(PAUSE).await;
         }
     }

@@ -53,13 +53,13 @@ pub struct Metrics {
 
 impl Metrics {
     pub(in crate::node) fn of(node: &Node) -> Self {
-        let under_way = node.requests.admission().under_way();
+        let in_flight = node.requests.admission().in_flight();
         let replica = &node.shared.replica;
         Self {
-            lanes: under_way.lanes,
-            claims: under_way.claims,
+            lanes: in_flight.lanes,
+            claims: in_flight.claims,
             claims_parked: node.waiting_claims.count(),
-            reads: under_way.reads,
+            reads: in_flight.reads,
             leader_changes: node.leader_changes.counts(),
             lifelines: replica.lifelines().map(|heard| heard.len()),
             wall_clock: node.health.wall_clock(),

@@ -59,7 +59,7 @@ impl Default for Limits {
 
 /// The priority of a request. Requests in the same lane are executed in the order of their arrival.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Lane {
+pub(crate) enum PriorityLane {
     /// Start, heartbeat, complete, fail, release, and ticks: they keep leases or free them.
     Holder,
     /// Claims, cancels and operations: they empty the queue, or are rare. Any client may send any
@@ -69,7 +69,7 @@ pub(crate) enum Lane {
     Add,
 }
 
-impl Lane {
+impl PriorityLane {
     /// The number of lanes.
     pub(super) const COUNT: usize = 3;
 
@@ -110,9 +110,9 @@ impl Lane {
 
 /// The number of requests in progress on a node, each counted from its arrival to its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct UnderWayNow {
+pub(crate) struct InFlightSnapshot {
     /// The commands of each lane.
-    pub(crate) lanes: [LaneLoad; Lane::COUNT],
+    pub(crate) lanes: [LaneLoad; PriorityLane::COUNT],
     /// The claims, including those that wait for jobs.
     pub(crate) claims: usize,
     /// The linearizable reads.
@@ -135,13 +135,13 @@ pub struct LaneLoad {
 #[derive(Debug)]
 pub(crate) struct Admission {
     limits: Limits,
-    under_way: Mutex<UnderWay>,
+    in_flight: Mutex<InFlight>,
     emptied: Notify,
 }
 
 #[derive(Debug, Default)]
-struct UnderWay {
-    lanes: [Load; Lane::COUNT],
+struct InFlight {
+    lanes: [Load; PriorityLane::COUNT],
     claims: Load,
     reads: usize,
 }
@@ -164,7 +164,7 @@ impl Load {
     }
 }
 
-impl UnderWay {
+impl InFlight {
     fn is_empty(&self) -> bool {
         let nothing = Load::default();
         self.lanes == array::from_fn(|_| nothing) && self.claims == nothing && self.reads == 0
@@ -173,7 +173,7 @@ impl UnderWay {
 
 impl Admission {
     pub(crate) fn new(limits: Limits) -> Arc<Self> {
-        Arc::new(Self { limits, under_way: Mutex::default(), emptied: Notify::new() })
+        Arc::new(Self { limits, in_flight: Mutex::default(), emptied: Notify::new() })
     }
 
     /// The limits of this node.
@@ -184,54 +184,54 @@ impl Admission {
     /// Admits commands until the permit is dropped. Refused commands aren't counted.
     pub(crate) fn admit(
         self: &Arc<Self>,
-        lane: Lane,
+        lane: PriorityLane,
         commands: usize,
         bytes: usize,
     ) -> Result<Permit, Reason> {
-        let mut under_way = self.lock();
-        let load = &mut under_way.lanes[lane as usize];
+        let mut in_flight = self.lock();
+        let load = &mut in_flight.lanes[lane as usize];
         let is_full = load.commands + commands > self.limits.lane_commands
             || load.bytes + bytes > self.limits.lane_bytes;
         if is_full && *load != Load::default() {
             return Err(Reason::Overloaded { retry_after_ms: RETRY_AFTER_MS });
         }
         load.add(commands, bytes);
-        Ok(self.permit(Admitted::Lane { lane, commands, bytes }))
+        Ok(self.permit(PermitKind::Lane { lane, commands, bytes }))
     }
 
     /// Admits a claim until the permit is dropped, which includes the time that the claim waits.
     pub(crate) fn admit_claim(self: &Arc<Self>, bytes: usize) -> Result<Permit, Reason> {
-        let mut under_way = self.lock();
-        let load = &mut under_way.claims;
+        let mut in_flight = self.lock();
+        let load = &mut in_flight.claims;
         let is_over_bytes = load.bytes + bytes > self.limits.lane_bytes && *load != Load::default();
         if load.commands >= self.limits.claims || is_over_bytes {
             return Err(Reason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
         }
         load.add(1, bytes);
-        Ok(self.permit(Admitted::Claim { bytes }))
+        Ok(self.permit(PermitKind::Claim { bytes }))
     }
 
     /// Admits a linearizable read until the permit is dropped.
     pub(crate) fn admit_read(self: &Arc<Self>) -> Result<Permit, Reason> {
-        let mut under_way = self.lock();
-        if under_way.reads >= self.limits.reads {
+        let mut in_flight = self.lock();
+        if in_flight.reads >= self.limits.reads {
             return Err(Reason::Overloaded { retry_after_ms: RETRY_AFTER_MS });
         }
-        under_way.reads += 1;
-        Ok(self.permit(Admitted::Read))
+        in_flight.reads += 1;
+        Ok(self.permit(PermitKind::Read))
     }
 
     /// The current load: the commands and bytes of each lane, the claims, the reads.
-    pub(crate) fn under_way(&self) -> UnderWayNow {
-        let under_way = self.lock();
-        let lane = |lane: Lane| {
-            let Load { commands, bytes } = under_way.lanes[lane as usize];
+    pub(crate) fn in_flight(&self) -> InFlightSnapshot {
+        let in_flight = self.lock();
+        let lane = |lane: PriorityLane| {
+            let Load { commands, bytes } = in_flight.lanes[lane as usize];
             LaneLoad { lane: lane.as_str(), commands, bytes }
         };
-        UnderWayNow {
-            lanes: [Lane::Holder, Lane::Claim, Lane::Add].map(lane),
-            claims: under_way.claims.commands,
-            reads: under_way.reads,
+        InFlightSnapshot {
+            lanes: [PriorityLane::Holder, PriorityLane::Claim, PriorityLane::Add].map(lane),
+            claims: in_flight.claims.commands,
+            reads: in_flight.reads,
         }
     }
 
@@ -246,12 +246,12 @@ impl Admission {
         }
     }
 
-    fn permit(self: &Arc<Self>, admitted: Admitted) -> Permit {
+    fn permit(self: &Arc<Self>, admitted: PermitKind) -> Permit {
         Permit { admission: Arc::clone(self), admitted }
     }
 
-    fn lock(&self) -> MutexGuard<'_, UnderWay> {
-        self.under_way.lock().expect("nothing panics while the loads are locked")
+    fn lock(&self) -> MutexGuard<'_, InFlight> {
+        self.in_flight.lock().expect("nothing panics while the loads are locked")
     }
 }
 
@@ -259,27 +259,27 @@ impl Admission {
 #[derive(Debug)]
 pub(crate) struct Permit {
     admission: Arc<Admission>,
-    admitted: Admitted,
+    admitted: PermitKind,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Admitted {
-    Lane { lane: Lane, commands: usize, bytes: usize },
+enum PermitKind {
+    Lane { lane: PriorityLane, commands: usize, bytes: usize },
     Claim { bytes: usize },
     Read,
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut under_way = self.admission.lock();
+        let mut in_flight = self.admission.lock();
         match self.admitted {
-            Admitted::Lane { lane, commands, bytes } => {
-                under_way.lanes[lane as usize].remove(commands, bytes);
+            PermitKind::Lane { lane, commands, bytes } => {
+                in_flight.lanes[lane as usize].remove(commands, bytes);
             }
-            Admitted::Claim { bytes } => under_way.claims.remove(1, bytes),
-            Admitted::Read => under_way.reads -= 1,
+            PermitKind::Claim { bytes } => in_flight.claims.remove(1, bytes),
+            PermitKind::Read => in_flight.reads -= 1,
         }
-        if under_way.is_empty() {
+        if in_flight.is_empty() {
             self.admission.emptied.notify_waiters();
         }
     }
@@ -297,11 +297,11 @@ mod tests {
     #[test]
     fn a_full_lane_refuses_and_the_others_go_on() {
         let admission = small();
-        let adds = admission.admit(Lane::Add, 2, 10).unwrap();
-        assert!(matches!(admission.admit(Lane::Add, 1, 1), Err(Reason::Overloaded { .. })));
-        admission.admit(Lane::Holder, 1, 1).unwrap();
+        let adds = admission.admit(PriorityLane::Add, 2, 10).unwrap();
+        assert!(matches!(admission.admit(PriorityLane::Add, 1, 1), Err(Reason::Overloaded { .. })));
+        admission.admit(PriorityLane::Holder, 1, 1).unwrap();
         drop(adds);
-        admission.admit(Lane::Add, 1, 1).unwrap();
+        admission.admit(PriorityLane::Add, 1, 1).unwrap();
     }
 
     #[test]
@@ -310,7 +310,7 @@ mod tests {
         let lane_of = |wanted: &str| {
             let commands = samples::one_of_each();
             let found = commands.iter().find(|(name, _)| *name == wanted);
-            Lane::of(&found.expect("there is one of each").1)
+            PriorityLane::of(&found.expect("there is one of each").1)
         };
         let _cancels = admission.admit(lane_of("cancel"), 2, 10).unwrap();
         assert!(admission.admit(lane_of("cancel"), 1, 1).is_err());
@@ -320,11 +320,11 @@ mod tests {
     #[test]
     fn bytes_are_bounded_and_one_larger_request_still_passes_alone() {
         let admission = small();
-        let large = admission.admit(Lane::Add, 1, 5_000).unwrap();
-        assert!(admission.admit(Lane::Add, 1, 1).is_err());
+        let large = admission.admit(PriorityLane::Add, 1, 5_000).unwrap();
+        assert!(admission.admit(PriorityLane::Add, 1, 1).is_err());
         drop(large);
-        let _half = admission.admit(Lane::Add, 1, 60).unwrap();
-        assert!(admission.admit(Lane::Add, 1, 60).is_err());
+        let _half = admission.admit(PriorityLane::Add, 1, 60).unwrap();
+        assert!(admission.admit(PriorityLane::Add, 1, 60).is_err());
     }
 
     #[test]
@@ -350,7 +350,7 @@ mod tests {
     #[tokio::test]
     async fn drained_waits_for_the_last_permit() {
         let admission = small();
-        let permit = admission.admit(Lane::Add, 1, 1).unwrap();
+        let permit = admission.admit(PriorityLane::Add, 1, 1).unwrap();
         let waiter = tokio::spawn({
             let admission = Arc::clone(&admission);
             async move { admission.drained().await }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::work::{BATCH_BYTES, BATCH_STEPS, Work};
+use super::work::{BATCH_BYTES, BATCH_STEPS, EncodedCommands};
 
 /// A backlog that no batch has emptied for this long isn't a burst.
 const BURST: Duration = Duration::from_millis(500);
@@ -36,7 +36,7 @@ pub(super) struct Backlog {
 
 impl Backlog {
     /// Counts an add as waiting. `false` if it must be refused instead.
-    pub(crate) fn admit(&mut self, work: &Work) -> bool {
+    pub(crate) fn admit(&mut self, work: &EncodedCommands) -> bool {
         let batches = if work.steps <= FEW { BATCHES_OF_FEW } else { BATCHES };
         let is_long = self.steps >= batches * BATCH_STEPS || self.bytes >= batches * BATCH_BYTES;
         let now = Instant::now();
@@ -59,7 +59,7 @@ impl Backlog {
     }
 
     /// An add left the backlog.
-    pub(crate) fn remove(&mut self, work: &Work) {
+    pub(crate) fn remove(&mut self, work: &EncodedCommands) {
         self.steps -= work.steps;
         self.bytes -= work.bytes;
     }

@@ -18,10 +18,10 @@ use tokio::{
 };
 
 use super::{
-    admission::{Lane, RETRY_AFTER_MS},
+    admission::{PriorityLane, RETRY_AFTER_MS},
     backlog::Backlog,
     retry::AttemptResult,
-    work::Work,
+    work::EncodedCommands,
 };
 use crate::{node::peers::AttemptError, queue::Outcome};
 
@@ -29,7 +29,7 @@ use crate::{node::peers::AttemptError, queue::Outcome};
 #[derive(Debug)]
 pub(super) struct Submission {
     /// The commands to execute.
-    pub(crate) work: Work,
+    pub(crate) work: EncodedCommands,
     /// The time when the work was queued.
     pub(crate) arrived: Instant,
     /// After this time the work must not be proposed.
@@ -68,15 +68,15 @@ pub(super) fn with_outcomes(
 
 /// The waiting submissions, by lane.
 #[derive(Debug, Default)]
-struct Waiting {
-    lanes: [VecDeque<Submission>; Lane::COUNT],
+struct SubmissionQueue {
+    lanes: [VecDeque<Submission>; PriorityLane::COUNT],
     /// The adds that wait in the last lane. `None` if this batcher never refuses adds because of
     /// overload.
     backlog: Option<Backlog>,
     is_closed: bool,
 }
 
-impl Waiting {
+impl SubmissionQueue {
     fn push(&mut self, submission: Submission) {
         let work = &submission.work;
         if self.is_closed {
@@ -101,7 +101,7 @@ impl Waiting {
     /// has passed or whose caller is gone: they are certainly never proposed.
     fn fill(&mut self, now: Instant) -> Vec<Submission> {
         let mut batch: Vec<Submission> = Vec::new();
-        let mut load = Work::tick();
+        let mut load = EncodedCommands::tick();
         let adds_max = self.backlog.as_ref().map_or(usize::MAX, |backlog| backlog.adds_max(now));
         let mut adds = 0;
         for lane in &mut self.lanes {
@@ -132,32 +132,40 @@ impl Waiting {
 }
 
 /// The backlog that counts this work; `None` if the work isn't an add, or the batcher has no backlog.
-fn backlog_of<'a>(work: &Work, backlog: &'a mut Option<Backlog>) -> Option<&'a mut Backlog> {
-    backlog.as_mut().filter(|_| work.lane == Lane::Add)
+fn backlog_of<'a>(
+    work: &EncodedCommands,
+    backlog: &'a mut Option<Backlog>,
+) -> Option<&'a mut Backlog> {
+    backlog.as_mut().filter(|_| work.lane == PriorityLane::Add)
 }
 
 /// Collects submissions into batches and sends the batches in order, a few at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Batcher {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<SubmissionQueue>,
     arrived: Notify,
 }
 
 impl Batcher {
     /// A batcher that refuses adds during overload.
     pub(super) fn shedding() -> Self {
-        let waiting = Waiting { backlog: Some(Backlog::default()), ..Waiting::default() };
+        let waiting =
+            SubmissionQueue { backlog: Some(Backlog::default()), ..SubmissionQueue::default() };
         Self { waiting: Mutex::new(waiting), arrived: Notify::new() }
     }
 
     /// Waits for one attempt at `work`, at most until `deadline`. If the future is dropped, work that
     /// isn't in a batch yet is withdrawn.
-    pub(crate) async fn submit(&self, work: Work, deadline: Instant) -> AttemptResult {
+    pub(crate) async fn submit(&self, work: EncodedCommands, deadline: Instant) -> AttemptResult {
         self.enqueue(work, deadline).outcome().await
     }
 
     /// Queues work. Work that is enqueued earlier is sent earlier.
-    pub(super) fn enqueue(&self, work: Work, deadline: Instant) -> Pending<'_> {
+    pub(super) fn enqueue(
+        &self,
+        work: EncodedCommands,
+        deadline: Instant,
+    ) -> PendingSubmission<'_> {
         let (reply, answer) = oneshot::channel();
         let was_taken = Arc::new(AtomicBool::new(false));
         let submission = Submission {
@@ -169,7 +177,7 @@ impl Batcher {
         };
         self.lock().push(submission);
         self.arrived.notify_one();
-        Pending { batcher: self, deadline, was_taken, answer }
+        PendingSubmission { batcher: self, deadline, was_taken, answer }
     }
 
     /// Sends batches with `carry` until the future is dropped, at most `in_flight_max` at a time. The
@@ -204,21 +212,21 @@ impl Batcher {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
+    fn lock(&self) -> MutexGuard<'_, SubmissionQueue> {
         self.waiting.lock().expect("nothing panics while the waiting are locked")
     }
 }
 
 /// Work that is queued or was sent.
 #[derive(Debug)]
-pub(crate) struct Pending<'a> {
+pub(crate) struct PendingSubmission<'a> {
     batcher: &'a Batcher,
     deadline: Instant,
     was_taken: Arc<AtomicBool>,
     answer: oneshot::Receiver<AttemptResult>,
 }
 
-impl Pending<'_> {
+impl PendingSubmission<'_> {
     /// The result of the attempt, at the latest at its deadline.
     pub(crate) async fn outcome(self) -> AttemptResult {
         if let Ok(Ok(attempt)) = timeout_at(self.deadline, self.answer).await {

@@ -12,28 +12,28 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct ClusterClock {
     machine: Arc<dyn Clock>,
-    base: Mutex<Option<Base>>,
+    base: Mutex<Option<ClockBase>>,
 }
 
 /// The start of a leader's clock: the replicated value, and the time at which this leader saw it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Base {
+struct ClockBase {
     term: u64,
     clock: ClockMs,
     since_ms: u64,
-    lost: Lost,
+    lost: TermGap,
 }
 
 /// The time between the last entry of earlier terms and the start of a term, which no cluster clock has counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lost {
+pub(crate) enum TermGap {
     /// The node was running and counted the time, ms.
     Counted(u64),
     /// The node wasn't running. Its wall clock was this far ahead of the last entry's, ms.
     ByWall(i64),
 }
 
-impl Base {
+impl ClockBase {
     /// The cluster clock at a time of this node's monotonic clock. It never runs ahead of real time, because `clock`
     /// was reached no later than `since_ms`.
     fn at(&self, monotonic_ms: u64) -> ClockMs {
@@ -52,16 +52,17 @@ impl ClusterClock {
     /// flight.
     pub(crate) fn begin(&self, term: u64, replicated: Stamp, idle_ms: Option<u64>) {
         let since_ms = self.machine.monotonic_ms();
-        let by_wall = || Lost::ByWall(lost_since(replicated.wall, WallMs(self.machine.wall_ms())));
-        let lost = idle_ms.map_or_else(by_wall, Lost::Counted);
+        let by_wall =
+            || TermGap::ByWall(lost_since(replicated.wall, WallMs(self.machine.wall_ms())));
+        let lost = idle_ms.map_or_else(by_wall, TermGap::Counted);
         let mut base = self.lock();
         if base.is_none_or(|base| base.term < term) {
-            *base = Some(Base { term, clock: replicated.clock, since_ms, lost });
+            *base = Some(ClockBase { term, clock: replicated.clock, since_ms, lost });
         }
     }
 
     /// The time that was lost before this term, if this node has started the term.
-    pub(crate) fn lost(&self, term: u64) -> Option<Lost> {
+    pub(crate) fn lost(&self, term: u64) -> Option<TermGap> {
         let base = (*self.lock()).filter(|base| base.term == term)?;
         Some(base.lost)
     }
@@ -73,7 +74,7 @@ impl ClusterClock {
         Some(Stamp { clock, wall: WallMs(self.machine.wall_ms()) })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Base>> {
+    fn lock(&self) -> MutexGuard<'_, Option<ClockBase>> {
         self.base.lock().expect("nothing panics while the base is locked")
     }
 }
@@ -107,12 +108,16 @@ mod tests {
     fn a_new_leader_knows_how_much_time_was_lost() {
         let (_, clock) = at(500_000, 1_000);
         clock.begin(3, last(70), None);
-        let almost_400 = Some(Lost::ByWall(399));
+        let almost_400 = Some(TermGap::ByWall(399));
         assert_eq!((clock.lost(3), clock.lost(4)), (almost_400, None));
         clock.begin(4, Stamp::default(), None);
-        assert_eq!(clock.lost(4), Some(Lost::ByWall(0)), "nothing was before it");
+        assert_eq!(clock.lost(4), Some(TermGap::ByWall(0)), "nothing was before it");
         clock.begin(5, last(70), Some(30));
-        assert_eq!(clock.lost(5), Some(Lost::Counted(30)), "whoever was there needs no wall clock");
+        assert_eq!(
+            clock.lost(5),
+            Some(TermGap::Counted(30)),
+            "whoever was there needs no wall clock"
+        );
     }
 
     #[test]

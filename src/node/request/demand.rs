@@ -1,6 +1,6 @@
 //! How much disk space and memory a command needs on every voter.
 
-use super::work::Work;
+use super::work::EncodedCommands;
 use crate::{
     node::health::Pressure,
     queue::{Action, BulkAction, Command, Complete, Existence, JobChange, ScheduleName, State},
@@ -200,7 +200,7 @@ pub(super) fn shorten(command: &mut Command) {
     }
 }
 
-impl Work {
+impl EncodedCommands {
     /// About how much the state and the stored payloads grow by this work at most, bytes.
     pub(super) fn made_bytes(&self) -> u64 {
         (self.bytes + self.copied_bytes + JOB_BYTES * self.steps) as u64
@@ -314,7 +314,7 @@ mod tests {
         let samples = samples::one_of_each();
         let (mut actions, mut bulk_actions) = (Vec::new(), Vec::new());
         for (name, command) in &samples {
-            let work = Work::one(command);
+            let work = EncodedCommands::one(command);
             assert_eq!(work.refused_from, expected_step(command), "{name}");
             assert!(!work.with_short_texts().has_texts, "{name}");
             if let Command::Operate(Operation { action, .. }) = command {
@@ -376,7 +376,7 @@ mod tests {
             next: None,
         };
         let (request_id, action) = (RequestId::parse("r").unwrap(), Action::OnJobs(Box::new(on)));
-        let work = Work::one(&Command::Operate(Operation { request_id, action }));
+        let work = EncodedCommands::one(&Command::Operate(Operation { request_id, action }));
         assert_eq!((work.refused_from, work.copied_bytes), (Pressure::NoAdds, 5000));
     }
 
@@ -387,7 +387,7 @@ mod tests {
             let holding = complete.holding.clone();
             Command::Fail(Fail { holding, error: Some(error.into()), retry: Retry::Never })
         };
-        let work = Work::one(&fail("€".repeat(1000)));
+        let work = EncodedCommands::one(&fail("€".repeat(1000)));
         assert!(work.has_texts);
         let short = work.with_short_texts();
         assert_eq!(codec::decode_command(&short.commands[0]).unwrap(), fail("€".repeat(85)));

@@ -12,7 +12,7 @@ use std::{
 use raft::Replica;
 use tokio::time::Instant;
 
-use super::work::Work;
+use super::work::EncodedCommands;
 use crate::node::{
     basics::Reason,
     health::{HealthMonitor, Pressure},
@@ -28,7 +28,7 @@ const COPIED_BYTES_MAX: u64 = 16 << 20;
 
 /// Decides which work may enter the log.
 #[derive(Debug)]
-pub(super) struct Guard {
+pub(super) struct ResourceGuard {
     replica: Replica<Machine>,
     health: Arc<HealthMonitor>,
     /// The size of the work that was let in and isn't applied yet.
@@ -39,22 +39,22 @@ pub(super) struct Guard {
 
 /// Counts work as on its way into the state, until it is dropped.
 #[derive(Debug)]
-pub(super) struct Charge(Arc<AtomicU64>, u64);
+pub(super) struct ByteReservation(Arc<AtomicU64>, u64);
 
-impl Drop for Charge {
+impl Drop for ByteReservation {
     fn drop(&mut self) {
         self.0.fetch_sub(self.1, Ordering::Relaxed);
     }
 }
 
-impl Guard {
+impl ResourceGuard {
     pub(super) fn new(replica: Replica<Machine>, health: Arc<HealthMonitor>) -> Self {
         Self { replica, health, coming_bytes: Arc::default(), short_since: Mutex::default() }
     }
 
     /// Refuses work that a voter has no memory for. Every node knows the voters that are short, and refuses its own clients. The
     /// leader refuses what other nodes don't know yet.
-    pub(super) fn check_memory(&self, work: &Work) -> Result<(), Reason> {
+    pub(super) fn check_memory(&self, work: &EncodedCommands) -> Result<(), Reason> {
         if work.refused_from < Pressure::Full && self.health.memory_pressure() >= work.refused_from
         {
             return Err(Reason::MemoryFull);
@@ -68,7 +68,7 @@ impl Guard {
     }
 
     /// Lets work into this node's log, if need be with shorter texts. After [`AttemptError::NotProposed`] it may be let in a moment later.
-    pub(super) fn admit(&self, mut work: Work) -> Result<Work, AttemptError> {
+    pub(super) fn admit(&self, mut work: EncodedCommands) -> Result<EncodedCommands, AttemptError> {
         self.check_memory(&work)?;
         if !work.schedules.is_empty() {
             self.replica.look(|machine| work.count_schedules(machine.state()));
@@ -96,7 +96,7 @@ impl Guard {
             let bytes = work.made_bytes();
             self.health.memory().note_added(bytes);
             self.coming_bytes.fetch_add(bytes, Ordering::Relaxed);
-            work.charge = Some(Arc::new(Charge(Arc::clone(&self.coming_bytes), bytes)));
+            work.charge = Some(Arc::new(ByteReservation(Arc::clone(&self.coming_bytes), bytes)));
         }
         Ok(work)
     }

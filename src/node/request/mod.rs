@@ -8,7 +8,6 @@
 //! ```
 
 mod admission;
-mod answering;
 mod backlog;
 mod batcher;
 mod cluster_clock;
@@ -18,12 +17,13 @@ mod guard;
 mod proposer;
 mod reads;
 mod requests;
+mod responder;
 mod retry;
 mod work;
 
-pub(crate) use admission::{Lane, Permit};
 pub use admission::{LaneLoad, Limits};
-pub(crate) use cluster_clock::{ClusterClock, Lost};
-pub(crate) use requests::Requests;
+pub(crate) use admission::{Permit, PriorityLane};
+pub(crate) use cluster_clock::{ClusterClock, TermGap};
+pub(crate) use requests::RequestExecutor;
 pub(crate) use retry::{ATTEMPT_PATIENCE, Backoff, RetryState};
-pub(crate) use work::Work;
+pub(crate) use work::EncodedCommands;

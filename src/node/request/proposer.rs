@@ -6,9 +6,9 @@ use raft::{Histogram, ProposeError, Replica};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
-    ClusterClock, Lane,
-    answering::Answering,
+    ClusterClock, PriorityLane,
     batcher::{Batcher, Submission, answer_all},
+    responder::Responder,
 };
 use crate::node::{
     basics::codec,
@@ -35,7 +35,7 @@ pub(crate) struct Proposer {
     routing: Arc<Routing>,
     cluster_clock: Arc<ClusterClock>,
     adds: Arc<Histogram>,
-    answering: Answering,
+    answering: Responder,
 }
 
 impl Proposer {
@@ -44,7 +44,7 @@ impl Proposer {
         routing: Arc<Routing>,
         cluster_clock: Arc<ClusterClock>,
         adds: Arc<Histogram>,
-        answering: Answering,
+        answering: Responder,
     ) -> Self {
         Self { replica, routing, cluster_clock, adds, answering }
     }
@@ -82,7 +82,9 @@ impl Proposer {
         match outcomes {
             Ok(outcomes) => {
                 let now = Instant::now();
-                for add in batch.iter().filter(|submission| submission.work.lane == Lane::Add) {
+                for add in
+                    batch.iter().filter(|submission| submission.work.lane == PriorityLane::Add)
+                {
                     self.adds.note(now - add.arrived);
                 }
                 self.answering.answer(batch, outcomes);

@@ -25,14 +25,14 @@ const ROUND_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The reads that wait for the next round.
 #[derive(Debug)]
-pub(crate) struct Reads {
+pub(crate) struct LinearizableReads {
     replica: Replica<Machine>,
     routing: Arc<Routing>,
     waiting: Mutex<Vec<oneshot::Sender<LogIndex>>>,
     arrived: Notify,
 }
 
-impl Reads {
+impl LinearizableReads {
     pub(crate) fn new(replica: Replica<Machine>, routing: Arc<Routing>) -> Self {
         Self { replica, routing, waiting: Mutex::default(), arrived: Notify::new() }
     }
@@ -45,7 +45,7 @@ impl Reads {
         matches!(applied, Ok(Ok(())))
     }
 
-    /// Like [`Reads::reach_barrier`], on the leader itself. The caller sets the deadline.
+    /// Like [`LinearizableReads::reach_barrier`], on the leader itself. The caller sets the deadline.
     pub(crate) async fn reach_barrier_here(&self) -> bool {
         let Ok(index) = self.replica.read_index().await else { return false };
         self.replica.wait_applied(index).await.is_ok()

@@ -8,14 +8,14 @@ use tokio::time::Instant;
 use super::{
     ClusterClock, Limits,
     admission::Admission,
-    answering::Answering,
-    batcher::{Batcher, Pending},
+    batcher::{Batcher, PendingSubmission},
     forwarder,
-    guard::Guard,
+    guard::ResourceGuard,
     proposer::Proposer,
-    reads::Reads,
+    reads::LinearizableReads,
+    responder::Responder,
     retry::{ATTEMPT_PATIENCE, AttemptResult, Backoff, RetryState},
-    work::Work,
+    work::EncodedCommands,
 };
 use crate::{
     node::{
@@ -33,22 +33,22 @@ const ADD_BOUNDS_MS: [u64; 10] = [1, 3, 10, 30, 100, 300, 1_000, 3_000, 10_000, 
 
 /// Brings commands into the leader's log.
 #[derive(Debug)]
-pub(crate) struct Requests {
+pub(crate) struct RequestExecutor {
     lifecycle: Lifecycle,
     routing: Arc<Routing>,
-    guard: Guard,
+    guard: ResourceGuard,
     cluster_clock: Arc<ClusterClock>,
     admission: Arc<Admission>,
     /// Commands for this node's own log, while this node leads.
     proposed: Arc<Batcher>,
     /// Commands for the leader, while another node leads.
     forwarded: Arc<Batcher>,
-    reads: Arc<Reads>,
+    reads: Arc<LinearizableReads>,
     /// How long adds took from their arrival at this node, while it led, to their outcome.
     adds: Arc<Histogram>,
 }
 
-impl Requests {
+impl RequestExecutor {
     pub(crate) fn new(
         shared: &Shared,
         routing: &Arc<Routing>,
@@ -58,12 +58,12 @@ impl Requests {
         Self {
             lifecycle: shared.lifecycle.clone(),
             routing: Arc::clone(routing),
-            guard: Guard::new(shared.replica.clone(), Arc::clone(health)),
+            guard: ResourceGuard::new(shared.replica.clone(), Arc::clone(health)),
             cluster_clock: Arc::new(ClusterClock::new(Arc::clone(&shared.clock))),
             admission: Admission::new(limits),
             proposed: Arc::new(Batcher::shedding()),
             forwarded: Arc::default(),
-            reads: Arc::new(Reads::new(shared.replica.clone(), Arc::clone(routing))),
+            reads: Arc::new(LinearizableReads::new(shared.replica.clone(), Arc::clone(routing))),
             adds: Arc::new(Histogram::new(ADD_BOUNDS_MS)),
         }
     }
@@ -79,7 +79,7 @@ impl Requests {
         let cluster_clock = Arc::clone(&self.cluster_clock);
         let (replica, adds) = (shared.replica.clone(), Arc::clone(&self.adds));
         let answering =
-            Answering { payloads: Arc::clone(payloads), proposed: Arc::clone(&self.proposed) };
+            Responder { payloads: Arc::clone(payloads), proposed: Arc::clone(&self.proposed) };
         let proposer = Proposer::new(replica, routing(), cluster_clock, adds, answering);
         // The proposer runs on Raft's threads, because a message between two runtimes wakes a thread on
         // each side.
@@ -96,7 +96,7 @@ impl Requests {
     }
 
     /// Executes linearizable reads.
-    pub(crate) fn reads(&self) -> &Arc<Reads> {
+    pub(crate) fn reads(&self) -> &Arc<LinearizableReads> {
         &self.reads
     }
 
@@ -117,8 +117,9 @@ impl Requests {
         commands: &[Command],
         deadline: Instant,
     ) -> Result<Vec<Outcome>, Unavailable> {
-        let pieces = Work::cut(commands).into_iter().map(|piece| piece.admit(&self.admission));
-        let pieces: Vec<Work> =
+        let pieces =
+            EncodedCommands::cut(commands).into_iter().map(|piece| piece.admit(&self.admission));
+        let pieces: Vec<EncodedCommands> =
             pieces.collect::<Result<_, _>>().map_err(Unavailable::NotApplied)?;
         for piece in &pieces {
             self.check_memory(piece)?;
@@ -141,7 +142,7 @@ impl Requests {
     /// command is safe, because each command has an identity.
     pub(crate) async fn carry_out(
         &self,
-        work: Work,
+        work: EncodedCommands,
         deadline: Instant,
     ) -> Result<Vec<Outcome>, Unavailable> {
         let mut retry = RetryState::default();
@@ -166,12 +167,12 @@ impl Requests {
     }
 
     /// Makes one attempt on this node, which leads.
-    pub(crate) async fn propose(&self, work: Work, deadline: Instant) -> AttemptResult {
+    pub(crate) async fn propose(&self, work: EncodedCommands, deadline: Instant) -> AttemptResult {
         self.proposed.submit(self.guard.admit(work)?, deadline).await
     }
 
     /// Makes one attempt through another node, which leads.
-    pub(crate) async fn forward(&self, work: Work, deadline: Instant) -> AttemptResult {
+    pub(crate) async fn forward(&self, work: EncodedCommands, deadline: Instant) -> AttemptResult {
         self.forwarded.submit(work, deadline).await
     }
 
@@ -180,13 +181,13 @@ impl Requests {
         &self,
         submitted: CommandBatch,
         remaining: Duration,
-    ) -> Result<Pending<'_>, AttemptError> {
+    ) -> Result<PendingSubmission<'_>, AttemptError> {
         if !self.routing.leads() {
             return Err(AttemptError::NotProposed);
         }
         let deadline =
             Instant::now() + remaining.min(Duration::from_millis(submitted.remaining_ms));
-        let work = Work::received(submitted.commands).map_err(|reason| {
+        let work = EncodedCommands::received(submitted.commands).map_err(|reason| {
             tracing::warn!(%reason, "refused a peer's unreadable command");
             AttemptError::NotProposed
         })?;
@@ -195,12 +196,12 @@ impl Requests {
     }
 
     /// Refuses work that a voter has no memory for.
-    pub(crate) fn check_memory(&self, work: &Work) -> Result<(), Unavailable> {
+    pub(crate) fn check_memory(&self, work: &EncodedCommands) -> Result<(), Unavailable> {
         self.guard.check_memory(work).map_err(Unavailable::NotApplied)
     }
 
     /// The error for work whose deadline has passed. It may have waited for space on a disk.
-    pub(crate) fn give_up_on(&self, work: &Work, retry: RetryState) -> Unavailable {
+    pub(crate) fn give_up_on(&self, work: &EncodedCommands, retry: RetryState) -> Unavailable {
         match self.give_up(retry) {
             Unavailable::NotApplied(Reason::NoLeader)
                 if self.routing.route() != Route::Nowhere

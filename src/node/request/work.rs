@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{
-    admission::{Admission, Lane, Permit},
+    admission::{Admission, Permit, PriorityLane},
     demand,
-    guard::Charge,
+    guard::ByteReservation,
 };
 use crate::{
     node::{
@@ -29,7 +29,7 @@ const LOOKS_A_STEP: usize = 50;
 
 /// Commands that travel together. They are encoded only once, so cloning is cheap.
 #[derive(Debug, Clone)]
-pub(crate) struct Work {
+pub(crate) struct EncodedCommands {
     /// The commands, encoded as in a log entry.
     pub(crate) commands: Vec<Bytes>,
     /// The total size of the commands.
@@ -37,7 +37,7 @@ pub(crate) struct Work {
     /// How many jobs the commands may change or look up.
     pub(crate) steps: usize,
     /// The lane of the least urgent command.
-    pub(crate) lane: Lane,
+    pub(crate) lane: PriorityLane,
     /// The step of a shortage from which one of the commands is refused.
     pub(super) refused_from: Pressure,
     /// Whether a command has a long error or progress, which it can do without.
@@ -47,20 +47,20 @@ pub(crate) struct Work {
     /// The schedules whose jobs the commands add, and how often. `copied_bytes` doesn't count them yet.
     pub(super) schedules: Vec<(ScheduleName, usize)>,
     /// Counts this work as on its way into the state, at the leader.
-    pub(super) charge: Option<Arc<Charge>>,
+    pub(super) charge: Option<Arc<ByteReservation>>,
     /// The permit that counts this work as in progress. It belongs to the work, not to the caller, so that work in a
     /// queue still counts after its caller has gone.
     pub(super) permit: Option<Arc<Permit>>,
 }
 
-impl Work {
+impl EncodedCommands {
     /// Work without commands: an entry that only advances the clock.
     pub(crate) fn tick() -> Self {
         Self {
             commands: Vec::new(),
             bytes: 0,
             steps: 0,
-            lane: Lane::Holder,
+            lane: PriorityLane::Holder,
             refused_from: Pressure::Full,
             has_texts: false,
             copied_bytes: 0,
@@ -134,7 +134,7 @@ impl Work {
     fn push(&mut self, command: &Command, encoded: Bytes) {
         self.bytes += encoded.len();
         self.steps += steps(command);
-        self.lane = self.lane.max(Lane::of(command));
+        self.lane = self.lane.max(PriorityLane::of(command));
         self.refused_from = self.refused_from.min(demand::refused_from(command));
         self.has_texts |= demand::has_texts(command);
         self.copied_bytes += demand::copied_bytes(command);
@@ -208,13 +208,13 @@ mod tests {
     fn a_long_list_of_commands_is_cut_into_batches() {
         let jobs = |count: usize| (0..count).map(|n| samples::new_job(&format!("j{n}"))).collect();
         let commands = [900, 900, 900].map(|count| Command::Add(Add { jobs: jobs(count) }));
-        let pieces = Work::cut(&commands);
+        let pieces = EncodedCommands::cut(&commands);
         assert_eq!(pieces.iter().map(|piece| piece.steps).collect::<Vec<_>>(), [1800, 900]);
         let claim = Claim { max: 1000, ..samples::claim("w", "r") };
         let mixed = [samples::heartbeat("j", 1), Command::Claim(claim)];
-        let [piece] = &Work::cut(&mixed)[..] else { panic!("they fit in one batch") };
-        assert_eq!((piece.steps, piece.lane), (1001, Lane::Claim));
-        assert!(Work::cut(&[]).is_empty());
+        let [piece] = &EncodedCommands::cut(&mixed)[..] else { panic!("they fit in one batch") };
+        assert_eq!((piece.steps, piece.lane), (1001, PriorityLane::Claim));
+        assert!(EncodedCommands::cut(&[]).is_empty());
     }
 
     // Situation: few jobs with very many dependencies each, and claims of few jobs that name very many queues and work
@@ -226,20 +226,22 @@ mod tests {
         let add = Command::Add(Add { jobs: vec![waiting()] });
         let Command::Complete(complete) = samples::complete("j", 1) else { panic!("it is one") };
         let complete = Command::Complete(Complete { then: vec![waiting()], ..complete });
-        let pieces = Work::cut(&[add.clone(), add, complete]);
+        let pieces = EncodedCommands::cut(&[add.clone(), add, complete]);
         assert_eq!(pieces.iter().map(|piece| piece.steps).collect::<Vec<_>>(), [2000, 1001]);
 
         let queues = (0..100).map(|number| samples::queue(&format!("q{number}"))).collect();
         let work_types = (0..100).map(|number| samples::work_type(&format!("t{number}"))).collect();
         let wide = Command::Claim(Claim { queues, work_types, ..samples::claim("w", "r") });
         let narrow = Command::Claim(samples::claim("w", "r"));
-        assert_eq!([narrow, wide].map(|claim| Work::one(&claim).steps), [1, 201]);
+        assert_eq!([narrow, wide].map(|claim| EncodedCommands::one(&claim).steps), [1, 201]);
     }
 
     #[test]
     fn a_peers_commands_are_read_before_they_are_logged() {
         let good = codec::encode_command(&samples::add("a"));
-        assert_eq!(Work::received(vec![good.clone()]).unwrap().lane, Lane::Add);
-        assert!(Work::received(vec![good, Bytes::from_static(b"\xff\xff\xff\xff")]).is_err());
+        assert_eq!(EncodedCommands::received(vec![good.clone()]).unwrap().lane, PriorityLane::Add);
+        assert!(
+            EncodedCommands::received(vec![good, Bytes::from_static(b"\xff\xff\xff\xff")]).is_err()
+        );
     }
 }

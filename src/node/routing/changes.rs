@@ -14,7 +14,7 @@ use tokio::{
 
 use super::{
     LeaderChange,
-    history::{History, Seen},
+    history::{LeaderHistory, ObservedLeader},
 };
 use crate::node::{
     basics::{Clock, Lifecycle, whole_ms},
@@ -43,7 +43,7 @@ pub(crate) struct LeaderChanges {
     peers: PeerClient,
     lifecycle: Lifecycle,
     settled: broadcast::Sender<LeaderChange>,
-    history: Mutex<History>,
+    history: Mutex<LeaderHistory>,
 }
 
 impl LeaderChanges {
@@ -95,7 +95,7 @@ impl LeaderChanges {
         let mut history = self.lock();
         let before = history.before(status.term, leader).map(|peer| peer.id);
         let silent = before.and_then(|id| self.replica.last_heard_of(id));
-        let seen = Seen {
+        let seen = ObservedLeader {
             term: status.term,
             leader,
             silent_ms: silent.map(|at| whole_ms(at.elapsed())),
@@ -164,7 +164,7 @@ impl LeaderChanges {
         answer == Err(NoResponse::Unreachable) && asked_at.elapsed() < REFUSED_WITHIN
     }
 
-    fn lock(&self) -> MutexGuard<'_, History> {
+    fn lock(&self) -> MutexGuard<'_, LeaderHistory> {
         self.history.lock().expect("nothing panics while the history is locked")
     }
 }

@@ -30,7 +30,7 @@ pub struct LeaderChange {
 
 /// The history of leaders, as this node saw it.
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct LeaderHistory {
     /// The last leader seen and its term; kept while there is none.
     last: Option<(u64, Peer)>,
     /// The time since which this node knows of no leader, by its monotonic clock, ms.
@@ -47,7 +47,7 @@ pub(super) struct History {
 }
 
 /// A leader, as it is seen now.
-pub(super) struct Seen<'a> {
+pub(super) struct ObservedLeader<'a> {
     pub(super) term: u64,
     pub(super) leader: &'a Peer,
     /// How long ago the former leader was last heard from, ms, if that is known.
@@ -56,7 +56,7 @@ pub(super) struct Seen<'a> {
     pub(super) wall_ms: u64,
 }
 
-impl History {
+impl LeaderHistory {
     /// Notes that there is no leader now.
     pub(super) fn miss(&mut self, now_ms: u64) {
         self.missing_since_ms.get_or_insert(now_ms);
@@ -79,8 +79,8 @@ impl History {
     }
 
     /// Notes the current leader. Returns the former leader if the change still needs a cause.
-    pub(super) fn see(&mut self, seen: &Seen<'_>) -> Option<Peer> {
-        let Seen { term, leader, silent_ms, now_ms, wall_ms } = *seen;
+    pub(super) fn see(&mut self, seen: &ObservedLeader<'_>) -> Option<Peer> {
+        let ObservedLeader { term, leader, silent_ms, now_ms, wall_ms } = *seen;
         let missing_since_ms = self.missing_since_ms.take();
         if self.last.is_some() && self.before(term, leader).is_none() {
             return None;
@@ -171,14 +171,20 @@ mod tests {
         Peer { id, label: format!("n{id}"), address: String::new() }
     }
 
-    fn see(history: &mut History, term: u64, id: u64, now_ms: u64) -> Option<Peer> {
+    fn see(history: &mut LeaderHistory, term: u64, id: u64, now_ms: u64) -> Option<Peer> {
         let leader = peer(id);
-        history.see(&Seen { term, leader: &leader, silent_ms: None, now_ms, wall_ms: 9_000 })
+        history.see(&ObservedLeader {
+            term,
+            leader: &leader,
+            silent_ms: None,
+            now_ms,
+            wall_ms: 9_000,
+        })
     }
 
     #[test]
     fn the_first_leader_seen_is_a_start() {
-        let mut history = History::default();
+        let mut history = LeaderHistory::default();
         history.miss(100);
         assert_eq!(see(&mut history, 1, 1, 140), None);
         let expected = LeaderChange {
@@ -193,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_resignation_explains_a_change_of_leader() {
-        let mut history = History::default();
+        let mut history = LeaderHistory::default();
         see(&mut history, 1, 1, 0);
         history.resign(1, 4);
         assert_eq!(see(&mut history, 2, 2, 5), None);
@@ -226,7 +232,7 @@ mod tests {
     // later.
     #[test]
     fn a_resignation_that_came_to_nothing_explains_nothing() {
-        let mut history = History::default();
+        let mut history = LeaderHistory::default();
         see(&mut history, 1, 1, 0);
         history.resign(1, 1_000);
         assert_eq!(see(&mut history, 2, 2, 1_001 + RESIGNATION_MS), Some(peer(1)));
@@ -236,7 +242,7 @@ mod tests {
 
     #[test]
     fn a_leader_back_in_the_same_term_is_no_change() {
-        let mut history = History::default();
+        let mut history = LeaderHistory::default();
         see(&mut history, 1, 1, 0);
         let before = history.changes();
         history.miss(10);
@@ -246,19 +252,24 @@ mod tests {
 
     #[test]
     fn a_gap_begins_when_the_leader_before_was_last_heard() {
-        let mut history = History::default();
+        let mut history = LeaderHistory::default();
         see(&mut history, 1, 1, 0);
         history.miss(1_000);
         let leader = peer(2);
-        let seen =
-            Seen { term: 2, leader: &leader, silent_ms: Some(150), now_ms: 1_010, wall_ms: 0 };
+        let seen = ObservedLeader {
+            term: 2,
+            leader: &leader,
+            silent_ms: Some(150),
+            now_ms: 1_010,
+            wall_ms: 0,
+        };
         history.see(&seen);
         assert_eq!(history.changes()[0].gap_ms, 150, "its detection is part of it");
     }
 
     #[test]
     fn the_last_changes_are_kept_and_no_more() {
-        let mut history = History::default();
+        let mut history = LeaderHistory::default();
         for term in 1..=CHANGES_MAX as u64 + 5 {
             see(&mut history, term, term, term);
         }

@@ -14,7 +14,7 @@ use super::{
     schedule_clock::ScheduleClock,
 };
 use crate::{
-    node::{request::Requests, state::Machine},
+    node::{request::RequestExecutor, state::Machine},
     queue::{
         Command, Fire, JobId, MADE_BYTES_MAX, Missed, Overlap, Schedule, ScheduleName, WallMs,
     },
@@ -41,7 +41,7 @@ const COUNTED_MAX: usize = 1000;
 pub(in crate::node) struct Scheduler {
     present: Arc<ScheduleClock>,
     replica: Replica<Machine>,
-    requests: Arc<Requests>,
+    requests: Arc<RequestExecutor>,
     /// The schedules whose jobs were refused or whose times can't be computed, and when to try them again.
     refused: Mutex<BTreeMap<ScheduleName, Instant>>,
 }
@@ -50,7 +50,7 @@ impl Scheduler {
     pub(in crate::node) fn new(
         replica: Replica<Machine>,
         present: Arc<ScheduleClock>,
-        requests: Arc<Requests>,
+        requests: Arc<RequestExecutor>,
     ) -> Self {
         Self { present, replica, requests, refused: Mutex::default() }
     }

@@ -24,7 +24,7 @@ use crate::{
             AttemptError, ClaimCancellation, ClaimResult, ForwardedClaim, ForwardedRankedClaim,
             NoResponse, PeerClient, Request, Response,
         },
-        request::{Permit, Requests, Work},
+        request::{EncodedCommands, Permit, RequestExecutor},
         shared::Shared,
     },
     queue::{Claim, ClaimWith, RankedClaim, RequestId, WorkerId},
@@ -47,7 +47,7 @@ type DeliveryReceiver = oneshot::Receiver<Result<Delivery, AttemptError>>;
 pub(crate) struct ReceivedClaims {
     lifecycle: Lifecycle,
     peers: PeerClient,
-    requests: Arc<Requests>,
+    requests: Arc<RequestExecutor>,
     workers: Arc<WaitingWorkers>,
     at_leader: Arc<ClaimsAtLeader>,
     register: Arc<ClaimRegistry>,
@@ -56,7 +56,7 @@ pub(crate) struct ReceivedClaims {
 impl ReceivedClaims {
     pub(in crate::node::claim) fn new(
         shared: &Shared,
-        requests: Arc<Requests>,
+        requests: Arc<RequestExecutor>,
         workers: Arc<WaitingWorkers>,
         at_leader: Arc<ClaimsAtLeader>,
     ) -> Self {
@@ -77,7 +77,7 @@ impl ReceivedClaims {
         let ForwardedClaim { claim, wait_ms, remaining_ms, ticket, may_come_again } = forwarded;
         let asked = Arc::new(RankedClaim { with: ClaimWith { claim, capacity }, rank });
         let claim = &asked.with.claim;
-        let work = Work::one(&asked.command());
+        let work = EncodedCommands::one(&asked.command());
         let permit =
             self.requests.admission().admit_claim(work.bytes).map_err(AttemptError::from)?;
         let now = Instant::now();

@@ -12,7 +12,7 @@ use crate::{
     node::{
         claim::{Caller, PendingClaim},
         peers::{AttemptError, Request},
-        request::Work,
+        request::EncodedCommands,
         samples::{add, claim, complete, id, queue, worker},
     },
     queue::{Action, AttemptEnd, Claim, JobState, Operation, Patch, SetQueue},
@@ -267,7 +267,7 @@ async fn only_an_entry_tells_a_repeated_claim_of_nothing() {
     let (reply, _answer) = oneshot::channel();
     let mut claimant = PendingClaim {
         caller: Caller::Client,
-        work: Work::one(&Command::Claim(claim.clone())),
+        work: EncodedCommands::one(&Command::Claim(claim.clone())),
         asked: Arc::new(claim.into()),
         wait_until: Instant::now(),
         hold: HOLD,

@@ -15,20 +15,23 @@ use crate::{
     queue::{Answer, Once, Rev},
 };
 
-fn submission(work: Work, deadline: Instant) -> (Submission, oneshot::Receiver<AttemptResult>) {
+fn submission(
+    work: EncodedCommands,
+    deadline: Instant,
+) -> (Submission, oneshot::Receiver<AttemptResult>) {
     let (reply, answer) = oneshot::channel();
     let arrived = Instant::now();
     (Submission { work, arrived, deadline, was_taken: Arc::default(), reply }, answer)
 }
 
-fn work_of(lane: Lane, steps: usize, bytes: usize) -> Work {
-    Work { commands: vec![Bytes::new()], bytes, steps, lane, ..Work::tick() }
+fn work_of(lane: PriorityLane, steps: usize, bytes: usize) -> EncodedCommands {
+    EncodedCommands { commands: vec![Bytes::new()], bytes, steps, lane, ..EncodedCommands::tick() }
 }
 
 /// Collects `works` into batches. Returns the (steps, bytes) of each submission, batch by batch.
-fn batches(works: &[Work]) -> Vec<Vec<(usize, usize)>> {
+fn batches(works: &[EncodedCommands]) -> Vec<Vec<(usize, usize)>> {
     let now = Instant::now();
-    let mut waiting = Waiting::default();
+    let mut waiting = SubmissionQueue::default();
     let mut answers = Vec::new();
     for work in works {
         let (submission, answer) = submission(work.clone(), now + SOON);
@@ -51,16 +54,16 @@ fn outcome(rev: u64) -> Outcome {
 
 #[tokio::test]
 async fn a_batch_ends_before_either_bound() {
-    let steps = work_of(Lane::Add, 900, 1);
+    let steps = work_of(PriorityLane::Add, 900, 1);
     assert_eq!(batches(&[steps.clone(), steps.clone(), steps]).len(), 2);
-    let bytes = work_of(Lane::Add, 1, BATCH_BYTES / 2);
+    let bytes = work_of(PriorityLane::Add, 1, BATCH_BYTES / 2);
     assert_eq!(batches(&[bytes.clone(), bytes.clone(), bytes]).len(), 2);
 }
 
 #[tokio::test]
 async fn one_larger_request_goes_alone() {
-    let small = work_of(Lane::Add, 1, 1);
-    let large = work_of(Lane::Add, BATCH_STEPS + 1, BATCH_BYTES + 1);
+    let small = work_of(PriorityLane::Add, 1, 1);
+    let large = work_of(PriorityLane::Add, BATCH_STEPS + 1, BATCH_BYTES + 1);
     let taken = batches(&[small.clone(), large, small]);
     assert_eq!(taken, [vec![(1, 1)], vec![(BATCH_STEPS + 1, BATCH_BYTES + 1)], vec![(1, 1)]]);
 }
@@ -68,10 +71,10 @@ async fn one_larger_request_goes_alone() {
 #[tokio::test]
 async fn holders_go_before_claims_and_claims_before_adds() {
     let works = [
-        work_of(Lane::Add, 1, 0),
-        work_of(Lane::Claim, 2, 0),
-        work_of(Lane::Add, 3, 0),
-        work_of(Lane::Holder, 4, 0),
+        work_of(PriorityLane::Add, 1, 0),
+        work_of(PriorityLane::Claim, 2, 0),
+        work_of(PriorityLane::Add, 3, 0),
+        work_of(PriorityLane::Holder, 4, 0),
     ];
     assert_eq!(batches(&works), [vec![(4, 0), (2, 0), (1, 0), (3, 0)]]);
 }
@@ -80,9 +83,9 @@ async fn holders_go_before_claims_and_claims_before_adds() {
 #[tokio::test]
 async fn what_is_past_its_deadline_or_abandoned_is_never_taken() {
     let now = Instant::now();
-    let mut waiting = Waiting::default();
-    let (late, mut answer) = submission(work_of(Lane::Add, 1, 0), now);
-    let (abandoned, gone) = submission(work_of(Lane::Add, 1, 0), now + SOON);
+    let mut waiting = SubmissionQueue::default();
+    let (late, mut answer) = submission(work_of(PriorityLane::Add, 1, 0), now);
+    let (abandoned, gone) = submission(work_of(PriorityLane::Add, 1, 0), now + SOON);
     drop(gone);
     waiting.push(late);
     waiting.push(abandoned);
@@ -93,10 +96,13 @@ async fn what_is_past_its_deadline_or_abandoned_is_never_taken() {
 #[tokio::test]
 async fn each_submission_gets_its_own_outcomes() {
     let now = Instant::now();
-    let two = Work { commands: vec![Bytes::new(), Bytes::new()], ..work_of(Lane::Add, 2, 0) };
+    let two = EncodedCommands {
+        commands: vec![Bytes::new(), Bytes::new()],
+        ..work_of(PriorityLane::Add, 2, 0)
+    };
     let (first, mut first_answer) = submission(two, now);
-    let (tick, mut tick_answer) = submission(Work::tick(), now);
-    let (second, mut second_answer) = submission(work_of(Lane::Add, 1, 0), now);
+    let (tick, mut tick_answer) = submission(EncodedCommands::tick(), now);
+    let (second, mut second_answer) = submission(work_of(PriorityLane::Add, 1, 0), now);
     hand_back(vec![first, tick, second], [1, 2, 3].map(outcome).into());
     assert_eq!(first_answer.try_recv(), Ok(Ok(vec![outcome(1), outcome(2)])));
     assert_eq!(tick_answer.try_recv(), Ok(Ok(vec![])));
@@ -111,9 +117,9 @@ async fn each_submission_gets_its_own_outcomes() {
 async fn adds_are_refused_only_when_there_are_too_many() {
     let batcher = Batcher::shedding();
     let much_later = Instant::now() + Duration::from_hours(1);
-    let add_jobs = |jobs| batcher.enqueue(work_of(Lane::Add, jobs, 0), much_later);
+    let add_jobs = |jobs| batcher.enqueue(work_of(PriorityLane::Add, jobs, 0), much_later);
     let add = || add_jobs(BATCH_STEPS);
-    let is_refused = |pending: &mut Pending<'_>| {
+    let is_refused = |pending: &mut PendingSubmission<'_>| {
         matches!(pending.answer.try_recv(), Ok(Err(AttemptError::Overloaded { .. })))
     };
     let take = || drop(batcher.lock().take(Instant::now()));
@@ -130,7 +136,7 @@ async fn adds_are_refused_only_when_there_are_too_many() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert!(is_refused(&mut add()));
-    let mut beat = batcher.enqueue(work_of(Lane::Holder, 1, 0), much_later);
+    let mut beat = batcher.enqueue(work_of(PriorityLane::Holder, 1, 0), much_later);
     assert!(!is_refused(&mut beat));
     while !batcher.lock().take(Instant::now()).is_empty() {}
     let mut next = [add(), add(), add_jobs(1)];
@@ -140,14 +146,14 @@ async fn adds_are_refused_only_when_there_are_too_many() {
 }
 
 /// A batcher with one batch in flight. The test opens the gate to let a batch finish.
-struct Gated {
+struct GatedBatcher {
     batcher: Arc<Batcher>,
     gate: Arc<tokio::sync::Semaphore>,
     carried: Arc<AtomicUsize>,
     runner: tokio::task::JoinHandle<()>,
 }
 
-fn gated() -> Gated {
+fn gated() -> GatedBatcher {
     let batcher = Arc::new(Batcher::default());
     let gate = Arc::new(tokio::sync::Semaphore::new(0));
     let carried = Arc::new(AtomicUsize::new(0));
@@ -167,20 +173,20 @@ fn gated() -> Gated {
             batcher.run(1, carry).await;
         }
     });
-    Gated { batcher, gate, carried, runner }
+    GatedBatcher { batcher, gate, carried, runner }
 }
 
 #[tokio::test(start_paused = true)]
 async fn under_load_requests_share_a_batch() {
     let gated = gated();
-    let submit = |work: Work| {
+    let submit = |work: EncodedCommands| {
         let batcher = Arc::clone(&gated.batcher);
         tokio::spawn(async move { batcher.submit(work, Instant::now() + SOON).await })
     };
-    let first = submit(work_of(Lane::Add, 1, 0));
+    let first = submit(work_of(PriorityLane::Add, 1, 0));
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(gated.carried.load(Ordering::Relaxed), 1);
-    let others: Vec<_> = (0..10).map(|_| submit(work_of(Lane::Add, 1, 0))).collect();
+    let others: Vec<_> = (0..10).map(|_| submit(work_of(PriorityLane::Add, 1, 0))).collect();
     tokio::time::sleep(Duration::from_millis(1)).await;
     gated.gate.add_permits(2);
     assert!(first.await.unwrap().is_ok());
@@ -195,9 +201,9 @@ async fn under_load_requests_share_a_batch() {
 async fn at_its_deadline_a_request_knows_whether_it_was_taken() {
     let gated = gated();
     let deadline = Instant::now() + Duration::from_secs(1);
-    let taken = gated.batcher.enqueue(work_of(Lane::Add, 1, 0), deadline);
+    let taken = gated.batcher.enqueue(work_of(PriorityLane::Add, 1, 0), deadline);
     tokio::time::sleep(Duration::from_millis(1)).await;
-    let waiting = gated.batcher.enqueue(work_of(Lane::Add, 1, 0), deadline);
+    let waiting = gated.batcher.enqueue(work_of(PriorityLane::Add, 1, 0), deadline);
     assert_eq!(taken.outcome().await, Err(AttemptError::Unknown));
     assert_eq!(waiting.outcome().await, Err(AttemptError::NotProposed));
     gated.gate.add_permits(1);
@@ -209,10 +215,10 @@ async fn at_its_deadline_a_request_knows_whether_it_was_taken() {
 #[tokio::test]
 async fn a_closed_batcher_refuses_what_waits_and_what_comes() {
     let batcher = Batcher::default();
-    let waiting = batcher.enqueue(work_of(Lane::Add, 1, 0), Instant::now() + SOON);
+    let waiting = batcher.enqueue(work_of(PriorityLane::Add, 1, 0), Instant::now() + SOON);
     batcher.close();
     assert_eq!(waiting.outcome().await, Err(AttemptError::NotProposed));
-    let late = batcher.submit(work_of(Lane::Add, 1, 0), Instant::now() + SOON).await;
+    let late = batcher.submit(work_of(PriorityLane::Add, 1, 0), Instant::now() + SOON).await;
     assert_eq!(late, Err(AttemptError::NotProposed));
 }
 
@@ -221,11 +227,11 @@ async fn abandoned_work_is_counted_until_it_has_left_the_queue() {
     let limits = Limits { lane_commands: 1, ..Limits::default() };
     let admission = Admission::new(limits);
     let batcher = Batcher::default();
-    let work = Work::one(&samples::add("a")).admit(&admission).unwrap();
+    let work = EncodedCommands::one(&samples::add("a")).admit(&admission).unwrap();
     drop(batcher.enqueue(work, Instant::now() + SOON));
-    assert!(Work::one(&samples::add("b")).admit(&admission).is_err());
+    assert!(EncodedCommands::one(&samples::add("b")).admit(&admission).is_err());
     batcher.close();
-    assert!(Work::one(&samples::add("b")).admit(&admission).is_ok());
+    assert!(EncodedCommands::one(&samples::add("b")).admit(&admission).is_ok());
 }
 
 fn hand_back(batch: Vec<Submission>, outcomes: Vec<Outcome>) {

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::{
     batcher::{Batcher, Submission, with_outcomes},
-    work::Work,
+    work::EncodedCommands,
 };
 use crate::{
     node::{
@@ -26,13 +26,13 @@ const LOST: &str = "the payload is damaged on every server: give the job a new o
 
 /// Responds to callers, while this node leads.
 #[derive(Debug, Clone)]
-pub(super) struct Answering {
+pub(super) struct Responder {
     pub(super) payloads: Arc<PayloadRepair>,
     /// The commands for this node's own log.
     pub(super) proposed: Arc<Batcher>,
 }
 
-impl Answering {
+impl Responder {
     /// Gives each submission its own outcomes. Neither other callers nor the next entries wait for the disk.
     pub(super) fn answer(&self, batch: Vec<Submission>, outcomes: Vec<Outcome>) {
         let mut store = None;
@@ -97,7 +97,7 @@ impl Answering {
         for job in &excess {
             take(job, true);
         }
-        for work in Work::cut(&ends) {
+        for work in EncodedCommands::cut(&ends) {
             let ended = self.proposed.submit(work, Instant::now() + TAKE_BACK_PATIENCE).await;
             ended.map_err(|_| AttemptError::Unknown)?;
         }
