@@ -9,7 +9,7 @@ use super::{
     peers::{Request, Response},
     state::{
         Statistics,
-        snapshot::{self, Payloads},
+        snapshot::{self, PayloadSource},
     },
 };
 use crate::queue::{
@@ -72,7 +72,7 @@ fn comes_back(state: &State, payloads: &BTreeMap<Rev, Bytes>) {
     let written = snapshot::write(
         &state.freeze(),
         &Statistics::default(),
-        Payloads::Inside(&mut bytes_of),
+        PayloadSource::Inside(&mut bytes_of),
         &mut bytes,
     );
     if written.is_ok() {

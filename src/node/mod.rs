@@ -70,8 +70,8 @@ pub use request::{LaneLoad, Limits};
 pub use routing::LeaderChange;
 pub use schedules::{Calendar, InvalidTimes};
 pub use state::{
-    Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupCheck, BackupError,
-    Coverage, DepartedJob, Durations, JobCounts, JobMetrics, NoArchive, Rates, RestoreError,
-    Restored, STATISTICS_LOG_VERSION, Series, Statistics, Stretch, Usage, UsageKey, Window,
-    restore,
+    Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupError, BackupVerifier,
+    Coverage, DepartedJob, DurationHistogram, JobCounts, JobMetrics, NoArchive, Rates,
+    RestoreError, RestoreSummary, STATISTICS_LOG_VERSION, Series, Statistics, TimeBucket, Usage,
+    UsageKey, Window, restore,
 };

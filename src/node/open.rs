@@ -32,7 +32,7 @@ use super::{
     schedules::{ScheduleClock, Scheduler},
     shared::Shared,
     state::{
-        ArchiveReads, Backups, Machine, Observers, PayloadFolder, PayloadStore, QueueWatch,
+        ArchiveReads, BackupPermits, Machine, Observers, PayloadFolder, PayloadStore, QueueMonitor,
         leave_unused_cluster,
     },
 };
@@ -120,9 +120,9 @@ impl Node {
         let node = Arc::new(Self {
             gossip_watch: gossip.clone().map(gossip_watch),
             archive: ArchiveReads::of(archive),
-            backups: Backups::default(),
+            backups: BackupPermits::default(),
             payloads: Arc::new(PayloadRepair::new(&shared)),
-            queues: Arc::new(QueueWatch::new(clock(), replica())),
+            queues: Arc::new(QueueMonitor::new(clock(), replica())),
             sessions: Arc::new(WorkerSessions::new(clock(), replica(), gossip.clone())),
             lagging: LaggingVoters::new(replica(), gossip.clone()),
             upgrade: Arc::new(UpgradeTracker::new(&shared, options.hold_upgrade)),

@@ -20,7 +20,7 @@ use super::{
     request::RequestExecutor,
     routing::{LeaderChanges, Routing},
     shared::Shared,
-    state::{ArchiveReads, Backups, QueueWatch},
+    state::{ArchiveReads, BackupPermits, QueueMonitor},
 };
 
 /// A running node, shared by its handles.
@@ -30,11 +30,11 @@ pub struct Node {
     /// The archive of finished jobs.
     pub(super) archive: ArchiveReads,
     /// The backup that is being written.
-    pub(super) backups: Backups,
+    pub(super) backups: BackupPermits,
     /// Reads and repairs long payloads.
     pub(super) payloads: Arc<PayloadRepair>,
     /// The jobs of each queue at this node's last check, and since when they wait.
-    pub(super) queues: Arc<QueueWatch>,
+    pub(super) queues: Arc<QueueMonitor>,
     /// This node's gossip; `None` if gossip is turned off.
     pub(super) gossip: Option<Gossip>,
     /// The problems of this node's gossip; `None` if gossip is turned off.

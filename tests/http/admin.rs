@@ -7,7 +7,7 @@ use std::{
 
 use quorate::{
     http::Operator,
-    node::{BackupCheck, BackupError},
+    node::{BackupError, BackupVerifier},
     wire::{ApiError, ReloadResponse, Setting},
 };
 use serde_json::json;
@@ -146,7 +146,7 @@ fn unchunked(mut body: &[u8]) -> (Vec<u8>, bool) {
 }
 
 fn judged(backup: &[u8]) -> Result<u64, BackupError> {
-    let mut check = BackupCheck::default();
+    let mut check = BackupVerifier::default();
     check.take(backup);
     check.finish()
 }

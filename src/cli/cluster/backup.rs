@@ -21,7 +21,7 @@ use crate::{
         session::Session,
     },
     client::{ClientError, Download},
-    node::BackupCheck,
+    node::BackupVerifier,
     wire::{Code, Freshness},
 };
 
@@ -93,7 +93,7 @@ async fn copy(
     to: &mut (impl AsyncWrite + Unpin),
     cannot_write: impl Fn(io::Error) -> Failure,
 ) -> Result<u64, Failure> {
-    let mut check = BackupCheck::default();
+    let mut check = BackupVerifier::default();
     while let Some(piece) = download.next().await {
         let piece = piece?;
         check.take(&piece);

@@ -31,7 +31,7 @@ use crate::{
         },
     },
     config::{Config, ProcessEnvironment, Raw, Side},
-    node::{self, BackupCheck, BackupError, OpenError, RestoreError, Restored},
+    node::{self, BackupError, BackupVerifier, OpenError, RestoreError, RestoreSummary},
     queue::WallMs,
 };
 
@@ -141,14 +141,14 @@ fn open(name: &Path, data_dir: &Path) -> Result<File, RestoreError> {
         let mut first = Vec::new();
         (&file).take(8).read_to_end(&mut first)?;
         file.rewind()?;
-        if BackupCheck::may_begin_with(&first) {
+        if BackupVerifier::may_begin_with(&first) {
             return Ok(file);
         }
     }
     let (first, source) = unpacked(Box::new(file)).map_err(of_source)?;
     match other_compression(&first) {
         Some(advice) => Err(RestoreError::Refused(advice.to_owned())),
-        None if BackupCheck::may_begin_with(&first) => copy(source, &files::nearest(data_dir)),
+        None if BackupVerifier::may_begin_with(&first) => copy(source, &files::nearest(data_dir)),
         None => Err(BackupError::NotABackup.into()),
     }
 }
@@ -182,7 +182,7 @@ fn of_source(error: io::Error) -> RestoreError {
 }
 
 /// Says what the cluster key, or its lack, means for the restored cluster. A backup doesn't tell which key its cluster had.
-fn note_on_key(config: &Config, restored: Restored) -> Option<String> {
+fn note_on_key(config: &Config, restored: RestoreSummary) -> Option<String> {
     let repin = "With another key, all clients refuse the servers. Then save what `queue ca` prints as new.pem, and on each client \
                  replace the token by what `queue token repin --ca-file new.pem` prints.";
     let keys = match cluster_keys(config) {
@@ -217,7 +217,7 @@ fn of_error(file: &Path, data_dir: &Path, error: RestoreError) -> Failure {
     Failure::new(Exit::FAILED, code, format!("{}: {error}", file.display()))
 }
 
-fn report(config: &Config, Restored { rev, jobs, .. }: Restored) -> Report {
+fn report(config: &Config, RestoreSummary { rev, jobs, .. }: RestoreSummary) -> Report {
     let (data_dir, peer) = (config.data_dir.display().to_string(), config.peer_advertise.clone());
     let json = json!({"status": "restored", "data_dir": data_dir, "peer_addr": peer, "rev": rev, "jobs": jobs});
     Report {

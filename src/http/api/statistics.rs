@@ -10,7 +10,7 @@ use crate::{
         answer::{self, Answer, Failure, Response},
         call::{Call, consistency},
     },
-    node::{self, Consistency, Coverage, Durations, Series, UsageKey, View, Window},
+    node::{self, Consistency, Coverage, DurationHistogram, Series, UsageKey, View, Window},
     queue::WallMs,
     wire::{
         ApiError, CountingGap, Freshness, Percentiles, Rates, RatesQuery, RatesResponse, Usage,
@@ -104,7 +104,7 @@ fn gaps(coverage: &Coverage, window: Window) -> Vec<CountingGap> {
 fn rates_of(series: &Series<node::Rates>, queue: Option<&str>, window: Window) -> Rates {
     let steps: Vec<_> = window.each_step().map(|step| series.sum_of(queue, step)).collect();
     let each = |count: fn(&node::Rates) -> u32| steps.iter().map(count).collect();
-    let percentiles = |durations: &Durations| {
+    let percentiles = |durations: &DurationHistogram| {
         Some(Percentiles { p50: durations.percentile_ms(50)?, p95: durations.percentile_ms(95)? })
     };
     let all = series.sum_of(queue, window);

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     node::{
         basics::{Clock, Reason, whole_ms},
-        state::Listeners,
+        state::EventListeners,
     },
     queue::{AuditRecord, Rev, Transition, WallMs},
 };
@@ -210,7 +210,7 @@ impl Events {
     }
 }
 
-impl Listeners for Events {
+impl EventListeners for Events {
     fn is_recording(&self) -> bool {
         // The flag is set before a listener can cause the events that it wants to get.
         self.is_recording.load(Ordering::Acquire)

@@ -19,7 +19,7 @@ use raft::Peer;
 
 use crate::node::{
     peers::{FileResource, VoterDiskSpace},
-    state::Footprint,
+    state::DiskFootprint,
 };
 
 /// The part of a larger reserve that calls other than adds leave alone, bytes.
@@ -45,12 +45,12 @@ pub(crate) enum Pressure {
 
 impl VoterDiskSpace {
     /// The step at which this disk is with this state, and with `more_bytes` on their way into it.
-    pub(crate) fn pressure(&self, state: Footprint, more_bytes: u64) -> Pressure {
+    pub(crate) fn pressure(&self, state: DiskFootprint, more_bytes: u64) -> Pressure {
         let reserve_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED);
         // The reserve has space for a few requests, so these are refused exactly while the disk is reported as short.
         let coming_bytes = more_bytes.saturating_sub(reserve_bytes / 16);
         let snapshot_bytes = state.snapshot_bytes + coming_bytes;
-        let state = Footprint { snapshot_bytes, ..state };
+        let state = DiskFootprint { snapshot_bytes, ..state };
         let needed_bytes = self.needed_bytes(state);
         if self.free_bytes < reserve_bytes / 16 {
             Pressure::Full
@@ -70,7 +70,7 @@ impl VoterDiskSpace {
     }
 
     /// The space in all that the voter needs to accept new jobs, bytes.
-    pub(crate) fn needed_bytes(&self, state: Footprint) -> u64 {
+    pub(crate) fn needed_bytes(&self, state: DiskFootprint) -> u64 {
         self.reserve_bytes
             + 3 * state.snapshot_bytes
             + 2 * state.payload_bytes
@@ -78,7 +78,7 @@ impl VoterDiskSpace {
     }
 
     /// The free space that the voter needs to accept new jobs, beside the files that it has now, bytes.
-    pub(crate) fn wanted_bytes(&self, state: Footprint) -> u64 {
+    pub(crate) fn wanted_bytes(&self, state: DiskFootprint) -> u64 {
         let own_bytes = self.total_bytes.saturating_sub(self.free_bytes);
         let least_bytes = self.reserve_bytes.min(RESERVE_BYTES_USED) / 2 + state.snapshot_bytes;
         self.needed_bytes(state).saturating_sub(own_bytes).max(least_bytes)
@@ -86,7 +86,7 @@ impl VoterDiskSpace {
 
     /// Whether others have filled the disk: it would be short even without any jobs, or has less free than the voter itself leaves.
     pub(crate) fn is_crowded(&self) -> bool {
-        self.total_bytes < self.needed_bytes(Footprint::default())
+        self.total_bytes < self.needed_bytes(DiskFootprint::default())
             || self.free_bytes < self.reserve_bytes.min(RESERVE_BYTES_USED) / 8
             || self.lacks_files == Some(FileResource::Inodes)
     }
@@ -117,12 +117,12 @@ impl DiskBudget {
     }
 
     /// The step of the cluster with this state, and with `more_bytes` on their way into it.
-    pub(crate) fn pressure(&self, state: Footprint, more_bytes: u64) -> Pressure {
+    pub(crate) fn pressure(&self, state: DiskFootprint, more_bytes: u64) -> Pressure {
         self.0.iter().map(|(_, room)| room.pressure(state, more_bytes)).max().unwrap_or_default()
     }
 
     /// The voters that make the cluster refuse new jobs, the shortest last.
-    pub(crate) fn short(&self, state: Footprint) -> Vec<(Peer, VoterDiskSpace)> {
+    pub(crate) fn short(&self, state: DiskFootprint) -> Vec<(Peer, VoterDiskSpace)> {
         let mut short = self.0.to_vec();
         short.retain(|(_, room)| room.pressure(state, 0) >= Pressure::NoAdds);
         short.sort_by_key(|(_, room)| room.pressure(state, 0));
@@ -146,8 +146,8 @@ mod tests {
         }
     }
 
-    fn state(snapshot_mb: u64, payload_mb: u64) -> Footprint {
-        Footprint { snapshot_bytes: snapshot_mb * MB, payload_bytes: payload_mb * MB }
+    fn state(snapshot_mb: u64, payload_mb: u64) -> DiskFootprint {
+        DiskFootprint { snapshot_bytes: snapshot_mb * MB, payload_bytes: payload_mb * MB }
     }
 
     #[test]

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::node::{
     peers::{FileResource, VoterDiskSpace},
-    state::{Archive, Footprint, Machine},
+    state::{Archive, DiskFootprint, Machine},
 };
 
 /// How often to measure the disk, and how often while it is nearly short.
@@ -199,7 +199,7 @@ impl DiskMonitor {
     }
 
     /// Lets the archive grow only into the space that the queue doesn't need. Deletes it when the queue needs its space.
-    fn keep_archive_out(&self, state: Footprint) {
+    fn keep_archive_out(&self, state: DiskFootprint) {
         let (Some(with), Some(DiskMeasurement { archive_bytes, .. })) =
             (self.room(), *self.measured())
         else {
@@ -350,7 +350,10 @@ mod tests {
         let disk = disk(&Arc::new(space), Arc::clone(&archive) as _);
         disk.look().await.unwrap();
         let told = |payload_mb: u64| {
-            disk.keep_archive_out(Footprint { snapshot_bytes: 0, payload_bytes: payload_mb * MB });
+            disk.keep_archive_out(DiskFootprint {
+                snapshot_bytes: 0,
+                payload_bytes: payload_mb * MB,
+            });
             *archive.0.lock().unwrap()
         };
         let expected = [(650, false), (1, false), (0, true), (0, false), (0, true)];

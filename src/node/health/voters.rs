@@ -31,7 +31,7 @@ use crate::node::{
         VoterHealth, VoterSpace,
     },
     shared::Shared,
-    state::{Footprint, Observers},
+    state::{DiskFootprint, Observers},
 };
 
 /// How often to ask the other voters, and how long each may take to respond.
@@ -102,7 +102,7 @@ impl VoterRecord {
     }
 
     /// Notes a response. An older build says only how much is free, so its own files are taken to be those of `state`.
-    fn hear(&mut self, answer: Option<&Response>, state: Footprint, now: Instant) {
+    fn hear(&mut self, answer: Option<&Response>, state: DiskFootprint, now: Instant) {
         self.last_contact_at = now;
         (self.said, self.room) = match answer {
             Some(Response::Room(health, room)) => (Some(*health), *room),
@@ -209,7 +209,7 @@ impl HealthMonitor {
     }
 
     /// The space that the queue takes on a disk.
-    pub(crate) fn footprint(&self) -> Footprint {
+    pub(crate) fn footprint(&self) -> DiskFootprint {
         self.observers.footprint()
     }
 
@@ -460,7 +460,11 @@ mod tests {
         let now = Instant::now();
         let mut known = VoterRecord::new(now);
         let full = VoterSpace { disk: Some(VoterDiskSpace::default()), is_memory_spent: true };
-        known.hear(Some(&Response::Room(VoterHealth::default(), full)), Footprint::default(), now);
+        known.hear(
+            Some(&Response::Room(VoterHealth::default(), full)),
+            DiskFootprint::default(),
+            now,
+        );
         known.last_contact_at = now + SILENCE_MAX;
         assert_eq!(known.recent_space(now + CHECK_INTERVAL), full);
         assert_eq!(known.recent_space(now + SILENCE_MAX), VoterSpace::default());
@@ -469,7 +473,7 @@ mod tests {
     #[test]
     fn an_older_build_is_asked_what_it_knows() {
         let (mut known, now) = (VoterRecord::new(Instant::now()), Instant::now());
-        let state = Footprint { snapshot_bytes: 1, payload_bytes: 20 };
+        let state = DiskFootprint { snapshot_bytes: 1, payload_bytes: 20 };
         assert_eq!(known.question(), Request::Room);
         known.hear(Some(&Response::Declined), state, now);
         assert_eq!(known.question(), Request::Health);

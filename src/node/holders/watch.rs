@@ -12,7 +12,7 @@ use crate::{
     node::{
         basics::{Phase, Reason},
         shared::Shared,
-        state::LosingWorker,
+        state::LeaseLossWatch,
     },
     queue::{Beaten, Rev, WorkerId},
 };
@@ -22,7 +22,7 @@ use crate::{
 #[derive(Debug)]
 pub struct LeaseWatch {
     shared: Shared,
-    slot: LosingWorker,
+    slot: LeaseLossWatch,
     missed: Option<Arc<SuspectWorkers>>,
     end: Arc<OnceLock<DisconnectReason>>,
 }

@@ -8,7 +8,7 @@ use crate::{
         claim::WaitingWorkers,
         members::{Gossip, Member, MemberRole, MemberState},
         parts::Node,
-        state::QueueWatch,
+        state::QueueMonitor,
     },
     queue::{QueueName, WallMs, WorkerView},
 };
@@ -16,7 +16,7 @@ use crate::{
 /// The ages of jobs and of workers at one moment, as far as this node can tell.
 #[derive(Debug)]
 pub struct JobAndWorkerAges {
-    queues: Arc<QueueWatch>,
+    queues: Arc<QueueMonitor>,
     workers: Arc<WaitingWorkers>,
     now: WallMs,
     /// The names of the command workers that are alive according to gossip.

@@ -67,7 +67,7 @@ impl Metrics {
             memory: node.health.memory().use_now(),
             log: replica.log_metrics(),
             adds: node.requests.adds(),
-            jobs: node.shared.observers.tallies().metrics(),
+            jobs: node.shared.observers.job_counters().metrics(),
             cpu: cpu_time(),
             events: node.events.metrics(),
             gossip: node.gossip.as_ref().map(Gossip::metrics),

@@ -22,7 +22,7 @@ use tokio::{
 
 use super::{
     PayloadStore, Statistics,
-    snapshot::{self, Payloads},
+    snapshot::{self, PayloadSource},
 };
 use crate::{
     node::basics::Reason,
@@ -62,7 +62,7 @@ impl Backup {
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
         runtime.spawn_blocking(move || {
             if let Err(error) =
-                write(&image, &statistics, &payloads, repair, Sealed::new(sender.clone()))
+                write(&image, &statistics, &payloads, repair, BackupWriter::new(sender.clone()))
             {
                 // A client that still reads must learn that the backup is incomplete. Nobody receives the error if
                 // the client is gone.
@@ -87,15 +87,15 @@ impl Backup {
 
 /// Permits for backups. There is only one, so one backup runs at a time.
 #[derive(Debug)]
-pub(crate) struct Backups(Arc<Semaphore>);
+pub(crate) struct BackupPermits(Arc<Semaphore>);
 
-impl Default for Backups {
+impl Default for BackupPermits {
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(1)))
     }
 }
 
-impl Backups {
+impl BackupPermits {
     /// Takes the only slot, which [`Backup::of`] gives up when the copy is complete.
     pub(crate) fn enter(&self) -> Result<OwnedSemaphorePermit, Reason> {
         let slot = Arc::clone(&self.0).try_acquire_owned();
@@ -108,7 +108,7 @@ fn write(
     statistics: &Statistics,
     payloads: &Arc<PayloadStore>,
     repair: impl Fn(&StoredPayload) -> Option<Bytes>,
-    mut out: Sealed,
+    mut out: BackupWriter,
 ) -> io::Result<()> {
     payloads.flush()?;
     let bytes_of = payloads.reader();
@@ -117,7 +117,7 @@ fn write(
     snapshot::write(
         image,
         statistics,
-        Payloads::Inside(&mut |payload| {
+        PayloadSource::Inside(&mut |payload| {
             bytes_of(payload).or_else(|error| repair(payload).ok_or(error))
         }),
         &mut out,
@@ -126,13 +126,13 @@ fn write(
 }
 
 /// Writes a backup in pieces, and computes its length and checksum.
-struct Sealed {
+struct BackupWriter {
     pieces: mpsc::Sender<io::Result<Bytes>>,
     length: u64,
     checksum: crc32fast::Hasher,
 }
 
-impl Sealed {
+impl BackupWriter {
     fn new(pieces: mpsc::Sender<io::Result<Bytes>>) -> Self {
         Self { pieces, length: 0, checksum: crc32fast::Hasher::new() }
     }
@@ -146,7 +146,7 @@ impl Sealed {
     }
 }
 
-impl Write for Sealed {
+impl Write for BackupWriter {
     /// Blocks until there is space for the piece. Fails if the client is gone.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
@@ -186,7 +186,7 @@ pub enum BackupError {
 
 /// Checks a backup while its bytes are read or received.
 #[derive(Debug, Default)]
-pub struct BackupCheck {
+pub struct BackupVerifier {
     head: Vec<u8>,
     /// The last bytes so far, which may be the trailer. Never longer than the trailer between two calls.
     tail: Vec<u8>,
@@ -194,7 +194,7 @@ pub struct BackupCheck {
     checksum: crc32fast::Hasher,
 }
 
-impl BackupCheck {
+impl BackupVerifier {
     /// Whether a file with these first 8 bytes may be a backup.
     pub fn may_begin_with(first: &[u8]) -> bool {
         first.starts_with(MAGIC)
@@ -243,7 +243,7 @@ mod tests {
             &Statistics::default(),
             &empty_store(),
             |_| None,
-            Sealed::new(sender),
+            BackupWriter::new(sender),
         )
         .unwrap();
         let mut bytes = Vec::new();
@@ -254,7 +254,7 @@ mod tests {
     }
 
     fn judged(bytes: &[u8], piece_bytes: usize) -> Result<u64, BackupError> {
-        let mut check = BackupCheck::default();
+        let mut check = BackupVerifier::default();
         bytes.chunks(piece_bytes).for_each(|piece| check.take(piece));
         check.finish()
     }
@@ -307,7 +307,7 @@ mod tests {
             &Statistics::default(),
             &empty_store(),
             |_| None,
-            Sealed::new(sender),
+            BackupWriter::new(sender),
         );
         assert_eq!(ended.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
     }

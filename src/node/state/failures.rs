@@ -21,7 +21,7 @@ const QUEUES_MAX: usize = 1_000;
 
 /// The failed attempts of a queue since its last success.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Run {
+pub(crate) struct FailureStreak {
     /// The number of failed attempts, at least.
     pub(crate) attempts: u64,
     /// The job of the last failed attempt.
@@ -36,18 +36,18 @@ pub(crate) struct Run {
 
 /// The queues whose last attempt failed.
 #[derive(Debug, Default)]
-pub(crate) struct Failures {
-    runs: Mutex<BTreeMap<QueueName, Run>>,
+pub(crate) struct FailureStreaks {
+    runs: Mutex<BTreeMap<QueueName, FailureStreak>>,
     /// The length of `runs`, which is usually 0. Readable without the lock.
     count: AtomicUsize,
 }
 
 /// An attempt that an entry may end: the index of the command, and its job.
-type Asked = (usize, JobId);
+type EndingAttempt = (usize, JobId);
 
-impl Failures {
+impl FailureStreaks {
     /// The attempts that an entry may end. Includes successes only while a queue has counted failures.
-    pub(crate) fn asked(&self, entry: &Entry) -> Vec<Asked> {
+    pub(crate) fn asked(&self, entry: &Entry) -> Vec<EndingAttempt> {
         let has_runs = self.count.load(Ordering::Relaxed) > 0;
         let ends = entry.commands.iter().enumerate().filter_map(|(place, command)| {
             match command.inner() {
@@ -60,7 +60,7 @@ impl Failures {
     }
 
     /// Counts the results of these attempts after the entry was applied.
-    pub(crate) fn note(&self, asked: Vec<Asked>, outcomes: &[Outcome], state: &State) {
+    pub(crate) fn note(&self, asked: Vec<EndingAttempt>, outcomes: &[Outcome], state: &State) {
         for (place, job) in asked {
             let has_failed = match outcomes.get(place).map(|outcome| &outcome.result) {
                 Some(Ok(
@@ -82,7 +82,7 @@ impl Failures {
                 runs.get(&job.queue).map_or((0, at), |run| (run.attempts, run.since));
             let error = job.attempts.iter().rev().find_map(|attempt| attempt.error.as_deref());
             let error = error.map(str::to_owned);
-            let run = Run { attempts: before + 1, job: job.id, error, since, at };
+            let run = FailureStreak { attempts: before + 1, job: job.id, error, since, at };
             if before > 0 || runs.len() < QUEUES_MAX {
                 runs.insert(job.queue, run);
             }
@@ -93,7 +93,7 @@ impl Failures {
     }
 
     /// The current failures of each queue.
-    pub(crate) fn runs(&self) -> MutexGuard<'_, BTreeMap<QueueName, Run>> {
+    pub(crate) fn runs(&self) -> MutexGuard<'_, BTreeMap<QueueName, FailureStreak>> {
         self.runs.lock().expect("nothing panics while the failures are locked")
     }
 }
@@ -107,7 +107,7 @@ mod tests {
     };
 
     /// Applies a command like a replica.
-    fn apply(failures: &Failures, state: &mut State, command: Command) -> Answer {
+    fn apply(failures: &FailureStreaks, state: &mut State, command: Command) -> Answer {
         let entry = entry(1, vec![command]);
         let asked = failures.asked(&entry);
         let outcome = state.apply(entry).outcomes.remove(0);
@@ -119,7 +119,7 @@ mod tests {
     // and a repeated call doesn't count again.
     #[test]
     fn failures_are_a_run_until_something_succeeds() {
-        let (failures, mut state) = (Failures::default(), State::default());
+        let (failures, mut state) = (FailureStreaks::default(), State::default());
         let mut attempt = |name: &str| {
             apply(&failures, &mut state, add(name));
             let claimed = apply(&failures, &mut state, Command::Claim(claim("w", name)));

@@ -14,20 +14,24 @@ const RETRY_AFTER_MS: u64 = 1_000;
 
 /// The waiting calls, by job.
 #[derive(Debug, Default)]
-pub(crate) struct JobEnds {
-    watches: Mutex<Watches>,
+pub(crate) struct JobEndWatchers {
+    watches: Mutex<WatchesByJob>,
 }
 
 #[derive(Debug, Default)]
-struct Watches {
+struct WatchesByJob {
     next: u64,
     by_job: BTreeMap<(JobId, u64), Arc<Notify>>,
 }
 
-impl JobEnds {
+impl JobEndWatchers {
     /// Registers a waiting call, if fewer than `slots` calls wait. Check the job only after this
     /// call, so that an end in between isn't missed: it wakes the caller.
-    pub(crate) fn watch(self: &Arc<Self>, job: &JobId, slots: usize) -> Result<Watch, Reason> {
+    pub(crate) fn watch(
+        self: &Arc<Self>,
+        job: &JobId,
+        slots: usize,
+    ) -> Result<JobEndWatch, Reason> {
         let mut watches = self.lock();
         if watches.by_job.len() >= slots {
             return Err(Reason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
@@ -36,7 +40,7 @@ impl JobEnds {
         let key = (job.clone(), watches.next);
         let notify = Arc::new(Notify::new());
         watches.by_job.insert(key.clone(), Arc::clone(&notify));
-        Ok(Watch { ends: Arc::clone(self), key, notify })
+        Ok(JobEndWatch { ends: Arc::clone(self), key, notify })
     }
 
     /// Wakes all calls that wait for this job.
@@ -56,20 +60,20 @@ impl JobEnds {
         self.lock().by_job.values().for_each(|notify| notify.notify_one());
     }
 
-    fn lock(&self) -> MutexGuard<'_, Watches> {
+    fn lock(&self) -> MutexGuard<'_, WatchesByJob> {
         self.watches.lock().expect("nothing panics while the watches are locked")
     }
 }
 
 /// A waiting call. Dropping it frees its slot.
 #[derive(Debug)]
-pub(crate) struct Watch {
-    ends: Arc<JobEnds>,
+pub(crate) struct JobEndWatch {
+    ends: Arc<JobEndWatchers>,
     key: (JobId, u64),
     notify: Arc<Notify>,
 }
 
-impl Watch {
+impl JobEndWatch {
     /// Waits until the call is woken. The job may not have ended yet: check it, and wait again if
     /// necessary.
     pub(crate) async fn woken(&self) {
@@ -77,7 +81,7 @@ impl Watch {
     }
 }
 
-impl Drop for Watch {
+impl Drop for JobEndWatch {
     fn drop(&mut self) {
         self.ends.lock().by_job.remove(&self.key);
     }
@@ -93,7 +97,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_jobs_end_wakes_only_those_who_wait_for_it() {
-        let ends = Arc::new(JobEnds::default());
+        let ends = Arc::new(JobEndWatchers::default());
         let [first, second] = [(); 2].map(|()| ends.watch(&job("a"), 9).unwrap());
         let other = ends.watch(&job("ab"), 9).unwrap();
         ends.wake(&job("a"));
@@ -106,7 +110,7 @@ mod tests {
 
     #[test]
     fn slots_are_bounded_and_freed() {
-        let ends = Arc::new(JobEnds::default());
+        let ends = Arc::new(JobEndWatchers::default());
         let slot = ends.watch(&job("a"), 1).unwrap();
         assert!(matches!(ends.watch(&job("b"), 1), Err(Reason::TooManyWaiters { .. })));
         drop(slot);

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use raft::{ExternalFileUsage, LogIndex, MachineError, SnapshotExporter, StateMachine};
 
 use super::{
-    Footprint, Observers, Statistics,
-    payloads::{PayloadStore, Settled},
-    snapshot::{self, Payloads},
+    DiskFootprint, Observers, Statistics,
+    payloads::{CompactedFiles, PayloadStore},
+    snapshot::{self, PayloadSource},
 };
 use crate::{
     node::basics::codec,
@@ -27,12 +27,12 @@ pub(crate) struct Machine {
     payloads: Arc<PayloadStore>,
     observers: Arc<Observers>,
     /// How far the state had come that a snapshot is about to replace. Until then, `state` is empty.
-    replaced: Option<Position>,
+    replaced: Option<AppliedPosition>,
 }
 
 /// How far a state has come. A node goes on reporting it while it reads a snapshot.
 #[derive(Debug, Clone, Copy)]
-struct Position {
+struct AppliedPosition {
     rev: Rev,
     hash: u128,
     version: u32,
@@ -89,9 +89,9 @@ impl Machine {
         self.observers.idle_ms()
     }
 
-    fn footprint(&self) -> Footprint {
+    fn footprint(&self) -> DiskFootprint {
         let statistics_bytes = self.observers.statistics_bytes.load(Ordering::Relaxed);
-        Footprint {
+        DiskFootprint {
             snapshot_bytes: self.state.snapshot_bytes()
                 + self.payloads.listing_bytes()
                 + statistics_bytes,
@@ -107,13 +107,13 @@ impl Machine {
 
 /// The queue at one moment.
 #[derive(Debug)]
-pub(crate) struct Frozen {
+pub(crate) struct FrozenQueue {
     image: Image,
     statistics: Statistics,
     payloads: Arc<PayloadStore>,
     observers: Arc<Observers>,
     snapshot_bytes: u64,
-    settled: Settled,
+    settled: CompactedFiles,
 }
 
 impl StateMachine for Machine {
@@ -121,7 +121,7 @@ impl StateMachine for Machine {
 
     type Entry = Entry;
     type Outcome = Vec<Outcome>;
-    type Image = Frozen;
+    type Image = FrozenQueue;
 
     fn decode(index: LogIndex, entry: &Bytes) -> Result<Entry, MachineError> {
         let refused =
@@ -152,7 +152,7 @@ impl StateMachine for Machine {
         if let Some(orders) = orders {
             losses.report(&orders, &transitions);
         }
-        let waited_ms = self.observers.tallies().note(wall, &transitions, &applied.outcomes);
+        let waited_ms = self.observers.job_counters().note(wall, &transitions, &applied.outcomes);
         self.statistics.count((wall, self.state.version()), &transitions, &waited_ms);
         if !transitions.is_empty() && listeners.is_recording() {
             listeners.on_jobs(wall, transitions);
@@ -169,18 +169,18 @@ impl StateMachine for Machine {
         applied.outcomes
     }
 
-    fn freeze(&self) -> Frozen {
-        Frozen {
+    fn freeze(&self) -> FrozenQueue {
+        FrozenQueue {
             image: self.state.freeze(),
             statistics: self.statistics.clone(),
             payloads: Arc::clone(&self.payloads),
             observers: Arc::clone(&self.observers),
             snapshot_bytes: self.footprint().snapshot_bytes,
-            settled: Settled::default(),
+            settled: CompactedFiles::default(),
         }
     }
 
-    fn write(frozen: &mut Frozen, out: &mut dyn io::Write) -> io::Result<()> {
+    fn write(frozen: &mut FrozenQueue, out: &mut dyn io::Write) -> io::Result<()> {
         frozen
             .observers
             .statistics_bytes
@@ -189,12 +189,12 @@ impl StateMachine for Machine {
         snapshot::write(
             &frozen.image,
             &frozen.statistics,
-            Payloads::Listed(&frozen.settled.listed),
+            PayloadSource::Listed(&frozen.settled.listed),
             out,
         )
     }
 
-    fn kept(frozen: Frozen) {
+    fn kept(frozen: FrozenQueue) {
         frozen.payloads.on_kept(&frozen.settled);
     }
 
@@ -210,7 +210,7 @@ impl StateMachine for Machine {
     }
 
     fn own_files(&self) -> ExternalFileUsage {
-        let Footprint { snapshot_bytes, payload_bytes: needed_bytes } = self.footprint();
+        let DiskFootprint { snapshot_bytes, payload_bytes: needed_bytes } = self.footprint();
         let (bytes, unwritten_bytes) = (self.payloads.bytes(), self.payloads.unwritten_bytes());
         ExternalFileUsage { bytes, needed_bytes, unwritten_bytes, snapshot_bytes }
     }
@@ -221,7 +221,7 @@ impl StateMachine for Machine {
 
     fn stand_in(&self) -> Self {
         let empty = Self::new(Arc::clone(&self.observers), self.payloads.another());
-        let old = Position { rev: self.rev(), hash: self.hash(), version: self.version() };
+        let old = AppliedPosition { rev: self.rev(), hash: self.hash(), version: self.version() };
         Self { replaced: Some(old), ..empty }
     }
 
@@ -244,7 +244,7 @@ impl StateMachine for Machine {
         self.observers.publish_access(self.state.access());
         self.observers.job_ends().wake_all();
         self.observers.losses().answer_all();
-        self.observers.tallies().on_snapshot();
+        self.observers.job_counters().on_snapshot();
     }
 }
 

@@ -4,36 +4,36 @@
 mod archive;
 mod backup;
 mod failures;
+mod job_counters;
 mod job_ends;
-mod losses;
+mod lease_losses;
 mod machine;
 mod observers;
 mod payloads;
-mod queue_watch;
+mod queue_monitor;
 mod restore;
 pub(crate) mod snapshot;
 mod statistics;
-mod tallies;
 mod unused;
 
 pub(crate) use archive::ArchiveReads;
 pub use archive::{
     Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, NoArchive,
 };
-pub(crate) use backup::Backups;
-pub use backup::{Backup, BackupCheck, BackupError};
-pub(crate) use failures::Run;
-pub(crate) use losses::{LosingWorker, Losses, WORKER_GONE};
+pub(crate) use backup::BackupPermits;
+pub use backup::{Backup, BackupError, BackupVerifier};
+pub(crate) use failures::FailureStreak;
+pub use job_counters::{JobCounts, JobMetrics};
+pub(crate) use lease_losses::{LeaseLossNotifier, LeaseLossWatch, WORKER_GONE};
 pub(crate) use machine::Machine;
-pub(crate) use observers::{Footprint, Listeners, Observers, Waiters};
+pub(crate) use observers::{ClaimWaiters, DiskFootprint, EventListeners, Observers};
 pub(crate) use payloads::{
     ANSWER_BYTES, PayloadFolder, PayloadStore, answer_bytes, fitting, granted,
 };
-pub(crate) use queue_watch::{QueueWatch, QueueWork};
-pub use restore::{RestoreError, Restored, restore};
+pub(crate) use queue_monitor::{QueueActivity, QueueMonitor};
+pub use restore::{RestoreError, RestoreSummary, restore};
 pub use statistics::{
-    Coverage, Durations, Rates, STATISTICS_LOG_VERSION, Series, Statistics, Stretch, Usage,
-    UsageKey, Window,
+    Coverage, DurationHistogram, Rates, STATISTICS_LOG_VERSION, Series, Statistics, TimeBucket,
+    Usage, UsageKey, Window,
 };
-pub use tallies::{JobCounts, JobMetrics};
 pub(crate) use unused::leave_unused_cluster;

@@ -11,8 +11,8 @@ use std::{
 use tokio::sync::watch;
 
 use super::{
-    Archive, DepartedJob, Losses, PayloadStore, failures::Failures, job_ends::JobEnds,
-    tallies::Tallies,
+    Archive, DepartedJob, LeaseLossNotifier, PayloadStore, failures::FailureStreaks,
+    job_counters::JobCounters, job_ends::JobEndWatchers,
 };
 use crate::{
     node::basics::Clock,
@@ -20,14 +20,14 @@ use crate::{
 };
 
 /// Claims that wait for jobs.
-pub(crate) trait Waiters: fmt::Debug + Send + Sync {
+pub(crate) trait ClaimWaiters: fmt::Debug + Send + Sync {
     /// Wakes the claims that these changes concern. Called while an entry is applied, so it must not wait.
     fn on_changes(&self, changes: Vec<Change>);
 }
 
 /// Listeners to the changes of jobs. Called while an entry is applied, so no call may wait.
-pub(crate) trait Listeners: fmt::Debug + Send + Sync {
-    /// Whether [`Listeners::on_jobs`] should be called.
+pub(crate) trait EventListeners: fmt::Debug + Send + Sync {
+    /// Whether [`EventListeners::on_jobs`] should be called.
     fn is_recording(&self) -> bool;
 
     /// Records how an entry changed jobs. `at` is the entry's time.
@@ -42,7 +42,7 @@ pub(crate) trait Listeners: fmt::Debug + Send + Sync {
 
 /// The space that a state takes on the disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Footprint {
+pub(crate) struct DiskFootprint {
     /// The most that its next snapshot takes, bytes.
     pub(crate) snapshot_bytes: u64,
     /// The length of its stored payloads, bytes.
@@ -55,12 +55,12 @@ pub(crate) struct Footprint {
 #[derive(Debug)]
 pub(crate) struct Observers {
     archive: Arc<dyn Archive>,
-    waiters: Arc<dyn Waiters>,
-    listeners: Arc<dyn Listeners>,
-    job_ends: Arc<JobEnds>,
-    losses: Arc<Losses>,
-    failures: Failures,
-    tallies: Tallies,
+    waiters: Arc<dyn ClaimWaiters>,
+    listeners: Arc<dyn EventListeners>,
+    job_ends: Arc<JobEndWatchers>,
+    losses: Arc<LeaseLossNotifier>,
+    failures: FailureStreaks,
+    job_counters: JobCounters,
     deadlines: watch::Sender<Deadlines>,
     access: watch::Sender<AccessControl>,
     /// [`AccessControl::is_closed`], for connections between servers.
@@ -68,7 +68,7 @@ pub(crate) struct Observers {
     clock: Arc<dyn Clock>,
     /// The time of the last applied entry, by the machine's monotonic clock.
     applied_ms: AtomicU64,
-    /// The two fields of the [`Footprint`], so that requests needn't wait for the state's lock.
+    /// The two fields of the [`DiskFootprint`], so that requests needn't wait for the state's lock.
     footprint: [AtomicU64; 2],
     /// The size of the statistics in the last snapshot, bytes. They grow slowly.
     pub(super) statistics_bytes: AtomicU64,
@@ -77,8 +77,8 @@ pub(crate) struct Observers {
 impl Observers {
     pub(crate) fn new(
         archive: Arc<dyn Archive>,
-        waiters: Arc<dyn Waiters>,
-        listeners: Arc<dyn Listeners>,
+        waiters: Arc<dyn ClaimWaiters>,
+        listeners: Arc<dyn EventListeners>,
         clock: Arc<dyn Clock>,
         is_closed: Arc<AtomicBool>,
     ) -> Self {
@@ -90,8 +90,8 @@ impl Observers {
             listeners,
             job_ends: Arc::default(),
             losses: Arc::default(),
-            failures: Failures::default(),
-            tallies: Tallies::new(WallMs(clock.wall_ms())),
+            failures: FailureStreaks::default(),
+            job_counters: JobCounters::new(WallMs(clock.wall_ms())),
             deadlines: watch::Sender::default(),
             access: watch::Sender::new(access),
             is_closed,
@@ -103,40 +103,40 @@ impl Observers {
     }
 
     /// The space that the state takes on the disk.
-    pub(crate) fn footprint(&self) -> Footprint {
+    pub(crate) fn footprint(&self) -> DiskFootprint {
         let [snapshot_bytes, payload_bytes] =
             self.footprint.each_ref().map(|bytes| bytes.load(Ordering::Relaxed));
-        Footprint { snapshot_bytes, payload_bytes }
+        DiskFootprint { snapshot_bytes, payload_bytes }
     }
 
-    pub(super) fn publish_footprint(&self, footprint: Footprint) {
+    pub(super) fn publish_footprint(&self, footprint: DiskFootprint) {
         self.footprint[0].store(footprint.snapshot_bytes, Ordering::Relaxed);
         self.footprint[1].store(footprint.payload_bytes, Ordering::Relaxed);
     }
 
     /// The calls that wait for a job to end.
-    pub(crate) fn job_ends(&self) -> &Arc<JobEnds> {
+    pub(crate) fn job_ends(&self) -> &Arc<JobEndWatchers> {
         &self.job_ends
     }
 
     /// The workers that wait for news of lost jobs.
-    pub(crate) fn losses(&self) -> &Arc<Losses> {
+    pub(crate) fn losses(&self) -> &Arc<LeaseLossNotifier> {
         &self.losses
     }
 
     /// The listeners to the changes of jobs.
-    pub(super) fn listeners(&self) -> &dyn Listeners {
+    pub(super) fn listeners(&self) -> &dyn EventListeners {
         &*self.listeners
     }
 
     /// The consecutive failed attempts of each queue.
-    pub(crate) fn failures(&self) -> &Failures {
+    pub(crate) fn failures(&self) -> &FailureStreaks {
         &self.failures
     }
 
     /// The counters of the jobs' changes.
-    pub(crate) fn tallies(&self) -> &Tallies {
-        &self.tallies
+    pub(crate) fn job_counters(&self) -> &JobCounters {
+        &self.job_counters
     }
 
     /// The deadlines of the state. Receivers are woken when a deadline becomes earlier.

@@ -8,15 +8,15 @@
 //!  this node's snapshot lists the files and the offsets of the payloads in them
 //! ```
 //! When a snapshot is written, files that the state needs no longer are deleted, and payloads in files that are mostly outdated are
-//! copied to new files (`settle.rs`). A payload that can't be read is noted (`damage.rs`) until another voter has sent its copy.
+//! copied to new files (`compaction.rs`). A payload that can't be read is noted (`damage.rs`) until another voter has sent its copy.
 
+mod compaction;
 mod damage;
 mod file;
 mod folder;
 mod granted;
 mod reading;
 mod recent;
-mod settle;
 
 use std::{
     io,
@@ -29,13 +29,13 @@ use std::{
 use bytes::Bytes;
 use tokio::runtime::Handle;
 
-use self::{damage::Damage, file::PayloadFile, recent::Recent};
 pub(crate) use self::{
+    compaction::CompactedFiles,
     file::ListedFile,
     folder::PayloadFolder,
     granted::{ANSWER_BYTES, answer_bytes, fitting, granted},
-    settle::Settled,
 };
+use self::{damage::DamageRecord, file::PayloadFile, recent::RecentPayloads};
 use crate::queue::{Rev, ToStore};
 
 /// After how many written bytes a file is synced. If a disk gets a whole file at once, it delays the log.
@@ -46,7 +46,7 @@ const UNPOISONED: &str = "nothing panics while the payloads are locked";
 #[derive(Debug)]
 pub(crate) struct PayloadStore {
     folder: Arc<PayloadFolder>,
-    recent: Mutex<Recent>,
+    recent: Mutex<RecentPayloads>,
     files: Mutex<Files>,
     /// The total length of the files, and the number of payloads in them.
     file_bytes: AtomicU64,
@@ -54,7 +54,7 @@ pub(crate) struct PayloadStore {
     /// Held while payloads are written to the last file.
     last: Mutex<LastFile>,
     is_writing: AtomicBool,
-    damage: Mutex<Damage>,
+    damage: Mutex<DamageRecord>,
 }
 
 /// The files of a store, oldest first. Whoever holds a copy can read its payloads, even if the files are deleted.
@@ -229,7 +229,7 @@ impl PayloadStore {
         self.folder.remove_all_but(&self.files());
     }
 
-    fn recent(&self) -> MutexGuard<'_, Recent> {
+    fn recent(&self) -> MutexGuard<'_, RecentPayloads> {
         self.recent.lock().expect(UNPOISONED)
     }
 

@@ -9,8 +9,8 @@ use std::{
 
 use super::{
     PayloadFolder, PayloadStore,
-    backup::{BackupCheck, BackupError, HEAD_BYTES},
-    snapshot::{self, Payloads, SnapshotError},
+    backup::{BackupError, BackupVerifier, HEAD_BYTES},
+    snapshot::{self, PayloadSource, SnapshotError},
 };
 use crate::queue::{self, Rev, WallMs};
 
@@ -38,7 +38,7 @@ pub enum RestoreError {
 
 /// The result of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoreSummary {
     /// The first revision of the new cluster.
     pub rev: Rev,
     /// The number of jobs, including finished jobs.
@@ -60,7 +60,7 @@ pub fn restore(
     options: &raft::Options,
     environment: raft::Environment,
     now: WallMs,
-) -> Result<Restored, RestoreError> {
+) -> Result<RestoreSummary, RestoreError> {
     check(&mut backup)?;
     backup.seek(SeekFrom::Start(HEAD_BYTES as u64))?;
     let refused =
@@ -75,7 +75,7 @@ pub fn restore(
     let image = state.freeze();
     let (is_closed, access_tokens) = (state.access().is_closed, state.access().tokens().count());
     let restored =
-        Restored { rev: state.rev(), jobs: image.header().jobs, is_closed, access_tokens };
+        RestoreSummary { rev: state.rev(), jobs: image.header().jobs, is_closed, access_tokens };
     (&backup).seek(SeekFrom::Start(HEAD_BYTES as u64))?;
     let mut payloads = snapshot::payloads(&mut backup)
         .map_err(|error| RestoreError::Refused(error.to_string()))?
@@ -91,13 +91,13 @@ pub fn restore(
             }
         }
         let settled = store.settle(&image, 0)?;
-        snapshot::write(&image, &statistics, Payloads::Listed(&settled.listed), out)
+        snapshot::write(&image, &statistics, PayloadSource::Listed(&settled.listed), out)
     })?;
     Ok(restored)
 }
 
 fn check(backup: &mut File) -> Result<(), RestoreError> {
-    let mut check = BackupCheck::default();
+    let mut check = BackupVerifier::default();
     let mut piece = vec![0; PIECE_BYTES];
     loop {
         match backup.read(&mut piece)? {

@@ -69,7 +69,7 @@ pub(crate) enum SnapshotError {
 }
 
 /// How a snapshot provides the stored payloads.
-pub(crate) enum Payloads<'a> {
+pub(crate) enum PayloadSource<'a> {
     /// It lists the files of this node that have them.
     Listed(&'a [ListedFile]),
     /// It has them itself. The function returns the bytes of each.
@@ -80,12 +80,12 @@ pub(crate) enum Payloads<'a> {
 pub(crate) fn write(
     image: &Image,
     statistics: &Statistics,
-    mut payloads: Payloads<'_>,
+    mut payloads: PayloadSource<'_>,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let mut out = io::BufWriter::with_capacity(BUFFER_BYTES, out);
     match payloads {
-        Payloads::Listed(files) if !files.is_empty() => {
+        PayloadSource::Listed(files) if !files.is_empty() => {
             write_head(&mut out, LISTING_FORMAT)?;
             for file in files {
                 write_record(&mut out, &codec::encode_bare(file))?;
@@ -96,7 +96,7 @@ pub(crate) fn write(
     }
     for record in image.records() {
         write_record(&mut out, &codec::encode_bare(&record))?;
-        if let (Record::StoredPayload(payload), Payloads::Inside(bytes_of)) =
+        if let (Record::StoredPayload(payload), PayloadSource::Inside(bytes_of)) =
             (&record, &mut payloads)
         {
             write_record(&mut out, &bytes_of(payload)?)?;
@@ -118,7 +118,7 @@ pub(crate) fn read(
     source: &mut dyn Read,
     store: Option<&PayloadStore>,
 ) -> Result<(State, Statistics), RestoreError<SnapshotError>> {
-    let mut records = Records::open(source).map_err(RestoreError::Source)?;
+    let mut records = RecordReader::open(source).map_err(RestoreError::Source)?;
     if let Some(store) = store {
         let reopened = store.reopen(mem::take(&mut records.files));
         reopened.map_err(|error| RestoreError::Source(error.into()))?;
@@ -173,7 +173,7 @@ fn read_statistics(
 pub(crate) fn payloads(
     source: &mut dyn Read,
 ) -> Result<impl Iterator<Item = Result<(Rev, Bytes), SnapshotError>>, SnapshotError> {
-    let mut records = Records::open(source)?;
+    let mut records = RecordReader::open(source)?;
     Ok(iter::from_fn(move || {
         loop {
             match records.next()? {
@@ -186,7 +186,7 @@ pub(crate) fn payloads(
 }
 
 /// The records of a snapshot. Ends after an error.
-struct Records<R> {
+struct RecordReader<R> {
     source: io::BufReader<R>,
     files: Vec<ListedFile>,
     /// The payloads that followed the records so far.
@@ -196,7 +196,7 @@ struct Records<R> {
     is_over: bool,
 }
 
-impl<R: Read> Records<R> {
+impl<R: Read> RecordReader<R> {
     /// Reads everything before the first record.
     fn open(source: R) -> Result<Self, SnapshotError> {
         let mut source = io::BufReader::with_capacity(BUFFER_BYTES, source);
@@ -234,7 +234,7 @@ impl<R: Read> Records<R> {
     }
 }
 
-impl<R: Read> Iterator for Records<R> {
+impl<R: Read> Iterator for RecordReader<R> {
     type Item = Result<Record, SnapshotError>;
 
     fn next(&mut self) -> Option<Self::Item> {

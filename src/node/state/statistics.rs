@@ -8,9 +8,9 @@ mod series;
 
 use std::sync::Arc;
 
-pub use rows::{Durations, Rates, Usage};
+pub use rows::{DurationHistogram, Rates, Usage};
 use serde::{Deserialize, Serialize};
-pub use series::{Series, Stretch, Window};
+pub use series::{Series, TimeBucket, Window};
 
 use crate::{
     node::basics::codec,
@@ -74,10 +74,10 @@ pub struct Statistics {
 
 /// A part of the statistics in a snapshot. New variants belong at the end.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Part {
+pub(super) enum StatisticsRecord {
     Coverage(Coverage),
-    Rates { step_ms: u64, from: WallMs, stretch: Arc<Stretch<Rates>> },
-    Usage { key: UsageKey, step_ms: u64, from: WallMs, stretch: Arc<Stretch<Usage>> },
+    Rates { step_ms: u64, from: WallMs, bucket: Arc<TimeBucket<Rates>> },
+    Usage { key: UsageKey, step_ms: u64, from: WallMs, bucket: Arc<TimeBucket<Usage>> },
 }
 
 impl Default for Statistics {
@@ -148,14 +148,20 @@ impl Statistics {
     }
 
     /// The parts for a snapshot.
-    pub(super) fn parts(&self) -> impl Iterator<Item = Part> {
+    pub(super) fn parts(&self) -> impl Iterator<Item = StatisticsRecord> {
         let rates = self.rates.iter().flat_map(Series::stored);
-        let rates = rates.map(|(step_ms, from, stretch)| Part::Rates { step_ms, from, stretch });
+        let rates =
+            rates.map(|(step_ms, from, bucket)| StatisticsRecord::Rates { step_ms, from, bucket });
         let usage = UsageKey::ALL.into_iter().zip(&self.usage).flat_map(|(key, of_key)| {
             let stored = of_key.iter().flat_map(Series::stored);
-            stored.map(move |(step_ms, from, stretch)| Part::Usage { key, step_ms, from, stretch })
+            stored.map(move |(step_ms, from, bucket)| StatisticsRecord::Usage {
+                key,
+                step_ms,
+                from,
+                bucket,
+            })
         });
-        [Part::Coverage(self.coverage.clone())].into_iter().chain(rates).chain(usage)
+        [StatisticsRecord::Coverage(self.coverage.clone())].into_iter().chain(rates).chain(usage)
     }
 
     /// The size of these parts, bytes. Encodes them all.
@@ -164,14 +170,14 @@ impl Statistics {
     }
 
     /// Takes a part from a snapshot. Ignores buckets of a length that this build doesn't keep.
-    pub(super) fn restore(&mut self, part: Part) {
+    pub(super) fn restore(&mut self, part: StatisticsRecord) {
         match part {
-            Part::Coverage(coverage) => self.coverage = coverage,
-            Part::Rates { step_ms, from, stretch } => {
-                Series::restore(&mut self.rates, step_ms, from, stretch);
+            StatisticsRecord::Coverage(coverage) => self.coverage = coverage,
+            StatisticsRecord::Rates { step_ms, from, bucket } => {
+                Series::restore(&mut self.rates, step_ms, from, bucket);
             }
-            Part::Usage { key, step_ms, from, stretch } => {
-                Series::restore(&mut self.usage[key as usize], step_ms, from, stretch);
+            StatisticsRecord::Usage { key, step_ms, from, bucket } => {
+                Series::restore(&mut self.usage[key as usize], step_ms, from, bucket);
             }
         }
     }

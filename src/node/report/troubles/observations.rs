@@ -9,7 +9,7 @@ use crate::{
         parts::Node,
         peers::{LowMemory, VoterHealth},
         routing::LeaderChange,
-        state::{ArchiveStatus, QueueWork, Run},
+        state::{ArchiveStatus, FailureStreak, QueueActivity},
     },
     queue::{DeadLettersView, JobId, QueueName, ScheduleName, State, WallMs},
 };
@@ -47,11 +47,11 @@ pub(super) struct Observations {
     /// The last changes of leader, latest first.
     pub(super) changes: Vec<LeaderChange>,
     /// The queues, by name.
-    pub(super) queues: Vec<(QueueName, QueueWork)>,
+    pub(super) queues: Vec<(QueueName, QueueActivity)>,
     /// The dead letters that are kept beyond the retention of finished jobs, and their limits.
     pub(super) dead_letters: Option<DeadLettersView>,
     /// The queues whose attempts keep failing.
-    pub(super) failing: Vec<(QueueName, Run)>,
+    pub(super) failing: Vec<(QueueName, FailureStreak)>,
     /// The schedules that are late, with the longest delay first.
     pub(super) late: Vec<LateSchedule>,
     /// The archive of finished jobs.

@@ -11,7 +11,7 @@ use crate::{
         health::Pressure,
         parts::Node,
         peers::{FileResource, LowMemory, VoterDiskSpace},
-        state::Footprint,
+        state::DiskFootprint,
     },
     queue::WallMs,
 };
@@ -248,7 +248,7 @@ impl MemoryShortage {
 
 impl DiskShortage {
     /// The shortage of a voter's disk with this state; `None` if it has enough space.
-    pub(super) fn of_voter(node: &str, room: VoterDiskSpace, state: Footprint) -> Option<Self> {
+    pub(super) fn of_voter(node: &str, room: VoterDiskSpace, state: DiskFootprint) -> Option<Self> {
         let (free_bytes, wanted_bytes, pressure) =
             (room.free_bytes, room.wanted_bytes(state), room.pressure(state, 0));
         (pressure >= Pressure::NoAdds).then(|| Self {

@@ -9,7 +9,7 @@ use super::{
     text::{bytes, count, quoted, short, span},
 };
 use crate::{
-    node::state::{QueueWork, Run},
+    node::state::{FailureStreak, QueueActivity},
     queue::{DeadLettersView, QueueName, WallMs},
 };
 
@@ -56,9 +56,9 @@ fn letters_dropped(seen: &Observations) -> Vec<Problem> {
 
 fn dead_letters(seen: &Observations) -> Vec<Problem> {
     let mut queues: Vec<_> = seen.queues.iter().filter(|(_, queue)| queue.failed > 0).collect();
-    let times = |queue: &QueueWork| queue.failures.map(|it| (it.first, it.last)).unzip();
+    let times = |queue: &QueueActivity| queue.failures.map(|it| (it.first, it.last)).unzip();
     queues.sort_by_key(|(_, queue)| Reverse((is_recent(times(queue).1, seen.now), queue.failed)));
-    let problem = |(name, queue): &&(QueueName, QueueWork)| {
+    let problem = |(name, queue): &&(QueueName, QueueActivity)| {
         let jobs = count(queue.failed, "job");
         Problem::new(
             ProblemCode::DeadLetters,
@@ -82,12 +82,12 @@ fn dead_letters(seen: &Observations) -> Vec<Problem> {
 }
 
 fn failing(seen: &Observations) -> Vec<Problem> {
-    let goes_on = |run: &Run| {
+    let goes_on = |run: &FailureStreak| {
         run.attempts >= FAILURES_MIN && seen.now.0.saturating_sub(run.at.0) < FAILURES_WITHIN_MS
     };
     let mut runs: Vec<_> = seen.failing.iter().filter(|(_, run)| goes_on(run)).collect();
     runs.sort_by_key(|(_, run)| Reverse(run.attempts));
-    let problem = |(name, run): &&(QueueName, Run)| {
+    let problem = |(name, run): &&(QueueName, FailureStreak)| {
         let said = run.error.as_deref().map(quoted).filter(|said| !said.is_empty());
         let said =
             said.map_or_else(String::new, |said| format!(", the last with the error: {said}"));
@@ -106,25 +106,25 @@ fn failing(seen: &Observations) -> Vec<Problem> {
     };
     let rest = |attempts: String, queues: String| format!("{attempts} in {queues} failed, too.");
     let attempts = runs.iter().skip(NAMED_MAX).map(|(_, run)| run.attempts).sum();
-    let times = |run: &Run| (Some(run.since), Some(run.at));
+    let times = |run: &FailureStreak| (Some(run.since), Some(run.at));
     named(ProblemCode::JobsFailing, &runs, problem, times, attempts, rest)
 }
 
 fn unattended(seen: &Observations) -> Vec<Problem> {
     // Without a leader no worker can get jobs, and another problem reports that.
     let waited =
-        |queue: &QueueWork| queue.oldest.map_or(0, |since| seen.now.0.saturating_sub(since.0));
-    let is_left = |queue: &QueueWork| {
+        |queue: &QueueActivity| queue.oldest.map_or(0, |since| seen.now.0.saturating_sub(since.0));
+    let is_left = |queue: &QueueActivity| {
         seen.leader.is_some()
             && queue.still_since.is_some_and(|since| since.elapsed() >= STILL_MIN)
             && waited(queue) >= WAIT_MIN_MS
     };
     let mut queues: Vec<_> = seen.queues.iter().filter(|(_, queue)| is_left(queue)).collect();
-    let times = |queue: &QueueWork| (queue.oldest, queue.grew_at);
+    let times = |queue: &QueueActivity| (queue.oldest, queue.grew_at);
     queues.sort_by_key(|(_, queue)| {
         Reverse((is_recent(queue.oldest.max(queue.grew_at), seen.now), waited(queue)))
     });
-    let problem = |(name, queue): &&(QueueName, QueueWork)| {
+    let problem = |(name, queue): &&(QueueName, QueueActivity)| {
         let (jobs, verb) = (count(queue.pending, "job"), verb(queue.pending, "waits", "wait"));
         let oldest = span(Duration::from_millis(waited(queue)));
         Problem::new(
@@ -212,7 +212,7 @@ mod tests {
         queue::{DeadLetterBounds, ScheduleName},
     };
 
-    fn with(queues: Vec<(QueueName, QueueWork)>) -> Observations {
+    fn with(queues: Vec<(QueueName, QueueActivity)>) -> Observations {
         Observations { queues, ..seen_by("n1", ["n1"]) }
     }
 
@@ -222,8 +222,9 @@ mod tests {
 
     #[test]
     fn dead_letters_are_told_with_the_command_to_retry_them() {
-        let failed =
-            |name: &str, failed| (queue(name), QueueWork { failed, ..QueueWork::default() });
+        let failed = |name: &str, failed| {
+            (queue(name), QueueActivity { failed, ..QueueActivity::default() })
+        };
         let two = with(vec![failed("a", 1), failed("b", 0), failed("c", 200)]);
         let expected = [
             "200 jobs of queue c failed and won't run again until you retry them.",
@@ -251,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_run_of_failures_is_told_with_the_last_error() {
-        let run = |attempts, age_ms| Run {
+        let run = |attempts, age_ms| FailureStreak {
             attempts,
             job: id("j"),
             error: Some("no such\nhost".to_owned()),
@@ -288,7 +289,7 @@ mod tests {
             let oldest = Some(WallMs(1_000_000_000 - age_ms));
             with(vec![(
                 queue("q"),
-                QueueWork { pending: 2, oldest, still_since, ..QueueWork::default() },
+                QueueActivity { pending: 2, oldest, still_since, ..QueueActivity::default() },
             )])
         };
         assert_eq!(texts(&waits(77_000)), [""; 0], "somebody may just have been between two jobs");

@@ -5,19 +5,19 @@ use crate::node::samples;
 
 /// An archive whose disk hangs until the test calls `open`.
 #[derive(Debug, Default)]
-struct Hung {
+struct HungArchive {
     is_open: Mutex<bool>,
     opened: Condvar,
 }
 
-impl Hung {
+impl HungArchive {
     fn open(&self) {
         *self.is_open.lock().unwrap() = true;
         self.opened.notify_all();
     }
 }
 
-impl Archive for Hung {
+impl Archive for HungArchive {
     fn offer(&self, _: Vec<DepartedJob>) {}
 
     fn find(&self, _: &JobId) -> Result<Option<JobView>, ArchiveUnavailable> {
@@ -40,7 +40,7 @@ impl Archive for Hung {
 // `READS_MAX` threads are blocked, and all permits are free again when the disk responds.
 #[tokio::test]
 async fn a_hanging_disk_takes_no_more_than_four_threads() {
-    let hung = Arc::new(Hung::default());
+    let hung = Arc::new(HungArchive::default());
     let archive: Arc<dyn Archive> = hung.clone();
     let reads = Arc::new(ArchiveReads::of(archive));
     let find = |archive: &dyn Archive| archive.find(&samples::id("a"));
@@ -68,7 +68,7 @@ async fn a_hanging_disk_takes_no_more_than_four_threads() {
 
 #[tokio::test]
 async fn an_archive_that_panics_is_unavailable_to_its_reader_alone() {
-    let reads = ArchiveReads::of(Arc::new(Hung::default()));
+    let reads = ArchiveReads::of(Arc::new(HungArchive::default()));
     let asked = reads.read(|archive| archive.history(&ArchiveQuery::default())).await;
     assert!(asked.unwrap_err().0.contains("panicked"));
     assert_eq!(reads.permits.available_permits(), READS_MAX);

@@ -147,9 +147,9 @@ fn a_stand_in_reports_how_far_the_old_state_had_come() {
 
 /// Stores the offered jobs in memory.
 #[derive(Debug, Default)]
-struct Shelf(Mutex<Vec<String>>);
+struct MemoryArchive(Mutex<Vec<String>>);
 
-impl Archive for Shelf {
+impl Archive for MemoryArchive {
     fn offer(&self, departed: Vec<DepartedJob>) {
         let ids = departed.iter().map(|job| job.view().unwrap().id.to_string());
         self.0.lock().unwrap().extend(ids);
@@ -172,7 +172,7 @@ impl Archive for Shelf {
 // restored from a snapshot does the same.
 #[test]
 fn a_job_that_leaves_the_state_goes_to_the_archive() {
-    let shelf = Arc::new(Shelf::default());
+    let shelf = Arc::new(MemoryArchive::default());
     let mut machine = machine(observed(shelf.clone()).0);
     let cancel = Command::Cancel(Cancel { job: samples::id("a") });
     apply(&mut machine, 1, vec![samples::add("a"), samples::add("b"), cancel]);

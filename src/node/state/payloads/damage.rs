@@ -13,8 +13,8 @@ use crate::queue::{Action, BulkAction, Command, Entry, JobId, Rev, StoredPayload
 
 /// The known damage of a store.
 #[derive(Debug, Default)]
-pub(super) struct Damage {
-    payloads: BTreeMap<Rev, Damaged>,
+pub(super) struct DamageRecord {
+    payloads: BTreeMap<Rev, DamagedPayload>,
     /// The numbers of the files in which damage was found. They may have more.
     files: BTreeSet<u64>,
     /// Whether the files were emptied to free space for another state. Nothing is noted or repaired then.
@@ -23,7 +23,7 @@ pub(super) struct Damage {
 
 /// A payload that couldn't be read.
 #[derive(Debug)]
-struct Damaged {
+struct DamagedPayload {
     payload: StoredPayload,
     /// The job that has it, once no voter could send a good copy.
     job: Option<JobId>,
@@ -33,13 +33,13 @@ struct Damaged {
 
 /// The payloads that may be damaged.
 #[derive(Debug)]
-pub(crate) struct Suspects {
+pub(crate) struct SuspectPayloads {
     /// The payloads that couldn't be read.
     pub(crate) revs: BTreeSet<Rev>,
     files: Vec<std::sync::Arc<PayloadFile>>,
 }
 
-impl Suspects {
+impl SuspectPayloads {
     pub(crate) fn is_empty(&self) -> bool {
         self.revs.is_empty() && self.files.is_empty()
     }
@@ -63,7 +63,9 @@ impl PayloadStore {
         if damage.payloads.is_empty() {
             tracing::warn!(path = %file.path().display(), %error, "cannot read a payload");
         }
-        damage.payloads.insert(payload.rev, Damaged { payload: *payload, job: None, spare: None });
+        damage
+            .payloads
+            .insert(payload.rev, DamagedPayload { payload: *payload, job: None, spare: None });
         drop(damage);
         self.suspect(file);
     }
@@ -75,14 +77,14 @@ impl PayloadStore {
     }
 
     /// Returns the payloads to check now. A file is only returned once.
-    pub(crate) fn take_suspects(&self) -> Suspects {
+    pub(crate) fn take_suspects(&self) -> SuspectPayloads {
         let (revs, numbers) = {
             let mut damage = self.damage();
             (damage.payloads.keys().copied().collect(), mem::take(&mut damage.files))
         };
         let mut files = self.files().to_vec();
         files.retain(|file| numbers.contains(&file.number()));
-        Suspects { revs, files }
+        SuspectPayloads { revs, files }
     }
 
     /// Writes the right bytes of a damaged payload in its place, durably. Blocks on the disk.
@@ -129,7 +131,7 @@ impl PayloadStore {
         let mut last = self.last();
         last.sync().inspect_err(|error| self.folder.fail(error))?;
         last.file = None;
-        *self.damage() = Damage { is_shed: true, ..Damage::default() };
+        *self.damage() = DamageRecord { is_shed: true, ..DamageRecord::default() };
         self.files().iter().try_for_each(|file| file.shed())
     }
 
@@ -157,7 +159,7 @@ impl PayloadStore {
         self.damage().payloads.get(&rev)?.spare.clone()
     }
 
-    fn damage(&self) -> MutexGuard<'_, Damage> {
+    fn damage(&self) -> MutexGuard<'_, DamageRecord> {
         self.damage.lock().expect(UNPOISONED)
     }
 }

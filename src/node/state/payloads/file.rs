@@ -24,19 +24,19 @@ pub(crate) struct PayloadFile {
     number: u64,
     path: PathBuf,
     file: Box<dyn File>,
-    places: RwLock<Places>,
+    places: RwLock<PayloadOffsets>,
 }
 
 /// A file and the offsets of its payloads, as a snapshot lists them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ListedFile {
     number: u64,
-    places: Places,
+    places: PayloadOffsets,
 }
 
 /// The offsets of payloads in a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Places {
+struct PayloadOffsets {
     /// The revisions of the payloads, in ascending order.
     revs: Vec<Rev>,
     /// The offset of each payload. A file is shorter than 4 GiB.
@@ -151,14 +151,14 @@ impl PayloadFile {
         (!places.revs.is_empty()).then_some(ListedFile { number: self.number, places })
     }
 
-    fn places(&self) -> RwLockReadGuard<'_, Places> {
+    fn places(&self) -> RwLockReadGuard<'_, PayloadOffsets> {
         self.places.read().expect(UNPOISONED)
     }
 }
 
 const UNPOISONED: &str = "nothing panics while the offsets are locked";
 
-impl Places {
+impl PayloadOffsets {
     fn add(&mut self, rev: Rev, len: usize) {
         // Only the files that were read from a snapshot of another node have payloads in another order.
         let index = self.revs.partition_point(|known| *known <= rev);

@@ -12,12 +12,12 @@ use crate::queue::{Filter, PayloadBytes, Rev, StoredPayload};
 const MEMORY_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A payload that was read for a response. Its memory counts until the response's last payload is dropped.
-struct Counted {
+struct PayloadWithPermit {
     bytes: Bytes,
     _permit: Arc<OwnedSemaphorePermit>,
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for PayloadWithPermit {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -102,7 +102,7 @@ impl PayloadStore {
         for (payload, read) in missing.into_iter().zip(read) {
             match read {
                 Ok(bytes) => {
-                    let counted = Counted { bytes, _permit: Arc::clone(&permit) };
+                    let counted = PayloadWithPermit { bytes, _permit: Arc::clone(&permit) };
                     *payload = Bytes::from_owner(counted).into();
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(error),

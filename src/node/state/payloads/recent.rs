@@ -8,7 +8,7 @@ use crate::queue::Rev;
 
 /// The newest payloads, in the order of their revisions.
 #[derive(Debug, Default)]
-pub(super) struct Recent {
+pub(super) struct RecentPayloads {
     pub(super) payloads: VecDeque<(Rev, Bytes)>,
     /// How many of them are in a file, from the first on.
     written: usize,
@@ -16,7 +16,7 @@ pub(super) struct Recent {
     waiting_bytes: usize,
 }
 
-impl Recent {
+impl RecentPayloads {
     /// Adds payloads. Returns how many bytes now wait for the disk.
     pub(super) fn add(&mut self, payloads: Vec<(Rev, Bytes)>) -> usize {
         self.waiting_bytes += payloads.iter().map(|payload| payload.1.len()).sum::<usize>();

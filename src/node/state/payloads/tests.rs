@@ -9,7 +9,7 @@ use super::*;
 use crate::{
     node::{
         samples::{self, claim, complete, entry},
-        state::snapshot::{self, Payloads},
+        state::snapshot::{self, PayloadSource},
     },
     queue::{Action, Add, Command, Found, NewJob, Operation, RequestId, State, Version},
 };
@@ -70,14 +70,14 @@ impl Node {
     }
 
     /// Writes a snapshot, but doesn't keep it yet.
-    fn write(&mut self) -> (Settled, Vec<u8>) {
+    fn write(&mut self) -> (CompactedFiles, Vec<u8>) {
         let image = self.state.freeze();
         let settled = self.store.settle(&image, 0).unwrap();
         let mut snapshot = Vec::new();
         snapshot::write(
             &image,
             &crate::node::Statistics::default(),
-            Payloads::Listed(&settled.listed),
+            PayloadSource::Listed(&settled.listed),
             &mut snapshot,
         )
         .unwrap();
@@ -214,7 +214,7 @@ fn a_reader_keeps_its_files() {
     store.append(&[(stored.rev, payload("a"))]).unwrap();
     let bytes_of = store.reader();
     let outdated = store.files().to_vec();
-    store.on_kept(&Settled { outdated, ..Settled::default() });
+    store.on_kept(&CompactedFiles { outdated, ..CompactedFiles::default() });
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
     assert_eq!(store.read(&stored).unwrap_err().kind(), io::ErrorKind::NotFound);
     assert_eq!(bytes_of(&stored).unwrap(), payload("a"));

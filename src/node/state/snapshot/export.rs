@@ -20,11 +20,11 @@ use crate::{
 const STORED_PAYLOAD_BYTES_MAX: usize = 32;
 
 /// Returns the bytes of a payload.
-type BytesOf = Arc<dyn Fn(&StoredPayload) -> io::Result<Bytes> + Send + Sync>;
+type PayloadLoader = Arc<dyn Fn(&StoredPayload) -> io::Result<Bytes> + Send + Sync>;
 
 /// Exports this node's snapshots.
 pub(crate) struct Exporter {
-    pub(crate) bytes_of: BytesOf,
+    pub(crate) bytes_of: PayloadLoader,
     /// A job whose payload is known to have no good copy.
     pub(crate) unrepaired: Option<JobId>,
 }
@@ -42,7 +42,7 @@ impl raft::SnapshotExporter for Exporter {
                 job.as_str()
             )));
         }
-        let (mut parts, mut part, mut length) = (Parts::of(snapshot), Vec::new(), 0);
+        let (mut parts, mut part, mut length) = (PartReader::of(snapshot), Vec::new(), 0);
         loop {
             let payload = parts.next(&mut part)?;
             if part.is_empty() {
@@ -57,42 +57,42 @@ impl raft::SnapshotExporter for Exporter {
     }
 
     fn open(&self, snapshot: Box<dyn Read + Send>) -> Box<dyn Read + Send> {
-        let (parts, bytes_of) = (Parts::of(snapshot), Arc::clone(&self.bytes_of));
-        Box::new(Exported { parts, bytes_of, part: Cursor::default() })
+        let (parts, bytes_of) = (PartReader::of(snapshot), Arc::clone(&self.bytes_of));
+        Box::new(ExportReader { parts, bytes_of, part: Cursor::default() })
     }
 }
 
 /// The parts of the exported snapshot, without the payloads.
-struct Parts<R> {
+struct PartReader<R> {
     source: BufReader<R>,
-    next: Next,
+    next: NextPart,
 }
 
-enum Next {
+enum NextPart {
     Head,
     Record,
     Statistics,
 }
 
-impl<R: Read> Parts<R> {
+impl<R: Read> PartReader<R> {
     fn of(source: R) -> Self {
-        Self { source: BufReader::with_capacity(BUFFER_BYTES, source), next: Next::Head }
+        Self { source: BufReader::with_capacity(BUFFER_BYTES, source), next: NextPart::Head }
     }
 
     /// Replaces `part` by the next, which is empty at the end. Returns the payload that must follow it.
     fn next(&mut self, part: &mut Vec<u8>) -> io::Result<Option<StoredPayload>> {
         part.clear();
         match self.next {
-            Next::Head => {
+            NextPart::Head => {
                 read_head(&mut self.source).map_err(as_io)?;
                 while read_bytes(&mut self.source).map_err(as_io)?.is_some() {}
                 write_head(part, SNAPSHOT_FORMAT)?;
-                self.next = Next::Record;
+                self.next = NextPart::Record;
             }
-            Next::Record => {
+            NextPart::Record => {
                 let Some(body) = read_bytes(&mut self.source).map_err(as_io)? else {
                     part.extend(END);
-                    self.next = Next::Statistics;
+                    self.next = NextPart::Statistics;
                     return Ok(None);
                 };
                 write_record(part, &body)?;
@@ -104,7 +104,7 @@ impl<R: Read> Parts<R> {
                     return Ok(Some(payload));
                 }
             }
-            Next::Statistics => {
+            NextPart::Statistics => {
                 _ = (&mut self.source).take(BUFFER_BYTES as u64).read_to_end(part)?;
             }
         }
@@ -120,13 +120,13 @@ fn as_io(error: SnapshotError) -> io::Error {
 }
 
 /// The exported snapshot.
-struct Exported {
-    parts: Parts<Box<dyn Read + Send>>,
-    bytes_of: BytesOf,
+struct ExportReader {
+    parts: PartReader<Box<dyn Read + Send>>,
+    bytes_of: PayloadLoader,
     part: Cursor<Vec<u8>>,
 }
 
-impl Read for Exported {
+impl Read for ExportReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.part.position() >= self.part.get_ref().len() as u64 {
             self.part.set_position(0);

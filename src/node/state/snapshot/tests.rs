@@ -19,7 +19,7 @@ fn lived_in() -> State {
 
 fn written(state: &State) -> Vec<u8> {
     let mut bytes = Vec::new();
-    write(&state.freeze(), &Statistics::default(), Payloads::Listed(&[]), &mut bytes).unwrap();
+    write(&state.freeze(), &Statistics::default(), PayloadSource::Listed(&[]), &mut bytes).unwrap();
     bytes
 }
 

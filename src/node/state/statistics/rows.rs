@@ -17,9 +17,9 @@ pub struct Rates {
     /// Jobs that failed for good.
     pub failed: u32,
     /// How long jobs waited for a worker after they were ready.
-    pub waited: Durations,
+    pub waited: DurationHistogram,
     /// How long attempts ran that a worker completed or failed.
-    pub ran: Durations,
+    pub ran: DurationHistogram,
 }
 
 impl Rates {
@@ -110,9 +110,9 @@ impl Row for Usage {
 /// A class has the durations whose two highest bits are the same: 0, 1, 2, 3, 4 to 5, 6 to 7, 8 to 11 ms and so on. So its middle is
 /// at most a fifth off.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Durations(Vec<(u8, u32)>);
+pub struct DurationHistogram(Vec<(u8, u32)>);
 
-impl Durations {
+impl DurationHistogram {
     /// The duration, ms, that this percentage of all didn't exceed; `None` if there are none.
     pub fn percentile_ms(&self, percent: u64) -> Option<u64> {
         let all: u64 = self.0.iter().map(|(_, count)| u64::from(*count)).sum();

@@ -52,14 +52,14 @@ impl Window {
 
 /// The counts of one time bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stretch<R> {
+pub struct TimeBucket<R> {
     /// The counts of all names, including those without a row.
     pub total: R,
     /// The counts of the largest names.
     pub rows: BTreeMap<Arc<str>, R>,
 }
 
-impl<R: Row> Stretch<R> {
+impl<R: Row> TimeBucket<R> {
     fn add_to_row(&mut self, name: &str, counts: &R) {
         match self.rows.get_mut(name) {
             Some(row) => row.add(counts),
@@ -96,12 +96,12 @@ pub struct Series<R> {
     step_ms: u64,
     kept: usize,
     /// By their beginning.
-    stretches: BTreeMap<WallMs, Arc<Stretch<R>>>,
+    buckets: BTreeMap<WallMs, Arc<TimeBucket<R>>>,
 }
 
 impl<R: Row> Series<R> {
     pub(super) fn new((step_ms, kept): (u64, usize)) -> Self {
-        Self { step_ms, kept, stretches: BTreeMap::new() }
+        Self { step_ms, kept, buckets: BTreeMap::new() }
     }
 
     /// The length of a bucket, ms.
@@ -117,26 +117,26 @@ impl<R: Row> Series<R> {
     /// The counts of a name in a window; without a name, those of all.
     pub fn sum_of(&self, name: Option<&str>, window: Window) -> R {
         let mut sum = R::default();
-        for stretch in self.within(window) {
-            let row = name.map_or(Some(&stretch.total), |name| stretch.rows.get(name));
+        for bucket in self.within(window) {
+            let row = name.map_or(Some(&bucket.total), |name| bucket.rows.get(name));
             row.inspect(|row| sum.add(row));
         }
         sum
     }
 
     /// All buckets of a window as one.
-    pub fn sum(&self, window: Window) -> Stretch<R> {
-        let mut sum = Stretch::<R>::default();
-        for stretch in self.within(window) {
-            sum.total.add(&stretch.total);
-            stretch.rows.iter().for_each(|(name, row)| sum.add_to_row(name, row));
+    pub fn sum(&self, window: Window) -> TimeBucket<R> {
+        let mut sum = TimeBucket::<R>::default();
+        for bucket in self.within(window) {
+            sum.total.add(&bucket.total);
+            bucket.rows.iter().for_each(|(name, row)| sum.add_to_row(name, row));
         }
         sum.keep_largest(ROWS_KEPT);
         sum
     }
 
-    fn within(&self, window: Window) -> impl Iterator<Item = &Arc<Stretch<R>>> {
-        self.stretches.range(window.from..window.end()).map(|(_, stretch)| stretch)
+    fn within(&self, window: Window) -> impl Iterator<Item = &Arc<TimeBucket<R>>> {
+        self.buckets.range(window.from..window.end()).map(|(_, bucket)| bucket)
     }
 
     /// Adds counts of a name at this time.
@@ -145,47 +145,52 @@ impl<R: Row> Series<R> {
             return;
         }
         let from = WallMs(at.0 - at.0 % self.step_ms);
-        let stretch = match self.stretches.last_entry() {
+        let bucket = match self.buckets.last_entry() {
             Some(latest) if *latest.key() == from => latest.into_mut(),
             _ => {
-                if !self.stretches.contains_key(&from) {
+                if !self.buckets.contains_key(&from) {
                     self.make_room(from);
                 }
-                self.stretches.entry(from).or_default()
+                self.buckets.entry(from).or_default()
             }
         };
-        let stretch = Arc::make_mut(stretch);
-        stretch.total.add(counts);
-        stretch.add_to_row(name, counts);
-        if stretch.rows.len() > ROWS_OPEN_MAX {
-            stretch.keep_largest(ROWS_OPEN_MAX / 2);
+        let bucket = Arc::make_mut(bucket);
+        bucket.total.add(counts);
+        bucket.add_to_row(name, counts);
+        if bucket.rows.len() > ROWS_OPEN_MAX {
+            bucket.keep_largest(ROWS_OPEN_MAX / 2);
         }
     }
 
     /// Prepares for a bucket that begins at `from`. Buckets are dropped by number and not by age, so that a single entry from a
     /// clock that is years off costs one bucket and not all.
     fn make_room(&mut self, from: WallMs) {
-        let previous = self.stretches.range_mut(..from).next_back();
+        let previous = self.buckets.range_mut(..from).next_back();
         if let Some((_, over)) = previous.filter(|(_, over)| over.rows.len() > ROWS_KEPT) {
             Arc::make_mut(over).keep_largest(ROWS_KEPT);
         }
-        if self.stretches.len() >= self.kept {
-            let ends = [self.stretches.first_key_value(), self.stretches.last_key_value()];
+        if self.buckets.len() >= self.kept {
+            let ends = [self.buckets.first_key_value(), self.buckets.last_key_value()];
             let ends = ends.into_iter().flatten().map(|(begin, _)| *begin);
             let farthest = ends.max_by_key(|begin| begin.0.abs_diff(from.0));
-            farthest.and_then(|begin| self.stretches.remove(&begin));
+            farthest.and_then(|begin| self.buckets.remove(&begin));
         }
     }
 
     /// Each bucket with its length and its beginning.
-    pub(super) fn stored(&self) -> impl Iterator<Item = (u64, WallMs, Arc<Stretch<R>>)> {
-        self.stretches.iter().map(|(from, stretch)| (self.step_ms, *from, Arc::clone(stretch)))
+    pub(super) fn stored(&self) -> impl Iterator<Item = (u64, WallMs, Arc<TimeBucket<R>>)> {
+        self.buckets.iter().map(|(from, bucket)| (self.step_ms, *from, Arc::clone(bucket)))
     }
 
     /// Puts a bucket from [`Series::stored`] into the series with its length, if there is one.
-    pub(super) fn restore(all: &mut [Self], step_ms: u64, from: WallMs, stretch: Arc<Stretch<R>>) {
+    pub(super) fn restore(
+        all: &mut [Self],
+        step_ms: u64,
+        from: WallMs,
+        bucket: Arc<TimeBucket<R>>,
+    ) {
         if let Some(series) = all.iter_mut().find(|series| series.step_ms == step_ms) {
-            series.stretches.insert(from, stretch);
+            series.buckets.insert(from, bucket);
         }
     }
 }

@@ -31,7 +31,7 @@ fn statistics_keep_the_bytes_of_their_format() {
 fn a_percentile_is_at_most_a_fifth_off() {
     let powers = (12..64).flat_map(|power| [(1 << power) - 1, 1 << power]);
     for ms in (0..5_000).chain(powers).chain([u64::MAX]) {
-        let mut durations = Durations::default();
+        let mut durations = DurationHistogram::default();
         durations.note(ms);
         let found = durations.percentile_ms(50).unwrap();
         assert!(
@@ -39,7 +39,7 @@ fn a_percentile_is_at_most_a_fifth_off() {
             "{found} for {ms}"
         );
     }
-    let mut durations = Durations::default();
+    let mut durations = DurationHistogram::default();
     assert_eq!(durations.percentile_ms(50), None);
     [1; 94].into_iter().chain([2, 3, 3, 3, 3, 3]).for_each(|ms| durations.note(ms));
     assert_eq!([50, 95, 96].map(|it| durations.percentile_ms(it)), [1, 2, 3].map(Some));
@@ -53,7 +53,7 @@ fn the_largest_names_keep_their_rows_and_the_total_stays_exact() {
     let sizes = (0..names).map(|number| number * 7_919 % names + 1);
     for run_ms in sizes {
         series.add(WallMs(5), &format!("user{run_ms}"), &usage(run_ms));
-        assert!(series.stored().all(|(_, _, stretch)| stretch.rows.len() <= ROWS_OPEN_MAX));
+        assert!(series.stored().all(|(_, _, bucket)| bucket.rows.len() <= ROWS_OPEN_MAX));
     }
     series.add(WallMs(DAY_MS), "tomorrow", &usage(1));
     let (_, _, first) = series.stored().next().unwrap();

@@ -16,7 +16,7 @@ const COPY_BYTES: u64 = 4 << 20;
 
 /// The files with the payloads of a frozen state.
 #[derive(Debug, Default)]
-pub(crate) struct Settled {
+pub(crate) struct CompactedFiles {
     /// The files that its snapshot must list.
     pub(crate) listed: Vec<ListedFile>,
     /// The files that only earlier snapshots list.
@@ -25,7 +25,7 @@ pub(crate) struct Settled {
 
 /// How far files may be compacted.
 #[derive(Debug, Clone, Copy)]
-struct Allowance {
+struct CompactionBudget {
     /// The most bytes to copy.
     copied_bytes: u64,
     /// The outdated bytes that may stay in files that are mostly needed.
@@ -38,7 +38,7 @@ impl PayloadStore {
     ///
     /// # Errors
     /// `StorageFull` if the disk has no space for the newest payloads, and the disk's other errors.
-    pub(crate) fn settle(&self, image: &Image, snapshot_bytes: u64) -> io::Result<Settled> {
+    pub(crate) fn settle(&self, image: &Image, snapshot_bytes: u64) -> io::Result<CompactedFiles> {
         let rev = image.header().rev;
         let payload_bytes = image.stored_payloads().map(|payload| u64::from(payload.len)).sum();
         self.write_waiting()?;
@@ -86,16 +86,16 @@ impl PayloadStore {
         if !listed.is_empty() {
             self.folder.disk.sync_dir(&self.folder.dir).map_err(io::Error::other)?;
         }
-        Ok(Settled { listed, outdated })
+        Ok(CompactedFiles { listed, outdated })
     }
 
-    fn allowance(&self, payload_bytes: u64, snapshot_bytes: u64) -> Allowance {
+    fn allowance(&self, payload_bytes: u64, snapshot_bytes: u64) -> CompactionBudget {
         let Some(space) = self.folder.disk.space() else {
-            return Allowance { copied_bytes: u64::MAX, outdated_bytes: u64::MAX };
+            return CompactionBudget { copied_bytes: u64::MAX, outdated_bytes: u64::MAX };
         };
         // Outdated payloads mustn't take the space for a copy of the queue, which another server may need.
         let wanted_bytes = 2 * payload_bytes + 3 * snapshot_bytes + space.reserve_bytes / 2;
-        Allowance {
+        CompactionBudget {
             // New entries may take the other half meanwhile.
             copied_bytes: space.beyond(snapshot_bytes) / 2,
             outdated_bytes: space.total_bytes.saturating_sub(wanted_bytes) / 2,
@@ -160,7 +160,7 @@ impl PayloadStore {
     }
 
     /// Deletes the files that no snapshot lists any more, after the snapshot was kept.
-    pub(crate) fn on_kept(&self, settled: &Settled) {
+    pub(crate) fn on_kept(&self, settled: &CompactedFiles) {
         let is_outdated = |file: &Arc<PayloadFile>| {
             settled.outdated.iter().any(|it| it.number() == file.number())
         };
@@ -175,7 +175,7 @@ impl PayloadStore {
 
 /// Chooses the files to delete or compact, the emptiest first. Takes the index, the length and the needed bytes of each file, and
 /// returns indexes.
-fn choose(mut files: Vec<(usize, u64, u64)>, allowance: Allowance) -> Vec<usize> {
+fn choose(mut files: Vec<(usize, u64, u64)>, allowance: CompactionBudget) -> Vec<usize> {
     files.sort_by_key(|(_, len, needed)| (needed << 10) / (*len).max(1));
     let mut outdated_bytes: u64 = files.iter().map(|(_, len, needed)| len - needed).sum();
     let mut left_bytes = allowance.copied_bytes;
@@ -222,7 +222,7 @@ mod tests {
         let needed = [900, 0, 400, 100, 990, 700];
         let chosen = |copied_bytes, outdated_bytes| {
             let files = needed.iter().enumerate().map(|(place, needed)| (place, 1000, *needed));
-            choose(files.collect(), Allowance { copied_bytes, outdated_bytes })
+            choose(files.collect(), CompactionBudget { copied_bytes, outdated_bytes })
         };
         assert_eq!(chosen(u64::MAX, u64::MAX), [1, 3, 2]);
         assert_eq!(chosen(499, u64::MAX), [1, 3]);

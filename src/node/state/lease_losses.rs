@@ -31,20 +31,20 @@ const RETRY_AFTER_MS: u64 = 1_000;
 
 /// The calls that wait, by worker.
 #[derive(Debug, Default)]
-pub(crate) struct Losses {
-    calls: Mutex<Calls>,
+pub(crate) struct LeaseLossNotifier {
+    calls: Mutex<WaitingCalls>,
     /// The number of waiting calls. Readable without the lock, because every applied entry checks it.
     count: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
-struct Calls {
+struct WaitingCalls {
     next: u64,
-    waiting: BTreeMap<(WorkerId, u64), Waiting>,
+    waiting: BTreeMap<(WorkerId, u64), WaitingCall>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct WaitingCall {
     lost: Vec<Beaten>,
     /// Wakes the call when it should return.
     is_due: Arc<Notify>,
@@ -52,21 +52,21 @@ struct Waiting {
 
 /// The facts in an entry's commands that the transitions of its jobs don't show.
 #[derive(Debug)]
-pub(crate) struct Orders {
+pub(crate) struct EntryFacts {
     /// The leases that were ended for their worker, not by it.
     handed_on: BTreeSet<Token>,
     /// The workers that were told to drain.
     drained: Vec<WorkerId>,
 }
 
-impl Losses {
+impl LeaseLossNotifier {
     /// Reads an entry before it is applied; `None` while no call waits. Then the transitions aren't needed
     /// either.
-    pub(crate) fn expect(&self, entry: &Entry) -> Option<Orders> {
+    pub(crate) fn expect(&self, entry: &Entry) -> Option<EntryFacts> {
         if self.count.load(Ordering::Relaxed) == 0 {
             return None;
         }
-        let mut orders = Orders { handed_on: BTreeSet::new(), drained: Vec::new() };
+        let mut orders = EntryFacts { handed_on: BTreeSet::new(), drained: Vec::new() };
         for command in &entry.commands {
             match command {
                 Command::Fail(fail) if fail.error.as_deref() == Some(WORKER_GONE) => {
@@ -83,7 +83,7 @@ impl Losses {
     }
 
     /// Notifies the waiting calls of an entry that was applied just now.
-    pub(crate) fn report(&self, orders: &Orders, transitions: &[Transition]) {
+    pub(crate) fn report(&self, orders: &EntryFacts, transitions: &[Transition]) {
         let mut calls = self.lock();
         for transition in transitions {
             let Some(attempt) = &transition.attempt else { continue };
@@ -133,27 +133,27 @@ impl Losses {
         self: &Arc<Self>,
         worker: &WorkerId,
         slots: usize,
-    ) -> Result<LosingWorker, Reason> {
+    ) -> Result<LeaseLossWatch, Reason> {
         let mut calls = self.lock();
         if calls.waiting.len() >= slots {
             return Err(Reason::TooManyWaiters { retry_after_ms: RETRY_AFTER_MS });
         }
         calls.next += 1;
         let key = (worker.clone(), calls.next);
-        let waiting = Waiting::default();
+        let waiting = WaitingCall::default();
         let is_due = Arc::clone(&waiting.is_due);
         calls.waiting.insert(key.clone(), waiting);
         self.count.store(calls.waiting.len(), Ordering::Relaxed);
-        Ok(LosingWorker { losses: Arc::clone(self), key, is_due })
+        Ok(LeaseLossWatch { losses: Arc::clone(self), key, is_due })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Calls> {
+    fn lock(&self) -> MutexGuard<'_, WaitingCalls> {
         self.calls.lock().expect("nothing panics while the calls are locked")
     }
 }
 
-impl Calls {
-    fn of(&mut self, worker: &WorkerId) -> impl Iterator<Item = &mut Waiting> {
+impl WaitingCalls {
+    fn of(&mut self, worker: &WorkerId) -> impl Iterator<Item = &mut WaitingCall> {
         let of_worker = (worker.clone(), 0)..=(worker.clone(), u64::MAX);
         self.waiting.range_mut(of_worker).map(|(_, waiting)| waiting)
     }
@@ -161,13 +161,13 @@ impl Calls {
 
 /// One waiting call. Dropping it frees its slot.
 #[derive(Debug)]
-pub(crate) struct LosingWorker {
-    losses: Arc<Losses>,
+pub(crate) struct LeaseLossWatch {
+    losses: Arc<LeaseLossNotifier>,
     key: (WorkerId, u64),
     is_due: Arc<Notify>,
 }
 
-impl LosingWorker {
+impl LeaseLossWatch {
     pub(crate) fn worker(&self) -> &WorkerId {
         &self.key.0
     }
@@ -184,7 +184,7 @@ impl LosingWorker {
     }
 }
 
-impl Drop for LosingWorker {
+impl Drop for LeaseLossWatch {
     fn drop(&mut self) {
         let mut calls = self.losses.lock();
         calls.waiting.remove(&self.key);

@@ -32,13 +32,13 @@ const MARKS_MAX: usize = 16;
 
 /// The observations of this node about the queues.
 #[derive(Debug)]
-pub(crate) struct QueueWatch {
+pub(crate) struct QueueMonitor {
     clock: Arc<dyn Clock>,
     replica: Replica<Machine>,
-    queues: Mutex<BTreeMap<QueueName, QueueSeen>>,
+    queues: Mutex<BTreeMap<QueueName, QueueObservation>>,
 }
 
-impl QueueWatch {
+impl QueueMonitor {
     pub(crate) fn new(clock: Arc<dyn Clock>, replica: Replica<Machine>) -> Self {
         Self { clock, replica, queues: Mutex::default() }
     }
@@ -78,10 +78,10 @@ impl QueueWatch {
                 let seen = queues.entry(view.name.clone()).or_default();
                 let oldest = view.totals.oldest_pending;
                 let oldest = oldest.map(|added| seen.marks.could_run_since(added));
-                seen.work = QueueWork { failures, ..seen.work.next(view, oldest, at, now) };
+                seen.work = QueueActivity { failures, ..seen.work.next(view, oldest, at, now) };
                 // If no job is pending, all jobs that are added from now on have a later time than this.
                 let added = view.totals.oldest_pending.unwrap_or(WallMs(wall.0 + 1));
-                seen.marks.note(Mark { at: now, added });
+                seen.marks.note(AgeSample { at: now, added });
             }
             names.extend(views.iter().map(|view| view.name.clone()));
             if views.len() < QUEUES_PER_CHECK {
@@ -104,7 +104,7 @@ impl QueueWatch {
     }
 
     /// The queues at the last check, by name.
-    pub(crate) fn work(&self) -> Vec<(QueueName, QueueWork)> {
+    pub(crate) fn work(&self) -> Vec<(QueueName, QueueActivity)> {
         let queues = self.lock();
         queues.iter().map(|(name, seen)| (name.clone(), seen.work.clone())).collect()
     }
@@ -115,21 +115,21 @@ impl QueueWatch {
         self.lock().get(queue).map_or(added, |seen| seen.marks.could_run_since(added))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<QueueName, QueueSeen>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<QueueName, QueueObservation>> {
         self.queues.lock().expect("nothing panics while the queues are locked")
     }
 }
 
 /// The observations about one queue.
 #[derive(Debug, Default)]
-struct QueueSeen {
-    marks: Marks,
-    work: QueueWork,
+struct QueueObservation {
+    marks: AgeSamples,
+    work: QueueActivity,
 }
 
 /// The jobs of a queue at the last check.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct QueueWork {
+pub(crate) struct QueueActivity {
     /// The number of pending jobs.
     pub(crate) pending: u64,
     /// The time since which the oldest pending job could run.
@@ -149,7 +149,7 @@ pub(crate) struct QueueWork {
     pub(crate) still_since: Option<Instant>,
 }
 
-impl QueueWork {
+impl QueueActivity {
     /// The next observation, from a new view of the queue.
     fn next(&self, view: &QueueView, oldest: Option<WallMs>, at: Instant, now: WallMs) -> Self {
         let count = |state| view.totals.by_status.get(&state).copied().unwrap_or(0);
@@ -176,17 +176,17 @@ impl QueueWork {
 
 /// Past checks of the oldest pending job of a queue.
 #[derive(Debug, Clone, Default)]
-struct Marks(Vec<Mark>);
+struct AgeSamples(Vec<AgeSample>);
 
 /// At the time `at`, all pending jobs had been added at `added` or later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Mark {
+struct AgeSample {
     at: WallMs,
     added: WallMs,
 }
 
-impl Marks {
-    fn note(&mut self, mark: Mark) {
+impl AgeSamples {
+    fn note(&mut self, mark: AgeSample) {
         // Earlier checks with the same or a weaker bound are redundant.
         while self.0.last().is_some_and(|last| last.added <= mark.added) {
             self.0.pop();
@@ -231,10 +231,10 @@ mod tests {
         }
     }
 
-    fn marks(looks: &[(u64, u64)]) -> Marks {
-        let mut marks = Marks::default();
+    fn marks(looks: &[(u64, u64)]) -> AgeSamples {
+        let mut marks = AgeSamples::default();
         for (at, added) in looks {
-            marks.note(Mark { at: WallMs(*at), added: WallMs(*added) });
+            marks.note(AgeSample { at: WallMs(*at), added: WallMs(*added) });
         }
         marks
     }
@@ -246,9 +246,9 @@ mod tests {
     fn delayed_jobs_wait_from_when_they_came_due() {
         let mut marks = marks(&[(2_000, 1_021), (3_000, 1_021)]);
         assert_eq!(marks.could_run_since(WallMs(1_000)), WallMs(3_000));
-        marks.note(Mark { at: WallMs(4_000), added: WallMs(1_000) });
+        marks.note(AgeSample { at: WallMs(4_000), added: WallMs(1_000) });
         assert_eq!(marks.could_run_since(WallMs(1_000)), WallMs(3_000));
-        marks.note(Mark { at: WallMs(5_000), added: WallMs(1_010) });
+        marks.note(AgeSample { at: WallMs(5_000), added: WallMs(1_010) });
         assert_eq!(marks.could_run_since(WallMs(1_020)), WallMs(3_000), "the first two are done");
     }
 
@@ -273,7 +273,7 @@ mod tests {
     fn a_queue_is_still_while_nobody_works_on_it() {
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
-        let mut work = QueueWork::default();
+        let mut work = QueueActivity::default();
         let mut is_still_after = |second, view: &QueueView| {
             work = work.next(view, None, at(second), WallMs(second));
             work.still_since

@@ -76,22 +76,22 @@ pub struct JobMetrics {
 
 /// Counts the changes of jobs.
 #[derive(Debug)]
-pub(crate) struct Tallies {
+pub(crate) struct JobCounters {
     started: WallMs,
     waited: Histogram,
     ran: Histogram,
-    inner: Mutex<Inner>,
+    inner: Mutex<CounterState>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct CounterState {
     queues: BTreeMap<QueueName, JobCounts>,
     others: JobCounts,
     /// The pending jobs that weren't ready when they were added, and since when they are.
     ready: BTreeMap<JobId, WallMs>,
 }
 
-impl Tallies {
+impl JobCounters {
     /// Counts entries that are stamped with `started` or later.
     pub(super) fn new(started: WallMs) -> Self {
         let [waited, ran] = [Histogram::new(BOUNDS_MS), Histogram::new(BOUNDS_MS)];
@@ -150,12 +150,12 @@ impl Tallies {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, CounterState> {
         self.inner.lock().expect("nothing panics while the tallies are locked")
     }
 }
 
-impl Inner {
+impl CounterState {
     fn counts(&mut self, queue: &QueueName) -> &mut JobCounts {
         if !self.queues.contains_key(queue) {
             if self.queues.len() >= QUEUES_MAX {
@@ -202,14 +202,14 @@ mod tests {
     };
 
     /// A replica whose node started at 1,000 by the leader's wall clock.
-    struct Bench {
-        tallies: Tallies,
+    struct Fixture {
+        job_counters: JobCounters,
         state: State,
     }
 
-    impl Bench {
+    impl Fixture {
         fn new() -> Self {
-            Self { tallies: Tallies::new(WallMs(1_000)), state: State::default() }
+            Self { job_counters: JobCounters::new(WallMs(1_000)), state: State::default() }
         }
 
         /// Applies a command at this time of both clocks.
@@ -217,7 +217,7 @@ mod tests {
             let mut entry = entry(at, vec![command]);
             entry.stamp.wall = WallMs(at);
             let (applied, transitions) = self.state.apply_watched(entry);
-            self.tallies.note(WallMs(at), &transitions, &applied.outcomes);
+            self.job_counters.note(WallMs(at), &transitions, &applied.outcomes);
             applied.outcomes
         }
 
@@ -228,7 +228,7 @@ mod tests {
         }
 
         fn metrics(&self) -> (JobCounts, HistogramSnapshot, HistogramSnapshot) {
-            let metrics = self.tallies.metrics();
+            let metrics = self.job_counters.metrics();
             let counts = metrics.queues.get(&queue("default")).copied().unwrap_or_default();
             (counts, metrics.waited, metrics.ran)
         }
@@ -238,7 +238,7 @@ mod tests {
     // once, and the waiting time begins when the job is ready again.
     #[test]
     fn each_attempt_counts_and_waits_from_when_its_job_was_ready() {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         bench.at(1_000, add("a"));
         let token = bench.claim(1_050, "r1");
         let (holding, retry) = (holding("a", token), Retry::After(5_000));
@@ -260,10 +260,10 @@ mod tests {
 
     #[test]
     fn what_was_proposed_before_the_start_does_not_count() {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         bench.at(900, add("a"));
         let token = bench.claim(999, "r1");
-        assert_eq!(bench.metrics(), Bench::new().metrics());
+        assert_eq!(bench.metrics(), Fixture::new().metrics());
         bench.at(1_499, complete("a", token));
         let (counts, _, ran) = bench.metrics();
         assert_eq!((counts.added, counts.completed), (0, 1));
@@ -272,8 +272,8 @@ mod tests {
 
     #[test]
     fn further_queues_share_their_counters() {
-        let tallies = Tallies::new(WallMs(0));
-        let mut inner = tallies.lock();
+        let job_counters = JobCounters::new(WallMs(0));
+        let mut inner = job_counters.lock();
         for number in 0..QUEUES_MAX + 5 {
             inner.counts(&queue(&format!("q{number}"))).added += 1;
         }
