@@ -11,16 +11,16 @@ const FEW_MAX: usize = 4;
 
 /// A map in the order of its names. All of them are in one of its two parts.
 #[derive(Debug)]
-pub(crate) struct ByName<Name, Value> {
+pub(crate) struct NameMap<Name, Value> {
     /// Most maps have a single name, for which a tree would take the memory of eleven.
     few: ThinVec<(Name, Value)>,
     /// Each key starts with the first bytes of the name, so that a look-up compares numbers and reads the name itself only where
     /// these are equal.
-    many: BTreeMap<(FirstBytes, Name), Value>,
+    many: BTreeMap<(NamePrefix, Name), Value>,
 }
 
 /// The first 16 bytes of a name, big-endian. Names contain no zero byte, so a shorter name sorts first.
-type FirstBytes = u128;
+type NamePrefix = u128;
 
 /// A name that can be a key of the map.
 pub(crate) trait Name: Ord + Clone {
@@ -39,7 +39,7 @@ impl Name for WorkType {
     }
 }
 
-impl<N: Name, Value> ByName<N, Value> {
+impl<N: Name, Value> NameMap<N, Value> {
     /// The number of names.
     pub(crate) fn len(&self) -> usize {
         self.few.len() + self.many.len()
@@ -114,26 +114,26 @@ impl<N: Name, Value> ByName<N, Value> {
     }
 }
 
-impl<Name, Value> Default for ByName<Name, Value> {
+impl<Name, Value> Default for NameMap<Name, Value> {
     fn default() -> Self {
         Self { few: ThinVec::new(), many: BTreeMap::new() }
     }
 }
 
-impl<N: Name, Value: PartialEq> PartialEq for ByName<N, Value> {
+impl<N: Name, Value: PartialEq> PartialEq for NameMap<N, Value> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
     }
 }
 
-impl<N: Name, Value: Eq> Eq for ByName<N, Value> {}
+impl<N: Name, Value: Eq> Eq for NameMap<N, Value> {}
 
-fn key<N: Name>(name: &N) -> (FirstBytes, N) {
+fn key<N: Name>(name: &N) -> (NamePrefix, N) {
     let text = name.text().as_bytes();
-    let mut first_bytes = [0; size_of::<FirstBytes>()];
+    let mut first_bytes = [0; size_of::<NamePrefix>()];
     let length = text.len().min(first_bytes.len());
     first_bytes[..length].copy_from_slice(&text[..length]);
-    (FirstBytes::from_be_bytes(first_bytes), name.clone())
+    (NamePrefix::from_be_bytes(first_bytes), name.clone())
 }
 
 #[cfg(test)]
@@ -146,7 +146,7 @@ mod tests {
     fn keys_are_sorted_by_name_even_if_their_first_bytes_are_equal() {
         let names =
             ["a", "a-0123456789abcde", "a-0123456789abcdef", "a-0123456789abcdg", "ab", "b"];
-        let mut map = ByName::default();
+        let mut map = NameMap::default();
         for name in names.iter().rev() {
             let name = WorkType::parse(name).unwrap();
             *map.get_or_default(&name) = name.to_string();
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn names_behave_like_an_ordinary_map() {
         let mut random = StdRng::seed_from_u64(1);
-        let (mut map, mut model) = (ByName::<QueueName, u32>::default(), BTreeMap::new());
+        let (mut map, mut model) = (NameMap::<QueueName, u32>::default(), BTreeMap::new());
         for round in 0..10_000 {
             let start = ["", "a", "0123456789abcde", "0123456789abcdef"][random.random_range(0..4)];
             let name = QueueName::parse(&format!("{start}{}", random.random_range(0..3))).unwrap();

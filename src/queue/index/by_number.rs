@@ -14,7 +14,7 @@ const BITS: u32 = 6;
 /// A map from numbers to jobs whose clone is O(1). Numbers are dense, so their digits are the path to a job: a look-up compares no
 /// keys, and reads four nodes among 16 million jobs.
 #[derive(Clone, Default)]
-pub(crate) struct Jobs {
+pub(crate) struct JobMap {
     root: Arc<Node>,
     /// The position of the bits that choose among the root's children.
     shift: u32,
@@ -35,7 +35,7 @@ struct Slots<T> {
     items: Vec<T>,
 }
 
-impl Jobs {
+impl JobMap {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -256,15 +256,15 @@ impl Default for Node {
     }
 }
 
-impl PartialEq for Jobs {
+impl PartialEq for JobMap {
     fn eq(&self, other: &Self) -> bool {
         self.values().eq(other.values())
     }
 }
 
-impl Eq for Jobs {}
+impl Eq for JobMap {}
 
-impl fmt::Debug for Jobs {
+impl fmt::Debug for JobMap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.values().map(|job| (job.number, job))).finish()
     }
@@ -296,7 +296,7 @@ mod tests {
         bench.add(job("a")).unwrap();
         let sample = Arc::clone(bench.state.job_numbered(JobNumber(0)));
         let mut random = StdRng::seed_from_u64(1);
-        let (mut jobs, mut model) = (Jobs::default(), BTreeSet::new());
+        let (mut jobs, mut model) = (JobMap::default(), BTreeSet::new());
         let mut frozen = (jobs.clone(), model.clone());
         let number_of = |job: &Arc<Job>| job.number;
         for round in 0..6_000 {

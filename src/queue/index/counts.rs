@@ -7,7 +7,7 @@ use std::{
 
 use crate::{
     JobNumber, JobState, QueueName, WorkType,
-    index::{by_name::ByName, numbers::Numbers},
+    index::{bit_set::SparseBitSet, by_name::NameMap},
     model::job::{Job, Phase},
 };
 
@@ -18,7 +18,7 @@ pub(crate) struct Counts {
     /// Without types that have no jobs.
     pub(crate) by_type: BTreeMap<WorkType, u64>,
     /// Without queues that have no jobs.
-    pub(crate) queues: ByName<QueueName, QueueCounts>,
+    pub(crate) queues: NameMap<QueueName, QueueCounts>,
 }
 
 /// The counts and the job numbers of one queue.
@@ -28,20 +28,20 @@ pub(crate) struct QueueCounts {
     /// The payload bytes of the unfinished jobs.
     pub(crate) bytes: u64,
     /// The unfinished jobs that no purge covers.
-    pub(crate) unfinished: Unfinished,
+    pub(crate) unfinished: UnfinishedJobs,
     /// The jobs that a purge covers and that aren't cleared yet. They count as cancelled. Each purge in the queue's
     /// record has its own set, in the same order, because merging the sets would cost time for every job.
-    pub(crate) purged: Vec<Unfinished>,
+    pub(crate) purged: Vec<UnfinishedJobs>,
     /// The finished jobs by state, in add order.
-    ended: [Numbers; STATES.len() - FIRST_TERMINAL],
+    ended: [SparseBitSet; STATES.len() - FIRST_TERMINAL],
 }
 
 /// Jobs whose phase isn't terminal, in add order.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Unfinished {
+pub(crate) struct UnfinishedJobs {
     /// Separate from the others, because the status shows the oldest pending job.
-    pending: Numbers,
-    others: Numbers,
+    pending: SparseBitSet,
+    others: SparseBitSet,
 }
 
 const STATES: [JobState; 9] = JobState::ALL;
@@ -116,7 +116,7 @@ impl Counts {
         queue.by_state.raise(state);
         if let Some(place) = purge {
             let purges = queue.purged.len().max(place + 1);
-            queue.purged.resize_with(purges, Unfinished::default);
+            queue.purged.resize_with(purges, UnfinishedJobs::default);
             queue.purged[place].insert(job);
         } else {
             queue.jobs_in(state).insert(job.number.0);
@@ -217,12 +217,12 @@ impl QueueCounts {
     }
 
     /// Returns sets that contain all jobs in these states, and perhaps more jobs. Without states, all sets.
-    pub(crate) fn sets_with(&self, states: &[JobState]) -> impl Iterator<Item = &Numbers> {
+    pub(crate) fn sets_with(&self, states: &[JobState]) -> impl Iterator<Item = &SparseBitSet> {
         let wants = move |state| states.is_empty() || states.contains(&state);
         let wants_others = STATES[..FIRST_TERMINAL]
             .iter()
             .any(|state| *state != JobState::Pending && wants(*state));
-        let Unfinished { pending, others } = &self.unfinished;
+        let UnfinishedJobs { pending, others } = &self.unfinished;
         let ended = self
             .ended
             .iter()
@@ -238,12 +238,12 @@ impl QueueCounts {
     }
 
     /// Returns the failed jobs.
-    pub(crate) fn failed(&self) -> &Numbers {
+    pub(crate) fn failed(&self) -> &SparseBitSet {
         &self.ended[JobState::Failed as usize - FIRST_TERMINAL]
     }
 
     /// Returns the set for jobs in this state that no purge covers.
-    fn jobs_in(&mut self, state: JobState) -> &mut Numbers {
+    fn jobs_in(&mut self, state: JobState) -> &mut SparseBitSet {
         match (state as usize).checked_sub(FIRST_TERMINAL) {
             Some(place) => &mut self.ended[place],
             None => self.unfinished.part_of(state),
@@ -264,9 +264,9 @@ fn unfinished_bytes(state: JobState, job: &Job) -> u64 {
 
 /// Merges sorted sets of job numbers, smallest number first.
 fn in_order<'parts>(
-    parts: impl Iterator<Item = &'parts Numbers>,
+    parts: impl Iterator<Item = &'parts SparseBitSet>,
 ) -> impl Iterator<Item = JobNumber> {
-    let mut parts: Vec<_> = parts.map(Numbers::iter).collect();
+    let mut parts: Vec<_> = parts.map(SparseBitSet::iter).collect();
     let firsts = parts.iter_mut().enumerate();
     let firsts = firsts.filter_map(|(place, part)| Some(Reverse((part.next()?, place))));
     let mut firsts: BinaryHeap<_> = firsts.collect();
@@ -277,8 +277,8 @@ fn in_order<'parts>(
     })
 }
 
-impl Unfinished {
-    fn part_of(&mut self, state: JobState) -> &mut Numbers {
+impl UnfinishedJobs {
+    fn part_of(&mut self, state: JobState) -> &mut SparseBitSet {
         if state == JobState::Pending { &mut self.pending } else { &mut self.others }
     }
 

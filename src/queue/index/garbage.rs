@@ -9,23 +9,23 @@ const SWEEP_MAX: usize = 4_000;
 
 /// Indexes that are no longer used. They aren't part of the state, so all values are equal.
 #[derive(Default)]
-pub(crate) struct Garbage(Vec<Box<dyn Iterator<Item = ()> + Send + Sync>>);
+pub(crate) struct DeferredDrops(Vec<Box<dyn Iterator<Item = ()> + Send + Sync>>);
 
-impl PartialEq for Garbage {
+impl PartialEq for DeferredDrops {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Garbage {}
+impl Eq for DeferredDrops {}
 
-impl fmt::Debug for Garbage {
+impl fmt::Debug for DeferredDrops {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_tuple("Garbage").finish_non_exhaustive()
     }
 }
 
-impl Garbage {
+impl DeferredDrops {
     /// Each step of `pieces` frees a little.
     pub(crate) fn throw(&mut self, pieces: impl Iterator<Item = ()> + Send + Sync + 'static) {
         self.0.push(Box::new(pieces));
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn each_sweep_frees_a_limited_part() {
-        let (piece, mut garbage) = (Arc::new(()), Garbage::default());
+        let (piece, mut garbage) = (Arc::new(()), DeferredDrops::default());
         for _ in 0..2 {
             garbage.throw(vec![Arc::clone(&piece); 3_000].into_iter().map(drop));
         }

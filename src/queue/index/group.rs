@@ -8,19 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{GroupName, JobNumber, QueueName, model::job::Job};
 
 /// A group, and the queue of one of its FIFOs; `None` for the FIFO across queues.
-pub(crate) type LineKey = (GroupName, Option<QueueName>);
+pub(crate) type FifoKey = (GroupName, Option<QueueName>);
 /// The first jobs of the FIFOs that a job belongs to: across queues, and in its queue.
-pub(crate) type Heads = [Option<JobNumber>; 2];
+pub(crate) type FifoHeads = [Option<JobNumber>; 2];
 
 /// The FIFOs that have unfinished jobs. Derived from the jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Groups(BTreeMap<LineKey, Line>);
+pub(crate) struct Groups(BTreeMap<FifoKey, GroupFifo>);
 
 /// A FIFO of jobs. Its *head* is the first unfinished job. Only the head can be claimed, and only while no job of the FIFO
 /// is leased. A head that is delayed, backing off or blocked holds back the jobs behind it. If a retry or a move puts a job in
 /// front of a leased one, the new head waits until that lease ends.
 #[derive(Debug, PartialEq, Eq)]
-struct Line {
+struct GroupFifo {
     head: JobNumber,
     /// The other unfinished jobs in add order. Apart from the head, because an empty set takes no memory.
     behind: BTreeSet<JobNumber>,
@@ -30,11 +30,11 @@ struct Line {
 
 impl Job {
     /// The lines that the job belongs to.
-    pub(crate) fn lines(&self) -> impl Iterator<Item = LineKey> + use<> {
+    pub(crate) fn lines(&self) -> impl Iterator<Item = FifoKey> + use<> {
         self.keys().into_iter().flatten()
     }
 
-    fn keys(&self) -> [Option<LineKey>; 2] {
+    fn keys(&self) -> [Option<FifoKey>; 2] {
         let Some(group) = self.group() else { return [None, None] };
         let across = (!self.attributes.is_local).then(|| (group.clone(), None));
         [across, Some((group.clone(), Some(self.attributes.queue.clone())))]
@@ -54,8 +54,8 @@ impl Groups {
         }
     }
 
-    fn enter_line(&mut self, key: LineKey, job: &Job) {
-        let alone = || Line { head: job.number, behind: BTreeSet::new(), leased: None };
+    fn enter_line(&mut self, key: FifoKey, job: &Job) {
+        let alone = || GroupFifo { head: job.number, behind: BTreeSet::new(), leased: None };
         let line = self.0.entry(key).or_insert_with(alone);
         if line.head != job.number {
             line.behind.insert(line.head.max(job.number));
@@ -73,7 +73,7 @@ impl Groups {
         }
     }
 
-    fn leave_line(&mut self, key: &LineKey, job: JobNumber) {
+    fn leave_line(&mut self, key: &FifoKey, job: JobNumber) {
         let Some(line) = self.0.get_mut(key) else { return };
         line.leased = line.leased.filter(|leased| *leased != job);
         if line.head != job {
@@ -86,7 +86,7 @@ impl Groups {
     }
 
     /// Returns the first unfinished job of each of a job's lines.
-    pub(crate) fn heads(&self, job: &Job) -> Heads {
+    pub(crate) fn heads(&self, job: &Job) -> FifoHeads {
         job.keys().map(|key| Some(self.0.get(&key?)?.head))
     }
 
@@ -99,13 +99,13 @@ impl Groups {
     /// Whether the job's group allows a claim now. Always true for jobs without a group.
     #[inline]
     pub(crate) fn allows_claim(&self, job: &Job) -> bool {
-        let allows_claim = |line: &Line| line.head == job.number && line.leased.is_none();
+        let allows_claim = |line: &GroupFifo| line.head == job.number && line.leased.is_none();
         job.group().is_none() || job.lines().all(|key| self.0.get(&key).is_some_and(allows_claim))
     }
 
     /// Returns the heads that wait because a later job of their line is leased.
     pub(crate) fn heads_held_back(&self) -> impl Iterator<Item = JobNumber> {
-        let held_back = |line: &Line| {
+        let held_back = |line: &GroupFifo| {
             let leased = line.leased?;
             (line.head != leased).then_some(line.head)
         };

@@ -9,58 +9,58 @@ use crate::{
     Claim, JobId, JobNumber, QueueName, QueueRecord, Remains, RequestId, Schedule, ScheduleName,
     State, Token, TokenName, TokenRecord, WallMs, WorkerId,
     index::{
-        bounds::Bounds,
-        by_number::Jobs,
+        by_number::JobMap,
         counts::Counts,
-        garbage::Garbage,
+        dependent_counts::DependentCounts,
+        garbage::DeferredDrops,
         group::Groups,
-        needed::Needed,
-        places::{IdPlace, Places},
-        ready::Ready,
-        runs::Runs,
-        timers::{Timers, Times},
+        id_index::{IdIndex, IdLocation},
+        keyed_job_set::KeyedJobSet,
+        limited_queues::LimitedQueues,
+        ready::ReadyJobs,
+        timers::{JobDeadlines, Timers},
     },
     jobs::{
         dependency::Dependents,
-        unique::{Stage, Uniques},
+        unique::{StartStatus, UniqueIndex},
     },
     model::{
         chain,
-        conditions::{Loads, Variety},
+        conditions::{DistinctNeeds, WorkerLoads},
         job::{Attempt, Job, Phase},
         lease::Lease,
         tombstone::TombstoneNumber,
     },
     queues::{
-        operation::Memories,
-        schedules::UnderWay,
+        operation::OperationExpiries,
+        schedules::UnfinishedRuns,
         share_limits::{Share, ShareLoads},
     },
     read::weight::{Size, Weighed},
-    workers::{session::Sessions, worker::Sightings},
+    workers::{session::Sessions, worker::LastSeenIndex},
 };
 
 /// All indexes. They are never stored: [`Indexes::of`] rebuilds them, and `invariants` compares them with a rebuilt
 /// copy.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Indexes {
-    pub(crate) places: Places,
-    pub(crate) ready: Ready,
+    pub(crate) places: IdIndex,
+    pub(crate) ready: ReadyJobs,
     pub(crate) timers: Timers,
     pub(crate) counts: Counts,
     pub(crate) dependents: Dependents,
     pub(crate) groups: Groups,
-    pub(crate) bounds: Bounds,
-    pub(crate) memories: Memories,
-    pub(crate) sightings: Sightings,
+    pub(crate) bounds: LimitedQueues,
+    pub(crate) memories: OperationExpiries,
+    pub(crate) last_seen: LastSeenIndex,
     /// The leased jobs of each worker, oldest grant first.
     pub(crate) holders: BTreeMap<WorkerId, BTreeSet<(Token, JobNumber)>>,
     pub(crate) sessions: Sessions,
-    pub(crate) loads: Loads,
-    pub(crate) variety: Variety,
-    pub(crate) needed: Needed,
-    pub(crate) under_way: UnderWay,
-    pub(crate) uniques: Uniques,
+    pub(crate) loads: WorkerLoads,
+    pub(crate) distinct_needs: DistinctNeeds,
+    pub(crate) needed: DependentCounts,
+    pub(crate) unfinished_runs: UnfinishedRuns,
+    pub(crate) uniques: UniqueIndex,
     pub(crate) share_loads: ShareLoads,
     /// The next time of each schedule that is not paused.
     pub(crate) next_times: BTreeSet<(WallMs, ScheduleName)>,
@@ -68,23 +68,23 @@ pub(crate) struct Indexes {
     pub(crate) token_ends: BTreeSet<(WallMs, TokenName)>,
     /// The grants that each claim got. Different claims may have the same key, so callers must compare the worker and the
     /// request id of the attempt. A token is kept as its distance from the job's number, which the grants of a claim often share.
-    claims: Runs<(ClaimKey, u64)>,
+    claims: KeyedJobSet<(ClaimKey, u64)>,
     /// The size of all jobs, kept results, queues, workers, operations, merged adds, times of shares, schedules and access tokens.
     pub(crate) size: Size,
     /// The length of all stored payloads, bytes.
     pub(crate) stored_bytes: u64,
-    pub(crate) garbage: Garbage,
+    pub(crate) garbage: DeferredDrops,
 }
 
 /// The attributes with which a job was indexed before a change, except its dependencies and its group.
-pub(crate) struct Before {
+pub(crate) struct PreviousEntry {
     phase: Phase,
-    times: Times,
+    times: JobDeadlines,
     size: Size,
-    stage: Stage,
+    stage: StartStatus,
 }
 
-impl Before {
+impl PreviousEntry {
     pub(crate) fn was_leased(&self) -> bool {
         self.phase.lease().is_some()
     }
@@ -113,7 +113,7 @@ impl Indexes {
         indexes.size += state.schedules.values().map(Schedule::weigh).sum();
         indexes.size += state.access.tokens().map(TokenRecord::weigh).sum();
         for worker in state.workers.values() {
-            indexes.sightings.enter(worker);
+            indexes.last_seen.enter(worker);
             indexes.size += worker.weigh();
             indexes.sessions.follow(&worker.id, worker.session);
         }
@@ -155,11 +155,11 @@ impl Indexes {
 
     /// Finds the ended dependencies that jobs still wait for. Removes the heads of groups that must wait for a leased
     /// job from the ready jobs. Requires that all jobs are indexed.
-    pub(crate) fn link(&mut self, jobs: &Jobs) {
+    pub(crate) fn link(&mut self, jobs: &JobMap) {
         let job_of = |id: &JobId| {
             self.places.find(id, |place| match place {
-                IdPlace::Job(number) => jobs.get(number).filter(|job| job.id == *id),
-                IdPlace::Tombstone(_) => None,
+                IdLocation::Job(number) => jobs.get(number).filter(|job| job.id == *id),
+                IdLocation::Tombstone(_) => None,
             })
         };
         for id in self.dependents.awaited() {
@@ -182,18 +182,18 @@ impl Indexes {
         let purge = purge.filter(|_| !job.state().is_terminal());
         self.size += job.weigh();
         self.stored_bytes += job.stored_bytes();
-        self.places.insert(&job.id, IdPlace::Job(job.number));
+        self.places.insert(&job.id, IdLocation::Job(job.number));
         self.counts.add(job, purge);
         self.timers.enter(job);
         self.dependents.enter(job);
         self.groups.enter(job);
         self.uniques.follow(job, None, job.stage());
         if job.conditional().is_some() && !job.state().is_terminal() {
-            self.variety.enter(job);
+            self.distinct_needs.enter(job);
         }
         if !job.state().is_terminal() {
             self.needed.enter(job);
-            self.under_way.enter(job);
+            self.unfinished_runs.enter(job);
         }
         if let Some(lease) = job.lease() {
             self.add_lease(job, lease);
@@ -209,14 +209,14 @@ impl Indexes {
 
     /// Adds a tombstone that was read from a snapshot or replaces a job.
     pub(crate) fn inter(&mut self, id: &JobId, number: TombstoneNumber) {
-        self.places.insert(id, IdPlace::Tombstone(number));
+        self.places.insert(id, IdLocation::Tombstone(number));
     }
 
     /// Removes a finished job that leaves the state.
     pub(crate) fn remove(&mut self, job: &Job) {
         self.size -= job.weigh();
         self.stored_bytes -= job.stored_bytes();
-        self.places.remove(&job.id, IdPlace::Job(job.number));
+        self.places.remove(&job.id, IdLocation::Job(job.number));
         self.counts.remove(job);
         self.timers.leave(job);
         self.dependents.leave(job);
@@ -236,8 +236,8 @@ impl Indexes {
         self.groups.leave(job);
         self.uniques.follow(job, job.stage(), None);
         if !job.state().is_terminal() {
-            self.variety.leave(job);
-            self.under_way.leave(job);
+            self.distinct_needs.leave(job);
+            self.unfinished_runs.leave(job);
         }
         if job.phase == Phase::Pending {
             self.ready.remove(job);
@@ -253,8 +253,8 @@ impl Indexes {
         self.groups.enter(job);
         self.uniques.follow(job, None, job.stage());
         if !job.state().is_terminal() {
-            self.variety.enter(job);
-            self.under_way.enter(job);
+            self.distinct_needs.enter(job);
+            self.unfinished_runs.enter(job);
         }
         if job.phase == Phase::Pending && self.groups.allows_claim(job) {
             self.ready.insert(job);
@@ -262,26 +262,31 @@ impl Indexes {
     }
 
     /// Prepares for a change of a job. The result must be passed to [`Indexes::follow`].
-    pub(crate) fn before(&mut self, job: &Job) -> Before {
+    pub(crate) fn before(&mut self, job: &Job) -> PreviousEntry {
         self.dependents.leave(job);
         self.groups.leave(job);
-        Before { phase: job.phase, times: Times::of(job), size: job.weigh(), stage: job.stage() }
+        PreviousEntry {
+            phase: job.phase,
+            times: JobDeadlines::of(job),
+            size: job.weigh(),
+            stage: job.stage(),
+        }
     }
 
     /// Updates the indexes after a change of a job. Indexes whose keys didn't change aren't touched.
-    pub(crate) fn follow(&mut self, before: &Before, job: &Job) {
+    pub(crate) fn follow(&mut self, before: &PreviousEntry, job: &Job) {
         self.size -= before.size;
         self.size += job.weigh();
         self.counts.follow(before.phase.state(), job);
         self.timers.follow(before.times, job);
         self.dependents.enter(job);
         self.groups.enter(job);
-        self.variety.follow(before.phase.state(), job);
+        self.distinct_needs.follow(before.phase.state(), job);
         self.uniques.follow(job, before.stage, job.stage());
         self.needed.follow(before.phase.state(), job);
         match (before.phase.state().is_terminal(), job.state().is_terminal()) {
-            (false, true) => self.under_way.leave(job),
-            (true, false) => self.under_way.enter(job),
+            (false, true) => self.unfinished_runs.leave(job),
+            (true, false) => self.unfinished_runs.enter(job),
             _ => {}
         }
         let (old, new) = (before.phase.lease(), job.lease());

@@ -9,8 +9,8 @@
 //! share was served, or when it gets its first ready job, it goes to the end of the round-robin order. The jobs without a
 //! share form their own share. A share that must not be served is taken out of that order; it keeps its lanes and its turn.
 
+mod lane_set;
 mod reservations;
-mod shelf;
 mod turns;
 
 use std::{
@@ -19,11 +19,11 @@ use std::{
 };
 
 pub use self::reservations::Reservation;
-pub(crate) use self::turns::{ShareKey, Turns};
-use self::{reservations::Reservations, shelf::Shelf};
+pub(crate) use self::turns::{ShareKey, ShareTurns};
+use self::{lane_set::LaneSet, reservations::Reservations};
 use crate::{
     Claim, QueueName, ShareName, WorkType,
-    index::by_name::ByName,
+    index::by_name::NameMap,
     model::{
         conditions::FreeCapacity,
         job::{Job, Rank},
@@ -33,10 +33,10 @@ use crate::{
 
 /// The ready jobs by rank. Derived from the jobs and rebuilt at load, except for the turns and the reservations.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ready {
-    /// The heads of the lanes of all visible queues ([`Ready::is_shown`]).
-    heads: Shelf,
-    queues: ByName<QueueName, Lanes>,
+pub(crate) struct ReadyJobs {
+    /// The heads of the lanes of all visible queues ([`ReadyJobs::is_shown`]).
+    heads: LaneSet,
+    queues: NameMap<QueueName, QueueLanes>,
     /// The queues that must not be served, even if they have no ready jobs.
     closed: BTreeSet<QueueName>,
     /// The private queues: only claims that name them get their jobs.
@@ -45,7 +45,7 @@ pub(crate) struct Ready {
     sharing: BTreeSet<QueueName>,
     /// The shares that must not be served, even if they have no ready jobs.
     closed_shares: BTreeSet<Share>,
-    turns: Turns,
+    turns: ShareTurns,
     /// The memory of all lanes ([`Job::lane_bytes`]).
     lanes_bytes: usize,
     pub(crate) reservations: Reservations,
@@ -53,18 +53,18 @@ pub(crate) struct Ready {
 
 /// The lanes of one queue. A lane is never empty.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Lanes {
+struct QueueLanes {
     /// The lanes of the jobs without a share.
-    common: Shelf,
+    common: LaneSet,
     /// The lanes of each share, by the share's position in the round-robin order ([`Rank::of_turn`]).
-    shares: BTreeMap<Rank, Box<Shelf>>,
+    shares: BTreeMap<Rank, Box<LaneSet>>,
     /// The positions of the open shares that have lanes, by the needs and the type of the lanes' jobs.
-    line: Shelf,
+    line: LaneSet,
     /// The memory of the lanes ([`Job::lane_bytes`]).
     bytes: usize,
 }
 
-impl Ready {
+impl ReadyJobs {
     /// The number of queues with ready jobs.
     pub(crate) fn queues_len(&self) -> usize {
         self.queues.len()
@@ -112,12 +112,12 @@ impl Ready {
         types: &[WorkType],
         room: &FreeCapacity<'_>,
     ) -> Option<Rank> {
-        self.first_in(queue, |shelf| shelf.first(types, room))
+        self.first_in(queue, |lane_set| lane_set.first(types, room))
     }
 
     /// The first job of a queue, for any worker.
     pub(crate) fn head_of(&self, queue: &QueueName) -> Option<Rank> {
-        self.first_in(queue, Shelf::head)
+        self.first_in(queue, LaneSet::head)
     }
 
     /// The first job of the share whose turn comes first, even if that share is closed.
@@ -127,7 +127,11 @@ impl Ready {
 
     /// The first job of a queue, given the first job of each set of lanes. Jobs are ordered by priority, then by the turn of
     /// their share, then by age.
-    fn first_in(&self, queue: &QueueName, first: impl Fn(&Shelf) -> Option<Rank>) -> Option<Rank> {
+    fn first_in(
+        &self,
+        queue: &QueueName,
+        first: impl Fn(&LaneSet) -> Option<Rank>,
+    ) -> Option<Rank> {
         let lanes = self.queues.get(queue)?;
         let common = first(&lanes.common);
         if lanes.shares.is_empty() {
@@ -140,8 +144,8 @@ impl Ready {
         let (Some(common), Some(shared)) = (common, shared) else {
             return common.or(shared.map(|(_, first)| first));
         };
-        let turn = self.turns.get(&(queue.clone(), common.patience(), None));
-        let place = Rank::of_turn(common.patience(), turn.unwrap_or_default());
+        let turn = self.turns.get(&(queue.clone(), common.inverse_priority(), None));
+        let place = Rank::of_turn(common.inverse_priority(), turn.unwrap_or_default());
         Some((place, common).min(shared).1)
     }
 
@@ -164,12 +168,12 @@ impl Ready {
     }
 
     fn insert_shared(&mut self, job: &Job, share: &ShareName) -> bool {
-        let (queue, patience) = (&job.attributes.queue, job.rank().patience());
-        let key = (queue.clone(), patience, Some(share.clone()));
+        let (queue, inverse_priority) = (&job.attributes.queue, job.rank().inverse_priority());
+        let key = (queue.clone(), inverse_priority, Some(share.clone()));
         let turn = self.turns.get(&key).unwrap_or_else(|| self.turns.give(key));
         let is_in_line = self.has_open_share(job);
         let lanes = self.queues.get_or_default(queue);
-        let place = Rank::of_turn(patience, turn);
+        let place = Rank::of_turn(inverse_priority, turn);
         let (is_new, new_head) = lanes.shares.entry(place).or_default().insert(job);
         if let Some((None, Some(_))) = new_head {
             if is_in_line {
@@ -193,7 +197,7 @@ impl Ready {
         }
         let is_last = if let Some(share) = job.share() {
             self.remove_shared(job, share);
-            self.queues.get(queue).is_some_and(Lanes::is_empty)
+            self.queues.get(queue).is_some_and(QueueLanes::is_empty)
         } else {
             let Some(lanes) = self.queues.get_mut(queue) else { return };
             let new_head = lanes.common.remove(job);
@@ -213,12 +217,12 @@ impl Ready {
     }
 
     fn remove_shared(&mut self, job: &Job, share: &ShareName) {
-        let (queue, patience) = (&job.attributes.queue, job.rank().patience());
-        let key = (queue.clone(), patience, Some(share.clone()));
+        let (queue, inverse_priority) = (&job.attributes.queue, job.rank().inverse_priority());
+        let key = (queue.clone(), inverse_priority, Some(share.clone()));
         let Some(turn) = self.turns.get(&key) else { return };
         let is_in_line = self.has_open_share(job);
         let Some(lanes) = self.queues.get_mut(queue) else { return };
-        let place = Rank::of_turn(patience, turn);
+        let place = Rank::of_turn(inverse_priority, turn);
         let Some(lane) = lanes.shares.get_mut(&place) else { return };
         if let Some((Some(_), None)) = lane.remove(job) {
             if is_in_line {
@@ -247,25 +251,27 @@ impl Ready {
     /// Moves the share of a job that was just granted to the end of the round-robin order, if the queue has shares. Costs one step per lane
     /// of the share.
     pub(crate) fn note_served(&mut self, job: &Job) {
-        let (queue, patience) = (&job.attributes.queue, job.rank().patience());
+        let (queue, inverse_priority) = (&job.attributes.queue, job.rank().inverse_priority());
         if !self.sharing.contains(queue) {
             return;
         }
-        let key = (queue.clone(), patience, job.share().cloned());
+        let key = (queue.clone(), inverse_priority, job.share().cloned());
         if job.share().is_none() {
             self.turns.give(key);
             return;
         }
         let Some(before) = self.turns.get(&key) else { return };
         let is_in_line = self.has_open_share(job);
-        let (before, now) =
-            (Rank::of_turn(patience, before), Rank::of_turn(patience, self.turns.give(key)));
+        let (before, now) = (
+            Rank::of_turn(inverse_priority, before),
+            Rank::of_turn(inverse_priority, self.turns.give(key)),
+        );
         let Some(lanes) = self.queues.get_mut(queue) else { return };
-        if let Some(shelf) = lanes.shares.remove(&before) {
-            for (needs, work_type, _) in shelf.heads().take_while(|_| is_in_line) {
+        if let Some(lane_set) = lanes.shares.remove(&before) {
+            for (needs, work_type, _) in lane_set.heads().take_while(|_| is_in_line) {
                 lanes.line.replace(needs, work_type, (Some(before), Some(now)));
             }
-            lanes.shares.insert(now, shelf);
+            lanes.shares.insert(now, lane_set);
         }
     }
 
@@ -287,10 +293,11 @@ impl Ready {
     pub(crate) fn set_share_open(&mut self, share: &Share, is_open: bool) -> bool {
         let closed = &mut self.closed_shares;
         let has_changed = if is_open { closed.remove(share) } else { closed.insert(share.clone()) };
-        if has_changed && let Some(Lanes { shares, line, .. }) = self.queues.get_mut(&share.0) {
-            for (place, shelf) in places_of(share, shares, &self.turns) {
+        if has_changed && let Some(QueueLanes { shares, line, .. }) = self.queues.get_mut(&share.0)
+        {
+            for (place, lane_set) in places_of(share, shares, &self.turns) {
                 let new_head = if is_open { (None, Some(place)) } else { (Some(place), None) };
-                for (needs, work_type, _) in shelf.heads() {
+                for (needs, work_type, _) in lane_set.heads() {
                     line.replace(needs, work_type, new_head);
                 }
             }
@@ -305,10 +312,10 @@ impl Ready {
     ) -> impl Iterator<Item = Rank> {
         let lanes = self.queues.get(&share.0).into_iter();
         let places = lanes.flat_map(move |lanes| places_of(share, &lanes.shares, &self.turns));
-        places.flat_map(|(_, shelf)| shelf.heads()).filter_map(|(_, _, head)| head)
+        places.flat_map(|(_, lane_set)| lane_set.heads()).filter_map(|(_, _, head)| head)
     }
 
-    pub(crate) fn turns(&self) -> &Turns {
+    pub(crate) fn turns(&self) -> &ShareTurns {
         &self.turns
     }
 
@@ -337,7 +344,7 @@ impl Ready {
         self.private.contains(queue)
     }
 
-    /// Whether the heads of the queue's lanes are in [`Ready::heads`].
+    /// Whether the heads of the queue's lanes are in [`ReadyJobs::heads`].
     fn is_shown(&self, queue: &QueueName) -> bool {
         self.is_open(queue) && !self.is_private(queue) && !self.sharing.contains(queue)
     }
@@ -365,7 +372,7 @@ impl Ready {
         self.show(queue, was_shown);
     }
 
-    /// Adds the heads of a queue's lanes to [`Ready::heads`], or removes them, if the queue's visibility has changed.
+    /// Adds the heads of a queue's lanes to [`ReadyJobs::heads`], or removes them, if the queue's visibility has changed.
     fn show(&mut self, queue: &QueueName, was_shown: bool) {
         let is_shown = self.is_shown(queue);
         let Some(lanes) = self.queues.get(queue).filter(|_| is_shown != was_shown) else { return };
@@ -401,9 +408,9 @@ impl Ready {
         }
         self.sharing.remove(queue);
         self.reservations.forget(queue);
-        let shares = lanes.shares.into_values().map(|shelf| *shelf);
+        let shares = lanes.shares.into_values().map(|lane_set| *lane_set);
         let lanes =
-            [lanes.common, lanes.line].into_iter().chain(shares).flat_map(Shelf::into_lanes);
+            [lanes.common, lanes.line].into_iter().chain(shares).flat_map(LaneSet::into_lanes);
         let words = lanes.flat_map(|mut lane| iter::from_fn(move || lane.pop_word().then_some(())));
         words.chain(self.turns.take(queue))
     }
@@ -412,18 +419,22 @@ impl Ready {
 /// The positions of a share among the `shares` of its queue, with their lanes. Costs one lookup for each priority in use.
 fn places_of<'ready>(
     (queue, share): &'ready Share,
-    shares: &'ready BTreeMap<Rank, Box<Shelf>>,
-    turns: &'ready Turns,
-) -> impl Iterator<Item = (Rank, &'ready Shelf)> {
-    let from = |patience| Some(shares.range(Rank::of_turn(patience, 0)..).next()?.0.patience());
-    iter::successors(from(0), move |patience| from(patience + 1)).filter_map(move |patience| {
-        let turn = turns.get(&(queue.clone(), patience, Some(share.clone())))?;
-        let place = Rank::of_turn(patience, turn);
-        Some((place, &**shares.get(&place)?))
-    })
+    shares: &'ready BTreeMap<Rank, Box<LaneSet>>,
+    turns: &'ready ShareTurns,
+) -> impl Iterator<Item = (Rank, &'ready LaneSet)> {
+    let from = |inverse_priority| {
+        Some(shares.range(Rank::of_turn(inverse_priority, 0)..).next()?.0.inverse_priority())
+    };
+    iter::successors(from(0), move |inverse_priority| from(inverse_priority + 1)).filter_map(
+        move |inverse_priority| {
+            let turn = turns.get(&(queue.clone(), inverse_priority, Some(share.clone())))?;
+            let place = Rank::of_turn(inverse_priority, turn);
+            Some((place, &**shares.get(&place)?))
+        },
+    )
 }
 
-impl Lanes {
+impl QueueLanes {
     fn is_empty(&self) -> bool {
         self.common.is_empty() && self.shares.is_empty()
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     ClockMs, JobNumber, WallMs,
-    index::runs::Runs,
+    index::keyed_job_set::KeyedJobSet,
     jobs::dead_letters::DeadLetters,
     model::job::{EndState, Job, Phase, Wake},
 };
@@ -13,20 +13,20 @@ use crate::{
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Timers {
     /// The ends of leases, on the cluster clock.
-    leases: Runs<ClockMs>,
+    leases: KeyedJobSet<ClockMs>,
     /// The ends of delays and backoffs, and the expiries, on the clock that also counts time without a leader.
-    promises: BTreeSet<(ClockMs, JobNumber, Due)>,
+    promises: BTreeSet<(ClockMs, JobNumber, TimerKind)>,
     /// The `run_at` times of jobs that wait for the wall clock.
     wall: BTreeSet<(WallMs, JobNumber)>,
     /// The ends of retention. They have a set of their own, so that removing finished jobs never delays the expiry of a lease.
-    reaps: Runs<ClockMs>,
+    reaps: KeyedJobSet<ClockMs>,
     /// The ends of retention of failed jobs, which never leave early.
     failed: BTreeSet<(ClockMs, JobNumber)>,
     pub(crate) dead_letters: DeadLetters,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Due {
+pub(crate) enum TimerKind {
     /// The job expires, because no worker has claimed it in time, or because it is too old.
     Expiry,
     /// The job's lease ends.
@@ -37,15 +37,15 @@ pub(crate) enum Due {
 
 /// The deadlines of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Times {
-    next: Option<Next>,
+pub(crate) struct JobDeadlines {
+    next: Option<PhaseDeadline>,
     /// When the job expires unless a worker claims it before.
     expiry: Option<ClockMs>,
 }
 
 /// The deadline of a job's phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Next {
+enum PhaseDeadline {
     LeaseEnd(ClockMs),
     Wake(ClockMs),
     Wall(WallMs),
@@ -56,19 +56,19 @@ enum Next {
     Stay(ClockMs, u64),
 }
 
-impl Times {
+impl JobDeadlines {
     pub(crate) fn of(job: &Job) -> Self {
         let next = match job.phase {
-            Phase::Scheduled(Wake::Clock { at, .. }) => Some(Next::Wake(at)),
-            Phase::Scheduled(Wake::Wall(at)) => Some(Next::Wall(at)),
-            Phase::Leased(lease) => Some(Next::LeaseEnd(lease.deadline)),
+            Phase::Scheduled(Wake::Clock { at, .. }) => Some(PhaseDeadline::Wake(at)),
+            Phase::Scheduled(Wake::Wall(at)) => Some(PhaseDeadline::Wall(at)),
+            Phase::Leased(lease) => Some(PhaseDeadline::LeaseEnd(lease.deadline)),
             Phase::Ended(ending) if ending.has_outstayed() => {
-                Some(Next::Stay(ending.retained_until(), job.content_bytes() as u64))
+                Some(PhaseDeadline::Stay(ending.retained_until(), job.content_bytes() as u64))
             }
             Phase::Ended(ending) if ending.how == EndState::Failed => {
-                Some(Next::ReapFailed(ending.reap_at))
+                Some(PhaseDeadline::ReapFailed(ending.reap_at))
             }
-            Phase::Ended(ending) => Some(Next::Reap(ending.reap_at)),
+            Phase::Ended(ending) => Some(PhaseDeadline::Reap(ending.reap_at)),
             Phase::Blocked(_) | Phase::Pending | Phase::PutBack => None,
         };
         // A job that was put back doesn't expire.
@@ -82,62 +82,66 @@ impl Times {
 
 impl Timers {
     pub(crate) fn enter(&mut self, job: &Job) {
-        self.set(job, Times::of(job));
+        self.set(job, JobDeadlines::of(job));
     }
 
     pub(crate) fn leave(&mut self, job: &Job) {
-        self.clear(job, Times::of(job));
+        self.clear(job, JobDeadlines::of(job));
     }
 
     /// Updates the deadlines after a job has changed. `before` has the earlier deadlines.
-    pub(crate) fn follow(&mut self, before: Times, job: &Job) {
-        let now = Times::of(job);
+    pub(crate) fn follow(&mut self, before: JobDeadlines, job: &Job) {
+        let now = JobDeadlines::of(job);
         if now != before {
             self.clear(job, before);
             self.set(job, now);
         }
     }
 
-    fn set(&mut self, job: &Job, times: Times) {
+    fn set(&mut self, job: &Job, times: JobDeadlines) {
         let number = job.number;
         match times.next {
-            Some(Next::LeaseEnd(at)) => self.leases.insert(at, number),
-            Some(Next::Wake(at)) => _ = self.promises.insert((at, number, Due::Wake)),
-            Some(Next::Wall(at)) => _ = self.wall.insert((at, number)),
-            Some(Next::Reap(at)) => self.reaps.insert(at, number),
-            Some(Next::ReapFailed(at)) => _ = self.failed.insert((at, number)),
-            Some(Next::Stay(until, bytes)) => self.dead_letters.insert(until, job, bytes),
+            Some(PhaseDeadline::LeaseEnd(at)) => self.leases.insert(at, number),
+            Some(PhaseDeadline::Wake(at)) => {
+                _ = self.promises.insert((at, number, TimerKind::Wake))
+            }
+            Some(PhaseDeadline::Wall(at)) => _ = self.wall.insert((at, number)),
+            Some(PhaseDeadline::Reap(at)) => self.reaps.insert(at, number),
+            Some(PhaseDeadline::ReapFailed(at)) => _ = self.failed.insert((at, number)),
+            Some(PhaseDeadline::Stay(until, bytes)) => self.dead_letters.insert(until, job, bytes),
             None => {}
         }
-        self.promises.extend(times.expiry.map(|at| (at, number, Due::Expiry)));
+        self.promises.extend(times.expiry.map(|at| (at, number, TimerKind::Expiry)));
     }
 
-    fn clear(&mut self, job: &Job, times: Times) {
+    fn clear(&mut self, job: &Job, times: JobDeadlines) {
         let number = job.number;
         match times.next {
-            Some(Next::LeaseEnd(at)) => self.leases.remove(at, number),
-            Some(Next::Wake(at)) => _ = self.promises.remove(&(at, number, Due::Wake)),
-            Some(Next::Wall(at)) => _ = self.wall.remove(&(at, number)),
-            Some(Next::Reap(at)) => self.reaps.remove(at, number),
-            Some(Next::ReapFailed(at)) => _ = self.failed.remove(&(at, number)),
-            Some(Next::Stay(until, bytes)) => self.dead_letters.remove(until, job, bytes),
+            Some(PhaseDeadline::LeaseEnd(at)) => self.leases.remove(at, number),
+            Some(PhaseDeadline::Wake(at)) => {
+                _ = self.promises.remove(&(at, number, TimerKind::Wake))
+            }
+            Some(PhaseDeadline::Wall(at)) => _ = self.wall.remove(&(at, number)),
+            Some(PhaseDeadline::Reap(at)) => self.reaps.remove(at, number),
+            Some(PhaseDeadline::ReapFailed(at)) => _ = self.failed.remove(&(at, number)),
+            Some(PhaseDeadline::Stay(until, bytes)) => self.dead_letters.remove(until, job, bytes),
             None => {}
         }
         if let Some(at) = times.expiry {
-            self.promises.remove(&(at, number, Due::Expiry));
+            self.promises.remove(&(at, number, TimerKind::Expiry));
         }
     }
 
     /// The first deadline of a lease, delay, backoff or expiry. The time is on the clock that also counts time without a
     /// leader, which is `made_up_ms` ahead of the cluster clock.
-    fn next(&self, made_up_ms: u64) -> Option<(ClockMs, JobNumber, Due)> {
+    fn next(&self, made_up_ms: u64) -> Option<(ClockMs, JobNumber, TimerKind)> {
         let lease =
-            self.leases.first().map(|lease| (lease.0.after(made_up_ms), lease.1, Due::Lease));
+            self.leases.first().map(|lease| (lease.0.after(made_up_ms), lease.1, TimerKind::Lease));
         earlier(lease, self.promises.first().copied())
     }
 
     /// The first such deadline, if it has come.
-    pub(crate) fn due(&self, clock: ClockMs, made_up_ms: u64) -> Option<(JobNumber, Due)> {
+    pub(crate) fn due(&self, clock: ClockMs, made_up_ms: u64) -> Option<(JobNumber, TimerKind)> {
         let next = self.next(made_up_ms)?;
         (next.0 <= clock.after(made_up_ms)).then_some((next.1, next.2))
     }

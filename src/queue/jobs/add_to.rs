@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    AddTo, Added, Answer, Change, JobId, Merged, MergedId, Once, Rejection, State, state::Kept,
+    AddTo, Added, Answer, Change, JobId, MergedAdd, MergedId, Once, Rejection, State, state::Kept,
 };
 
 impl AddTo {
@@ -30,7 +30,7 @@ impl State {
         let added = added.pop().expect("one answer a job");
         let answer = self.added_to(&added.id, added.once);
         if let (Some(key), Answer::AddedTo { number: Some(number), .. }) = (key, &answer) {
-            let merged = Merged {
+            let merged = MergedAdd {
                 content_hash: 0,
                 answer: Added { once: Once::Duplicate, ..added },
                 number: *number,
@@ -43,7 +43,7 @@ impl State {
 
     /// The reply to an add whose key the state remembers, whatever its job is.
     pub(crate) fn added_with_key(&self, add: &AddTo) -> Option<Answer> {
-        let Merged { answer, number, .. } = self.merged.get(&add.remembered_as()?)?;
+        let MergedAdd { answer, number, .. } = self.merged.get(&add.remembered_as()?)?;
         Some(Answer::AddedTo {
             job: answer.id.clone(),
             number: Some(*number),

@@ -134,9 +134,9 @@ impl State {
 
     /// Checks that a queue takes the job's `needs` although its jobs already have many different ones.
     pub(crate) fn check_needs(&self, job: &Job, queue: &QueueName) -> Result<(), Rejection> {
-        let variety = &self.indexes.variety;
-        let is_new = job.needs().is_some_and(|needs| !variety.has(queue, needs));
-        if is_new && variety.of(queue) >= NEEDS_A_QUEUE_MAX {
+        let distinct_needs = &self.indexes.distinct_needs;
+        let is_new = job.needs().is_some_and(|needs| !distinct_needs.has(queue, needs));
+        if is_new && distinct_needs.of(queue) >= NEEDS_A_QUEUE_MAX {
             let reason =
                 format!("the jobs of queue {queue} may have {NEEDS_A_QUEUE_MAX} different `needs`");
             return Err(Rejection::Full { reason: reason.into(), retry_after_ms: 1000 });

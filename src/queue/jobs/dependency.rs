@@ -26,14 +26,14 @@ impl Job {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Dependents {
     /// The blocked jobs.
-    blocked: Waiting,
+    blocked: DependencyWaiters,
     /// The retried jobs that wait for dependencies ([`Phase::PutBack`]).
-    put_back: Waiting,
+    put_back: DependencyWaiters,
 }
 
 /// Jobs that wait for dependencies, by dependency.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Waiting {
+struct DependencyWaiters {
     /// Pairs of an unmet dependency and a job that waits for it.
     waiting: BTreeSet<(JobId, JobNumber)>,
     /// The dependencies that have ended while some jobs still wait for them. These jobs must be updated.
@@ -116,7 +116,7 @@ impl Dependents {
     }
 }
 
-impl Waiting {
+impl DependencyWaiters {
     fn enter(&mut self, job: &Job) {
         self.waiting.extend(job.unmet().map(|unmet| (unmet.clone(), job.number)));
     }

@@ -13,7 +13,7 @@ use crate::{
 
 /// When a limited queue has a slot for another leased job, each type of its ready jobs wakes one waiting claim. If the
 /// queue has more types than this, a single change wakes all claims of the queue instead.
-pub(crate) const KINDS_TOLD_MAX: usize = 100;
+pub(crate) const KINDS_REPORTED_MAX: usize = 100;
 
 /// A claim gets no further job once the tags of its jobs have this many bytes, because every replica hashes them. A read
 /// ends there, too. Only [`crate::AddTo`] brings jobs whose tags are long enough for that.
@@ -135,7 +135,9 @@ impl State {
         }
         let kinds = || self.indexes.ready.kinds(queue);
         match kinds() {
-            Some(told) if kinds().is_some_and(|mut kinds| kinds.nth(KINDS_TOLD_MAX).is_none()) => {
+            Some(told)
+                if kinds().is_some_and(|mut kinds| kinds.nth(KINDS_REPORTED_MAX).is_none()) =>
+            {
                 changes.extend(told.map(|work_type| Change::Ready {
                     queue: queue.clone(),
                     work_type: work_type.clone(),

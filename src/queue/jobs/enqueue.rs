@@ -12,7 +12,7 @@ use crate::{
     JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX,
     NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate, Once, PRIORITY_MAX, QueueName, Rejection, State,
     TAGS_MAX, Transition,
-    index::places,
+    index::id_index,
     jobs::dependency::{self, NewDependencies},
     model::{
         attributes::SharedAttributes,
@@ -209,12 +209,12 @@ impl State {
             else {
                 continue;
             };
-            if !self.indexes.variety.has(&job.queue, needs) {
+            if !self.indexes.distinct_needs.has(&job.queue, needs) {
                 new.entry(&job.queue).or_default().insert(needs);
             }
         }
         let is_too_much = |(queue, new): &(&QueueName, BTreeSet<&Needs>)| {
-            self.indexes.variety.of(queue) + new.len() > NEEDS_A_QUEUE_MAX
+            self.indexes.distinct_needs.of(queue) + new.len() > NEEDS_A_QUEUE_MAX
         };
         match new.into_iter().find(is_too_much) {
             None => Ok(()),
@@ -438,7 +438,7 @@ fn may_have_duplicates(jobs: &[NewJob]) -> bool {
     if jobs.len() < 2 {
         return false;
     }
-    let mut keys: Vec<u64> = jobs.iter().map(|job| places::key(&job.id)).collect();
+    let mut keys: Vec<u64> = jobs.iter().map(|job| id_index::key(&job.id)).collect();
     keys.sort_unstable();
     keys.windows(2).any(|pair| pair[0] == pair[1])
 }

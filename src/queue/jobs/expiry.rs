@@ -3,7 +3,7 @@
 
 use crate::{
     AttemptEnd, Change, ClockMs, JobNumber, Stamp, State, Tombstone, Version,
-    index::{places::IdPlace, timers::Due},
+    index::{id_index::IdLocation, timers::TimerKind},
     model::job::{EndState, Ended, Phase},
 };
 
@@ -50,7 +50,7 @@ impl State {
     }
 
     /// Returns the time at which a tombstone can replace the next finished job.
-    pub(crate) fn next_burial(&self) -> Option<ClockMs> {
+    pub(crate) fn next_tombstone_at(&self) -> Option<ClockMs> {
         let reap_at = self.indexes.timers.next_reap()?;
         if self.can_add_tombstones() {
             return Some(reap_at);
@@ -81,7 +81,7 @@ impl State {
             || self.go_on(changes)
             || self.remove_remains(self.clock)
             || self.remove_oldest_tombstone()
-            || self.bury_next()
+            || self.tombstone_next()
             || self.drop_dead_letter()
             || self.forget_operation()
             || self.forget_merged()
@@ -98,17 +98,17 @@ impl State {
     /// Handles the first deadline that has passed. `false` if there is none.
     fn settle_timer(&mut self, changes: &mut Vec<Change>) -> bool {
         let timers = &self.indexes.timers;
-        let by_wall = || timers.due_by_wall(self.wall).map(|number| (number, Due::Wake));
+        let by_wall = || timers.due_by_wall(self.wall).map(|number| (number, TimerKind::Wake));
         let by_clock = timers.due(self.clock, self.lost_time.made_up_ms);
         let Some((number, due)) = by_clock.or_else(by_wall) else { return false };
         if self.clear(number, changes) {
             return true; // A purged job no longer waits for anything.
         }
         match due {
-            Due::Lease => self.lose_lease(number, AttemptEnd::Expired, changes),
-            Due::Wake => self.wake(number, changes),
-            Due::Expiry if self.outlives(number) => {}
-            Due::Expiry => self.expire(number, changes),
+            TimerKind::Lease => self.lose_lease(number, AttemptEnd::Expired, changes),
+            TimerKind::Wake => self.wake(number, changes),
+            TimerKind::Expiry if self.outlives(number) => {}
+            TimerKind::Expiry => self.expire(number, changes),
         }
         true
     }
@@ -138,7 +138,7 @@ impl State {
     /// Replaces the first finished job whose retention is over with a tombstone, unless the job stays as a dead letter.
     /// The job's state doesn't change, so neither does the revision. `false` if there is no such job, or no capacity for
     /// a tombstone.
-    fn bury_next(&mut self) -> bool {
+    fn tombstone_next(&mut self) -> bool {
         let due = self.indexes.timers.due_to_reap(self.clock);
         let Some(number) = due.filter(|_| self.can_add_tombstones()) else { return false };
         if self.becomes_dead_letter(self.job_numbered(number)) {
@@ -207,7 +207,7 @@ impl State {
         let Some((number, gone)) = is_due.then(|| self.tombstones.pop()).flatten() else {
             return false;
         };
-        self.indexes.places.remove(&gone.id, IdPlace::Tombstone(number));
+        self.indexes.places.remove(&gone.id, IdLocation::Tombstone(number));
         true
     }
 }

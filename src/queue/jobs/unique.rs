@@ -40,7 +40,7 @@ pub enum MergedId {
 
 /// A merged add, or an add with a key. The state remembers it for [`crate::Limits::memory_ms`], so that a repeat changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Merged {
+pub struct MergedAdd {
     /// Another add with the same id must have the same hash. Unused with a key.
     pub(crate) content_hash: u64,
     /// The job that the add was merged into, as it was then.
@@ -52,24 +52,24 @@ pub struct Merged {
 }
 
 /// A key, with the queue and the type in which it counts.
-type Key<'job> = (&'job QueueName, &'job WorkType, &'job str);
+type UniqueKey<'job> = (&'job QueueName, &'job WorkType, &'job str);
 
 /// The unfinished jobs that have a key, and the merged adds. Derived; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Uniques {
-    /// The hash of each job's [`Key`], and whether the job has started.
+pub(crate) struct UniqueIndex {
+    /// The hash of each job's [`UniqueKey`], and whether the job has started.
     jobs: BTreeSet<(u64, bool, JobNumber)>,
     /// The merged adds, in the order in which the state forgets them.
     pub(crate) merged: BTreeSet<(ClockMs, MergedId)>,
 }
 
 /// Whether a job has started; `None` if it has ended.
-pub(crate) type Stage = Option<bool>;
+pub(crate) type StartStatus = Option<bool>;
 
-impl Uniques {
+impl UniqueIndex {
     /// Moves a job from one stage to another. `None` also stands for a job that is outside the indexes.
     #[inline]
-    pub(crate) fn follow(&mut self, job: &Job, before: Stage, after: Stage) {
+    pub(crate) fn follow(&mut self, job: &Job, before: StartStatus, after: StartStatus) {
         if before != after
             && let Some(key) = job.key()
         {
@@ -89,12 +89,12 @@ impl Uniques {
 
 impl Job {
     #[inline]
-    pub(crate) fn stage(&self) -> Stage {
+    pub(crate) fn stage(&self) -> StartStatus {
         (!self.state().is_terminal()).then_some(self.attempts_used > 0)
     }
 
     /// A job with dependencies has no key, because `replace` would let it run before them.
-    fn key(&self) -> Option<Key<'_>> {
+    fn key(&self) -> Option<UniqueKey<'_>> {
         let key = self.tags()?.get(UNIQUE_TAG)?;
         let is_free = self.bonds().is_none_or(|bonds| bonds.depends_on.is_empty());
         is_free.then_some((&self.attributes.queue, &self.attributes.work_type, key))
@@ -102,7 +102,7 @@ impl Job {
 }
 
 impl NewJob {
-    fn key(&self) -> Option<Key<'_>> {
+    fn key(&self) -> Option<UniqueKey<'_>> {
         let key = self.tags.get(UNIQUE_TAG).filter(|_| self.depends_on.is_empty())?;
         Some((&self.queue, &self.work_type, key))
     }
@@ -146,7 +146,7 @@ impl State {
     ) -> BTreeMap<u32, u64> {
         let mut merges = BTreeMap::new();
         // The payload sizes that earlier jobs of the list leave behind.
-        let mut sizes: BTreeMap<Key<'job>, u64> = BTreeMap::new();
+        let mut sizes: BTreeMap<UniqueKey<'job>, u64> = BTreeMap::new();
         for (index, job) in jobs {
             let Some(key) = job.key() else { continue };
             let (mode, size) =
@@ -173,7 +173,7 @@ impl State {
         self.newest_with(key, false).or_else(started)
     }
 
-    fn newest_with(&self, key: Key<'_>, has_started: bool) -> Option<JobNumber> {
+    fn newest_with(&self, key: UniqueKey<'_>, has_started: bool) -> Option<JobNumber> {
         let hash = chain::hash_of(&key);
         let mut last = JobNumber(u64::MAX);
         loop {
@@ -208,19 +208,19 @@ impl State {
         }
         let answer = self.job_numbered(into).as_added(Once::Duplicate);
         let until = self.clock.after(self.limits.memory_ms);
-        let merged = Merged { content_hash, answer: answer.clone(), number: into, until };
+        let merged = MergedAdd { content_hash, answer: answer.clone(), number: into, until };
         self.remember_merged(MergedId::Job(new.id), merged);
         answer
     }
 
     /// The merged add with this id, as long as the state remembers it.
     #[inline]
-    pub(crate) fn merged_add(&self, id: &JobId) -> Option<&Merged> {
+    pub(crate) fn merged_add(&self, id: &JobId) -> Option<&MergedAdd> {
         if self.merged.is_empty() { None } else { self.merged.get(&MergedId::Job(id.clone())) }
     }
 
     /// Remembers a merged add. Returns whether its id is new.
-    pub(crate) fn remember_merged(&mut self, id: MergedId, merged: Merged) -> bool {
+    pub(crate) fn remember_merged(&mut self, id: MergedId, merged: MergedAdd) -> bool {
         self.indexes.uniques.merged.insert((merged.until, id.clone()));
         self.indexes.size += (&id, &merged).weigh();
         self.merged.insert(id, merged).is_none()

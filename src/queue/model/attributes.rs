@@ -9,7 +9,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Backoff, Job, NAME_DEFAULT, QueueName, StoredPayload, WorkType, index::copies::Copies,
+    Backoff, Job, NAME_DEFAULT, QueueName, StoredPayload, WorkType, index::interner::Interner,
 };
 
 /// How many different attributes a snapshot numbers. With more, it has some of them several times.
@@ -51,7 +51,7 @@ impl SharedAttributes {
     }
 }
 
-impl Copies<SharedAttributes> {
+impl Interner<SharedAttributes> {
     /// An upper bound of the records of attributes in a snapshot, bytes. With too many different ones, any job may get its own.
     pub(crate) fn snapshot_bytes(&self) -> usize {
         if self.len() <= KEPT_MAX { self.size().snapshot } else { self.unshared_bytes() }
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn equal_attributes_share_one_copy_until_the_last_job_leaves() {
-        let mut copies = Copies::<SharedAttributes>::default();
+        let mut copies = Interner::<SharedAttributes>::default();
         let first = copies.share(attributes("a"));
         assert!(Arc::ptr_eq(&first, &copies.share(attributes("a"))));
         assert!(!Arc::ptr_eq(&first, &copies.share(attributes("b"))));
@@ -129,7 +129,7 @@ mod tests {
             copies.release(&attributes(queue));
             assert_eq!(copies.len(), left);
         }
-        assert_eq!(copies, Copies::default());
+        assert_eq!(copies, Interner::default());
     }
 
     #[test]

@@ -187,9 +187,9 @@ impl Job {
 /// The different `needs` among the unfinished jobs of each queue, and the number of jobs with each. Derived from the
 /// jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Variety(BTreeMap<QueueName, BTreeMap<Arc<Needs>, u64>>);
+pub(crate) struct DistinctNeeds(BTreeMap<QueueName, BTreeMap<Arc<Needs>, u64>>);
 
-impl Variety {
+impl DistinctNeeds {
     /// Counts a job that is new or was retried.
     pub(crate) fn enter(&mut self, job: &Job) {
         let Some(needs) = job.needs() else { return };
@@ -234,9 +234,9 @@ impl Variety {
 
 /// The capacity that the leased jobs of each worker use. Derived from the jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Loads(BTreeMap<WorkerId, BTreeMap<Arc<str>, u64>>);
+pub(crate) struct WorkerLoads(BTreeMap<WorkerId, BTreeMap<Arc<str>, u64>>);
 
-impl Loads {
+impl WorkerLoads {
     /// The number of workers whose jobs use their capacity.
     pub(crate) fn len(&self) -> usize {
         self.0.len()

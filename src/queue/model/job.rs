@@ -220,8 +220,8 @@ impl Job {
 
     /// Returns the rank of a job with this priority and number.
     pub(crate) fn rank_of(priority: u8, number: JobNumber) -> Rank {
-        let patience = u64::from(PRIORITY_MAX.saturating_sub(priority));
-        Rank(patience << NUMBER_BITS | number.0)
+        let inverse_priority = u64::from(PRIORITY_MAX.saturating_sub(priority));
+        Rank(inverse_priority << NUMBER_BITS | number.0)
     }
 
     /// The bytes that count towards the queue's `max_bytes`.
@@ -377,12 +377,12 @@ impl Extras {
 
 impl Rank {
     /// Returns a share's position in a queue: sorted by the priority of its jobs, then by its turn.
-    pub(crate) fn of_turn(patience: u8, turn: u64) -> Self {
-        Self(u64::from(patience) << NUMBER_BITS | turn)
+    pub(crate) fn of_turn(inverse_priority: u8, turn: u64) -> Self {
+        Self(u64::from(inverse_priority) << NUMBER_BITS | turn)
     }
 
     /// The inverted priority: 0 for the highest priority.
-    pub(crate) fn patience(self) -> u8 {
+    pub(crate) fn inverse_priority(self) -> u8 {
         u8::try_from(self.0 >> NUMBER_BITS).expect("priorities are at most 100")
     }
 

@@ -11,7 +11,7 @@ use crate::{
 
 /// An operation that was executed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remembered {
+pub struct OperationRecord {
     pub(crate) request_id: RequestId,
     /// The hash of the operation's action. Another action with the same request id is a conflict.
     pub(crate) action: u64,
@@ -23,18 +23,18 @@ pub struct Remembered {
 
 /// The remembered operations in the order in which the state forgets them, and their total weight. Derived; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Memories {
+pub(crate) struct OperationExpiries {
     by_until: BTreeSet<(ClockMs, RequestId)>,
     weight: u64,
 }
 
-impl Memories {
-    pub(crate) fn enter(&mut self, remembered: &Remembered) {
+impl OperationExpiries {
+    pub(crate) fn enter(&mut self, remembered: &OperationRecord) {
         self.by_until.insert((remembered.until, remembered.request_id.clone()));
         self.weight += remembered.weight();
     }
 
-    fn leave(&mut self, remembered: &Remembered) {
+    fn leave(&mut self, remembered: &OperationRecord) {
         self.by_until.remove(&(remembered.until, remembered.request_id.clone()));
         self.weight -= remembered.weight();
     }
@@ -91,7 +91,7 @@ impl State {
         }
         self.check_memory(&operation.action)?;
         let answer = self.act(&operation.action, changes)?;
-        let remembered = Remembered {
+        let remembered = OperationRecord {
             request_id: operation.request_id.clone(),
             action,
             answer: answer.clone(),
@@ -118,7 +118,10 @@ impl State {
     }
 
     /// Remembers an operation. Returns the operation that had the same request id, if any.
-    pub(crate) fn remember_operation(&mut self, remembered: Remembered) -> Option<Remembered> {
+    pub(crate) fn remember_operation(
+        &mut self,
+        remembered: OperationRecord,
+    ) -> Option<OperationRecord> {
         self.indexes.memories.enter(&remembered);
         self.indexes.size += remembered.weigh();
         self.memory.insert(remembered.request_id.clone(), remembered)
@@ -192,7 +195,7 @@ impl State {
     }
 }
 
-impl Remembered {
+impl OperationRecord {
     fn weight(&self) -> u64 {
         match &self.answer {
             Answer::Retried { jobs, .. } => 1 + jobs.len() as u64,

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Answer, AttemptEnd, Change, Job, JobNumber, JobState, Once, QueueName, QueueRecord, Rejection,
     State,
-    index::counts::Unfinished,
+    index::counts::UnfinishedJobs,
     model::job::{EndState, Ended, Ending, Phase},
     read::weight::{SPARED, Size, Weighed},
 };
@@ -125,7 +125,7 @@ impl State {
         let purged = &self.indexes.counts.queues.get(queue)?.purged;
         // Later purges cover later jobs, except for the jobs that were put back after the oldest purge.
         let looked_at = if oldest.spared.is_empty() { 1 } else { purged.len() };
-        purged.iter().take(looked_at).filter_map(Unfinished::first).min()
+        purged.iter().take(looked_at).filter_map(UnfinishedJobs::first).min()
     }
 
     /// Clears a job that a purge covers: frees its group and wakes the jobs that depend on it. Doesn't raise the revision,

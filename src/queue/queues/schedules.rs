@@ -86,9 +86,9 @@ pub struct Schedule {
 /// The unfinished jobs of each schedule, by the schedule's name. Local jobs are apart, by queue: they count only for a schedule
 /// of their own queue. Derived from the jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct UnderWay(BTreeMap<(String, Option<QueueName>), BTreeSet<JobNumber>>);
+pub(crate) struct UnfinishedRuns(BTreeMap<(String, Option<QueueName>), BTreeSet<JobNumber>>);
 
-impl UnderWay {
+impl UnfinishedRuns {
     /// The number of schedules with unfinished jobs.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
@@ -293,7 +293,7 @@ impl State {
     /// Whether a job of the schedule hasn't ended. Before the fifth version of the rules, only the last job counts.
     fn is_under_way(&self, schedule: &Schedule) -> bool {
         if self.version >= Version::FIFTH {
-            let jobs = self.indexes.under_way.of(schedule);
+            let jobs = self.indexes.unfinished_runs.of(schedule);
             let mut jobs = jobs.map(|number| self.job_numbered(*number));
             return jobs.any(|job| self.purged_as(job).is_none());
         }

@@ -11,7 +11,7 @@ use crate::{
     Answer, Change, ClockMs, Job, JobNumber, LIMIT_MAX, Obstacle, Once, Patch, PauseShare,
     QueueName, RATE_MAX, Rejection, ShareName, State,
     jobs::{
-        dispatch::KINDS_TOLD_MAX,
+        dispatch::KINDS_REPORTED_MAX,
         idempotency::{Call, Verb},
     },
     queues::queue::check_range,
@@ -230,8 +230,8 @@ impl State {
         if !is_freed || !ready.is_share_open(share) {
             return;
         }
-        let heads: Vec<_> = ready.heads_of_share(share).take(KINDS_TOLD_MAX + 1).collect();
-        if heads.len() > KINDS_TOLD_MAX {
+        let heads: Vec<_> = ready.heads_of_share(share).take(KINDS_REPORTED_MAX + 1).collect();
+        if heads.len() > KINDS_REPORTED_MAX {
             changes.push(Change::Opened { queue: share.0.clone() });
         } else {
             let jobs = heads.into_iter().map(|head| self.job_numbered(head.number()));

@@ -11,7 +11,7 @@ use memchr::memchr2_iter;
 use crate::{
     JobId, JobNumber, JobState, PayloadBytes, QueueName, Rev, State, StoredPayload, WallMs,
     WorkType, WorkerId,
-    index::numbers::Numbers,
+    index::bit_set::SparseBitSet,
     model::job::{Job, Phase},
     read::errors,
     state::Kept,
@@ -188,7 +188,7 @@ impl State {
             return Some(held().flatten().map(|(_, number)| *number).collect());
         }
         let queues = &self.indexes.counts.queues;
-        let sets: Vec<&Numbers> = match &filter.queue {
+        let sets: Vec<&SparseBitSet> = match &filter.queue {
             Some(name) => queues
                 .get(name)
                 .into_iter()
@@ -198,7 +198,7 @@ impl State {
             None => queues.values().flat_map(|queue| queue.sets_with(&filter.states)).collect(),
         };
         let is_few = sets.iter().map(|set| set.len()).sum::<usize>() <= INDEXED_MAX;
-        is_few.then(|| sets.into_iter().flat_map(Numbers::iter).map(JobNumber).collect())
+        is_few.then(|| sets.into_iter().flat_map(SparseBitSet::iter).map(JobNumber).collect())
     }
 }
 

@@ -15,9 +15,9 @@ use std::{
 };
 
 use crate::{
-    Added, Answer, Conditional, Edit, Edited, GroupName, Job, JobId, Merged, MergedId, Need, Needs,
-    Notes, QueueName, QueueRecord, Remains, Remembered, RetryPolicy, Schedule, ShareName, State,
-    Times, TokenRecord, WorkerRecord,
+    Added, Answer, Conditional, Edit, Edited, GroupName, Job, JobId, MergedAdd, MergedId, Need,
+    Needs, Notes, OperationRecord, QueueName, QueueRecord, Remains, RetryPolicy, Schedule,
+    ShareName, State, Times, TokenRecord, WorkerRecord,
     index::{indexes::Indexes, ready::ShareKey},
     model::{
         attributes::SharedAttributes,
@@ -151,7 +151,7 @@ impl Indexes {
             + GROUP_BYTES * self.groups.len()
             + UNMET_DEPENDENCY_BYTES * self.dependents.len()
             + NEEDED_JOB_BYTES * self.needed.len()
-            + SCHEDULE_UNDER_WAY_BYTES * self.under_way.len()
+            + SCHEDULE_UNDER_WAY_BYTES * self.unfinished_runs.len()
             + HOLDER_BYTES * (self.holders.len() + self.sessions.len())
             + LOAD_BYTES * self.loads.len()
             + UNIQUE_JOB_BYTES * self.uniques.len()
@@ -315,7 +315,7 @@ impl Weighed for Share {
     }
 }
 
-impl Weighed for (&MergedId, &Merged) {
+impl Weighed for (&MergedId, &MergedAdd) {
     fn weigh(&self) -> Size {
         let name = match self.0 {
             MergedId::Job(id) => id.as_str(),
@@ -331,7 +331,7 @@ impl Weighed for WorkerRecord {
     }
 }
 
-impl Weighed for Remembered {
+impl Weighed for OperationRecord {
     fn weigh(&self) -> Size {
         let answer = match &self.answer {
             Answer::Retried { jobs, .. } | Answer::OnSchedule { jobs, .. } => ids(jobs),

@@ -32,9 +32,9 @@ pub struct WorkerRecord {
 
 /// When each worker was last seen. The state forgets workers in this order. Derived; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Sightings(BTreeSet<(ClockMs, WorkerId)>);
+pub(crate) struct LastSeenIndex(BTreeSet<(ClockMs, WorkerId)>);
 
-impl Sightings {
+impl LastSeenIndex {
     pub(crate) fn enter(&mut self, worker: &WorkerRecord) {
         self.0.insert((worker.seen, worker.id.clone()));
     }
@@ -154,7 +154,7 @@ impl State {
 
     /// When the state forgets the next worker.
     pub(crate) fn next_forgotten_worker(&self) -> Option<ClockMs> {
-        let (seen, _) = self.indexes.sightings.first()?;
+        let (seen, _) = self.indexes.last_seen.first()?;
         // At least 1 ms. With 0, a worker that holds jobs would be renewed forever at the same time.
         Some(seen.after(self.limits.worker_ms.max(1)))
     }
@@ -165,12 +165,12 @@ impl State {
         if self.next_forgotten_worker().is_none_or(|due| due > self.clock) {
             return false;
         }
-        let Some((_, worker)) = self.indexes.sightings.first().cloned() else { return false };
+        let Some((_, worker)) = self.indexes.last_seen.first().cloned() else { return false };
         if self.held_by(&worker) > 0 {
             let clock = self.clock;
             self.edit_worker(&worker, |record| record.seen = clock);
         } else if let Some(forgotten) = self.workers.remove(&worker) {
-            self.indexes.sightings.leave(&forgotten);
+            self.indexes.last_seen.leave(&forgotten);
             self.indexes.size -= forgotten.weigh();
             self.indexes.sessions.follow(&worker, None);
         }
@@ -179,7 +179,7 @@ impl State {
 
     /// Stores the record of a worker. Returns the previous record, if any.
     pub(crate) fn store_worker(&mut self, record: WorkerRecord) -> Option<WorkerRecord> {
-        self.indexes.sightings.enter(&record);
+        self.indexes.last_seen.enter(&record);
         self.indexes.size += record.weigh();
         self.indexes.sessions.follow(&record.id, record.session);
         self.workers.insert(record.id.clone(), record)
@@ -216,7 +216,7 @@ impl State {
             self.indexes.sessions.follow(worker, record.session);
         }
         if record.seen != seen {
-            self.indexes.sightings.move_from(seen, record);
+            self.indexes.last_seen.move_from(seen, record);
         }
     }
 

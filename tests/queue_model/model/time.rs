@@ -104,7 +104,7 @@ impl Model {
         waiting.min()
     }
 
-    fn next_burial(&self) -> Option<(u64, usize)> {
+    fn next_tombstone_at(&self) -> Option<(u64, usize)> {
         let is_to_go = |job: &Job| job.phase.is_terminal() && !job.stays;
         let ended = self.jobs.iter().enumerate().filter(|(_, job)| is_to_go(job));
         ended.map(|(at, job)| (job.buried_from, at)).min()
@@ -253,7 +253,7 @@ impl Model {
     }
 
     fn one_burial(&mut self) -> bool {
-        let Some((when, at)) = self.next_burial() else { return false };
+        let Some((when, at)) = self.next_tombstone_at() else { return false };
         if when > self.clock || !self.graves_left() {
             return false;
         }
@@ -280,7 +280,7 @@ impl Model {
         let token_gone = self.next_token_gone().map(|due| due.0);
         let by_wall = self.next_run_at().map(|due| due.0).into_iter().chain(token_gone).min();
         let free_from = if self.graves_left() { 0 } else { self.graves[0].until };
-        let burial = self.next_burial().map(|due| due.0.max(free_from));
+        let burial = self.next_tombstone_at().map(|due| due.0.max(free_from));
         let of_jobs = self.next_deadline().map(|due| due.0.saturating_sub(self.made_up));
         let of_shares = self.next_share_time().map(|due| due.0);
         let of_windows =

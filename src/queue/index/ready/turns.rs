@@ -7,37 +7,38 @@ use crate::{
     read::weight::{Size, TURNS_OF_QUEUE, Weighed},
 };
 
-/// A share with its queue and its priority (as [`Rank::patience`](crate::model::job::Rank::patience)).
+/// A share with its queue and its priority (as [`Rank::inverse_priority`](crate::model::job::Rank::inverse_priority)).
 pub(crate) type ShareKey = (QueueName, u8, Option<ShareName>);
 
 /// The turns of the shares with ready jobs. The jobs without a share get a turn when one of them is served beside shares.
 /// They can't be derived from the jobs, so snapshots store them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Turns {
+pub(crate) struct ShareTurns {
     /// The turn of the next share that goes to the end of a line.
     pub(crate) next: u64,
     /// By queue, so that a purge takes all of a queue at once. None is empty.
-    given: OrdMap<QueueName, OfQueue>,
+    given: OrdMap<QueueName, QueueTurns>,
     pub(crate) size: Size,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct OfQueue {
+struct QueueTurns {
     turns: OrdMap<(u8, Option<ShareName>), u64>,
     size: Size,
 }
 
-impl Turns {
-    pub(super) fn get(&self, (queue, patience, share): &ShareKey) -> Option<u64> {
-        self.given.get(queue)?.turns.get(&(*patience, share.clone())).copied()
+impl ShareTurns {
+    pub(super) fn get(&self, (queue, inverse_priority, share): &ShareKey) -> Option<u64> {
+        self.given.get(queue)?.turns.get(&(*inverse_priority, share.clone())).copied()
     }
 
     /// All turns, in the order of their keys.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ShareKey, u64)> {
         self.given.iter().flat_map(|(queue, given)| {
             let turns = given.turns.iter();
-            turns
-                .map(|((patience, share), turn)| ((queue.clone(), *patience, share.clone()), *turn))
+            turns.map(|((inverse_priority, share), turn)| {
+                ((queue.clone(), *inverse_priority, share.clone()), *turn)
+            })
         })
     }
 
@@ -50,19 +51,19 @@ impl Turns {
     }
 
     pub(super) fn set(&mut self, key: ShareKey, turn: u64) {
-        let (size, (queue, patience, share)) = (key.weigh(), key);
+        let (size, (queue, inverse_priority, share)) = (key.weigh(), key);
         let given = self.given.entry(queue).or_default();
         let size = if given.turns.is_empty() { size + TURNS_OF_QUEUE } else { size };
-        if given.turns.insert((patience, share), turn).is_none() {
+        if given.turns.insert((inverse_priority, share), turn).is_none() {
             given.size += size;
             self.size += size;
         }
     }
 
     pub(super) fn remove(&mut self, key: &ShareKey) {
-        let (queue, patience, share) = key;
+        let (queue, inverse_priority, share) = key;
         let Some(given) = self.given.get_mut(queue) else { return };
-        if given.turns.remove(&(*patience, share.clone())).is_some() {
+        if given.turns.remove(&(*inverse_priority, share.clone())).is_some() {
             given.size -= key.weigh();
             self.size -= key.weigh();
         }

@@ -61,6 +61,6 @@ fn a_queue_limits_the_number_of_different_needs() {
     add(&mut bench, "same", of("cores", Need::Amount(7))).unwrap();
     assert_eq!(claim(&mut bench, 1, 10), ["j1"]);
     add(&mut bench, "plain", Needs::new()).unwrap();
-    let count = bench.state.indexes.variety.of(&QueueName::parse("q").unwrap());
+    let count = bench.state.indexes.distinct_needs.of(&QueueName::parse("q").unwrap());
     assert_eq!(count, NEEDS_A_QUEUE_MAX, "leased jobs count, because they may become ready again");
 }

@@ -269,7 +269,7 @@ fn every_free_slot_below_max_leased_is_reported() {
 fn free_slot_that_very_many_types_wait_for_is_one_change() {
     let mut bench = Bench::new();
     set(&mut bench, SetQueue { max_leased: Patch::Set(2), ..keep() });
-    let kinds = crate::jobs::dispatch::KINDS_TOLD_MAX + 1;
+    let kinds = crate::jobs::dispatch::KINDS_REPORTED_MAX + 1;
     for number in 0..kinds + 2 {
         bench.add(job_in(&number.to_string(), "default", &format!("kind-{number}"), 50)).unwrap();
     }

@@ -47,7 +47,8 @@ fn a_reserved_worker_is_released_when_the_share_of_its_job_closes_and_only_then(
 
 #[test]
 fn a_freed_slot_wakes_a_claim_for_each_type_or_all_claims_for_very_many_types() {
-    for (types, changes) in [(KINDS_TOLD_MAX, KINDS_TOLD_MAX), (KINDS_TOLD_MAX + 1, 1)] {
+    for (types, changes) in [(KINDS_REPORTED_MAX, KINDS_REPORTED_MAX), (KINDS_REPORTED_MAX + 1, 1)]
+    {
         let limits = SetShareLimits { max_leased: Patch::Set(1), ..SetShareLimits::default() };
         let mut bench = configured(limits, Patch::Keep);
         for number in 0..=types {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     Needs, WorkType,
-    index::{by_name::ByName, numbers::Numbers},
+    index::{bit_set::SparseBitSet, by_name::NameMap},
     model::{
         conditions::FreeCapacity,
         job::{Job, Rank},
@@ -13,22 +13,22 @@ use crate::{
 
 /// The lanes of jobs that any worker can run, and separately the lanes of jobs with needs, grouped by these needs.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Shelf {
-    plain: Row,
-    by_needs: BTreeMap<Arc<Needs>, Row>,
+pub(super) struct LaneSet {
+    plain: LanesByType,
+    by_needs: BTreeMap<Arc<Needs>, LanesByType>,
 }
 
 /// The lanes of each type, and the heads of all lanes. In the sets above the queues, the lanes contain only heads.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Row {
-    heads: Numbers,
-    by_type: ByName<WorkType, Numbers>,
+struct LanesByType {
+    heads: SparseBitSet,
+    by_type: NameMap<WorkType, SparseBitSet>,
 }
 
 /// The head of a lane before a change and after it.
-pub(super) type NewHead = (Option<Rank>, Option<Rank>);
+pub(super) type HeadChange = (Option<Rank>, Option<Rank>);
 
-impl Shelf {
+impl LaneSet {
     /// The first job of these types that a worker has free capacity for. Costs one lookup for each different set of needs.
     pub(super) fn first(&self, types: &[WorkType], room: &FreeCapacity<'_>) -> Option<Rank> {
         let plain = self.plain.first(types);
@@ -46,7 +46,7 @@ impl Shelf {
     }
 
     /// Adds a job to its lane. Returns whether the job is new, and the change of the lane's head, if any.
-    pub(super) fn insert(&mut self, job: &Job) -> (bool, Option<NewHead>) {
+    pub(super) fn insert(&mut self, job: &Job) -> (bool, Option<HeadChange>) {
         let rank = job.rank();
         let row = self.row_for(job.needs());
         let lane = row.by_type.get_or_default(&job.attributes.work_type);
@@ -60,7 +60,7 @@ impl Shelf {
     }
 
     /// Removes a job from its lane, if it is there. Returns the change of the lane's head, if any.
-    pub(super) fn remove(&mut self, job: &Job) -> Option<NewHead> {
+    pub(super) fn remove(&mut self, job: &Job) -> Option<HeadChange> {
         let row = match job.needs() {
             None => &mut self.plain,
             Some(needs) => self.by_needs.get_mut(needs)?,
@@ -87,7 +87,7 @@ impl Shelf {
         &mut self,
         needs: Option<&Arc<Needs>>,
         work_type: &WorkType,
-        (old, new): NewHead,
+        (old, new): HeadChange,
     ) {
         let row = self.row_for(needs);
         row.replace(work_type, old, new);
@@ -118,7 +118,7 @@ impl Shelf {
         }
     }
 
-    fn row_for(&mut self, needs: Option<&Arc<Needs>>) -> &mut Row {
+    fn row_for(&mut self, needs: Option<&Arc<Needs>>) -> &mut LanesByType {
         match needs {
             None => &mut self.plain,
             Some(needs) => self.by_needs.entry(Arc::clone(needs)).or_default(),
@@ -146,7 +146,7 @@ impl Shelf {
         self.plain.heads.is_empty() && self.by_needs.is_empty()
     }
 
-    pub(super) fn into_lanes(self) -> impl Iterator<Item = Numbers> {
+    pub(super) fn into_lanes(self) -> impl Iterator<Item = SparseBitSet> {
         let rows = [self.plain].into_iter().chain(self.by_needs.into_values());
         rows.flat_map(|row| row.by_type.into_values())
     }
@@ -158,7 +158,7 @@ impl Shelf {
     }
 }
 
-impl Row {
+impl LanesByType {
     /// The first job of these types. Without types, all match.
     fn first(&self, types: &[WorkType]) -> Option<Rank> {
         if types.is_empty() {
@@ -188,7 +188,7 @@ impl Row {
     }
 }
 
-fn replace(heads: &mut Numbers, old: Option<Rank>, new: Option<Rank>) {
+fn replace(heads: &mut SparseBitSet, old: Option<Rank>, new: Option<Rank>) {
     // Inserting first is cheaper: both numbers are often in the same word, which then stays allocated.
     if let Some(new) = new {
         heads.insert(new.0);

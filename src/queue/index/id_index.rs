@@ -11,7 +11,7 @@ use crate::{
 
 /// Where the state keeps a job id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IdPlace {
+pub(crate) enum IdLocation {
     /// The id of a job in the state.
     Job(JobNumber),
     /// The id of a job that has left the state.
@@ -20,40 +20,41 @@ pub(crate) enum IdPlace {
 
 /// The locations, by the keys of the ids ([`chain::key_of`]). The ids themselves are only in the jobs and tombstones.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Places {
-    first: BTreeMap<u64, Packed>,
+pub(crate) struct IdIndex {
+    first: BTreeMap<u64, PackedLocation>,
     /// If several locations have the same key: all of them except the lowest.
-    others: BTreeSet<(u64, Packed)>,
+    others: BTreeSet<(u64, PackedLocation)>,
 }
 
 /// A job number or a tombstone number, shifted left by one. The lowest bit is 1 for a tombstone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Packed(u64);
+struct PackedLocation(u64);
 
-impl Places {
+impl IdIndex {
     /// Returns the locations that may belong to this id. The caller must compare the ids there.
-    pub(crate) fn of(&self, id: &JobId) -> impl Iterator<Item = IdPlace> {
+    pub(crate) fn of(&self, id: &JobId) -> impl Iterator<Item = IdLocation> {
         let key = key(id);
         let first = self.first.get(&key).copied();
-        first.into_iter().chain(self.others_of(key)).map(Packed::place)
+        first.into_iter().chain(self.others_of(key)).map(PackedLocation::place)
     }
 
-    /// Returns the first result of `pick` for the locations of [`Places::of`].
-    pub(crate) fn find<T>(&self, id: &JobId, pick: impl Fn(IdPlace) -> Option<T>) -> Option<T> {
+    /// Returns the first result of `pick` for the locations of [`IdIndex::of`].
+    pub(crate) fn find<T>(&self, id: &JobId, pick: impl Fn(IdLocation) -> Option<T>) -> Option<T> {
         let key = key(id);
         let first = self.first.get(&key)?.place();
-        pick(first).or_else(|| self.others_of(key).map(Packed::place).find_map(pick))
+        pick(first).or_else(|| self.others_of(key).map(PackedLocation::place).find_map(pick))
     }
 
-    fn others_of(&self, key: u64) -> impl Iterator<Item = Packed> {
+    fn others_of(&self, key: u64) -> impl Iterator<Item = PackedLocation> {
         // There are hardly ever any, and a range lookup costs more than a key lookup.
-        let others = (!self.others.is_empty()).then(|| self.others.range((key, Packed(0))..));
+        let others =
+            (!self.others.is_empty()).then(|| self.others.range((key, PackedLocation(0))..));
         let others = others.into_iter().flatten();
         others.take_while(move |other| other.0 == key).map(|other| other.1)
     }
 
-    pub(crate) fn insert(&mut self, id: &JobId, place: IdPlace) {
-        let (key, place) = (key(id), Packed::of(place));
+    pub(crate) fn insert(&mut self, id: &JobId, place: IdLocation) {
+        let (key, place) = (key(id), PackedLocation::of(place));
         match self.first.entry(key) {
             Entry::Vacant(entry) => _ = entry.insert(place),
             Entry::Occupied(mut entry) => {
@@ -64,8 +65,8 @@ impl Places {
         }
     }
 
-    pub(crate) fn remove(&mut self, id: &JobId, place: IdPlace) {
-        let (key, place) = (key(id), Packed::of(place));
+    pub(crate) fn remove(&mut self, id: &JobId, place: IdLocation) {
+        let (key, place) = (key(id), PackedLocation::of(place));
         if self.others.remove(&(key, place)) {
             return;
         }
@@ -79,7 +80,7 @@ impl Places {
     }
 
     /// The locations that share their key with another location: for each key, all except the lowest.
-    pub(crate) fn others(&self) -> impl Iterator<Item = IdPlace> {
+    pub(crate) fn others(&self) -> impl Iterator<Item = IdLocation> {
         self.others.iter().map(|other| other.1.place())
     }
 
@@ -88,19 +89,19 @@ impl Places {
     }
 }
 
-impl Packed {
-    fn of(place: IdPlace) -> Self {
+impl PackedLocation {
+    fn of(place: IdLocation) -> Self {
         match place {
-            IdPlace::Job(number) => Self(number.0 << 1),
-            IdPlace::Tombstone(number) => Self(number.0 << 1 | 1),
+            IdLocation::Job(number) => Self(number.0 << 1),
+            IdLocation::Tombstone(number) => Self(number.0 << 1 | 1),
         }
     }
 
-    fn place(self) -> IdPlace {
+    fn place(self) -> IdLocation {
         let number = self.0 >> 1;
         match self.0 & 1 {
-            0 => IdPlace::Job(JobNumber(number)),
-            _ => IdPlace::Tombstone(TombstoneNumber(number)),
+            0 => IdLocation::Job(JobNumber(number)),
+            _ => IdLocation::Tombstone(TombstoneNumber(number)),
         }
     }
 }
@@ -116,12 +117,12 @@ mod tests {
 
     #[test]
     fn ids_with_a_common_prefix_have_separate_places() {
-        let mut places = Places::default();
+        let mut places = IdIndex::default();
         let ids = ["abcdefgh", "abcdefgh1", "abcdefgh2"].map(|id| JobId::parse(id).unwrap());
         let at = [
-            IdPlace::Job(JobNumber(7)),
-            IdPlace::Tombstone(TombstoneNumber(7)),
-            IdPlace::Job(JobNumber(0)),
+            IdLocation::Job(JobNumber(7)),
+            IdLocation::Tombstone(TombstoneNumber(7)),
+            IdLocation::Job(JobNumber(0)),
         ];
         for (id, place) in ids.iter().zip(at) {
             places.insert(id, place);
@@ -140,9 +141,9 @@ mod tests {
             let id = JobId::parse(&format!("the-same-{number}")).unwrap();
             ids.insert(key(&id), id.clone()).map(|twin| [twin, id])
         });
-        let (twins, at) = (twins.unwrap(), [3, 4].map(|number| IdPlace::Job(JobNumber(number))));
+        let (twins, at) = (twins.unwrap(), [3, 4].map(|number| IdLocation::Job(JobNumber(number))));
         for gone in [0, 1] {
-            let mut places = Places::default();
+            let mut places = IdIndex::default();
             places.insert(&twins[1], at[1]);
             places.insert(&twins[0], at[0]);
             assert_eq!(places.of(&twins[0]).collect::<Vec<_>>(), at);

@@ -10,7 +10,7 @@ const WORD: u64 = u64::BITS as u64;
 ///
 /// Most changes are at the two ends, and many sets are tiny. So the words at the ends are kept outside the map.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Numbers {
+pub(crate) struct SparseBitSet {
     /// The first word; the default if the set is empty.
     low: Word,
     /// The last word; the default unless the set has two words or more.
@@ -37,7 +37,7 @@ impl Word {
     }
 }
 
-impl Numbers {
+impl SparseBitSet {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn numbers_behave_like_an_ordinary_set() {
         let mut random = StdRng::seed_from_u64(1);
-        let (mut numbers, mut model) = (Numbers::default(), BTreeSet::new());
+        let (mut numbers, mut model) = (SparseBitSet::default(), BTreeSet::new());
         for _ in 0..20_000 {
             let far = if random.random_ratio(1, 10) { u64::MAX - 300 } else { 0 };
             let number = far + random.random_range(0..300);
@@ -189,20 +189,20 @@ mod tests {
 
     #[test]
     fn pop_word_removes_one_word_at_a_time() {
-        let mut numbers = Numbers::default();
+        let mut numbers = SparseBitSet::default();
         for number in [1, 63, 64, 200] {
             numbers.insert(number);
         }
         let left = std::iter::from_fn(|| numbers.pop_word().then(|| numbers.len()));
         assert_eq!(left.collect::<Vec<_>>(), [2, 1, 0]);
-        assert_eq!(numbers, Numbers::default());
+        assert_eq!(numbers, SparseBitSet::default());
     }
 
     // With few numbers far apart, words come and go at both ends and between them.
     #[test]
     fn sparse_numbers_behave_like_an_ordinary_set() {
         let mut random = StdRng::seed_from_u64(2);
-        let (mut numbers, mut model) = (Numbers::default(), BTreeSet::new());
+        let (mut numbers, mut model) = (SparseBitSet::default(), BTreeSet::new());
         for _ in 0..20_000 {
             let number = random.random_range(0..6) * WORD + random.random_range(0..2) * (WORD - 1);
             match random.random_range(0..10) {
@@ -218,7 +218,7 @@ mod tests {
             assert_eq!((numbers.first(), numbers.len()), (model.first().copied(), model.len()));
             assert!(numbers.iter().eq(model.iter().copied()));
             assert!(numbers.descending().eq(model.iter().rev().copied()));
-            let mut rebuilt = Numbers::default();
+            let mut rebuilt = SparseBitSet::default();
             for number in &model {
                 rebuilt.insert(*number);
             }

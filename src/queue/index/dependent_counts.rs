@@ -6,9 +6,9 @@ use crate::{JobId, JobState, model::job::Job};
 
 /// How many unfinished jobs depend on each job. Derived from the jobs; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Needed(BTreeMap<JobId, u32>);
+pub(crate) struct DependentCounts(BTreeMap<JobId, u32>);
 
-impl Needed {
+impl DependentCounts {
     /// The number of jobs that others depend on.
     pub(crate) fn len(&self) -> usize {
         self.0.len()

@@ -6,7 +6,7 @@ use crate::read::weight::{Size, Weighed};
 
 /// The different values that jobs have. Derived from the jobs; rebuilt at load.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Copies<T> {
+pub(crate) struct Interner<T> {
     /// Each value with its copy and the number of its jobs. A map's key can't be read while its value is changed.
     by_value: BTreeMap<Arc<T>, (Arc<T>, u64)>,
     size: Size,
@@ -14,7 +14,7 @@ pub(crate) struct Copies<T> {
     unshared_bytes: usize,
 }
 
-impl<T: Ord + Weighed> Copies<T> {
+impl<T: Ord + Weighed> Interner<T> {
     /// Returns the copy of this value, for one more job.
     pub(crate) fn share(&mut self, value: impl Borrow<T> + Into<Arc<T>>) -> Arc<T> {
         let size = value.borrow().weigh();
@@ -56,7 +56,7 @@ impl<T: Ord + Weighed> Copies<T> {
     }
 }
 
-impl<T> Default for Copies<T> {
+impl<T> Default for Interner<T> {
     fn default() -> Self {
         Self { by_value: BTreeMap::new(), size: Size::default(), unshared_bytes: 0 }
     }

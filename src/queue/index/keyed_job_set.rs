@@ -9,9 +9,9 @@ const WORD: u64 = u64::BITS as u64;
 
 /// Sorted by key, then by job. Up to 64 neighbours with the same key take one entry.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Runs<Key>(BTreeMap<(Key, u64), u64>);
+pub(crate) struct KeyedJobSet<Key>(BTreeMap<(Key, u64), u64>);
 
-impl<Key: Ord + Copy> Runs<Key> {
+impl<Key: Ord + Copy> KeyedJobSet<Key> {
     pub(crate) fn insert(&mut self, key: Key, job: JobNumber) {
         let place = (key, job.0 / WORD);
         // Most keys rise, so the last word is the likely one, and it is found without comparing keys.
@@ -47,7 +47,7 @@ impl<Key: Ord + Copy> Runs<Key> {
     }
 }
 
-impl<Key> Default for Runs<Key> {
+impl<Key> Default for KeyedJobSet<Key> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
@@ -80,7 +80,7 @@ mod tests {
     #[test]
     fn runs_behave_like_an_ordinary_set_of_pairs() {
         let mut random = StdRng::seed_from_u64(1);
-        let (mut runs, mut model) = (Runs::default(), BTreeSet::new());
+        let (mut runs, mut model) = (KeyedJobSet::default(), BTreeSet::new());
         for round in 0..10_000 {
             let key: u8 = random.random_range(0..4);
             let job = JobNumber([0, 1, 63, 64, 65, 127, 128, u64::MAX][random.random_range(0..8)]);

@@ -7,7 +7,7 @@ use crate::{ClockMs, QueueName, queues::queue::QueueRecord};
 
 /// Sets of limited queues. Derived from the queues' records; rebuilt at load.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Bounds {
+pub(crate) struct LimitedQueues {
     /// The queues with `max_jobs` or `max_bytes`.
     pub(crate) on_adds: BTreeSet<QueueName>,
     /// The queues with `max_leased` or `rate_per_second`.
@@ -22,7 +22,7 @@ pub(crate) struct Bounds {
     pub(crate) purging: BTreeSet<QueueName>,
 }
 
-impl Bounds {
+impl LimitedQueues {
     /// Adds a record that is new or was edited.
     pub(crate) fn enter(&mut self, record: &QueueRecord) {
         let (name, settings) = (&record.name, &record.settings);
