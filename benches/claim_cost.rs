@@ -24,9 +24,9 @@ use std::{
 
 use load::{Load, granted};
 use queue::{
-    Action, Add, AddWith, Applied, Claim, Command, Complete, Conditions, Delay, Entry, GroupName,
-    JobId, Limits, Need, Needs, NewJob, Operation, Patch, QueueName, RequestId, SetQueue,
-    ShareName, State, VERSION, Version, WorkType,
+    Action, Add, AddWithConditions, ApplyResult, Claim, Command, Complete, Conditions, Delay,
+    Entry, GroupName, JobId, Limits, Need, Needs, NewJob, Operation, Patch, QueueName, RequestId,
+    SetQueue, ShareName, State, VERSION, Version, WorkType,
 };
 
 const JOBS_DEFAULT: u64 = 1_000_000;
@@ -206,7 +206,7 @@ impl Obstacle {
 
 /// Callgrind counts while this runs.
 #[inline(never)]
-fn counted_apply(state: &mut State, entry: Entry) -> Applied {
+fn counted_apply(state: &mut State, entry: Entry) -> ApplyResult {
     state.apply(entry)
 }
 
@@ -234,7 +234,7 @@ fn claim_then_complete(
     load: &mut Load,
     obstacle: Obstacle,
     way: usize,
-    apply: impl Fn(&mut State, Entry) -> Applied,
+    apply: impl Fn(&mut State, Entry) -> ApplyResult,
 ) {
     let claim = claim_in(way, load.claim());
     let entry = load.entry(vec![Command::Claim(claim)]);
@@ -306,7 +306,7 @@ fn add_with(
         let add = if conditions.is_empty() {
             Command::Add(Add { jobs })
         } else {
-            Command::AddWith(AddWith { jobs, conditions, private: BTreeSet::new() })
+            Command::AddWith(AddWithConditions { jobs, conditions, private: BTreeSet::new() })
         };
         let applied = state.apply(load.entry(vec![add]));
         assert!(applied.outcomes[0].result.is_ok(), "{:?}", applied.outcomes);

@@ -16,7 +16,8 @@ use bytes::Bytes;
 use load::{Load, granted};
 use mimalloc::MiMalloc;
 use queue::{
-    Add, Answer, Command, Complete, EvictFinishedJobs, JobId, NewJob, Once, Payload, State, Version,
+    Add, CallEffect, Command, CommandReply, Complete, EvictFinishedJobs, JobId, NewJob, Payload,
+    State, Version,
 };
 
 /// That of the server.
@@ -109,7 +110,7 @@ fn is_known(state: &mut State, load: &mut Load, rate: u64) -> bool {
     let applied = state.apply(load.entry(vec![again]));
     load.clock -= 1;
     match &applied.outcomes[0].result {
-        Ok(Answer::Added(added)) => added[0].once == Once::Duplicate,
+        Ok(CommandReply::Added(added)) => added[0].once == CallEffect::Duplicate,
         _ => false,
     }
 }

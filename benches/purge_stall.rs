@@ -16,9 +16,9 @@ use std::{collections::BTreeSet, process::ExitCode, time::Duration};
 
 use load::{Load, granted};
 use queue::{
-    Action, Add, AddWith, Answer, BulkAction, Claim, Command, Conditions, Delay, Fail, Filter,
-    GroupName, Holding, JOBS_AT_ONCE, JobChange, JobState, Limits, NewJob, OnJobs, Operation,
-    QueueName, RequestId, Retry, State, Totals, Version,
+    Action, Add, AddWithConditions, BulkAction, BulkCommand, Claim, Command, CommandReply,
+    Conditions, Delay, Fail, Filter, GroupName, JOBS_AT_ONCE, JobChange, JobState, LeaseRef,
+    Limits, NewJob, Operation, QueueName, RequestId, Retry, State, Totals, Version,
 };
 use took::{Took, timed};
 
@@ -84,7 +84,11 @@ fn purge_of_shares(jobs: u64, sharing: Sharing) -> bool {
     for number in 0..jobs {
         let share = format!("user-{number}").parse().ok();
         let conditions = vec![Conditions { share, ..Conditions::default() }];
-        let add = AddWith { jobs: vec![bench.load.job()], conditions, private: BTreeSet::new() };
+        let add = AddWithConditions {
+            jobs: vec![bench.load.job()],
+            conditions,
+            private: BTreeSet::new(),
+        };
         bench.apply(vec![Command::AddWith(add)]);
     }
     let purge = bench.operation(Action::PurgeQueue(queue("default")));
@@ -202,7 +206,7 @@ impl Bench {
     }
 
     /// Leases so many jobs for so long, all until the same instant.
-    fn lease(&mut self, jobs: u64, lease_ms: u64) -> Vec<Holding> {
+    fn lease(&mut self, jobs: u64, lease_ms: u64) -> Vec<LeaseRef> {
         let ends_at = self.load.clock + lease_ms;
         let mut held = Vec::new();
         while (held.len() as u64) < jobs {
@@ -214,7 +218,7 @@ impl Bench {
         held
     }
 
-    fn claim(&mut self, claim: Claim) -> Vec<Holding> {
+    fn claim(&mut self, claim: Claim) -> Vec<LeaseRef> {
         granted(&self.apply(vec![Command::Claim(claim)])[0])
     }
 
@@ -224,7 +228,7 @@ impl Bench {
         Command::Operate(Operation { request_id, action })
     }
 
-    fn apply(&mut self, commands: Vec<Command>) -> Vec<Answer> {
+    fn apply(&mut self, commands: Vec<Command>) -> Vec<CommandReply> {
         let applied = self.state.apply(self.load.entry(commands));
         let answers = applied.outcomes.into_iter();
         answers.map(|outcome| outcome.result.expect("nothing is refused here")).collect()
@@ -244,7 +248,7 @@ impl Bench {
         loop {
             let (jobs, next) = self.state.numbers(&Filter::default(), after, JOBS_AT_ONCE as usize);
             after = next;
-            let on = OnJobs {
+            let on = BulkCommand {
                 asked: "a benchmark".into(),
                 jobs,
                 states: Vec::new(),
@@ -291,7 +295,7 @@ impl Bench {
             let (applied, took) = timed(|| self.state.apply(entry));
             each_took.push(took);
             for outcome in &applied.outcomes {
-                if let Ok(Answer::Claimed(claimed)) = &outcome.result {
+                if let Ok(CommandReply::Claimed(claimed)) = &outcome.result {
                     assert!(claimed.is_empty(), "{claimed:?} was granted");
                 }
             }

@@ -9,8 +9,8 @@ use std::{collections::BTreeSet, convert::Infallible, env, fs, process, time::Du
 
 use mimalloc::MiMalloc;
 use queue::{
-    Add, AddUnique, AddWith, Claim, Command, Complete, Conditions, Holding, JobId, NewJob,
-    OnDuplicate, State, UNIQUE_TAG, Version,
+    Add, AddUnique, AddWithConditions, Claim, Command, Complete, Conditions, JobId, LeaseRef,
+    NewJob, OnDuplicate, State, UNIQUE_TAG, Version,
 };
 use rustix::time::{ClockId, clock_gettime};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -60,7 +60,7 @@ impl Fed {
         fed
     }
 
-    fn apply(&mut self, commands: Vec<Command>) -> Vec<Holding> {
+    fn apply(&mut self, commands: Vec<Command>) -> Vec<LeaseRef> {
         let bytes = bincode::serialize(&self.load.entry(commands)).expect("it can be stored");
         counted_apply(&mut self.state, &bytes)
     }
@@ -77,7 +77,7 @@ impl Fed {
 
 /// What each replica does with an entry.
 #[inline(never)]
-fn counted_apply(state: &mut State, bytes: &[u8]) -> Vec<Holding> {
+fn counted_apply(state: &mut State, bytes: &[u8]) -> Vec<LeaseRef> {
     let (applied, _) = state.apply_watched(bincode::deserialize(bytes).expect("it was stored"));
     granted(applied.outcomes[0].result.as_ref().expect("nothing is wrong with the command"))
 }
@@ -101,7 +101,11 @@ fn add_of(shape: &str, number: u64) -> Command {
         "4 tags" => job.tags = (0..4).map(|tag| (format!("key{tag}"), own.clone())).collect(),
         "unique" => {
             job.tags = [(UNIQUE_TAG.into(), own)].into();
-            let add = AddWith { jobs: vec![job], conditions: Vec::new(), private: BTreeSet::new() };
+            let add = AddWithConditions {
+                jobs: vec![job],
+                conditions: Vec::new(),
+                private: BTreeSet::new(),
+            };
             let modes = vec![Some(OnDuplicate::Skip)];
             return Command::AddUnique(Box::new(AddUnique { add, modes }));
         }
@@ -109,7 +113,7 @@ fn add_of(shape: &str, number: u64) -> Command {
         "dependency" if number > 1 => job.depends_on = vec![id_of(number - 1)],
         "share" => {
             let conditions = vec![Conditions { share: own.parse().ok(), ..Conditions::default() }];
-            return Command::AddWith(AddWith {
+            return Command::AddWith(AddWithConditions {
                 jobs: vec![job],
                 conditions,
                 private: BTreeSet::new(),

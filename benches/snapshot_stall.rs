@@ -21,7 +21,7 @@ mod took;
 
 use bytes::Bytes;
 use load::{Load, granted};
-use queue::{Add, Command, Complete, Entry, Image, NewJob, Payload, State};
+use queue::{Add, Command, Complete, Entry, NewJob, Payload, State, StateImage};
 use took::{Took, timed};
 
 const JOBS_DEFAULT: u64 = 1_000_000;
@@ -120,7 +120,7 @@ fn report(name: &str, took: &[Took]) -> Took {
 }
 
 /// Encodes every record into a file, syncs it, and drops the image: what a voter's snapshot costs.
-fn write(image: Image) -> (u64, Duration) {
+fn write(image: StateImage) -> (u64, Duration) {
     let started = Instant::now();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("snapshot");

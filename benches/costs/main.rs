@@ -14,7 +14,10 @@ use std::{
     process::ExitCode,
 };
 
-use queue::{Add, Applied, Beat, Command, Complete, Entry, Fail, Heartbeat, Holding, Retry, State};
+use queue::{
+    Add, ApplyResult, Command, Complete, Entry, Fail, Heartbeat, HeartbeatItem, LeaseRef, Retry,
+    State,
+};
 
 #[path = "../callgrind/mod.rs"]
 mod callgrind;
@@ -69,7 +72,7 @@ fn main() -> ExitCode {
 
 /// Callgrind counts while this runs.
 #[inline(never)]
-fn counted_apply(state: &mut State, entry: Entry) -> Applied {
+fn counted_apply(state: &mut State, entry: Entry) -> ApplyResult {
     state.apply(entry)
 }
 
@@ -88,7 +91,7 @@ fn counted(operation: &str) {
         let mut granted = None;
         let memory = allocation_counter::measure(|| {
             let entry = bincode::deserialize(&bytes).expect("it was stored");
-            let mut applied = Applied::default();
+            let mut applied = ApplyResult::default();
             let apply = || applied = counted_apply(&mut state, entry);
             allocations += allocation_counter::measure(apply).count_total;
             granted = granted_by(&applied);
@@ -105,7 +108,7 @@ fn counted(operation: &str) {
     for round in 0..ROUNDS {
         let claim = Command::Claim(load.claim());
         let holding = apply("claim", claim, &mut load).expect("jobs are waiting");
-        let beat = Beat { holding: holding.clone(), lease_ms: None, progress: None };
+        let beat = HeartbeatItem { holding: holding.clone(), lease_ms: None, progress: None };
         let beat = Heartbeat { worker: None, items: vec![beat] };
         apply("heartbeat", Command::Heartbeat(beat), &mut load);
         if round % 2 == 0 {
@@ -120,7 +123,7 @@ fn counted(operation: &str) {
 }
 
 /// The job that its command was granted, if any.
-fn granted_by(applied: &Applied) -> Option<Holding> {
+fn granted_by(applied: &ApplyResult) -> Option<LeaseRef> {
     let answer = applied.outcomes[0].result.as_ref();
     granted(answer.expect("nothing is wrong with the command")).pop()
 }

@@ -1,8 +1,8 @@
 //! What the benchmarks feed the queue with: commands with fresh ids, and a clock that goes on.
 
 use queue::{
-    Answer, Claim, Claimed, ClockMs, Command, Entry, Holding, JobId, NewJob, RequestId, Stamp,
-    WallMs, WorkerId,
+    Claim, ClaimedJob, ClockMs, Command, CommandReply, Entry, JobId, LeaseRef, NewJob, RequestId,
+    Stamp, WallMs, WorkerId,
 };
 
 /// Makes commands with fresh ids and a clock that goes on.
@@ -43,11 +43,11 @@ impl Load {
 }
 
 /// What a claim was granted; nothing if this answers something else.
-pub(crate) fn granted(answer: &Answer) -> Vec<Holding> {
-    let Answer::Claimed(claimed) = answer else { return Vec::new() };
+pub(crate) fn granted(answer: &CommandReply) -> Vec<LeaseRef> {
+    let CommandReply::Claimed(claimed) = answer else { return Vec::new() };
     let granted = claimed.iter().filter_map(|claimed| match claimed {
-        Claimed::Granted(grant) => Some(Holding { job: grant.job.clone(), token: grant.token }),
-        Claimed::Lost { .. } => None,
+        ClaimedJob::Granted(grant) => Some(LeaseRef { job: grant.job.clone(), token: grant.token }),
+        ClaimedJob::Lost { .. } => None,
     });
     granted.collect()
 }

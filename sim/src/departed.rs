@@ -11,7 +11,7 @@ use std::{
 
 use quorate::{
     node::{Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, NoArchive},
-    queue::{Found, JobId, JobView, State},
+    queue::{JobId, JobOrTombstone, JobView, State},
 };
 
 use crate::workload::is_checked;
@@ -33,7 +33,7 @@ impl Departed {
     pub fn buried_in(&self, state: &State) -> Result<Vec<JobView>, String> {
         let mut buried = Vec::new();
         for (id, job) in self.jobs().iter() {
-            let Some(Found::Tombstone(tombstone)) = state.job(id) else { continue };
+            let Some(JobOrTombstone::Tombstone(tombstone)) = state.job(id) else { continue };
             let token = job.attempts.last().map(|attempt| attempt.token);
             let has_other_result = tombstone.result.is_some() && tombstone.result != job.result;
             if (tombstone.state, tombstone.token) != (job.state, token) || has_other_result {

@@ -15,8 +15,9 @@ use quorate::{
     http::command,
     node::{Consistency, Handle, MemberEnvironment, Reason, Unavailable, View},
     queue::{
-        Action, Answer, BeatStatus, Cancel, Claimed, Command, Found, Holding, JobId, NewJob, Once,
-        Operation, Outcome, QueueName, Rejection, RequestId, State, Token, WorkerId,
+        Action, CallEffect, Cancel, ClaimedJob, Command, CommandReply, HeartbeatItemStatus, JobId,
+        JobOrTombstone, LeaseRef, NewJob, Operation, Outcome, QueueName, Rejection, RequestId,
+        State, Token, WorkerId,
     },
     wire::{
         AddRequest, ClaimKind, ClaimRequest, CompleteRequest, FailRequest, HeartbeatRequest,
@@ -265,7 +266,7 @@ impl Client {
     }
 
     /// Like [`Client::ask`], for a command that isn't in the history. Leaves out a command that the log doesn't know yet.
-    async fn answer(&self, command: Command) -> Result<Answer, NoAnswer> {
+    async fn answer(&self, command: Command) -> Result<CommandReply, NoAnswer> {
         if command.since() > self.handle.log_version().in_force {
             return Err(NoAnswer::Other);
         }
@@ -342,7 +343,7 @@ async fn read(handle: &Handle, call: &Call) -> Ending {
     let id = named_job(call);
     let read = handle.read(Consistency::Linearizable, HOLD, move |state: &State| state.job(&id));
     match time::timeout(PATIENCE, read).await {
-        Ok(Ok(View { value: Some(Found::Job(mut job)), rev })) => {
+        Ok(Ok(View { value: Some(JobOrTombstone::Job(mut job)), rev })) => {
             let payload = std::iter::once(&mut job.payload.bytes);
             if handle.fill_payloads(payload).await.is_err() {
                 return Ending::Fail(failure("not_read", true));
@@ -367,7 +368,7 @@ fn named_job(call: &Call) -> JobId {
 
 fn command_of(call: &Call) -> Command {
     let body = body(call);
-    let holding = || Holding { job: named_job(call), token: Token(call.token.expect(VALID)) };
+    let holding = || LeaseRef { job: named_job(call), token: Token(call.token.expect(VALID)) };
     match call.f {
         Function::Add => {
             let mut request = AddRequest::parse(&body).expect(VALID);
@@ -425,14 +426,14 @@ fn failure(kind: &str, sent: bool) -> Failure {
     Failure { kind: kind.to_owned(), sent }
 }
 
-fn answered(rev: u64, answer: Answer) -> Ending {
+fn answered(rev: u64, answer: CommandReply) -> Ending {
     let ok = |res: Value| Ending::Ok { rev, grant: None, res };
-    let once = |once: Once| ok(json!({"duplicate": once == Once::Duplicate}));
+    let once = |once: CallEffect| ok(json!({"duplicate": once == CallEffect::Duplicate}));
     match answer {
-        Answer::Added(added) => once(added[0].once),
-        Answer::Claimed(claimed) => match claimed.into_iter().next() {
+        CommandReply::Added(added) => once(added[0].once),
+        CommandReply::Claimed(claimed) => match claimed.into_iter().next() {
             None => ok(Value::Null),
-            Some(Claimed::Granted(grant)) => {
+            Some(ClaimedJob::Granted(grant)) => {
                 let payload = grant.payload.bytes.here().expect("a worker gets its payload");
                 let payload: Value = serde_json::from_slice(payload)
                     .unwrap_or_else(|_| json!("not the JSON that was put in"));
@@ -445,39 +446,39 @@ fn answered(rev: u64, answer: Answer) -> Ending {
                 });
                 Ending::Ok { rev, grant: Some((grant.job.to_string(), grant.token.0)), res }
             }
-            Some(Claimed::Lost { job, token, .. }) => {
+            Some(ClaimedJob::Lost { job, token, .. }) => {
                 let res = json!({"lost": true});
                 Ending::Ok { rev, grant: Some((job.to_string(), token.0)), res }
             }
         },
-        Answer::Heartbeat { items, .. } => match items.first().map(|beaten| beaten.status) {
-            Some(BeatStatus::Extended { .. }) => ok(json!({"status": "extended"})),
+        CommandReply::Heartbeat { items, .. } => match items.first().map(|beaten| beaten.status) {
+            Some(HeartbeatItemStatus::Extended { .. }) => ok(json!({"status": "extended"})),
             _ => Ending::Fail(failure("lost", true)),
         },
-        Answer::Started(first)
-        | Answer::Completed { once: first, .. }
-        | Answer::Retrying { once: first, .. }
-        | Answer::Failed(first)
-        | Answer::Released(first)
-        | Answer::Cancelled(first)
-        | Answer::Retried { once: first, .. }
-        | Answer::QueueSet { once: first, .. }
-        | Answer::Purged { once: first, .. }
-        | Answer::Switched(first)
-        | Answer::TakenOver(first)
-        | Answer::Discarded { once: first, .. }
-        | Answer::DeadLettersBound(first)
-        | Answer::QueueDeleted(first)
-        | Answer::DrainSet(first)
-        | Answer::OnJobs { once: first, .. }
-        | Answer::JobChanged(first)
-        | Answer::OnSchedule { once: first, .. }
-        | Answer::AccessChanged(first)
-        | Answer::Audited(first)
-        | Answer::AddedTo { once: first, .. }
-        | Answer::WorkerDown(first) => once(first),
-        Answer::RoomMade(steps) => ok(json!({"steps": steps})),
-        Answer::SharePaused | Answer::LeaseSet => ok(json!({})),
+        CommandReply::Started(first)
+        | CommandReply::Completed { once: first, .. }
+        | CommandReply::Retrying { once: first, .. }
+        | CommandReply::Failed(first)
+        | CommandReply::Released(first)
+        | CommandReply::Cancelled(first)
+        | CommandReply::Retried { once: first, .. }
+        | CommandReply::QueueSet { once: first, .. }
+        | CommandReply::Purged { once: first, .. }
+        | CommandReply::Switched(first)
+        | CommandReply::TakenOver(first)
+        | CommandReply::Discarded { once: first, .. }
+        | CommandReply::DeadLettersBound(first)
+        | CommandReply::QueueDeleted(first)
+        | CommandReply::DrainSet(first)
+        | CommandReply::OnJobs { once: first, .. }
+        | CommandReply::JobChanged(first)
+        | CommandReply::OnSchedule { once: first, .. }
+        | CommandReply::AccessChanged(first)
+        | CommandReply::Audited(first)
+        | CommandReply::AddedTo { once: first, .. }
+        | CommandReply::WorkerDown(first) => once(first),
+        CommandReply::RoomMade(steps) => ok(json!({"steps": steps})),
+        CommandReply::SharePaused | CommandReply::LeaseSet => ok(json!({})),
     }
 }
 

@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use crate::node::DepartedJob;
 use crate::queue::{
-    Add, Answer, Cancel, Claim, Claimed, ClockMs, Command, Complete, Entry, Fail, GroupName,
-    Holding, Job, JobId, JobState, Limits, NewJob, Payload, RequestId, Retry, Stamp, State, WallMs,
-    WorkType, WorkerId,
+    Add, Cancel, Claim, ClaimedJob, ClockMs, Command, CommandReply, Complete, Entry, Fail,
+    GroupName, Job, JobId, JobState, LeaseRef, Limits, NewJob, Payload, RequestId, Retry, Stamp,
+    State, WallMs, WorkType, WorkerId,
 };
 
 /// A queue whose finished jobs leave the state almost at once.
@@ -24,7 +24,7 @@ impl JobFixture {
         Self { state: State::with_limits(limits), clock: 1_000 }
     }
 
-    fn apply(&mut self, commands: Vec<Command>) -> queue::Applied {
+    fn apply(&mut self, commands: Vec<Command>) -> queue::ApplyResult {
         self.clock += 1;
         let stamp =
             Stamp { clock: ClockMs(self.clock), wall: WallMs(1_700_000_000_000 + self.clock) };
@@ -50,7 +50,7 @@ impl JobFixture {
         departed.remove(0)
     }
 
-    fn claim(&mut self, request: &str) -> Holding {
+    fn claim(&mut self, request: &str) -> LeaseRef {
         let claim = Claim {
             worker: WorkerId::parse("w1").unwrap(),
             session: None,
@@ -62,13 +62,15 @@ impl JobFixture {
             labels: BTreeMap::new(),
         };
         let applied = self.apply(vec![Command::Claim(claim)]);
-        let Ok(Answer::Claimed(claimed)) = &applied.outcomes[0].result else { panic!("a claim") };
-        let [Claimed::Granted(grant)] = &claimed[..] else { panic!("one grant") };
-        Holding { job: grant.job.clone(), token: grant.token }
+        let Ok(CommandReply::Claimed(claimed)) = &applied.outcomes[0].result else {
+            panic!("a claim")
+        };
+        let [ClaimedJob::Granted(grant)] = &claimed[..] else { panic!("one grant") };
+        LeaseRef { job: grant.job.clone(), token: grant.token }
     }
 }
 
-fn ending(how: JobState, holding: Holding) -> Command {
+fn ending(how: JobState, holding: LeaseRef) -> Command {
     match how {
         JobState::Completed => Command::Complete(Complete {
             holding,

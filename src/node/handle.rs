@@ -28,7 +28,8 @@ use super::{
     state::Machine,
 };
 use crate::queue::{
-    AccessControl, Answer, Claimed, Command, JobId, Outcome, RankedClaim, RequestId, Rev, State,
+    AccessControl, ClaimedJob, Command, CommandReply, JobId, Outcome, RankedClaim, RequestId, Rev,
+    State,
 };
 
 pub use lockout::LockoutReport;
@@ -174,7 +175,7 @@ impl Handle {
         claim: impl Into<RankedClaim>,
         hold: Duration,
         is_named: bool,
-    ) -> Result<(Vec<Outcome>, Vec<Claimed>, Rev), Unavailable> {
+    ) -> Result<(Vec<Outcome>, Vec<ClaimedJob>, Rev), Unavailable> {
         self.must_run()?;
         let (node, asked) = (self.node(), claim.into());
         node.sessions.note_holders(&ends);
@@ -186,7 +187,7 @@ impl Handle {
             node.claims.end_and_claim(ends, asked, deadline, is_named).await?;
         if !is_named {
             // An earlier attempt of this node was granted these jobs and gave them back.
-            claimed.retain(|job| matches!(job, Claimed::Granted(_)));
+            claimed.retain(|job| matches!(job, ClaimedJob::Granted(_)));
         }
         Ok((ended, claimed, rev))
     }
@@ -415,9 +416,9 @@ impl Handle {
 
 /// Drops the granted jobs that are no longer held. Returns `true` if there were jobs and none is left.
 fn drop_lost(outcome: &mut Outcome) -> bool {
-    let Ok(Answer::Claimed(jobs)) = &mut outcome.result else { return false };
+    let Ok(CommandReply::Claimed(jobs)) = &mut outcome.result else { return false };
     let had_some = !jobs.is_empty();
-    jobs.retain(|job| matches!(job, Claimed::Granted(_)));
+    jobs.retain(|job| matches!(job, ClaimedJob::Granted(_)));
     had_some && jobs.is_empty()
 }
 

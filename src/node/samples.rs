@@ -6,15 +6,17 @@ use bytes::Bytes;
 
 use super::PollingWorker;
 use crate::queue::{
-    Action, Add, AddTo, AddUnique, AddWith, AuditRecord, Beat, BoundDeadLetters, BulkAction,
-    Cancel, CancelLate, ChangeJob, Claim, ClaimWith, ClockMs, Command, Complete, CompleteUnique,
-    CompleteWith, Conditions, ConfigureQueue, CreateToken, Delay, DiscardJobs, Entry,
-    EvictFinishedJobs, Existence, Fail, Fire, GroupName, Has, Heartbeat, Holding, JobChange, JobId,
-    JobNumber, JobState, Missed, Need, NewJob, OnDependencyFailure, OnDuplicate, OnJobs, Operation,
-    Overlap, Patch, PauseShare, Payload, Permission, QueueName, QueuePattern, Release, RequestId,
-    Retry, RetryJobs, Rev, ScheduleName, Scope, SecretHash, SetLease, SetPlacement, SetQueue,
-    SetRetryPolicy, SetSchedule, SetShareLimits, ShareName, Stamp, TakeOver, Times, Token,
-    TokenName, UNIQUE_TAG, Version, WallMs, WorkType, WorkerDown, WorkerId,
+    Action, Add, AddToExistingQueue, AddUnique, AddWithConditions, AuditRecord, BeginTerm,
+    BulkAction, BulkCommand, Cancel, CancelByToken, ChangeJob, Claim, ClaimWithCapacity, ClockMs,
+    Command, Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue,
+    CreateToken, Delay, DiscardJobs, Entry, EvictFinishedJobs, Fail, FireSchedule, GroupName,
+    Heartbeat, HeartbeatItem, JobChange, JobId, JobNumber, JobState, LeaseRef, MissedRunPolicy,
+    Need, NewJob, OnDependencyFailure, OnDuplicate, Operation, OverlapPolicy, Patch, PauseShare,
+    Payload, Permission, QueueName, QueuePattern, QueuePrecondition, Recurrence, Release,
+    RequestId, Resource, Retry, RetryJobs, Rev, ScheduleName, Scope, SecretHash,
+    SetDeadLetterLimits, SetLease, SetPlacement, SetQueue, SetRetryPolicy, SetSchedule,
+    SetShareLimits, ShareName, Stamp, Token, TokenName, UNIQUE_TAG, Version, WallMs, WorkType,
+    WorkerDown, WorkerId,
 };
 
 pub(super) const SOON: Duration = Duration::from_secs(10);
@@ -27,7 +29,7 @@ pub(super) fn poller() -> PollingWorker {
         asked_ms_ago: 3,
         queues: vec![queue("q")],
         work_types: vec![work_type("t")],
-        capacity: [("cores".into(), Has::Amount(8))].into(),
+        capacity: [("cores".into(), Resource::Amount(8))].into(),
         labels: [("zone".to_owned(), "a".to_owned())].into(),
         session: Some(7),
     }
@@ -46,8 +48,8 @@ pub(super) fn queue(name: &str) -> QueueName {
 }
 
 /// The queues of a token for `a*`.
-pub(super) fn reach() -> queue::Reach {
-    queue::Reach(std::sync::Arc::new([QueuePattern::parse("a*").unwrap()].into()))
+pub(super) fn reach() -> queue::QueueRestriction {
+    queue::QueueRestriction(std::sync::Arc::new([QueuePattern::parse("a*").unwrap()].into()))
 }
 
 pub(super) fn work_type(name: &str) -> WorkType {
@@ -79,12 +81,12 @@ pub(super) fn claim(worker: &str, request: &str) -> Claim {
     }
 }
 
-pub(super) fn holding(name: &str, token: u64) -> Holding {
-    Holding { job: id(name), token: Token(token) }
+pub(super) fn holding(name: &str, token: u64) -> LeaseRef {
+    LeaseRef { job: id(name), token: Token(token) }
 }
 
 pub(super) fn heartbeat(name: &str, token: u64) -> Command {
-    let beat = Beat { holding: holding(name, token), lease_ms: None, progress: None };
+    let beat = HeartbeatItem { holding: holding(name, token), lease_ms: None, progress: None };
     Command::Heartbeat(Heartbeat { worker: None, items: vec![beat] })
 }
 
@@ -174,7 +176,7 @@ fn actions() -> Vec<Action> {
         Action::DrainWorker { worker: worker("w"), is_draining: true },
         Action::DiscardJob(id("j")),
         Action::DiscardJobs(DiscardJobs { queue: queue("q"), limit: 100 }),
-        Action::BoundDeadLetters(BoundDeadLetters { jobs_max: Some(7), bytes_max: None }),
+        Action::BoundDeadLetters(SetDeadLetterLimits { jobs_max: Some(7), bytes_max: None }),
         Action::PlaceQueue {
             set: SetQueue::unchanged(queue("q")),
             placement: SetPlacement {
@@ -197,7 +199,7 @@ fn actions_since_4() -> Vec<Action> {
             content_type: "text/x".into(),
         }),
     };
-    let on = |action| OnJobs {
+    let on = |action| BulkCommand {
         asked: "retry".into(),
         jobs: vec![JobNumber(3), JobNumber(4)],
         states: vec![JobState::Failed],
@@ -215,7 +217,8 @@ fn actions_since_4() -> Vec<Action> {
         is_paused: Some(false),
         next: Some(WallMs(9)),
     };
-    let cron = Times::Cron { expression: "0 3 * * *".into(), time_zone: "Europe/Berlin".into() };
+    let cron =
+        Recurrence::Cron { expression: "0 3 * * *".into(), time_zone: "Europe/Berlin".into() };
     let by = Some("me".into());
     vec![
         Action::ChangeJob(Box::new(ChangeJob { job: id("j"), change: change.clone(), by })),
@@ -223,8 +226,12 @@ fn actions_since_4() -> Vec<Action> {
         Action::OnJobs(Box::new(on(BulkAction::Cancel))),
         Action::OnJobs(Box::new(on(BulkAction::Discard))),
         Action::OnJobs(Box::new(on(BulkAction::Change(change)))),
-        Action::SetSchedule(Box::new(set(cron, Missed::Last, Overlap::Skip))),
-        Action::SetSchedule(Box::new(set(Times::Every(5_000), Missed::All(3), Overlap::Add))),
+        Action::SetSchedule(Box::new(set(cron, MissedRunPolicy::Last, OverlapPolicy::Skip))),
+        Action::SetSchedule(Box::new(set(
+            Recurrence::Every(5_000),
+            MissedRunPolicy::All(3),
+            OverlapPolicy::Add,
+        ))),
         Action::PauseSchedule { schedule: schedule("nightly"), is_paused: true, next: None },
         Action::DeleteSchedule(schedule("nightly")),
         Action::RunSchedule { schedule: schedule("nightly"), job: id("now") },
@@ -275,7 +282,7 @@ fn commands_since_6() -> [Command; 7] {
     let keyed =
         |name| NewJob { tags: [(UNIQUE_TAG.to_owned(), "k".to_owned())].into(), ..new_job(name) };
     let conditions = vec![Conditions { share: Some(share()), ..Conditions::default() }];
-    let add = AddWith {
+    let add = AddWithConditions {
         jobs: ["skip", "follow", "replace", "tagged"].map(keyed).into(),
         conditions: conditions.clone(),
         private: [queue("q")].into(),
@@ -283,8 +290,9 @@ fn commands_since_6() -> [Command; 7] {
     let modes = [OnDuplicate::Skip, OnDuplicate::Follow, OnDuplicate::Replace].map(Some);
     let modes = modes.into_iter().chain([None]).collect();
     let complete = Complete { holding: holding("j", 4), result: None, then: vec![keyed("next")] };
-    let add_to = AddTo { job: new_job("j"), conditions: conditions[0].clone(), key: Some(7) };
-    let with = CompleteWith { complete, conditions };
+    let add_to =
+        AddToExistingQueue { job: new_job("j"), conditions: conditions[0].clone(), key: Some(7) };
+    let with = CompleteWithConditions { complete, conditions };
     [
         reach().limit(Command::Cancel(Cancel { job: id("j") })),
         Command::AddUnique(Box::new(AddUnique { add, modes })),
@@ -295,7 +303,7 @@ fn commands_since_6() -> [Command; 7] {
         Command::PauseShare(PauseShare { holding: holding("j", 4), ms: 60_000 }),
         Command::AddTo(Box::new(add_to)),
         Command::SetLease(SetLease { holding: holding("j", 4), lease_ms: 500 }),
-        Command::CancelLate(CancelLate { holding: holding("j", 4), queue: queue("q") }),
+        Command::CancelLate(CancelByToken { holding: holding("j", 4), queue: queue("q") }),
     ]
 }
 
@@ -315,7 +323,7 @@ fn actions_since_6() -> [Action; 2] {
             dead_letters_after: Patch::Set(2),
         },
         notes: [("new".to_owned(), Some("text".to_owned())), ("old".to_owned(), None)].into(),
-        only_if: Some(Existence::Exists),
+        only_if: Some(QueuePrecondition::Exists),
     };
     [
         Action::ConfigureQueue(Box::new(configure)),
@@ -328,7 +336,7 @@ fn share() -> ShareName {
 }
 
 fn fire() -> Command {
-    Command::Fire(Box::new(Fire {
+    Command::Fire(Box::new(FireSchedule {
         schedule: schedule("nightly"),
         from: WallMs(9),
         times: vec![(WallMs(9), id("j"))],
@@ -363,7 +371,7 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         labels: BTreeMap::from([("gpu".to_owned(), "1".to_owned())]),
         ..claim("w", "r")
     };
-    let beat = Beat {
+    let beat = HeartbeatItem {
         holding: holding("j", 4),
         lease_ms: Some(2_000),
         progress: Some(Bytes::from_static(b"0.5")),
@@ -381,8 +389,8 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         share: ShareName::parse("alice").ok(),
     };
     let capacity = [
-        ("cores".into(), Has::Amount(8)),
-        ("gpu".into(), Has::Kinds(["a".into(), "b".into()].into())),
+        ("cores".into(), Resource::Amount(8)),
+        ("gpu".into(), Resource::Kinds(["a".into(), "b".into()].into())),
     ];
     let capacity = capacity.into();
     let commands = [
@@ -396,14 +404,14 @@ pub(super) fn one_of_each() -> Vec<(&'static str, Command)> {
         Command::Cancel(Cancel { job: id("j") }),
         Command::WorkerDown(WorkerDown { worker: worker("w"), session: 7 }),
         Command::Switch(Version(2)),
-        Command::TakeOver(TakeOver { term: 3, lost_ms: -5 }),
-        Command::AddWith(AddWith {
+        Command::TakeOver(BeginTerm { term: 3, lost_ms: -5 }),
+        Command::AddWith(AddWithConditions {
             jobs: vec![new_job("choosy")],
             conditions: vec![conditions.clone()],
             private: [queue("q")].into(),
         }),
-        Command::ClaimWith(Box::new(ClaimWith { claim: simple, capacity })),
-        Command::CompleteWith(Box::new(CompleteWith {
+        Command::ClaimWith(Box::new(ClaimWithCapacity { claim: simple, capacity })),
+        Command::CompleteWith(Box::new(CompleteWithConditions {
             complete: chained,
             conditions: vec![conditions],
         })),

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Action, Answer, Command, Once, State};
+use crate::{Action, CallEffect, Command, CommandReply, State};
 
 /// The newest version of the rules that this build knows. Raise it whenever the rules reply to any command differently, keep
 /// other data or know another command. A state follows the version that its log has switched to, so every build keeps all
@@ -77,10 +77,10 @@ impl State {
     }
 
     /// Follows a version from the next command on. Does nothing if the state already follows it or a later one.
-    pub(crate) fn switch_to(&mut self, version: Version) -> Answer {
-        let once = if version > self.version { Once::First } else { Once::Duplicate };
+    pub(crate) fn switch_to(&mut self, version: Version) -> CommandReply {
+        let once = if version > self.version { CallEffect::First } else { CallEffect::Duplicate };
         self.version = self.version.max(version);
-        Answer::Switched(once)
+        CommandReply::Switched(once)
     }
 }
 

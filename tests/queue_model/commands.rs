@@ -16,10 +16,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use queue::{
-    Add, Answer, Applied, Backoff, Beat, Cancel, Claim, Claimed, ClockMs, Command, Complete, Delay,
-    Entry, EvictFinishedJobs, Fail, GroupName, Heartbeat, Holding, JobId, Limits, NewJob,
-    OnDependencyFailure, Operation, Payload, QueueName, Release, RequestId, Retry, Stamp, TakeOver,
-    Token, Version, WallMs, WorkType, WorkerDown, WorkerId,
+    Add, ApplyResult, Backoff, BeginTerm, Cancel, Claim, ClaimedJob, ClockMs, Command,
+    CommandReply, Complete, Delay, Entry, EvictFinishedJobs, Fail, GroupName, Heartbeat,
+    HeartbeatItem, JobId, LeaseRef, Limits, NewJob, OnDependencyFailure, Operation, Payload,
+    QueueName, Release, RequestId, Retry, Stamp, Token, Version, WallMs, WorkType, WorkerDown,
+    WorkerId,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
@@ -99,7 +100,7 @@ pub(crate) struct Generator {
     wall: u64,
     /// The content last added under an id.
     contents: BTreeMap<u32, NewJob>,
-    holdings: Vec<Holding>,
+    holdings: Vec<LeaseRef>,
     claims: Vec<Claim>,
     operations: Vec<Operation>,
     /// The session that command workers are mostly in.
@@ -192,7 +193,7 @@ impl Generator {
         } else if self.one_in(12) {
             self.term += u64::from(!self.one_in(5));
             let lost_ms = [0, 900, 2_500, -700][self.below(4) as usize];
-            commands.insert(0, Command::TakeOver(TakeOver { term: self.term, lost_ms }));
+            commands.insert(0, Command::TakeOver(BeginTerm { term: self.term, lost_ms }));
         }
         if self.one_in(3) {
             let operation = self.operation_on_letters();
@@ -212,12 +213,12 @@ impl Generator {
     }
 
     /// Tokens come from replies.
-    pub(crate) fn learn(&mut self, applied: &Applied) {
+    pub(crate) fn learn(&mut self, applied: &ApplyResult) {
         for outcome in &applied.outcomes {
-            let Ok(Answer::Claimed(claimed)) = &outcome.result else { continue };
+            let Ok(CommandReply::Claimed(claimed)) = &outcome.result else { continue };
             for claimed in claimed {
-                if let Claimed::Granted(grant) = claimed {
-                    self.holdings.push(Holding { job: grant.job.clone(), token: grant.token });
+                if let ClaimedJob::Granted(grant) = claimed {
+                    self.holdings.push(LeaseRef { job: grant.job.clone(), token: grant.token });
                 }
             }
         }
@@ -481,9 +482,9 @@ impl Generator {
     }
 
     /// Mostly one of the last grants; else a token or a job that does not belong.
-    fn holding(&mut self) -> Holding {
+    fn holding(&mut self) -> LeaseRef {
         if self.holdings.is_empty() || self.one_in(30) {
-            return Holding { job: self.id(), token: Token(u64::from(self.below(50))) };
+            return LeaseRef { job: self.id(), token: Token(u64::from(self.below(50))) };
         }
         let reach = if self.one_in(3) { 100 } else { 6 };
         let recent = u32::try_from(self.holdings.len().min(reach)).unwrap();
@@ -498,7 +499,7 @@ impl Generator {
     fn heartbeat(&mut self) -> Heartbeat {
         let worker = self.one_in(2).then(|| self.worker());
         let beats = 0..=self.below(3);
-        let items = beats.map(|_| Beat {
+        let items = beats.map(|_| HeartbeatItem {
             holding: self.holding(),
             lease_ms: match self.below(4) {
                 0 => Some(1),

@@ -5,12 +5,13 @@ use std::{collections::BTreeSet, sync::Arc};
 use bincode::Options;
 use bytes::Bytes;
 use queue::{
-    Action, Add, AddTo, AddUnique, AddWith, AuditRecord, Beat, Cancel, Capacity, ChangeJob, Claim,
-    ClaimWith, ClockMs, Command, Complete, Conditions, ConfigureQueue, CreateToken, Delay, Entry,
-    Fail, GroupName, Has, Heartbeat, Holding, JobChange, JobId, Limits, Missed, Need, NewJob,
-    OnDuplicate, Operation, Overlap, Patch, PauseShare, Permission, QueueName, QueuePattern, Reach,
-    Record, RequestId, Retry, Rev, ScheduleName, Scope, SecretHash, SetPlacement, SetQueue,
-    SetRetryPolicy, SetSchedule, SetShareLimits, ShareName, Stamp, State, Times, Token, TokenName,
+    Action, Add, AddToExistingQueue, AddUnique, AddWithConditions, AuditRecord, Cancel, Capacity,
+    ChangeJob, Claim, ClaimWithCapacity, ClockMs, Command, Complete, Conditions, ConfigureQueue,
+    CreateToken, Delay, Entry, Fail, GroupName, Heartbeat, HeartbeatItem, JobChange, JobId,
+    LeaseRef, Limits, MissedRunPolicy, Need, NewJob, OnDuplicate, Operation, OverlapPolicy, Patch,
+    PauseShare, Permission, QueueName, QueuePattern, QueueRestriction, Record, Recurrence,
+    RequestId, Resource, Retry, Rev, ScheduleName, Scope, SecretHash, SetPlacement, SetQueue,
+    SetRetryPolicy, SetSchedule, SetShareLimits, ShareName, Stamp, State, Token, TokenName,
     UNIQUE_TAG, Version, WallMs, WorkType, WorkerDown, WorkerId,
 };
 use xxhash_rust::xxh3::xxh3_64;
@@ -62,7 +63,7 @@ fn full_state() -> State {
         }
     };
     let add = |jobs| Command::Add(Add { jobs });
-    let holding = |name: &str, token| Holding { job: id(name), token: Token(token) };
+    let holding = |name: &str, token| LeaseRef { job: id(name), token: Token(token) };
     apply(1, vec![add(vec![job("buried")]), Command::Cancel(Cancel { job: id("buried") })]);
     apply(200, vec![add(vec![job("failed")]), claim(1)]); // revisions 3 and 4
     let failed = holding("failed", 4);
@@ -79,7 +80,7 @@ fn full_state() -> State {
     let (completed, result) = (holding("completed", 7), Some(Bytes::from_static(b"[1]")));
     apply(203, vec![Command::Complete(Complete { holding: completed, result, then }), claim(3)]); // 10
     let progress = Some(Bytes::from_static(b"0.5"));
-    let items = vec![Beat { holding: holding("running", 10), lease_ms: None, progress }];
+    let items = vec![HeartbeatItem { holding: holding("running", 10), lease_ms: None, progress }];
     apply(204, vec![Command::Heartbeat(Heartbeat { worker: None, items })]);
     let more = vec![
         NewJob { delay: Delay::For(1_000), ..job("delayed") },
@@ -161,23 +162,26 @@ fn bytes_of_conditions_are_those_of_version_4() {
     let jobs =
         vec![job("one"), NewJob { queue: private.first().unwrap().clone(), ..job("two") }, waiting];
     let conditions = vec![held, shared, some];
-    let capacity: Capacity =
-        [("cores".into(), Has::Amount(2)), ("zone".into(), Has::Kinds(["a".into()].into()))].into();
+    let capacity: Capacity = [
+        ("cores".into(), Resource::Amount(2)),
+        ("zone".into(), Resource::Kinds(["a".into()].into())),
+    ]
+    .into();
     let claim_with = |number| {
         let Command::Claim(claim) = claim(number) else { panic!("it is a claim") };
-        Command::ClaimWith(Box::new(ClaimWith { claim, capacity: capacity.clone() }))
+        Command::ClaimWith(Box::new(ClaimWithCapacity { claim, capacity: capacity.clone() }))
     };
     let placement = SetPlacement { is_private: None, reserve_after_ms: Patch::Set(0) };
     let set = SetQueue::unchanged(job("one").queue);
     let place = operate(1, Action::PlaceQueue { set, placement });
     let needs = [("cores".into(), Need::Amount(1))].into();
     let great = Conditions { needs, ..Conditions::default() };
-    let others = AddWith {
+    let others = AddWithConditions {
         jobs: vec![job("great"), job("small")],
         conditions: vec![great, Conditions::default()],
         private: BTreeSet::new(),
     };
-    let add = Command::AddWith(AddWith { jobs, conditions, private });
+    let add = Command::AddWith(AddWithConditions { jobs, conditions, private });
     let mut state = State::default();
     let stamp = Stamp { clock: ClockMs(1), wall: WallMs(1_000_000) };
     let commands = vec![
@@ -213,11 +217,14 @@ fn bytes_of_what_version_4_keeps_are_those_of_its_version() {
     let changed = ChangeJob { job: id("one"), change, by: Some("ann".into()) };
     let schedule = SetSchedule {
         schedule: ScheduleName::parse("nightly").unwrap(),
-        times: Times::Cron { expression: "0 3 * * *".into(), time_zone: "Europe/Berlin".into() },
+        times: Recurrence::Cron {
+            expression: "0 3 * * *".into(),
+            time_zone: "Europe/Berlin".into(),
+        },
         job: job("template"),
         conditions: Conditions { run_max_ms: Some(500), ..Conditions::default() },
-        missed: Missed::All(3),
-        overlap: Overlap::Skip,
+        missed: MissedRunPolicy::All(3),
+        overlap: OverlapPolicy::Skip,
         is_paused: Some(false),
         next: Some(WallMs(2_000_000)),
     };
@@ -317,8 +324,9 @@ fn bytes_of_the_audit_are_those_of_version_5() {
 /// A tombstone with its queue, and a local job that a worker with a token for some queues holds.
 #[test]
 fn bytes_of_local_jobs_are_those_of_version_6() {
-    let reach =
-        Reach(Arc::new(["mail", "queue*"].map(|it| QueuePattern::parse(it).unwrap()).into()));
+    let reach = QueueRestriction(Arc::new(
+        ["mail", "queue*"].map(|it| QueuePattern::parse(it).unwrap()).into(),
+    ));
     let Command::Claim(plain) = claim(1) else { panic!("it is a claim") };
     let local = NewJob { group: GroupName::parse("group").ok(), ..job("local") };
     let first = vec![
@@ -367,20 +375,20 @@ fn bytes_of_merged_adds_and_share_limits_are_those_of_version_6() {
         ..SetQueue::unchanged(job("one").queue).into()
     };
     let keyed = |name| NewJob { tags: [(UNIQUE_TAG.into(), "key".into())].into(), ..job(name) };
-    let add = AddWith {
+    let add = AddWithConditions {
         jobs: vec![job("held"), keyed("first"), NewJob { delay: Delay::For(9), ..keyed("merged") }],
         conditions: vec![Conditions { share: ShareName::parse("s").ok(), ..Conditions::default() }],
         private: BTreeSet::new(),
     };
     let modes = vec![None, Some(OnDuplicate::Skip), Some(OnDuplicate::Replace)];
-    let holding = Holding { job: id("held"), token: Token(6) };
+    let holding = LeaseRef { job: id("held"), token: Token(6) };
     let commands = vec![
         Command::Switch(Version(6)),
         operate(1, Action::ConfigureQueue(Box::new(configure))),
         Command::AddUnique(Box::new(AddUnique { add, modes })),
         claim(1),
         Command::PauseShare(PauseShare { holding, ms: 500 }),
-        Command::AddTo(Box::new(AddTo {
+        Command::AddTo(Box::new(AddToExistingQueue {
             job: job("sent"),
             conditions: Conditions::default(),
             key: Some(7),

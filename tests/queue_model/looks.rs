@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use queue::{
-    Deadlines, Filter, Found, Holding, JobState, JobView, Obstacle, Order, QueueName, RetryJobs,
-    State, Token, Totals, WallMs, WorkType, WorkerId,
+    Deadlines, Filter, JobOrTombstone, JobState, JobView, LeaseRef, Order, QueueName, RetryJobs,
+    State, Token, Totals, WaitReason, WallMs, WorkType, WorkerId,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
@@ -37,14 +37,14 @@ pub(crate) fn compare_everything(state: &State, model: &Model) -> Result<(), Str
     let deadlines = (clock.map(|at| at.0), wall.map(|at| at.0), is_behind);
     same("the deadlines", &deadlines, &model.deadlines())?;
     for job in &model.jobs {
-        let expected = Found::Job(Box::new(model.view(job)));
+        let expected = JobOrTombstone::Job(Box::new(model.view(job)));
         same("a job", &state.job(&job.new.id), &Some(expected))?;
         if !job.new.depends_on.is_empty() {
             let expected = Some(model.dependencies(job));
             same("the dependencies", &state.dependencies(&job.new.id), &expected)?;
         }
         for token in job.attempts.iter().map(|attempt| Token(attempt.token)) {
-            let holding = Holding { job: job.new.id.clone(), token };
+            let holding = LeaseRef { job: job.new.id.clone(), token };
             let expected = model.session_under(&holding);
             same("whose session holds it", &state.session_under(&holding), &expected)?;
         }
@@ -143,7 +143,9 @@ pub(crate) fn compare_why(state: &State, model: &mut Model, seed: u64) -> Result
         obstacles.retain(|it| {
             !matches!(
                 it,
-                Obstacle::Delayed { .. } | Obstacle::Dependencies { .. } | Obstacle::Group { .. }
+                WaitReason::Delayed { .. }
+                    | WaitReason::Dependencies { .. }
+                    | WaitReason::Group { .. }
             )
         });
         same("why a job waits", &(&id, obstacles), &(&id, model.why(at)))?;

@@ -38,8 +38,9 @@ use std::{
 
 use bytes::Bytes;
 use queue::{
-    Add, Added, Answer, Applied, AttemptEnd, Capacity, Change, Claim, Command, Conditions, Entry,
-    JobId, JobState, Limits, NewJob, Once, Outcome, QueueName, Rejection, RequestId, Rev, WorkerId,
+    Add, AddedJob, ApplyResult, AttemptEnd, CallEffect, Capacity, Change, Claim, Command,
+    CommandReply, Conditions, Entry, JobId, JobState, Limits, NewJob, Outcome, QueueName,
+    Rejection, RequestId, Rev, WorkerId,
 };
 
 use crate::planted::Rule;
@@ -183,7 +184,7 @@ pub(crate) struct End {
     pub(crate) error: Option<Arc<str>>,
     pub(crate) run_at: Option<u64>,
     /// What came of the jobs of `then`.
-    pub(crate) then: Vec<Added>,
+    pub(crate) then: Vec<AddedJob>,
 }
 
 pub(crate) struct Grave {
@@ -203,7 +204,7 @@ pub(crate) struct Grave {
 pub(crate) struct Memory {
     pub(crate) request_id: RequestId,
     pub(crate) action: queue::Action,
-    pub(crate) answer: Answer,
+    pub(crate) answer: CommandReply,
     pub(crate) until: u64,
 }
 
@@ -273,7 +274,7 @@ impl Model {
         }
     }
 
-    pub(crate) fn apply(&mut self, entry: &Entry) -> Applied {
+    pub(crate) fn apply(&mut self, entry: &Entry) -> ApplyResult {
         self.changes.clear();
         self.clock = self.clock.max(entry.stamp.clock.0);
         self.wall = entry.stamp.wall.0;
@@ -293,14 +294,14 @@ impl Model {
         self.note_sessions_left_over();
         let let_go = std::mem::take(&mut self.let_go).into_iter();
         self.changes.extend(let_go.map(|worker| Change::Freed { worker }));
-        Applied { outcomes, changes: self.changes.clone(), ..Applied::default() }
+        ApplyResult { outcomes, changes: self.changes.clone(), ..ApplyResult::default() }
     }
 
     fn ignores(&self, rule: Rule) -> bool {
         self.ignored == Some(rule)
     }
 
-    fn command(&mut self, command: &Command) -> Result<Answer, Rejection> {
+    fn command(&mut self, command: &Command) -> Result<CommandReply, Rejection> {
         match command {
             Command::Add(Add { jobs }) => self.add(jobs, &[], &[], &BTreeSet::new()),
             Command::AddWith(add) => self.add(&add.jobs, &add.conditions, &[], &add.private),
@@ -326,9 +327,10 @@ impl Model {
             Command::Operate(operation) => self.operate(operation),
             Command::WorkerDown(down) => self.worker_down(down),
             Command::Switch(queue::Version(version)) => {
-                let once = if *version > self.version { Once::First } else { Once::Duplicate };
+                let once =
+                    if *version > self.version { CallEffect::First } else { CallEffect::Duplicate };
                 self.version = self.version.max(*version);
-                Ok(Answer::Switched(once))
+                Ok(CommandReply::Switched(once))
             }
             Command::TakeOver(taken) => Ok(self.take_over(taken.term, taken.lost_ms)),
             Command::Fire(fire) => self.fire(fire),

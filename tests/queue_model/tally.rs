@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use queue::{
-    Added, Answer, Applied, BeatStatus, Change, Claimed, Command, Entry, JobState, Once, Rejection,
+    AddedJob, ApplyResult, CallEffect, Change, ClaimedJob, Command, CommandReply, Entry,
+    HeartbeatItemStatus, JobState, Rejection,
 };
 
 /// How often each kind of reply came.
 pub(crate) type Tally = BTreeMap<String, u64>;
 
-pub(crate) fn count(tally: &mut Tally, entry: &Entry, applied: &Applied) {
+pub(crate) fn count(tally: &mut Tally, entry: &Entry, applied: &ApplyResult) {
     for (command, outcome) in entry.commands.iter().zip(&applied.outcomes) {
         let is_operation = matches!(command, Command::Operate(_));
         let names = match &outcome.result {
@@ -398,7 +399,7 @@ pub(crate) fn assert_has_seen_everything(tally: &Tally, version: u32) {
         }
         return;
     }
-    let onces = [Once::First, Once::Duplicate];
+    let onces = [CallEffect::First, CallEffect::Duplicate];
     let of_repeatable =
         REPEATABLE.iter().flat_map(|verb| onces.map(|once| format!("{verb} {once:?}")));
     let since_4 = if version >= 4 { SINCE_4 } else { &[] };
@@ -417,70 +418,70 @@ fn assert_has_seen(tally: &Tally, name: &str, least: u64) {
     assert!(seen >= least, "{name:?} was seen {seen} times; of {tally:#?}");
 }
 
-fn names_of(answer: &Answer) -> Vec<String> {
-    let named = |verb: &str, once: &Once| vec![format!("{verb} {once:?}")];
+fn names_of(answer: &CommandReply) -> Vec<String> {
+    let named = |verb: &str, once: &CallEffect| vec![format!("{verb} {once:?}")];
     match answer {
-        Answer::Added(jobs) => jobs.iter().flat_map(names_of_added).collect(),
-        Answer::Claimed(jobs) if jobs.is_empty() => vec!["claimed nothing".into()],
-        Answer::Claimed(jobs) => jobs.iter().map(name_of_claimed).collect(),
-        Answer::Started(once) => named("started", once),
-        Answer::Heartbeat { items, drain } => items
+        CommandReply::Added(jobs) => jobs.iter().flat_map(names_of_added).collect(),
+        CommandReply::Claimed(jobs) if jobs.is_empty() => vec!["claimed nothing".into()],
+        CommandReply::Claimed(jobs) => jobs.iter().map(name_of_claimed).collect(),
+        CommandReply::Started(once) => named("started", once),
+        CommandReply::Heartbeat { items, drain } => items
             .iter()
             .map(|item| match item.status {
-                BeatStatus::Extended { .. } => "beat extended".into(),
-                BeatStatus::Lost => "beat lost".into(),
-                BeatStatus::CancelRequested => "beat cancelled".into(),
+                HeartbeatItemStatus::Extended { .. } => "beat extended".into(),
+                HeartbeatItemStatus::Lost => "beat lost".into(),
+                HeartbeatItemStatus::CancelRequested => "beat cancelled".into(),
             })
             .chain(drain.then(|| "heartbeat told to drain".into()))
             .collect(),
-        Answer::Completed { once, then } if then.is_empty() => named("completed", once),
-        Answer::Completed { once, .. } => vec![format!("completed {once:?} with then")],
-        Answer::Retrying { once, .. } => named("retrying", once),
-        Answer::Failed(once) => named("failed", once),
-        Answer::Released(once) => named("released", once),
-        Answer::Cancelled(once) => named("cancelled", once),
-        Answer::Retried { once, jobs } if jobs.is_empty() => named("retried none", once),
-        Answer::Retried { once, .. } => named("retried some", once),
-        Answer::QueueSet { once, is_new: true } => named("queue made", once),
-        Answer::QueueSet { once, .. } => named("queue set", once),
-        Answer::Purged { once, count: 0 } => named("purged none", once),
-        Answer::Purged { once, .. } => named("purged some", once),
-        Answer::QueueDeleted(once) => named("queue deleted", once),
-        Answer::DrainSet(once) => named("drain set", once),
-        Answer::WorkerDown(once) => named("worker down", once),
-        Answer::Switched(once) => named("switched", once),
-        Answer::TakenOver(once) => named("took over", once),
-        Answer::Discarded { once, count: 0 } => named("discarded none", once),
-        Answer::Discarded { once, .. } => named("discarded some", once),
-        Answer::DeadLettersBound(once) => named("dead letters bound", once),
-        Answer::OnJobs { once, .. } => named("done to many", once),
-        Answer::JobChanged(once) => named("job changed", once),
-        Answer::OnSchedule { once, .. } => named("on a schedule", once),
-        Answer::AccessChanged(once) => named("access changed", once),
-        Answer::Audited(once) => named("audited", once),
-        Answer::SharePaused => vec!["pause of a share accepted".into()],
-        Answer::AddedTo { once, .. } => named("added to a queue", once),
-        Answer::LeaseSet => vec!["lease set".into()],
-        Answer::RoomMade(0) => vec!["no room to make".into()],
-        Answer::RoomMade(_) => vec!["room made".into()],
+        CommandReply::Completed { once, then } if then.is_empty() => named("completed", once),
+        CommandReply::Completed { once, .. } => vec![format!("completed {once:?} with then")],
+        CommandReply::Retrying { once, .. } => named("retrying", once),
+        CommandReply::Failed(once) => named("failed", once),
+        CommandReply::Released(once) => named("released", once),
+        CommandReply::Cancelled(once) => named("cancelled", once),
+        CommandReply::Retried { once, jobs } if jobs.is_empty() => named("retried none", once),
+        CommandReply::Retried { once, .. } => named("retried some", once),
+        CommandReply::QueueSet { once, is_new: true } => named("queue made", once),
+        CommandReply::QueueSet { once, .. } => named("queue set", once),
+        CommandReply::Purged { once, count: 0 } => named("purged none", once),
+        CommandReply::Purged { once, .. } => named("purged some", once),
+        CommandReply::QueueDeleted(once) => named("queue deleted", once),
+        CommandReply::DrainSet(once) => named("drain set", once),
+        CommandReply::WorkerDown(once) => named("worker down", once),
+        CommandReply::Switched(once) => named("switched", once),
+        CommandReply::TakenOver(once) => named("took over", once),
+        CommandReply::Discarded { once, count: 0 } => named("discarded none", once),
+        CommandReply::Discarded { once, .. } => named("discarded some", once),
+        CommandReply::DeadLettersBound(once) => named("dead letters bound", once),
+        CommandReply::OnJobs { once, .. } => named("done to many", once),
+        CommandReply::JobChanged(once) => named("job changed", once),
+        CommandReply::OnSchedule { once, .. } => named("on a schedule", once),
+        CommandReply::AccessChanged(once) => named("access changed", once),
+        CommandReply::Audited(once) => named("audited", once),
+        CommandReply::SharePaused => vec!["pause of a share accepted".into()],
+        CommandReply::AddedTo { once, .. } => named("added to a queue", once),
+        CommandReply::LeaseSet => vec!["lease set".into()],
+        CommandReply::RoomMade(0) => vec!["no room to make".into()],
+        CommandReply::RoomMade(_) => vec!["room made".into()],
     }
 }
 
-fn names_of_added(added: &Added) -> Vec<String> {
+fn names_of_added(added: &AddedJob) -> Vec<String> {
     let mut names = vec![format!("added {:?}", added.once)];
-    if added.once == Once::First && added.state == JobState::Blocked {
+    if added.once == CallEffect::First && added.state == JobState::Blocked {
         names.push("added blocked".into());
     }
-    if added.once == Once::First && added.state == JobState::Failed {
+    if added.once == CallEffect::First && added.state == JobState::Failed {
         names.push("added doomed".into());
     }
     names
 }
 
-fn name_of_claimed(claimed: &Claimed) -> String {
+fn name_of_claimed(claimed: &ClaimedJob) -> String {
     match claimed {
-        Claimed::Granted(_) => "claimed granted".into(),
-        Claimed::Lost { .. } => "claimed lost".into(),
+        ClaimedJob::Granted(_) => "claimed granted".into(),
+        ClaimedJob::Lost { .. } => "claimed lost".into(),
     }
 }
 

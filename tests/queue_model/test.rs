@@ -29,7 +29,7 @@ use bytes::Bytes;
 use commands::{Generator, Profile};
 use mimalloc::MiMalloc;
 use model::Model;
-use queue::{Applied, Capacity, Command, Entry, Rev, State, StoredPayload, invariants};
+use queue::{ApplyResult, Capacity, Command, Entry, Rev, State, StoredPayload, invariants};
 use tally::Tally;
 
 /// The server's allocator: every comparison builds views and drops them.
@@ -203,7 +203,7 @@ impl Pair {
     }
 
     /// Applies an entry to both and compares all that can be seen.
-    fn take(&mut self, step: &Step) -> Result<Applied, String> {
+    fn take(&mut self, step: &Step) -> Result<ApplyResult, String> {
         self.foretell(&step.entry)?;
         let applied = self.state.apply(step.entry.clone());
         for (rev, payload) in &applied.to_store.0 {

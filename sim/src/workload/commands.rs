@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use quorate::{
     node::{Reason, Unavailable},
-    queue::{Action, BulkAction, Command, Complete, NewJob, Outcome, QueuePattern, Reach, Version},
+    queue::{
+        Action, BulkAction, Command, Complete, NewJob, Outcome, QueuePattern, QueueRestriction,
+        Version,
+    },
 };
 use tokio::time::{self, error::Elapsed};
 
@@ -98,8 +101,8 @@ impl Client {
 }
 
 /// A limit that excludes no queue, so that the checkers' promises hold as they are.
-fn reach() -> Reach {
-    Reach(Arc::new([QueuePattern::parse("*").expect("a star is a pattern")].into()))
+fn reach() -> QueueRestriction {
+    QueueRestriction(Arc::new([QueuePattern::parse("*").expect("a star is a pattern")].into()))
 }
 
 /// Whether a limit to some queues changes nothing about this command. It would make groups local.

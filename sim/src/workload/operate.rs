@@ -4,8 +4,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate::queue::{
-    Action, Add, Answer, Claim, Claimed, Command, Complete, Fail, Holding, JobId, JobState, Once,
-    Patch, QueueName, RequestId, Retry, RetryJobs, SetPlacement, SetQueue, Version, WorkerId,
+    Action, Add, CallEffect, Claim, ClaimedJob, Command, CommandReply, Complete, Fail, JobId,
+    JobState, LeaseRef, Patch, QueueName, RequestId, Retry, RetryJobs, SetPlacement, SetQueue,
+    Version, WorkerId,
 };
 use rand::RngExt;
 use tokio::time;
@@ -120,7 +121,7 @@ impl Client {
     }
 
     /// Claims a few of the jobs that nobody else takes.
-    pub(super) async fn claim_again(&mut self) -> Vec<Holding> {
+    pub(super) async fn claim_again(&mut self) -> Vec<LeaseRef> {
         self.made += 1;
         let claim = Claim {
             worker: self.worker(),
@@ -134,10 +135,10 @@ impl Client {
         };
         let claimed = self.handle.claim_named(claim, Duration::ZERO, HOLD);
         let Ok(Ok(outcome)) = time::timeout(PATIENCE, claimed).await else { return Vec::new() };
-        let Ok(Answer::Claimed(jobs)) = outcome.result else { return Vec::new() };
+        let Ok(CommandReply::Claimed(jobs)) = outcome.result else { return Vec::new() };
         let held = jobs.into_iter().filter_map(|job| match job {
-            Claimed::Granted(grant) => Some(Holding { job: grant.job, token: grant.token }),
-            Claimed::Lost { .. } => None,
+            ClaimedJob::Granted(grant) => Some(LeaseRef { job: grant.job, token: grant.token }),
+            ClaimedJob::Lost { .. } => None,
         });
         held.collect()
     }
@@ -160,13 +161,13 @@ impl Client {
 }
 
 /// The result that a repeat must get, given the result of the original operation.
-fn as_duplicate(mut answer: Answer) -> Answer {
+fn as_duplicate(mut answer: CommandReply) -> CommandReply {
     match &mut answer {
-        Answer::Retried { once, .. }
-        | Answer::QueueSet { once, .. }
-        | Answer::Purged { once, .. }
-        | Answer::QueueDeleted(once)
-        | Answer::DrainSet(once) => *once = Once::Duplicate,
+        CommandReply::Retried { once, .. }
+        | CommandReply::QueueSet { once, .. }
+        | CommandReply::Purged { once, .. }
+        | CommandReply::QueueDeleted(once)
+        | CommandReply::DrainSet(once) => *once = CallEffect::Duplicate,
         other => panic!("{other:?} is the result of no operation"),
     }
     answer

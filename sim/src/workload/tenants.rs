@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use quorate::queue::{
-    Action, AddTo, AddUnique, AddWith, Answer, CancelLate, Command, Complete, CompleteUnique,
-    CompleteWith, Conditions, ConfigureQueue, JobId, NewJob, OnDuplicate, Patch, PauseShare,
-    QueueName, SetLease, SetQueue, SetShareLimits, ShareName, UNIQUE_TAG,
+    Action, AddToExistingQueue, AddUnique, AddWithConditions, CancelByToken, Command, CommandReply,
+    Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue, JobId, NewJob,
+    OnDuplicate, Patch, PauseShare, QueueName, SetLease, SetQueue, SetShareLimits, ShareName,
+    UNIQUE_TAG,
 };
 use rand::RngExt;
 
@@ -28,21 +29,23 @@ impl Client {
         };
         self.act("limits", Action::ConfigureQueue(Box::new(configure))).await;
         let (jobs, conditions, modes) = self.unique_jobs(3);
-        let add = AddWith { jobs, conditions, private: BTreeSet::new() };
+        let add = AddWithConditions { jobs, conditions, private: BTreeSet::new() };
         let add = Command::AddUnique(Box::new(AddUnique { add, modes }));
         let first = self.answer(add.clone()).await;
         for holding in self.claim_again().await {
             let ms = self.rng.random_range(1..1_000);
             _ = self.answer(Command::PauseShare(PauseShare { holding: holding.clone(), ms })).await;
             let (then, conditions, modes) = self.unique_jobs(1);
-            let with =
-                CompleteWith { complete: Complete { holding, result: None, then }, conditions };
+            let with = CompleteWithConditions {
+                complete: Complete { holding, result: None, then },
+                conditions,
+            };
             _ = self
                 .answer(Command::CompleteUnique(Box::new(CompleteUnique { with, modes })))
                 .await;
         }
-        if let Ok(Answer::Added(first)) = first
-            && let Ok(Answer::Added(repeated)) = self.answer(add).await
+        if let Ok(CommandReply::Added(first)) = first
+            && let Ok(CommandReply::Added(repeated)) = self.answer(add).await
         {
             let are_same = first.iter().map(|job| &job.id).eq(repeated.iter().map(|job| &job.id));
             assert!(are_same, "a unique add is not safe to repeat: {first:?}, then {repeated:?}");
@@ -58,7 +61,7 @@ impl Client {
         self.made += 1;
         let job =
             new_job(AGAIN, name(&format!("{}.message.{}", self.name, self.made), JobId::parse));
-        let add = AddTo {
+        let add = AddToExistingQueue {
             job,
             conditions: Conditions::default(),
             key: Some(self.rng.random_range(0..1_000)),
@@ -70,7 +73,7 @@ impl Client {
                 .answer(Command::SetLease(SetLease { holding: holding.clone(), lease_ms }))
                 .await;
             _ = self
-                .answer(Command::CancelLate(CancelLate { holding, queue: queue.clone() }))
+                .answer(Command::CancelLate(CancelByToken { holding, queue: queue.clone() }))
                 .await;
         }
     }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::response::Failure;
 use crate::{
     node::{DiskShortage, Handle, Reason, SHORTAGE_RETRY_AFTER_MS, Unavailable},
-    queue::{Answer, Outcome, Rejection, Rev},
+    queue::{CommandReply, Outcome, Rejection, Rev},
     wire::{ApiError, Code},
 };
 
@@ -23,7 +23,7 @@ pub(crate) enum RequestShape {
 pub(crate) fn accepted<T>(
     outcome: Outcome,
     shape: RequestShape,
-    read: impl FnOnce(Answer) -> Option<T>,
+    read: impl FnOnce(CommandReply) -> Option<T>,
 ) -> Result<(T, Rev), Failure> {
     let rev = outcome.rev;
     match outcome.result {

@@ -18,8 +18,8 @@ use crate::{
     },
     node::{Consistency, View},
     queue::{
-        self, Action, BulkAction, ChangeJob, ErrorGroups, Filter, JOBS_AT_ONCE, JobChange, JobId,
-        JobNumber, JobState, OnJobs, Rev, State,
+        self, Action, BulkAction, BulkCommand, ChangeJob, ErrorGroups, Filter, JOBS_AT_ONCE,
+        JobChange, JobId, JobNumber, JobState, Rev, State,
     },
     wire::{
         BulkAmong, BulkDeed, BulkDone, BulkRequest, BulkResponse, ChangeRequest, ChangeResponse,
@@ -84,7 +84,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Answer, Failure> {
         return Ok(Answer::ok(&body).at(found.rev));
     }
     let mut steps = Steps::new(&call, request_id, &asked)?;
-    let on = OnJobs {
+    let on = BulkCommand {
         asked: asked.into(),
         jobs: Vec::new(),
         states: filter.states.clone(),
@@ -123,7 +123,7 @@ pub(super) async fn bulk(mut call: Call) -> Result<Answer, Failure> {
 }
 
 /// Divides an action among the jobs that were found.
-fn plan_of(on: &OnJobs, found: &Found) -> Plan {
+fn plan_of(on: &BulkCommand, found: &Found) -> Plan {
     let cost = |dependencies| match &on.action {
         BulkAction::Retry | BulkAction::Cancel => Cost { bytes: 0, dependencies },
         BulkAction::Discard => Cost::default(),
@@ -133,7 +133,7 @@ fn plan_of(on: &OnJobs, found: &Found) -> Plan {
     let step = |place: usize, asked: &Arc<str>| {
         let jobs = cut[place].clone();
         let next = if place + 1 == cut.len() { found.next } else { jobs.last().copied() };
-        Action::OnJobs(Box::new(OnJobs { asked: Arc::clone(asked), jobs, next, ..on.clone() }))
+        Action::OnJobs(Box::new(BulkCommand { asked: Arc::clone(asked), jobs, next, ..on.clone() }))
     };
     // The request id of a step already depends on the request, whose text has the payload a second time.
     let steps = (0..cut.len()).map(|place| vec![step(place, &Arc::default())]).collect();

@@ -10,7 +10,7 @@ use crate::{
         convert::{command, present},
     },
     node::{Consistency, Unavailable},
-    queue::{Claimed, Command, DependencyView, Holding, JobId, Outcome, Rev, State},
+    queue::{ClaimedJob, Command, DependencyView, JobId, LeaseRef, Outcome, Rev, State},
     wire::{ClaimBatchResponse, ClaimKind, ClaimRequest, ClaimResponse, Dependency, Done, Work},
 };
 
@@ -157,13 +157,13 @@ pub(super) async fn end_and_claim(
 /// The states and results of the jobs that the claimed jobs depend on, as far as the caller may see them.
 async fn dependencies(
     call: &Call,
-    claimed: &[Claimed],
+    claimed: &[ClaimedJob],
 ) -> Result<BTreeMap<JobId, Vec<DependencyView>>, Unavailable> {
     let jobs: Vec<JobId> = claimed
         .iter()
         .filter_map(|claimed| match claimed {
-            Claimed::Granted(grant) => Some(grant.job.clone()),
-            Claimed::Lost { .. } => None,
+            ClaimedJob::Granted(grant) => Some(grant.job.clone()),
+            ClaimedJob::Lost { .. } => None,
         })
         .collect();
     let (mut known, mut jobs) = (BTreeMap::new(), jobs.into_iter());
@@ -209,10 +209,10 @@ fn tell_dependencies(work: &mut [Work], mut known: BTreeMap<JobId, Vec<Dependenc
     }
 }
 
-fn holdings(claimed: &[Claimed]) -> Vec<Holding> {
+fn holdings(claimed: &[ClaimedJob]) -> Vec<LeaseRef> {
     let granted = claimed.iter().filter_map(|claimed| match claimed {
-        Claimed::Granted(grant) => Some(Holding { job: grant.job.clone(), token: grant.token }),
-        Claimed::Lost { .. } => None,
+        ClaimedJob::Granted(grant) => Some(LeaseRef { job: grant.job.clone(), token: grant.token }),
+        ClaimedJob::Lost { .. } => None,
     });
     granted.collect()
 }

@@ -7,8 +7,8 @@ use crate::{
     },
     node::Consistency,
     queue::{
-        Action, BoundDeadLetters, DeadLetterBounds, DeadLettersView, DiscardJobs, JobState,
-        QueueName, Rev, State,
+        Action, DeadLetterBounds, DeadLettersView, DiscardJobs, JobState, QueueName, Rev,
+        SetDeadLetterLimits, State,
     },
     wire::{
         DeadLettersResponse, DiscardRequest, DiscardResponse, Discarded, ReadQuery,
@@ -55,7 +55,7 @@ pub(super) async fn get(call: Call) -> Result<Answer, Failure> {
 
 pub(super) async fn set(mut call: Call) -> Result<Answer, Failure> {
     let request = SetDeadLettersRequest::parse(&call.body_alone()?)?;
-    let bound = BoundDeadLetters { jobs_max: request.max_jobs, bytes_max: request.max_bytes };
+    let bound = SetDeadLetterLimits { jobs_max: request.max_jobs, bytes_max: request.max_bytes };
     call.operate(request.request_id, Action::BoundDeadLetters(bound)).await?;
     let seen = State::dead_letters;
     let view = call.server.handle.read(Consistency::Linearizable, call.hold, seen).await?;

@@ -15,8 +15,8 @@ use crate::{
     },
     node::{Calendar, Consistency, InvalidTimes, Unavailable, View},
     queue::{
-        self, Action, JobId, JobOutline, Missed, Overlap, Rejection, RequestId, ScheduleName,
-        State, Times, WallMs,
+        self, Action, JobId, JobOutline, MissedRunPolicy, OverlapPolicy, Recurrence, Rejection,
+        RequestId, ScheduleName, State, WallMs,
     },
     wire::{
         ApiError, Done, GetScheduleQuery, MissedTimes, OperationRequest, Overlapping, Schedule,
@@ -170,7 +170,7 @@ async fn carry_out(
 }
 
 /// The first time after `now_ms`.
-fn next_of(times: &Times, now_ms: u64) -> Result<Option<WallMs>, ApiError> {
+fn next_of(times: &Recurrence, now_ms: u64) -> Result<Option<WallMs>, ApiError> {
     let calendar = Calendar::of(times)
         .map_err(|InvalidTimes { field, reason }| ApiError::invalid(field, reason))?;
     Ok(calendar.next_after(WallMs(now_ms)))
@@ -186,10 +186,10 @@ fn with_last(state: &State, schedule: &queue::Schedule) -> WithLast {
 /// Describes a schedule, with its next `count` times.
 fn shown((schedule, last): WithLast, now: WallMs, count: usize) -> Schedule {
     let (cron, time_zone, every_ms) = match &schedule.times {
-        Times::Cron { expression, time_zone } => {
+        Recurrence::Cron { expression, time_zone } => {
             (Some(expression.to_string()), Some(time_zone.to_string()), None)
         }
-        Times::Every(period_ms) => (None, None, Some(*period_ms)),
+        Recurrence::Every(period_ms) => (None, None, Some(*period_ms)),
     };
     // Another node may know a time zone that this node doesn't.
     let calendar = Calendar::of(&schedule.times).ok();
@@ -204,17 +204,17 @@ fn shown((schedule, last): WithLast, now: WallMs, count: usize) -> Schedule {
         every_ms,
         job: to_raw_value(&job).expect("a job has string keys"),
         missed: match schedule.missed {
-            Missed::None => MissedTimes::None,
-            Missed::Last => MissedTimes::Last,
-            Missed::All(_) => MissedTimes::All,
+            MissedRunPolicy::None => MissedTimes::None,
+            MissedRunPolicy::Last => MissedTimes::Last,
+            MissedRunPolicy::All(_) => MissedTimes::All,
         },
         missed_max: match schedule.missed {
-            Missed::All(most) => Some(most),
-            Missed::None | Missed::Last => None,
+            MissedRunPolicy::All(most) => Some(most),
+            MissedRunPolicy::None | MissedRunPolicy::Last => None,
         },
         overlap: match schedule.overlap {
-            Overlap::Add => Overlapping::Add,
-            Overlap::Skip => Overlapping::Skip,
+            OverlapPolicy::Add => Overlapping::Add,
+            OverlapPolicy::Skip => Overlapping::Skip,
         },
         paused: schedule.is_paused,
         times_ms: std::iter::successors(first, next).take(count).map(|at| at.0).collect(),

@@ -11,7 +11,7 @@ use crate::{
         convert::{Hints, command, present},
     },
     node::LeaseWatch,
-    queue::{Command, Heartbeat, Holding, JobId, Outcome},
+    queue::{Command, Heartbeat, JobId, LeaseRef, Outcome},
     wire::{
         AndClaim, AndNext, ApiError, BeatStatus, ClaimKind, ClaimRequest, CompleteBatchRequest,
         CompleteBatchResponse, CompleteRequest, FailRequest, HeartbeatRequest, HeartbeatResponse,
@@ -21,7 +21,7 @@ use crate::{
 
 pub(super) async fn start(mut call: Call) -> Result<Answer, Failure> {
     let start = StartRequest::parse(&call.body_alone()?)?;
-    let holding = Holding { job: start.work_id.clone(), token: start.token };
+    let holding = LeaseRef { job: start.work_id.clone(), token: start.token };
     call.settle(start.work_id, Command::Start(holding)).await
 }
 

@@ -7,14 +7,14 @@ use crate::{
         convert::present::{error_of, why},
     },
     node::{Consistency, View},
-    queue::{Found, JobId, JobState, QueueName, Rejection, State, Waits},
+    queue::{JobId, JobOrTombstone, JobState, QueueName, Rejection, State, WaitExplanation},
     wire::{Freshness, WhyResponse},
 };
 
 /// What the state says about the job in question.
 enum Looked {
     /// The job, and its error if it has failed.
-    Job(Waits, Option<String>),
+    Job(WaitExplanation, Option<String>),
     /// The job has ended and left the state.
     Left(JobId, JobState),
     /// The queue has no unfinished job.
@@ -24,8 +24,8 @@ enum Looked {
 pub(super) async fn of_job(call: Call) -> Result<Answer, Failure> {
     let job = call.named("work_id", JobId::parse)?;
     let looked = |state: &State| match state.job(&job)? {
-        Found::Job(view) => Some(Looked::Job(state.why(&job)?, error_of(&view))),
-        Found::Tombstone(left) => Some(Looked::Left(left.id, left.state)),
+        JobOrTombstone::Job(view) => Some(Looked::Job(state.why(&job)?, error_of(&view))),
+        JobOrTombstone::Tombstone(left) => Some(Looked::Left(left.id, left.state)),
     };
     answer(&call, looked, || Rejection::JobNotFound { job: job.clone() }, None).await
 }

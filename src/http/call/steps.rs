@@ -15,8 +15,8 @@ use crate::{
     },
     node::Consistency,
     queue::{
-        Action, BulkAction, Command, MADE_BYTES_MAX, OnJobs, Operation, Rejection, RequestId, Rev,
-        State,
+        Action, BulkAction, BulkCommand, Command, MADE_BYTES_MAX, Operation, Rejection, RequestId,
+        Rev, State,
     },
     wire::{ApiError, Code},
 };
@@ -172,7 +172,7 @@ impl<'call> Steps<'call> {
 
     /// Takes the call's own request id, and adds up the responses of the steps.
     async fn finish(&self) -> Result<(Operated, Rev), Failure> {
-        let nothing = OnJobs {
+        let nothing = BulkCommand {
             asked: self.prefix.as_str().into(),
             jobs: Vec::new(),
             states: Vec::new(),

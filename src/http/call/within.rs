@@ -10,8 +10,8 @@ use crate::{
     http::answer::Failure,
     node::Consistency,
     queue::{
-        Command, Complete, Holding, JobId, NewJob, Permission, QueueName, Reach, State, Version,
-        WorkerId,
+        Command, Complete, JobId, LeaseRef, NewJob, Permission, QueueName, QueueRestriction, State,
+        Version, WorkerId,
     },
     wire::{ApiError, Code},
 };
@@ -55,7 +55,7 @@ impl<'command> Concerned<'command> {
             new: complete.then.iter().collect(),
             known: vec![&complete.holding.job],
         };
-        let held = |holding: &'command Holding| Self { new: vec![], known: vec![&holding.job] };
+        let held = |holding: &'command LeaseRef| Self { new: vec![], known: vec![&holding.job] };
         Some(match command {
             Command::Add(add) => Self { new: add.jobs.iter().collect(), known: vec![] },
             Command::AddWith(add) => Self { new: add.jobs.iter().collect(), known: vec![] },
@@ -92,10 +92,10 @@ impl Call {
     }
 
     /// The caller's queues, if it has only some and the rules can keep it within them.
-    fn reach(&self) -> Option<Reach> {
+    fn reach(&self) -> Option<QueueRestriction> {
         let limits = self.limits()?;
         let is_known = self.server.handle.log_version().in_force >= Version::SIXTH.0;
-        is_known.then(|| Reach(Arc::new(limits.queues.clone())))
+        is_known.then(|| QueueRestriction(Arc::new(limits.queues.clone())))
     }
 
     /// The worker that calls under this name.

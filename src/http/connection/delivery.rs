@@ -18,7 +18,7 @@ use tokio::runtime::Handle as Runtime;
 
 use crate::{
     node::Handle,
-    queue::{Command, Holding, Release},
+    queue::{Command, LeaseRef, Release},
 };
 
 /// How long a release waits for a leader; after that the lease ends the grant.
@@ -29,12 +29,12 @@ const HOLD: Duration = Duration::from_secs(5);
 pub(crate) struct Grants {
     handle: Handle,
     runtime: Runtime,
-    holdings: Vec<Holding>,
+    holdings: Vec<LeaseRef>,
 }
 
 impl Grants {
     /// Must be called on the server's runtime, because the release runs there.
-    pub(crate) fn new(handle: Handle, holdings: Vec<Holding>) -> Self {
+    pub(crate) fn new(handle: Handle, holdings: Vec<LeaseRef>) -> Self {
         Self { handle, runtime: Runtime::current(), holdings }
     }
 

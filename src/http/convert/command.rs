@@ -12,12 +12,13 @@ use serde_json::value::RawValue;
 use super::present;
 use crate::{
     queue::{
-        Action, Add, AddUnique, AddWith, Backoff, Beat, Claim, ClaimWith, Command, Complete,
-        CompleteUnique, CompleteWith, Conditions, ConfigureQueue, Delay, Fail, Filter, Has,
-        Heartbeat, Holding, JobChange, JobId, Missed, NAME_DEFAULT, Need, NewJob, OnDuplicate,
-        Overlap, PRIORITY_DEFAULT, Patch, PauseShare, Payload, QueueName, RankedClaim, Release,
-        RequestId, Retry, RetryJobs, ScheduleName, SetPlacement, SetQueue, SetRetryPolicy,
-        SetSchedule, SetShareLimits, Times, UNIQUE_TAG, WallMs, WorkType,
+        Action, Add, AddUnique, AddWithConditions, Backoff, Claim, ClaimWithCapacity, Command,
+        Complete, CompleteUnique, CompleteWithConditions, Conditions, ConfigureQueue, Delay, Fail,
+        Filter, Heartbeat, HeartbeatItem, JobChange, JobId, LeaseRef, MissedRunPolicy,
+        NAME_DEFAULT, Need, NewJob, OnDuplicate, OverlapPolicy, PRIORITY_DEFAULT, Patch,
+        PauseShare, Payload, QueueName, RankedClaim, Recurrence, Release, RequestId, Resource,
+        Retry, RetryJobs, ScheduleName, SetPlacement, SetQueue, SetRetryPolicy, SetSchedule,
+        SetShareLimits, UNIQUE_TAG, WallMs, WorkType,
     },
     wire,
 };
@@ -64,11 +65,11 @@ fn need((name, need): (String, wire::Need)) -> (Arc<str>, Need) {
     (name.into(), need)
 }
 
-fn has((name, has): (String, wire::Has)) -> (Arc<str>, Has) {
+fn has((name, has): (String, wire::Has)) -> (Arc<str>, Resource) {
     let has = match has {
-        wire::Has::Amount(amount) => Has::Amount(amount),
-        wire::Has::Kind(kind) => Has::Kinds([kind.into()].into()),
-        wire::Has::Kinds(kinds) => Has::Kinds(kinds.into_iter().map(Arc::from).collect()),
+        wire::Has::Amount(amount) => Resource::Amount(amount),
+        wire::Has::Kind(kind) => Resource::Kinds([kind.into()].into()),
+        wire::Has::Kinds(kinds) => Resource::Kinds(kinds.into_iter().map(Arc::from).collect()),
     };
     (name.into(), has)
 }
@@ -86,12 +87,12 @@ pub(crate) fn add(wanted: Vec<Wanted>) -> Command {
     let modes = modes(&wanted);
     let (jobs, conditions) = apart(wanted);
     if let Some(modes) = modes {
-        let add = AddWith { jobs, conditions, private };
+        let add = AddWithConditions { jobs, conditions, private };
         Command::AddUnique(Box::new(AddUnique { add, modes }))
     } else if conditions.is_empty() && private.is_empty() {
         Command::Add(Add { jobs })
     } else {
-        Command::AddWith(AddWith { jobs, conditions, private })
+        Command::AddWith(AddWithConditions { jobs, conditions, private })
     }
 }
 
@@ -186,13 +187,13 @@ pub fn claim(
         request_id,
         labels: claim.labels,
     };
-    RankedClaim { with: ClaimWith { claim, capacity }, rank }
+    RankedClaim { with: ClaimWithCapacity { claim, capacity }, rank }
 }
 
 /// The heartbeat that a request describes.
 pub fn heartbeat(heartbeat: wire::HeartbeatRequest) -> Heartbeat {
-    let items = heartbeat.items.into_iter().map(|beat| Beat {
-        holding: Holding { job: beat.work_id, token: beat.token },
+    let items = heartbeat.items.into_iter().map(|beat| HeartbeatItem {
+        holding: LeaseRef { job: beat.work_id, token: beat.token },
         lease_ms: beat.lease_ms,
         progress: beat.progress.map(json_bytes),
     });
@@ -209,17 +210,17 @@ pub fn complete(complete: wire::CompleteRequest, fresh_id: impl Fn() -> JobId) -
     let modes = modes(&then);
     let (then, conditions) = apart(then);
     let complete = Complete {
-        holding: Holding { job: complete.work_id, token: complete.token },
+        holding: LeaseRef { job: complete.work_id, token: complete.token },
         result: complete.result.map(json_bytes),
         then,
     };
     if let Some(modes) = modes {
-        let with = CompleteWith { complete, conditions };
+        let with = CompleteWithConditions { complete, conditions };
         Command::CompleteUnique(Box::new(CompleteUnique { with, modes }))
     } else if conditions.is_empty() {
         Command::Complete(complete)
     } else {
-        Command::CompleteWith(Box::new(CompleteWith { complete, conditions }))
+        Command::CompleteWith(Box::new(CompleteWithConditions { complete, conditions }))
     }
 }
 
@@ -231,7 +232,7 @@ pub fn fail(fail: wire::FailRequest) -> Fail {
         (_, None) => Retry::Backoff,
     };
     Fail {
-        holding: Holding { job: fail.work_id, token: fail.token },
+        holding: LeaseRef { job: fail.work_id, token: fail.token },
         error: fail.error.map(Arc::from),
         retry,
     }
@@ -240,13 +241,13 @@ pub fn fail(fail: wire::FailRequest) -> Fail {
 /// The release that a request describes.
 pub fn release(release: wire::ReleaseRequest) -> Release {
     Release {
-        holding: Holding { job: release.work_id, token: release.token },
+        holding: LeaseRef { job: release.work_id, token: release.token },
         delay_ms: release.delay_ms.unwrap_or(0),
     }
 }
 
 /// The command for `pause_share_ms`. It must come before the failure or release, while the token still holds the job.
-pub fn pause_share(holding: &Holding, pause_share_ms: Option<u64>) -> Option<Command> {
+pub fn pause_share(holding: &LeaseRef, pause_share_ms: Option<u64>) -> Option<Command> {
     pause_share_ms.map(|ms| Command::PauseShare(PauseShare { holding: holding.clone(), ms }))
 }
 
@@ -344,13 +345,13 @@ pub(crate) fn job_change(changes: wire::JobChanges) -> JobChange {
 }
 
 /// The times of a schedule.
-pub(crate) fn times(set: &wire::SetScheduleRequest) -> Times {
+pub(crate) fn times(set: &wire::SetScheduleRequest) -> Recurrence {
     match (&set.cron, set.every_ms) {
-        (Some(expression), _) => Times::Cron {
+        (Some(expression), _) => Recurrence::Cron {
             expression: expression.as_str().into(),
             time_zone: set.time_zone.as_deref().unwrap_or("UTC").into(),
         },
-        (None, every_ms) => Times::Every(every_ms.unwrap_or(u64::MAX)),
+        (None, every_ms) => Recurrence::Every(every_ms.unwrap_or(u64::MAX)),
     }
 }
 
@@ -369,13 +370,13 @@ pub(crate) fn set_schedule(
         job,
         conditions,
         missed: match set.missed {
-            wire::MissedTimes::None => Missed::None,
-            wire::MissedTimes::Last => Missed::Last,
-            wire::MissedTimes::All => Missed::All(set.missed_max),
+            wire::MissedTimes::None => MissedRunPolicy::None,
+            wire::MissedTimes::Last => MissedRunPolicy::Last,
+            wire::MissedTimes::All => MissedRunPolicy::All(set.missed_max),
         },
         overlap: match set.overlap {
-            wire::Overlapping::Add => Overlap::Add,
-            wire::Overlapping::Skip => Overlap::Skip,
+            wire::Overlapping::Add => OverlapPolicy::Add,
+            wire::Overlapping::Skip => OverlapPolicy::Skip,
         },
         is_paused: set.paused,
         next,

@@ -12,8 +12,8 @@ use serde_json::value::{RawValue, to_raw_value};
 use crate::{
     http::answer::{Failure, RequestShape, accepted},
     queue::{
-        self, Added, Answer, BeatStatus, Claimed, Grant, JobId, JobNumber, Once, Outcome, Payload,
-        Rev,
+        self, AddedJob, CallEffect, ClaimedJob, CommandReply, Grant, HeartbeatItemStatus, JobId,
+        JobNumber, Outcome, Payload, Rev,
     },
     wire::{
         self, AddResponse, AddedItem, Done, GrantedWork, HeartbeatResponse, LostWork,
@@ -23,24 +23,24 @@ use crate::{
 
 pub(crate) use lost::error_of;
 
-fn is_duplicate(once: Once) -> bool {
-    once == Once::Duplicate
+fn is_duplicate(once: CallEffect) -> bool {
+    once == CallEffect::Duplicate
 }
 
-// The functions that take an [`Answer`] return `None` for results of other commands.
+// The functions that take an [`CommandReply`] return `None` for results of other commands.
 
 /// The jobs of an `add`.
-pub(crate) fn added(answer: Answer) -> Option<Vec<Added>> {
-    let Answer::Added(added) = answer else { return None };
+pub(crate) fn added(answer: CommandReply) -> Option<Vec<AddedJob>> {
+    let CommandReply::Added(added) = answer else { return None };
     Some(added)
 }
 
 /// The only job of an `add`.
-pub(crate) fn added_one(answer: Answer) -> Option<Added> {
+pub(crate) fn added_one(answer: CommandReply) -> Option<AddedJob> {
     added(answer)?.pop()
 }
 
-pub(crate) fn add_response(job: Added, rev: Rev) -> AddResponse {
+pub(crate) fn add_response(job: AddedJob, rev: Rev) -> AddResponse {
     AddResponse {
         status: Done::Added,
         work_id: job.id,
@@ -54,20 +54,20 @@ pub(crate) fn add_response(job: Added, rev: Rev) -> AddResponse {
     }
 }
 
-pub(crate) fn added_item(job: Added) -> AddedItem {
+pub(crate) fn added_item(job: AddedJob) -> AddedItem {
     AddedItem { work_id: job.id, duplicate: is_duplicate(job.once), hint: None }
 }
 
 /// The jobs of a claim; empty when nothing was ready.
-pub(crate) fn claimed(answer: Answer) -> Option<Vec<Claimed>> {
-    let Answer::Claimed(claimed) = answer else { return None };
+pub(crate) fn claimed(answer: CommandReply) -> Option<Vec<ClaimedJob>> {
+    let CommandReply::Claimed(claimed) = answer else { return None };
     Some(claimed)
 }
 
-pub(crate) fn work(claimed: Claimed) -> Work {
+pub(crate) fn work(claimed: ClaimedJob) -> Work {
     match claimed {
-        Claimed::Granted(grant) => Work::Granted(Box::new(granted(grant))),
-        Claimed::Lost { job, token, state } => {
+        ClaimedJob::Granted(grant) => Work::Granted(Box::new(granted(grant))),
+        ClaimedJob::Lost { job, token, state } => {
             Work::Lost(LostWork { work_id: job, token, lost: true, state })
         }
     }
@@ -118,33 +118,33 @@ pub(crate) fn settled(job: JobId, outcome: Outcome) -> Result<SettleResponse, Fa
 }
 
 /// The response to `start`, `complete`, `fail`, `release` and `cancel`.
-fn settle_response(work_id: JobId, answer: Answer, rev: Rev) -> Option<SettleResponse> {
+fn settle_response(work_id: JobId, answer: CommandReply, rev: Rev) -> Option<SettleResponse> {
     let (status, once, run_at, then) = match answer {
-        Answer::Started(once) => (Done::Started, once, None, Vec::new()),
-        Answer::Completed { once, then } => (Done::Completed, once, None, then),
-        Answer::Retrying { once, run_at } => (Done::Retrying, once, Some(run_at), Vec::new()),
-        Answer::Failed(once) => (Done::Failed, once, None, Vec::new()),
-        Answer::Released(once) => (Done::Released, once, None, Vec::new()),
-        Answer::Cancelled(once) => (Done::Cancelled, once, None, Vec::new()),
+        CommandReply::Started(once) => (Done::Started, once, None, Vec::new()),
+        CommandReply::Completed { once, then } => (Done::Completed, once, None, then),
+        CommandReply::Retrying { once, run_at } => (Done::Retrying, once, Some(run_at), Vec::new()),
+        CommandReply::Failed(once) => (Done::Failed, once, None, Vec::new()),
+        CommandReply::Released(once) => (Done::Released, once, None, Vec::new()),
+        CommandReply::Cancelled(once) => (Done::Cancelled, once, None, Vec::new()),
         _ => return None,
     };
     let (run_at_ms, then) = (run_at.map(|at| at.0), then.into_iter().map(added_item).collect());
     Some(SettleResponse { status, work_id, run_at_ms, then, duplicate: is_duplicate(once), rev })
 }
 
-pub(crate) fn heartbeat(answer: Answer, rev: Rev) -> Option<HeartbeatResponse> {
-    let Answer::Heartbeat { items, drain } = answer else { return None };
+pub(crate) fn heartbeat(answer: CommandReply, rev: Rev) -> Option<HeartbeatResponse> {
+    let CommandReply::Heartbeat { items, drain } = answer else { return None };
     let items = items.into_iter().map(beaten).collect();
     Some(HeartbeatResponse { items, drain, lost: None, rev })
 }
 
-pub(crate) fn beaten(beaten: queue::Beaten) -> wire::Beaten {
+pub(crate) fn beaten(beaten: queue::HeartbeatResult) -> wire::Beaten {
     let (status, lease_expires_in_ms) = match beaten.status {
-        BeatStatus::Extended { lease_expires_in_ms } => {
+        HeartbeatItemStatus::Extended { lease_expires_in_ms } => {
             (wire::BeatStatus::Extended, Some(lease_expires_in_ms))
         }
-        BeatStatus::Lost => (wire::BeatStatus::Lost, None),
-        BeatStatus::CancelRequested => (wire::BeatStatus::CancelRequested, None),
+        HeartbeatItemStatus::Lost => (wire::BeatStatus::Lost, None),
+        HeartbeatItemStatus::CancelRequested => (wire::BeatStatus::CancelRequested, None),
     };
     wire::Beaten { work_id: beaten.job, token: beaten.token, status, lease_expires_in_ms }
 }
@@ -167,22 +167,24 @@ pub(crate) struct Operated {
 }
 
 /// The result of an operation on a queue, a schedule, a worker or jobs.
-pub(crate) fn operated(answer: Answer) -> Option<Operated> {
+pub(crate) fn operated(answer: CommandReply) -> Option<Operated> {
     let rest = Operated::default();
     let (once, operated) = match answer {
-        Answer::QueueDeleted(once)
-        | Answer::DrainSet(once)
-        | Answer::DeadLettersBound(once)
-        | Answer::JobChanged(once)
-        | Answer::AccessChanged(once)
-        | Answer::Audited(once) => (once, rest),
-        Answer::QueueSet { once, is_new } => (once, Operated { is_new, ..rest }),
-        Answer::Purged { once, count } | Answer::Discarded { once, count } => {
+        CommandReply::QueueDeleted(once)
+        | CommandReply::DrainSet(once)
+        | CommandReply::DeadLettersBound(once)
+        | CommandReply::JobChanged(once)
+        | CommandReply::AccessChanged(once)
+        | CommandReply::Audited(once) => (once, rest),
+        CommandReply::QueueSet { once, is_new } => (once, Operated { is_new, ..rest }),
+        CommandReply::Purged { once, count } | CommandReply::Discarded { once, count } => {
             (once, Operated { count: Some(count), ..rest })
         }
-        Answer::Retried { once, jobs } => (once, Operated { jobs, ..rest }),
-        Answer::OnSchedule { once, is_new, jobs } => (once, Operated { is_new, jobs, ..rest }),
-        Answer::OnJobs { once, count, next, stopped } => {
+        CommandReply::Retried { once, jobs } => (once, Operated { jobs, ..rest }),
+        CommandReply::OnSchedule { once, is_new, jobs } => {
+            (once, Operated { is_new, jobs, ..rest })
+        }
+        CommandReply::OnJobs { once, count, next, stopped } => {
             (once, Operated { count: Some(count), next, stopped, ..rest })
         }
         _ => return None,
@@ -206,7 +208,7 @@ mod tests {
     #[test]
     fn a_duplicate_completion_says_so_beside_the_jobs_of_then() {
         let job = JobId::parse("j").unwrap();
-        let answer = Answer::Completed { once: Once::Duplicate, then: Vec::new() };
+        let answer = CommandReply::Completed { once: CallEffect::Duplicate, then: Vec::new() };
         let json = serde_json::to_string(&settle_response(job, answer, Rev(9)).unwrap()).unwrap();
         assert_eq!(json, r#"{"status":"completed","work_id":"j","duplicate":true,"rev":9}"#);
     }

@@ -14,8 +14,8 @@ use crate::{
     http::answer::{Answer, Failure, refused},
     node::Consistency,
     queue::{
-        CancelLate, Command, Complete, Holding, JobId, Outcome, QueueName, QueueView, Rejection,
-        SetLease, State, Token,
+        CancelByToken, Command, Complete, JobId, LeaseRef, Outcome, QueueName, QueueView,
+        Rejection, SetLease, State, Token,
     },
 };
 
@@ -40,16 +40,16 @@ enum Stale {
     Unknown,
 }
 
-pub(super) fn encode(queue: &QueueName, holding: &Holding) -> String {
+pub(super) fn encode(queue: &QueueName, holding: &LeaseRef) -> String {
     BASE64URL_NOPAD.encode(format!("{queue} {} {}", holding.job, holding.token.0).as_bytes())
 }
 
 /// Reads a handle. `None` if it is malformed, or of another queue.
-pub(super) fn decode(queue: &QueueName, handle: &str) -> Option<Holding> {
+pub(super) fn decode(queue: &QueueName, handle: &str) -> Option<LeaseRef> {
     (handle.len() <= HANDLE_BYTES_MAX).then_some(())?;
     let text = String::from_utf8(BASE64URL_NOPAD.decode(handle.as_bytes()).ok()?).ok()?;
     let (job, token) = text.strip_prefix(queue.as_str())?.strip_prefix(' ')?.split_once(' ')?;
-    Some(Holding { job: JobId::parse(job).ok()?, token: Token(token.parse().ok()?) })
+    Some(LeaseRef { job: JobId::parse(job).ok()?, token: Token(token.parse().ok()?) })
 }
 
 pub(super) async fn delete(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
@@ -102,7 +102,7 @@ async fn act(
             (None, ..) | (Some(Stale::Gone), Verb::Delete, _) | (Some(Stale::Late), Verb::Change, false) => Ok(Nothing {}),
             // Otherwise a handler that is slower than the timeout would run again and again.
             (Some(Stale::Late), Verb::Delete, false) => {
-                late.push(Command::CancelLate(CancelLate { holding, queue: queue.name.clone() }));
+                late.push(Command::CancelLate(CancelByToken { holding, queue: queue.name.clone() }));
                 Ok(Nothing {})
             }
             (Some(Stale::Unknown), Verb::Delete, false) => Err(no_handle()),
@@ -119,7 +119,7 @@ fn command(
     queue: &QueueName,
     entry: &Fields,
     verb: Verb,
-) -> Result<(Command, (Holding, bool)), Failure> {
+) -> Result<(Command, (LeaseRef, bool)), Failure> {
     let holding =
         decode(queue, &entry.text("ReceiptHandle")?.unwrap_or_default()).ok_or_else(no_handle)?;
     if verb == Verb::Delete {

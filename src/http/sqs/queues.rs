@@ -23,8 +23,8 @@ use crate::{
         Unavailable,
     },
     queue::{
-        Action, Command, ConfigureQueue, Existence, NOTES_BYTES_MAX, Operation, Patch, QueueName,
-        QueueView, Rejection, SetQueue, State,
+        Action, Command, ConfigureQueue, NOTES_BYTES_MAX, Operation, Patch, QueueName,
+        QueuePrecondition, QueueView, Rejection, SetQueue, State,
     },
     wire::Code,
 };
@@ -58,7 +58,7 @@ pub(super) async fn create(sqs: &Sqs, request: Fields) -> Result<Answer, Failure
             .into_iter()
             .map(|(key, text)| (format!("{TAG}{key}"), Some(text)));
         configure.notes.extend(tags.chain([since(sqs), now(sqs, "CreatedTimestamp")]));
-        apply(sqs, "create", &change, Existence::IsNew).await?;
+        apply(sqs, "create", &change, QueuePrecondition::IsNew).await?;
         queue = after_change(sqs, &name).await?;
     }
     let shown = queue.map(|queue| settings::shown(sqs, &queue));
@@ -79,12 +79,17 @@ pub(super) async fn set(sqs: &Sqs, request: Fields) -> Result<Answer, Failure> {
     if request.parts("Attributes")?.len() == 0 {
         return Err(missing("Attributes"));
     }
-    apply(sqs, "set", &Change::of(sqs, &name, &request)?, Existence::Exists).await?;
+    apply(sqs, "set", &Change::of(sqs, &name, &request)?, QueuePrecondition::Exists).await?;
     done(sqs, &name).await
 }
 
 /// Sets attributes that have passed their checks.
-async fn apply(sqs: &Sqs, step: &str, change: &Change, only_if: Existence) -> Result<(), Failure> {
+async fn apply(
+    sqs: &Sqs,
+    step: &str,
+    change: &Change,
+    only_if: QueuePrecondition,
+) -> Result<(), Failure> {
     if let Patch::Set(target) = &change.configure.retries.dead_letters_to {
         sqs.read(Linearizable, |state| state.queue(target))
             .await?
@@ -172,7 +177,7 @@ fn is_for_lack_of_room(failure: &Failure) -> bool {
 fn noting(name: &QueueName, notes: BTreeMap<String, Option<String>>) -> Action {
     Action::ConfigureQueue(Box::new(ConfigureQueue {
         notes,
-        only_if: Some(Existence::Exists),
+        only_if: Some(QueuePrecondition::Exists),
         ..SetQueue::unchanged(name.clone()).into()
     }))
 }

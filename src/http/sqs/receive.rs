@@ -21,8 +21,8 @@ use crate::{
     },
     node::Consistency,
     queue::{
-        Claim, Claimed, Command, Found, Grant, Holding, JobView, LEASE_MS_MIN, QueueView,
-        Rejection, RequestId, Rev, SetLease, State, WorkerId,
+        Claim, ClaimedJob, Command, Grant, JobOrTombstone, JobView, LEASE_MS_MIN, LeaseRef,
+        QueueView, Rejection, RequestId, Rev, SetLease, State, WorkerId,
     },
 };
 
@@ -110,7 +110,7 @@ pub(super) async fn receive(sqs: &Sqs, request: Fields) -> Result<Answer, Failur
     let mut jobs = jobs.into_iter();
     let messages = grants.into_iter().map(|grant| {
         let job = match jobs.next().flatten() {
-            Some(Found::Job(job)) => Some(job),
+            Some(JobOrTombstone::Job(job)) => Some(job),
             _ => None,
         };
         asked.message(sqs, &queue, &grant, job.as_deref())
@@ -153,16 +153,16 @@ async fn claim_once(
     Ok((grants, rev, Some(undelivered)))
 }
 
-fn granted(claimed: Vec<Claimed>) -> Vec<Grant> {
+fn granted(claimed: Vec<ClaimedJob>) -> Vec<Grant> {
     let grant = |claimed| match claimed {
-        Claimed::Granted(grant) => Some(grant),
-        Claimed::Lost { .. } => None,
+        ClaimedJob::Granted(grant) => Some(grant),
+        ClaimedJob::Lost { .. } => None,
     };
     claimed.into_iter().filter_map(grant).collect()
 }
 
-fn holding(grant: &Grant) -> Holding {
-    Holding { job: grant.job.clone(), token: grant.token }
+fn holding(grant: &Grant) -> LeaseRef {
+    LeaseRef { job: grant.job.clone(), token: grant.token }
 }
 
 impl Asked {

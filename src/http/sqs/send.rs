@@ -20,8 +20,8 @@ use crate::{
     http::answer::{Answer, Failure, refused},
     node::{Consistency, Unavailable},
     queue::{
-        self, AddTo, Command, Conditions, Delay, GroupName, JobId, NewJob, Once, Outcome, Payload,
-        QueueView, Rejection, ShareName, WorkType,
+        self, AddToExistingQueue, CallEffect, Command, Conditions, Delay, GroupName, JobId, NewJob,
+        Outcome, Payload, QueueView, Rejection, ShareName, WorkType,
     },
 };
 
@@ -105,7 +105,10 @@ pub(super) async fn send_batch(sqs: &Sqs, request: Fields) -> Result<Answer, Fai
 /// Makes the SDK retry if a message counted as a duplicate only because this server hadn't seen a purge yet.
 async fn check_duplicate(sqs: &Sqs, queue: &QueueView, outcome: &Outcome) -> Result<(), Failure> {
     if queue.is_fifo()
-        && matches!(outcome.result, Ok(queue::Answer::AddedTo { once: Once::Duplicate, .. }))
+        && matches!(
+            outcome.result,
+            Ok(queue::CommandReply::AddedTo { once: CallEffect::Duplicate, .. })
+        )
     {
         let now = sqs.read_since(outcome.rev, |state| state.queue(&queue.name)).await?;
         if now.is_none_or(|now| now.notes.get(SINCE) != queue.notes.get(SINCE)) {
@@ -242,7 +245,11 @@ impl Message {
             ..plain
         };
         let share = name.filter(|_| !queue.is_fifo()).and_then(|name| ShareName::parse(&name).ok());
-        let add = AddTo { job, conditions: Conditions { share, ..Conditions::default() }, key };
+        let add = AddToExistingQueue {
+            job,
+            conditions: Conditions { share, ..Conditions::default() },
+            key,
+        };
         let sent =
             Sent { message_id: id, body_md5, attributes_md5, system_md5, sequence_number: None };
         Ok((Command::AddTo(Box::new(add)), sent))
@@ -253,7 +260,7 @@ impl Sent {
     /// A duplicate gets the first message's id and number, but keeps its own MD5s, which its SDK checks.
     fn after(self, outcome: Outcome, queue: &QueueView) -> Result<Self, Failure> {
         match outcome.result {
-            Ok(queue::Answer::AddedTo { job, number, .. }) => {
+            Ok(queue::CommandReply::AddedTo { job, number, .. }) => {
                 let number = number.filter(|_| queue.is_fifo());
                 Ok(Self {
                     message_id: job,

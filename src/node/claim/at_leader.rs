@@ -19,7 +19,7 @@ use crate::{
         shared::Shared,
         state::Machine,
     },
-    queue::{Answer, Outcome, RankedClaim, State},
+    queue::{CommandReply, Outcome, RankedClaim, State},
 };
 
 /// How often the claim of a draining worker checks whether the worker still drains, because nothing wakes
@@ -181,7 +181,7 @@ impl ClaimsAtLeader {
         if would_grant && !claimant.is_abandoned() {
             return self.propose(claimant).await;
         }
-        Ok(Outcome { rev, result: Ok(Answer::Claimed(Vec::new())) })
+        Ok(Outcome { rev, result: Ok(CommandReply::Claimed(Vec::new())) })
     }
 
     async fn propose<E>(&self, claimant: &PendingClaim<E>) -> Result<Outcome, AttemptError> {
@@ -204,7 +204,7 @@ fn would_grant(state: &State, asked: &RankedClaim) -> bool {
 
 /// Leaves the wait list, and reports which jobs were granted.
 fn leave(place: WaiterHandle, outcome: &Outcome) {
-    if let Ok(Answer::Claimed(jobs)) = &outcome.result {
+    if let Ok(CommandReply::Claimed(jobs)) = &outcome.result {
         place.leave_with(granted(jobs).map(|grant| (&grant.queue, &grant.work_type)));
     }
 }

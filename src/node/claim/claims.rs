@@ -21,7 +21,7 @@ use crate::{
         routing::{Route, Routing},
         shared::Shared,
     },
-    queue::{Answer, Claimed, Command, Outcome, RankedClaim, Rev},
+    queue::{ClaimedJob, Command, CommandReply, Outcome, RankedClaim, Rev},
 };
 
 /// The claims in progress at this node.
@@ -142,7 +142,7 @@ impl ClaimRouter {
         asked: RankedClaim,
         deadline: Instant,
         may_come_again: bool,
-    ) -> Result<(Vec<Outcome>, Vec<Claimed>, Rev), Unavailable> {
+    ) -> Result<(Vec<Outcome>, Vec<ClaimedJob>, Rev), Unavailable> {
         let (reply, answer) = oneshot::channel();
         let claims = Arc::clone(self);
         // The task releases the jobs if the caller goes away.
@@ -158,7 +158,7 @@ impl ClaimRouter {
         let (ended, claimed) = answer.await.map_err(|_| Unavailable::OutcomeUnknown)??;
         let Outcome { rev, result } = claimed.take();
         let claimed = match result {
-            Ok(Answer::Claimed(claimed)) => claimed,
+            Ok(CommandReply::Claimed(claimed)) => claimed,
             // The worker's next claim is refused for the same reason, and then gets the error.
             _ => Vec::new(),
         };
@@ -179,14 +179,14 @@ impl ClaimRouter {
             )) => {
                 let ended = self.requests.submit(&ends, deadline).await?;
                 let rev = ended.last().map_or(Rev(0), |last| last.rev);
-                return Ok((ended, Outcome { rev, result: Ok(Answer::Claimed(Vec::new())) }));
+                return Ok((ended, Outcome { rev, result: Ok(CommandReply::Claimed(Vec::new())) }));
             }
             ended => ended?,
         };
         let mut claimed = ended.pop().expect("an entry answers each of its commands");
         self.grants.cut(&mut claimed);
         if ended.iter().all(|ended| ended.result.is_err())
-            && let Ok(Answer::Claimed(jobs)) = &mut claimed.result
+            && let Ok(CommandReply::Claimed(jobs)) = &mut claimed.result
         {
             self.grants.refuse(&mem::take(jobs));
         }

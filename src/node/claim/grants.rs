@@ -19,7 +19,7 @@ use crate::{
         request::{EncodedCommands, RequestExecutor},
         state::{ANSWER_BYTES, answer_bytes, fitting},
     },
-    queue::{Answer, Claimed, Command, Grant, Holding, Outcome, Release},
+    queue::{ClaimedJob, Command, CommandReply, Grant, LeaseRef, Outcome, Release},
 };
 
 /// How long to try to release a job that nobody took.
@@ -52,13 +52,13 @@ impl GrantDispatcher {
 
     /// Releases the jobs that this response granted, because their worker doesn't get them. Earlier grants may be
     /// running.
-    pub(super) fn refuse(&self, jobs: &[Claimed]) {
+    pub(super) fn refuse(&self, jobs: &[ClaimedJob]) {
         self.release_unwanted(granted(jobs).filter(|grant| is_fresh(grant)));
     }
 
     /// Cuts a claim's outcome to the size of one response, and releases the rest.
     pub(super) fn cut(&self, outcome: &mut Outcome) {
-        if let Ok(Answer::Claimed(jobs)) = &mut outcome.result {
+        if let Ok(CommandReply::Claimed(jobs)) = &mut outcome.result {
             let excess = split_excess(jobs);
             self.release_unwanted(granted(&excess));
         }
@@ -104,7 +104,7 @@ impl GrantDispatcher {
     /// Releases granted jobs that nobody holds. Their attempts don't count.
     pub(super) fn release_unwanted<'a>(&self, grants: impl Iterator<Item = &'a Grant>) {
         let releases: Vec<Command> = grants
-            .map(|grant| Holding { job: grant.job.clone(), token: grant.token })
+            .map(|grant| LeaseRef { job: grant.job.clone(), token: grant.token })
             .map(|holding| Command::Release(Release { holding, delay_ms: 0 }))
             .collect();
         if releases.is_empty() {
@@ -148,7 +148,8 @@ impl Drop for Delivery {
         if self.is_superseded.load(Ordering::Acquire) {
             return;
         }
-        if let Some(Answer::Claimed(jobs)) = self.outcome.take().and_then(|it| it.result.ok()) {
+        if let Some(CommandReply::Claimed(jobs)) = self.outcome.take().and_then(|it| it.result.ok())
+        {
             if self.unwanted == ReleaseScope::Nothing {
                 // The client may have sent the claim again through another node, where it waits. Its job was
                 // already granted, so no news of the job would wake it.
@@ -191,14 +192,14 @@ fn is_fresh(grant: &Grant) -> bool {
 
 /// Whether a claim got no job at all.
 pub(super) fn is_nothing(outcome: &Outcome) -> bool {
-    matches!(&outcome.result, Ok(Answer::Claimed(jobs)) if jobs.is_empty())
+    matches!(&outcome.result, Ok(CommandReply::Claimed(jobs)) if jobs.is_empty())
 }
 
 /// The granted jobs in a response, without the lost jobs.
-pub(super) fn granted(jobs: &[Claimed]) -> impl Iterator<Item = &Grant> {
+pub(super) fn granted(jobs: &[ClaimedJob]) -> impl Iterator<Item = &Grant> {
     jobs.iter().filter_map(|job| match job {
-        Claimed::Granted(grant) => Some(grant),
-        Claimed::Lost { .. } => None,
+        ClaimedJob::Granted(grant) => Some(grant),
+        ClaimedJob::Lost { .. } => None,
     })
 }
 
@@ -213,7 +214,7 @@ impl ResponseBudget {
     /// without payloads.
     fn take(&mut self, outcomes: &[Outcome]) -> bool {
         let claimed = outcomes.iter().filter_map(|outcome| match &outcome.result {
-            Ok(Answer::Claimed(jobs)) => Some(jobs),
+            Ok(CommandReply::Claimed(jobs)) => Some(jobs),
             _ => None,
         });
         let bytes: usize = claimed.flat_map(|jobs| granted(jobs)).map(answer_bytes).sum();
@@ -224,7 +225,7 @@ impl ResponseBudget {
 }
 
 /// Cuts off the jobs that don't fit into one response, and returns them.
-fn split_excess(jobs: &mut Vec<Claimed>) -> Vec<Claimed> {
+fn split_excess(jobs: &mut Vec<ClaimedJob>) -> Vec<ClaimedJob> {
     jobs.split_off(fitting(jobs))
 }
 
@@ -237,7 +238,7 @@ mod tests {
     };
 
     /// The jobs that a claim is granted if there are jobs with payloads of these sizes.
-    fn granted_payloads(bytes: &[usize]) -> Vec<Claimed> {
+    fn granted_payloads(bytes: &[usize]) -> Vec<ClaimedJob> {
         let jobs = bytes.iter().enumerate().map(|(number, bytes)| NewJob {
             payload: Payload { bytes: vec![b'x'; *bytes].into(), content_type: "a/b".into() },
             ..new_job(&format!("j{number}"))
@@ -247,7 +248,7 @@ mod tests {
         let entry = Entry { stamp: Stamp::default(), commands: vec![add, claim] };
         let mut outcomes = State::default().apply(entry).outcomes;
         match outcomes.pop().unwrap().result {
-            Ok(Answer::Claimed(jobs)) => jobs,
+            Ok(CommandReply::Claimed(jobs)) => jobs,
             other => panic!("{other:?}"),
         }
     }
@@ -271,7 +272,7 @@ mod tests {
     #[test]
     fn one_answer_holds_one_claim_or_several_small_ones() {
         let claimed = |bytes| {
-            let result = Ok(Answer::Claimed(granted_payloads(&[bytes])));
+            let result = Ok(CommandReply::Claimed(granted_payloads(&[bytes])));
             [Outcome { rev: queue::Rev(1), result }]
         };
         let mut budget = ResponseBudget::default();
@@ -288,7 +289,7 @@ mod tests {
     fn tags_count_among_the_bytes_of_an_answer() {
         let mut jobs = granted_payloads(&[0, 0]);
         for job in &mut jobs {
-            let Claimed::Granted(grant) = job else { panic!("{job:?}") };
+            let ClaimedJob::Granted(grant) = job else { panic!("{job:?}") };
             grant.tags =
                 queue::Tags::packed(&[("k".to_owned(), "v".repeat(ANSWER_BYTES / 2))].into());
         }
@@ -299,7 +300,7 @@ mod tests {
     fn only_a_grant_made_by_this_very_answer_is_fresh() {
         let mut jobs = granted_payloads(&[1]);
         assert!(granted(&jobs).all(is_fresh));
-        let Claimed::Granted(grant) = &mut jobs[0] else { panic!("{jobs:?}") };
+        let ClaimedJob::Granted(grant) = &mut jobs[0] else { panic!("{jobs:?}") };
         grant.lease_expires_in_ms -= 1;
         assert!(!granted(&jobs).any(is_fresh));
     }

@@ -34,7 +34,8 @@ use crate::{
         state::WORKER_GONE,
     },
     queue::{
-        Command, Fail, Found, Holding, JobView, Retry, Rev, State, WallMs, WorkerDown, WorkerId,
+        Command, Fail, JobOrTombstone, JobView, LeaseRef, Retry, Rev, State, WallMs, WorkerDown,
+        WorkerId,
     },
 };
 
@@ -366,12 +367,12 @@ fn ends_of(state: &State, held: &[JobView], until: Rev) -> Vec<Command> {
     commands
 }
 
-fn holding_of(job: &JobView) -> Option<Holding> {
-    Some(Holding { job: job.id.clone(), token: job.lease.as_ref()?.token })
+fn holding_of(job: &JobView) -> Option<LeaseRef> {
+    Some(LeaseRef { job: job.id.clone(), token: job.lease.as_ref()?.token })
 }
 
-fn holder_under(state: &State, holding: &Holding) -> Option<WorkerId> {
-    let Found::Job(job) = state.job(&holding.job)? else { return None };
+fn holder_under(state: &State, holding: &LeaseRef) -> Option<WorkerId> {
+    let JobOrTombstone::Job(job) = state.job(&holding.job)? else { return None };
     job.lease.filter(|lease| lease.token == holding.token).map(|lease| lease.holder)
 }
 

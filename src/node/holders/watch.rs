@@ -14,7 +14,7 @@ use crate::{
         shared::Shared,
         state::LeaseLossWatch,
     },
-    queue::{Beaten, Rev, WorkerId},
+    queue::{HeartbeatResult, Rev, WorkerId},
 };
 
 /// Watches over the jobs of one worker. If this is dropped before [`LeaseWatch::end`], the worker's connection has
@@ -40,7 +40,7 @@ pub enum DisconnectReason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseUpdate {
     /// The jobs that the worker lost without ending them itself.
-    pub lost: Vec<Beaten>,
+    pub lost: Vec<HeartbeatResult>,
     /// Whether the worker should claim no more jobs.
     pub drain: bool,
     /// The revision of the state that this news comes from.

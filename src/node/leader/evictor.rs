@@ -13,7 +13,7 @@ use crate::{
         shared::Shared,
         state::Machine,
     },
-    queue::{Answer, Command, EvictFinishedJobs},
+    queue::{Command, CommandReply, EvictFinishedJobs},
 };
 
 /// How many jobs one entry removes at most.
@@ -74,6 +74,6 @@ impl Evictor {
         let proposed =
             self.requests.propose(EncodedCommands::one(command), Instant::now() + PATIENCE);
         let outcomes = proposed.await.unwrap_or_default();
-        outcomes.iter().any(|outcome| matches!(outcome.result, Ok(Answer::RoomMade(1..))))
+        outcomes.iter().any(|outcome| matches!(outcome.result, Ok(CommandReply::RoomMade(1..))))
     }
 }

@@ -22,7 +22,7 @@ use crate::{
         shared::Shared,
         state::Machine,
     },
-    queue::{self, Action, Command, Operation, RequestId, Stamp, TakeOver, Version},
+    queue::{self, Action, BeginTerm, Command, Operation, RequestId, Stamp, Version},
 };
 
 /// How long a newly elected leader waits between two attempts to reach its quorum.
@@ -145,7 +145,7 @@ impl TermStart {
             self.append(term, &[Command::Switch(Version(next))]).await;
         }
         let Some(lost_ms) = self.measure(lost).await else { return };
-        let take_over = Command::TakeOver(TakeOver { term, lost_ms });
+        let take_over = Command::TakeOver(BeginTerm { term, lost_ms });
         if version >= take_over.since() {
             self.append(term, &[take_over]).await;
         }

@@ -11,7 +11,7 @@ use raft::Replica;
 use super::{Gossip, MemberState, WorkerMember};
 use crate::{
     node::{basics::Clock, peers::SessionVerdict, state::Machine},
-    queue::{Claim, Command, Holding, State, WorkerId},
+    queue::{Claim, Command, LeaseRef, State, WorkerId},
 };
 
 /// The most workers whose last request is remembered.
@@ -85,7 +85,7 @@ impl WorkerSessions {
 pub(crate) fn holdings_in_reach<'call>(
     state: &'call State,
     command: &'call Command,
-) -> impl Iterator<Item = &'call Holding> {
+) -> impl Iterator<Item = &'call LeaseRef> {
     holdings(command).filter(move |holding| {
         let Command::Within(within) = command else { return true };
         let queue = state.outline(&holding.job).and_then(|job| job.queue);
@@ -94,7 +94,7 @@ pub(crate) fn holdings_in_reach<'call>(
 }
 
 /// The tokens in a holder's call. Some tokens in a heartbeat may already be lost.
-fn holdings(command: &Command) -> impl Iterator<Item = &Holding> {
+fn holdings(command: &Command) -> impl Iterator<Item = &LeaseRef> {
     let (one, beats) = match command.inner() {
         Command::Heartbeat(heartbeat) => (None, &heartbeat.items[..]),
         Command::Start(holding) => (Some(holding), &[][..]),
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
     use crate::{
         node::samples::{complete, entry, heartbeat, holding, new_job, queue, reach, worker},
-        queue::{Add, Beat, NewJob},
+        queue::{Add, HeartbeatItem, NewJob},
     };
 
     #[test]
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn every_token_of_a_heartbeat_names_its_holder() {
         let Command::Heartbeat(mut beats) = heartbeat("a", 1) else { unreachable!() };
-        let second = Beat { holding: holding("b", 2), lease_ms: None, progress: None };
+        let second = HeartbeatItem { holding: holding("b", 2), lease_ms: None, progress: None };
         beats.items.push(second);
         let named = |command: &Command| holdings(command).cloned().collect::<Vec<_>>();
         let both = [holding("a", 1), holding("b", 2)];

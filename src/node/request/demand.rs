@@ -3,7 +3,9 @@
 use super::work::EncodedCommands;
 use crate::{
     node::health::Pressure,
-    queue::{Action, BulkAction, Command, Complete, Existence, JobChange, ScheduleName, State},
+    queue::{
+        Action, BulkAction, Command, Complete, JobChange, QueuePrecondition, ScheduleName, State,
+    },
 };
 
 /// A result or an error of up to this many bytes is always accepted.
@@ -51,7 +53,9 @@ fn action_refused_from(action: &Action) -> Pressure {
     match action {
         Action::SetSchedule(_) | Action::RunSchedule { .. } => Pressure::NoAdds,
         // A token for `add` may create queues through the SQS API.
-        Action::ConfigureQueue(it) if it.only_if == Some(Existence::IsNew) => Pressure::NoAdds,
+        Action::ConfigureQueue(it) if it.only_if == Some(QueuePrecondition::IsNew) => {
+            Pressure::NoAdds
+        }
         Action::ChangeJob(one) => of_change(&one.change),
         Action::OnJobs(on) => match &on.action {
             BulkAction::Change(change) => of_change(change),
@@ -226,7 +230,7 @@ mod tests {
     use super::*;
     use crate::{
         node::{basics::codec, samples},
-        queue::{Fail, JobNumber, OnJobs, Operation, RequestId, Retry},
+        queue::{BulkCommand, Fail, JobNumber, Operation, RequestId, Retry},
     };
 
     /// The step from which the sample of a command must be refused. Don't add a wildcard: every new command needs a decision.
@@ -354,7 +358,7 @@ mod tests {
             panic!("the samples have other actions")
         };
         change.change = JobChange { priority: Some(1), ..JobChange::default() };
-        create.only_if = Some(Existence::IsNew);
+        create.only_if = Some(QueuePrecondition::IsNew);
         assert_eq!(action_refused_from(&Action::ChangeJob(change)), Pressure::NoResults);
         assert_eq!(action_refused_from(&Action::ConfigureQueue(create)), Pressure::NoAdds);
         assert_eq!(
@@ -367,7 +371,7 @@ mod tests {
     #[test]
     fn a_bulk_change_counts_once_for_each_job() {
         let tags = [("k".to_owned(), Some("v".repeat(99))), ("gone".to_owned(), None)].into();
-        let on = OnJobs {
+        let on = BulkCommand {
             asked: "".into(),
             jobs: (1..=50).map(JobNumber).collect(),
             states: Vec::new(),

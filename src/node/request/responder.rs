@@ -14,7 +14,10 @@ use crate::{
         peers::AttemptError,
         state::{fitting, granted},
     },
-    queue::{Answer, Claimed, Command, Fail, Holding, Outcome, PayloadBytes, Release, Retry, Rev},
+    queue::{
+        ClaimedJob, Command, CommandReply, Fail, LeaseRef, Outcome, PayloadBytes, Release, Retry,
+        Rev,
+    },
 };
 
 /// How long a job waits while a voter that may have its payload doesn't respond, ms.
@@ -72,14 +75,14 @@ impl Responder {
         outcome: &mut Outcome,
         missing: &[(Rev, FetchError)],
     ) -> Result<(), AttemptError> {
-        let Ok(Answer::Claimed(jobs)) = &mut outcome.result else { return Ok(()) };
+        let Ok(CommandReply::Claimed(jobs)) = &mut outcome.result else { return Ok(()) };
         let mut ends = Vec::new();
         // Without these, more jobs would fit into the response, whose payloads weren't read.
         let excess = jobs.split_off(fitting(jobs));
-        let mut take = |job: &Claimed, is_excess: bool| {
-            let Claimed::Granted(grant) = job else { return is_excess };
+        let mut take = |job: &ClaimedJob, is_excess: bool| {
+            let ClaimedJob::Granted(grant) = job else { return is_excess };
             let rev = grant.payload.bytes.stored().map(|payload| payload.rev);
-            let holding = Holding { job: grant.job.clone(), token: grant.token };
+            let holding = LeaseRef { job: grant.job.clone(), token: grant.token };
             let reason = missing.iter().find(|(it, _)| Some(*it) == rev).map(|(_, reason)| reason);
             ends.push(match reason {
                 None if rev.is_none() && !is_excess => return false,

@@ -13,7 +13,7 @@ use jiff::{
     tz::{self, TimeZone, TimeZoneDatabase},
 };
 
-use crate::queue::{JobId, ScheduleName, Times, WallMs};
+use crate::queue::{JobId, Recurrence, ScheduleName, WallMs};
 
 /// The times of one schedule.
 #[derive(Debug, Clone)]
@@ -40,10 +40,12 @@ impl Calendar {
     ///
     /// # Errors
     /// [`InvalidTimes`]: the cron expression can't be parsed, or the time zone is unknown.
-    pub fn of(times: &Times) -> Result<Self, InvalidTimes> {
+    pub fn of(times: &Recurrence) -> Result<Self, InvalidTimes> {
         let (expression, time_zone) = match times {
-            Times::Every(period_ms) => return Ok(Self(CalendarRule::Every((*period_ms).max(1)))),
-            Times::Cron { expression, time_zone } => (expression, time_zone),
+            Recurrence::Every(period_ms) => {
+                return Ok(Self(CalendarRule::Every((*period_ms).max(1))));
+            }
+            Recurrence::Cron { expression, time_zone } => (expression, time_zone),
         };
         let invalid = |field, reason| InvalidTimes { field, reason };
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
@@ -115,7 +117,7 @@ mod tests {
 
     fn of_cron(expression: &str, time_zone: &str) -> Result<Calendar, InvalidTimes> {
         let (expression, time_zone) = (expression.into(), time_zone.into());
-        Calendar::of(&Times::Cron { expression, time_zone })
+        Calendar::of(&Recurrence::Cron { expression, time_zone })
     }
 
     fn at(text: &str) -> WallMs {
@@ -239,7 +241,7 @@ mod tests {
 
     #[test]
     fn every_so_long_is_counted_from_the_epoch() {
-        let calendar = Calendar::of(&Times::Every(90_000)).unwrap();
+        let calendar = Calendar::of(&Recurrence::Every(90_000)).unwrap();
         assert_eq!(calendar.next_after(WallMs(90_000)), Some(WallMs(180_000)));
         assert_eq!(calendar.last_until(WallMs(179_999)), Some(WallMs(90_000)));
     }

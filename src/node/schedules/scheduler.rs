@@ -16,7 +16,8 @@ use super::{
 use crate::{
     node::{request::RequestExecutor, state::Machine},
     queue::{
-        Command, Fire, JobId, MADE_BYTES_MAX, Missed, Overlap, Schedule, ScheduleName, WallMs,
+        Command, FireSchedule, JobId, MADE_BYTES_MAX, MissedRunPolicy, OverlapPolicy, Schedule,
+        ScheduleName, WallMs,
     },
 };
 
@@ -118,12 +119,14 @@ impl Scheduler {
 
 /// The first of these commands, as far as their jobs fit one entry. The last one may end before its schedule has caught up. The
 /// next check does the rest.
-fn within_one_entry<'due>(due: impl Iterator<Item = (&'due Schedule, Fire)>) -> Vec<Fire> {
+fn within_one_entry<'due>(
+    due: impl Iterator<Item = (&'due Schedule, FireSchedule)>,
+) -> Vec<FireSchedule> {
     let (mut fires, mut bytes_left) = (Vec::new(), MADE_BYTES_MAX);
     for (schedule, mut fire) in due {
         let jobs = match schedule.overlap {
-            Overlap::Add => fire.times.len(),
-            Overlap::Skip => fire.times.len().min(1),
+            OverlapPolicy::Add => fire.times.len(),
+            OverlapPolicy::Skip => fire.times.len().min(1),
         };
         let fitting = (bytes_left / schedule.job_bytes()).max(usize::from(fires.is_empty()));
         if jobs > fitting {
@@ -139,7 +142,7 @@ fn within_one_entry<'due>(due: impl Iterator<Item = (&'due Schedule, Fire)>) -> 
 }
 
 /// The command for a schedule that is due; `None` if its times can't be computed.
-fn fire_of(schedule: &Schedule, now: WallMs) -> Option<Fire> {
+fn fire_of(schedule: &Schedule, now: WallMs) -> Option<FireSchedule> {
     let from = schedule.next?;
     let calendar = match Calendar::of(&schedule.times) {
         Ok(calendar) => calendar,
@@ -162,9 +165,9 @@ fn fire_of(schedule: &Schedule, now: WallMs) -> Option<Fire> {
     }
     let is_on_time = |at: &WallMs| now.0.saturating_sub(at.0) <= LATE_MS;
     let kept = match schedule.missed {
-        Missed::None => usize::from(passed.first().is_some_and(is_on_time)),
-        Missed::Last => 1,
-        Missed::All(most) => most as usize,
+        MissedRunPolicy::None => usize::from(passed.first().is_some_and(is_on_time)),
+        MissedRunPolicy::Last => 1,
+        MissedRunPolicy::All(most) => most as usize,
     };
     let missed = passed.len().saturating_sub(kept) as u64;
     passed.truncate(kept);
@@ -172,22 +175,22 @@ fn fire_of(schedule: &Schedule, now: WallMs) -> Option<Fire> {
         passed.into_iter().map(|at| (at, job_at(&schedule.name, at))).collect();
     times.reverse();
     let next = calendar.next_after(now.max(from));
-    Some(Fire { schedule: schedule.name.clone(), from, times, missed, next })
+    Some(FireSchedule { schedule: schedule.name.clone(), from, times, missed, next })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::{Conditions, NewJob, Times};
+    use crate::queue::{Conditions, NewJob, Recurrence};
 
-    fn schedule(missed: Missed) -> Schedule {
+    fn schedule(missed: MissedRunPolicy) -> Schedule {
         Schedule {
             name: ScheduleName::parse("s").unwrap(),
-            times: Times::Every(10_000),
+            times: Recurrence::Every(10_000),
             job: NewJob::plain(JobId::parse("s").unwrap()),
             conditions: Conditions::default(),
             missed,
-            overlap: Overlap::Add,
+            overlap: OverlapPolicy::Add,
             is_paused: false,
             next: Some(WallMs(100_000)),
             last: None,
@@ -196,7 +199,7 @@ mod tests {
         }
     }
 
-    fn kept(missed: Missed, now: u64) -> (Vec<u64>, u64, u64) {
+    fn kept(missed: MissedRunPolicy, now: u64) -> (Vec<u64>, u64, u64) {
         let fire = fire_of(&schedule(missed), WallMs(now)).unwrap();
         let times = fire.times.iter().map(|(at, _)| at.0).collect();
         (times, fire.missed, fire.next.unwrap().0)
@@ -204,28 +207,36 @@ mod tests {
 
     #[test]
     fn a_time_that_has_come_gets_its_job_and_the_next_is_waited_for() {
-        for missed in [Missed::None, Missed::Last, Missed::All(3)] {
+        for missed in [MissedRunPolicy::None, MissedRunPolicy::Last, MissedRunPolicy::All(3)] {
             assert_eq!(kept(missed, 100_020), (vec![100_000], 0, 110_000), "{missed:?}");
         }
     }
 
     #[test]
     fn what_becomes_of_missed_times_is_the_schedules_choice() {
-        assert_eq!(kept(Missed::Last, 135_000), (vec![130_000], 3, 140_000));
-        assert_eq!(kept(Missed::All(3), 135_000), (vec![110_000, 120_000, 130_000], 1, 140_000));
-        assert_eq!(kept(Missed::None, 135_000), (vec![130_000], 3, 140_000), "that one is on time");
-        let seldom = Schedule { times: Times::Every(3_600_000), ..schedule(Missed::None) };
+        assert_eq!(kept(MissedRunPolicy::Last, 135_000), (vec![130_000], 3, 140_000));
+        assert_eq!(
+            kept(MissedRunPolicy::All(3), 135_000),
+            (vec![110_000, 120_000, 130_000], 1, 140_000)
+        );
+        assert_eq!(
+            kept(MissedRunPolicy::None, 135_000),
+            (vec![130_000], 3, 140_000),
+            "that one is on time"
+        );
+        let seldom =
+            Schedule { times: Recurrence::Every(3_600_000), ..schedule(MissedRunPolicy::None) };
         let fire = fire_of(&seldom, WallMs(1_000_000)).unwrap();
         assert_eq!((fire.times.len(), fire.missed), (0, 1), "a quarter of an hour late");
     }
 
     #[test]
     fn a_clock_that_has_gone_back_since_makes_no_time_twice() {
-        let fire = fire_of(&schedule(Missed::All(9)), WallMs(100_000)).unwrap();
+        let fire = fire_of(&schedule(MissedRunPolicy::All(9)), WallMs(100_000)).unwrap();
         assert_eq!((fire.times.len(), fire.next), (1, Some(WallMs(110_000))));
     }
 
-    fn with_long_payload(missed: Missed) -> Schedule {
+    fn with_long_payload(missed: MissedRunPolicy) -> Schedule {
         let mut schedule = schedule(missed);
         schedule.job.payload.bytes = vec![b'7'; 1_000_000].into();
         schedule
@@ -233,7 +244,7 @@ mod tests {
 
     #[test]
     fn long_payloads_catch_up_in_steps_and_lose_no_time() {
-        let (mut schedule, now) = (with_long_payload(Missed::All(20)), WallMs(345_000));
+        let (mut schedule, now) = (with_long_payload(MissedRunPolicy::All(20)), WallMs(345_000));
         let whole = fire_of(&schedule, now).unwrap();
         let mut fires = Vec::new();
         while schedule.next <= Some(now) {
@@ -249,7 +260,10 @@ mod tests {
 
     #[test]
     fn schedules_that_are_due_together_share_the_limit() {
-        let skipping = Schedule { overlap: Overlap::Skip, ..with_long_payload(Missed::All(20)) };
+        let skipping = Schedule {
+            overlap: OverlapPolicy::Skip,
+            ..with_long_payload(MissedRunPolicy::All(20))
+        };
         let fire = fire_of(&skipping, WallMs(345_000)).unwrap();
         let due = std::iter::repeat_n((&skipping, fire.clone()), 20);
         assert_eq!(within_one_entry(due), vec![fire; 8], "each adds one job");

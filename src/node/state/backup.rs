@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     node::basics::Reason,
-    queue::{Image, Rev, StoredPayload},
+    queue::{Rev, StateImage, StoredPayload},
 };
 
 const MAGIC: &[u8; 8] = b"QUEUEBAK";
@@ -52,7 +52,7 @@ pub struct Backup {
 impl Backup {
     /// Starts to write the copy on a thread of its own. There, `repair` is asked for the payloads that are damaged.
     pub(crate) fn of(
-        (image, statistics): (Image, Statistics),
+        (image, statistics): (StateImage, Statistics),
         payloads: Arc<PayloadStore>,
         repair: impl Fn(&StoredPayload) -> Option<Bytes> + Send + 'static,
         rev: Rev,
@@ -104,7 +104,7 @@ impl BackupPermits {
 }
 
 fn write(
-    image: &Image,
+    image: &StateImage,
     statistics: &Statistics,
     payloads: &Arc<PayloadStore>,
     repair: impl Fn(&StoredPayload) -> Option<Bytes>,

@@ -10,7 +10,8 @@ use std::{
 };
 
 use crate::queue::{
-    Answer, Command, Entry, Found, JobId, JobView, Once, Outcome, QueueName, State, WallMs,
+    CallEffect, Command, CommandReply, Entry, JobId, JobOrTombstone, JobView, Outcome, QueueName,
+    State, WallMs,
 };
 
 /// How many ended attempts of one log entry are examined. Each costs a copy of its job, and this must not slow
@@ -64,12 +65,13 @@ impl FailureStreaks {
         for (place, job) in asked {
             let has_failed = match outcomes.get(place).map(|outcome| &outcome.result) {
                 Some(Ok(
-                    Answer::Retrying { once: Once::First, .. } | Answer::Failed(Once::First),
+                    CommandReply::Retrying { once: CallEffect::First, .. }
+                    | CommandReply::Failed(CallEffect::First),
                 )) => true,
-                Some(Ok(Answer::Completed { once: Once::First, .. })) => false,
+                Some(Ok(CommandReply::Completed { once: CallEffect::First, .. })) => false,
                 _ => continue,
             };
-            if let Some(Found::Job(job)) = state.job(&job) {
+            if let Some(JobOrTombstone::Job(job)) = state.job(&job) {
                 self.end(*job, has_failed, state.wall());
             }
         }
@@ -103,11 +105,11 @@ mod tests {
     use super::*;
     use crate::{
         node::samples::{add, claim, complete, entry, holding, queue},
-        queue::{Claimed, Fail, Retry},
+        queue::{ClaimedJob, Fail, Retry},
     };
 
     /// Applies a command like a replica.
-    fn apply(failures: &FailureStreaks, state: &mut State, command: Command) -> Answer {
+    fn apply(failures: &FailureStreaks, state: &mut State, command: Command) -> CommandReply {
         let entry = entry(1, vec![command]);
         let asked = failures.asked(&entry);
         let outcome = state.apply(entry).outcomes.remove(0);
@@ -123,8 +125,8 @@ mod tests {
         let mut attempt = |name: &str| {
             apply(&failures, &mut state, add(name));
             let claimed = apply(&failures, &mut state, Command::Claim(claim("w", name)));
-            let Answer::Claimed(jobs) = claimed else { panic!("{claimed:?}") };
-            let Claimed::Granted(grant) = &jobs[0] else { panic!("{jobs:?}") };
+            let CommandReply::Claimed(jobs) = claimed else { panic!("{claimed:?}") };
+            let ClaimedJob::Granted(grant) = &jobs[0] else { panic!("{jobs:?}") };
             let token = grant.token.0;
             if name == "good" {
                 apply(&failures, &mut state, complete(name, token));

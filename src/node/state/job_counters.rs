@@ -11,7 +11,7 @@ use std::{
 use raft::{Histogram, HistogramSnapshot};
 
 use crate::queue::{
-    Answer, AttemptEnd, Claimed, Grant, JobId, JobState, Outcome, QueueName, Transition,
+    AttemptEnd, ClaimedJob, CommandReply, Grant, JobId, JobState, Outcome, QueueName, Transition,
     TransitionKind, WallMs,
 };
 
@@ -184,12 +184,12 @@ fn end_of(transition: &Transition) -> Option<AttemptEnd> {
 
 fn grants(outcome: &Outcome) -> impl Iterator<Item = &Grant> {
     let claimed = match &outcome.result {
-        Ok(Answer::Claimed(claimed)) => &claimed[..],
+        Ok(CommandReply::Claimed(claimed)) => &claimed[..],
         _ => &[],
     };
     claimed.iter().filter_map(|claimed| match claimed {
-        Claimed::Granted(grant) => Some(grant),
-        Claimed::Lost { .. } => None,
+        ClaimedJob::Granted(grant) => Some(grant),
+        ClaimedJob::Lost { .. } => None,
     })
 }
 

@@ -15,8 +15,8 @@ use tokio::sync::Notify;
 use crate::{
     node::basics::Reason,
     queue::{
-        Action, AttemptEnd, BeatStatus, Beaten, Command, Entry, Operation, Token, Transition,
-        WorkerId,
+        Action, AttemptEnd, Command, Entry, HeartbeatItemStatus, HeartbeatResult, Operation, Token,
+        Transition, WorkerId,
     },
 };
 
@@ -45,7 +45,7 @@ struct WaitingCalls {
 
 #[derive(Debug, Default)]
 struct WaitingCall {
-    lost: Vec<Beaten>,
+    lost: Vec<HeartbeatResult>,
     /// Wakes the call when it should return.
     is_due: Arc<Notify>,
 }
@@ -88,14 +88,15 @@ impl LeaseLossNotifier {
         for transition in transitions {
             let Some(attempt) = &transition.attempt else { continue };
             let status = match attempt.end {
-                Some(AttemptEnd::Cancelled) => BeatStatus::CancelRequested,
-                Some(AttemptEnd::Expired | AttemptEnd::WorkerDown) => BeatStatus::Lost,
+                Some(AttemptEnd::Cancelled) => HeartbeatItemStatus::CancelRequested,
+                Some(AttemptEnd::Expired | AttemptEnd::WorkerDown) => HeartbeatItemStatus::Lost,
                 Some(AttemptEnd::Failed) if orders.handed_on.contains(&attempt.token) => {
-                    BeatStatus::Lost
+                    HeartbeatItemStatus::Lost
                 }
                 _ => continue,
             };
-            let lost = Beaten { job: transition.job.clone(), token: attempt.token, status };
+            let lost =
+                HeartbeatResult { job: transition.job.clone(), token: attempt.token, status };
             for waiting in calls.of(&attempt.worker) {
                 if waiting.lost.len() < LOST_MAX {
                     waiting.lost.push(lost.clone());
@@ -178,7 +179,7 @@ impl LeaseLossWatch {
     }
 
     /// The jobs that the worker has lost since this was last called.
-    pub(crate) fn take_lost(&self) -> Vec<Beaten> {
+    pub(crate) fn take_lost(&self) -> Vec<HeartbeatResult> {
         let mut calls = self.losses.lock();
         calls.waiting.get_mut(&self.key).map(|call| mem::take(&mut call.lost)).unwrap_or_default()
     }

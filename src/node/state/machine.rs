@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     node::basics::codec,
-    queue::{self, Command, Entry, Found, Image, JobId, Outcome, Rev, State},
+    queue::{self, Command, Entry, JobId, JobOrTombstone, Outcome, Rev, State, StateImage},
 };
 
 /// The queue's state on this replica.
@@ -78,8 +78,8 @@ impl Machine {
     /// Whether the job is in a terminal state or has left the state.
     pub(crate) fn has_ended(&self, job: &JobId) -> bool {
         match self.state.job(job) {
-            Some(Found::Job(job)) => job.state.is_terminal(),
-            Some(Found::Tombstone(_)) => true,
+            Some(JobOrTombstone::Job(job)) => job.state.is_terminal(),
+            Some(JobOrTombstone::Tombstone(_)) => true,
             None => self.replaced.is_none(),
         }
     }
@@ -108,7 +108,7 @@ impl Machine {
 /// The queue at one moment.
 #[derive(Debug)]
 pub(crate) struct FrozenQueue {
-    image: Image,
+    image: StateImage,
     statistics: Statistics,
     payloads: Arc<PayloadStore>,
     observers: Arc<Observers>,

@@ -36,7 +36,7 @@ pub(crate) use self::{
     granted::{ANSWER_BYTES, answer_bytes, fitting, granted},
 };
 use self::{damage::DamageRecord, file::PayloadFile, recent::RecentPayloads};
-use crate::queue::{Rev, ToStore};
+use crate::queue::{PayloadsToStore, Rev};
 
 /// After how many written bytes a file is synced. If a disk gets a whole file at once, it delays the log.
 const UNSYNCED_BYTES_MAX: u64 = 8 << 20;
@@ -106,7 +106,7 @@ impl PayloadStore {
     }
 
     /// Takes the payloads of an entry. Never waits for the disk, except for disks without threads.
-    pub(crate) fn take(self: &Arc<Self>, payloads: ToStore) {
+    pub(crate) fn take(self: &Arc<Self>, payloads: PayloadsToStore) {
         if !payloads.0.is_empty() && self.recent().add(payloads.0) >= self.folder.batch_bytes() {
             self.begin_writing();
         }

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     node::basics::codec::{self, CodecError, GROUP},
-    queue::{Image, Record, RestoreError, Rev, State, StoredPayload},
+    queue::{Record, RestoreError, Rev, State, StateImage, StoredPayload},
 };
 
 /// The layout of a snapshot that has all payloads.
@@ -78,7 +78,7 @@ pub(crate) enum PayloadSource<'a> {
 
 /// Writes a frozen state, and its statistics if its version has any.
 pub(crate) fn write(
-    image: &Image,
+    image: &StateImage,
     statistics: &Statistics,
     mut payloads: PayloadSource<'_>,
     out: &mut dyn Write,
@@ -155,7 +155,7 @@ pub(crate) fn read(
     Ok((state, statistics))
 }
 
-fn has_statistics(image: &Image) -> bool {
+fn has_statistics(image: &StateImage) -> bool {
     image.header().version >= STATISTICS_SINCE
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::{Answer, Once, Rev, State, WallMs};
+use crate::{CallEffect, CommandReply, Rev, State, WallMs};
 
 /// The maximum number of calls in the audit, without refused calls.
 pub const AUDIT_CALLS_MAX: usize = 10_000;
@@ -150,13 +150,13 @@ impl State {
     }
 
     /// Adds records to the audit, and drops the oldest beyond the limits.
-    pub(crate) fn record(&mut self, records: &[AuditRecord]) -> Answer {
+    pub(crate) fn record(&mut self, records: &[AuditRecord]) -> CommandReply {
         for record in records {
             self.audit.insert(self.audit.last() + 1, Arc::new(record.clone()));
             self.audit.calls.drop_beyond(AUDIT_CALLS_MAX);
             self.audit.refusals.drop_beyond(AUDIT_REFUSALS_MAX);
         }
-        Answer::Audited(Once::First)
+        CommandReply::Audited(CallEffect::First)
     }
 }
 

@@ -3,5 +3,5 @@
 pub(crate) mod audit;
 pub(crate) mod gossip_keys;
 pub(crate) mod permission;
-pub(crate) mod reach;
+pub(crate) mod restriction;
 pub(crate) mod tokens;

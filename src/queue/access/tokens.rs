@@ -9,7 +9,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Answer, GossipKeys, Once, Permission, Rejection, State, TokenName, WallMs,
+    CallEffect, CommandReply, GossipKeys, Permission, Rejection, State, TokenName, WallMs,
     read::weight::Weighed,
 };
 
@@ -124,7 +124,7 @@ impl State {
         Some(removed)
     }
 
-    pub(crate) fn create_token(&mut self, create: &CreateToken) -> Result<Answer, Rejection> {
+    pub(crate) fn create_token(&mut self, create: &CreateToken) -> Result<CommandReply, Rejection> {
         let CreateToken { name, permission, secret, expires_in_ms } = create;
         // If two tokens had one secret, it would still work after one of them is revoked.
         let of_secret = self.access.token_of(secret);
@@ -152,29 +152,29 @@ impl State {
     }
 
     /// Removes an access token. A repeated request is recognized by its request id.
-    pub(crate) fn revoke_token(&mut self, name: &TokenName) -> Result<Answer, Rejection> {
+    pub(crate) fn revoke_token(&mut self, name: &TokenName) -> Result<CommandReply, Rejection> {
         let revoked = self.remove_token(name);
         revoked.ok_or_else(|| Rejection::TokenNotFound { token: name.clone() })?;
         Ok(self.finish_access_change())
     }
 
     /// Notes that a token was used, unless it has ended. Like the audit, this doesn't change the revision.
-    pub(crate) fn note_token_use(&mut self, secret: &SecretHash, is_exposed: bool) -> Answer {
+    pub(crate) fn note_token_use(&mut self, secret: &SecretHash, is_exposed: bool) -> CommandReply {
         if let Some(token) = self.access.token_of(secret) {
             let (last_used_at, is_exposed) = (Some(self.wall), is_exposed || token.is_exposed);
             self.store_token(TokenRecord { last_used_at, is_exposed, ..TokenRecord::clone(token) });
         }
-        Answer::Audited(Once::First)
+        CommandReply::Audited(CallEffect::First)
     }
 
-    pub(crate) fn close_cluster(&mut self, is_closed: bool) -> Answer {
+    pub(crate) fn close_cluster(&mut self, is_closed: bool) -> CommandReply {
         self.access.is_closed = is_closed;
         self.finish_access_change()
     }
 
-    fn finish_access_change(&mut self) -> Answer {
+    fn finish_access_change(&mut self) -> CommandReply {
         self.rev.0 += 1;
-        Answer::AccessChanged(Once::First)
+        CommandReply::AccessChanged(CallEffect::First)
     }
 
     /// The time at which the next access token expires.

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    AddTo, Added, Answer, Change, JobId, MergedAdd, MergedId, Once, Rejection, State, state::Kept,
+    AddToExistingQueue, AddedJob, CallEffect, Change, CommandReply, JobId, MergedAdd, MergedId,
+    Rejection, State, state::StoredJob,
 };
 
-impl AddTo {
+impl AddToExistingQueue {
     fn remembered_as(&self) -> Option<MergedId> {
         self.key.map(|key| MergedId::Key(self.job.queue.clone(), key))
     }
@@ -15,9 +16,9 @@ impl AddTo {
 impl State {
     pub(crate) fn add_to(
         &mut self,
-        add: AddTo,
+        add: AddToExistingQueue,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         self.check_reach(0, &add.job)?;
         if let Some(answer) = self.added_with_key(&add) {
             return Ok(answer);
@@ -29,10 +30,10 @@ impl State {
         let mut added = self.add_checked(checked, &[], &BTreeSet::new(), changes)?;
         let added = added.pop().expect("one answer a job");
         let answer = self.added_to(&added.id, added.once);
-        if let (Some(key), Answer::AddedTo { number: Some(number), .. }) = (key, &answer) {
+        if let (Some(key), CommandReply::AddedTo { number: Some(number), .. }) = (key, &answer) {
             let merged = MergedAdd {
                 content_hash: 0,
-                answer: Added { once: Once::Duplicate, ..added },
+                answer: AddedJob { once: CallEffect::Duplicate, ..added },
                 number: *number,
                 until: self.clock.after(self.limits.memory_ms),
             };
@@ -42,20 +43,20 @@ impl State {
     }
 
     /// The reply to an add whose key the state remembers, whatever its job is.
-    pub(crate) fn added_with_key(&self, add: &AddTo) -> Option<Answer> {
+    pub(crate) fn added_with_key(&self, add: &AddToExistingQueue) -> Option<CommandReply> {
         let MergedAdd { answer, number, .. } = self.merged.get(&add.remembered_as()?)?;
-        Some(Answer::AddedTo {
+        Some(CommandReply::AddedTo {
             job: answer.id.clone(),
             number: Some(*number),
-            once: Once::Duplicate,
+            once: CallEffect::Duplicate,
         })
     }
 
-    pub(crate) fn added_to(&self, id: &JobId, once: Once) -> Answer {
+    pub(crate) fn added_to(&self, id: &JobId, once: CallEffect) -> CommandReply {
         let number = match self.find(id) {
-            Some(Kept::Job(job)) => Some(job.number),
+            Some(StoredJob::Job(job)) => Some(job.number),
             _ => None,
         };
-        Answer::AddedTo { job: id.clone(), number, once }
+        CommandReply::AddedTo { job: id.clone(), number, once }
     }
 }

@@ -1,16 +1,16 @@
 //! Bulk actions: one action on many jobs. A node has found the jobs on its replica; the rules check each job again.
 
 use crate::{
-    Answer, BulkAction, Cancel, Change, JobId, JobNumber, OnJobs, Once, RETRY_MAX, Rejection,
-    State, jobs::changes::can_apply,
+    BulkAction, BulkCommand, CallEffect, Cancel, Change, CommandReply, JobId, JobNumber, RETRY_MAX,
+    Rejection, State, jobs::changes::can_apply,
 };
 
 impl State {
     pub(crate) fn on_jobs(
         &mut self,
-        on: &OnJobs,
+        on: &BulkCommand,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         if on.jobs.len() > RETRY_MAX as usize {
             let reason = format!("must be at most {RETRY_MAX}").into();
             return Err(Rejection::Invalid { index: 0, field: "jobs".into(), reason });
@@ -28,11 +28,11 @@ impl State {
                 Err(_) => {}
             }
         }
-        Ok(Answer::OnJobs { once: Once::First, count, next, stopped })
+        Ok(CommandReply::OnJobs { once: CallEffect::First, count, next, stopped })
     }
 
     /// Returns the id of the job with this number, if the job still has one of the required states.
-    fn job_to_act_on(&self, on: &OnJobs, number: JobNumber) -> Option<JobId> {
+    fn job_to_act_on(&self, on: &BulkCommand, number: JobNumber) -> Option<JobId> {
         let job = self.jobs.get(number)?;
         let state = self.state_now(job);
         let is_valid =
@@ -43,7 +43,7 @@ impl State {
     fn act_on(
         &mut self,
         id: &JobId,
-        on: &OnJobs,
+        on: &BulkCommand,
         changes: &mut Vec<Change>,
     ) -> Result<(), Rejection> {
         match &on.action {

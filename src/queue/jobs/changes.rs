@@ -5,13 +5,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Answer, BulkAction, Change, Delay, JobChange, JobId, JobNumber, JobState, NEEDS_A_QUEUE_MAX,
-    Once, PRIORITY_MAX, QueueName, Rejection, State, TAGS_MAX, WallMs,
+    BulkAction, CallEffect, Change, CommandReply, Delay, JobChange, JobId, JobNumber, JobState,
+    NEEDS_A_QUEUE_MAX, PRIORITY_MAX, QueueName, Rejection, State, TAGS_MAX, WallMs,
     model::{
         attributes::SharedAttributes,
         job::{Job, Phase},
     },
-    state::Kept,
+    state::StoredJob,
 };
 
 /// The number of changes that a job remembers. The oldest is forgotten first.
@@ -52,15 +52,15 @@ impl State {
         change: &JobChange,
         by: Option<&Arc<str>>,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
-        let Some(Kept::Job(job)) = self.find(id) else {
+    ) -> Result<CommandReply, Rejection> {
+        let Some(StoredJob::Job(job)) = self.find(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
         self.check_change(&job, change)?;
         let number = job.number;
         drop(job);
         self.edit_job(number, change, by, changes);
-        Ok(Answer::JobChanged(Once::First))
+        Ok(CommandReply::JobChanged(CallEffect::First))
     }
 
     /// Makes a change that has passed its checks, and notes it in the job's history.

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Answer, BoundDeadLetters, ClockMs, DEAD_LETTER_BYTES_MAX, DEAD_LETTERS_MAX, DiscardJobs, Job,
-    JobId, JobNumber, JobState, LIMIT_MAX, Once, QueueName, RETRY_MAX, Rejection, State, Version,
+    CallEffect, ClockMs, CommandReply, DEAD_LETTER_BYTES_MAX, DEAD_LETTERS_MAX, DiscardJobs, Job,
+    JobId, JobNumber, JobState, LIMIT_MAX, QueueName, RETRY_MAX, Rejection, SetDeadLetterLimits,
+    State, Version,
     model::job::{EndState, Phase},
-    state::Kept,
+    state::StoredJob,
 };
 
 /// Limits for the dead letters that stay after their retention. Beyond either limit, the oldest are deleted.
@@ -168,13 +169,13 @@ impl State {
 
     /// Removes the dead letter with this id, if there is one, because a new job gets the id.
     pub(crate) fn remove_dead_letter(&mut self, id: &JobId) {
-        if let Some(Kept::Job(job)) = self.find(id) {
+        if let Some(StoredJob::Job(job)) = self.find(id) {
             let number = job.number;
             self.remove_finished(number);
         }
     }
 
-    pub(crate) fn discard_job(&mut self, id: &JobId) -> Result<Answer, Rejection> {
+    pub(crate) fn discard_job(&mut self, id: &JobId) -> Result<CommandReply, Rejection> {
         let Some(kept) = self.find(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
@@ -182,14 +183,17 @@ impl State {
         if state != JobState::Failed {
             return Err(Rejection::WrongState { job: id.clone(), state });
         }
-        let Kept::Job(job) = kept else {
-            return Ok(Answer::Discarded { once: Once::Duplicate, count: 0 });
+        let StoredJob::Job(job) = kept else {
+            return Ok(CommandReply::Discarded { once: CallEffect::Duplicate, count: 0 });
         };
         let number = job.number;
         self.discard_all(&[number])
     }
 
-    pub(crate) fn discard_jobs(&mut self, discard: &DiscardJobs) -> Result<Answer, Rejection> {
+    pub(crate) fn discard_jobs(
+        &mut self,
+        discard: &DiscardJobs,
+    ) -> Result<CommandReply, Rejection> {
         self.existing(&discard.queue)?;
         if !(1..=RETRY_MAX).contains(&discard.limit) {
             return Err(invalid("limit", format!("must be 1 to {RETRY_MAX}")));
@@ -200,7 +204,7 @@ impl State {
         self.discard_all(&chosen)
     }
 
-    fn discard_all(&mut self, numbers: &[JobNumber]) -> Result<Answer, Rejection> {
+    fn discard_all(&mut self, numbers: &[JobNumber]) -> Result<CommandReply, Rejection> {
         if numbers.len() as u64 > self.free_tombstone_slots() {
             return Err(self.full());
         }
@@ -210,13 +214,13 @@ impl State {
         for number in numbers {
             self.bury(*number);
         }
-        Ok(Answer::Discarded { once: Once::First, count: numbers.len() as u64 })
+        Ok(CommandReply::Discarded { once: CallEffect::First, count: numbers.len() as u64 })
     }
 
     pub(crate) fn bound_dead_letters(
         &mut self,
-        bound: &BoundDeadLetters,
-    ) -> Result<Answer, Rejection> {
+        bound: &SetDeadLetterLimits,
+    ) -> Result<CommandReply, Rejection> {
         for (field, value) in [("max_jobs", bound.jobs_max), ("max_bytes", bound.bytes_max)] {
             if value.is_some_and(|value| value > LIMIT_MAX) {
                 return Err(invalid(field, format!("must be 0 to {LIMIT_MAX}")));
@@ -231,7 +235,7 @@ impl State {
         if bounds != before {
             self.rev.0 += 1;
         }
-        Ok(Answer::DeadLettersBound(Once::First))
+        Ok(CommandReply::DeadLettersBound(CallEffect::First))
     }
 }
 

@@ -12,7 +12,7 @@ use crate::{
         conditions::DependencyStatus,
         job::{EndState, Job, Phase, Wake},
     },
-    state::Kept,
+    state::StoredJob,
 };
 
 impl Job {
@@ -165,13 +165,13 @@ pub(crate) enum NewDependencies {
 impl State {
     /// The job that `job` means by one of its dependencies, if it is still known. Once that is forgotten, a later job may have its
     /// id. In another queue, and with a limited token on either side, that is somebody else's job.
-    pub(crate) fn dependency_of(&self, job: &Job, id: &JobId) -> Option<Kept<'_>> {
+    pub(crate) fn dependency_of(&self, job: &Job, id: &JobId) -> Option<StoredJob<'_>> {
         let is_strangers = |other: &Job| {
             (job.attributes.is_local || other.attributes.is_local)
                 && other.attributes.queue != job.attributes.queue
                 && !other.was_there_for(job)
         };
-        self.find(id).filter(|kept| !matches!(kept, Kept::Job(other) if is_strangers(other)))
+        self.find(id).filter(|kept| !matches!(kept, StoredJob::Job(other) if is_strangers(other)))
     }
 
     /// Returns the status of a new job's dependencies. Dependencies that aren't in the state are part of the same
@@ -259,7 +259,7 @@ impl State {
     }
 }
 
-impl Kept<'_> {
+impl StoredJob<'_> {
     pub(crate) fn state(&self) -> JobState {
         match self {
             Self::Job(job) => job.state(),

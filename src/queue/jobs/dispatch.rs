@@ -1,8 +1,8 @@
 //! Claims: which jobs a worker gets next and with which tokens, and which queues are open for claims.
 
 use crate::{
-    Answer, CLAIM_MAX, Capacity, Change, Claim, Claimed, ClockMs, Grant, JobNumber, QueueName,
-    QueueRecord, Rejection, State, Token, Version,
+    CLAIM_MAX, Capacity, Change, Claim, ClaimedJob, ClockMs, CommandReply, Grant, JobNumber,
+    QueueName, QueueRecord, Rejection, State, Token, Version,
     index::indexes::Indexes,
     model::{
         chain,
@@ -25,14 +25,14 @@ impl State {
         claim: &Claim,
         capacity: &Capacity,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         self.check_session(claim)?;
         if let Some(repeated) = self.repeat_of(claim)? {
-            return Ok(Answer::Claimed(repeated));
+            return Ok(CommandReply::Claimed(repeated));
         }
         self.begin_session(claim);
         if self.is_draining(&claim.worker) {
-            return Ok(Answer::Claimed(Vec::new()));
+            return Ok(CommandReply::Claimed(Vec::new()));
         }
         let arguments = chain::claim_hash(claim);
         let (mut granted, mut passed, mut tag_bytes) = (Vec::new(), 0, 0);
@@ -45,7 +45,7 @@ impl State {
             if self.version >= Version::SIXTH {
                 tag_bytes += grant.tags.bytes();
             }
-            granted.push(Claimed::Granted(grant));
+            granted.push(ClaimedJob::Granted(grant));
             if tag_bytes >= TAG_BYTES_MAX {
                 break;
             }
@@ -53,7 +53,7 @@ impl State {
         if !granted.is_empty() {
             self.note_claim(claim);
         }
-        Ok(Answer::Claimed(granted))
+        Ok(CommandReply::Claimed(granted))
     }
 
     fn grant(

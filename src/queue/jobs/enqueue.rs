@@ -8,10 +8,10 @@ use std::{
 use thin_vec::ThinVec;
 
 use crate::{
-    ATTEMPTS_UNLIMITED, Added, Answer, Change, Command, Conditional, Conditions, Delay, JobId,
-    JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX,
-    NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate, Once, PRIORITY_MAX, QueueName, Rejection, State,
-    TAGS_MAX, Transition,
+    ATTEMPTS_UNLIMITED, AddedJob, CallEffect, Change, Command, CommandReply, ConditionState,
+    Conditions, Delay, JobId, JobState, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN,
+    MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, NEEDS_A_QUEUE_MAX, Needs, NewJob, OnDuplicate,
+    PRIORITY_MAX, QueueName, Rejection, State, TAGS_MAX, Transition,
     index::id_index,
     jobs::dependency::{self, NewDependencies},
     model::{
@@ -20,7 +20,7 @@ use crate::{
         job::{Bonds, EndState, Extras, Job, Phase, Report, Wake},
         tags::Tags,
     },
-    state::Kept,
+    state::StoredJob,
 };
 
 /// A list of jobs that has passed all checks.
@@ -42,9 +42,9 @@ impl State {
         modes: &[Option<OnDuplicate>],
         private: &BTreeSet<QueueName>,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let checked = self.check(jobs, conditions, modes)?;
-        self.add_checked(checked, modes, private, changes).map(Answer::Added)
+        self.add_checked(checked, modes, private, changes).map(CommandReply::Added)
     }
 
     /// Adds jobs if their queues have capacity for them.
@@ -55,7 +55,7 @@ impl State {
         modes: &[Option<OnDuplicate>],
         private: &BTreeSet<QueueName>,
         changes: &mut Vec<Change>,
-    ) -> Result<Vec<Added>, Rejection> {
+    ) -> Result<Vec<AddedJob>, Rejection> {
         // Checked after idempotency, so that repeats get their reply even when the queue accepts no new jobs.
         if checked.has_new() && !self.can_add_tombstones() {
             return Err(self.full());
@@ -74,7 +74,7 @@ impl State {
 
     /// The reply to a command that adds only jobs which exist already; `None` for all other commands. Such a repeat changes
     /// nothing, so it can be served while the log has no space for it.
-    pub fn repeated_add(&self, command: &Command) -> Option<Answer> {
+    pub fn repeated_add(&self, command: &Command) -> Option<CommandReply> {
         let is_in_reach = |id| match command {
             Command::Within(within) => match self.merged_add(id) {
                 Some(merged) => within.reach.has(&merged.answer.queue),
@@ -93,7 +93,7 @@ impl State {
                 let hash = chain::content_hash(&add.job, conditions);
                 let is_known =
                     self.content_hash_of(&add.job.id) == Some(hash) && is_in_reach(&add.job.id);
-                let by_id = || is_known.then(|| self.added_to(&add.job.id, Once::Duplicate));
+                let by_id = || is_known.then(|| self.added_to(&add.job.id, CallEffect::Duplicate));
                 return self.added_with_key(add).filter(|_| is_own).or_else(by_id);
             }
             _ => return None,
@@ -103,20 +103,20 @@ impl State {
             let is_same = self.content_hash_of(&job.id)? == chain::content_hash(job, conditions);
             (is_same && is_in_reach(&job.id)).then(|| self.duplicate_of(job))
         });
-        repeated.collect::<Option<_>>().map(Answer::Added)
+        repeated.collect::<Option<_>>().map(CommandReply::Added)
     }
 
-    fn duplicate_of(&self, new: &NewJob) -> Added {
+    fn duplicate_of(&self, new: &NewJob) -> AddedJob {
         if let Some(merged) = self.merged_add(&new.id) {
             return merged.answer.clone();
         }
-        Added {
+        AddedJob {
             state: self.state_of(&new.id),
             id: new.id.clone(),
             queue: new.queue.clone(),
             work_type: new.work_type.clone(),
             priority: new.priority,
-            once: Once::Duplicate,
+            once: CallEffect::Duplicate,
         }
     }
 
@@ -234,7 +234,7 @@ impl State {
         modes: &[Option<OnDuplicate>],
         private: &BTreeSet<QueueName>,
         changes: &mut Vec<Change>,
-    ) -> Vec<Added> {
+    ) -> Vec<AddedJob> {
         let mode_at = |index: usize| modes.get(index).copied().flatten();
         // First, because a job may depend on a later job of the list. That one is never unique.
         if !self.indexes.timers.dead_letters.is_empty() {
@@ -273,8 +273,8 @@ impl State {
     }
 
     #[inline]
-    fn insert(&mut self, job: Job, changes: &mut Vec<Change>) -> Added {
-        let added = job.as_added(Once::First);
+    fn insert(&mut self, job: Job, changes: &mut Vec<Change>) -> AddedJob {
+        let added = job.as_added(CallEffect::First);
         self.make_queue(&job.attributes.queue);
         self.indexes.add(&job, None);
         self.next_job.0 += 1;
@@ -342,20 +342,27 @@ impl State {
     }
 
     /// Returns the stored form of a new job's conditions; `None` if there are none.
-    fn conditional_of(&mut self, conditions: Conditions) -> Option<Box<Conditional>> {
+    fn conditional_of(&mut self, conditions: Conditions) -> Option<Box<ConditionState>> {
         if conditions.is_empty() {
             return None;
         }
         let Conditions { needs, depends_min, run_max_ms, share } = conditions;
         let needs = self.needs.share(needs);
-        Some(Box::new(Conditional { needs, depends_min, run_max_ms, share, met: 0, ends_by: None }))
+        Some(Box::new(ConditionState {
+            needs,
+            depends_min,
+            run_max_ms,
+            share,
+            met: 0,
+            ends_by: None,
+        }))
     }
 
     /// Returns the phase of a new job, its dependencies and group, and the reason if it has already failed.
     fn initial_phase(
         &self,
         new: &NewJob,
-        conditional: &mut Option<Box<Conditional>>,
+        conditional: &mut Option<Box<ConditionState>>,
     ) -> (Phase, Option<Box<Bonds>>, Option<Box<Report>>) {
         let delayed = self.phase_after(new.delay);
         if new.depends_on.is_empty() && new.group.is_none() {
@@ -371,7 +378,7 @@ impl State {
             on_dependency_failure: new.on_dependency_failure,
         });
         let status = match conditional.as_deref_mut() {
-            Some(Conditional { depends_min: Some(least), met, .. }) => {
+            Some(ConditionState { depends_min: Some(least), met, .. }) => {
                 let (status, completed) = self.status_of_some(new, *least);
                 *met = completed;
                 status
@@ -413,9 +420,9 @@ impl State {
             return Some(merged.content_hash);
         }
         Some(match self.find(id)? {
-            Kept::Job(job) if self.has_reusable_id(&job) => return None,
-            Kept::Job(job) => job.content_hash,
-            Kept::Tombstone(_, tombstone) => tombstone.content_hash,
+            StoredJob::Job(job) if self.has_reusable_id(&job) => return None,
+            StoredJob::Job(job) => job.content_hash,
+            StoredJob::Tombstone(_, tombstone) => tombstone.content_hash,
         })
     }
 
@@ -454,8 +461,8 @@ fn names_in(jobs: &[NewJob]) -> BTreeSet<&JobId> {
 impl Job {
     /// The job in the reply to an add.
     #[inline]
-    pub(crate) fn as_added(&self, once: Once) -> Added {
-        Added {
+    pub(crate) fn as_added(&self, once: CallEffect) -> AddedJob {
+        AddedJob {
             id: self.id.clone(),
             queue: self.attributes.queue.clone(),
             work_type: self.attributes.work_type.clone(),

@@ -4,11 +4,11 @@
 //! attempts of the jobs, so they take a limited amount of memory for each job.
 
 use crate::{
-    Added, Answer, AttemptEnd, Claim, Claimed, Holding, Job, JobNumber, Once, Rejection, State,
-    Token, Tombstone, WallMs,
+    AddedJob, AttemptEnd, CallEffect, Claim, ClaimedJob, CommandReply, Job, JobNumber, LeaseRef,
+    Rejection, State, Token, Tombstone, WallMs,
     jobs::dispatch,
     model::{chain, job::Attempt},
-    state::Kept,
+    state::StoredJob,
 };
 
 /// A call of the worker that holds a job.
@@ -28,7 +28,7 @@ pub(crate) enum Call {
     /// The token is valid: execute the call.
     Due(JobNumber),
     /// The call was executed before: return this reply.
-    Repeated(Answer),
+    Repeated(CommandReply),
 }
 
 /// An ended attempt, from a job or a tombstone.
@@ -40,19 +40,21 @@ struct EndedAttempt {
 
 impl State {
     /// Decides whether a call is new or a repeat. Rejects it if the token is stale.
-    pub(crate) fn judge(&self, holding: &Holding, verb: Verb) -> Result<Call, Rejection> {
-        let Holding { job: id, token } = holding;
+    pub(crate) fn judge(&self, holding: &LeaseRef, verb: Verb) -> Result<Call, Rejection> {
+        let LeaseRef { job: id, token } = holding;
         match self.find(id) {
             None => Err(Rejection::JobNotFound { job: id.clone() }),
-            Some(Kept::Job(job)) if job.lease_under(*token).is_some() => Ok(Call::Due(job.number)),
-            Some(Kept::Job(job)) => {
+            Some(StoredJob::Job(job)) if job.lease_under(*token).is_some() => {
+                Ok(Call::Due(job.number))
+            }
+            Some(StoredJob::Job(job)) => {
                 let attempt = job.attempt_under(*token).and_then(EndedAttempt::of_attempt);
                 let then = || job.report()?.then.get(token).map(Vec::as_slice);
                 let repeated =
                     attempt.as_ref().and_then(|it| it.answer(verb, || then().unwrap_or_default()));
                 repeated.map(Call::Repeated).ok_or_else(|| stale(&job, attempt))
             }
-            Some(Kept::Tombstone(number, tombstone)) => {
+            Some(StoredJob::Tombstone(number, tombstone)) => {
                 let attempt = EndedAttempt::of_tombstone(&tombstone, *token);
                 let then = || self.remains.get(&number).map_or(&[][..], |remains| &remains.then);
                 let repeated = attempt.as_ref().and_then(|it| it.answer(verb, then));
@@ -62,16 +64,20 @@ impl State {
     }
 
     /// Returns how the attempt with this token ended, if the state still knows that.
-    pub(crate) fn ended_as(&self, holding: &Holding) -> Option<AttemptEnd> {
+    pub(crate) fn ended_as(&self, holding: &LeaseRef) -> Option<AttemptEnd> {
         let attempt = match self.find(&holding.job)? {
-            Kept::Job(job) => job.attempt_under(holding.token).and_then(EndedAttempt::of_attempt),
-            Kept::Tombstone(_, tombstone) => EndedAttempt::of_tombstone(&tombstone, holding.token),
+            StoredJob::Job(job) => {
+                job.attempt_under(holding.token).and_then(EndedAttempt::of_attempt)
+            }
+            StoredJob::Tombstone(_, tombstone) => {
+                EndedAttempt::of_tombstone(&tombstone, holding.token)
+            }
         };
         attempt.map(|it| it.ended_as)
     }
 
     /// Returns the jobs that an earlier claim with the same request id got; `None` if the claim is new.
-    pub(crate) fn repeat_of(&self, claim: &Claim) -> Result<Option<Vec<Claimed>>, Rejection> {
+    pub(crate) fn repeat_of(&self, claim: &Claim) -> Result<Option<Vec<ClaimedJob>>, Rejection> {
         let mut repeated = Vec::new();
         let mut arguments = None; // only calculated if there is an earlier grant to compare with
         for (token, number) in self.indexes.grants_to(claim) {
@@ -87,10 +93,10 @@ impl State {
         Ok((!repeated.is_empty()).then_some(repeated))
     }
 
-    fn claimed_now(&self, job: &Job, token: Token) -> Claimed {
+    fn claimed_now(&self, job: &Job, token: Token) -> ClaimedJob {
         match job.lease_under(token) {
-            Some(lease) => Claimed::Granted(dispatch::grant_of(job, lease, self.clock)),
-            None => Claimed::Lost { job: job.id.clone(), token, state: job.state() },
+            Some(lease) => ClaimedJob::Granted(dispatch::grant_of(job, lease, self.clock)),
+            None => ClaimedJob::Lost { job: job.id.clone(), token, state: job.state() },
         }
     }
 }
@@ -114,21 +120,25 @@ impl EndedAttempt {
     }
 
     /// Returns the reply that the call got with this token; `None` if it never succeeded.
-    fn answer<'then>(&self, verb: Verb, then: impl FnOnce() -> &'then [Added]) -> Option<Answer> {
-        let once = Once::Duplicate;
+    fn answer<'then>(
+        &self,
+        verb: Verb,
+        then: impl FnOnce() -> &'then [AddedJob],
+    ) -> Option<CommandReply> {
+        let once = CallEffect::Duplicate;
         match (verb, self.ended_as) {
-            (Verb::Start, _) if self.has_started => Some(Answer::Started(once)),
+            (Verb::Start, _) if self.has_started => Some(CommandReply::Started(once)),
             // Returns at most as many follow-up jobs as the call contains. Otherwise a thousand short calls in one
             // entry could each get a reply with a thousand jobs.
             (Verb::Complete(named), AttemptEnd::Completed) => {
                 let then = then().iter().take(named).cloned().collect();
-                Some(Answer::Completed { once, then })
+                Some(CommandReply::Completed { once, then })
             }
             (Verb::Fail, AttemptEnd::Failed) => Some(match self.run_at {
-                Some(run_at) => Answer::Retrying { once, run_at },
-                None => Answer::Failed(once),
+                Some(run_at) => CommandReply::Retrying { once, run_at },
+                None => CommandReply::Failed(once),
             }),
-            (Verb::Release, AttemptEnd::Released) => Some(Answer::Released(once)),
+            (Verb::Release, AttemptEnd::Released) => Some(CommandReply::Released(once)),
             _ => None,
         }
     }

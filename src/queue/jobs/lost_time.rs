@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Answer, ClockMs, Once, State, TakeOver};
+use crate::{BeginTerm, CallEffect, ClockMs, CommandReply, State};
 
 /// The lost time that isn't made up, ms. Each leader measures by its own wall clock, and the wall clocks differ by up to a
 /// second in either direction. Because only the time beyond this value is made up, no delay ends too early.
@@ -29,10 +29,10 @@ impl State {
     }
 
     /// Counts the time that was lost before a term, once per term.
-    pub(crate) fn take_over(&mut self, taken: &TakeOver) -> Answer {
+    pub(crate) fn take_over(&mut self, taken: &BeginTerm) -> CommandReply {
         let lost = &mut self.lost_time;
         if taken.term <= lost.term {
-            return Answer::TakenOver(Once::Duplicate);
+            return CommandReply::TakenOver(CallEffect::Duplicate);
         }
         let owed_ms = lost.owed_ms.saturating_add_signed(taken.lost_ms);
         let made_up_ms = owed_ms.saturating_sub(OWED_MAX_MS);
@@ -41,6 +41,6 @@ impl State {
             owed_ms: owed_ms - made_up_ms,
             made_up_ms: lost.made_up_ms.saturating_add(made_up_ms),
         };
-        Answer::TakenOver(Once::First)
+        CommandReply::TakenOver(CallEffect::First)
     }
 }

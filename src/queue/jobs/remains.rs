@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Added, Answer, ClockMs, EvictFinishedJobs, Job, JobNumber, State,
+    AddedJob, ClockMs, CommandReply, EvictFinishedJobs, Job, JobNumber, State,
     model::tombstone::TombstoneNumber, read::weight::Weighed,
 };
 
@@ -17,7 +17,7 @@ pub struct Remains {
     /// The result from `complete`, as JSON.
     pub(crate) result: Option<Bytes>,
     /// The reply to `complete` for the jobs in `then`.
-    pub(crate) then: Vec<Added>,
+    pub(crate) then: Vec<AddedJob>,
 }
 
 impl Remains {
@@ -35,12 +35,12 @@ impl State {
     /// Removes up to `jobs` finished jobs before the end of their retention, because memory is short. The jobs that ended first
     /// are removed first. When no job is left, their results are removed in the same order. Failed jobs stay, and so do jobs
     /// that others depend on. Replies with the number of steps; 0 if nothing is left to remove.
-    pub(crate) fn make_room(&mut self, room: EvictFinishedJobs) -> Answer {
+    pub(crate) fn make_room(&mut self, room: EvictFinishedJobs) -> CommandReply {
         let mut steps = 0;
         while steps < room.most.min(self.limits.steps_max) && self.remove_early(room.with_results) {
             steps += 1;
         }
-        Answer::RoomMade(steps)
+        CommandReply::RoomMade(steps)
     }
 
     fn remove_early(&mut self, with_results: bool) -> bool {

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    Answer, Change, Delay, Job, JobId, JobNumber, JobState, OnDependencyFailure, Once, RETRY_MAX,
-    Rejection, RetryJobs, State, Version,
+    CallEffect, Change, CommandReply, Delay, Job, JobId, JobNumber, JobState, OnDependencyFailure,
+    RETRY_MAX, Rejection, RetryJobs, State, Version,
     model::job::{Bonds, Phase},
-    state::Kept,
+    state::StoredJob,
 };
 
 impl State {
@@ -22,13 +22,13 @@ impl State {
         &mut self,
         id: &JobId,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let number = self.check_retry(id)?;
         Ok(self.put_back_all(&[number], changes))
     }
 
     fn check_retry(&self, id: &JobId) -> Result<JobNumber, Rejection> {
-        let Some(Kept::Job(job)) = self.find(id) else {
+        let Some(StoredJob::Job(job)) = self.find(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
         if !job.state().is_terminal() {
@@ -43,7 +43,7 @@ impl State {
         &mut self,
         retry: &RetryJobs,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         self.existing(&retry.queue)?;
         if !retry.state.is_terminal() {
             return Err(invalid("state", "must be terminal".into()));
@@ -54,12 +54,12 @@ impl State {
         Ok(self.put_back_all(&self.chosen(retry), changes))
     }
 
-    fn put_back_all(&mut self, numbers: &[JobNumber], changes: &mut Vec<Change>) -> Answer {
+    fn put_back_all(&mut self, numbers: &[JobNumber], changes: &mut Vec<Change>) -> CommandReply {
         let put_back = numbers.iter().map(|number| {
             self.put_back(*number, changes);
             self.job_numbered(*number).id.clone()
         });
-        Answer::Retried { once: Once::First, jobs: put_back.collect() }
+        CommandReply::Retried { once: CallEffect::First, jobs: put_back.collect() }
     }
 
     fn put_back(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
@@ -68,17 +68,16 @@ impl State {
         let depends_on = job.bonds().into_iter().flat_map(|bonds| &bonds.depends_on);
         // A dependency that comes after this job in its group has the id of a forgotten job. It waits for this job, so this job
         // must not wait for it.
-        let is_behind = |kept: &Kept<'_>| {
-            matches!(kept, Kept::Job(other) if other.number > number
+        let is_behind = |kept: &StoredJob<'_>| {
+            matches!(kept, StoredJob::Job(other) if other.number > number
                 && other.lines().any(|line| job.lines().any(|own| own == line)))
         };
         let waits = self.waits_for_failed(job);
-        let is_older =
-            |kept: &Kept<'_>| matches!(kept, Kept::Job(other) if other.was_there_for(job));
+        let is_older = |kept: &StoredJob<'_>| matches!(kept, StoredJob::Job(other) if other.was_there_for(job));
         let holds = |id: &&JobId| {
             self.dependency_of(job, id).is_some_and(|kept| {
                 let state = kept.state();
-                let has_failed = state == JobState::Failed && matches!(kept, Kept::Job(_));
+                let has_failed = state == JobState::Failed && matches!(kept, StoredJob::Job(_));
                 let is_its = !waits || is_older(&kept);
                 (!state.is_terminal() || waits && has_failed) && is_its && !is_behind(&kept)
             })

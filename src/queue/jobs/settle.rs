@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    Answer, AttemptEnd, Beat, BeatStatus, Beaten, Cancel, CancelLate, Change, Complete, Conditions,
-    Delay, Fail, Heartbeat, Holding, JobNumber, JobState, OnDuplicate, Once, Rejection, Release,
-    Retry, SetLease, State,
+    AttemptEnd, CallEffect, Cancel, CancelByToken, Change, CommandReply, Complete, Conditions,
+    Delay, Fail, Heartbeat, HeartbeatItem, HeartbeatItemStatus, HeartbeatResult, JobNumber,
+    JobState, LeaseRef, OnDuplicate, Rejection, Release, Retry, SetLease, State,
     jobs::idempotency::{Call, Verb},
     model::{
         backoff,
@@ -13,15 +13,15 @@ use crate::{
         lease,
     },
     queues::retry_policy::Fate,
-    state::Kept,
+    state::StoredJob,
 };
 
 impl State {
     pub(crate) fn start(
         &mut self,
-        holding: &Holding,
+        holding: &LeaseRef,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let number = match self.judge(holding, Verb::Start)? {
             Call::Due(number) => number,
             Call::Repeated(answer) => return Ok(answer),
@@ -30,7 +30,7 @@ impl State {
         let (state, has_started) =
             (job.state(), job.attempts.last().is_some_and(|attempt| attempt.has_started));
         if has_started {
-            return Ok(Answer::Started(Once::Duplicate));
+            return Ok(CommandReply::Started(CallEffect::Duplicate));
         }
         if state == JobState::Claimed {
             self.transition(number, changes, start_running);
@@ -40,28 +40,34 @@ impl State {
                 attempt.has_started = true;
             }
         });
-        Ok(Answer::Started(Once::First))
+        Ok(CommandReply::Started(CallEffect::First))
     }
 
-    pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat, changes: &mut Vec<Change>) -> Answer {
-        let beaten = |beat: &Beat| Beaten {
+    pub(crate) fn heartbeat(
+        &mut self,
+        heartbeat: &Heartbeat,
+        changes: &mut Vec<Change>,
+    ) -> CommandReply {
+        let beaten = |beat: &HeartbeatItem| HeartbeatResult {
             job: beat.holding.job.clone(),
             token: beat.holding.token,
             status: self.beat(beat, changes),
         };
-        let items: Vec<Beaten> = heartbeat.items.iter().map(beaten).collect();
+        let items: Vec<HeartbeatResult> = heartbeat.items.iter().map(beaten).collect();
         let drain = self.note_heartbeat(heartbeat, &items);
-        Answer::Heartbeat { items, drain }
+        CommandReply::Heartbeat { items, drain }
     }
 
-    fn beat(&mut self, beat: &Beat, changes: &mut Vec<Change>) -> BeatStatus {
-        let Holding { job: id, token } = &beat.holding;
+    fn beat(&mut self, beat: &HeartbeatItem, changes: &mut Vec<Change>) -> HeartbeatItemStatus {
+        let LeaseRef { job: id, token } = &beat.holding;
         let (number, state) = match self.find(id) {
-            Some(Kept::Job(job)) if job.lease_under(*token).is_some() => (job.number, job.state()),
-            _ if self.ended_as(&beat.holding) == Some(AttemptEnd::Cancelled) => {
-                return BeatStatus::CancelRequested;
+            Some(StoredJob::Job(job)) if job.lease_under(*token).is_some() => {
+                (job.number, job.state())
             }
-            _ => return BeatStatus::Lost,
+            _ if self.ended_as(&beat.holding) == Some(AttemptEnd::Cancelled) => {
+                return HeartbeatItemStatus::CancelRequested;
+            }
+            _ => return HeartbeatItemStatus::Lost,
         };
         if state == JobState::Claimed {
             self.transition(number, changes, start_running);
@@ -80,21 +86,21 @@ impl State {
         if beat.progress.is_some() {
             self.resize(number, |job| job.report_mut().progress.clone_from(&beat.progress));
         }
-        BeatStatus::Extended { lease_expires_in_ms }
+        HeartbeatItemStatus::Extended { lease_expires_in_ms }
     }
 
     pub(crate) fn set_lease(
         &mut self,
         set: &SetLease,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let number = match self.judge(&set.holding, Verb::Other)? {
             Call::Due(number) => number,
             Call::Repeated(answer) => return Ok(answer),
         };
         if set.lease_ms == 0 {
             self.lose_lease(number, AttemptEnd::Expired, changes);
-            return Ok(Answer::LeaseSet);
+            return Ok(CommandReply::LeaseSet);
         }
         let deadline = self.clock.after(lease::in_range(set.lease_ms));
         self.adjust(number, |job| {
@@ -103,7 +109,7 @@ impl State {
                 lease.deadline = ends_by.map_or(deadline, |by| deadline.min(by));
             }
         });
-        Ok(Answer::LeaseSet)
+        Ok(CommandReply::LeaseSet)
     }
 
     pub(crate) fn complete(
@@ -112,7 +118,7 @@ impl State {
         conditions: Vec<Conditions>,
         modes: &[Option<OnDuplicate>],
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let verb = Verb::Complete(complete.then.len());
         let number = match self.judge(&complete.holding, verb)? {
             Call::Due(number) => number,
@@ -134,14 +140,14 @@ impl State {
             let token = complete.holding.token;
             self.resize(number, |job| _ = job.report_mut().then.insert(token, then.clone()));
         }
-        Ok(Answer::Completed { once: Once::First, then })
+        Ok(CommandReply::Completed { once: CallEffect::First, then })
     }
 
     pub(crate) fn fail(
         &mut self,
         fail: &Fail,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let number = match self.judge(&fail.holding, Verb::Fail)? {
             Call::Due(number) => number,
             Call::Repeated(answer) => return Ok(answer),
@@ -161,8 +167,8 @@ impl State {
             Ended { how: AttemptEnd::Failed, at: self.wall, error: fail.error.clone(), run_at };
         self.end_without_success(number, ended, (fate, wait_ms.unwrap_or(0)), changes);
         Ok(match run_at {
-            Some(run_at) => Answer::Retrying { once: Once::First, run_at },
-            None => Answer::Failed(Once::First),
+            Some(run_at) => CommandReply::Retrying { once: CallEffect::First, run_at },
+            None => CommandReply::Failed(CallEffect::First),
         })
     }
 
@@ -195,7 +201,7 @@ impl State {
         &mut self,
         release: &Release,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let number = match self.judge(&release.holding, Verb::Release)? {
             Call::Due(number) => number,
             Call::Repeated(answer) => return Ok(answer),
@@ -207,24 +213,24 @@ impl State {
             job.attempts_used -= 1;
             job.phase = phase;
         });
-        Ok(Answer::Released(Once::First))
+        Ok(CommandReply::Released(CallEffect::First))
     }
 
     pub(crate) fn cancel(
         &mut self,
         cancel: &Cancel,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let (state, number) = match self.find(&cancel.job) {
             None => return Err(Rejection::JobNotFound { job: cancel.job.clone() }),
-            Some(Kept::Job(job)) => (job.state(), Some(job.number)),
-            Some(buried @ Kept::Tombstone(..)) => (buried.state(), None),
+            Some(StoredJob::Job(job)) => (job.state(), Some(job.number)),
+            Some(buried @ StoredJob::Tombstone(..)) => (buried.state(), None),
         };
         match number {
-            _ if state == JobState::Cancelled => Ok(Answer::Cancelled(Once::Duplicate)),
+            _ if state == JobState::Cancelled => Ok(CommandReply::Cancelled(CallEffect::Duplicate)),
             Some(number) if !state.is_terminal() => {
                 self.cancel_job(number, changes);
-                Ok(Answer::Cancelled(Once::First))
+                Ok(CommandReply::Cancelled(CallEffect::First))
             }
             _ => Err(Rejection::WrongState { job: cancel.job.clone(), state }),
         }
@@ -234,12 +240,12 @@ impl State {
     /// again, because a cancel would fail them.
     pub(crate) fn cancel_late(
         &mut self,
-        cancel: &CancelLate,
+        cancel: &CancelByToken,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
-        let Holding { job: id, token } = &cancel.holding;
+    ) -> Result<CommandReply, Rejection> {
+        let LeaseRef { job: id, token } = &cancel.holding;
         match self.find(id).filter(|kept| kept.queue() == Some(&cancel.queue)) {
-            Some(Kept::Job(job))
+            Some(StoredJob::Job(job))
                 if job.attempt_under(*token).is_some()
                     && (job.state().is_terminal() || !self.indexes.dependents.awaits(id)) => {}
             _ => return Err(Rejection::JobNotFound { job: id.clone() }),

@@ -2,8 +2,8 @@
 //! request.
 
 use crate::{
-    Applied, AttemptEnd, Entry, JobId, JobState, QueueName, Rev, ShareName, State, Token, WorkType,
-    WorkerId,
+    ApplyResult, AttemptEnd, Entry, JobId, JobState, QueueName, Rev, ShareName, State, Token,
+    WorkType, WorkerId,
     model::job::{Attempt, Job},
 };
 
@@ -80,7 +80,7 @@ pub enum TransitionKind {
 impl State {
     /// Like [`State::apply`], and also returns what happened to each job: first the effects of time, then those of the
     /// commands, in the order of their revisions.
-    pub fn apply_watched(&mut self, entry: Entry) -> (Applied, Vec<Transition>) {
+    pub fn apply_watched(&mut self, entry: Entry) -> (ApplyResult, Vec<Transition>) {
         self.watched = Some(Vec::with_capacity(entry.commands.len()));
         let applied = self.apply(entry);
         (applied, self.watched.take().unwrap_or_default())

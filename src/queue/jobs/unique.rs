@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Added, Change, ClockMs, Job, JobChange, JobId, JobNumber, NewJob, Once, QueueName, Rejection,
-    State, WorkType, model::chain, read::weight::Weighed,
+    AddedJob, CallEffect, Change, ClockMs, Job, JobChange, JobId, JobNumber, NewJob, QueueName,
+    Rejection, State, WorkType, model::chain, read::weight::Weighed,
 };
 
 /// The tag that holds a job's key.
@@ -44,7 +44,7 @@ pub struct MergedAdd {
     /// Another add with the same id must have the same hash. Unused with a key.
     pub(crate) content_hash: u64,
     /// The job that the add was merged into, as it was then.
-    pub(crate) answer: Added,
+    pub(crate) answer: AddedJob,
     /// The number of that job.
     pub(crate) number: JobNumber,
     /// The cluster clock at which the state forgets the add.
@@ -196,7 +196,7 @@ impl State {
         (new, content_hash): (NewJob, u64),
         (into, mode): (JobNumber, OnDuplicate),
         changes: &mut Vec<Change>,
-    ) -> Added {
+    ) -> AddedJob {
         if mode == OnDuplicate::Replace {
             let (payload, delay) = (Some(new.payload), Some(new.delay));
             self.edit_job(
@@ -206,7 +206,7 @@ impl State {
                 changes,
             );
         }
-        let answer = self.job_numbered(into).as_added(Once::Duplicate);
+        let answer = self.job_numbered(into).as_added(CallEffect::Duplicate);
         let until = self.clock.after(self.limits.memory_ms);
         let merged = MergedAdd { content_hash, answer: answer.clone(), number: into, until };
         self.remember_merged(MergedId::Job(new.id), merged);

@@ -8,7 +8,7 @@ use std::hash::{Hash, Hasher};
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64, xxh3_64_with_seed, xxh3_128};
 
-use crate::{Applied, Claim, Conditions, Entry, JobId, NewJob, Rev};
+use crate::{ApplyResult, Claim, Conditions, Entry, JobId, NewJob, Rev};
 
 /// The next link of the hash chain (S16). It covers the previous link, an entry and the results of that entry.
 pub(crate) struct Link(PinnedHasher);
@@ -26,7 +26,7 @@ impl Link {
 
     /// Finishes the link with the new revision, the replies and the changes. Returns the new end of the chain.
     #[inline]
-    pub(crate) fn end(&mut self, rev: Rev, applied: &Applied) -> u128 {
+    pub(crate) fn end(&mut self, rev: Rev, applied: &ApplyResult) -> u128 {
         rev.hash(&mut self.0);
         applied.hash(&mut self.0);
         self.0.chain()

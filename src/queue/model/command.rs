@@ -10,10 +10,11 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    AuditRecord, Capacity, Conditions, CreateToken, GroupName, JobId, JobNumber, JobState, Missed,
-    NAME_DEFAULT, OnDuplicate, Overlap, PRIORITY_DEFAULT, Payload, QueueName, RequestId,
-    ScheduleName, SecretHash, SetNotes, SetPlacement, SetRetryPolicy, SetShareLimits, ShareName,
-    Stamp, Times, Token, TokenName, Version, WallMs, Within, WorkType, WorkerId,
+    AuditRecord, Capacity, Conditions, CreateToken, GroupName, JobId, JobNumber, JobState,
+    MissedRunPolicy, NAME_DEFAULT, OnDuplicate, OverlapPolicy, PRIORITY_DEFAULT, Payload,
+    QueueName, Recurrence, RequestId, RestrictedCommand, ScheduleName, SecretHash, SetNotes,
+    SetPlacement, SetRetryPolicy, SetShareLimits, ShareName, Stamp, Token, TokenName, Version,
+    WallMs, WorkType, WorkerId,
 };
 
 /// One entry of the log: the commands that waited when the leader proposed it, and the leader's clocks. An entry
@@ -34,7 +35,7 @@ pub enum Command {
     /// Leases jobs to a worker.
     Claim(Claim),
     /// The worker starts a job that it has claimed.
-    Start(Holding),
+    Start(LeaseRef),
     /// A worker extends its leases.
     Heartbeat(Heartbeat),
     /// The worker has finished the job.
@@ -52,20 +53,20 @@ pub enum Command {
     /// Activates this version of the rules, from the next command on. Proposed when all replicas know the version.
     Switch(Version),
     /// A new leader reports the time that was lost before it took over.
-    TakeOver(TakeOver),
+    TakeOver(BeginTerm),
     /// Adds jobs, some of them with conditions.
-    AddWith(AddWith),
+    AddWith(AddWithConditions),
     /// A claim by a worker that states its capacity.
-    ClaimWith(Box<ClaimWith>),
+    ClaimWith(Box<ClaimWithCapacity>),
     /// The worker has finished the job, and some of the follow-up jobs have conditions.
-    CompleteWith(Box<CompleteWith>),
+    CompleteWith(Box<CompleteWithConditions>),
     /// The leader reports that times of a schedule have come.
-    Fire(Box<Fire>),
+    Fire(Box<FireSchedule>),
     /// Removes finished jobs before the end of their retention. The leader proposes it while a
     /// voter is short of memory.
     MakeRoom(EvictFinishedJobs),
     /// A command of a token for some queues.
-    Within(Box<Within>),
+    Within(Box<RestrictedCommand>),
     /// Adds jobs, some of them unique.
     AddUnique(Box<AddUnique>),
     /// The worker has finished the job, and some of the follow-up jobs are unique.
@@ -73,11 +74,11 @@ pub enum Command {
     /// The worker pauses the share of its job, before it fails or releases the job.
     PauseShare(PauseShare),
     /// Adds a job to a queue that exists.
-    AddTo(Box<AddTo>),
+    AddTo(Box<AddToExistingQueue>),
     /// The worker moves the end of its lease.
     SetLease(SetLease),
     /// A worker whose lease has ended cancels the job.
-    CancelLate(CancelLate),
+    CancelLate(CancelByToken),
 }
 
 impl Command {
@@ -111,7 +112,7 @@ pub struct Add {
 
 /// Jobs to add, with conditions.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct AddWith {
+pub struct AddWithConditions {
     /// The jobs, as in [`Add`].
     pub jobs: Vec<NewJob>,
     /// The conditions of each job. If the list is shorter, the remaining jobs have none.
@@ -124,14 +125,14 @@ pub struct AddWith {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AddUnique {
     /// The jobs. The key of a unique job is its tag [`crate::UNIQUE_TAG`].
-    pub add: AddWith,
+    pub add: AddWithConditions,
     /// What each add does if a job has its key; `None`: it isn't unique. If the list is shorter, the remaining jobs aren't.
     pub modes: Vec<Option<OnDuplicate>>,
 }
 
-/// A job for a queue that must exist. The job is *local*, like those of [`Within`].
+/// A job for a queue that must exist. The job is *local*, like those of [`RestrictedCommand`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct AddTo {
+pub struct AddToExistingQueue {
     /// The job.
     pub job: NewJob,
     /// The job's conditions.
@@ -142,7 +143,7 @@ pub struct AddTo {
 
 /// A claim and the worker's capacity, for jobs with `needs`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ClaimWith {
+pub struct ClaimWithCapacity {
     /// The claim. The capacity doesn't matter when repeats are compared.
     pub claim: Claim,
     /// The worker's total capacity for all the jobs that it holds.
@@ -153,7 +154,7 @@ pub struct ClaimWith {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RankedClaim {
     /// The claim and the capacity, as they enter the log.
-    pub with: ClaimWith,
+    pub with: ClaimWithCapacity,
     /// 0–100. If several waiting requests fit a job, the one with the highest rank gets it. The rank never enters the
     /// log.
     pub rank: u8,
@@ -161,7 +162,7 @@ pub struct RankedClaim {
 
 impl From<Claim> for RankedClaim {
     fn from(claim: Claim) -> Self {
-        Self { with: ClaimWith { claim, capacity: Capacity::new() }, rank: 0 }
+        Self { with: ClaimWithCapacity { claim, capacity: Capacity::new() }, rank: 0 }
     }
 }
 
@@ -178,7 +179,7 @@ impl RankedClaim {
 
 /// A finished job whose follow-up jobs have conditions.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct CompleteWith {
+pub struct CompleteWithConditions {
     /// The job and its follow-up jobs.
     pub complete: Complete,
     /// The conditions of each follow-up job. If the list is shorter, the remaining jobs have none.
@@ -189,7 +190,7 @@ pub struct CompleteWith {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CompleteUnique {
     /// The job and its follow-up jobs.
-    pub with: CompleteWith,
+    pub with: CompleteWithConditions,
     /// As in [`AddUnique`], for the follow-up jobs.
     pub modes: Vec<Option<OnDuplicate>>,
 }
@@ -324,7 +325,7 @@ pub struct Claim {
 
 /// A job and the token of its lease.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Holding {
+pub struct LeaseRef {
     /// The job.
     pub job: JobId,
     /// The token that the worker got with the job.
@@ -337,14 +338,14 @@ pub struct Heartbeat {
     /// The worker. Optional, because jobs and tokens are enough to identify the leases.
     pub worker: Option<WorkerId>,
     /// The leases to extend, at most 1000.
-    pub items: Vec<Beat>,
+    pub items: Vec<HeartbeatItem>,
 }
 
 /// A lease to extend.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Beat {
+pub struct HeartbeatItem {
     /// The job and its token.
-    pub holding: Holding,
+    pub holding: LeaseRef,
     /// The new length of the lease from now, ms; `None`: the length that was granted. A heartbeat never shortens a
     /// lease.
     pub lease_ms: Option<u64>,
@@ -356,7 +357,7 @@ pub struct Beat {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Complete {
     /// The job and its token.
-    pub holding: Holding,
+    pub holding: LeaseRef,
     /// The result as JSON, returned unchanged.
     pub result: Option<Bytes>,
     /// Follow-up jobs to add in the same step. If one of them is invalid, the whole call is rejected.
@@ -367,7 +368,7 @@ pub struct Complete {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Fail {
     /// The job and its token.
-    pub holding: Holding,
+    pub holding: LeaseRef,
     /// The error message.
     pub error: Option<Arc<str>>,
     /// Whether and when to try again.
@@ -389,7 +390,7 @@ pub enum Retry {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Release {
     /// The job and its token.
-    pub holding: Holding,
+    pub holding: LeaseRef,
     /// The wait before another worker may get the job, ms; 0: none.
     pub delay_ms: u64,
 }
@@ -398,7 +399,7 @@ pub struct Release {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PauseShare {
     /// The job and its token.
-    pub holding: Holding,
+    pub holding: LeaseRef,
     /// How long no job of the share starts, ms: 1 to [`crate::SHARE_PAUSE_MS_MAX`].
     pub ms: u64,
 }
@@ -407,16 +408,16 @@ pub struct PauseShare {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SetLease {
     /// The job and its token.
-    pub holding: Holding,
+    pub holding: LeaseRef,
     /// The lease ends this long from now, ms. With 0 it expires at once, and the attempt counts.
     pub lease_ms: u64,
 }
 
 /// A job to cancel if it is unfinished, is in this queue, and remembers an attempt with this token.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct CancelLate {
+pub struct CancelByToken {
     /// The job and the token.
-    pub holding: Holding,
+    pub holding: LeaseRef,
     /// The queue.
     pub queue: QueueName,
 }
@@ -439,7 +440,7 @@ pub struct WorkerDown {
 
 /// The first command of a new leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct TakeOver {
+pub struct BeginTerm {
     /// The leader's Raft term. Only the first of these commands in a term counts.
     pub term: u64,
     /// The time since the previous leader's last entry that the cluster clock hasn't counted, ms. Negative if it was
@@ -490,7 +491,7 @@ pub enum Action {
     /// Deletes dead letters of a queue, in add order.
     DiscardJobs(DiscardJobs),
     /// Sets how many dead letters are kept after their retention.
-    BoundDeadLetters(BoundDeadLetters),
+    BoundDeadLetters(SetDeadLetterLimits),
     /// Sets the limits of a queue like [`Action::SetQueue`], and also which workers get its jobs.
     PlaceQueue {
         /// The limits to change.
@@ -501,7 +502,7 @@ pub enum Action {
     /// Changes a job that no worker holds.
     ChangeJob(Box<ChangeJob>),
     /// Applies one action to many jobs.
-    OnJobs(Box<OnJobs>),
+    OnJobs(Box<BulkCommand>),
     /// Creates or replaces a schedule.
     SetSchedule(Box<SetSchedule>),
     /// Pauses or resumes a schedule.
@@ -568,7 +569,7 @@ pub struct ConfigureQueue {
     /// The texts that the queue keeps for others.
     pub notes: SetNotes,
     /// Whether the queue must exist, or must not.
-    pub only_if: Option<Existence>,
+    pub only_if: Option<QueuePrecondition>,
 }
 
 impl From<SetQueue> for ConfigureQueue {
@@ -587,7 +588,7 @@ impl From<SetQueue> for ConfigureQueue {
 
 /// What a change of a queue demands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Existence {
+pub enum QueuePrecondition {
     /// A queue that exists stays as it is.
     IsNew,
     /// The change is rejected unless the queue exists.
@@ -622,7 +623,7 @@ pub struct JobChange {
 
 /// A bulk action on jobs that a node found on its own replica. The rules check each job again.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct OnJobs {
+pub struct BulkCommand {
     /// The request as text. A repeat with the same request id is recognized by this text, because it may have found
     /// other jobs.
     pub asked: Arc<str>,
@@ -657,15 +658,15 @@ pub struct SetSchedule {
     /// The schedule's name.
     pub schedule: ScheduleName,
     /// The times at which it adds jobs.
-    pub times: Times,
+    pub times: Recurrence,
     /// The template for its jobs. Each job gets an id that contains its scheduled time.
     pub job: NewJob,
     /// The conditions of its jobs.
     pub conditions: Conditions,
     /// What to do about runs missed while the cluster was down.
-    pub missed: Missed,
+    pub missed: MissedRunPolicy,
     /// What to do at a scheduled time if the previous job hasn't ended.
-    pub overlap: Overlap,
+    pub overlap: OverlapPolicy,
     /// Whether the schedule is paused. `None` leaves that unchanged; a new schedule isn't paused.
     pub is_paused: Option<bool>,
     /// The first time. If the schedule exists and its times don't change, it keeps the time that it already waits
@@ -675,7 +676,7 @@ pub struct SetSchedule {
 
 /// Times of a schedule that have come. The leader calculates them, because time zone files differ between machines.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Fire {
+pub struct FireSchedule {
     /// The schedule.
     pub schedule: ScheduleName,
     /// The time that the schedule waited for. If it no longer waits for that time, another command has already
@@ -711,7 +712,7 @@ pub struct DiscardJobs {
 
 /// Limits for dead letters. `None` leaves a limit unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct BoundDeadLetters {
+pub struct SetDeadLetterLimits {
     /// See [`crate::DeadLetterBounds::jobs_max`].
     pub jobs_max: Option<u64>,
     /// See [`crate::DeadLetterBounds::bytes_max`].

@@ -16,7 +16,7 @@ use crate::{
 /// The requirements that a job has for its worker, by name: at most 16.
 pub type Needs = BTreeMap<Arc<str>, Need>;
 /// The resources that a worker offers, by name: at most 16.
-pub type Capacity = BTreeMap<Arc<str>, Has>;
+pub type Capacity = BTreeMap<Arc<str>, Resource>;
 
 /// The largest number of different `needs` among the unfinished jobs of one queue. It's limited because a claim
 /// checks each of them.
@@ -33,7 +33,7 @@ pub enum Need {
 
 /// One resource of a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Has {
+pub enum Resource {
     /// An amount, shared by all jobs that the worker holds.
     Amount(u64),
     /// The kinds that the worker offers.
@@ -55,7 +55,7 @@ pub struct Conditions {
 
 /// A job's conditions and their current status. A snapshot stores them next to the job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Conditional {
+pub struct ConditionState {
     /// All jobs with equal needs point to the same copy.
     pub(crate) needs: Arc<Needs>,
     pub(crate) depends_min: Option<u32>,
@@ -105,7 +105,7 @@ impl Conditions {
     }
 }
 
-impl Conditional {
+impl ConditionState {
     /// Returns the conditions without their status.
     pub(crate) fn conditions(&self) -> Conditions {
         Conditions {
@@ -126,10 +126,10 @@ impl FreeCapacity<'_> {
     /// Whether the free capacity is enough for a job with these needs.
     pub(crate) fn is_enough_for(&self, needs: &Needs) -> bool {
         needs.iter().all(|(name, need)| match (need, self.capacity.get(name)) {
-            (Need::Amount(amount), Some(Has::Amount(has))) => {
+            (Need::Amount(amount), Some(Resource::Amount(has))) => {
                 self.taken_of(name).saturating_add(*amount) <= *has
             }
-            (Need::Kind(kind), Some(Has::Kinds(kinds))) => kinds.contains(kind),
+            (Need::Kind(kind), Some(Resource::Kinds(kinds))) => kinds.contains(kind),
             _ => false,
         })
     }
@@ -169,11 +169,11 @@ impl Job {
         self.conditional()?.share.as_ref()
     }
 
-    pub(crate) fn conditional(&self) -> Option<&Conditional> {
+    pub(crate) fn conditional(&self) -> Option<&ConditionState> {
         self.extras.as_ref()?.conditional.as_deref()
     }
 
-    pub(crate) fn conditional_mut(&mut self) -> Option<&mut Conditional> {
+    pub(crate) fn conditional_mut(&mut self) -> Option<&mut ConditionState> {
         self.extras.as_mut()?.conditional.as_deref_mut()
     }
 

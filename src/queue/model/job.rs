@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use thin_vec::ThinVec;
 
 use crate::{
-    ATTEMPTS_KEPT, Added, AttemptEnd, ClockMs, Conditional, Edit, GroupName, JobId, JobState,
+    ATTEMPTS_KEPT, AddedJob, AttemptEnd, ClockMs, ConditionState, Edit, GroupName, JobId, JobState,
     OnDependencyFailure, PRIORITY_MAX, Payload, PayloadBytes, RequestId, Token, WallMs, WorkerId,
     model::{attributes::SharedAttributes, lease::Lease, tags::Tags},
 };
@@ -58,7 +58,7 @@ pub(crate) struct Extras {
     pub(crate) report: Option<Box<Report>>,
     /// A snapshot stores the conditions next to the job.
     #[serde(skip)]
-    pub(crate) conditional: Option<Box<Conditional>>,
+    pub(crate) conditional: Option<Box<ConditionState>>,
     /// The last changes of the job's attributes. A snapshot stores them after the job.
     #[serde(skip)]
     pub(crate) edits: ThinVec<Edit>,
@@ -196,7 +196,7 @@ pub(crate) struct Report {
     pub(crate) result: Option<Bytes>,
     /// The replies of `complete` about follow-up jobs, by token. There may be several, because a retried job can
     /// complete again.
-    pub(crate) then: BTreeMap<Token, Vec<Added>>,
+    pub(crate) then: BTreeMap<Token, Vec<AddedJob>>,
     /// The reason why the job failed without an attempt, for example because of a dependency.
     pub(crate) failure: Option<Arc<str>>,
 }

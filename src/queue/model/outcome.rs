@@ -58,89 +58,89 @@ pub struct Outcome {
     /// The revision after the command. A duplicate shows the revision of *this* reply, not of the first one.
     pub rev: Rev,
     /// The reply.
-    pub result: Result<Answer, Rejection>,
+    pub result: Result<CommandReply, Rejection>,
 }
 
 /// The reply to a command that wasn't rejected.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Answer {
+pub enum CommandReply {
     /// The reply to [`crate::Command::Add`], in the order of its jobs.
-    Added(Vec<Added>),
+    Added(Vec<AddedJob>),
     /// The reply to [`crate::Command::Claim`]. Empty if no job was ready.
-    Claimed(Vec<Claimed>),
+    Claimed(Vec<ClaimedJob>),
     /// The reply to [`crate::Command::Start`].
-    Started(Once),
+    Started(CallEffect),
     /// The reply to [`crate::Command::Heartbeat`], in the order of its items.
     Heartbeat {
         /// The result for each lease.
-        items: Vec<Beaten>,
+        items: Vec<HeartbeatResult>,
         /// Whether the worker should stop claiming jobs.
         drain: bool,
     },
     /// The reply to [`crate::Command::Complete`].
     Completed {
         /// Whether this call or an earlier one completed the job.
-        once: Once,
+        once: CallEffect,
         /// The jobs of `then`.
-        then: Vec<Added>,
+        then: Vec<AddedJob>,
     },
     /// The reply to [`crate::Command::Fail`] if the job gets another attempt.
     Retrying {
         /// Whether this call or an earlier one ended the attempt.
-        once: Once,
+        once: CallEffect,
         /// The start of the next attempt, by the wall clock of the entry that ended this attempt.
         run_at: WallMs,
     },
     /// The reply to [`crate::Command::Fail`] if the job gets no more attempts.
-    Failed(Once),
+    Failed(CallEffect),
     /// The reply to [`crate::Command::Release`].
-    Released(Once),
+    Released(CallEffect),
     /// The reply to [`crate::Command::Cancel`] and [`crate::Command::CancelLate`].
-    Cancelled(Once),
+    Cancelled(CallEffect),
     /// The reply to [`crate::Action::RetryJob`] and [`crate::Action::RetryJobs`].
     Retried {
         /// Whether this call or an earlier one put the jobs back.
-        once: Once,
+        once: CallEffect,
         /// The jobs that were put back, in the order in which they were added. Empty if no job matched.
         jobs: Vec<JobId>,
     },
     /// The reply to [`crate::Action::SetQueue`] and [`crate::Action::PauseQueue`].
     QueueSet {
         /// Whether this call or an earlier one set the queue.
-        once: Once,
+        once: CallEffect,
         /// Whether the call created the queue.
         is_new: bool,
     },
     /// The reply to [`crate::Action::PurgeQueue`].
     Purged {
         /// Whether this call or an earlier one purged the queue.
-        once: Once,
+        once: CallEffect,
         /// The number of cancelled jobs.
         count: u64,
     },
     /// The reply to [`crate::Action::DeleteQueue`].
-    QueueDeleted(Once),
+    QueueDeleted(CallEffect),
     /// The reply to [`crate::Action::DrainWorker`].
-    DrainSet(Once),
+    DrainSet(CallEffect),
     /// The reply to [`crate::Command::WorkerDown`]. Also a duplicate if a later session has begun.
-    WorkerDown(Once),
+    WorkerDown(CallEffect),
     /// The reply to [`crate::Command::Switch`]. Also a duplicate if the state already follows a later version.
-    Switched(Once),
+    Switched(CallEffect),
     /// The reply to [`crate::Command::TakeOver`].
-    TakenOver(Once),
+    TakenOver(CallEffect),
     /// The reply to [`crate::Action::DiscardJob`] and [`crate::Action::DiscardJobs`].
     Discarded {
         /// Whether this call or an earlier one deleted the dead letters.
-        once: Once,
+        once: CallEffect,
         /// The number of deleted dead letters.
         count: u64,
     },
     /// The reply to [`crate::Action::BoundDeadLetters`].
-    DeadLettersBound(Once),
+    DeadLettersBound(CallEffect),
     /// The reply to [`crate::Action::OnJobs`].
     OnJobs {
         /// Whether this call or an earlier one changed the jobs.
-        once: Once,
+        once: CallEffect,
         /// The number of changed jobs. Jobs that had changed since the node found them are left out.
         count: u64,
         /// The job to continue after, if there may be more jobs.
@@ -149,11 +149,11 @@ pub enum Answer {
         stopped: Option<Arc<str>>,
     },
     /// The reply to [`crate::Action::ChangeJob`].
-    JobChanged(Once),
+    JobChanged(CallEffect),
     /// The reply to [`crate::Command::Fire`] and to the actions that set, pause, resume, delete or run a schedule.
     OnSchedule {
         /// Whether this call or an earlier one did it.
-        once: Once,
+        once: CallEffect,
         /// Whether the call created the schedule.
         is_new: bool,
         /// The added jobs.
@@ -162,9 +162,9 @@ pub enum Answer {
     /// The reply to [`crate::Command::MakeRoom`]: how many steps it took. 0 if nothing was left to remove.
     RoomMade(u32),
     /// The reply to the actions that create or revoke an access token, or close or open the cluster.
-    AccessChanged(Once),
+    AccessChanged(CallEffect),
     /// The reply to [`crate::Action::Audit`] and [`crate::Action::NoteTokenUse`].
-    Audited(Once),
+    Audited(CallEffect),
     /// The reply to [`crate::Command::PauseShare`].
     SharePaused,
     /// The reply to [`crate::Command::AddTo`].
@@ -174,7 +174,7 @@ pub enum Answer {
         /// The job's number. `None` for a repeat without a key, if the job has left the state.
         number: Option<JobNumber>,
         /// Whether this call or an earlier one added the job.
-        once: Once,
+        once: CallEffect,
     },
     /// The reply to [`crate::Command::SetLease`].
     LeaseSet,
@@ -182,7 +182,7 @@ pub enum Answer {
 
 /// Whether this call or an earlier one had the effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Once {
+pub enum CallEffect {
     /// This call had the effect.
     First,
     /// An earlier call had the effect. This call changed nothing and gets the earlier call's reply.
@@ -191,7 +191,7 @@ pub enum Once {
 
 /// An added job, or the job that an add was merged into.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Added {
+pub struct AddedJob {
     /// The job's id.
     pub id: JobId,
     /// The job's queue.
@@ -203,12 +203,12 @@ pub struct Added {
     /// The job's current state.
     pub state: JobState,
     /// Whether this call or an earlier one added the job.
-    pub once: Once,
+    pub once: CallEffect,
 }
 
 /// One job of a claim's reply.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Claimed {
+pub enum ClaimedJob {
     /// The worker holds this job now.
     Granted(Grant),
     /// Only in the reply to a repeated claim: the worker no longer holds this job under that token.
@@ -255,18 +255,18 @@ pub struct Grant {
 
 /// The result of a heartbeat for one lease.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Beaten {
+pub struct HeartbeatResult {
     /// The job.
     pub job: JobId,
     /// The token that the heartbeat named.
     pub token: Token,
     /// The state of the lease.
-    pub status: BeatStatus,
+    pub status: HeartbeatItemStatus,
 }
 
 /// The state of a lease after a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum BeatStatus {
+pub enum HeartbeatItemStatus {
     /// The lease holds.
     Extended {
         /// The remaining time of the lease, ms.

@@ -49,17 +49,17 @@ pub struct StoredPayload {
 /// The payloads that the owner of the state must store after an entry, in the order of their revisions. The state has their hashes,
 /// so these copies don't count when replicas compare their results: all values are equal and hash to nothing.
 #[derive(Debug, Clone, Default)]
-pub struct ToStore(pub Vec<(Rev, Bytes)>);
+pub struct PayloadsToStore(pub Vec<(Rev, Bytes)>);
 
-impl PartialEq for ToStore {
+impl PartialEq for PayloadsToStore {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for ToStore {}
+impl Eq for PayloadsToStore {}
 
-impl Hash for ToStore {
+impl Hash for PayloadsToStore {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 

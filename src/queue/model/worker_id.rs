@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::{InvalidName, RequestId, model::ids::shared_text};
 
-/// Stands between a name and the hash of a [`crate::Reach`]. It sorts before all characters of names, and so does the next one.
+/// Stands between a name and the hash of a [`crate::QueueRestriction`]. It sorts before all characters of names, and so does the next one.
 const MARK: char = '#';
 const AFTER_MARK: char = '$';
 /// The length of the hash, in hexadecimal digits.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Action, Answer, Change, ClockMs, ConfigureQueue, Once, Operation, Rejection, RequestId,
-    SetSchedule, State, Version, model::chain, read::weight::Weighed,
+    Action, CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, Operation, Rejection,
+    RequestId, SetSchedule, State, Version, model::chain, read::weight::Weighed,
 };
 
 /// An operation that was executed.
@@ -16,7 +16,7 @@ pub struct OperationRecord {
     /// The hash of the operation's action. Another action with the same request id is a conflict.
     pub(crate) action: u64,
     /// The operation's reply. A repeat gets the same reply, marked as a duplicate.
-    pub(crate) answer: Answer,
+    pub(crate) answer: CommandReply,
     /// The cluster clock at which the state forgets the operation.
     pub(crate) until: ClockMs,
 }
@@ -67,7 +67,7 @@ impl State {
 
     /// The remembered operations whose request ids begin with `prefix`, in the order of these ids: the rest of each id, and the
     /// reply.
-    pub fn answers_under(&self, prefix: &RequestId) -> impl Iterator<Item = (&str, &Answer)> {
+    pub fn answers_under(&self, prefix: &RequestId) -> impl Iterator<Item = (&str, &CommandReply)> {
         self.memory.range(prefix.clone()..).map_while(|(request_id, known)| {
             Some((request_id.as_str().strip_prefix(prefix.as_str())?, &known.answer))
         })
@@ -78,7 +78,7 @@ impl State {
         &mut self,
         operation: &Operation,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let action = self.identity_of(&operation.action);
         if let Some(known) = self.memory.get(&operation.request_id) {
             // Operations from before the switch to the fifth version are known by the hash of everything.
@@ -127,7 +127,11 @@ impl State {
         self.memory.insert(remembered.request_id.clone(), remembered)
     }
 
-    fn act(&mut self, action: &Action, changes: &mut Vec<Change>) -> Result<Answer, Rejection> {
+    fn act(
+        &mut self,
+        action: &Action,
+        changes: &mut Vec<Change>,
+    ) -> Result<CommandReply, Rejection> {
         match action {
             Action::RetryJob(job) => self.retry_job(job, changes),
             Action::RetryJobs(retry) => self.retry_jobs(retry, changes),
@@ -198,13 +202,13 @@ impl State {
 impl OperationRecord {
     fn weight(&self) -> u64 {
         match &self.answer {
-            Answer::Retried { jobs, .. } => 1 + jobs.len() as u64,
+            CommandReply::Retried { jobs, .. } => 1 + jobs.len() as u64,
             _ => 1,
         }
     }
 }
 
-impl Answer {
+impl CommandReply {
     /// The reply to a repeat of the operation that got this reply.
     fn repeated(&self) -> Self {
         let mut repeated = self.clone();
@@ -230,7 +234,7 @@ impl Answer {
             | Self::AccessChanged(once)
             | Self::Audited(once)
             | Self::AddedTo { once, .. }
-            | Self::OnSchedule { once, .. } => *once = Once::Duplicate,
+            | Self::OnSchedule { once, .. } => *once = CallEffect::Duplicate,
             Self::Added(_)
             | Self::Claimed(_)
             | Self::Heartbeat { .. }

@@ -10,8 +10,8 @@ use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Answer, AttemptEnd, Change, Job, JobNumber, JobState, Once, QueueName, QueueRecord, Rejection,
-    State,
+    AttemptEnd, CallEffect, Change, CommandReply, Job, JobNumber, JobState, QueueName, QueueRecord,
+    Rejection, State,
     index::counts::UnfinishedJobs,
     model::job::{EndState, Ended, Ending, Phase},
     read::weight::{SPARED, Size, Weighed},
@@ -54,7 +54,7 @@ impl State {
         &mut self,
         queue: &QueueName,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         self.existing(queue)?;
         let count = self.indexes.counts.purge(queue);
         if count > 0 {
@@ -68,7 +68,7 @@ impl State {
             self.rev.0 += 1;
             changes.push(Change::Purged { queue: queue.clone() });
         }
-        Ok(Answer::Purged { once: Once::First, count })
+        Ok(CommandReply::Purged { once: CallEffect::First, count })
     }
 
     /// Returns a job with its current state. The stored job is outdated if a purge covers it.

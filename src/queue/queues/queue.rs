@@ -5,9 +5,10 @@ use std::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Answer, Change, ClockMs, ConfigureQueue, Existence, LEASE_MS_MAX, LEASE_MS_MIN, LIMIT_MAX,
-    MAX_ATTEMPTS_MAX, Notes, Once, Patch, Placement, QueueName, RATE_MAX, Rejection, RetryPolicy,
-    SetQueue, ShareLimits, State, queues::purge::Purge, read::weight::Weighed,
+    CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, LEASE_MS_MAX, LEASE_MS_MIN,
+    LIMIT_MAX, MAX_ATTEMPTS_MAX, Notes, Patch, Placement, QueueName, QueuePrecondition, RATE_MAX,
+    Rejection, RetryPolicy, SetQueue, ShareLimits, State, queues::purge::Purge,
+    read::weight::Weighed,
 };
 
 /// The stored data of a queue. Other crates see it as [`crate::QueueView`].
@@ -166,14 +167,14 @@ impl State {
         &mut self,
         configure: &ConfigureQueue,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let ConfigureQueue { set, placement, shares, retries, notes, only_if } = configure;
         let queue = &set.queue;
         match (only_if, self.existing(queue)) {
-            (Some(Existence::IsNew), Ok(_)) => {
-                return Ok(Answer::QueueSet { once: Once::First, is_new: false });
+            (Some(QueuePrecondition::IsNew), Ok(_)) => {
+                return Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false });
             }
-            (Some(Existence::Exists), Err(missing)) => return Err(missing),
+            (Some(QueuePrecondition::Exists), Err(missing)) => return Err(missing),
             _ => {}
         }
         check_ranges(set)?;
@@ -204,7 +205,7 @@ impl State {
         if has_opened || is_shown && ready.is_open(queue) && ready.has_jobs(queue) {
             changes.push(Change::Opened { queue: queue.clone() });
         }
-        Ok(Answer::QueueSet { once: Once::First, is_new })
+        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new })
     }
 
     pub(crate) fn pause_queue(
@@ -212,16 +213,16 @@ impl State {
         queue: &QueueName,
         is_paused: bool,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         if self.existing(queue)?.settings.is_paused != is_paused {
             let has_opened = self.edit_queue(queue, |record| record.settings.is_paused = is_paused);
             self.rev.0 += 1;
             changes.extend(has_opened.then(|| Change::Opened { queue: queue.clone() }));
         }
-        Ok(Answer::QueueSet { once: Once::First, is_new: false })
+        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
     }
 
-    pub(crate) fn delete_queue(&mut self, queue: &QueueName) -> Result<Answer, Rejection> {
+    pub(crate) fn delete_queue(&mut self, queue: &QueueName) -> Result<CommandReply, Rejection> {
         self.existing(queue)?;
         let unfinished = self.indexes.counts.of(queue).unfinished();
         if unfinished > 0 {
@@ -233,7 +234,7 @@ impl State {
         });
         self.rev.0 += 1;
         self.drop_if_gone(queue);
-        Ok(Answer::QueueDeleted(Once::First))
+        Ok(CommandReply::QueueDeleted(CallEffect::First))
     }
 
     /// Removes the record of a deleted queue if the queue has no jobs left.

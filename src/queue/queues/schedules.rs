@@ -1,7 +1,7 @@
 //! Schedules: jobs that are added again and again.
 //!
-//! A schedule waits for one time. When that time has come, the leader proposes [`Fire`], which names the time, the number of
-//! missed times and the next time, because the rules don't know the calendar. If a `Fire` names another time than the schedule
+//! A schedule waits for one time. When that time has come, the leader proposes [`FireSchedule`], which names the time, the number of
+//! missed times and the next time, because the rules don't know the calendar. If a `FireSchedule` names another time than the schedule
 //! waits for, it is a duplicate. So each time adds its job only once, whatever fails.
 
 use std::{
@@ -12,9 +12,9 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Answer, Change, ClockMs, Conditions, Fire, Job, JobId, JobNumber, NewJob, Once, QueueName,
-    Rejection, ScheduleName, SetSchedule, State, TAGS_MAX, Version, WallMs,
-    jobs::enqueue::check_fields, read::weight::Weighed, state::Kept,
+    CallEffect, Change, ClockMs, CommandReply, Conditions, FireSchedule, Job, JobId, JobNumber,
+    NewJob, QueueName, Rejection, ScheduleName, SetSchedule, State, TAGS_MAX, Version, WallMs,
+    jobs::enqueue::check_fields, read::weight::Weighed, state::StoredJob,
 };
 
 /// The maximum number of schedules.
@@ -24,7 +24,7 @@ pub(crate) const TAG: &str = "schedule";
 
 /// The times of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Times {
+pub enum Recurrence {
     /// The times of a cron expression in a time zone.
     Cron {
         /// Five or six fields, or a nickname.
@@ -38,7 +38,7 @@ pub enum Times {
 
 /// What to do about times that were missed, because the cluster was down or its clock was behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Missed {
+pub enum MissedRunPolicy {
     /// Add no jobs.
     None,
     /// Add a job only for the last missed time.
@@ -49,7 +49,7 @@ pub enum Missed {
 
 /// What to do if the previous job hasn't ended when a time comes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Overlap {
+pub enum OverlapPolicy {
     /// Add the next job anyway.
     Add,
     /// Skip the time.
@@ -62,15 +62,15 @@ pub struct Schedule {
     /// The schedule's name.
     pub name: ScheduleName,
     /// The schedule's times.
-    pub times: Times,
+    pub times: Recurrence,
     /// The job to add each time. Its id is replaced.
     pub job: NewJob,
     /// The conditions of the jobs.
     pub conditions: Conditions,
     /// What to do about missed times.
-    pub missed: Missed,
+    pub missed: MissedRunPolicy,
     /// What to do if the previous job hasn't ended.
-    pub overlap: Overlap,
+    pub overlap: OverlapPolicy,
     /// Whether the schedule is paused, and so adds no jobs.
     pub is_paused: bool,
     /// The next time. `None` if there is none.
@@ -179,7 +179,7 @@ impl State {
         before
     }
 
-    pub(crate) fn set_schedule(&mut self, set: &SetSchedule) -> Result<Answer, Rejection> {
+    pub(crate) fn set_schedule(&mut self, set: &SetSchedule) -> Result<CommandReply, Rejection> {
         let before = self.schedules.get(&set.schedule);
         if before.is_none() && self.schedules.len() >= SCHEDULES_MAX {
             let reason = format!("there may be {SCHEDULES_MAX} schedules").into();
@@ -223,7 +223,7 @@ impl State {
         name: &ScheduleName,
         is_paused: bool,
         next: Option<WallMs>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let schedule = self.schedule_or_error(name)?.clone();
         if schedule.is_paused != is_paused {
             self.store_schedule(Schedule { is_paused, next, ..schedule });
@@ -231,7 +231,10 @@ impl State {
         Ok(self.finish_schedule_change(false, Vec::new()))
     }
 
-    pub(crate) fn delete_schedule(&mut self, name: &ScheduleName) -> Result<Answer, Rejection> {
+    pub(crate) fn delete_schedule(
+        &mut self,
+        name: &ScheduleName,
+    ) -> Result<CommandReply, Rejection> {
         let waits_for = self.schedule_or_error(name)?.waits_for();
         if let Some(waits_for) = waits_for {
             self.indexes.next_times.remove(&waits_for);
@@ -246,34 +249,38 @@ impl State {
         name: &ScheduleName,
         job: &JobId,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let mut schedule = self.schedule_or_error(name)?.clone();
         let job = self.add_scheduled_job(&mut schedule, job, changes)?;
         self.store_schedule(schedule);
-        Ok(Answer::OnSchedule { once: Once::First, is_new: false, jobs: vec![job] })
+        Ok(CommandReply::OnSchedule { once: CallEffect::First, is_new: false, jobs: vec![job] })
     }
 
-    fn finish_schedule_change(&mut self, is_new: bool, jobs: Vec<JobId>) -> Answer {
+    fn finish_schedule_change(&mut self, is_new: bool, jobs: Vec<JobId>) -> CommandReply {
         self.rev.0 += 1;
-        Answer::OnSchedule { once: Once::First, is_new, jobs }
+        CommandReply::OnSchedule { once: CallEffect::First, is_new, jobs }
     }
 
     /// Adds the jobs of the schedule's due times. If a job can't be added, for example because its queue is full, the schedule
     /// keeps waiting for that time.
     pub(crate) fn fire(
         &mut self,
-        fire: &Fire,
+        fire: &FireSchedule,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let mut schedule = self.schedule_or_error(&fire.schedule)?.clone();
         let mut jobs = Vec::new();
         if schedule.waits_for().is_none_or(|waits_for| waits_for.0 != fire.from) {
-            return Ok(Answer::OnSchedule { once: Once::Duplicate, is_new: false, jobs });
+            return Ok(CommandReply::OnSchedule {
+                once: CallEffect::Duplicate,
+                is_new: false,
+                jobs,
+            });
         }
         schedule.next = fire.next;
         schedule.skipped += fire.missed;
         for (at, id) in &fire.times {
-            if schedule.overlap == Overlap::Skip && self.is_under_way(&schedule) {
+            if schedule.overlap == OverlapPolicy::Skip && self.is_under_way(&schedule) {
                 schedule.skipped += 1;
                 continue;
             }
@@ -287,7 +294,7 @@ impl State {
             }
         }
         self.store_schedule(schedule);
-        Ok(Answer::OnSchedule { once: Once::First, is_new: false, jobs })
+        Ok(CommandReply::OnSchedule { once: CallEffect::First, is_new: false, jobs })
     }
 
     /// Whether a job of the schedule hasn't ended. Before the fifth version of the rules, only the last job counts.
@@ -298,7 +305,7 @@ impl State {
             return jobs.any(|job| self.purged_as(job).is_none());
         }
         let last = schedule.last.as_ref().and_then(|last| self.find(last));
-        last.is_some_and(|last| matches!(last, Kept::Job(job) if !job.state().is_terminal()))
+        last.is_some_and(|last| matches!(last, StoredJob::Job(job) if !job.state().is_terminal()))
     }
 
     /// Adds a job of a schedule, and returns its id. If a job with this id already exists, that one counts, unless it is a
@@ -330,15 +337,17 @@ impl State {
         let added =
             self.add(vec![job], vec![schedule.conditions.clone()], &[], &BTreeSet::new(), changes);
         let is_elsewhere =
-            |kept: Kept<'_>| kept.queue().is_some_and(|it| *it != schedule.job.queue);
+            |kept: StoredJob<'_>| kept.queue().is_some_and(|it| *it != schedule.job.queue);
         // A merged add has taken the id without a job.
         let is_taken =
             || self.merged_add(&id).is_some() || self.find(&id).is_some_and(is_elsewhere);
         match added {
-            Ok(Answer::Added(added)) if added.iter().any(|job| job.id != id) => {
+            Ok(CommandReply::Added(added)) if added.iter().any(|job| job.id != id) => {
                 return Err(Rejection::JobIdConflict { job: id, index: 0 });
             }
-            Ok(Answer::Added(added)) if added.iter().any(|job| job.once == Once::First) => {
+            Ok(CommandReply::Added(added))
+                if added.iter().any(|job| job.once == CallEffect::First) =>
+            {
                 schedule.added += 1;
             }
             Ok(_) => {}

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Answer, Change, ClockMs, Job, JobNumber, LIMIT_MAX, Obstacle, Once, Patch, PauseShare,
-    QueueName, RATE_MAX, Rejection, ShareName, State,
+    CallEffect, Change, ClockMs, CommandReply, Job, JobNumber, LIMIT_MAX, Patch, PauseShare,
+    QueueName, RATE_MAX, Rejection, ShareName, State, WaitReason,
     jobs::{
         dispatch::KINDS_REPORTED_MAX,
         idempotency::{Call, Verb},
@@ -165,14 +165,17 @@ impl Job {
 
 impl State {
     /// Pauses the share of a job for the worker that holds the job.
-    pub(crate) fn pause_share_of_job(&mut self, pause: &PauseShare) -> Result<Answer, Rejection> {
+    pub(crate) fn pause_share_of_job(
+        &mut self,
+        pause: &PauseShare,
+    ) -> Result<CommandReply, Rejection> {
         check_range("pause_share_ms", Patch::Set(pause.ms), 1..=SHARE_PAUSE_MS_MAX)?;
         if let Call::Due(number) = self.judge(&pause.holding, Verb::Other)?
             && let Some(share) = self.job_numbered(number).share_in_queue()
         {
             self.pause_for(&share, pause.ms);
         }
-        Ok(Answer::SharePaused)
+        Ok(CommandReply::SharePaused)
     }
 
     /// Pauses a share of an existing queue. With 0 ms, ends its pause and its period.
@@ -181,7 +184,7 @@ impl State {
         share: &Share,
         ms: u64,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         check_range("for_ms", Patch::Set(ms), 0..=SHARE_PAUSE_BY_OPERATOR_MS_MAX)?;
         self.existing(&share.0)?;
         if ms > 0 {
@@ -190,7 +193,7 @@ impl State {
             self.rev.0 += 1;
             changes.extend(self.set_share_times(share, ShareTimes::default()));
         }
-        Ok(Answer::QueueSet { once: Once::First, is_new: false })
+        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
     }
 
     /// Of two pauses, the later end holds. Only a later end raises the revision.
@@ -271,14 +274,14 @@ impl State {
     }
 
     /// The reasons why no job of this job's share can start.
-    pub(crate) fn limits_of_share(&self, job: &Job) -> Vec<Obstacle> {
+    pub(crate) fn limits_of_share(&self, job: &Job) -> Vec<WaitReason> {
         let Some(key) = job.share_in_queue() else { return Vec::new() };
         let (times, share) = (self.times_of(&key), || key.1.clone());
         let limit = self.indexes.share_loads.reached_limit(self, &key);
         let obstacles = [
-            times.paused_until.map(|until| Obstacle::SharePaused { share: share(), until }),
-            limit.map(|limit| Obstacle::ShareLeases { share: share(), limit }),
-            times.full_until().map(|until| Obstacle::ShareRate { share: share(), until }),
+            times.paused_until.map(|until| WaitReason::SharePaused { share: share(), until }),
+            limit.map(|limit| WaitReason::ShareLeases { share: share(), limit }),
+            times.full_until().map(|until| WaitReason::ShareRate { share: share(), until }),
         ];
         obstacles.into_iter().flatten().collect()
     }

@@ -9,21 +9,21 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    AttemptEnd, ClockMs, Conditional, Conditions, Edit, Filter, GroupName, Job, JobId, JobNumber,
-    JobState, Notes, Payload, Placement, QueueName, QueueRecord, QueueSettings, RETRY_MAX,
-    RetryJobs, RetryPolicy, ShareLimits, State, Tags, Token, WallMs, WorkType, WorkerId,
+    AttemptEnd, ClockMs, ConditionState, Conditions, Edit, Filter, GroupName, Job, JobId,
+    JobNumber, JobState, Notes, Payload, Placement, QueueName, QueueRecord, QueueSettings,
+    RETRY_MAX, RetryJobs, RetryPolicy, ShareLimits, State, Tags, Token, WallMs, WorkType, WorkerId,
     index::counts::StateCounts,
     jobs::dispatch::TAG_BYTES_MAX,
     model::{
         job::{Attempt, Phase},
         tombstone::TombstoneNumber,
     },
-    state::Kept,
+    state::StoredJob,
 };
 
 /// A job, or its tombstone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Found {
+pub enum JobOrTombstone {
     /// A job of the state.
     Job(Box<JobView>),
     /// A finished job that has left the state.
@@ -149,11 +149,11 @@ pub struct TotalsPage {
     by_state: StateCounts,
     tombstones: u64,
     types: Vec<(WorkType, u64)>,
-    queues: Vec<(QueueName, CountedQueue)>,
+    queues: Vec<(QueueName, QueueCountsView)>,
 }
 
 #[derive(Debug)]
-struct CountedQueue {
+struct QueueCountsView {
     by_state: StateCounts,
     oldest_pending: Option<WallMs>,
     is_paused: bool,
@@ -174,7 +174,7 @@ pub struct QueueTotals {
 
 /// The jobs that a worker holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldJobs {
     /// The number of jobs.
     pub count: usize,
     /// The jobs, up to the requested limit.
@@ -285,10 +285,10 @@ const FAILURES_OF_ALL: usize = 64;
 
 impl State {
     /// Returns a job or its tombstone. `None` if the id is unknown, or no longer known.
-    pub fn job(&self, id: &JobId) -> Option<Found> {
+    pub fn job(&self, id: &JobId) -> Option<JobOrTombstone> {
         Some(match self.find(id)? {
-            Kept::Job(job) => Found::Job(Box::new(self.view(&job))),
-            Kept::Tombstone(number, tombstone) => Found::Tombstone(TombstoneView {
+            StoredJob::Job(job) => JobOrTombstone::Job(Box::new(self.view(&job))),
+            StoredJob::Tombstone(number, tombstone) => JobOrTombstone::Tombstone(TombstoneView {
                 state: tombstone.state(),
                 token: tombstone.last_attempt.map(|last| last.token),
                 id: tombstone.id,
@@ -299,18 +299,18 @@ impl State {
     }
 
     /// The jobs that a worker holds, the oldest lease first; at most `limit` of them.
-    pub fn for_worker(&self, worker: &WorkerId, limit: usize) -> Held {
+    pub fn for_worker(&self, worker: &WorkerId, limit: usize) -> HeldJobs {
         let shown = self.leased_by(worker).take(limit);
-        Held { count: self.held_by(worker), jobs: self.views(shown) }
+        HeldJobs { count: self.held_by(worker), jobs: self.views(shown) }
     }
 
     /// Like [`State::for_worker`], for all workers of this name.
-    pub fn for_name(&self, name: &WorkerId, limit: usize) -> Held {
+    pub fn for_name(&self, name: &WorkerId, limit: usize) -> HeldJobs {
         let first_of = |worker| self.leased_by(worker).take(limit);
         let mut shown: Vec<&Job> = self.holders_named(name).flat_map(first_of).collect();
         shown.sort_by_key(|job| job.last_token());
         let jobs = self.views(shown.into_iter().take(limit));
-        Held { count: self.holders_named(name).map(|worker| self.held_by(worker)).sum(), jobs }
+        HeldJobs { count: self.holders_named(name).map(|worker| self.held_by(worker)).sum(), jobs }
     }
 
     /// The workers of this name that hold jobs.
@@ -401,14 +401,16 @@ impl State {
     /// Returns the known jobs that a job depends on, in the order in which the job names them. `None` if the job itself is
     /// unknown.
     pub fn dependencies(&self, id: &JobId) -> Option<Vec<DependencyView>> {
-        let Some(Kept::Job(job)) = self.find(id) else { return None };
+        let Some(StoredJob::Job(job)) = self.find(id) else { return None };
         let named = job.bonds().into_iter().flat_map(|bonds| &bonds.depends_on);
         let known = named.filter_map(|id| {
             let kept = self.dependency_of(&job, id)?;
             let queue = kept.queue().cloned();
             let (state, result) = match kept {
-                Kept::Job(job) => (job.state(), job.report().and_then(|it| it.result.clone())),
-                Kept::Tombstone(number, tombstone) => (tombstone.state(), self.result_of(number)),
+                StoredJob::Job(job) => (job.state(), job.report().and_then(|it| it.result.clone())),
+                StoredJob::Tombstone(number, tombstone) => {
+                    (tombstone.state(), self.result_of(number))
+                }
             };
             Some(DependencyView { id: id.clone(), state, queue, result })
         });
@@ -417,15 +419,15 @@ impl State {
 
     /// The number of jobs that a job depends on; 0 if the job is unknown.
     pub fn dependency_count(&self, id: &JobId) -> usize {
-        let Some(Kept::Job(job)) = self.find(id) else { return 0 };
+        let Some(StoredJob::Job(job)) = self.find(id) else { return 0 };
         job.bonds().map_or(0, |bonds| bonds.depends_on.len())
     }
 
     /// Returns the outline of a job. `None` if the id is unknown, or no longer known.
     pub fn outline(&self, id: &JobId) -> Option<JobOutline> {
         Some(match self.find(id)? {
-            Kept::Job(job) => JobOutline::of(&job),
-            Kept::Tombstone(_, tombstone) => {
+            StoredJob::Job(job) => JobOutline::of(&job),
+            StoredJob::Tombstone(_, tombstone) => {
                 let state = tombstone.state();
                 JobOutline { id: tombstone.id, state, queue: tombstone.queue, finished_at: None }
             }
@@ -516,10 +518,10 @@ impl State {
         }
     }
 
-    fn counted(&self, record: &QueueRecord) -> CountedQueue {
+    fn counted(&self, record: &QueueRecord) -> QueueCountsView {
         let counts = self.indexes.counts.queues.get(&record.name);
         let oldest = counts.and_then(|counts| counts.unfinished.first_pending());
-        CountedQueue {
+        QueueCountsView {
             by_state: counts.map_or_else(StateCounts::default, |counts| counts.by_state),
             oldest_pending: oldest.map(|number| self.job_numbered(number).added_at),
             is_paused: record.settings.is_paused,
@@ -565,7 +567,7 @@ impl State {
             },
             lease,
             finished_at: finished_at(job),
-            conditions: job.conditional().map(Conditional::conditions).unwrap_or_default(),
+            conditions: job.conditional().map(ConditionState::conditions).unwrap_or_default(),
             edits: job.edits().to_vec(),
         }
     }
@@ -585,7 +587,7 @@ impl Totals {
     }
 }
 
-impl CountedQueue {
+impl QueueCountsView {
     fn totals(self) -> QueueTotals {
         let Self { by_state, oldest_pending, is_paused } = self;
         QueueTotals {

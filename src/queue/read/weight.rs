@@ -15,9 +15,9 @@ use std::{
 };
 
 use crate::{
-    Added, Answer, Conditional, Edit, Edited, GroupName, Job, JobId, MergedAdd, MergedId, Need,
-    Needs, Notes, OperationRecord, QueueName, QueueRecord, Remains, RetryPolicy, Schedule,
-    ShareName, State, Times, TokenRecord, WorkerRecord,
+    AddedJob, CommandReply, ConditionState, Edit, Edited, GroupName, Job, JobId, MergedAdd,
+    MergedId, Need, Needs, Notes, OperationRecord, QueueName, QueueRecord, Recurrence, Remains,
+    RetryPolicy, Schedule, ShareName, State, TokenRecord, WorkerRecord,
     index::{indexes::Indexes, ready::ShareKey},
     model::{
         attributes::SharedAttributes,
@@ -211,7 +211,7 @@ impl Weighed for Extras {
         }
         size + self.bonds.as_deref().map(Bonds::weigh).unwrap_or_default()
             + self.report.as_deref().map(Report::weigh).unwrap_or_default()
-            + self.conditional.as_deref().map(Conditional::weigh).unwrap_or_default()
+            + self.conditional.as_deref().map(ConditionState::weigh).unwrap_or_default()
     }
 }
 
@@ -229,18 +229,18 @@ impl Weighed for Report {
     fn weigh(&self) -> Size {
         let reported = [&self.progress, &self.result].into_iter().flatten().map(bytes::Bytes::len);
         let failure = self.failure.as_deref().map_or(0, str::len);
-        let then = self.then.values().map(|then| THEN + then.iter().map(Added::weigh).sum());
+        let then = self.then.values().map(|then| THEN + then.iter().map(AddedJob::weigh).sum());
         REPORT + text(reported.sum::<usize>() + failure) + then.sum()
     }
 }
 
-impl Weighed for Added {
+impl Weighed for AddedJob {
     fn weigh(&self) -> Size {
         ADDED + texts([self.id.as_str(), self.queue.as_str(), self.work_type.as_str()])
     }
 }
 
-impl Weighed for Conditional {
+impl Weighed for ConditionState {
     fn weigh(&self) -> Size {
         let share = self.share.as_ref().map_or(0, |share| share.as_str().len());
         CONDITIONS + text(share) + size(0, self.needs.weigh().snapshot)
@@ -275,7 +275,7 @@ impl Weighed for SharedAttributes {
 impl Weighed for Remains {
     fn weigh(&self) -> Size {
         let result = self.result.as_ref().map_or(0, bytes::Bytes::len);
-        REMAINS + text(result) + self.then.iter().map(Added::weigh).sum()
+        REMAINS + text(result) + self.then.iter().map(AddedJob::weigh).sum()
     }
 }
 
@@ -334,8 +334,8 @@ impl Weighed for WorkerRecord {
 impl Weighed for OperationRecord {
     fn weigh(&self) -> Size {
         let answer = match &self.answer {
-            Answer::Retried { jobs, .. } | Answer::OnSchedule { jobs, .. } => ids(jobs),
-            Answer::OnJobs { stopped, .. } => texts(stopped.as_deref()),
+            CommandReply::Retried { jobs, .. } | CommandReply::OnSchedule { jobs, .. } => ids(jobs),
+            CommandReply::OnJobs { stopped, .. } => texts(stopped.as_deref()),
             _ => Size::default(),
         };
         OPERATION + texts([self.request_id.as_str()]) + answer
@@ -346,8 +346,8 @@ impl Weighed for Schedule {
     fn weigh(&self) -> Size {
         let Self { name, job, conditions, .. } = self;
         let times = match &self.times {
-            Times::Cron { expression, time_zone } => texts([&**expression, time_zone]),
-            Times::Every(_) => Size::default(),
+            Recurrence::Cron { expression, time_zone } => texts([&**expression, time_zone]),
+            Recurrence::Every(_) => Size::default(),
         };
         SCHEDULE
             + times

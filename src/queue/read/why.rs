@@ -13,7 +13,7 @@ const DEPENDENCIES_SHOWN: usize = 10;
 
 /// A job, and the reasons why no worker can claim it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Waits {
+pub struct WaitExplanation {
     /// The job's id.
     pub job: JobId,
     /// The job's queue.
@@ -31,12 +31,12 @@ pub struct Waits {
     /// The queue that gave up on the job and moved it here.
     pub dead_letter_of: Option<QueueName>,
     /// The reasons. If there are none, the job goes to the next worker that asks for such jobs and has free capacity.
-    pub obstacles: Vec<Obstacle>,
+    pub obstacles: Vec<WaitReason>,
 }
 
 /// A reason why no worker can claim a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Obstacle {
+pub enum WaitReason {
     /// The job has finished.
     Ended,
     /// A worker holds the job.
@@ -117,10 +117,10 @@ pub enum Obstacle {
 
 impl State {
     /// Explains why a job waits. `None` if the job is unknown, or no longer known.
-    pub fn why(&self, id: &JobId) -> Option<Waits> {
-        let crate::state::Kept::Job(job) = self.find(id)? else { return None };
+    pub fn why(&self, id: &JobId) -> Option<WaitExplanation> {
+        let crate::state::StoredJob::Job(job) = self.find(id)? else { return None };
         let queue = job.attributes.queue.clone();
-        Some(Waits {
+        Some(WaitExplanation {
             job: job.id.clone(),
             work_type: job.attributes.work_type.clone(),
             state: job.state(),
@@ -146,19 +146,20 @@ impl State {
         next.or_else(oldest).map(|number: JobNumber| self.job_numbered(number).id.clone())
     }
 
-    fn obstacles(&self, job: &Job) -> Vec<Obstacle> {
+    fn obstacles(&self, job: &Job) -> Vec<WaitReason> {
         if let Some((lease, attempt)) = job.lease().zip(job.attempts.last()) {
             debug_assert_eq!(lease.token, attempt.token);
             let (worker, since) = (attempt.worker.clone(), attempt.claimed_at);
-            return vec![Obstacle::Leased { worker, since }];
+            return vec![WaitReason::Leased { worker, since }];
         }
         let mut obstacles = Vec::new();
         match &job.phase {
-            Phase::Ended(_) => return vec![Obstacle::Ended],
-            Phase::Scheduled(wake) => obstacles.push(Obstacle::Delayed { run_at: wake.run_at() }),
+            Phase::Ended(_) => return vec![WaitReason::Ended],
+            Phase::Scheduled(wake) => obstacles.push(WaitReason::Delayed { run_at: wake.run_at() }),
             Phase::Blocked(wake) => {
                 obstacles.push(self.dependencies_of(job));
-                let delayed = wake.as_ref().map(|wake| Obstacle::Delayed { run_at: wake.run_at() });
+                let delayed =
+                    wake.as_ref().map(|wake| WaitReason::Delayed { run_at: wake.run_at() });
                 obstacles.extend(delayed);
             }
             Phase::PutBack => obstacles.push(self.dependencies_of(job)),
@@ -173,40 +174,40 @@ impl State {
         obstacles
     }
 
-    fn dependencies_of(&self, job: &Job) -> Obstacle {
+    fn dependencies_of(&self, job: &Job) -> WaitReason {
         let state_of = |id: &JobId| (id.clone(), self.find(id).map(|kept| kept.state()));
-        Obstacle::Dependencies {
+        WaitReason::Dependencies {
             open: job.unmet().take(DEPENDENCIES_SHOWN).map(state_of).collect(),
             count: job.unmet().count(),
             some: job.some_of_dependencies(),
         }
     }
 
-    fn group_of(&self, job: &Job) -> Option<Obstacle> {
+    fn group_of(&self, job: &Job) -> Option<WaitReason> {
         let first = self.job_numbered(self.indexes.groups.ahead_of(job)?);
-        Some(Obstacle::Group { job: first.id.clone(), state: self.state_now(first) })
+        Some(WaitReason::Group { job: first.id.clone(), state: self.state_now(first) })
     }
 
-    fn limits_of(&self, queue: &QueueName) -> Vec<Obstacle> {
+    fn limits_of(&self, queue: &QueueName) -> Vec<WaitReason> {
         let Some(record) = self.queues.get(queue) else { return Vec::new() };
         let leased = self.indexes.counts.of(queue).leased();
         let settings = &record.settings;
-        let paused = settings.is_paused.then_some(Obstacle::Paused);
+        let paused = settings.is_paused.then_some(WaitReason::Paused);
         let is_full = settings.max_leased.is_some_and(|most| leased >= most);
         let rate = record.full_until().zip(settings.rate_per_second);
-        let rate = rate.map(|(until, per_second)| Obstacle::Rate { per_second, until });
-        let full = is_full.then_some(Obstacle::Leases { leased });
+        let rate = rate.map(|(until, per_second)| WaitReason::Rate { per_second, until });
+        let full = is_full.then_some(WaitReason::Leases { leased });
         [paused, full, rate].into_iter().flatten().collect()
     }
 
     /// The reason why a ready job waits, if any.
-    fn turn_of(&self, job: &Job) -> Option<Obstacle> {
+    fn turn_of(&self, job: &Job) -> Option<WaitReason> {
         let (ready, queue) = (&self.indexes.ready, &job.attributes.queue);
         if let Some(worker) = ready.reservations.worker_for(queue, job.number) {
-            return Some(Obstacle::Reserved { worker: worker.clone() });
+            return Some(WaitReason::Reserved { worker: worker.clone() });
         }
         let next = self.job_numbered(ready.head_of(queue)?.number());
-        (next.number != job.number).then(|| Obstacle::Turn { next: next.id.clone() })
+        (next.number != job.number).then(|| WaitReason::Turn { next: next.id.clone() })
     }
 }
 
@@ -222,7 +223,7 @@ mod tests {
         JobId::parse(id).unwrap()
     }
 
-    fn obstacles(bench: &Bench, job: &str) -> Vec<Obstacle> {
+    fn obstacles(bench: &Bench, job: &str) -> Vec<WaitReason> {
         bench.state.why(&id(job)).unwrap().obstacles
     }
 
@@ -234,24 +235,24 @@ mod tests {
         bench.add(job("first")).unwrap();
         bench.add(NewJob { depends_on: vec![id("first")], ..job("second") }).unwrap();
         assert_eq!(obstacles(&bench, "first"), []);
-        let behind = Obstacle::Group { job: id("first"), state: JobState::Pending };
+        let behind = WaitReason::Group { job: id("first"), state: JobState::Pending };
         let open = vec![(id("first"), Some(JobState::Pending))];
-        let depends = Obstacle::Dependencies { open, count: 1, some: None };
+        let depends = WaitReason::Dependencies { open, count: 1, some: None };
         assert_eq!(obstacles(&bench, "second"), [depends, behind]);
         let queue = QueueName::parse("q").unwrap();
         bench.add(job_in("other", "q", "t", 50)).unwrap();
-        assert_eq!(obstacles(&bench, "other"), [Obstacle::Turn { next: id("first") }]);
+        assert_eq!(obstacles(&bench, "other"), [WaitReason::Turn { next: id("first") }]);
         let most = SetQueue { max_leased: Patch::Set(1), ..SetQueue::unchanged(queue.clone()) };
         bench.act(Action::SetQueue(most)).unwrap();
         bench.act(Action::PauseQueue { queue: queue.clone(), is_paused: true }).unwrap();
-        assert_eq!(obstacles(&bench, "other"), [Obstacle::Paused]);
+        assert_eq!(obstacles(&bench, "other"), [WaitReason::Paused]);
         bench.act(Action::PauseQueue { queue: queue.clone(), is_paused: false }).unwrap();
         bench.claim_ids(|_| ());
-        let Obstacle::Leased { worker, .. } = obstacles(&bench, "first").remove(0) else {
+        let WaitReason::Leased { worker, .. } = obstacles(&bench, "first").remove(0) else {
             panic!("it is leased");
         };
         assert_eq!(worker.as_str(), "w1");
-        assert_eq!(obstacles(&bench, "other"), [Obstacle::Leases { leased: 1 }]);
+        assert_eq!(obstacles(&bench, "other"), [WaitReason::Leases { leased: 1 }]);
         assert_eq!(bench.state.next_of(&queue), Some(id("other")));
         assert_eq!(bench.state.why(&id("unknown")), None);
     }

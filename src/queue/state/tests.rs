@@ -4,9 +4,10 @@ use std::convert::Infallible;
 
 use super::*;
 use crate::{
-    Action, Add, Backoff, Beat, BeatStatus, Cancel, Claimed, Complete, Delay, Fail, Found, Grant,
-    Heartbeat, Holding, NewJob, OnDependencyFailure, Once, Operation, Record, Release, RequestId,
-    RestoreError, Retry, Stamp, Token, WorkerId, model::chain,
+    Action, Add, Backoff, CallEffect, Cancel, ClaimedJob, Complete, Delay, Fail, Grant, Heartbeat,
+    HeartbeatItem, HeartbeatItemStatus, JobOrTombstone, LeaseRef, NewJob, OnDependencyFailure,
+    Operation, Record, Release, RequestId, RestoreError, Retry, Stamp, Token, WorkerId,
+    model::chain,
 };
 
 /// A state with clocks that the test moves.
@@ -26,20 +27,20 @@ impl Bench {
         Self { state: State::with_limits(limits), stamp, requests: 0 }
     }
 
-    pub(crate) fn pass(&mut self, ms: u64) -> Applied {
+    pub(crate) fn pass(&mut self, ms: u64) -> ApplyResult {
         self.stamp.clock.0 += ms;
         self.stamp.wall.0 += ms;
         self.state.apply(Entry { stamp: self.stamp, commands: Vec::new() })
     }
 
-    pub(crate) fn run(&mut self, command: Command) -> Result<Answer, Rejection> {
+    pub(crate) fn run(&mut self, command: Command) -> Result<CommandReply, Rejection> {
         let entry = Entry { stamp: self.stamp, commands: vec![command] };
         let mut applied = self.state.apply(entry);
         applied.outcomes.remove(0).result
     }
 
     /// Applies a command, and also returns the changes.
-    pub(crate) fn apply(&mut self, command: Command) -> Applied {
+    pub(crate) fn apply(&mut self, command: Command) -> ApplyResult {
         self.state.apply(Entry { stamp: self.stamp, commands: vec![command] })
     }
 
@@ -47,18 +48,18 @@ impl Bench {
         &mut self,
         request_id: &str,
         action: Action,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let request_id = RequestId::parse(request_id).unwrap();
         self.run(Command::Operate(Operation { request_id, action }))
     }
 
     /// Executes an operation with a new request id.
-    pub(crate) fn act(&mut self, action: Action) -> Result<Answer, Rejection> {
+    pub(crate) fn act(&mut self, action: Action) -> Result<CommandReply, Rejection> {
         self.requests += 1;
         self.operate(&format!("operation-{}", self.requests), action)
     }
 
-    pub(crate) fn add(&mut self, job: NewJob) -> Result<Answer, Rejection> {
+    pub(crate) fn add(&mut self, job: NewJob) -> Result<CommandReply, Rejection> {
         self.run(Command::Add(Add { jobs: vec![job] }))
     }
 
@@ -76,9 +77,9 @@ impl Bench {
         }
     }
 
-    pub(crate) fn claim_with(&mut self, claim: Claim) -> Vec<Claimed> {
+    pub(crate) fn claim_with(&mut self, claim: Claim) -> Vec<ClaimedJob> {
         match self.run(Command::Claim(claim)) {
-            Ok(Answer::Claimed(jobs)) => jobs,
+            Ok(CommandReply::Claimed(jobs)) => jobs,
             other => panic!("unexpected answer to a claim: {other:?}"),
         }
     }
@@ -86,8 +87,8 @@ impl Bench {
     pub(crate) fn claim(&mut self) -> Grant {
         let claim = self.fresh_claim();
         match self.claim_with(claim).remove(0) {
-            Claimed::Granted(grant) => grant,
-            lost @ Claimed::Lost { .. } => panic!("a new claim got {lost:?}"),
+            ClaimedJob::Granted(grant) => grant,
+            lost @ ClaimedJob::Lost { .. } => panic!("a new claim got {lost:?}"),
         }
     }
 
@@ -98,31 +99,31 @@ impl Bench {
         self.claim_with(claim).iter().map(|claimed| grant_in(claimed).job.to_string()).collect()
     }
 
-    pub(crate) fn complete(&mut self, grant: &Grant) -> Result<Answer, Rejection> {
+    pub(crate) fn complete(&mut self, grant: &Grant) -> Result<CommandReply, Rejection> {
         let (holding, then) = (held(grant), Vec::new());
         self.run(Command::Complete(Complete { holding, result: None, then }))
     }
 
-    pub(crate) fn fail(&mut self, grant: &Grant, retry: Retry) -> Result<Answer, Rejection> {
+    pub(crate) fn fail(&mut self, grant: &Grant, retry: Retry) -> Result<CommandReply, Rejection> {
         self.run(Command::Fail(Fail { holding: held(grant), error: None, retry }))
     }
 
-    pub(crate) fn release(&mut self, grant: &Grant) -> Result<Answer, Rejection> {
+    pub(crate) fn release(&mut self, grant: &Grant) -> Result<CommandReply, Rejection> {
         self.run(Command::Release(Release { holding: held(grant), delay_ms: 0 }))
     }
 
-    pub(crate) fn beat(&mut self, grant: &Grant, lease_ms: Option<u64>) -> BeatStatus {
-        let items = vec![Beat { holding: held(grant), lease_ms, progress: None }];
+    pub(crate) fn beat(&mut self, grant: &Grant, lease_ms: Option<u64>) -> HeartbeatItemStatus {
+        let items = vec![HeartbeatItem { holding: held(grant), lease_ms, progress: None }];
         match self.run(Command::Heartbeat(Heartbeat { worker: None, items })) {
-            Ok(Answer::Heartbeat { items, .. }) => items[0].status,
+            Ok(CommandReply::Heartbeat { items, .. }) => items[0].status,
             other => panic!("unexpected answer to a heartbeat: {other:?}"),
         }
     }
 
     pub(crate) fn state_of(&self, id: &str) -> JobState {
         match self.state.job(&id_of(id)) {
-            Some(Found::Job(job)) => job.state,
-            Some(Found::Tombstone(tombstone)) => tombstone.state,
+            Some(JobOrTombstone::Job(job)) => job.state,
+            Some(JobOrTombstone::Tombstone(tombstone)) => tombstone.state,
             None => panic!("{id} is unknown"),
         }
     }
@@ -132,15 +133,15 @@ impl Bench {
     }
 }
 
-pub(crate) fn grant_in(claimed: &Claimed) -> &Grant {
+pub(crate) fn grant_in(claimed: &ClaimedJob) -> &Grant {
     match claimed {
-        Claimed::Granted(grant) => grant,
-        lost @ Claimed::Lost { .. } => panic!("expected a grant, got {lost:?}"),
+        ClaimedJob::Granted(grant) => grant,
+        lost @ ClaimedJob::Lost { .. } => panic!("expected a grant, got {lost:?}"),
     }
 }
 
-pub(crate) fn held(grant: &Grant) -> Holding {
-    Holding { job: grant.job.clone(), token: grant.token }
+pub(crate) fn held(grant: &Grant) -> LeaseRef {
+    LeaseRef { job: grant.job.clone(), token: grant.token }
 }
 
 pub(crate) fn id_of(text: &str) -> JobId {

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Answer, AttemptEnd, Change, Claim, Holding, JobNumber, Once, Rejection, SessionView, State,
-    Token, WorkerDown, WorkerId, model::lease::Lease, state::Kept,
+    AttemptEnd, CallEffect, Change, Claim, CommandReply, JobNumber, LeaseRef, Rejection,
+    SessionView, State, Token, WorkerDown, WorkerId, model::lease::Lease, state::StoredJob,
 };
 
 /// The newest session of a worker.
@@ -138,11 +138,11 @@ impl State {
 
     /// Returns the worker and the session that hold this lease, if the lease is valid and belongs to a session. A call with the
     /// lease's token proves that the session is alive.
-    pub fn session_under(&self, holding: &Holding) -> Option<(WorkerId, u64)> {
+    pub fn session_under(&self, holding: &LeaseRef) -> Option<(WorkerId, u64)> {
         if self.indexes.sessions.leases.is_empty() {
             return None;
         }
-        let Kept::Job(job) = self.find(&holding.job)? else { return None };
+        let StoredJob::Job(job) = self.find(&holding.job)? else { return None };
         let session = job.lease_under(holding.token)?.session?;
         job.holder().cloned().zip(Some(session))
     }
@@ -181,10 +181,10 @@ impl State {
 
     /// Declares a session of a worker down. This session and all earlier ones get no more jobs, and lose the jobs that they
     /// hold, now or in later entries. Later sessions aren't affected.
-    pub(crate) fn worker_down(&mut self, down: &WorkerDown) -> Result<Answer, Rejection> {
+    pub(crate) fn worker_down(&mut self, down: &WorkerDown) -> Result<CommandReply, Rejection> {
         let WorkerDown { worker, session: number } = down;
         if self.newest_session(worker).is_some_and(|newest| newest.ends(*number)) {
-            return Ok(Answer::WorkerDown(Once::Duplicate));
+            return Ok(CommandReply::WorkerDown(CallEffect::Duplicate));
         }
         // The worker may be unknown, because its first claim may still be on its way.
         self.ensure_worker(worker)?;
@@ -193,7 +193,7 @@ impl State {
             record.session = Some(Session { number: *number, is_down: true });
             record.seen = clock;
         });
-        Ok(Answer::WorkerDown(Once::First))
+        Ok(CommandReply::WorkerDown(CallEffect::First))
     }
 
     /// Takes the next job from a session that is over. Returns `false` if there is none.

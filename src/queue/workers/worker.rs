@@ -8,8 +8,9 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Answer, BeatStatus, Beaten, Claim, ClockMs, Heartbeat, Once, Rejection, SEEN_GRAIN_MS, State,
-    WallMs, WorkerId, WorkerView, read::weight::Weighed, state::Kept, workers::session::Session,
+    CallEffect, Claim, ClockMs, CommandReply, Heartbeat, HeartbeatItemStatus, HeartbeatResult,
+    Rejection, SEEN_GRAIN_MS, State, WallMs, WorkerId, WorkerView, read::weight::Weighed,
+    state::StoredJob, workers::session::Session,
 };
 
 /// The stored data of a worker. Other crates see it as [`crate::WorkerView`].
@@ -96,7 +97,7 @@ impl State {
         &mut self,
         name: &WorkerId,
         is_draining: bool,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         if is_draining {
             self.ensure_worker(name)?;
         }
@@ -106,7 +107,7 @@ impl State {
         for worker in workers {
             self.see_worker(&worker, |record| record.is_draining = is_draining);
         }
-        Ok(Answer::DrainSet(Once::First))
+        Ok(CommandReply::DrainSet(CallEffect::First))
     }
 
     /// Records a successful claim. Adds the worker if the limit on workers allows it.
@@ -132,7 +133,11 @@ impl State {
 
     /// Records a heartbeat. If the heartbeat doesn't name its worker, it counts for the holder of the first lease that it
     /// extended. Returns whether the worker is being drained.
-    pub(crate) fn note_heartbeat(&mut self, heartbeat: &Heartbeat, items: &[Beaten]) -> bool {
+    pub(crate) fn note_heartbeat(
+        &mut self,
+        heartbeat: &Heartbeat,
+        items: &[HeartbeatResult],
+    ) -> bool {
         let named = heartbeat.worker.clone();
         let Some(worker) = named.or_else(|| self.holder_of_first_extended(items)) else {
             return false;
@@ -144,11 +149,12 @@ impl State {
         self.is_draining(&worker)
     }
 
-    fn holder_of_first_extended(&self, items: &[Beaten]) -> Option<WorkerId> {
-        let was_extended = |item: &&Beaten| matches!(item.status, BeatStatus::Extended { .. });
+    fn holder_of_first_extended(&self, items: &[HeartbeatResult]) -> Option<WorkerId> {
+        let was_extended =
+            |item: &&HeartbeatResult| matches!(item.status, HeartbeatItemStatus::Extended { .. });
         match self.find(&items.iter().find(was_extended)?.job)? {
-            Kept::Job(job) => job.holder().cloned(),
-            Kept::Tombstone(..) => None,
+            StoredJob::Job(job) => job.holder().cloned(),
+            StoredJob::Tombstone(..) => None,
         }
     }
 

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use queue::{
-    Action, Add, AddWith, Capacity, ClaimWith, Command, CompleteWith, Conditions, Has, Need,
-    NewJob, Operation, Patch, RequestId, SetPlacement, SetQueue, ShareName,
+    Action, Add, AddWithConditions, Capacity, ClaimWithCapacity, Command, CompleteWithConditions,
+    Conditions, Need, NewJob, Operation, Patch, RequestId, Resource, SetPlacement, SetQueue,
+    ShareName,
 };
 
 use super::Generator;
@@ -21,7 +22,7 @@ impl Generator {
                 first.depends_on = others.iter().take(2).map(|job| job.id.clone()).collect();
             }
             let other = match command {
-                Command::Add(Add { jobs }) => Command::AddWith(AddWith {
+                Command::Add(Add { jobs }) => Command::AddWith(AddWithConditions {
                     conditions: self.conditions_of(jobs),
                     jobs: std::mem::take(jobs),
                     private: self.one_in(3).then(|| self.queue()).into_iter().collect(),
@@ -29,11 +30,11 @@ impl Generator {
                 Command::Complete(complete) if !complete.then.is_empty() => {
                     let conditions = self.conditions_of(&complete.then);
                     let complete = complete.clone();
-                    Command::CompleteWith(Box::new(CompleteWith { complete, conditions }))
+                    Command::CompleteWith(Box::new(CompleteWithConditions { complete, conditions }))
                 }
                 Command::Claim(claim) if !self.one_in(4) => {
                     let (claim, capacity) = (claim.clone(), self.capacity());
-                    Command::ClaimWith(Box::new(ClaimWith { claim, capacity }))
+                    Command::ClaimWith(Box::new(ClaimWithCapacity { claim, capacity }))
                 }
                 _ => continue,
             };
@@ -93,11 +94,11 @@ impl Generator {
         let mut capacity = Capacity::new();
         if !self.one_in(4) {
             let cores = if self.one_in(2) { 3 } else { u64::from(self.below(5)) };
-            capacity.insert("cores".into(), Has::Amount(cores));
+            capacity.insert("cores".into(), Resource::Amount(cores));
         }
         if !self.one_in(3) {
             let zones = if self.one_in(3) { ["b", "c"] } else { ["a", "b"] };
-            capacity.insert("zone".into(), Has::Kinds(zones.map(Arc::from).into()));
+            capacity.insert("zone".into(), Resource::Kinds(zones.map(Arc::from).into()));
         }
         capacity
     }

@@ -1,9 +1,9 @@
 //! Ages and queues for dead letters that are met, adds with few keys, and workers that move their leases or come late.
 
 use queue::{
-    Action, Add, AddTo, CancelLate, Claim, Command, Conditions, ConfigureQueue, Existence, Fail,
-    JobId, NewJob, Patch, QueueName, Release, RequestId, SetLease, SetPlacement, SetQueue,
-    SetRetryPolicy, WorkType,
+    Action, Add, AddToExistingQueue, CancelByToken, Claim, Command, Conditions, ConfigureQueue,
+    Fail, JobId, NewJob, Patch, QueueName, QueuePrecondition, Release, RequestId, SetLease,
+    SetPlacement, SetQueue, SetRetryPolicy, WorkType,
 };
 
 use super::Generator;
@@ -21,7 +21,7 @@ impl Generator {
             commands.push(command);
         }
         if self.one_in(3) {
-            commands.push(Command::CancelLate(CancelLate {
+            commands.push(Command::CancelLate(CancelByToken {
                 holding: self.holding(),
                 queue: self.queue(),
             }));
@@ -73,7 +73,7 @@ impl Generator {
         }));
     }
 
-    fn add_to(&mut self, nth: u32) -> AddTo {
+    fn add_to(&mut self, nth: u32) -> AddToExistingQueue {
         let mut job = self.job();
         if self.one_in(4) {
             let id = JobId::parse(&format!("sent-{}-{nth}", self.entries)).unwrap();
@@ -87,7 +87,7 @@ impl Generator {
         }
         let conditions =
             Conditions { share: self.one_in(3).then(|| self.share()), ..Conditions::default() };
-        AddTo { job, conditions, key: self.one_in(3).then(|| self.below(6).into()) }
+        AddToExistingQueue { job, conditions, key: self.one_in(3).then(|| self.below(6).into()) }
     }
 
     fn configure_policy(&mut self) -> ConfigureQueue {
@@ -129,8 +129,13 @@ impl Generator {
                 reserve_after_ms: Patch::Keep,
             },
             notes: [(format!("note {}", self.below(3)), note)].into(),
-            only_if: [None, None, None, Some(Existence::IsNew), Some(Existence::Exists)]
-                [self.below(5) as usize],
+            only_if: [
+                None,
+                None,
+                None,
+                Some(QueuePrecondition::IsNew),
+                Some(QueuePrecondition::Exists),
+            ][self.below(5) as usize],
             ..set.into()
         }
     }

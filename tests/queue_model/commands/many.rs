@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use queue::{
-    Action, Add, AddWith, BulkAction, ChangeJob, Command, Delay, JobChange, JobNumber, JobState,
-    OnJobs, Operation, Payload, RequestId, WallMs,
+    Action, Add, AddWithConditions, BulkAction, BulkCommand, ChangeJob, Command, Delay, JobChange,
+    JobNumber, JobState, Operation, Payload, RequestId, WallMs,
 };
 
 use super::Generator;
@@ -12,7 +12,9 @@ impl Generator {
     /// What came with the fourth version of the rules for jobs that are there.
     pub(super) fn add_changes(&mut self, commands: &mut Vec<Command>) {
         for command in &*commands {
-            if let Command::Add(Add { jobs }) | Command::AddWith(AddWith { jobs, .. }) = command {
+            if let Command::Add(Add { jobs }) | Command::AddWith(AddWithConditions { jobs, .. }) =
+                command
+            {
                 self.numbers += u32::try_from(jobs.len()).unwrap();
             }
         }
@@ -66,7 +68,7 @@ impl Generator {
         }
     }
 
-    fn on_jobs(&mut self) -> OnJobs {
+    fn on_jobs(&mut self) -> BulkCommand {
         let reach = self.numbers.min(60);
         let mut jobs: Vec<JobNumber> = (0..self.below(12))
             .map(|_| JobNumber((self.numbers - self.below(reach.max(1)).min(reach)).into()))
@@ -74,7 +76,7 @@ impl Generator {
         jobs.sort_unstable();
         jobs.dedup();
         let asked = format!("asked {}", self.below(4)).into();
-        OnJobs {
+        BulkCommand {
             asked,
             jobs,
             states: if self.one_in(3) { vec![JobState::Failed, JobState::Pending] } else { vec![] },

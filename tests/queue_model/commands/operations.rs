@@ -1,7 +1,7 @@
 //! Operations at random: bounds so small that they are met, and some out of range.
 
 use queue::{
-    Action, BoundDeadLetters, DiscardJobs, JobState, Operation, Patch, RequestId, RetryJobs,
+    Action, DiscardJobs, JobState, Operation, Patch, RequestId, RetryJobs, SetDeadLetterLimits,
     SetQueue, WorkerId,
 };
 
@@ -35,7 +35,7 @@ impl Generator {
                 queue: self.queue(),
                 limit: [0, 1, 2, 1_000, 1_001][self.below(5) as usize],
             }),
-            _ => Action::BoundDeadLetters(BoundDeadLetters {
+            _ => Action::BoundDeadLetters(SetDeadLetterLimits {
                 jobs_max: [None, Some(2), Some(100), Some(100), Some(1 << 53)]
                     [self.below(5) as usize],
                 bytes_max: [None, Some(40), Some(1 << 20), Some(1 << 20)][self.below(4) as usize],

@@ -1,8 +1,8 @@
 //! Schedules, and times that come once, twice or never.
 
 use queue::{
-    Action, Command, Conditions, Fire, JobId, Missed, Overlap, ScheduleName, SetSchedule, Times,
-    WallMs,
+    Action, Command, Conditions, FireSchedule, JobId, MissedRunPolicy, OverlapPolicy, Recurrence,
+    ScheduleName, SetSchedule, WallMs,
 };
 
 use super::Generator;
@@ -25,11 +25,11 @@ impl Generator {
                 self.note_next(number, next);
                 let set = SetSchedule {
                     schedule,
-                    times: Times::Every(if self.one_in(4) { 2_000 } else { 1_000 }),
+                    times: Recurrence::Every(if self.one_in(4) { 2_000 } else { 1_000 }),
                     job,
                     conditions: Conditions::default(),
-                    missed: Missed::Last,
-                    overlap: if self.one_in(2) { Overlap::Add } else { Overlap::Skip },
+                    missed: MissedRunPolicy::Last,
+                    overlap: if self.one_in(2) { OverlapPolicy::Add } else { OverlapPolicy::Skip },
                     is_paused: self.one_in(4).then(|| self.one_in(2)),
                     next: Some(WallMs(next)),
                 };
@@ -56,7 +56,7 @@ impl Generator {
                 self.note_next(number, next);
                 let (from, next) = (WallMs(from), Some(WallMs(next)));
                 let missed = u64::from(self.below(2));
-                let fire = Fire { schedule, from, times, missed, next };
+                let fire = FireSchedule { schedule, from, times, missed, next };
                 commands.push(Command::Fire(Box::new(fire)));
             }
             _ => {}

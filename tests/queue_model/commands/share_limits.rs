@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Action, AddWith, Cancel, ChangeJob, Claim, ClaimWith, Command, Conditions, ConfigureQueue,
-    Fail, Has, JobChange, JobId, Need, NewJob, OnDependencyFailure, Patch, PauseShare, QueueName,
-    Release, RequestId, SetPlacement, SetQueue, SetShareLimits, ShareName, WorkType, WorkerId,
+    Action, AddWithConditions, Cancel, ChangeJob, Claim, ClaimWithCapacity, Command, Conditions,
+    ConfigureQueue, Fail, JobChange, JobId, Need, NewJob, OnDependencyFailure, Patch, PauseShare,
+    QueueName, Release, RequestId, Resource, SetPlacement, SetQueue, SetShareLimits, ShareName,
+    WorkType, WorkerId,
 };
 
 use super::Generator;
@@ -15,7 +16,7 @@ const KEEP: SetPlacement = SetPlacement { is_private: None, reserve_after_ms: Pa
 
 fn add(list: Vec<(NewJob, Conditions)>) -> Command {
     let (jobs, conditions) = list.into_iter().unzip();
-    Command::AddWith(AddWith { jobs, conditions, private: BTreeSet::new() })
+    Command::AddWith(AddWithConditions { jobs, conditions, private: BTreeSet::new() })
 }
 
 impl Generator {
@@ -156,8 +157,8 @@ impl Generator {
             request_id: RequestId::parse(&format!("reserving-{}", self.entries)).unwrap(),
             ..self.claim()
         };
-        let capacity = [("cores".into(), Has::Amount(3))].into();
-        commands.push(Command::ClaimWith(Box::new(ClaimWith { claim, capacity })));
+        let capacity = [("cores".into(), Resource::Amount(3))].into();
+        commands.push(Command::ClaimWith(Box::new(ClaimWithCapacity { claim, capacity })));
         self.pause_briefly(commands, queue, paused);
     }
 }

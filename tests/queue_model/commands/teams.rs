@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use queue::{
-    Action, Add, AddWith, Cancel, ChangeJob, Claim, Command, GroupName, JobChange, JobId, NewJob,
-    Operation, QueueName, QueuePattern, Reach, RequestId, Version, WorkerId,
+    Action, Add, AddWithConditions, Cancel, ChangeJob, Claim, Command, GroupName, JobChange, JobId,
+    NewJob, Operation, QueueName, QueuePattern, QueueRestriction, RequestId, Version, WorkerId,
 };
 
 use super::Generator;
@@ -17,9 +17,9 @@ const TEAMS: [(&[&str], &[&str]); 4] = [
     (&["*"], &["a", "b", "c"]),
 ];
 
-fn reach(team: usize) -> Reach {
+fn reach(team: usize) -> QueueRestriction {
     let patterns = TEAMS[team].0.iter().map(|pattern| QueuePattern::parse(pattern).unwrap());
-    Reach(Arc::new(patterns.collect()))
+    QueueRestriction(Arc::new(patterns.collect()))
 }
 
 impl Generator {
@@ -75,7 +75,7 @@ impl Generator {
     /// New jobs mostly come from a team that has their queues. Else the team is any, and may put them into its own queue.
     fn of_a_team(&mut self, mut command: Command) -> Command {
         let jobs: &mut [NewJob] = match &mut command {
-            Command::Add(Add { jobs }) | Command::AddWith(AddWith { jobs, .. }) => jobs,
+            Command::Add(Add { jobs }) | Command::AddWith(AddWithConditions { jobs, .. }) => jobs,
             Command::CompleteWith(with) => &mut with.complete.then,
             Command::AddUnique(unique) => &mut unique.add.jobs,
             Command::CompleteUnique(unique) => &mut unique.with.complete.then,

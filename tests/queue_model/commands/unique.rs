@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Action, AddUnique, AddWith, Cancel, ChangeJob, Command, Complete, CompleteUnique, CompleteWith,
-    Conditions, JobChange, JobId, NewJob, OnDuplicate,
+    Action, AddUnique, AddWithConditions, Cancel, ChangeJob, Command, Complete, CompleteUnique,
+    CompleteWithConditions, Conditions, JobChange, JobId, NewJob, OnDuplicate,
 };
 
 use super::Generator;
@@ -25,7 +25,7 @@ fn apart(list: Vec<Keyed>) -> (Vec<NewJob>, Vec<Conditions>, Vec<Option<OnDuplic
 
 fn add(list: Vec<Keyed>) -> Command {
     let (jobs, conditions, modes) = apart(list);
-    let add = AddWith { jobs, conditions, private: BTreeSet::new() };
+    let add = AddWithConditions { jobs, conditions, private: BTreeSet::new() };
     if modes.is_empty() {
         return Command::AddWith(add);
     }
@@ -66,7 +66,7 @@ impl Generator {
             list[0] = self.with_key_of(&own);
         }
         let (then, conditions, modes) = apart(list);
-        let with = CompleteWith { complete: Complete { then, ..complete }, conditions };
+        let with = CompleteWithConditions { complete: Complete { then, ..complete }, conditions };
         Command::CompleteUnique(Box::new(CompleteUnique { with, modes }))
     }
 

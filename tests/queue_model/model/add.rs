@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Added, Answer, Conditions, Delay, JobId, JobState, NewJob, OnDependencyFailure, OnDuplicate,
-    Once, QueueName, Rejection,
+    AddedJob, CallEffect, CommandReply, Conditions, Delay, JobId, JobState, NewJob,
+    OnDependencyFailure, OnDuplicate, QueueName, Rejection,
 };
 
 use super::{
@@ -23,7 +23,7 @@ impl Model {
         conditions: &[Conditions],
         modes: &Modes,
         private: &BTreeSet<QueueName>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let is_new = self.may_add(jobs, conditions, modes)?;
         if is_new && !self.graves_left() {
             return Err(self.no_graves_left());
@@ -31,7 +31,7 @@ impl Model {
         self.may_wait(jobs, modes)?;
         let added = self.add_all(jobs, conditions, modes, private);
         self.encounter_if(has_key_twice(jobs, &added), "key twice in a batch");
-        Ok(Answer::Added(added))
+        Ok(CommandReply::Added(added))
     }
 
     pub(super) fn no_graves_left(&self) -> Rejection {
@@ -67,7 +67,7 @@ impl Model {
         conditions: &[Conditions],
         modes: &Modes,
         private: &BTreeSet<QueueName>,
-    ) -> Vec<Added> {
+    ) -> Vec<AddedJob> {
         // A unique job takes a dead letter's id only if it isn't merged, which shows when its turn comes.
         for (new, _) in self.new_among(jobs, modes).into_iter().filter(|new| new.1.is_none()) {
             self.remove_outdated(&new.id);
@@ -227,8 +227,8 @@ impl Model {
         new: &NewJob,
         held_to: &Conditions,
         private: &BTreeSet<QueueName>,
-    ) -> Added {
-        let answer = |state, once| Added {
+    ) -> AddedJob {
+        let answer = |state, once| AddedJob {
             id: new.id.clone(),
             queue: new.queue.clone(),
             work_type: new.work_type.clone(),
@@ -237,7 +237,7 @@ impl Model {
             once,
         };
         if let Some((_, state)) = self.known(&new.id) {
-            return answer(state, Once::Duplicate);
+            return answer(state, CallEffect::Duplicate);
         }
         if self.ensure(&new.queue) && private.contains(&new.queue) {
             self.make_private(&new.queue);
@@ -248,7 +248,7 @@ impl Model {
         let at = self.push(new);
         self.jobs[at].held_to = held_to.clone();
         if let Some(least) = held_to.depends_min {
-            return answer(self.place_by_some(at, least), Once::First);
+            return answer(self.place_by_some(at, least), CallEffect::First);
         }
         for id in &new.depends_on {
             match self.known(id).map(|known| known.1) {
@@ -259,7 +259,7 @@ impl Model {
                         self.jobs[at].unmet.clear();
                         self.jobs[at].wake = None;
                         self.finish(at, JobState::Failed);
-                        return answer(JobState::Failed, Once::First);
+                        return answer(JobState::Failed, CallEffect::First);
                     }
                 }
                 _ => self.jobs[at].unmet.push(id.clone()),
@@ -273,7 +273,7 @@ impl Model {
         } else {
             self.make_ready(at);
         }
-        answer(self.jobs[at].phase, Once::First)
+        answer(self.jobs[at].phase, CallEffect::First)
     }
 
     /// Puts a job where some of its dependencies have it.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, slice};
 
-use queue::{AddTo, Answer, JobId, JobNumber, Once, QueueName, Rejection};
+use queue::{AddToExistingQueue, CallEffect, CommandReply, JobId, JobNumber, QueueName, Rejection};
 
 use super::{Model, Rule};
 
@@ -15,7 +15,7 @@ pub(crate) struct Key {
 }
 
 impl Model {
-    pub(super) fn add_to(&mut self, add: &AddTo) -> Result<Answer, Rejection> {
+    pub(super) fn add_to(&mut self, add: &AddToExistingQueue) -> Result<CommandReply, Rejection> {
         self.may_add_within(0, &add.job)?;
         let of = add.key.map(|key| (add.job.queue.clone(), key));
         let is_same = |known: &&Key| {
@@ -23,8 +23,11 @@ impl Model {
                 || self.ignores(Rule::KeysApart) && Some(known.of.1) == add.key
         };
         if let Some(Key { job, number, .. }) = self.keys.iter().find(is_same) {
-            let answer =
-                Answer::AddedTo { job: job.clone(), number: Some(*number), once: Once::Duplicate };
+            let answer = CommandReply::AddedTo {
+                job: job.clone(),
+                number: Some(*number),
+                once: CallEffect::Duplicate,
+            };
             self.encounter_if(*job != add.job.id, "other job under a known key");
             return Ok(answer);
         }
@@ -39,7 +42,7 @@ impl Model {
             &BTreeSet::new(),
         );
         self.adds_local_jobs = false;
-        let Answer::Added(mut added) = added? else { panic!("an add adds") };
+        let CommandReply::Added(mut added) = added? else { panic!("an add adds") };
         let (job, once) = added.pop().map(|added| (added.id, added.once)).unwrap();
         let at = self.place_of(&job).filter(|_| !self.is_hidden(&job));
         let number = at.map(|at| JobNumber(self.jobs[at].number));
@@ -51,7 +54,7 @@ impl Model {
                 until: self.clock + self.limits.memory_ms,
             });
         }
-        Ok(Answer::AddedTo { job, number, once })
+        Ok(CommandReply::AddedTo { job, number, once })
     }
 
     /// Forgets the first key whose time is over, if that is before this one.

@@ -1,6 +1,6 @@
 //! The audit, which came with version 5 of the log.
 
-use queue::{Answer, AuditRecord, Once};
+use queue::{AuditRecord, CallEffect, CommandReply};
 
 use super::{Model, Rule};
 
@@ -8,13 +8,13 @@ use super::{Model, Rule};
 const MOST: [(usize, usize); 2] = [(10_000, 4_000_000), (1_000, 400_000)];
 
 impl Model {
-    pub(super) fn enter_audit(&mut self, records: &[AuditRecord]) -> Answer {
+    pub(super) fn enter_audit(&mut self, records: &[AuditRecord]) -> CommandReply {
         for record in records {
             let number = self.audit.last().map_or(1, |last| last.0 + 1);
             self.audit.push((number, record.clone()));
             while !self.ignores(Rule::AuditIsBounded) && self.one_record_gone() {}
         }
-        Answer::Audited(Once::First)
+        CommandReply::Audited(CallEffect::First)
     }
 
     fn one_record_gone(&mut self) -> bool {

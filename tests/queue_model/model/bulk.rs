@@ -1,11 +1,11 @@
 //! One thing done to many jobs, as version 4 of the log has it.
 
-use queue::{Answer, BulkAction, JobNumber, JobState, OnJobs, Once, Rejection};
+use queue::{BulkAction, BulkCommand, CallEffect, CommandReply, JobNumber, JobState, Rejection};
 
 use super::{Model, Rule, leased};
 
 impl Model {
-    pub(super) fn on_jobs(&mut self, on: &OnJobs) -> Answer {
+    pub(super) fn on_jobs(&mut self, on: &BulkCommand) -> CommandReply {
         let (mut count, mut stopped, mut next) = (0, None, on.next);
         for number in &on.jobs {
             let Some(job) = self.jobs.iter().find(|job| job.number == number.0) else { continue };
@@ -38,6 +38,6 @@ impl Model {
                 Err(_) => {}
             }
         }
-        Answer::OnJobs { once: Once::First, count, next, stopped }
+        CommandReply::OnJobs { once: CallEffect::First, count, next, stopped }
     }
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use queue::{
-    Answer, Delay, Edit, Edited, JobChange, JobId, JobState, NewJob, Once, Rejection, WallMs,
+    CallEffect, CommandReply, Delay, Edit, Edited, JobChange, JobId, JobState, NewJob, Rejection,
+    WallMs,
 };
 
 use super::{Model, Rule, Wake, invalid, leased};
@@ -14,7 +15,7 @@ impl Model {
         id: &JobId,
         change: &JobChange,
         by: Option<&Arc<str>>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let Some(at) = self.place_of(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
@@ -36,7 +37,7 @@ impl Model {
             self.room(&new.queue, 0, new_size - size)?;
         }
         self.make_change(at, change, by);
-        Ok(Answer::JobChanged(Once::First))
+        Ok(CommandReply::JobChanged(CallEffect::First))
     }
 
     /// Makes a change that is allowed.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Answer, Capacity, Claim, Claimed, ClockMs, Grant, JobState, Needs, QueueName, Rejection, Token,
-    WallMs,
+    Capacity, Claim, ClaimedJob, ClockMs, CommandReply, Grant, JobState, Needs, QueueName,
+    Rejection, Token, WallMs,
 };
 
 use super::{Attempt, Job, Model, Rule};
@@ -67,7 +67,7 @@ impl Model {
     }
 
     /// What it was granted before, as it stands.
-    fn repeated(&self, claim: &Claim) -> Result<Vec<Claimed>, Rejection> {
+    fn repeated(&self, claim: &Claim) -> Result<Vec<ClaimedJob>, Rejection> {
         let mut repeated = Vec::new();
         for job in &self.jobs {
             for attempt in &job.attempts {
@@ -85,10 +85,10 @@ impl Model {
         repeated.sort_by_key(|(token, _)| *token);
         let answers = repeated.into_iter().map(|(token, job)| {
             if job.is_leased() && job.attempts.last().unwrap().token == token {
-                Claimed::Granted(self.grant(job))
+                ClaimedJob::Granted(self.grant(job))
             } else {
                 let (job, state) = (job.new.id.clone(), job.state_seen());
-                Claimed::Lost { job, token: Token(token), state }
+                ClaimedJob::Lost { job, token: Token(token), state }
             }
         });
         Ok(answers.collect())
@@ -106,13 +106,13 @@ impl Model {
         &mut self,
         claim: &Claim,
         capacity: &Capacity,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         if let Some(refusal) = self.stale_session(claim) {
             return Err(refusal);
         }
         let repeated = self.repeated(claim)?;
         if !repeated.is_empty() {
-            return Ok(Answer::Claimed(repeated));
+            return Ok(CommandReply::Claimed(repeated));
         }
         if self.is_later_session(claim) {
             self.note_session_of(claim);
@@ -139,7 +139,7 @@ impl Model {
             self.lease(at, claim);
             self.count_start(at);
             self.note_served(at);
-            granted.push(Claimed::Granted(self.grant(&self.jobs[at])));
+            granted.push(ClaimedJob::Granted(self.grant(&self.jobs[at])));
             let queue = self.jobs[at].new.queue.clone();
             self.count_grant(&queue);
             if granted.len() < claim.max as usize {
@@ -149,7 +149,7 @@ impl Model {
         if !granted.is_empty() {
             self.note_grants_to(claim);
         }
-        Ok(Answer::Claimed(granted))
+        Ok(CommandReply::Claimed(granted))
     }
 
     fn lease(&mut self, at: usize, claim: &Claim) {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Capacity, Conditions, Has, JobId, JobState, Need, Needs, NewJob, OnDependencyFailure, WorkerId,
+    Capacity, Conditions, JobId, JobState, Need, Needs, NewJob, OnDependencyFailure, Resource,
+    WorkerId,
 };
 
 use super::{Model, Rule, leased};
@@ -33,8 +34,8 @@ impl Model {
         }
         for (name, need) in needs {
             let fits = match (need, capacity.get(name)) {
-                (Need::Kind(kind), Some(Has::Kinds(kinds))) => kinds.contains(kind),
-                (Need::Amount(more), Some(Has::Amount(has))) => {
+                (Need::Kind(kind), Some(Resource::Kinds(kinds))) => kinds.contains(kind),
+                (Need::Amount(more), Some(Resource::Amount(has))) => {
                     let held = self.jobs.iter().filter(is_its);
                     let taken = held.map(|job| match job.held_to.needs.get(name) {
                         Some(Need::Amount(amount)) => *amount,

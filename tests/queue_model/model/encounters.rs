@@ -35,7 +35,8 @@ impl Model {
         let is_purged =
             |id: &JobId| self.place_of(id).is_some_and(|at| self.jobs[at].purge.is_some());
         let (is_met, what) = match command {
-            Command::Add(queue::Add { jobs }) | Command::AddWith(queue::AddWith { jobs, .. }) => {
+            Command::Add(queue::Add { jobs })
+            | Command::AddWith(queue::AddWithConditions { jobs, .. }) => {
                 let depends = |job: &queue::NewJob| job.depends_on.iter().any(is_purged);
                 if jobs.iter().any(depends) {
                     (true, "purged met by a new dependant")

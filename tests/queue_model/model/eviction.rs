@@ -1,6 +1,6 @@
 //! Jobs that leave before their time because memory is short, as version 5 of the log has it.
 
-use queue::{Answer, EvictFinishedJobs, JobState};
+use queue::{CommandReply, EvictFinishedJobs, JobState};
 
 use super::{Model, Rule};
 
@@ -22,10 +22,10 @@ impl Model {
         true
     }
 
-    pub(super) fn make_room(&mut self, room: EvictFinishedJobs) -> Answer {
+    pub(super) fn make_room(&mut self, room: EvictFinishedJobs) -> CommandReply {
         let most = room.most.min(self.limits.steps_max);
         let steps = (0..most).take_while(|_| self.one_job_leaves_early(room.with_results)).count();
-        Answer::RoomMade(u32::try_from(steps).unwrap())
+        CommandReply::RoomMade(u32::try_from(steps).unwrap())
     }
 
     fn one_job_leaves_early(&mut self, with_results: bool) -> bool {

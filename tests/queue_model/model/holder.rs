@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use queue::{
-    Answer, AttemptEnd, Backoff, Beat, BeatStatus, Beaten, CancelLate, Complete, Conditions, Fail,
-    Heartbeat, Holding, JobId, JobState, Once, Rejection, Release, Retry, SetLease, Token, WallMs,
-    WorkerId,
+    AttemptEnd, Backoff, CallEffect, CancelByToken, CommandReply, Complete, Conditions, Fail,
+    Heartbeat, HeartbeatItem, HeartbeatItemStatus, HeartbeatResult, JobId, JobState, LeaseRef,
+    Rejection, Release, Retry, SetLease, Token, WallMs, WorkerId,
 };
 
 use super::{
@@ -24,8 +24,12 @@ enum Verb {
 
 impl Model {
     /// The index of the job held under this token; else what the call returns instead.
-    fn held(&self, holding: &Holding, verb: Verb) -> Result<usize, Result<Answer, Rejection>> {
-        let Holding { job: id, token } = holding;
+    fn held(
+        &self,
+        holding: &LeaseRef,
+        verb: Verb,
+    ) -> Result<usize, Result<CommandReply, Rejection>> {
+        let LeaseRef { job: id, token } = holding;
         let Some((_, state)) = self.known(id) else {
             return Err(Err(Rejection::JobNotFound { job: id.clone() }));
         };
@@ -52,12 +56,12 @@ impl Model {
     }
 
     /// The same for a call that has no repeat.
-    pub(super) fn held_now(&self, holding: &Holding) -> Result<usize, Rejection> {
+    pub(super) fn held_now(&self, holding: &LeaseRef) -> Result<usize, Rejection> {
         self.held(holding, Verb::Other).map_err(Result::unwrap_err)
     }
 
     /// The remembered attempt under a token that is not the valid one.
-    fn spent(&self, holding: &Holding) -> Option<Attempt> {
+    fn spent(&self, holding: &LeaseRef) -> Option<Attempt> {
         self.known(&holding.job)?;
         let job = self.jobs.iter().find(|job| job.new.id == holding.job);
         let of_job = job.into_iter().flat_map(|job| &job.attempts);
@@ -77,39 +81,39 @@ impl Model {
         }
     }
 
-    pub(super) fn start(&mut self, holding: &Holding) -> Result<Answer, Rejection> {
+    pub(super) fn start(&mut self, holding: &LeaseRef) -> Result<CommandReply, Rejection> {
         let at = match self.held(holding, Verb::Start) {
             Ok(at) => at,
             Err(otherwise) => return otherwise,
         };
         self.run(at);
         let attempt = self.jobs[at].attempts.last_mut().unwrap();
-        let once = if attempt.started { Once::Duplicate } else { Once::First };
+        let once = if attempt.started { CallEffect::Duplicate } else { CallEffect::First };
         attempt.started = true;
-        Ok(Answer::Started(once))
+        Ok(CommandReply::Started(once))
     }
 
-    pub(super) fn heartbeat(&mut self, heartbeat: &Heartbeat) -> Answer {
+    pub(super) fn heartbeat(&mut self, heartbeat: &Heartbeat) -> CommandReply {
         let mut worker = heartbeat.worker.clone();
         let mut items = Vec::new();
         for beat in &heartbeat.items {
             let (status, holder) = self.beat(beat);
             worker = worker.or(holder);
-            let Holding { job, token } = beat.holding.clone();
-            items.push(Beaten { job, token, status });
+            let LeaseRef { job, token } = beat.holding.clone();
+            items.push(HeartbeatResult { job, token, status });
         }
-        let Some(worker) = worker else { return Answer::Heartbeat { items, drain: false } };
+        let Some(worker) = worker else { return CommandReply::Heartbeat { items, drain: false } };
         self.note_heartbeat_of(&worker);
-        Answer::Heartbeat { items, drain: self.is_draining(&worker) }
+        CommandReply::Heartbeat { items, drain: self.is_draining(&worker) }
     }
 
     /// What became of the lease, and who holds it if it was extended.
-    fn beat(&mut self, beat: &Beat) -> (BeatStatus, Option<WorkerId>) {
+    fn beat(&mut self, beat: &HeartbeatItem) -> (HeartbeatItemStatus, Option<WorkerId>) {
         let Ok(at) = self.held(&beat.holding, Verb::Start) else {
             let end = self.spent(&beat.holding).and_then(|attempt| attempt.end);
             return match end.map(|end| end.how) {
-                Some(AttemptEnd::Cancelled) => (BeatStatus::CancelRequested, None),
-                _ => (BeatStatus::Lost, None),
+                Some(AttemptEnd::Cancelled) => (HeartbeatItemStatus::CancelRequested, None),
+                _ => (HeartbeatItemStatus::Lost, None),
             };
         };
         self.run(at);
@@ -128,7 +132,7 @@ impl Model {
         if is_cut {
             self.encounter("heartbeat that extends no further");
         }
-        (BeatStatus::Extended { lease_expires_in_ms }, Some(holder))
+        (HeartbeatItemStatus::Extended { lease_expires_in_ms }, Some(holder))
     }
 
     pub(super) fn complete(
@@ -136,11 +140,11 @@ impl Model {
         complete: &Complete,
         conditions: &[Conditions],
         modes: &Modes,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let at = match self.held(&complete.holding, Verb::Complete) {
             Ok(at) => at,
             Err(mut otherwise) => {
-                if let Ok(Answer::Completed { then, .. }) = &mut otherwise {
+                if let Ok(CommandReply::Completed { then, .. }) = &mut otherwise {
                     then.truncate(complete.then.len());
                 }
                 return otherwise;
@@ -157,10 +161,10 @@ impl Model {
         end.then.clone_from(&then);
         self.encounter_if(has_key_twice(&complete.then, &then), "key twice in then");
         self.note_keys_of_then(at, &complete.then, modes);
-        Ok(Answer::Completed { once: Once::First, then })
+        Ok(CommandReply::Completed { once: CallEffect::First, then })
     }
 
-    pub(super) fn fail(&mut self, fail: &Fail) -> Result<Answer, Rejection> {
+    pub(super) fn fail(&mut self, fail: &Fail) -> Result<CommandReply, Rejection> {
         let at = match self.held(&fail.holding, Verb::Fail) {
             Ok(at) => at,
             Err(otherwise) => return otherwise,
@@ -176,23 +180,26 @@ impl Model {
         };
         if self.gives_up(at, wait.is_none()) {
             if self.jobs[at].phase == JobState::Failed {
-                return Ok(Answer::Failed(Once::First));
+                return Ok(CommandReply::Failed(CallEffect::First));
             }
             self.jobs[at].attempts.last_mut().unwrap().end.as_mut().unwrap().run_at =
                 Some(self.wall);
-            return Ok(Answer::Retrying { once: Once::First, run_at: WallMs(self.wall) });
+            return Ok(CommandReply::Retrying {
+                once: CallEffect::First,
+                run_at: WallMs(self.wall),
+            });
         }
         let Some(wait) = wait else {
             self.finish(at, JobState::Failed);
-            return Ok(Answer::Failed(Once::First));
+            return Ok(CommandReply::Failed(CallEffect::First));
         };
         let run_at = self.wall + wait;
         self.schedule(at, wait);
         self.jobs[at].attempts.last_mut().unwrap().end.as_mut().unwrap().run_at = Some(run_at);
-        Ok(Answer::Retrying { once: Once::First, run_at: WallMs(run_at) })
+        Ok(CommandReply::Retrying { once: CallEffect::First, run_at: WallMs(run_at) })
     }
 
-    pub(super) fn release(&mut self, release: &Release) -> Result<Answer, Rejection> {
+    pub(super) fn release(&mut self, release: &Release) -> Result<CommandReply, Rejection> {
         let at = match self.held(&release.holding, Verb::Release) {
             Ok(at) => at,
             Err(otherwise) => return otherwise,
@@ -200,15 +207,15 @@ impl Model {
         self.end_attempt(at, AttemptEnd::Released, None);
         self.jobs[at].used -= 1;
         self.schedule(at, release.delay_ms);
-        Ok(Answer::Released(Once::First))
+        Ok(CommandReply::Released(CallEffect::First))
     }
 
-    pub(super) fn set_lease(&mut self, set: &SetLease) -> Result<Answer, Rejection> {
+    pub(super) fn set_lease(&mut self, set: &SetLease) -> Result<CommandReply, Rejection> {
         let at = self.held_now(&set.holding)?;
         if set.lease_ms == 0 {
             self.encounter("lease ended at once");
             self.lose(at, AttemptEnd::Expired);
-            return Ok(Answer::LeaseSet);
+            return Ok(CommandReply::LeaseSet);
         }
         let asked = self.clock + set.lease_ms.clamp(100, 43_200_000);
         let job = &self.jobs[at];
@@ -216,11 +223,14 @@ impl Model {
         self.encounter(if deadline < before { "lease shortened" } else { "lease lengthened" });
         self.jobs[at].deadline =
             if self.ignores(Rule::LeasesShorten) { deadline.max(before) } else { deadline };
-        Ok(Answer::LeaseSet)
+        Ok(CommandReply::LeaseSet)
     }
 
-    pub(super) fn cancel_late(&mut self, cancel: &CancelLate) -> Result<Answer, Rejection> {
-        let Holding { job: id, token } = &cancel.holding;
+    pub(super) fn cancel_late(
+        &mut self,
+        cancel: &CancelByToken,
+    ) -> Result<CommandReply, Rejection> {
+        let LeaseRef { job: id, token } = &cancel.holding;
         let job = self.place_of(id).filter(|_| !self.is_hidden(id)).map(|at| &self.jobs[at]);
         let had_token = job.is_some_and(|job| job.attempts.iter().any(|it| it.token == token.0));
         let is_there = job.is_some_and(|job| job.new.queue == cancel.queue);
@@ -238,12 +248,12 @@ impl Model {
         self.cancel(id)
     }
 
-    pub(super) fn cancel(&mut self, id: &JobId) -> Result<Answer, Rejection> {
+    pub(super) fn cancel(&mut self, id: &JobId) -> Result<CommandReply, Rejection> {
         let Some((_, state)) = self.known(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
         if state == JobState::Cancelled {
-            return Ok(Answer::Cancelled(Once::Duplicate));
+            return Ok(CommandReply::Cancelled(CallEffect::Duplicate));
         }
         if state.is_terminal() {
             return Err(Rejection::WrongState { job: id.clone(), state });
@@ -253,25 +263,25 @@ impl Model {
             self.end_attempt(at, AttemptEnd::Cancelled, None);
         }
         self.finish(at, JobState::Cancelled);
-        Ok(Answer::Cancelled(Once::First))
+        Ok(CommandReply::Cancelled(CallEffect::First))
     }
 }
 
 /// What the call that ended an attempt, or started it, returns again.
-fn again(verb: Verb, attempt: &Attempt, knows_then: bool) -> Option<Answer> {
+fn again(verb: Verb, attempt: &Attempt, knows_then: bool) -> Option<CommandReply> {
     let end = attempt.end.as_ref().unwrap();
-    let once = Once::Duplicate;
+    let once = CallEffect::Duplicate;
     let then = end.then.iter().filter(|_| knows_then);
     match (verb, end.how) {
-        (Verb::Start, _) if attempt.started => Some(Answer::Started(once)),
+        (Verb::Start, _) if attempt.started => Some(CommandReply::Started(once)),
         (Verb::Complete, AttemptEnd::Completed) => {
-            Some(Answer::Completed { once, then: then.cloned().collect() })
+            Some(CommandReply::Completed { once, then: then.cloned().collect() })
         }
         (Verb::Fail, AttemptEnd::Failed) => Some(match end.run_at {
-            Some(run_at) => Answer::Retrying { once, run_at: WallMs(run_at) },
-            None => Answer::Failed(once),
+            Some(run_at) => CommandReply::Retrying { once, run_at: WallMs(run_at) },
+            None => CommandReply::Failed(once),
         }),
-        (Verb::Release, AttemptEnd::Released) => Some(Answer::Released(once)),
+        (Verb::Release, AttemptEnd::Released) => Some(CommandReply::Released(once)),
         _ => None,
     }
 }

@@ -1,8 +1,8 @@
 //! Failed jobs that stay until somebody looks, as version 2 of the log has it.
 
 use queue::{
-    Answer, BoundDeadLetters, DeadLetterBounds, DeadLettersView, DiscardJobs, JobId, JobState,
-    Once, Rejection,
+    CallEffect, CommandReply, DeadLetterBounds, DeadLettersView, DiscardJobs, JobId, JobState,
+    Rejection, SetDeadLetterLimits,
 };
 
 use super::{Grave, Job, Model, Rule, invalid};
@@ -86,7 +86,7 @@ impl Model {
         job.stays && job.buried_from + keeps <= self.clock && !self.jobs.iter().any(waits_for_it)
     }
 
-    pub(super) fn discard(&mut self, id: &JobId) -> Result<Answer, Rejection> {
+    pub(super) fn discard(&mut self, id: &JobId) -> Result<CommandReply, Rejection> {
         let Some((_, state)) = self.known(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
@@ -94,12 +94,15 @@ impl Model {
             return Err(Rejection::WrongState { job: id.clone(), state });
         }
         match self.place_of(id) {
-            None => Ok(Answer::Discarded { once: Once::Duplicate, count: 0 }),
+            None => Ok(CommandReply::Discarded { once: CallEffect::Duplicate, count: 0 }),
             Some(_) => self.discard_all(vec![id.clone()]),
         }
     }
 
-    pub(super) fn discard_some(&mut self, discard: &DiscardJobs) -> Result<Answer, Rejection> {
+    pub(super) fn discard_some(
+        &mut self,
+        discard: &DiscardJobs,
+    ) -> Result<CommandReply, Rejection> {
         self.existing(&discard.queue)?;
         if discard.limit == 0 || discard.limit > 1000 {
             return Err(invalid(0, "limit", "must be 1 to 1000"));
@@ -112,7 +115,7 @@ impl Model {
         self.discard_all(failed)
     }
 
-    fn discard_all(&mut self, ids: Vec<JobId>) -> Result<Answer, Rejection> {
+    fn discard_all(&mut self, ids: Vec<JobId>) -> Result<CommandReply, Rejection> {
         let count = ids.len() as u64;
         if self.version < 5 && self.graves.len() as u64 + count > self.limits.tombstones_max {
             return Err(self.no_graves_left());
@@ -121,10 +124,13 @@ impl Model {
         for id in ids {
             self.lay_to_rest(self.place_of(&id).unwrap());
         }
-        Ok(Answer::Discarded { once: Once::First, count })
+        Ok(CommandReply::Discarded { once: CallEffect::First, count })
     }
 
-    pub(super) fn bound_letters(&mut self, bound: &BoundDeadLetters) -> Result<Answer, Rejection> {
+    pub(super) fn bound_letters(
+        &mut self,
+        bound: &SetDeadLetterLimits,
+    ) -> Result<CommandReply, Rejection> {
         for (field, value) in [("max_jobs", bound.jobs_max), ("max_bytes", bound.bytes_max)] {
             if value.is_some_and(|value| value >= 1 << 53) {
                 return Err(invalid(0, field, "must be 0 to 9007199254740991"));
@@ -134,7 +140,7 @@ impl Model {
         self.letters_max = bound.jobs_max.unwrap_or(before.0);
         self.letter_bytes_max = bound.bytes_max.unwrap_or(before.1);
         self.rev += u64::from(before != (self.letters_max, self.letter_bytes_max));
-        Ok(Answer::DeadLettersBound(Once::First))
+        Ok(CommandReply::DeadLettersBound(CallEffect::First))
     }
 }
 

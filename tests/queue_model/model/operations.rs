@@ -1,11 +1,11 @@
 //! What is known again by its request id.
 
-use queue::{Action, Answer, ConfigureQueue, Once, Operation, Rejection, SetSchedule};
+use queue::{Action, CallEffect, CommandReply, ConfigureQueue, Operation, Rejection, SetSchedule};
 
 use super::{Memory, Model};
 
 impl Model {
-    pub(super) fn operate(&mut self, operation: &Operation) -> Result<Answer, Rejection> {
+    pub(super) fn operate(&mut self, operation: &Operation) -> Result<CommandReply, Rejection> {
         let Operation { request_id, action } = operation;
         if let Some(memory) = self.memories.iter().find(|it| it.request_id == *request_id) {
             if !is_same(&memory.action, action, self.version) {
@@ -97,30 +97,32 @@ fn is_same(one: &Action, other: &Action, version: u32) -> bool {
     }
 }
 
-fn weight(answer: &Answer) -> u64 {
+fn weight(answer: &CommandReply) -> u64 {
     match answer {
-        Answer::Retried { jobs, .. } => 1 + jobs.len() as u64,
+        CommandReply::Retried { jobs, .. } => 1 + jobs.len() as u64,
         _ => 1,
     }
 }
 
-fn again(answer: Answer) -> Answer {
-    let once = Once::Duplicate;
+fn again(answer: CommandReply) -> CommandReply {
+    let once = CallEffect::Duplicate;
     match answer {
-        Answer::Retried { jobs, .. } => Answer::Retried { once, jobs },
-        Answer::QueueSet { is_new, .. } => Answer::QueueSet { once, is_new },
-        Answer::Purged { count, .. } => Answer::Purged { once, count },
-        Answer::QueueDeleted(_) => Answer::QueueDeleted(once),
-        Answer::DrainSet(_) => Answer::DrainSet(once),
-        Answer::Discarded { count, .. } => Answer::Discarded { once, count },
-        Answer::DeadLettersBound(_) => Answer::DeadLettersBound(once),
-        Answer::OnJobs { count, next, stopped, .. } => {
-            Answer::OnJobs { once, count, next, stopped }
+        CommandReply::Retried { jobs, .. } => CommandReply::Retried { once, jobs },
+        CommandReply::QueueSet { is_new, .. } => CommandReply::QueueSet { once, is_new },
+        CommandReply::Purged { count, .. } => CommandReply::Purged { once, count },
+        CommandReply::QueueDeleted(_) => CommandReply::QueueDeleted(once),
+        CommandReply::DrainSet(_) => CommandReply::DrainSet(once),
+        CommandReply::Discarded { count, .. } => CommandReply::Discarded { once, count },
+        CommandReply::DeadLettersBound(_) => CommandReply::DeadLettersBound(once),
+        CommandReply::OnJobs { count, next, stopped, .. } => {
+            CommandReply::OnJobs { once, count, next, stopped }
         }
-        Answer::JobChanged(_) => Answer::JobChanged(once),
-        Answer::AccessChanged(_) => Answer::AccessChanged(once),
-        Answer::Audited(_) => Answer::Audited(once),
-        Answer::OnSchedule { is_new, jobs, .. } => Answer::OnSchedule { once, is_new, jobs },
+        CommandReply::JobChanged(_) => CommandReply::JobChanged(once),
+        CommandReply::AccessChanged(_) => CommandReply::AccessChanged(once),
+        CommandReply::Audited(_) => CommandReply::Audited(once),
+        CommandReply::OnSchedule { is_new, jobs, .. } => {
+            CommandReply::OnSchedule { once, is_new, jobs }
+        }
         other => panic!("{other:?} is not the answer to an operation"),
     }
 }

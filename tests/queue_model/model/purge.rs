@@ -1,11 +1,11 @@
 //! Purges: all of a queue is cancelled at once, and cleared away one by one.
 
-use queue::{Answer, AttemptEnd, Change, JobState, Once, QueueName, Rejection};
+use queue::{AttemptEnd, CallEffect, Change, CommandReply, JobState, QueueName, Rejection};
 
 use super::{End, Model, Purge};
 
 impl Model {
-    pub(super) fn purge(&mut self, queue: &QueueName) -> Result<Answer, Rejection> {
+    pub(super) fn purge(&mut self, queue: &QueueName) -> Result<CommandReply, Rejection> {
         self.existing(queue)?;
         let purge = Purge { at: self.wall, buried_from: self.clock + self.limits.retention_ms };
         let mut count = 0;
@@ -27,7 +27,7 @@ impl Model {
             self.note_share_times_in(queue, "period or pause outlives a purge");
             self.changes.push(Change::Purged { queue: queue.clone() });
         }
-        Ok(Answer::Purged { once: Once::First, count })
+        Ok(CommandReply::Purged { once: CallEffect::First, count })
     }
 
     /// The first of the purged jobs, by queue and then by age, lets go of all it held up.

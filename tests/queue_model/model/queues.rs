@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use queue::{
-    Answer, Change, ConfigureQueue, Existence, Once, Patch, Placement, QueueName, QueueSettings,
-    Rejection, RetryPolicy, ShareLimits, WorkType,
+    CallEffect, Change, CommandReply, ConfigureQueue, Patch, Placement, QueueName,
+    QueuePrecondition, QueueSettings, Rejection, RetryPolicy, ShareLimits, WorkType,
 };
 
 use super::{Job, Model, invalid};
@@ -166,13 +166,16 @@ impl Model {
         self.review_reservations();
     }
 
-    pub(super) fn set_queue(&mut self, configure: &ConfigureQueue) -> Result<Answer, Rejection> {
+    pub(super) fn set_queue(
+        &mut self,
+        configure: &ConfigureQueue,
+    ) -> Result<CommandReply, Rejection> {
         let ConfigureQueue { set, placement: set_placement, shares, only_if, .. } = configure;
-        if *only_if == Some(Existence::Exists) {
+        if *only_if == Some(QueuePrecondition::Exists) {
             self.existing(&set.queue)?;
         } else if only_if.is_some() && self.existing(&set.queue).is_ok() {
             self.encounter("queue that exists left alone");
-            return Ok(Answer::QueueSet { once: Once::First, is_new: false });
+            return Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false });
         }
         in_range("max_jobs", set.max_jobs, 1, COUNT_MAX)?;
         in_range("max_bytes", set.max_bytes, 1, COUNT_MAX)?;
@@ -248,15 +251,19 @@ impl Model {
         if is_shown && !is_said && !self.lanes(&set.queue).is_empty() {
             self.changes.push(Change::Opened { queue: set.queue.clone() });
         }
-        Ok(Answer::QueueSet { once: Once::First, is_new })
+        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new })
     }
 
-    pub(super) fn pause(&mut self, name: &QueueName, pauses: bool) -> Result<Answer, Rejection> {
+    pub(super) fn pause(
+        &mut self,
+        name: &QueueName,
+        pauses: bool,
+    ) -> Result<CommandReply, Rejection> {
         if self.existing(name)?.settings.is_paused != pauses {
             self.rev += 1;
         }
         self.alter(name, |queue| queue.settings.is_paused = pauses);
-        Ok(Answer::QueueSet { once: Once::First, is_new: false })
+        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
     }
 
     pub(super) fn is_private(&self, name: &QueueName) -> bool {
@@ -267,7 +274,7 @@ impl Model {
         self.record_mut(name).placement.is_private = true;
     }
 
-    pub(super) fn delete(&mut self, name: &QueueName) -> Result<Answer, Rejection> {
+    pub(super) fn delete(&mut self, name: &QueueName) -> Result<CommandReply, Rejection> {
         self.existing(name)?;
         let unfinished = self.unfinished_in(name).count() as u64;
         if unfinished > 0 {
@@ -284,7 +291,7 @@ impl Model {
         queue.notes.clear();
         self.note_share_times_in(name, "period or pause outlives its queue");
         self.drop_deleted_queues_without_jobs();
-        Ok(Answer::QueueDeleted(Once::First))
+        Ok(CommandReply::QueueDeleted(CallEffect::First))
     }
 
     pub(super) fn drop_deleted_queues_without_jobs(&mut self) {

@@ -1,11 +1,11 @@
 //! Finished jobs put back.
 
-use queue::{Answer, JobId, JobState, OnDependencyFailure, Once, Rejection, RetryJobs};
+use queue::{CallEffect, CommandReply, JobId, JobState, OnDependencyFailure, Rejection, RetryJobs};
 
 use super::{Job, Model, Rule, invalid, leased};
 
 impl Model {
-    pub(super) fn retry_job(&mut self, id: &JobId) -> Result<Answer, Rejection> {
+    pub(super) fn retry_job(&mut self, id: &JobId) -> Result<CommandReply, Rejection> {
         let Some(at) = self.place_of(id) else {
             return Err(Rejection::JobNotFound { job: id.clone() });
         };
@@ -17,10 +17,10 @@ impl Model {
         self.existing(&job.new.queue)?;
         self.room(&job.new.queue, 1, job.new.payload.bytes.len() as u64)?;
         self.put_back(at);
-        Ok(Answer::Retried { once: Once::First, jobs: vec![id.clone()] })
+        Ok(CommandReply::Retried { once: CallEffect::First, jobs: vec![id.clone()] })
     }
 
-    pub(super) fn retry_jobs(&mut self, retry: &RetryJobs) -> Result<Answer, Rejection> {
+    pub(super) fn retry_jobs(&mut self, retry: &RetryJobs) -> Result<CommandReply, Rejection> {
         self.existing(&retry.queue)?;
         if !retry.state.is_terminal() {
             return Err(invalid(0, "state", "must be terminal"));
@@ -32,7 +32,7 @@ impl Model {
         for id in &jobs {
             self.put_back(self.place_of(id).unwrap());
         }
-        Ok(Answer::Retried { once: Once::First, jobs })
+        Ok(CommandReply::Retried { once: CallEffect::First, jobs })
     }
 
     /// What a bulk retry would put back now.

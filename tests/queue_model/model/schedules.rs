@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use queue::{
-    Answer, Fire, JobId, Once, Overlap, Rejection, Schedule, ScheduleName, SetSchedule, WallMs,
+    CallEffect, CommandReply, FireSchedule, JobId, OverlapPolicy, Rejection, Schedule,
+    ScheduleName, SetSchedule, WallMs,
 };
 
 use super::{Model, Rule, conditions::unfit, invalid};
@@ -14,12 +15,12 @@ impl Model {
         place.ok_or_else(|| Rejection::ScheduleNotFound { schedule: name.clone() })
     }
 
-    fn done(&mut self, is_new: bool) -> Answer {
+    fn done(&mut self, is_new: bool) -> CommandReply {
         self.rev += 1;
-        Answer::OnSchedule { once: Once::First, is_new, jobs: Vec::new() }
+        CommandReply::OnSchedule { once: CallEffect::First, is_new, jobs: Vec::new() }
     }
 
-    pub(super) fn set_schedule(&mut self, set: &SetSchedule) -> Result<Answer, Rejection> {
+    pub(super) fn set_schedule(&mut self, set: &SetSchedule) -> Result<CommandReply, Rejection> {
         if !set.job.depends_on.is_empty() {
             let reason = "must be empty: its jobs cannot wait for others";
             return Err(invalid(0, "depends_on", reason));
@@ -66,7 +67,7 @@ impl Model {
         name: &ScheduleName,
         is_paused: bool,
         next: Option<WallMs>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let place = self.place_of_schedule(name)?;
         let schedule = &mut self.schedules[place];
         if schedule.is_paused != is_paused {
@@ -75,7 +76,10 @@ impl Model {
         Ok(self.done(false))
     }
 
-    pub(super) fn delete_schedule(&mut self, name: &ScheduleName) -> Result<Answer, Rejection> {
+    pub(super) fn delete_schedule(
+        &mut self,
+        name: &ScheduleName,
+    ) -> Result<CommandReply, Rejection> {
         let place = self.place_of_schedule(name)?;
         self.schedules.remove(place);
         Ok(self.done(false))
@@ -85,10 +89,10 @@ impl Model {
         &mut self,
         name: &ScheduleName,
         job: &JobId,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         let place = self.place_of_schedule(name)?;
         let job = self.add_of_schedule(place, job)?;
-        Ok(Answer::OnSchedule { once: Once::First, is_new: false, jobs: vec![job] })
+        Ok(CommandReply::OnSchedule { once: CallEffect::First, is_new: false, jobs: vec![job] })
     }
 
     /// Returns the id of the job that counts as the run.
@@ -121,8 +125,8 @@ impl Model {
         job.id = id.clone();
         job.tags.insert("schedule".into(), schedule.name.to_string());
         match self.add(&[job], &[held_to], &[], &BTreeSet::new()) {
-            Ok(Answer::Added(added)) => {
-                self.schedules[place].added += u64::from(added[0].once == Once::First);
+            Ok(CommandReply::Added(added)) => {
+                self.schedules[place].added += u64::from(added[0].once == CallEffect::First);
             }
             Err(Rejection::JobIdConflict { .. }) if !is_elsewhere => {
                 self.encounter("time with a job already");
@@ -132,14 +136,18 @@ impl Model {
         Ok(())
     }
 
-    pub(super) fn fire(&mut self, fire: &Fire) -> Result<Answer, Rejection> {
+    pub(super) fn fire(&mut self, fire: &FireSchedule) -> Result<CommandReply, Rejection> {
         let place = self.place_of_schedule(&fire.schedule)?;
         let is_late = self.schedules[place].next != Some(fire.from);
         let schedule = &mut self.schedules[place];
         if schedule.is_paused || is_late && self.ignored != Some(Rule::EachTimeOnce) {
             self.encounter("time that somebody else had kept");
             let jobs = Vec::new();
-            return Ok(Answer::OnSchedule { once: Once::Duplicate, is_new: false, jobs });
+            return Ok(CommandReply::OnSchedule {
+                once: CallEffect::Duplicate,
+                is_new: false,
+                jobs,
+            });
         }
         let before = schedule.clone();
         schedule.next = fire.next;
@@ -156,7 +164,7 @@ impl Model {
             let is_own = |job: &super::Job| job.new.queue == schedule.job.queue;
             let any_is = tagged()
                 .any(|job| !job.is_local || is_own(job) || self.ignores(Rule::LocalScheduleTag));
-            let skips = schedule.overlap == Overlap::Skip;
+            let skips = schedule.overlap == OverlapPolicy::Skip;
             let only_local = skips && tagged().count() > 0 && tagged().all(|job| job.is_local);
             let looks_at_all = self.version >= 5 && !self.ignores(Rule::NoOverlap);
             let is_under_way = if looks_at_all { any_is } else { last_is };
@@ -166,7 +174,7 @@ impl Model {
                 self.encounter("earlier job of a schedule under way");
             }
             let schedule = &self.schedules[place];
-            if schedule.overlap == Overlap::Skip && is_under_way {
+            if schedule.overlap == OverlapPolicy::Skip && is_under_way {
                 self.schedules[place].skipped += 1;
                 self.encounter("time at which the last job had not ended");
                 continue;
@@ -187,6 +195,6 @@ impl Model {
         if !jobs.is_empty() {
             self.encounter("time kept");
         }
-        Ok(Answer::OnSchedule { once: Once::First, is_new: false, jobs })
+        Ok(CommandReply::OnSchedule { once: CallEffect::First, is_new: false, jobs })
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use queue::{
-    Answer, AttemptEnd, Claim, Holding, Once, Rejection, SessionView, WorkerDown, WorkerId,
+    AttemptEnd, CallEffect, Claim, CommandReply, LeaseRef, Rejection, SessionView, WorkerDown,
+    WorkerId,
 };
 
 use super::{Job, Model, Rule, Worker, leased};
@@ -52,11 +53,11 @@ impl Model {
         worker.seen_at = wall;
     }
 
-    pub(super) fn worker_down(&mut self, down: &WorkerDown) -> Result<Answer, Rejection> {
+    pub(super) fn worker_down(&mut self, down: &WorkerDown) -> Result<CommandReply, Rejection> {
         let WorkerDown { worker: id, session } = down;
         let (clock, wall, has_room) = (self.clock, self.wall, self.can_add_workers());
         if self.is_over(id, *session) {
-            return Ok(Answer::WorkerDown(Once::Duplicate));
+            return Ok(CommandReply::WorkerDown(CallEffect::Duplicate));
         }
         if self.worker_mut(id).is_none() {
             if !has_room {
@@ -81,7 +82,7 @@ impl Model {
         worker.session = Some(*session);
         worker.over = Some(*session);
         worker.seen = clock;
-        Ok(Answer::WorkerDown(Once::First))
+        Ok(CommandReply::WorkerDown(CallEffect::First))
     }
 
     /// The job that is next taken from a session that is over: by worker, session and token.
@@ -130,7 +131,7 @@ impl Model {
         views
     }
 
-    pub(crate) fn session_under(&self, holding: &Holding) -> Option<(WorkerId, u64)> {
+    pub(crate) fn session_under(&self, holding: &LeaseRef) -> Option<(WorkerId, u64)> {
         let job = self.jobs.iter().find(|job| job.new.id == holding.job)?;
         let (worker, session, token) = job.last_session()?;
         (job.is_leased() && token == holding.token.0).then(|| (worker.clone(), session))

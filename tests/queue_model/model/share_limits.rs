@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use queue::{
-    Answer, AttemptEnd, Change, ClockMs, Obstacle, Once, Patch, PauseShare, QueueName, Rejection,
-    ShareLimits, ShareName,
+    AttemptEnd, CallEffect, Change, ClockMs, CommandReply, Patch, PauseShare, QueueName, Rejection,
+    ShareLimits, ShareName, WaitReason,
 };
 
 use super::{Job, Model, Rule, leased, queues::in_range};
@@ -64,15 +64,15 @@ impl Model {
     }
 
     /// The reasons why the job's share doesn't let it start.
-    pub(super) fn obstacles_of_share(&self, at: usize) -> Vec<Obstacle> {
+    pub(super) fn obstacles_of_share(&self, at: usize) -> Vec<WaitReason> {
         let Some(key) = self.jobs[at].share() else { return Vec::new() };
         let share = || key.1.clone();
         let pause = self.pauses.get(&key).copied().map(ClockMs);
         let period = self.spent_until(&key).map(ClockMs);
         let obstacles = [
-            pause.map(|until| Obstacle::SharePaused { share: share(), until }),
-            self.reached_limit(&key).map(|limit| Obstacle::ShareLeases { share: share(), limit }),
-            period.map(|until| Obstacle::ShareRate { share: share(), until }),
+            pause.map(|until| WaitReason::SharePaused { share: share(), until }),
+            self.reached_limit(&key).map(|limit| WaitReason::ShareLeases { share: share(), limit }),
+            period.map(|until| WaitReason::ShareRate { share: share(), until }),
         ];
         obstacles.into_iter().flatten().collect()
     }
@@ -141,7 +141,10 @@ impl Model {
         }
     }
 
-    pub(super) fn pause_share_of_job(&mut self, pause: &PauseShare) -> Result<Answer, Rejection> {
+    pub(super) fn pause_share_of_job(
+        &mut self,
+        pause: &PauseShare,
+    ) -> Result<CommandReply, Rejection> {
         in_range("pause_share_ms", Patch::Set(pause.ms), 1, DAY_MS)?;
         let held = self.held_now(&pause.holding);
         let share = self.place_of(&pause.holding.job).and_then(|at| self.jobs[at].share());
@@ -153,10 +156,10 @@ impl Model {
             Some(_) => self.encounter("pause with a token that doesn't hold the job"),
             None => self.encounter_if(held.is_ok(), "pause for a job without a share"),
         }
-        held.map(|_| Answer::SharePaused)
+        held.map(|_| CommandReply::SharePaused)
     }
 
-    pub(super) fn pause_share(&mut self, share: Share, ms: u64) -> Result<Answer, Rejection> {
+    pub(super) fn pause_share(&mut self, share: Share, ms: u64) -> Result<CommandReply, Rejection> {
         in_range("for_ms", Patch::Set(ms), 0, 36_525 * DAY_MS)?;
         self.existing(&share.0)?;
         if ms > 0 {
@@ -170,7 +173,7 @@ impl Model {
             self.rev += u64::from(has_pause || has_period);
             self.end_times_of(&share, u64::MAX);
         }
-        Ok(Answer::QueueSet { once: Once::First, is_new: false })
+        Ok(CommandReply::QueueSet { once: CallEffect::First, is_new: false })
     }
 
     /// Of two pauses, the later end holds.

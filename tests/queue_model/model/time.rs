@@ -1,8 +1,8 @@
 //! What time does.
 
 use queue::{
-    Answer, AttemptEnd, JobId, JobState, OnDependencyFailure, Once, Payload, PayloadBytes, Rev,
-    StoredPayload,
+    AttemptEnd, CallEffect, CommandReply, JobId, JobState, OnDependencyFailure, Payload,
+    PayloadBytes, Rev, StoredPayload,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -51,9 +51,9 @@ impl Model {
         self.clock + self.made_up
     }
 
-    pub(super) fn take_over(&mut self, term: u64, lost_ms: i64) -> Answer {
+    pub(super) fn take_over(&mut self, term: u64, lost_ms: i64) -> CommandReply {
         if term <= self.term {
-            return Answer::TakenOver(Once::Duplicate);
+            return CommandReply::TakenOver(CallEffect::Duplicate);
         }
         self.term = term;
         let owed = i128::from(self.owed) + i128::from(lost_ms);
@@ -67,7 +67,7 @@ impl Model {
         }
         self.made_up += owed.saturating_sub(2_000);
         self.owed = owed.min(2_000);
-        Answer::TakenOver(Once::First)
+        CommandReply::TakenOver(CallEffect::First)
     }
 
     /// By the clock of promises.

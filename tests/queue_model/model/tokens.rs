@@ -1,18 +1,19 @@
 //! Access tokens, which came with version 5 of the log.
 
 use queue::{
-    Answer, CreateToken, Once, Rejection, Scope, SecretHash, TokenName, TokenRecord, WallMs,
+    CallEffect, CommandReply, CreateToken, Rejection, Scope, SecretHash, TokenName, TokenRecord,
+    WallMs,
 };
 
 use super::{Model, Rule};
 
 impl Model {
-    fn access_changed(&mut self) -> Answer {
+    fn access_changed(&mut self) -> CommandReply {
         self.rev += 1;
-        Answer::AccessChanged(Once::First)
+        CommandReply::AccessChanged(CallEffect::First)
     }
 
-    pub(super) fn create_token(&mut self, create: &CreateToken) -> Result<Answer, Rejection> {
+    pub(super) fn create_token(&mut self, create: &CreateToken) -> Result<CommandReply, Rejection> {
         let has_name = self.tokens.iter().find(|token| token.name == create.name);
         let has_secret = self.tokens.iter().find(|token| token.secret == create.secret);
         if let Some(token) = has_name.or(has_secret) {
@@ -31,7 +32,7 @@ impl Model {
         Ok(self.access_changed())
     }
 
-    pub(super) fn revoke_token(&mut self, name: &TokenName) -> Result<Answer, Rejection> {
+    pub(super) fn revoke_token(&mut self, name: &TokenName) -> Result<CommandReply, Rejection> {
         let Some(at) = self.tokens.iter().position(|token| token.name == *name) else {
             return Err(Rejection::TokenNotFound { token: name.clone() });
         };
@@ -79,16 +80,16 @@ impl Model {
         true
     }
 
-    pub(super) fn note_token_use(&mut self, secret: &SecretHash, is_exposed: bool) -> Answer {
+    pub(super) fn note_token_use(&mut self, secret: &SecretHash, is_exposed: bool) -> CommandReply {
         if let Some(token) = self.tokens.iter_mut().find(|token| token.secret == *secret) {
             token.last_used_at = Some(WallMs(self.wall));
             token.is_exposed |= is_exposed;
             self.encounter("access token used");
         }
-        Answer::Audited(Once::First)
+        CommandReply::Audited(CallEffect::First)
     }
 
-    pub(super) fn close(&mut self, is_closed: bool) -> Answer {
+    pub(super) fn close(&mut self, is_closed: bool) -> CommandReply {
         self.is_closed = is_closed;
         self.access_changed()
     }

@@ -1,6 +1,8 @@
 //! Adds that are merged into a job with the same key, as version 6 of the log has them.
 
-use queue::{Added, Conditions, JobChange, JobId, JobState, NewJob, OnDuplicate, Once, Rejection};
+use queue::{
+    AddedJob, CallEffect, Conditions, JobChange, JobId, JobState, NewJob, OnDuplicate, Rejection,
+};
 
 use super::{Job, Model, Rule, invalid};
 
@@ -11,7 +13,7 @@ pub(super) type Modes = [Option<OnDuplicate>];
 pub(crate) struct Merged {
     pub(crate) new: NewJob,
     pub(super) held_to: Conditions,
-    answer: Added,
+    answer: AddedJob,
     pub(super) until: u64,
 }
 
@@ -120,7 +122,7 @@ impl Model {
         new: &NewJob,
         held_to: &Conditions,
         mode: Option<OnDuplicate>,
-    ) -> Option<Added> {
+    ) -> Option<AddedJob> {
         if let Some(answer) = self.merged_add(&new.id).map(|merged| merged.answer.clone()) {
             let job = self.place_of(&answer.id).map(|at| &self.jobs[at]);
             let is_older = job.is_some_and(|job| job.used == 0 && job.new.payload != new.payload);
@@ -147,13 +149,13 @@ impl Model {
             self.make_change(at, &JobChange { payload, delay, ..JobChange::default() }, None);
         }
         let job = &self.jobs[at];
-        let answer = Added {
+        let answer = AddedJob {
             id: job.new.id.clone(),
             queue: job.new.queue.clone(),
             work_type: job.new.work_type.clone(),
             priority: job.new.priority,
             state: job.state_seen(),
-            once: Once::Duplicate,
+            once: CallEffect::Duplicate,
         };
         self.merged.push(Merged {
             new: new.clone(),
@@ -244,7 +246,7 @@ impl Model {
 }
 
 /// Whether a job of a list was merged into an earlier job of that list.
-pub(super) fn has_key_twice(jobs: &[NewJob], added: &[Added]) -> bool {
-    let is_new = |id: &JobId| added.iter().any(|it| it.id == *id && it.once == Once::First);
+pub(super) fn has_key_twice(jobs: &[NewJob], added: &[AddedJob]) -> bool {
+    let is_new = |id: &JobId| added.iter().any(|it| it.id == *id && it.once == CallEffect::First);
     jobs.iter().zip(added).any(|(job, answer)| job.id != answer.id && is_new(&answer.id))
 }

@@ -3,20 +3,20 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use queue::{
-    AttemptView, DependencyView, Filter, Found, Held, JobId, JobNumber, JobState, JobView,
-    LeaseView, QueueName, QueueTotals, QueueView, Token, TombstoneView, Totals, WallMs, WorkerId,
-    WorkerView,
+    AttemptView, DependencyView, Filter, HeldJobs, JobId, JobNumber, JobOrTombstone, JobState,
+    JobView, LeaseView, QueueName, QueueTotals, QueueView, Token, TombstoneView, Totals, WallMs,
+    WorkerId, WorkerView,
 };
 
 use super::{Attempt, Job, Model, Rule, Worker};
 
 impl Model {
-    pub(crate) fn found(&self, id: &JobId) -> Option<Found> {
+    pub(crate) fn found(&self, id: &JobId) -> Option<JobOrTombstone> {
         if let Some(job) = self.jobs.iter().find(|job| job.new.id == *id) {
-            return Some(Found::Job(Box::new(self.view(job))));
+            return Some(JobOrTombstone::Job(Box::new(self.view(job))));
         }
         let grave = self.graves.iter().find(|grave| grave.new.id == *id)?;
-        Some(Found::Tombstone(TombstoneView {
+        Some(JobOrTombstone::Tombstone(TombstoneView {
             id: id.clone(),
             state: grave.state,
             queue: grave.queue.clone().filter(|_| !self.ignores(Rule::TombstoneQueues)),
@@ -101,16 +101,16 @@ impl Model {
         held
     }
 
-    pub(crate) fn for_worker(&self, worker: &WorkerId, limit: usize) -> Held {
+    pub(crate) fn for_worker(&self, worker: &WorkerId, limit: usize) -> HeldJobs {
         self.first_of(&self.held_by(|holder| holder == worker), limit)
     }
 
-    pub(crate) fn for_name(&self, name: &WorkerId, limit: usize) -> Held {
+    pub(crate) fn for_name(&self, name: &WorkerId, limit: usize) -> HeldJobs {
         self.first_of(&self.held_by(|holder| self.has_name(holder, name, Rule::HeldByName)), limit)
     }
 
-    fn first_of(&self, held: &[&Job], limit: usize) -> Held {
-        Held {
+    fn first_of(&self, held: &[&Job], limit: usize) -> HeldJobs {
+        HeldJobs {
             count: held.len(),
             jobs: held.iter().take(limit).map(|job| self.view(job)).collect(),
         }

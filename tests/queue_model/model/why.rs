@@ -1,20 +1,20 @@
 //! Why a job waits, as far as its queue, its share and its turn are the reason.
 
-use queue::{ClockMs, Obstacle, WallMs};
+use queue::{ClockMs, WaitReason, WallMs};
 
 use super::Model;
 
 impl Model {
     /// The obstacles of a job, without its delay, its dependencies and its group.
-    pub(crate) fn why(&mut self, at: usize) -> Vec<Obstacle> {
+    pub(crate) fn why(&mut self, at: usize) -> Vec<WaitReason> {
         let job = &self.jobs[at];
         if !job.is_unfinished() {
-            return vec![Obstacle::Ended];
+            return vec![WaitReason::Ended];
         }
         if job.is_leased() {
             let attempt = job.attempts.last().unwrap();
             let (worker, since) = (attempt.claim.worker.clone(), WallMs(attempt.claimed_at));
-            return vec![Obstacle::Leased { worker, since }];
+            return vec![WaitReason::Leased { worker, since }];
         }
         let mut obstacles = self.obstacles_of_queue(at);
         obstacles.extend(self.obstacles_of_share(at));
@@ -23,25 +23,25 @@ impl Model {
         }
         for obstacle in &obstacles {
             match obstacle {
-                Obstacle::ShareLeases { .. } => self.encounter("why: share_max_leased"),
-                Obstacle::ShareRate { .. } => self.encounter("why: share_rate"),
-                Obstacle::SharePaused { .. } => self.encounter("why: share_paused"),
+                WaitReason::ShareLeases { .. } => self.encounter("why: share_max_leased"),
+                WaitReason::ShareRate { .. } => self.encounter("why: share_rate"),
+                WaitReason::SharePaused { .. } => self.encounter("why: share_paused"),
                 _ => {}
             }
         }
         obstacles
     }
 
-    fn obstacles_of_queue(&self, at: usize) -> Vec<Obstacle> {
+    fn obstacles_of_queue(&self, at: usize) -> Vec<WaitReason> {
         let queue = self.record(&self.jobs[at].new.queue).unwrap();
         let settings = &queue.settings;
         let leased = self.unfinished_in(&queue.name).filter(|job| job.is_leased()).count() as u64;
         let is_full = settings.max_leased.is_some_and(|limit| leased >= limit);
         let spent = settings.rate_per_second.zip(queue.window).filter(|_| queue.is_window_full());
         let obstacles = [
-            settings.is_paused.then_some(Obstacle::Paused),
-            is_full.then_some(Obstacle::Leases { leased }),
-            spent.map(|(per_second, window)| Obstacle::Rate {
+            settings.is_paused.then_some(WaitReason::Paused),
+            is_full.then_some(WaitReason::Leases { leased }),
+            spent.map(|(per_second, window)| WaitReason::Rate {
                 per_second,
                 until: ClockMs(window.0),
             }),
@@ -50,9 +50,9 @@ impl Model {
     }
 
     /// The reason why a job waits that claims could get. The jobs of closed shares are never before it.
-    fn turn_before(&self, at: usize) -> Option<Obstacle> {
+    fn turn_before(&self, at: usize) -> Option<WaitReason> {
         if let Some(worker) = self.worker_kept_free_for(at) {
-            return Some(Obstacle::Reserved { worker: worker.clone() });
+            return Some(WaitReason::Reserved { worker: worker.clone() });
         }
         let can_start = |other: &usize| {
             self.jobs[*other].new.queue == self.jobs[at].new.queue
@@ -60,6 +60,6 @@ impl Model {
                 && self.has_open_share(*other)
         };
         let next = self.next_of(&(0..self.jobs.len()).filter(can_start).collect::<Vec<_>>())?;
-        (next != at).then(|| Obstacle::Turn { next: self.jobs[next].new.id.clone() })
+        (next != at).then(|| WaitReason::Turn { next: self.jobs[next].new.id.clone() })
     }
 }

@@ -1,15 +1,15 @@
 //! Commands of a token for some queues, as version 6 of the log has them (docs/api.md, "Tokens for some queues").
 
-use queue::{Answer, Command, JobId, NewJob, QueueName, Rejection, Within};
+use queue::{Command, CommandReply, JobId, NewJob, QueueName, Rejection, RestrictedCommand};
 
 use super::{Model, Rule, invalid};
 
 impl Model {
-    pub(super) fn within(&mut self, within: &Within) -> Result<Answer, Rejection> {
+    pub(super) fn within(&mut self, within: &RestrictedCommand) -> Result<CommandReply, Rejection> {
         self.reach = Some(within.reach.0.iter().map(ToString::to_string).collect());
         self.note_jobs_named_by(&within.command);
         let mut result = self.command(&within.command);
-        if let Ok(Answer::Completed { then, .. }) = &mut result
+        if let Ok(CommandReply::Completed { then, .. }) = &mut result
             && !self.ignores(Rule::ThenIsFiltered)
             && then.iter().any(|job| !self.reaches(&job.queue))
         {
@@ -70,7 +70,8 @@ impl Model {
 
     fn note_jobs_named_by(&mut self, command: &Command) {
         let (what, ids): (_, Vec<&JobId>) = match command {
-            Command::Add(queue::Add { jobs }) | Command::AddWith(queue::AddWith { jobs, .. }) => {
+            Command::Add(queue::Add { jobs })
+            | Command::AddWith(queue::AddWithConditions { jobs, .. }) => {
                 ("foreign dependency", jobs.iter().flat_map(|job| &job.depends_on).collect())
             }
             Command::AddUnique(unique) => (

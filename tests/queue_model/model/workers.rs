@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use queue::{Answer, Capacity, Claim, Need, Once, Rejection, WorkerId};
+use queue::{CallEffect, Capacity, Claim, CommandReply, Need, Rejection, WorkerId};
 
 use super::{Model, Rule};
 
@@ -97,7 +97,7 @@ impl Model {
         }
     }
 
-    pub(super) fn drain(&mut self, id: &WorkerId, drains: bool) -> Result<Answer, Rejection> {
+    pub(super) fn drain(&mut self, id: &WorkerId, drains: bool) -> Result<CommandReply, Rejection> {
         let (clock, wall, has_room) = (self.clock, self.wall, self.can_add_workers());
         if drains && self.worker_mut(id).is_none() {
             if !has_room {
@@ -126,7 +126,7 @@ impl Model {
             let worker = &mut self.workers[at];
             (worker.draining, worker.seen, worker.seen_at) = (drains, clock, wall);
         }
-        Ok(Answer::DrainSet(Once::First))
+        Ok(CommandReply::DrainSet(CallEffect::First))
     }
 
     /// (when, who)

@@ -5,10 +5,10 @@ use std::{collections::BTreeSet, time::Duration};
 use quorate::{
     node::Consistency,
     queue::{
-        Action, AuditRecord, BoundDeadLetters, BulkAction, ChangeJob, Conditions, CreateToken,
-        Filter, JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, Missed, OnJobs, Overlap,
-        Permission, QueueName, ScheduleName, Scope, SecretHash, SetQueue, SetSchedule, State,
-        Times, TokenName, WallMs,
+        Action, AuditRecord, BulkAction, BulkCommand, ChangeJob, Conditions, CreateToken, Filter,
+        JOBS_AT_ONCE, JobChange, JobId, JobNumber, JobState, MissedRunPolicy, OverlapPolicy,
+        Permission, QueueName, Recurrence, ScheduleName, Scope, SecretHash, SetDeadLetterLimits,
+        SetQueue, SetSchedule, State, TokenName, WallMs,
     },
     wire::PAYLOAD_BYTES_MAX,
 };
@@ -72,7 +72,7 @@ impl Client {
         }
         let (asked, states) = (self.fresh_name().into(), vec![state]);
         let jobs = found.into_iter().map(|(number, _)| number).collect();
-        let on = OnJobs { asked, jobs, states, action, by: None, next: None };
+        let on = BulkCommand { asked, jobs, states, action, by: None, next: None };
         self.try_to(Action::OnJobs(Box::new(on))).await;
     }
 
@@ -96,11 +96,11 @@ impl Client {
         let now_ms = self.handle.agreed_wall_ms();
         let set = SetSchedule {
             schedule: schedule.clone(),
-            times: Times::Every(PERIOD_MS),
+            times: Recurrence::Every(PERIOD_MS),
             job: self.job(texts),
             conditions: Conditions::default(),
-            missed: Missed::All(missed),
-            overlap: Overlap::Add,
+            missed: MissedRunPolicy::All(missed),
+            overlap: OverlapPolicy::Add,
             is_paused: Some(false),
             next: Some(WallMs((now_ms / PERIOD_MS - u64::from(missed)) * PERIOD_MS)),
         };
@@ -135,7 +135,7 @@ impl Client {
             }
             1 => {
                 let jobs_max = Some(self.rng.random_range(10_000..20_000));
-                let bounds = BoundDeadLetters { jobs_max, bytes_max: None };
+                let bounds = SetDeadLetterLimits { jobs_max, bytes_max: None };
                 self.try_to(Action::BoundDeadLetters(bounds)).await;
             }
             2 => self.use_a_token().await,

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate::{
     queue::{
-        Answer, Beat, Claim, Claimed, Command, Complete, CompleteWith, Conditions, Fail, Heartbeat,
-        Holding, Outcome, QueueName, Release, RequestId, Retry,
+        Claim, ClaimedJob, Command, CommandReply, Complete, CompleteWithConditions, Conditions,
+        Fail, Heartbeat, HeartbeatItem, LeaseRef, Outcome, QueueName, Release, RequestId, Retry,
     },
     wire::{ERROR_BYTES_MAX, RESULT_BYTES_MAX},
 };
@@ -47,7 +47,7 @@ impl Client {
         }
     }
 
-    async fn claim_from(&mut self, queues: &[&str], max: u32) -> Vec<Holding> {
+    async fn claim_from(&mut self, queues: &[&str], max: u32) -> Vec<LeaseRef> {
         let claim = Claim {
             worker: self.worker(),
             session: None,
@@ -59,20 +59,20 @@ impl Client {
             labels: BTreeMap::new(),
         };
         let claimed = time::timeout(PATIENCE, self.handle.claim(claim, Duration::ZERO, HOLD)).await;
-        let Ok(Ok(Outcome { result: Ok(Answer::Claimed(jobs)), .. })) = claimed else {
+        let Ok(Ok(Outcome { result: Ok(CommandReply::Claimed(jobs)), .. })) = claimed else {
             return Vec::new();
         };
         let held = jobs.into_iter().filter_map(|job| {
-            let Claimed::Granted(grant) = job else { return None };
+            let ClaimedJob::Granted(grant) = job else { return None };
             self.check_payload(&grant.job, &grant.queue, &grant.payload);
-            Some(Holding { job: grant.job, token: grant.token })
+            Some(LeaseRef { job: grant.job, token: grant.token })
         });
         held.collect()
     }
 
-    async fn report_progress(&mut self, holding: Holding, texts: Texts) {
+    async fn report_progress(&mut self, holding: LeaseRef, texts: Texts) {
         let len = self.length(texts, RESULT_BYTES_MAX);
-        let beat = Beat { holding, lease_ms: None, progress: Some(text("progress", len)) };
+        let beat = HeartbeatItem { holding, lease_ms: None, progress: Some(text("progress", len)) };
         let heartbeat = Command::Heartbeat(Heartbeat { worker: None, items: vec![beat] });
         if self.answer(heartbeat).await.is_ok() && len == RESULT_BYTES_MAX {
             self.recorder.count(LONGEST_PROGRESS);
@@ -80,14 +80,14 @@ impl Client {
     }
 
     /// Completes a job, with this many jobs to follow. If the cluster is too full for that, completes it with a short result.
-    async fn complete(&mut self, holding: Holding, texts: Texts, following: usize) {
+    async fn complete(&mut self, holding: LeaseRef, texts: Texts, following: usize) {
         let len = self.length(if following == 0 { texts } else { Texts::Mixed }, RESULT_BYTES_MAX);
         let then = (0..following).map(|_| self.job(texts)).collect();
         let complete =
             Complete { holding: holding.clone(), result: Some(text("result", len)), then };
         let command = if following > 0 && self.has_conditions() && self.rng.random() {
             let conditions = vec![Conditions { run_max_ms: Some(60_000), ..Conditions::default() }];
-            Command::CompleteWith(Box::new(CompleteWith { complete, conditions }))
+            Command::CompleteWith(Box::new(CompleteWithConditions { complete, conditions }))
         } else {
             Command::Complete(complete)
         };
@@ -107,7 +107,7 @@ impl Client {
         }
     }
 
-    async fn fail(&mut self, holding: Holding, texts: Texts) {
+    async fn fail(&mut self, holding: LeaseRef, texts: Texts) {
         let len = self.length(texts, ERROR_BYTES_MAX);
         let retry = if self.rng.random() { Retry::Never } else { Retry::After(100) };
         // Characters of two bytes, after one of one byte: a cut at an even length would split one.

@@ -10,10 +10,10 @@ use super::{json, lost};
 use crate::{
     node::{JobAndWorkerAges, PollingWorker},
     queue::{
-        AttemptView, Capacity, Conditions, Edit, Edited, Filter, Found, Has, JobId, JobNumber,
+        AttemptView, Capacity, Conditions, Edit, Edited, Filter, JobId, JobNumber, JobOrTombstone,
         JobOutline, JobState, JobView, Need, PayloadBytes, Placement, QueueName, QueueSettings,
-        QueueTotals, QueueView, ShareLimits, State, TombstoneView, Totals, WallMs, WorkerId,
-        WorkerView,
+        QueueTotals, QueueView, Resource, ShareLimits, State, TombstoneView, Totals, WallMs,
+        WorkerId, WorkerView,
     },
     wire::{
         self, Attempt, ErrorGroupId, Job, JobEdit, ListForm, Queue, QueueStatus, RelatedJob,
@@ -31,7 +31,7 @@ const BRIEF_PROGRESS_BYTES: usize = 1 << 10;
 const OUTPUT_FIELDS: [&str; 2] = ["log", "output"];
 
 /// A job or its tombstone, and the state's wall clock when it was read.
-pub(crate) type Seen = (Found, WallMs);
+pub(crate) type Seen = (JobOrTombstone, WallMs);
 
 /// Finds a job or its tombstone.
 pub(crate) fn found(state: &State, id: &JobId) -> Option<Seen> {
@@ -41,24 +41,24 @@ pub(crate) fn found(state: &State, id: &JobId) -> Option<Seen> {
 /// The queue of a job. `None` if the job left the state before version 6 of the log.
 pub(crate) fn queue_of((found, _): &Seen) -> Option<&QueueName> {
     match found {
-        Found::Job(view) => Some(&view.queue),
-        Found::Tombstone(view) => view.queue.as_ref(),
+        JobOrTombstone::Job(view) => Some(&view.queue),
+        JobOrTombstone::Tombstone(view) => view.queue.as_ref(),
     }
 }
 
 /// Whether a job is in a terminal state.
 pub(crate) fn has_ended((found, _): &Seen) -> bool {
     match found {
-        Found::Job(view) => view.state.is_terminal(),
-        Found::Tombstone(_) => true,
+        JobOrTombstone::Job(view) => view.state.is_terminal(),
+        JobOrTombstone::Tombstone(_) => true,
     }
 }
 
 /// The payload of a job, which may have to be read from the disk before the job is shown.
 pub(crate) fn payload_of(seen: &mut Seen) -> Option<&mut PayloadBytes> {
     match &mut seen.0 {
-        Found::Job(view) => Some(&mut view.payload.bytes),
-        Found::Tombstone(_) => None,
+        JobOrTombstone::Job(view) => Some(&mut view.payload.bytes),
+        JobOrTombstone::Tombstone(_) => None,
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn payload_of(seen: &mut Seen) -> Option<&mut PayloadBytes> {
 /// lease first.
 pub(crate) fn held_by(state: &State, worker: &WorkerId) -> (usize, Vec<Seen>) {
     let held = state.for_name(worker, HELD_MAX);
-    let seen = fitting(held.jobs).map(|view| (Found::Job(Box::new(view)), state.wall()));
+    let seen = fitting(held.jobs).map(|view| (JobOrTombstone::Job(Box::new(view)), state.wall()));
     (held.count, seen.collect())
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn listed(
         page.items.iter_mut().for_each(shorten);
     }
     let found = page.items.len();
-    let seen = |view: JobView| (view.number, (Found::Job(Box::new(view)), state.wall()));
+    let seen = |view: JobView| (view.number, (JobOrTombstone::Job(Box::new(view)), state.wall()));
     let jobs: Vec<_> = fitting(page.items).map(seen).collect();
     let next = if jobs.len() < found { jobs.last().map(|last| last.0) } else { page.next };
     (jobs, next)
@@ -146,8 +146,8 @@ pub(crate) fn bytes_of(view: &JobView) -> usize {
 /// state's lock.
 pub(crate) fn job((found, now): Seen) -> Job {
     match found {
-        Found::Job(view) => whole(*view, now),
-        Found::Tombstone(view) => left_over(view),
+        JobOrTombstone::Job(view) => whole(*view, now),
+        JobOrTombstone::Tombstone(view) => left_over(view),
     }
 }
 
@@ -327,8 +327,10 @@ fn newcomer(poller: &PollingWorker, now: WallMs) -> Worker {
 fn capacity(capacity: &Capacity) -> wire::Capacity {
     let shown = capacity.iter().map(|(name, has)| {
         let has = match has {
-            Has::Amount(amount) => wire::Has::Amount(*amount),
-            Has::Kinds(kinds) => wire::Has::Kinds(kinds.iter().map(ToString::to_string).collect()),
+            Resource::Amount(amount) => wire::Has::Amount(*amount),
+            Resource::Kinds(kinds) => {
+                wire::Has::Kinds(kinds.iter().map(ToString::to_string).collect())
+            }
         };
         (name.to_string(), has)
     });

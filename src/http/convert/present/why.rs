@@ -3,8 +3,8 @@
 use crate::{
     node::PollingWorker,
     queue::{
-        ClockMs, Has, JobId, JobState, Need, Needs, Obstacle, QueueName, Waits, are_asked_for,
-        could_take,
+        ClockMs, JobId, JobState, Need, Needs, QueueName, Resource, WaitExplanation, WaitReason,
+        are_asked_for, could_take,
     },
     wire::{Reason, WhyCode, for_people},
 };
@@ -24,7 +24,7 @@ pub(crate) struct Now {
 /// The reasons why no worker is processing a job: first the obstacles in its queue, then the obstacles among the
 /// workers that ask for jobs. `error` is the error of a failed job, and `shortage` the reason why all claims are refused.
 pub(crate) fn reasons(
-    waits: &Waits,
+    waits: &WaitExplanation,
     error: Option<&str>,
     pollers: &[PollingWorker],
     shortage: Option<String>,
@@ -85,75 +85,80 @@ fn other(subcode: &str, text: String) -> Reason {
     Reason { code: WhyCode::Other, subcode: Some(subcode.to_owned()), text }
 }
 
-fn explain(obstacle: &Obstacle, waits: &Waits, error: Option<&str>, now: Now) -> Reason {
+fn explain(
+    obstacle: &WaitReason,
+    waits: &WaitExplanation,
+    error: Option<&str>,
+    now: Now,
+) -> Reason {
     let queue = &waits.queue;
     match obstacle {
-        Obstacle::Ended if waits.ages && waits.state == JobState::Expired => {
+        WaitReason::Ended if waits.ages && waits.state == JobState::Expired => {
             let text = format!(
                 "it has already ended as expired: it reached the `max_age_ms` of queue {queue}"
             );
             reason(WhyCode::Ended, text)
         }
-        Obstacle::Ended => ended(waits.state, error),
-        Obstacle::Leased { worker, since } => {
+        WaitReason::Ended => ended(waits.state, error),
+        WaitReason::Leased { worker, since } => {
             let held = for_people(now.wall_ms.saturating_sub(since.0));
             reason(WhyCode::Leased, format!("worker {worker} has held it for {held}"))
         }
-        Obstacle::Delayed { run_at } => {
+        WaitReason::Delayed { run_at } => {
             let left = for_people(run_at.0.saturating_sub(now.wall_ms));
             reason(WhyCode::Delayed, format!("it is delayed, and can start in {left}"))
         }
-        Obstacle::Dependencies { open, count, some } => {
+        WaitReason::Dependencies { open, count, some } => {
             reason(WhyCode::Blocked, dependencies(open, *count, *some))
         }
-        Obstacle::Group { job, state } => {
+        WaitReason::Group { job, state } => {
             let state = state.as_str();
             reason(
                 WhyCode::Group,
                 format!("job {job} of the same group runs first, and is {state}"),
             )
         }
-        Obstacle::Paused => reason(
+        WaitReason::Paused => reason(
             WhyCode::Paused,
             format!("queue {queue} is paused; resume it with `queue resume {queue}`"),
         ),
-        Obstacle::Leases { leased } => {
+        WaitReason::Leases { leased } => {
             let text = format!(
                 "queue {queue} already runs as many jobs as its limit `max_leased` allows: {leased}"
             );
             reason(WhyCode::MaxLeased, text)
         }
-        Obstacle::Rate { per_second, until } => {
+        WaitReason::Rate { per_second, until } => {
             let left = for_people(until.0.saturating_sub(now.clock.0));
             let text = format!(
                 "queue {queue} has started as many jobs in this second as its limit `rate_per_second` allows: {per_second}; more can start in {left}"
             );
             reason(WhyCode::Rate, text)
         }
-        Obstacle::ShareLeases { share, limit } => {
+        WaitReason::ShareLeases { share, limit } => {
             let text = format!(
                 "share {share} already runs as many jobs as the limit `share_max_leased` allows: {limit}"
             );
             other("share_max_leased", text)
         }
-        Obstacle::ShareRate { share, until } => {
+        WaitReason::ShareRate { share, until } => {
             let left = for_people(until.0.saturating_sub(now.clock.0));
             let text = format!(
                 "share {share} has started as many jobs as the limit `share_rate` allows; more can start in {left}, or after `queue resume {queue} --share {share}`"
             );
             other("share_rate", text)
         }
-        Obstacle::SharePaused { share, until } => {
+        WaitReason::SharePaused { share, until } => {
             let left = for_people(until.0.saturating_sub(now.clock.0));
             let text = format!(
                 "share {share} is paused for another {left}; resume it with `queue resume {queue} --share {share}`"
             );
             other("share_paused", text)
         }
-        Obstacle::Turn { next } => {
+        WaitReason::Turn { next } => {
             reason(WhyCode::Turn, format!("job {next} of queue {queue} runs first"))
         }
-        Obstacle::Reserved { worker } => {
+        WaitReason::Reserved { worker } => {
             let text =
                 format!("worker {worker} is reserved for it, and starts it after its current jobs");
             reason(WhyCode::Reserved, text)
@@ -184,7 +189,7 @@ fn dependencies(
 }
 
 /// Whether the worker's last claim included jobs of this queue and type.
-fn asks_for(poller: &PollingWorker, waits: &Waits) -> bool {
+fn asks_for(poller: &PollingWorker, waits: &WaitExplanation) -> bool {
     let named = (&poller.queues[..], &poller.work_types[..]);
     are_asked_for(named, (&waits.queue, &waits.work_type), waits.is_private)
 }
@@ -196,15 +201,15 @@ fn no_fit(needs: &Needs, asking: &[&PollingWorker]) -> Reason {
         match need {
             Need::Amount(amount) => {
                 let amounts = have.filter_map(|has| match has {
-                    Has::Amount(amount) => Some(*amount),
-                    Has::Kinds(_) => None,
+                    Resource::Amount(amount) => Some(*amount),
+                    Resource::Kinds(_) => None,
                 });
                 let most = amounts.max().unwrap_or(0);
                 format!("{name} {amount}, and workers have at most {most}")
             }
             Need::Kind(kind) => {
-                let kinds =
-                    have.filter(|has| matches!(has, Has::Kinds(kinds) if kinds.contains(kind)));
+                let kinds = have
+                    .filter(|has| matches!(has, Resource::Kinds(kinds) if kinds.contains(kind)));
                 format!("{name} {kind}, which {} of them have", kinds.count())
             }
         }
@@ -215,7 +220,7 @@ fn no_fit(needs: &Needs, asking: &[&PollingWorker]) -> Reason {
 }
 
 /// Says that the queue would grant the job at once, but no worker asks for it.
-fn of_workers(waits: &Waits, able: &[&PollingWorker]) -> Reason {
+fn of_workers(waits: &WaitExplanation, able: &[&PollingWorker]) -> Reason {
     let (queue, work_type) = (&waits.queue, &waits.work_type);
     if able.iter().any(|poller| poller.is_waiting) {
         return reason(WhyCode::Next, "a waiting worker gets it now".to_owned());

@@ -27,7 +27,7 @@ use crate::{
         request::{EncodedCommands, Permit, RequestExecutor},
         shared::Shared,
     },
-    queue::{Claim, ClaimWith, RankedClaim, RequestId, WorkerId},
+    queue::{Claim, ClaimWithCapacity, RankedClaim, RequestId, WorkerId},
 };
 
 /// A node with claims here that is silent for longer than this is gone, or one of its pings has failed: 1.5 s.
@@ -75,7 +75,7 @@ impl ReceivedClaims {
             return Err(AttemptError::NotProposed);
         }
         let ForwardedClaim { claim, wait_ms, remaining_ms, ticket, may_come_again } = forwarded;
-        let asked = Arc::new(RankedClaim { with: ClaimWith { claim, capacity }, rank });
+        let asked = Arc::new(RankedClaim { with: ClaimWithCapacity { claim, capacity }, rank });
         let claim = &asked.with.claim;
         let work = EncodedCommands::one(&asked.command());
         let permit =

@@ -26,7 +26,7 @@ use crate::{
         routing::{Route, Routing},
         shared::Shared,
     },
-    queue::{ClaimWith, Outcome, RankedClaim},
+    queue::{ClaimWithCapacity, Outcome, RankedClaim},
 };
 
 /// How much longer than its wait a claim may stay at the leader without an outcome.
@@ -68,7 +68,7 @@ impl SentClaims {
         let wait_until = if claimant.is_abandoned() { now } else { claimant.wait_until };
         let remaining = claimant.deadline.saturating_duration_since(now);
         let mut settled = self.tickets.issue();
-        let RankedClaim { with: ClaimWith { claim, capacity }, rank } = &*claimant.asked;
+        let RankedClaim { with: ClaimWithCapacity { claim, capacity }, rank } = &*claimant.asked;
         let forwarded = ForwardedClaim {
             claim: claim.clone(),
             wait_ms: whole_ms(wait_until.saturating_duration_since(now)),
@@ -219,10 +219,10 @@ impl Drop for OutcomeReceiver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::{Answer, Rev};
+    use crate::queue::{CommandReply, Rev};
 
     fn nothing() -> Outcome {
-        Outcome { rev: Rev(1), result: Ok(Answer::Claimed(Vec::new())) }
+        Outcome { rev: Rev(1), result: Ok(CommandReply::Claimed(Vec::new())) }
     }
 
     #[tokio::test]

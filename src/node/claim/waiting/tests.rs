@@ -3,7 +3,7 @@ use std::time::Duration;
 use super::*;
 use crate::{
     node::samples::{self, queue, work_type},
-    queue::{Claim, ClaimWith, Has, Need},
+    queue::{Claim, ClaimWithCapacity, Need, Resource},
 };
 
 fn ready(queue_name: &str, kind: &str) -> ReadyJob {
@@ -207,8 +207,8 @@ async fn a_queue_that_opens_wakes_all_who_take_its_jobs() {
 
 /// Adds a waiting claim for any job, of this rank, for a worker with this many cores.
 fn able(line: &Arc<WaitingClaims>, worker: &str, cores: u64, rank: u8) -> WaiterHandle {
-    let capacity = [("cores".into(), Has::Amount(cores))].into();
-    let with = ClaimWith { claim: samples::claim(worker, "r"), capacity };
+    let capacity = [("cores".into(), Resource::Amount(cores))].into();
+    let with = ClaimWithCapacity { claim: samples::claim(worker, "r"), capacity };
     let mut place = line.join(&RankedClaim { with, rank }).unwrap();
     place.start_waiting();
     place

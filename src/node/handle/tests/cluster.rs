@@ -23,7 +23,7 @@ use crate::{
         request::Limits,
         samples::id,
     },
-    queue::{Answer, Claim, Claimed, Found, Grant, JobView},
+    queue::{Claim, ClaimedJob, CommandReply, Grant, JobOrTombstone, JobView},
 };
 
 /// How long anything may take in these tests before they fail. The machine may be busy.
@@ -206,10 +206,10 @@ pub(super) async fn submit(node: &Handle, command: Command) -> Outcome {
 
 /// The granted job, if there is one.
 pub(super) fn grant_of(outcome: &Outcome) -> Option<Grant> {
-    let Ok(Answer::Claimed(jobs)) = &outcome.result else { panic!("{outcome:?}") };
+    let Ok(CommandReply::Claimed(jobs)) = &outcome.result else { panic!("{outcome:?}") };
     jobs.first().map(|job| match job {
-        Claimed::Granted(grant) => grant.clone(),
-        Claimed::Lost { .. } => panic!("{outcome:?}"),
+        ClaimedJob::Granted(grant) => grant.clone(),
+        ClaimedJob::Lost { .. } => panic!("{outcome:?}"),
     })
 }
 
@@ -224,8 +224,8 @@ pub(super) async fn job(node: &Handle, name: &str) -> Option<JobView> {
     let name = id(name);
     let read = node.read(Consistency::Linearizable, HOLD, |state| state.job(&name)).await;
     match read.unwrap().value {
-        Some(Found::Job(job)) => Some(*job),
-        Some(Found::Tombstone(_)) => panic!("no test lives that long"),
+        Some(JobOrTombstone::Job(job)) => Some(*job),
+        Some(JobOrTombstone::Tombstone(_)) => panic!("no test lives that long"),
         None => None,
     }
 }

@@ -8,7 +8,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use super::{super::*, cluster::*};
 use crate::{
     node::{peers::LeaderChangeCause, samples::add},
-    queue::{Answer, JobState},
+    queue::{CommandReply, JobState},
 };
 
 /// Clients that add jobs through the given nodes, each one job after the other, until they are told to stop.
@@ -29,7 +29,10 @@ impl Load {
                     while goes_on.load(Ordering::Relaxed) {
                         let name = format!("n{number}-c{client}-{}", acknowledged.len());
                         let outcome = submit(&node, add(&name)).await;
-                        assert!(matches!(outcome.result, Ok(Answer::Added(_))), "{outcome:?}");
+                        assert!(
+                            matches!(outcome.result, Ok(CommandReply::Added(_))),
+                            "{outcome:?}"
+                        );
                         acknowledged.push(name);
                     }
                     acknowledged

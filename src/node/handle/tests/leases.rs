@@ -1,7 +1,7 @@
 use super::{super::*, cluster::*};
 use crate::{
     node::samples::{add, claim, complete, id, new_job},
-    queue::{Add, Answer, Claim, Delay, JobState, NewJob, Once},
+    queue::{Add, CallEffect, Claim, CommandReply, Delay, JobState, NewJob},
 };
 
 fn short(request: &str) -> Claim {
@@ -68,7 +68,10 @@ async fn a_lease_survives_a_change_of_leader() {
     cluster.crash(leader).await;
     let node = cluster.node(cluster.leader().await);
     let completed = submit(node, complete("a", token)).await;
-    assert!(matches!(completed.result, Ok(Answer::Completed { once: Once::First, .. })));
+    assert!(matches!(
+        completed.result,
+        Ok(CommandReply::Completed { once: CallEffect::First, .. })
+    ));
     assert_eq!(job(node, "a").await.unwrap().state, JobState::Completed);
     cluster.end().await;
 }

@@ -420,12 +420,12 @@ async fn each_free_slot_of_a_limited_queue_wakes_one_claim() {
         submit(node, add(name)).await;
     }
     let held = node.claim(Claim { max: 2, ..claim("v", "both") }, PATIENCE, HOLD).await.unwrap();
-    let Ok(Answer::Claimed(held)) = held.result else { panic!("{held:?}") };
+    let Ok(CommandReply::Claimed(held)) = held.result else { panic!("{held:?}") };
     let polls = ["r1", "r2"].map(|request| poll_for_job(node, request));
     wait_for_claims(&cluster, 2).await;
     let ends = held.iter().map(|held| match held {
-        Claimed::Granted(grant) => complete(grant.job.as_str(), grant.token.0),
-        Claimed::Lost { .. } => panic!("{held:?}"),
+        ClaimedJob::Granted(grant) => complete(grant.job.as_str(), grant.token.0),
+        ClaimedJob::Lost { .. } => panic!("{held:?}"),
     });
     node.submit(ends.collect(), HOLD).await.unwrap();
     for polling in polls {

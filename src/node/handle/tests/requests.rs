@@ -8,7 +8,7 @@ use crate::{
         request::ATTEMPT_PATIENCE,
         samples::{self, add, claim, complete, heartbeat, id},
     },
-    queue::{Add, Answer, Claim, JobState, NewJob, Once, Payload, Release},
+    queue::{Add, CallEffect, Claim, CommandReply, JobState, NewJob, Payload, Release},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -16,19 +16,24 @@ async fn every_call_works_through_a_follower() {
     let cluster = Cluster::steady(3).await;
     let follower = cluster.node(cluster.followers().await[0]);
     let added = submit(follower, add("a")).await;
-    assert!(matches!(&added.result, Ok(Answer::Added(jobs)) if jobs[0].once == Once::First));
+    assert!(
+        matches!(&added.result, Ok(CommandReply::Added(jobs)) if jobs[0].once == CallEffect::First)
+    );
     let grant = claim_one(follower, claim("w", "r1"), NO_WAIT).await;
     let token = grant.token.0;
     assert!(token > added.rev.0);
     let started = submit(follower, Command::Start(samples::holding("a", token))).await;
-    assert_eq!(started.result, Ok(Answer::Started(Once::First)));
+    assert_eq!(started.result, Ok(CommandReply::Started(CallEffect::First)));
     let beaten = submit(follower, heartbeat("a", token)).await;
-    assert!(matches!(beaten.result, Ok(Answer::Heartbeat { .. })));
+    assert!(matches!(beaten.result, Ok(CommandReply::Heartbeat { .. })));
     let completed = submit(follower, complete("a", token)).await;
-    assert!(matches!(completed.result, Ok(Answer::Completed { once: Once::First, .. })));
+    assert!(matches!(
+        completed.result,
+        Ok(CommandReply::Completed { once: CallEffect::First, .. })
+    ));
     assert_eq!(job(follower, "a").await.unwrap().state, JobState::Completed);
     let nothing = follower.claim(claim("w", "r2"), NO_WAIT, HOLD).await.unwrap();
-    assert_eq!(nothing, Outcome { rev: completed.rev, result: Ok(Answer::Claimed(vec![])) });
+    assert_eq!(nothing, Outcome { rev: completed.rev, result: Ok(CommandReply::Claimed(vec![])) });
     follower.ended(&id("a"), HOLD).await.unwrap();
     cluster.end().await;
 }
@@ -73,7 +78,7 @@ async fn a_forwarded_claim_gets_what_one_answer_holds() {
     assert!(job(follower, "large-19").await.is_some(), "this replica knows of all");
     let all = Claim { max: 20, ..claim("w", "r1") };
     let claimed = follower.claim(all, NO_WAIT, HOLD).await.unwrap();
-    let Ok(Answer::Claimed(granted)) = &claimed.result else { panic!("{claimed:?}") };
+    let Ok(CommandReply::Claimed(granted)) = &claimed.result else { panic!("{claimed:?}") };
     assert_eq!(granted.len(), 8);
     eventually("the others wait again", async || {
         let last = job(follower, "large-19").await.unwrap();
@@ -99,7 +104,7 @@ async fn a_new_claim_is_never_told_of_lost_jobs() {
     let nothing = node.claim(claim("w", "r"), NO_WAIT, HOLD).await.unwrap();
     assert_eq!(grant_of(&nothing), None);
     let told = node.claim_named(claim("w", "r"), NO_WAIT, HOLD).await.unwrap();
-    assert!(matches!(&told.result, Ok(Answer::Claimed(jobs)) if jobs.len() == 1), "{told:?}");
+    assert!(matches!(&told.result, Ok(CommandReply::Claimed(jobs)) if jobs.len() == 1), "{told:?}");
     cluster.end().await;
 }
 

@@ -2,20 +2,20 @@ use super::{super::*, cluster::*};
 use crate::{
     node::samples::new_job,
     queue::{
-        self, Action, Conditions, Missed, Operation, Overlap, RequestId, ScheduleName, SetSchedule,
-        Times,
+        self, Action, Conditions, MissedRunPolicy, Operation, OverlapPolicy, Recurrence, RequestId,
+        ScheduleName, SetSchedule,
     },
 };
 
 /// Sets a schedule whose first time has come.
-fn due(name: &str, times: Times) -> Command {
+fn due(name: &str, times: Recurrence) -> Command {
     let set = SetSchedule {
         schedule: ScheduleName::parse(name).unwrap(),
         times,
         job: new_job(name),
         conditions: Conditions::default(),
-        missed: Missed::Last,
-        overlap: Overlap::Add,
+        missed: MissedRunPolicy::Last,
+        overlap: OverlapPolicy::Add,
         is_paused: None,
         next: Some(queue::WallMs(1)),
     };
@@ -34,9 +34,10 @@ async fn a_schedule_in_an_unknown_time_zone_pauses_alone() {
     let node = cluster.node(0);
     let follows = async || node.log_version().in_force == queue::VERSION;
     eventually("it follows the newest version", follows).await;
-    let unknown = Times::Cron { expression: "* * * * *".into(), time_zone: "Nowhere/Land".into() };
+    let unknown =
+        Recurrence::Cron { expression: "* * * * *".into(), time_zone: "Nowhere/Land".into() };
     submit(node, due("unknown", unknown)).await.result.unwrap();
-    submit(node, due("often", Times::Every(20))).await.result.unwrap();
+    submit(node, due("often", Recurrence::Every(20))).await.result.unwrap();
     let often = ScheduleName::parse("often").unwrap();
     eventually("the other schedule adds jobs", async || {
         let added = |state: &State| state.schedule(&often).map(|schedule| schedule.added);

@@ -9,7 +9,7 @@ use crate::{
         NodeOptions,
         samples::{add, claim, id, new_job},
     },
-    queue::{self, Add, Delay, Found, JobState},
+    queue::{self, Add, Delay, JobOrTombstone, JobState},
 };
 
 async fn follows(node: &Handle, version: u32) {
@@ -72,7 +72,7 @@ async fn a_delay_ends_while_all_are_stopped_and_no_lease_does() {
         let state = async |name: &str| {
             let name = id(name);
             let looked = |state: &State| match state.job(&name) {
-                Some(Found::Job(job)) => Some(job.state),
+                Some(JobOrTombstone::Job(job)) => Some(job.state),
                 _ => None,
             };
             cluster.node(0).read(Consistency::Stale, HOLD, looked).await.unwrap().value

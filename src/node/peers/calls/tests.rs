@@ -9,8 +9,9 @@ use crate::{
         samples::{self, id, queue, work_type},
     },
     queue::{
-        Added, Answer, AttemptEnd, BeatStatus, Beaten, Claimed, ClockMs, Grant, Has, JobNumber,
-        JobState, Once, Payload, Rejection, Rev, ScheduleName, Token, TokenName, WallMs, WorkerId,
+        AddedJob, AttemptEnd, CallEffect, ClaimedJob, ClockMs, CommandReply, Grant,
+        HeartbeatItemStatus, HeartbeatResult, JobNumber, JobState, Payload, Rejection, Resource,
+        Rev, ScheduleName, Token, TokenName, WallMs, WorkerId,
     },
 };
 
@@ -51,32 +52,32 @@ fn health() -> VoterHealth {
 
 /// Every response and rejection once, except those of the other `outcomes_…` functions.
 fn outcomes() -> Vec<Outcome> {
-    let added = Added {
+    let added = AddedJob {
         id: id("j"),
         queue: queue("q"),
         work_type: work_type("t"),
         priority: 50,
         state: JobState::Pending,
-        once: Once::First,
+        once: CallEffect::First,
     };
-    let lost = Claimed::Lost { job: id("j"), token: Token(4), state: JobState::Expired };
+    let lost = ClaimedJob::Lost { job: id("j"), token: Token(4), state: JobState::Expired };
     let beats = [
-        BeatStatus::Extended { lease_expires_in_ms: 5 },
-        BeatStatus::Lost,
-        BeatStatus::CancelRequested,
+        HeartbeatItemStatus::Extended { lease_expires_in_ms: 5 },
+        HeartbeatItemStatus::Lost,
+        HeartbeatItemStatus::CancelRequested,
     ];
-    let beaten = beats.map(|status| Beaten { job: id("j"), token: Token(4), status });
+    let beaten = beats.map(|status| HeartbeatResult { job: id("j"), token: Token(4), status });
     let answers = [
-        Answer::Added(vec![added.clone()]),
-        Answer::Claimed(vec![Claimed::Granted(grant()), lost]),
-        Answer::Started(Once::First),
-        Answer::Heartbeat { items: beaten.into(), drain: true },
-        Answer::Completed { once: Once::Duplicate, then: vec![added] },
-        Answer::Retrying { once: Once::First, run_at: WallMs(9) },
-        Answer::Failed(Once::First),
-        Answer::Released(Once::First),
-        Answer::Cancelled(Once::First),
-        Answer::WorkerDown(Once::First),
+        CommandReply::Added(vec![added.clone()]),
+        CommandReply::Claimed(vec![ClaimedJob::Granted(grant()), lost]),
+        CommandReply::Started(CallEffect::First),
+        CommandReply::Heartbeat { items: beaten.into(), drain: true },
+        CommandReply::Completed { once: CallEffect::Duplicate, then: vec![added] },
+        CommandReply::Retrying { once: CallEffect::First, run_at: WallMs(9) },
+        CommandReply::Failed(CallEffect::First),
+        CommandReply::Released(CallEffect::First),
+        CommandReply::Cancelled(CallEffect::First),
+        CommandReply::WorkerDown(CallEffect::First),
     ];
     let stale = Rejection::StaleToken {
         job: id("j"),
@@ -103,11 +104,11 @@ fn outcomes() -> Vec<Outcome> {
 /// The responses and rejections that only operations return.
 fn outcomes_of_operations() -> Vec<Outcome> {
     let answers = [
-        Answer::Retried { once: Once::First, jobs: vec![id("j")] },
-        Answer::QueueSet { once: Once::First, is_new: true },
-        Answer::Purged { once: Once::First, count: 3 },
-        Answer::QueueDeleted(Once::First),
-        Answer::DrainSet(Once::Duplicate),
+        CommandReply::Retried { once: CallEffect::First, jobs: vec![id("j")] },
+        CommandReply::QueueSet { once: CallEffect::First, is_new: true },
+        CommandReply::Purged { once: CallEffect::First, count: 3 },
+        CommandReply::QueueDeleted(CallEffect::First),
+        CommandReply::DrainSet(CallEffect::Duplicate),
     ];
     let rejections = [
         Rejection::QueueNotFound { queue: queue("q") },
@@ -120,24 +121,29 @@ fn outcomes_of_operations() -> Vec<Outcome> {
 /// The responses that version 2 of the log added.
 fn outcomes_since_2() -> Vec<Outcome> {
     let answers = [
-        Answer::Switched(Once::First),
-        Answer::TakenOver(Once::Duplicate),
-        Answer::Discarded { once: Once::First, count: 3 },
-        Answer::DeadLettersBound(Once::First),
+        CommandReply::Switched(CallEffect::First),
+        CommandReply::TakenOver(CallEffect::Duplicate),
+        CommandReply::Discarded { once: CallEffect::First, count: 3 },
+        CommandReply::DeadLettersBound(CallEffect::First),
     ];
     answers.into_iter().map(Ok).map(outcome).collect()
 }
 
 /// The responses and rejections that versions 4 and 5 of the log added.
 fn outcomes_since_4() -> Vec<Outcome> {
-    let (once, schedule) = (Once::First, ScheduleName::parse("nightly").unwrap());
+    let (once, schedule) = (CallEffect::First, ScheduleName::parse("nightly").unwrap());
     let answers = [
-        Answer::OnJobs { once, count: 3, next: Some(JobNumber(9)), stopped: Some("full".into()) },
-        Answer::JobChanged(once),
-        Answer::OnSchedule { once, is_new: true, jobs: vec![id("j")] },
-        Answer::RoomMade(600),
-        Answer::AccessChanged(once),
-        Answer::Audited(once),
+        CommandReply::OnJobs {
+            once,
+            count: 3,
+            next: Some(JobNumber(9)),
+            stopped: Some("full".into()),
+        },
+        CommandReply::JobChanged(once),
+        CommandReply::OnSchedule { once, is_new: true, jobs: vec![id("j")] },
+        CommandReply::RoomMade(600),
+        CommandReply::AccessChanged(once),
+        CommandReply::Audited(once),
     ];
     let token = TokenName::parse("t").unwrap();
     let rejections = [
@@ -150,37 +156,37 @@ fn outcomes_since_4() -> Vec<Outcome> {
 }
 
 /// Fails to compile when a response or rejection is new: add it here and to one of the lists above.
-fn outcome(result: Result<Answer, Rejection>) -> Outcome {
+fn outcome(result: Result<CommandReply, Rejection>) -> Outcome {
     match &result {
         Ok(
-            Answer::Added(_)
-            | Answer::Claimed(_)
-            | Answer::Started(_)
-            | Answer::Heartbeat { .. }
-            | Answer::Completed { .. }
-            | Answer::Retrying { .. }
-            | Answer::Failed(_)
-            | Answer::Released(_)
-            | Answer::Cancelled(_)
-            | Answer::Retried { .. }
-            | Answer::QueueSet { .. }
-            | Answer::Purged { .. }
-            | Answer::QueueDeleted(_)
-            | Answer::DrainSet(_)
-            | Answer::WorkerDown(_)
-            | Answer::Switched(_)
-            | Answer::TakenOver(_)
-            | Answer::Discarded { .. }
-            | Answer::DeadLettersBound(_)
-            | Answer::OnJobs { .. }
-            | Answer::JobChanged(_)
-            | Answer::OnSchedule { .. }
-            | Answer::RoomMade(_)
-            | Answer::AccessChanged(_)
-            | Answer::Audited(_)
-            | Answer::SharePaused
-            | Answer::AddedTo { .. }
-            | Answer::LeaseSet,
+            CommandReply::Added(_)
+            | CommandReply::Claimed(_)
+            | CommandReply::Started(_)
+            | CommandReply::Heartbeat { .. }
+            | CommandReply::Completed { .. }
+            | CommandReply::Retrying { .. }
+            | CommandReply::Failed(_)
+            | CommandReply::Released(_)
+            | CommandReply::Cancelled(_)
+            | CommandReply::Retried { .. }
+            | CommandReply::QueueSet { .. }
+            | CommandReply::Purged { .. }
+            | CommandReply::QueueDeleted(_)
+            | CommandReply::DrainSet(_)
+            | CommandReply::WorkerDown(_)
+            | CommandReply::Switched(_)
+            | CommandReply::TakenOver(_)
+            | CommandReply::Discarded { .. }
+            | CommandReply::DeadLettersBound(_)
+            | CommandReply::OnJobs { .. }
+            | CommandReply::JobChanged(_)
+            | CommandReply::OnSchedule { .. }
+            | CommandReply::RoomMade(_)
+            | CommandReply::AccessChanged(_)
+            | CommandReply::Audited(_)
+            | CommandReply::SharePaused
+            | CommandReply::AddedTo { .. }
+            | CommandReply::LeaseSet,
         )
         | Err(
             Rejection::JobNotFound { .. }
@@ -264,7 +270,7 @@ fn requests_keep_the_bytes_of_their_format() {
     };
     let with = ForwardedRankedClaim {
         forwarded: claiming.clone(),
-        capacity: [("cores".into(), Has::Amount(8))].into(),
+        capacity: [("cores".into(), Resource::Amount(8))].into(),
         rank: 70,
     };
     let add = raft::Change::Add { label: "n4".into(), address: "h:1".into() };
@@ -321,7 +327,7 @@ fn responses_keep_the_bytes_of_their_format() {
         AttemptError::DiskFull,
     ];
     let submitted = std::iter::once(Ok(outcomes())).chain(refusals.map(Err)).collect();
-    let claimed = Outcome { rev: Rev(7), result: Ok(Answer::Claimed(Vec::new())) };
+    let claimed = Outcome { rev: Rev(7), result: Ok(CommandReply::Claimed(Vec::new())) };
     let phase = raft::ChangePhase::Committing;
     let progress = raft::ChangeProgress { phase, matched: 3, target: 4 };
     let unknown = Err(raft::ChangeError::Unknown);
@@ -391,16 +397,19 @@ fn responses_keep_the_bytes_of_their_format() {
                 known_for_ms: Some(7),
             },
         ),
-        ("share_paused", Response::Submitted(vec![Ok(vec![outcome(Ok(Answer::SharePaused))])])),
+        (
+            "share_paused",
+            Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::SharePaused))])]),
+        ),
         (
             "added_to",
-            Response::Submitted(vec![Ok(vec![outcome(Ok(Answer::AddedTo {
+            Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::AddedTo {
                 job: id("j"),
                 number: Some(JobNumber(3)),
-                once: Once::First,
+                once: CallEffect::First,
             }))])]),
         ),
-        ("lease_set", Response::Submitted(vec![Ok(vec![outcome(Ok(Answer::LeaseSet))])])),
+        ("lease_set", Response::Submitted(vec![Ok(vec![outcome(Ok(CommandReply::LeaseSet))])])),
     ];
 
     let responses = responses.into_iter().chain(causes).chain(ended).chain(since_2);

@@ -12,7 +12,7 @@ use crate::{
         },
         samples::{self, SOON},
     },
-    queue::{Answer, Once, Rev},
+    queue::{CallEffect, CommandReply, Rev},
 };
 
 fn submission(
@@ -49,7 +49,7 @@ fn batches(works: &[EncodedCommands]) -> Vec<Vec<(usize, usize)>> {
 }
 
 fn outcome(rev: u64) -> Outcome {
-    Outcome { rev: Rev(rev), result: Ok(Answer::Failed(Once::First)) }
+    Outcome { rev: Rev(rev), result: Ok(CommandReply::Failed(CallEffect::First)) }
 }
 
 #[tokio::test]

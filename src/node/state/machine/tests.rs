@@ -15,7 +15,7 @@ use crate::{
             payloads::tests::empty_store,
         },
     },
-    queue::{Answer, Cancel, Command, Entry, JobView},
+    queue::{Cancel, Command, CommandReply, Entry, JobView},
 };
 
 /// The observers of a machine, the claims that wait for its jobs, and the events of its listeners.
@@ -57,8 +57,8 @@ async fn an_entry_wakes_those_who_wait_for_its_jobs() {
     let watch = observers.job_ends().watch(&samples::id("a"), 1).unwrap();
     assert!(!machine.has_ended(&samples::id("a")));
     let granted = apply(&mut machine, 2, vec![Command::Claim(claim("w", "r"))]);
-    let Ok(Answer::Claimed(jobs)) = &granted[0].result else { panic!("{granted:?}") };
-    let [queue::Claimed::Granted(grant)] = &jobs[..] else { panic!("{jobs:?}") };
+    let Ok(CommandReply::Claimed(jobs)) = &granted[0].result else { panic!("{granted:?}") };
+    let [queue::ClaimedJob::Granted(grant)] = &jobs[..] else { panic!("{jobs:?}") };
     apply(&mut machine, 3, vec![complete("a", grant.token.0)]);
     watch.woken().await;
     assert!(machine.has_ended(&samples::id("a")));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{Files, ListedFile, PayloadStore, file::PayloadFile};
-use crate::queue::{Image, Rev, StoredPayload};
+use crate::queue::{Rev, StateImage, StoredPayload};
 
 /// Even on a short disk, a file is only compacted if this part of it is outdated, a 64th.
 const OUTDATED_PART_MIN: u64 = 64;
@@ -38,7 +38,11 @@ impl PayloadStore {
     ///
     /// # Errors
     /// `StorageFull` if the disk has no space for the newest payloads, and the disk's other errors.
-    pub(crate) fn settle(&self, image: &Image, snapshot_bytes: u64) -> io::Result<CompactedFiles> {
+    pub(crate) fn settle(
+        &self,
+        image: &StateImage,
+        snapshot_bytes: u64,
+    ) -> io::Result<CompactedFiles> {
         let rev = image.header().rev;
         let payload_bytes = image.stored_payloads().map(|payload| u64::from(payload.len)).sum();
         self.write_waiting()?;
@@ -196,7 +200,7 @@ fn choose(mut files: Vec<(usize, u64, u64)>, allowance: CompactionBudget) -> Vec
 
 /// Finds the file of each payload of a frozen state.
 fn place(
-    image: &Image,
+    image: &StateImage,
     files: &Files,
     mut on_found: impl FnMut(usize, &StoredPayload),
 ) -> io::Result<()> {

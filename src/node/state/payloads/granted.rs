@@ -1,6 +1,6 @@
 //! The payloads that a response to a claim carries.
 
-use crate::queue::{Answer, Claimed, Grant, Outcome, PayloadBytes};
+use crate::queue::{ClaimedJob, CommandReply, Grant, Outcome, PayloadBytes};
 
 /// The most bytes of payloads and tags in one response; a single job may have more.
 pub(crate) const ANSWER_BYTES: usize = 8 << 20;
@@ -11,10 +11,10 @@ pub(crate) fn answer_bytes(grant: &Grant) -> usize {
 }
 
 /// How many of a claim's jobs fit into one response. The first always does.
-pub(crate) fn fitting(jobs: &[Claimed]) -> usize {
+pub(crate) fn fitting(jobs: &[ClaimedJob]) -> usize {
     let mut bytes = 0;
-    let fits = |job: &&Claimed| {
-        if let Claimed::Granted(grant) = job {
+    let fits = |job: &&ClaimedJob| {
+        if let ClaimedJob::Granted(grant) = job {
             bytes += answer_bytes(grant);
         }
         bytes <= ANSWER_BYTES
@@ -25,12 +25,12 @@ pub(crate) fn fitting(jobs: &[Claimed]) -> usize {
 /// The payloads of the jobs that an outcome grants, as far as they fit into one response.
 pub(crate) fn granted(outcome: &mut Outcome) -> impl Iterator<Item = &mut PayloadBytes> {
     let claimed = match &mut outcome.result {
-        Ok(Answer::Claimed(claimed)) => claimed.as_mut_slice(),
+        Ok(CommandReply::Claimed(claimed)) => claimed.as_mut_slice(),
         _ => &mut [],
     };
     let fitting = fitting(claimed);
     claimed[..fitting].iter_mut().filter_map(|claimed| match claimed {
-        Claimed::Granted(grant) => Some(&mut grant.payload.bytes),
-        Claimed::Lost { .. } => None,
+        ClaimedJob::Granted(grant) => Some(&mut grant.payload.bytes),
+        ClaimedJob::Lost { .. } => None,
     })
 }

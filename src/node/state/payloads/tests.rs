@@ -11,7 +11,7 @@ use crate::{
         samples::{self, claim, complete, entry},
         state::snapshot::{self, PayloadSource},
     },
-    queue::{Action, Add, Command, Found, NewJob, Operation, RequestId, State, Version},
+    queue::{Action, Add, Command, JobOrTombstone, NewJob, Operation, RequestId, State, Version},
 };
 
 /// The size of a file: three payloads.
@@ -61,12 +61,14 @@ impl Node {
         let mut claim = claim("w", name);
         claim.queues = Vec::new();
         self.apply(Command::Claim(claim));
-        let Some(Found::Job(job)) = self.state.job(&samples::id(name)) else { panic!("{name}") };
+        let Some(JobOrTombstone::Job(job)) = self.state.job(&samples::id(name)) else {
+            panic!("{name}")
+        };
         let token = job.lease.expect("the oldest job is claimed first").token;
         self.apply(complete(name, token.0));
         self.clock += self.state.limits().retention_ms;
         self.apply(samples::heartbeat("x", 1));
-        assert!(matches!(self.state.job(&samples::id(name)), Some(Found::Tombstone(_))));
+        assert!(matches!(self.state.job(&samples::id(name)), Some(JobOrTombstone::Tombstone(_))));
     }
 
     /// Writes a snapshot, but doesn't keep it yet.
@@ -99,7 +101,9 @@ impl Node {
     }
 
     fn read(&self, name: &str) -> io::Result<Bytes> {
-        let Some(Found::Job(job)) = self.state.job(&samples::id(name)) else { panic!("{name}") };
+        let Some(JobOrTombstone::Job(job)) = self.state.job(&samples::id(name)) else {
+            panic!("{name}")
+        };
         self.store.read(job.payload.bytes.stored().expect("long payloads are stored"))
     }
 

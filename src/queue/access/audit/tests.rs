@@ -26,8 +26,8 @@ fn numbers(state: &State, before: u64) -> Vec<u64> {
 fn a_repeated_request_adds_no_record() {
     let mut bench = Bench::new();
     let audit = Action::Audit(vec![record("a", 200), record("b", 403), record("c", 200)]);
-    assert_eq!(bench.operate("r", audit.clone()), Ok(Answer::Audited(Once::First)));
-    assert_eq!(bench.operate("r", audit), Ok(Answer::Audited(Once::Duplicate)));
+    assert_eq!(bench.operate("r", audit.clone()), Ok(CommandReply::Audited(CallEffect::First)));
+    assert_eq!(bench.operate("r", audit), Ok(CommandReply::Audited(CallEffect::Duplicate)));
     assert_eq!(numbers(&bench.state, u64::MAX), [3, 2, 1]);
     assert_eq!(numbers(&bench.state, 3), [2, 1]);
     assert_eq!((bench.state.rev(), bench.state.audit().last()), (Rev(0), 3));

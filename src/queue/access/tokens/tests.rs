@@ -20,12 +20,15 @@ fn names(state: &State) -> Vec<&str> {
 #[test]
 fn a_revoked_token_stays_revoked_when_its_calls_are_repeated() {
     let mut bench = Bench::new();
-    let done = |once| Ok(Answer::AccessChanged(once));
-    assert_eq!(bench.operate("create", create("a", 1, None)), done(Once::First));
+    let done = |once| Ok(CommandReply::AccessChanged(once));
+    assert_eq!(bench.operate("create", create("a", 1, None)), done(CallEffect::First));
     assert_eq!(bench.state.access().token_of(&SecretHash([1; 32])).unwrap().name, name("a"));
-    assert_eq!(bench.operate("revoke", Action::RevokeToken(name("a"))), done(Once::First));
-    assert_eq!(bench.operate("create", create("a", 1, None)), done(Once::Duplicate));
-    assert_eq!(bench.operate("revoke", Action::RevokeToken(name("a"))), done(Once::Duplicate));
+    assert_eq!(bench.operate("revoke", Action::RevokeToken(name("a"))), done(CallEffect::First));
+    assert_eq!(bench.operate("create", create("a", 1, None)), done(CallEffect::Duplicate));
+    assert_eq!(
+        bench.operate("revoke", Action::RevokeToken(name("a"))),
+        done(CallEffect::Duplicate)
+    );
     assert_eq!(bench.state.access().token_of(&SecretHash([1; 32])), None);
     let unknown = Rejection::TokenNotFound { token: name("a") };
     assert_eq!(bench.act(Action::RevokeToken(name("a"))), Err(unknown));

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::{
-    Action, Beat, BeatStatus, Cancel, Claimed, Command, Complete, Fail, Found, Grant, GroupName,
-    Heartbeat, JobState, JobView, Limits, NewJob, OnDependencyFailure, Patch, QueueName, Retry,
-    SetQueue,
+    Action, Cancel, ClaimedJob, Command, Complete, Fail, Grant, GroupName, Heartbeat,
+    HeartbeatItem, HeartbeatItemStatus, JobOrTombstone, JobState, JobView, Limits, NewJob,
+    OnDependencyFailure, Patch, QueueName, Retry, SetQueue,
     state::tests::{Bench, held, id_of, job, job_in},
 };
 
@@ -25,9 +25,9 @@ fn retry_all(bench: &mut Bench, state: JobState, limit: u32) -> Result<Vec<JobId
     retried(bench.act(Action::RetryJobs(RetryJobs { queue, state, limit })))
 }
 
-fn retried(answer: Result<Answer, Rejection>) -> Result<Vec<JobId>, Rejection> {
+fn retried(answer: Result<CommandReply, Rejection>) -> Result<Vec<JobId>, Rejection> {
     match answer? {
-        Answer::Retried { once: Once::First, jobs } => Ok(jobs),
+        CommandReply::Retried { once: CallEffect::First, jobs } => Ok(jobs),
         other => panic!("unexpected answer to a retry: {other:?}"),
     }
 }
@@ -38,22 +38,26 @@ fn cancel(bench: &mut Bench, id: &str) {
 
 fn view(bench: &Bench, id: &str) -> JobView {
     match bench.state.job(&id_of(id)) {
-        Some(Found::Job(job)) => *job,
+        Some(JobOrTombstone::Job(job)) => *job,
         other => panic!("{id} is {other:?}"),
     }
 }
 
-fn complete_then(bench: &mut Bench, grant: &Grant, then: &[&str]) -> Result<Answer, Rejection> {
+fn complete_then(
+    bench: &mut Bench,
+    grant: &Grant,
+    then: &[&str],
+) -> Result<CommandReply, Rejection> {
     let (holding, result) = (held(grant), Some(bytes::Bytes::from_static(b"1")));
     let then = then.iter().map(|id| job_in(id, "later", "x", 0)).collect();
     bench.run(Command::Complete(Complete { holding, result, then }))
 }
 
 /// The reply that a repeat of this `complete` must get.
-fn repeated(first: Result<Answer, Rejection>) -> Answer {
+fn repeated(first: Result<CommandReply, Rejection>) -> CommandReply {
     match first {
-        Ok(Answer::Completed { once: Once::First, then }) => {
-            Answer::Completed { once: Once::Duplicate, then }
+        Ok(CommandReply::Completed { once: CallEffect::First, then }) => {
+            CommandReply::Completed { once: CallEffect::Duplicate, then }
         }
         other => panic!("unexpected answer to a first complete: {other:?}"),
     }
@@ -70,7 +74,7 @@ fn finished_job_is_put_back_with_fresh_attempts_and_its_history() {
     let second = bench.claim();
     let error = Some("no".into());
     let fail = Fail { holding: held(&second), error, retry: Retry::Backoff };
-    assert_eq!(bench.run(Command::Fail(fail)), Ok(Answer::Failed(Once::First)));
+    assert_eq!(bench.run(Command::Fail(fail)), Ok(CommandReply::Failed(CallEffect::First)));
     let rev = bench.rev();
 
     assert_eq!(retry(&mut bench, "1"), Ok(vec![id_of("1")]));
@@ -104,7 +108,7 @@ fn retry_clears_result_progress_and_error() {
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     let progress = Some(bytes::Bytes::from_static(b"0.5"));
-    let items = vec![Beat { holding: held(&grant), lease_ms: None, progress }];
+    let items = vec![HeartbeatItem { holding: held(&grant), lease_ms: None, progress }];
     bench.run(Command::Heartbeat(Heartbeat { worker: None, items })).unwrap();
     complete_then(&mut bench, &grant, &[]).unwrap();
     let done = view(&bench, "1");
@@ -156,7 +160,7 @@ fn only_a_finished_job_that_is_still_kept_can_be_put_back() {
     assert_eq!(retry(&mut bench, "1"), Err(Rejection::WrongState { job: id_of("1"), state }));
     bench.complete(&grant).unwrap();
     bench.pass(1_000);
-    assert!(matches!(bench.state.job(&id_of("1")), Some(Found::Tombstone(_))));
+    assert!(matches!(bench.state.job(&id_of("1")), Some(JobOrTombstone::Tombstone(_))));
     assert_eq!(retry(&mut bench, "1"), Err(Rejection::JobNotFound { job: id_of("1") }));
 }
 
@@ -169,7 +173,7 @@ fn retry_cancels_the_end_of_retention() {
     retry(&mut bench, "1").unwrap();
     bench.pass(1_000);
     assert_eq!(bench.state_of("1"), JobState::Pending);
-    assert!(matches!(bench.state.job(&id_of("1")), Some(Found::Job(_))));
+    assert!(matches!(bench.state.job(&id_of("1")), Some(JobOrTombstone::Job(_))));
 }
 
 // ---- repeats of calls made before the retry
@@ -179,18 +183,18 @@ fn calls_made_before_the_retry_are_still_recognized() {
     let mut bench = Bench::new();
     bench.add(job("1")).unwrap();
     let claim = bench.fresh_claim();
-    let Claimed::Granted(grant) = bench.claim_with(claim.clone()).remove(0) else {
+    let ClaimedJob::Granted(grant) = bench.claim_with(claim.clone()).remove(0) else {
         panic!("a job is ready")
     };
     bench.complete(&grant).unwrap();
     retry(&mut bench, "1").unwrap();
 
-    let duplicate = Ok(Answer::Completed { once: Once::Duplicate, then: Vec::new() });
+    let duplicate = Ok(CommandReply::Completed { once: CallEffect::Duplicate, then: Vec::new() });
     assert_eq!(bench.complete(&grant), duplicate);
     assert!(matches!(bench.release(&grant), Err(Rejection::StaleToken { .. })));
-    assert_eq!(bench.beat(&grant, None), BeatStatus::Lost);
+    assert_eq!(bench.beat(&grant, None), HeartbeatItemStatus::Lost);
     let state = JobState::Pending;
-    let lost = Claimed::Lost { job: id_of("1"), token: grant.token, state };
+    let lost = ClaimedJob::Lost { job: id_of("1"), token: grant.token, state };
     assert_eq!(bench.claim_with(claim), [lost], "the repeated claim gets no new grant");
 
     let next = bench.claim();
@@ -210,8 +214,8 @@ fn repeated_complete_lists_the_follow_ups_of_its_own_token() {
         let queues = vec![QueueName::parse("default").unwrap()];
         let claim = crate::Claim { queues, ..bench.fresh_claim() };
         match bench.claim_with(claim).remove(0) {
-            Claimed::Granted(grant) => grant,
-            lost @ Claimed::Lost { .. } => panic!("a new claim got {lost:?}"),
+            ClaimedJob::Granted(grant) => grant,
+            lost @ ClaimedJob::Lost { .. } => panic!("a new claim got {lost:?}"),
         }
     };
     let second = claim_default(&mut bench);
@@ -239,7 +243,7 @@ fn then_is_forgotten_with_its_attempt() {
         bench.release(&grant).unwrap();
     }
     assert!(matches!(bench.complete(&first), Err(Rejection::StaleToken { .. })));
-    let Some(Kept::Job(job)) = bench.state.find(&id_of("1")) else { panic!("it is there") };
+    let Some(StoredJob::Job(job)) = bench.state.find(&id_of("1")) else { panic!("it is there") };
     assert!(job.report().is_none_or(|report| report.then.is_empty()));
 }
 

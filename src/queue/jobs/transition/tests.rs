@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::{
-    Action, Add, Answer, Cancel, Claimed, Command, Complete, Delay, Fail, Holding, NewJob,
-    Operation, Release, RequestId, Retry, RetryJobs,
+    Action, Add, Cancel, ClaimedJob, Command, CommandReply, Complete, Delay, Fail, LeaseRef,
+    NewJob, Operation, Release, RequestId, Retry, RetryJobs,
     state::tests::{Bench, grant_in, held, id_of, job, job_in},
 };
 
@@ -68,7 +68,7 @@ fn a_transition_names_the_job_its_state_the_revision_and_the_attempt() {
     let attempt = claimed.attempt.as_ref().unwrap();
     assert_eq!((attempt.number, attempt.token), (1, Token(claimed.rev.0)));
     assert_eq!((attempt.worker.as_str(), attempt.end), ("w1", None));
-    let holding = Holding { job: id_of("a"), token: attempt.token };
+    let holding = LeaseRef { job: id_of("a"), token: attempt.token };
     let seen = watch(&mut bench, Command::Start(holding.clone()));
     assert_eq!(kinds(&seen), [TransitionKind::Started]);
     assert!(watch(&mut bench, Command::Start(holding.clone())).is_empty(), "not reported");
@@ -172,6 +172,8 @@ fn repeats_and_rejections_are_not_reported() {
     let claim = bench.fresh_claim();
     assert_eq!(watch(&mut bench, Command::Claim(claim.clone())).len(), 1);
     assert!(watch(&mut bench, Command::Claim(claim.clone())).is_empty());
-    let Ok(Answer::Claimed(again)) = bench.run(Command::Claim(claim)) else { panic!("a claim") };
-    assert!(matches!(again[0], Claimed::Granted(_)), "{:?}", grant_in(&again[0]));
+    let Ok(CommandReply::Claimed(again)) = bench.run(Command::Claim(claim)) else {
+        panic!("a claim")
+    };
+    assert!(matches!(again[0], ClaimedJob::Granted(_)), "{:?}", grant_in(&again[0]));
 }

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::{
-    Action, AddUnique, AddWith, Answer, Cancel, Command, Conditions, JobState, Limits, Missed,
-    Overlap, Patch, SetQueue, SetSchedule, Times, Version,
+    Action, AddUnique, AddWithConditions, Cancel, Command, CommandReply, Conditions, JobState,
+    Limits, MissedRunPolicy, OverlapPolicy, Patch, Recurrence, SetQueue, SetSchedule, Version,
     state::tests::{Bench, id_of, job_in},
 };
 
@@ -22,13 +22,13 @@ fn keyed(id: &str, payload: &'static str) -> NewJob {
 
 fn unique(jobs: Vec<NewJob>, mode: OnDuplicate) -> Command {
     let modes = vec![Some(mode); jobs.len()];
-    let add = AddWith { jobs, conditions: Vec::new(), private: BTreeSet::new() };
+    let add = AddWithConditions { jobs, conditions: Vec::new(), private: BTreeSet::new() };
     Command::AddUnique(Box::new(AddUnique { add, modes }))
 }
 
 /// The ids in the reply.
 fn add(bench: &mut Bench, jobs: Vec<NewJob>, mode: OnDuplicate) -> Result<Vec<String>, Rejection> {
-    let Answer::Added(added) = bench.run(unique(jobs, mode))? else { panic!("it is an add") };
+    let CommandReply::Added(added) = bench.run(unique(jobs, mode))? else { panic!("it is an add") };
     Ok(added.iter().map(|job| job.id.to_string()).collect())
 }
 
@@ -81,18 +81,18 @@ fn a_merged_add_cant_take_a_job_from_a_schedule() {
     let mut bench = switched(Limits::default());
     let set = SetSchedule {
         schedule: "s".parse().unwrap(),
-        times: Times::Every(60_000),
+        times: Recurrence::Every(60_000),
         job: job_in("s", "other", "t", 50),
         conditions: Conditions::default(),
-        missed: Missed::All(1),
-        overlap: Overlap::Add,
+        missed: MissedRunPolicy::All(1),
+        overlap: OverlapPolicy::Add,
         is_paused: None,
         next: None,
     };
     bench.act(Action::SetSchedule(Box::new(set))).unwrap();
     add(&mut bench, vec![keyed("first", "1"), keyed("s:1", "1")], OnDuplicate::Skip).unwrap();
     let run = bench.act(Action::RunSchedule { schedule: "s".parse().unwrap(), job: id_of("s:1") });
-    let Ok(Answer::OnSchedule { jobs, .. }) = run else { panic!("{run:?}") };
+    let Ok(CommandReply::OnSchedule { jobs, .. }) = run else { panic!("{run:?}") };
     assert_eq!(bench.state_of(jobs[0].as_str()), JobState::Pending);
 }
 

@@ -1,6 +1,6 @@
 use super::*;
 use crate::{
-    AddWith, Answer, Claim, ClaimWith, Claimed, Command, Rejection,
+    AddWithConditions, Claim, ClaimWithCapacity, ClaimedJob, Command, CommandReply, Rejection,
     state::tests::{Bench, job_in},
 };
 
@@ -8,31 +8,31 @@ pub(crate) fn of(name: &str, need: Need) -> Needs {
     [(Arc::from(name), need)].into()
 }
 
-pub(crate) fn add(bench: &mut Bench, id: &str, needs: Needs) -> Result<Answer, Rejection> {
+pub(crate) fn add(bench: &mut Bench, id: &str, needs: Needs) -> Result<CommandReply, Rejection> {
     let conditions = vec![Conditions { needs, ..Conditions::default() }];
     let jobs = vec![job_in(id, "q", "t", 50)];
-    bench.run(Command::AddWith(AddWith { jobs, conditions, private: BTreeSet::new() }))
+    bench.run(Command::AddWith(AddWithConditions { jobs, conditions, private: BTreeSet::new() }))
 }
 
 /// Claims jobs for a worker with this many cores. Returns their ids.
 fn claim(bench: &mut Bench, cores: u64, max: u32) -> Vec<String> {
-    claim_as(bench, "w1", &[("cores", Has::Amount(cores))], max)
+    claim_as(bench, "w1", &[("cores", Resource::Amount(cores))], max)
 }
 
 pub(crate) fn claim_as(
     bench: &mut Bench,
     worker: &str,
-    capacity: &[(&str, Has)],
+    capacity: &[(&str, Resource)],
     max: u32,
 ) -> Vec<String> {
     let worker = WorkerId::parse(worker).unwrap();
     let claim = Claim { worker, max, ..bench.fresh_claim() };
     let capacity = capacity.iter().map(|(name, has)| ((*name).into(), has.clone())).collect();
-    let claimed = bench.run(Command::ClaimWith(Box::new(ClaimWith { claim, capacity })));
-    let Ok(Answer::Claimed(jobs)) = claimed else { panic!("{claimed:?}") };
-    let id = |claimed: Claimed| match claimed {
-        Claimed::Granted(grant) => grant.job.to_string(),
-        lost @ Claimed::Lost { .. } => panic!("{lost:?}"),
+    let claimed = bench.run(Command::ClaimWith(Box::new(ClaimWithCapacity { claim, capacity })));
+    let Ok(CommandReply::Claimed(jobs)) = claimed else { panic!("{claimed:?}") };
+    let id = |claimed: ClaimedJob| match claimed {
+        ClaimedJob::Granted(grant) => grant.job.to_string(),
+        lost @ ClaimedJob::Lost { .. } => panic!("{lost:?}"),
     };
     jobs.into_iter().map(id).collect()
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    Entry, JobState, Limits, Once, RetryJobs,
+    CallEffect, Entry, JobState, Limits, RetryJobs,
     state::tests::{Bench, id_of, job},
 };
 use crate::{QueueName, WorkerId};
@@ -32,11 +32,11 @@ fn repeated_operation_gets_the_same_answer_and_changes_nothing() {
     let mut bench = bench_with_completed(1, Limits::default());
     let first = bench.operate("r1", Action::RetryJob(id_of("0")));
     let jobs = vec![id_of("0")];
-    assert_eq!(first, Ok(Answer::Retried { once: Once::First, jobs: jobs.clone() }));
+    assert_eq!(first, Ok(CommandReply::Retried { once: CallEffect::First, jobs: jobs.clone() }));
     bench.claim();
     let rev = bench.rev();
     let again = bench.operate("r1", Action::RetryJob(id_of("0")));
-    assert_eq!(again, Ok(Answer::Retried { once: Once::Duplicate, jobs }));
+    assert_eq!(again, Ok(CommandReply::Retried { once: CallEffect::Duplicate, jobs }));
     assert_eq!((bench.rev(), bench.state_of("0")), (rev, JobState::Claimed));
 }
 
@@ -65,15 +65,24 @@ fn rejected_operation_is_not_remembered() {
     let mut bench = Bench::new();
     let refused = bench.operate("r1", Action::RetryJob(id_of("0")));
     assert_eq!(refused, Err(Rejection::JobNotFound { job: id_of("0") }));
-    assert_eq!(bench.operate("r1", drain("w1", true)), Ok(Answer::DrainSet(Once::First)));
+    assert_eq!(
+        bench.operate("r1", drain("w1", true)),
+        Ok(CommandReply::DrainSet(CallEffect::First))
+    );
 }
 
 #[test]
 fn operation_that_changed_nothing_is_remembered() {
     let mut bench = Bench::new();
     let rev = bench.rev();
-    assert_eq!(bench.operate("r1", drain("w1", false)), Ok(Answer::DrainSet(Once::First)));
-    assert_eq!(bench.operate("r1", drain("w1", false)), Ok(Answer::DrainSet(Once::Duplicate)));
+    assert_eq!(
+        bench.operate("r1", drain("w1", false)),
+        Ok(CommandReply::DrainSet(CallEffect::First))
+    );
+    assert_eq!(
+        bench.operate("r1", drain("w1", false)),
+        Ok(CommandReply::DrainSet(CallEffect::Duplicate))
+    );
     assert_eq!(bench.rev(), rev);
 }
 
@@ -82,9 +91,15 @@ fn operation_is_remembered_until_its_time_is_over() {
     let mut bench = Bench::with_limits(Limits { memory_ms: 500, ..Limits::default() });
     bench.operate("r1", drain("w1", true)).unwrap();
     bench.pass(499);
-    assert_eq!(bench.operate("r1", drain("w1", true)), Ok(Answer::DrainSet(Once::Duplicate)));
+    assert_eq!(
+        bench.operate("r1", drain("w1", true)),
+        Ok(CommandReply::DrainSet(CallEffect::Duplicate))
+    );
     bench.pass(1);
-    assert_eq!(bench.operate("r1", drain("w1", true)), Ok(Answer::DrainSet(Once::First)));
+    assert_eq!(
+        bench.operate("r1", drain("w1", true)),
+        Ok(CommandReply::DrainSet(CallEffect::First))
+    );
 }
 
 #[test]
@@ -125,9 +140,15 @@ fn operations_beyond_the_limit_are_refused_until_the_oldest_is_forgotten() {
     bench.operate("r2", drain("w1", true)).unwrap();
     let refused = bench.operate("r3", drain("w1", true));
     assert!(matches!(refused, Err(Rejection::Full { retry_after_ms: 400, .. })), "{refused:?}");
-    assert_eq!(bench.operate("r2", drain("w1", true)), Ok(Answer::DrainSet(Once::Duplicate)));
+    assert_eq!(
+        bench.operate("r2", drain("w1", true)),
+        Ok(CommandReply::DrainSet(CallEffect::Duplicate))
+    );
     bench.pass(400);
-    assert_eq!(bench.operate("r3", drain("w1", true)), Ok(Answer::DrainSet(Once::First)));
+    assert_eq!(
+        bench.operate("r3", drain("w1", true)),
+        Ok(CommandReply::DrainSet(CallEffect::First))
+    );
 }
 
 #[test]
@@ -138,7 +159,7 @@ fn bulk_retry_needs_capacity_for_its_limit_and_uses_it_for_the_retried_jobs() {
     assert!(matches!(refused, Err(Rejection::Full { retry_after_ms: 1, .. })), "{refused:?}");
     assert_eq!(bench.state_of("0"), JobState::Completed);
     let jobs = vec![id_of("0"), id_of("1")];
-    assert_eq!(bench.act(retry(5)), Ok(Answer::Retried { once: Once::First, jobs }));
+    assert_eq!(bench.act(retry(5)), Ok(CommandReply::Retried { once: CallEffect::First, jobs }));
     assert_eq!(bench.state.indexes.memories.weight(), 3);
     assert!(matches!(bench.act(retry(3)), Err(Rejection::Full { .. })));
     assert!(bench.act(retry(2)).is_ok());

@@ -1,6 +1,6 @@
 use super::*;
 use crate::{
-    Action, Has, Holding, Need, Release, SetQueue, Token,
+    Action, LeaseRef, Need, Release, Resource, SetQueue, Token,
     model::conditions::tests::{add, claim_as, of},
     state::tests::Bench,
 };
@@ -19,14 +19,16 @@ fn with_a_large_job() -> Bench {
 }
 
 fn claim(bench: &mut Bench, worker: &str, max: u32) -> Vec<String> {
-    claim_as(bench, worker, &[("cores", Has::Amount(4))], max)
+    claim_as(bench, worker, &[("cores", Resource::Amount(4))], max)
 }
 
 fn release(bench: &mut Bench, id: &str) {
     let id = crate::JobId::parse(id).unwrap();
-    let Some(crate::Found::Job(job)) = bench.state.job(&id) else { panic!("{id} is gone") };
+    let Some(crate::JobOrTombstone::Job(job)) = bench.state.job(&id) else {
+        panic!("{id} is gone")
+    };
     let token = job.lease.as_ref().map_or(Token(0), |lease| lease.token);
-    let holding = Holding { job: id, token };
+    let holding = LeaseRef { job: id, token };
     bench.run(crate::Command::Release(Release { holding, delay_ms: 60_000 })).unwrap();
 }
 
@@ -52,7 +54,7 @@ fn reserved_worker_that_does_not_claim_the_job_gets_others_after_five_seconds() 
     let mut bench = with_a_large_job();
     bench.pass(1_000);
     assert_eq!(claim(&mut bench, "w", 1), [""; 0]);
-    let too_little = |bench: &mut Bench| claim_as(bench, "w", &[("cores", Has::Amount(2))], 1);
+    let too_little = |bench: &mut Bench| claim_as(bench, "w", &[("cores", Resource::Amount(2))], 1);
     for id in ["small", "other"] {
         release(&mut bench, id);
     }
@@ -73,6 +75,10 @@ fn paused_queue_reserves_no_worker() {
     for is_paused in [true, false] {
         bench.act(Action::PauseQueue { queue: queue.clone(), is_paused }).unwrap();
     }
-    assert_eq!(claim(&mut bench, "other", 1), ["large"], "any worker with free capacity gets the job");
+    assert_eq!(
+        claim(&mut bench, "other", 1),
+        ["large"],
+        "any worker with free capacity gets the job"
+    );
     assert_eq!(claim(&mut bench, "w", 1), ["third"]);
 }

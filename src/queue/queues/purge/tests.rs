@@ -4,9 +4,10 @@ use std::{convert::Infallible, ops::RangeInclusive};
 
 use super::*;
 use crate::{
-    Action, Applied, BeatStatus, Cancel, Claim, Claimed, Command, Complete, Delay, Filter, Found,
-    GroupName, JobId, JobState, JobView, Limits, NewJob, OnDependencyFailure, Operation, Patch,
-    Record, RestoreError, RetryJobs, SetQueue, WallMs, WorkerId, invariants,
+    Action, ApplyResult, Cancel, Claim, ClaimedJob, Command, Complete, Delay, Filter, GroupName,
+    HeartbeatItemStatus, JobId, JobOrTombstone, JobState, JobView, Limits, NewJob,
+    OnDependencyFailure, Operation, Patch, Record, RestoreError, RetryJobs, SetQueue, WallMs,
+    WorkerId, invariants,
     state::tests::{Bench, grant_in, held, id_of, job, job_in},
 };
 
@@ -15,7 +16,7 @@ fn uncleared() -> Bench {
     Bench::with_limits(Limits { steps_max: 0, ..Limits::default() })
 }
 
-fn clear_up_to(bench: &mut Bench, steps_max: u32) -> Applied {
+fn clear_up_to(bench: &mut Bench, steps_max: u32) -> ApplyResult {
     bench.state.limits.steps_max = steps_max;
     let applied = bench.pass(0);
     bench.state.limits.steps_max = 0;
@@ -30,15 +31,15 @@ fn set_nothing() -> SetQueue {
     SetQueue::unchanged(queue("default"))
 }
 
-fn purge(bench: &mut Bench) -> Applied {
+fn purge(bench: &mut Bench) -> ApplyResult {
     let request_id = bench.fresh_claim().request_id;
     let action = Action::PurgeQueue(queue("default"));
     bench.apply(Command::Operate(Operation { request_id, action }))
 }
 
-fn count_in(applied: &Applied) -> u64 {
+fn count_in(applied: &ApplyResult) -> u64 {
     match applied.outcomes[0].result {
-        Ok(Answer::Purged { once: Once::First, count }) => count,
+        Ok(CommandReply::Purged { once: CallEffect::First, count }) => count,
         ref other => panic!("unexpected answer to a purge: {other:?}"),
     }
 }
@@ -59,7 +60,7 @@ fn grouped(id: &str, queue: &str) -> NewJob {
 
 fn view(bench: &Bench, id: &str) -> JobView {
     match bench.state.job(&id_of(id)) {
-        Some(Found::Job(view)) => *view,
+        Some(JobOrTombstone::Job(view)) => *view,
         other => panic!("{id} is {other:?}"),
     }
 }
@@ -156,17 +157,19 @@ fn tokens_of_purged_jobs_are_invalid_and_their_workers_are_told() {
             ended_as: Some(AttemptEnd::Cancelled),
         };
         assert_eq!(bench.complete(&grant), Err(stale));
-        assert_eq!(bench.beat(&grant, None), BeatStatus::CancelRequested);
+        assert_eq!(bench.beat(&grant, None), HeartbeatItemStatus::CancelRequested);
         let lost =
-            Claimed::Lost { job: id_of("1"), token: grant.token, state: JobState::Cancelled };
+            ClaimedJob::Lost { job: id_of("1"), token: grant.token, state: JobState::Cancelled };
         assert!(bench.state.would_grant(&claim));
         assert_eq!(bench.claim_with(claim.clone()), [lost]);
         let held = bench.state.for_worker(&WorkerId::parse("w1").unwrap(), 10);
         assert_eq!((held.count, held.jobs.len()), (0, 0));
         let cancel = Command::Cancel(Cancel { job: id_of("1") });
-        assert_eq!(bench.run(cancel), Ok(Answer::Cancelled(Once::Duplicate)));
-        let Ok(Answer::Added(added)) = bench.add(job("1")) else { panic!("a repeat is accepted") };
-        assert_eq!((added[0].once, added[0].state), (Once::Duplicate, JobState::Cancelled));
+        assert_eq!(bench.run(cancel), Ok(CommandReply::Cancelled(CallEffect::Duplicate)));
+        let Ok(CommandReply::Added(added)) = bench.add(job("1")) else {
+            panic!("a repeat is accepted")
+        };
+        assert_eq!((added[0].once, added[0].state), (CallEffect::Duplicate, JobState::Cancelled));
         assert_eq!(bench.rev(), rev);
         clear_up_to(&mut bench, 10);
     }
@@ -298,9 +301,9 @@ fn purged_job_is_buried_when_the_retention_since_its_purge_is_over() {
     clear_up_to(&mut bench, 1);
     bench.state.limits.steps_max = 10;
     bench.pass(599_999);
-    assert!(matches!(bench.state.job(&id_of("1")), Some(Found::Job(_))));
+    assert!(matches!(bench.state.job(&id_of("1")), Some(JobOrTombstone::Job(_))));
     bench.pass(1);
-    assert!(matches!(bench.state.job(&id_of("1")), Some(Found::Tombstone(_))));
+    assert!(matches!(bench.state.job(&id_of("1")), Some(JobOrTombstone::Tombstone(_))));
 }
 
 #[test]
@@ -349,7 +352,7 @@ fn purged_queue_can_be_deleted_at_once_and_disappears_with_its_last_job() {
     add_all(&mut bench, 1..=2);
     purge(&mut bench);
     let delete = Action::DeleteQueue(queue("default"));
-    assert_eq!(bench.act(delete), Ok(Answer::QueueDeleted(Once::First)));
+    assert_eq!(bench.act(delete), Ok(CommandReply::QueueDeleted(CallEffect::First)));
     assert_restores(&bench);
     clear_up_to(&mut bench, 10);
     assert_eq!(bench.state_of("2"), JobState::Cancelled);
@@ -414,7 +417,7 @@ fn bulk_retry_of_cancelled_jobs_takes_cleared_and_purged_ones_in_add_order() {
     let running = RetryJobs { state: JobState::Running, ..retry.clone() };
     assert_eq!(bench.state.retriable(&running), []);
     let retried = bench.act(Action::RetryJobs(retry));
-    assert_eq!(retried, Ok(Answer::Retried { once: Once::First, jobs: expected }));
+    assert_eq!(retried, Ok(CommandReply::Retried { once: CallEffect::First, jobs: expected }));
     assert_restores(&bench);
     assert_eq!(clear_up_to(&mut bench, 10).changes, [ended("5")]);
     assert_eq!(bench.claim_ids(|_| ()), ["1", "2", "3", "4"]);

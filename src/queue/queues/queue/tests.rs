@@ -4,8 +4,8 @@ use std::convert::Infallible;
 
 use super::*;
 use crate::{
-    Action, Add, Applied, Cancel, Claim, Command, Complete, JobState, NewJob, Operation, Payload,
-    QueueView, WallMs, WorkType, invariants,
+    Action, Add, ApplyResult, Cancel, Claim, Command, Complete, JobState, NewJob, Operation,
+    Payload, QueueView, WallMs, WorkType, invariants,
     state::tests::{Bench, held, id_of, job, job_in},
 };
 
@@ -20,7 +20,7 @@ fn keep() -> SetQueue {
 
 fn set(bench: &mut Bench, set: SetQueue) -> bool {
     match bench.act(Action::SetQueue(set)) {
-        Ok(Answer::QueueSet { is_new, .. }) => is_new,
+        Ok(CommandReply::QueueSet { is_new, .. }) => is_new,
         other => panic!("the queue was not set: {other:?}"),
     }
 }
@@ -35,7 +35,7 @@ fn add_all(bench: &mut Bench, ids: &[&str]) {
     }
 }
 
-fn add_list(bench: &mut Bench, ids: &[&str]) -> Result<Answer, Rejection> {
+fn add_list(bench: &mut Bench, ids: &[&str]) -> Result<CommandReply, Rejection> {
     bench.run(Command::Add(Add { jobs: ids.iter().map(|id| job(id)).collect() }))
 }
 
@@ -43,7 +43,7 @@ fn view(bench: &Bench) -> QueueView {
     bench.state.queue(&queue("default")).unwrap()
 }
 
-fn act(bench: &mut Bench, action: Action) -> Applied {
+fn act(bench: &mut Bench, action: Action) -> ApplyResult {
     let request_id = bench.fresh_claim().request_id;
     bench.apply(Command::Operate(Operation { request_id, action }))
 }
@@ -390,7 +390,7 @@ fn deleted_queue_stays_while_it_has_jobs_and_loses_its_settings() {
     bench.run(Command::Cancel(Cancel { job: id_of("1") })).unwrap();
     let rev = bench.rev();
     let delete = Action::DeleteQueue(queue("default"));
-    assert_eq!(bench.act(delete.clone()), Ok(Answer::QueueDeleted(Once::First)));
+    assert_eq!(bench.act(delete.clone()), Ok(CommandReply::QueueDeleted(CallEffect::First)));
     assert_eq!(bench.rev(), rev + 1);
     assert!(matches!(bench.act(delete.clone()), Err(Rejection::QueueNotFound { .. })));
     assert_eq!((bench.state.queue(&queue("default")), bench.state.queues()), (None, Vec::new()));

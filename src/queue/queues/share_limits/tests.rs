@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::{
-    Action, AddWith, Command, Conditions, ConfigureQueue, Has, Need, Needs, NewJob, SetPlacement,
-    SetQueue,
+    Action, AddWithConditions, Command, Conditions, ConfigureQueue, Need, Needs, NewJob, Resource,
+    SetPlacement, SetQueue,
     model::conditions::tests::{claim_as, of},
     state::tests::{Bench, held, job_in},
 };
@@ -20,7 +20,7 @@ fn configured(shares: SetShareLimits, reserve_after_ms: Patch<u64>) -> Bench {
 
 fn add(bench: &mut Bench, job: NewJob, share: &str, needs: Needs) {
     let conditions = vec![Conditions { share: share.parse().ok(), needs, ..Conditions::default() }];
-    let add = AddWith { jobs: vec![job], conditions, private: BTreeSet::new() };
+    let add = AddWithConditions { jobs: vec![job], conditions, private: BTreeSet::new() };
     bench.run(Command::AddWith(add)).unwrap();
 }
 
@@ -35,7 +35,7 @@ fn a_reserved_worker_is_released_when_the_share_of_its_job_closes_and_only_then(
     for (id, share, cores) in [("small", "a", 1), ("large", "b", 4), ("other", "c", 1)] {
         add(&mut bench, job_in(id, "q", "t", 50), share, of("cores", Need::Amount(cores)));
     }
-    let claim = |bench: &mut Bench| claim_as(bench, "w", &[("cores", Has::Amount(4))], 3);
+    let claim = |bench: &mut Bench| claim_as(bench, "w", &[("cores", Resource::Amount(4))], 3);
     let is_reserved = |bench: &Bench| bench.state.is_kept_free(&"w".parse().unwrap());
     assert_eq!(claim(&mut bench), ["small"]);
     pause(&mut bench, "a", 1_000);
@@ -71,6 +71,6 @@ fn a_queue_whose_shares_are_all_closed_is_explained_by_a_job_that_waits() {
     }
     assert_eq!(bench.claim_ids(|_| ()), ["runs"]);
     let next = bench.state.next_of(&"q".parse().unwrap()).unwrap();
-    let reason = Obstacle::ShareLeases { share: "a".parse().unwrap(), limit: 1 };
+    let reason = WaitReason::ShareLeases { share: "a".parse().unwrap(), limit: 1 };
     assert_eq!(bench.state.why(&next).unwrap().obstacles, [reason]);
 }

@@ -25,7 +25,7 @@ impl Fed {
         fed
     }
 
-    fn run(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<Answer> {
+    fn run(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<CommandReply> {
         self.stamp.clock.0 += 1;
         let entry = Entry { stamp: self.stamp, commands: commands.into_iter().collect() };
         let entry = bincode::deserialize(&bincode::serialize(&entry).unwrap()).unwrap();
@@ -62,7 +62,7 @@ impl Fed {
             let (mut job, mut conditions) = (NewJob::plain(named(n, 26)), Conditions::default());
             edit(n, &mut job, &mut conditions);
             let (jobs, conditions) = (vec![job], vec![conditions]);
-            Command::AddWith(AddWith { jobs, conditions, private: BTreeSet::new() })
+            Command::AddWith(AddWithConditions { jobs, conditions, private: BTreeSet::new() })
         }));
         self
     }
@@ -72,7 +72,7 @@ impl Fed {
     }
 
     /// Claims all ready jobs, `max` with each claim.
-    fn claim(&mut self, max: u32, edit: impl Fn(usize, &mut ClaimWith)) -> Vec<Holding> {
+    fn claim(&mut self, max: u32, edit: impl Fn(usize, &mut ClaimWithCapacity)) -> Vec<LeaseRef> {
         let first = self.requests;
         self.requests += MANY;
         let claims = (0..MANY / max as usize).map(|n| {
@@ -86,23 +86,25 @@ impl Fed {
                 request_id: named(first + n, 26),
                 labels: [].into(),
             };
-            let mut with =
-                ClaimWith { claim, capacity: [("cpu".into(), Has::Amount(1 << 40))].into() };
+            let mut with = ClaimWithCapacity {
+                claim,
+                capacity: [("cpu".into(), Resource::Amount(1 << 40))].into(),
+            };
             edit(n, &mut with);
             Command::ClaimWith(Box::new(with))
         });
         let claimed = self.run(claims).into_iter().flat_map(|answer| match answer {
-            Answer::Claimed(claimed) => claimed,
+            CommandReply::Claimed(claimed) => claimed,
             other => panic!("{other:?}"),
         });
         let held = claimed.map(|claimed| match claimed {
-            Claimed::Granted(grant) => Holding { job: grant.job, token: grant.token },
-            Claimed::Lost { .. } => panic!("the claim is new"),
+            ClaimedJob::Granted(grant) => LeaseRef { job: grant.job, token: grant.token },
+            ClaimedJob::Lost { .. } => panic!("the claim is new"),
         });
         held.collect()
     }
 
-    fn settle(&mut self, max: u32, command: impl Fn(usize, Holding) -> Command) -> &mut Self {
+    fn settle(&mut self, max: u32, command: impl Fn(usize, LeaseRef) -> Command) -> &mut Self {
         let held = self.claim(max, |_, _| ());
         self.run(held.into_iter().enumerate().map(|(n, holding)| command(n, holding)));
         self
@@ -124,7 +126,7 @@ impl Fed {
     fn make_room(&mut self) {
         self.pass(2_000);
         let room = EvictFinishedJobs { most: 600, with_results: false };
-        while self.run([Command::MakeRoom(room)]) != [Answer::RoomMade(0)] {}
+        while self.run([Command::MakeRoom(room)]) != [CommandReply::RoomMade(0)] {}
     }
 }
 
@@ -154,11 +156,14 @@ fn depend(fed: &mut Fed, count: usize, id_len: usize) {
 fn schedule(number: usize, job: NewJob) -> Action {
     Action::SetSchedule(Box::new(SetSchedule {
         schedule: named(number, 20),
-        times: Times::Cron { expression: "*/5 * * * *".into(), time_zone: "Europe/Berlin".into() },
+        times: Recurrence::Cron {
+            expression: "*/5 * * * *".into(),
+            time_zone: "Europe/Berlin".into(),
+        },
         job,
         conditions: Conditions::default(),
-        missed: Missed::All(3),
-        overlap: Overlap::Add,
+        missed: MissedRunPolicy::All(3),
+        overlap: OverlapPolicy::Add,
         is_paused: None,
         next: Some(WallMs(u64::MAX / 2)),
     }))
@@ -232,7 +237,11 @@ const WAITING: &[Shape] = &[
                 tags: [(UNIQUE_TAG.into(), "k".into())].into(),
                 ..NewJob::plain(named(n, 26))
             };
-            let add = AddWith { jobs: vec![job], conditions: Vec::new(), private: BTreeSet::new() };
+            let add = AddWithConditions {
+                jobs: vec![job],
+                conditions: Vec::new(),
+                private: BTreeSet::new(),
+            };
             Command::AddUnique(Box::new(AddUnique { add, modes: vec![Some(OnDuplicate::Skip)] }))
         }));
     }),
@@ -307,20 +316,20 @@ const WORKED_ON: &[Shape] = &[
         fed.claim(100, |_, _| ());
     }),
     ("a label", |fed| {
-        let labelled = |n, with: &mut ClaimWith| {
+        let labelled = |n, with: &mut ClaimWithCapacity| {
             (with.claim.worker, with.claim.labels) = (named(n, 12), pairs(n, 1, 8));
         };
         fed.plain().claim(1, labelled);
     }),
     ("long labels", |fed| {
-        let labelled = |n, with: &mut ClaimWith| {
+        let labelled = |n, with: &mut ClaimWithCapacity| {
             (with.claim.worker, with.claim.labels) = (named(n, 12), pairs(n, 16, 256));
         };
         fed.plain().claim(1, labelled);
     }),
     ("progress", |fed| {
         fed.plain().settle(1, |_, holding| {
-            let items = vec![Beat { holding, lease_ms: None, progress: Some(json(3000)) }];
+            let items = vec![HeartbeatItem { holding, lease_ms: None, progress: Some(json(3000)) }];
             Command::Heartbeat(Heartbeat { worker: None, items })
         });
     }),

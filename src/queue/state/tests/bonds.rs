@@ -4,7 +4,7 @@ use super::*;
 
 fn view_of(bench: &Bench, id: &str) -> crate::JobView {
     match bench.state.job(&id_of(id)) {
-        Some(Found::Job(view)) => *view,
+        Some(JobOrTombstone::Job(view)) => *view,
         other => panic!("{id} is {other:?}"),
     }
 }

@@ -8,13 +8,13 @@ fn same_verb_under_a_spent_token_answers_as_it_did_even_after_a_newer_grant() {
     let mut bench = Bench::new();
     bench.add(job("1")).unwrap();
     let first = bench.claim();
-    let Ok(Answer::Retrying { run_at, .. }) = bench.fail(&first, Retry::Backoff) else {
+    let Ok(CommandReply::Retrying { run_at, .. }) = bench.fail(&first, Retry::Backoff) else {
         panic!("the first attempt of three is retried")
     };
     bench.pass(1_000);
     bench.claim();
     let rev = bench.rev();
-    let repeated = Answer::Retrying { once: Once::Duplicate, run_at };
+    let repeated = CommandReply::Retrying { once: CallEffect::Duplicate, run_at };
     assert_eq!(bench.fail(&first, Retry::Never), Ok(repeated));
     assert!(matches!(
         bench.complete(&first),
@@ -39,9 +39,9 @@ fn repeated_claim_returns_the_same_grants_with_what_is_left_of_them() {
     let again = bench.claim_with(claim.clone());
     let (done, kept) = (grant_in(&first[0]), grant_in(&first[1]));
     let lost =
-        Claimed::Lost { job: done.job.clone(), token: done.token, state: JobState::Completed };
+        ClaimedJob::Lost { job: done.job.clone(), token: done.token, state: JobState::Completed };
     let still = Grant { lease_expires_in_ms: 29_900, ..kept.clone() };
-    assert_eq!(again, [lost, Claimed::Granted(still)]);
+    assert_eq!(again, [lost, ClaimedJob::Granted(still)]);
     let other = Claim { max: 3, ..claim };
     assert_eq!(bench.run(Command::Claim(other)), Err(Rejection::RequestIdConflict));
     assert_eq!(bench.rev(), rev);
@@ -66,12 +66,12 @@ fn job_remembers_its_last_32_attempts_and_their_claims_only() {
     let first = grant_in(&bench.claim_with(first_claim.clone())[0]).clone();
     bench.release(&first).unwrap();
     for _ in 0..32 {
-        assert_eq!(bench.release(&first), Ok(Answer::Released(Once::Duplicate)));
+        assert_eq!(bench.release(&first), Ok(CommandReply::Released(CallEffect::Duplicate)));
         let grant = bench.claim();
         bench.release(&grant).unwrap();
     }
     assert!(matches!(bench.release(&first), Err(Rejection::StaleToken { ended_as: None, .. })));
-    assert!(matches!(&bench.claim_with(first_claim)[..], [Claimed::Granted(_)]));
+    assert!(matches!(&bench.claim_with(first_claim)[..], [ClaimedJob::Granted(_)]));
 }
 
 #[test]
@@ -80,9 +80,9 @@ fn cancelled_lease_is_dead_at_once_and_its_worker_is_told() {
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     let cancel = Command::Cancel(Cancel { job: id_of("1") });
-    assert_eq!(bench.run(cancel.clone()), Ok(Answer::Cancelled(Once::First)));
-    assert_eq!(bench.run(cancel), Ok(Answer::Cancelled(Once::Duplicate)));
-    assert_eq!(bench.beat(&grant, None), BeatStatus::CancelRequested);
+    assert_eq!(bench.run(cancel.clone()), Ok(CommandReply::Cancelled(CallEffect::First)));
+    assert_eq!(bench.run(cancel), Ok(CommandReply::Cancelled(CallEffect::Duplicate)));
+    assert_eq!(bench.beat(&grant, None), HeartbeatItemStatus::CancelRequested);
     assert!(matches!(
         bench.complete(&grant),
         Err(Rejection::StaleToken { ended_as: Some(crate::AttemptEnd::Cancelled), .. })
@@ -99,7 +99,7 @@ fn repeated_complete_lists_no_more_jobs_than_it_names() {
     let mut complete = |then: &[&str]| {
         let then = then.iter().map(|id| job(id)).collect();
         match bench.run(Command::Complete(Complete { holding: held(&grant), result: None, then })) {
-            Ok(Answer::Completed { then, .. }) => then,
+            Ok(CommandReply::Completed { then, .. }) => then,
             other => panic!("unexpected answer to a complete: {other:?}"),
         }
     };
@@ -133,5 +133,8 @@ fn invalid_follow_up_rejects_the_completion_and_leaves_the_lease() {
     let complete = Complete { holding: held(&grant), result: None, then };
     let rejected = bench.run(Command::Complete(complete));
     assert!(matches!(rejected, Err(Rejection::Invalid { index: 0, .. })), "{rejected:?}");
-    assert!(matches!(bench.complete(&grant), Ok(Answer::Completed { once: Once::First, .. })));
+    assert!(matches!(
+        bench.complete(&grant),
+        Ok(CommandReply::Completed { once: CallEffect::First, .. })
+    ));
 }

@@ -14,7 +14,7 @@ fn dependency_of_which_only_a_tombstone_is_left_counts_as_it_ended() {
     bench.run(Command::Cancel(Cancel { job: id_of("off") })).unwrap();
     bench.pass(3_600_000);
     for id in ["done", "off"] {
-        assert!(matches!(bench.state.job(&id_of(id)), Some(Found::Tombstone(_))));
+        assert!(matches!(bench.state.job(&id_of(id)), Some(JobOrTombstone::Tombstone(_))));
     }
     bench.add(after("1", &["done"])).unwrap();
     bench.add(after("2", &["off"])).unwrap();
@@ -29,7 +29,9 @@ fn tombstone_keeps_the_id_the_content_the_state_and_the_token_of_its_job() {
     let grant = bench.claim();
     bench.complete(&grant).unwrap();
     bench.pass(3_600_000);
-    let Some(Found::Tombstone(left)) = bench.state.job(&id_of("1")) else { panic!("a tombstone") };
+    let Some(JobOrTombstone::Tombstone(left)) = bench.state.job(&id_of("1")) else {
+        panic!("a tombstone")
+    };
     assert_eq!((left.id, left.state), (id_of("1"), JobState::Completed));
     assert_eq!(left.token, Some(grant.token));
     let other = NewJob { priority: 1, ..job("1") };
@@ -52,11 +54,11 @@ fn finished_jobs_and_tombstones_stay_as_long_as_the_contract_says() {
         bench.complete(&grant).unwrap();
         let kept = |bench: &Bench| bench.state.job(&id_of("1"));
         bench.pass(retention_ms - 1);
-        assert!(matches!(kept(&bench), Some(Found::Job(_))), "not yet");
+        assert!(matches!(kept(&bench), Some(JobOrTombstone::Job(_))), "not yet");
         bench.pass(1);
-        assert!(matches!(kept(&bench), Some(Found::Tombstone(_))));
+        assert!(matches!(kept(&bench), Some(JobOrTombstone::Tombstone(_))));
         bench.pass(tombstone_ms - 1);
-        assert!(matches!(kept(&bench), Some(Found::Tombstone(_))), "not yet");
+        assert!(matches!(kept(&bench), Some(JobOrTombstone::Tombstone(_))), "not yet");
         bench.pass(1);
         assert_eq!(kept(&bench), None);
     }
@@ -71,10 +73,15 @@ fn tombstone_answers_for_its_job_and_goes_in_its_time() {
     let grant = bench.claim();
     bench.complete(&grant).unwrap();
     bench.pass(3_600_000);
-    assert!(matches!(bench.state.job(&id_of("1")), Some(Found::Tombstone(_))));
-    assert!(matches!(bench.complete(&grant), Ok(Answer::Completed { once: Once::Duplicate, .. })));
-    let Ok(Answer::Added(added)) = bench.add(job("1")) else { panic!("a repeat is accepted") };
-    assert_eq!((added[0].once, added[0].state), (Once::Duplicate, JobState::Completed));
+    assert!(matches!(bench.state.job(&id_of("1")), Some(JobOrTombstone::Tombstone(_))));
+    assert!(matches!(
+        bench.complete(&grant),
+        Ok(CommandReply::Completed { once: CallEffect::Duplicate, .. })
+    ));
+    let Ok(CommandReply::Added(added)) = bench.add(job("1")) else {
+        panic!("a repeat is accepted")
+    };
+    assert_eq!((added[0].once, added[0].state), (CallEffect::Duplicate, JobState::Completed));
     bench.pass(3_600_000);
     assert_eq!(bench.state.job(&id_of("1")), None);
 }
@@ -90,12 +97,15 @@ fn adds_are_refused_while_every_tombstone_is_taken() {
         bench.complete(&grant).unwrap();
     }
     bench.pass(10);
-    assert!(!bench.state.deadlines().is_behind, "waiting for capacity doesn't count as work left over");
+    assert!(
+        !bench.state.deadlines().is_behind,
+        "waiting for capacity doesn't count as work left over"
+    );
     let full = bench.add(job("3"));
     assert!(matches!(full, Err(Rejection::Full { retry_after_ms: 300_000, .. })), "{full:?}");
     assert!(bench.add(job("1")).is_ok(), "a repeat is still answered");
     bench.pass(300_000);
-    assert!(matches!(bench.state.job(&id_of("2")), Some(Found::Tombstone(_))));
+    assert!(matches!(bench.state.job(&id_of("2")), Some(JobOrTombstone::Tombstone(_))));
 }
 
 #[test]
@@ -108,10 +118,10 @@ fn removed_job_is_reported_once_in_full_and_not_hashed() {
     let until = ClockMs(bench.state.clock().0 + 3_600_000);
     let applied = bench.pass(3_600_000);
     let [departed] = &applied.departed.0[..] else { panic!("one departed: {applied:?}") };
-    assert_eq!(Some(Found::Job(Box::new(departed.view()))), before);
+    assert_eq!(Some(JobOrTombstone::Job(Box::new(departed.view()))), before);
     assert_eq!(departed.retained_until(), Some(until));
     assert_eq!(departed.content_bytes(), departed.view().payload.bytes.len());
-    let unseen = Applied { departed: Departed::default(), ..applied.clone() };
+    let unseen = ApplyResult { departed: Departed::default(), ..applied.clone() };
     assert_eq!((chain::hash_of(&unseen), &unseen), (chain::hash_of(&applied), &applied));
     assert!(bench.pass(1).departed.0.is_empty());
 }

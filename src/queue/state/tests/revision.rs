@@ -11,7 +11,7 @@ fn neither_tick_nor_rejection_nor_duplicate_raises_the_revision() {
     bench.pass(5);
     bench.add(job("1")).unwrap();
     bench.add(NewJob { priority: 1, ..job("1") }).unwrap_err();
-    let unknown = Holding { job: id_of("2"), token: Token(1) };
+    let unknown = LeaseRef { job: id_of("2"), token: Token(1) };
     bench.run(Command::Start(unknown)).unwrap_err();
     assert_eq!(bench.rev(), rev);
     assert_ne!(bench.state.hash(), hash, "the hash covers every entry");

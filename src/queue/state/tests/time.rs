@@ -38,10 +38,16 @@ fn heartbeat_makes_it_running_and_never_shortens_the_lease() {
     let mut bench = Bench::new();
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
-    assert_eq!(bench.beat(&grant, Some(200)), BeatStatus::Extended { lease_expires_in_ms: 30_000 });
+    assert_eq!(
+        bench.beat(&grant, Some(200)),
+        HeartbeatItemStatus::Extended { lease_expires_in_ms: 30_000 }
+    );
     assert_eq!(bench.state_of("1"), JobState::Running);
     bench.pass(10_000);
-    assert_eq!(bench.beat(&grant, None), BeatStatus::Extended { lease_expires_in_ms: 30_000 });
+    assert_eq!(
+        bench.beat(&grant, None),
+        HeartbeatItemStatus::Extended { lease_expires_in_ms: 30_000 }
+    );
 }
 
 /// api 1.token.until-applied
@@ -55,7 +61,7 @@ fn lease_past_its_deadline_holds_until_its_end_is_applied() {
     let (_, second) = (bench.claim(), bench.claim());
     bench.stamp.clock.0 += 40_000;
     let completed = bench.complete(&second);
-    assert!(matches!(completed, Ok(Answer::Completed { once: Once::First, .. })));
+    assert!(matches!(completed, Ok(CommandReply::Completed { once: CallEffect::First, .. })));
     assert_eq!(bench.state_of("1"), JobState::Pending);
 }
 
@@ -98,7 +104,7 @@ fn failed_attempt_waits_for_its_backoff() {
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     let run_at = WallMs(bench.stamp.wall.0 + 1_000);
-    let retrying = Answer::Retrying { once: Once::First, run_at };
+    let retrying = CommandReply::Retrying { once: CallEffect::First, run_at };
     assert_eq!(bench.fail(&grant, Retry::Backoff), Ok(retrying));
     bench.pass(999);
     assert_eq!(bench.state_of("1"), JobState::Scheduled);

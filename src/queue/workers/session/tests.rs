@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::{
-    Action, AttemptView, BeatStatus, Claimed, Command, Found, Grant, JobState, Limits, NewJob,
-    QueueName,
+    Action, AttemptView, ClaimedJob, Command, Grant, HeartbeatItemStatus, JobOrTombstone, JobState,
+    Limits, NewJob, QueueName,
     state::tests::{Bench, grant_in, held, id_of, job},
 };
 
@@ -20,10 +20,10 @@ fn claim_in(bench: &mut Bench, name: &str, session: u64) -> Claim {
     Claim { worker: worker(name), session: Some(session), max: 1000, ..bench.fresh_claim() }
 }
 
-fn claim(bench: &mut Bench, name: &str, session: u64) -> Result<Vec<Claimed>, Rejection> {
+fn claim(bench: &mut Bench, name: &str, session: u64) -> Result<Vec<ClaimedJob>, Rejection> {
     let claim = claim_in(bench, name, session);
     match bench.run(Command::Claim(claim)) {
-        Ok(Answer::Claimed(jobs)) => Ok(jobs),
+        Ok(CommandReply::Claimed(jobs)) => Ok(jobs),
         Ok(other) => panic!("unexpected answer to a claim: {other:?}"),
         Err(rejection) => Err(rejection),
     }
@@ -33,13 +33,13 @@ fn granted(bench: &mut Bench, name: &str, session: u64) -> Grant {
     grant_in(&claim(bench, name, session).unwrap()[0]).clone()
 }
 
-fn down(bench: &mut Bench, name: &str, session: u64) -> Result<Answer, Rejection> {
+fn down(bench: &mut Bench, name: &str, session: u64) -> Result<CommandReply, Rejection> {
     bench.run(Command::WorkerDown(WorkerDown { worker: worker(name), session }))
 }
 
 fn last_attempt(bench: &Bench, id: &str) -> AttemptView {
     match bench.state.job(&id_of(id)) {
-        Some(Found::Job(job)) => job.attempts.last().unwrap().clone(),
+        Some(JobOrTombstone::Job(job)) => job.attempts.last().unwrap().clone(),
         other => panic!("{id} is {other:?}"),
     }
 }
@@ -49,8 +49,9 @@ fn sessions(bench: &Bench) -> Vec<(String, u64, usize)> {
     views.map(|view| (view.worker.to_string(), view.session, view.held)).collect()
 }
 
-const FIRST: Result<Answer, Rejection> = Ok(Answer::WorkerDown(Once::First));
-const DUPLICATE: Result<Answer, Rejection> = Ok(Answer::WorkerDown(Once::Duplicate));
+const FIRST: Result<CommandReply, Rejection> = Ok(CommandReply::WorkerDown(CallEffect::First));
+const DUPLICATE: Result<CommandReply, Rejection> =
+    Ok(CommandReply::WorkerDown(CallEffect::Duplicate));
 
 #[test]
 fn down_session_loses_its_jobs_at_once_and_they_keep_their_places() {
@@ -61,7 +62,7 @@ fn down_session_loses_its_jobs_at_once_and_they_keep_their_places() {
     assert_eq!(down(&mut bench, "w1", 7), FIRST);
     assert_eq!(bench.state_of("1"), JobState::Pending);
     assert_eq!(last_attempt(&bench, "1").end, Some(AttemptEnd::WorkerDown));
-    assert_eq!(bench.beat(&grant, None), BeatStatus::Lost);
+    assert_eq!(bench.beat(&grant, None), HeartbeatItemStatus::Lost);
     let stale = bench.complete(&grant);
     let ended_as = Some(AttemptEnd::WorkerDown);
     assert!(matches!(&stale, Err(Rejection::StaleToken { ended_as: it, .. }) if *it == ended_as));
@@ -75,7 +76,9 @@ fn attempt_of_a_down_session_is_lost_and_the_last_one_fails_the_job() {
     for (session, lost, state) in [(1, 1, JobState::Pending), (2, 2, JobState::Failed)] {
         granted(&mut bench, "w1", session);
         down(&mut bench, "w1", session).unwrap();
-        let Some(Found::Job(job)) = bench.state.job(&id_of("1")) else { panic!("it is a job") };
+        let Some(JobOrTombstone::Job(job)) = bench.state.job(&id_of("1")) else {
+            panic!("it is a job")
+        };
         assert_eq!((job.attempts_used, job.attempts_lost, job.state), (lost, lost, state));
     }
 }
@@ -93,10 +96,11 @@ fn declaring_a_session_down_affects_no_later_session_other_worker_or_claim_witho
     let grants = [take("w1", None), take("w1", Some(8)), take("w2", Some(7))];
     assert_eq!(down(&mut bench, "w1", 7), DUPLICATE);
     for grant in &grants {
-        assert!(matches!(bench.beat(grant, None), BeatStatus::Extended { .. }));
+        assert!(matches!(bench.beat(grant, None), HeartbeatItemStatus::Extended { .. }));
     }
     assert_eq!(down(&mut bench, "w1", 8), FIRST);
-    let is_lost = grants.each_ref().map(|grant| bench.beat(grant, None) == BeatStatus::Lost);
+    let is_lost =
+        grants.each_ref().map(|grant| bench.beat(grant, None) == HeartbeatItemStatus::Lost);
     assert_eq!(is_lost, [false, true, false]);
 }
 
@@ -128,7 +132,7 @@ fn later_session_ends_earlier_leases_even_if_it_gets_no_jobs() {
     assert!(bench.state.would_grant(&later), "the claim needs an entry although no job is ready");
     assert!(bench.claim_with(later.clone()).is_empty());
     assert_eq!(last_attempt(&bench, "1").end, Some(AttemptEnd::WorkerDown));
-    assert_eq!(bench.beat(&grant, None), BeatStatus::Lost);
+    assert_eq!(bench.beat(&grant, None), HeartbeatItemStatus::Lost);
     assert!(bench.state.would_grant(&later));
     assert_eq!(grant_in(&bench.claim_with(later)[0]).job, id_of("1"));
 }
@@ -170,7 +174,7 @@ fn claim_without_a_session_does_not_affect_sessions() {
     single.max = 1;
     let grant = grant_in(&bench.claim_with(single)[0]).clone();
     assert_eq!(bench.claim_ids(|_| ()), ["2"]);
-    assert!(matches!(bench.beat(&grant, None), BeatStatus::Extended { .. }));
+    assert!(matches!(bench.beat(&grant, None), HeartbeatItemStatus::Extended { .. }));
     assert!(claim(&mut bench, "w1", 6).is_err());
 }
 
@@ -182,7 +186,7 @@ fn conflicting_claim_of_a_later_session_changes_nothing() {
     let grant = grant_in(&bench.claim_with(earlier.clone())[0]).clone();
     let conflicting = Claim { session: Some(8), ..earlier };
     assert_eq!(bench.run(Command::Claim(conflicting)), Err(Rejection::RequestIdConflict));
-    assert!(matches!(bench.beat(&grant, None), BeatStatus::Extended { .. }));
+    assert!(matches!(bench.beat(&grant, None), HeartbeatItemStatus::Extended { .. }));
 }
 
 #[test]
@@ -251,7 +255,7 @@ fn token_identifies_the_session_that_holds_the_lease() {
     let grant = granted(&mut bench, "w1", 7);
     let holding = held(&grant);
     assert_eq!(bench.state.session_under(&holding), Some((worker("w1"), 7)));
-    let other = Holding { token: Token(grant.token.0 + 1), ..holding.clone() };
+    let other = LeaseRef { token: Token(grant.token.0 + 1), ..holding.clone() };
     assert_eq!(bench.state.session_under(&other), None);
     bench.complete(&grant).unwrap();
     assert_eq!(bench.state.session_under(&holding), None);
@@ -267,10 +271,10 @@ fn unlisted_worker_cannot_be_declared_down_and_its_leases_expire() {
     bench.pass(100);
     let refused = down(&mut bench, "w2", 7);
     assert!(matches!(refused, Err(Rejection::Full { retry_after_ms: 400, .. })), "{refused:?}");
-    assert!(matches!(bench.beat(&grant, None), BeatStatus::Extended { .. }));
+    assert!(matches!(bench.beat(&grant, None), HeartbeatItemStatus::Extended { .. }));
     bench.pass(400); // w1 is forgotten
     assert_eq!(down(&mut bench, "w2", 7), FIRST);
-    assert_eq!(bench.beat(&grant, None), BeatStatus::Lost);
+    assert_eq!(bench.beat(&grant, None), HeartbeatItemStatus::Lost);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    Action, Beat, Cancel, Claimed, Command, Grant, Limits, Token,
+    Action, Cancel, ClaimedJob, Command, Grant, HeartbeatItem, Limits, Token,
     state::tests::{Bench, held, id_of, job},
 };
 
@@ -10,7 +10,7 @@ fn worker(name: &str) -> WorkerId {
     WorkerId::parse(name).unwrap()
 }
 
-fn drain(bench: &mut Bench, name: &str, is_draining: bool) -> Result<Answer, Rejection> {
+fn drain(bench: &mut Bench, name: &str, is_draining: bool) -> Result<CommandReply, Rejection> {
     bench.act(Action::DrainWorker { worker: worker(name), is_draining })
 }
 
@@ -22,17 +22,18 @@ fn claim_by(bench: &mut Bench, name: &str) -> Claim {
 fn granted_to(bench: &mut Bench, name: &str) -> Grant {
     let claim = claim_by(bench, name);
     match bench.claim_with(claim).remove(0) {
-        Claimed::Granted(grant) => grant,
-        lost @ Claimed::Lost { .. } => panic!("a new claim got {lost:?}"),
+        ClaimedJob::Granted(grant) => grant,
+        lost @ ClaimedJob::Lost { .. } => panic!("a new claim got {lost:?}"),
     }
 }
 
 /// Sends a heartbeat for these leases. Returns whether the worker is told to stop claiming.
 fn beat(bench: &mut Bench, named: Option<&str>, grants: &[&Grant]) -> bool {
-    let item = |grant: &&Grant| Beat { holding: held(grant), lease_ms: None, progress: None };
+    let item =
+        |grant: &&Grant| HeartbeatItem { holding: held(grant), lease_ms: None, progress: None };
     let items = grants.iter().map(item).collect();
     match bench.run(Command::Heartbeat(Heartbeat { worker: named.map(worker), items })) {
-        Ok(Answer::Heartbeat { drain, .. }) => drain,
+        Ok(CommandReply::Heartbeat { drain, .. }) => drain,
         other => panic!("unexpected answer to a heartbeat: {other:?}"),
     }
 }
@@ -136,11 +137,11 @@ fn draining_worker_gets_no_new_jobs_and_is_told_by_its_heartbeat() {
         bench.add(job(id)).unwrap();
     }
     let earlier = claim_by(&mut bench, "w1");
-    let Claimed::Granted(grant) = bench.claim_with(earlier.clone()).remove(0) else {
+    let ClaimedJob::Granted(grant) = bench.claim_with(earlier.clone()).remove(0) else {
         panic!("a job is ready")
     };
     assert!(!beat(&mut bench, None, &[&grant]));
-    assert_eq!(drain(&mut bench, "w1", true), Ok(Answer::DrainSet(Once::First)));
+    assert_eq!(drain(&mut bench, "w1", true), Ok(CommandReply::DrainSet(CallEffect::First)));
 
     let later = claim_by(&mut bench, "w1");
     assert!(!bench.state.would_grant(&later));
@@ -160,7 +161,10 @@ fn draining_raises_the_revision_only_when_it_changes_something() {
     let mut bench = Bench::new();
     let mut raised = |name: &str, is_draining: bool| {
         let rev = bench.rev();
-        assert_eq!(drain(&mut bench, name, is_draining), Ok(Answer::DrainSet(Once::First)));
+        assert_eq!(
+            drain(&mut bench, name, is_draining),
+            Ok(CommandReply::DrainSet(CallEffect::First))
+        );
         bench.rev() - rev
     };
     let calls = [("w1", true), ("w1", true), ("w1", false), ("w1", false), ("w2", false)];
@@ -191,8 +195,8 @@ fn unlisted_worker_gets_jobs_but_cannot_be_drained() {
     assert_eq!(bench.state.worker(&worker("w2")), None);
     let refused = drain(&mut bench, "w2", true);
     assert!(matches!(refused, Err(Rejection::Full { retry_after_ms: 400, .. })), "{refused:?}");
-    assert_eq!(drain(&mut bench, "w2", false), Ok(Answer::DrainSet(Once::First)));
-    assert_eq!(drain(&mut bench, "w1", true), Ok(Answer::DrainSet(Once::First)));
+    assert_eq!(drain(&mut bench, "w2", false), Ok(CommandReply::DrainSet(CallEffect::First)));
+    assert_eq!(drain(&mut bench, "w1", true), Ok(CommandReply::DrainSet(CallEffect::First)));
 }
 
 #[test]

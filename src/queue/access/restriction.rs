@@ -7,27 +7,28 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::{
-    Add, AddTo, AddUnique, AddWith, Answer, Cancel, CancelLate, Change, Command, Complete,
-    CompleteUnique, CompleteWith, Fail, Heartbeat, Holding, NewJob, PauseShare, QueueName,
-    QueuePattern, Rejection, Release, SetLease, State, WorkerId, model::chain, state::Kept,
+    Add, AddToExistingQueue, AddUnique, AddWithConditions, Cancel, CancelByToken, Change, Command,
+    CommandReply, Complete, CompleteUnique, CompleteWithConditions, Fail, Heartbeat, LeaseRef,
+    NewJob, PauseShare, QueueName, QueuePattern, Rejection, Release, SetLease, State, WorkerId,
+    model::chain, state::StoredJob,
 };
 
 /// The queues that a token is limited to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Reach(pub Arc<BTreeSet<QueuePattern>>);
+pub struct QueueRestriction(pub Arc<BTreeSet<QueuePattern>>);
 
 /// A command about single jobs, and the queues whose jobs exist for it. The jobs that it adds are *local*: their group and
 /// their tag `schedule` count only in their own queue.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Within {
+pub struct RestrictedCommand {
     /// The queues.
-    pub reach: Reach,
+    pub reach: QueueRestriction,
     /// An add, a cancel, or a call of a job's holder. Other commands can't be decoded.
     #[serde(deserialize_with = "about_single_jobs")]
     pub command: Command,
 }
 
-impl Reach {
+impl QueueRestriction {
     /// Whether the jobs of this queue are within reach.
     pub fn has(&self, queue: &QueueName) -> bool {
         self.0.iter().any(|pattern| pattern.matches(queue))
@@ -40,11 +41,11 @@ impl Reach {
 
     /// Limits a command about single jobs to these queues.
     pub fn limit(&self, command: Command) -> Command {
-        Command::Within(Box::new(Within { reach: self.clone(), command }))
+        Command::Within(Box::new(RestrictedCommand { reach: self.clone(), command }))
     }
 
     /// A tombstone from before version 6 doesn't know its queue, so it is out of reach.
-    pub(crate) fn has_job(&self, kept: &Kept<'_>) -> bool {
+    pub(crate) fn has_job(&self, kept: &StoredJob<'_>) -> bool {
         kept.queue().is_some_and(|queue| self.has(queue))
     }
 }
@@ -62,13 +63,14 @@ impl Command {
 impl State {
     pub(crate) fn within(
         &mut self,
-        within: Within,
+        within: RestrictedCommand,
         changes: &mut Vec<Change>,
-    ) -> Result<Answer, Rejection> {
+    ) -> Result<CommandReply, Rejection> {
         self.reach = Some(within.reach);
         let mut result = self.carry_out(within.command, changes);
         // The first `complete` with this fencing token may have come from a token for all queues.
-        if let (Some(reach), Ok(Answer::Completed { then, .. })) = (self.reach.take(), &mut result)
+        if let (Some(reach), Ok(CommandReply::Completed { then, .. })) =
+            (self.reach.take(), &mut result)
         {
             then.retain(|job| reach.has(&job.queue));
         }
@@ -89,55 +91,55 @@ impl State {
     }
 }
 
-/// Reads a command that [`Within`] may contain. With any command, nested limits could overflow the stack.
+/// Reads a command that [`RestrictedCommand`] may contain. With any command, nested limits could overflow the stack.
 fn about_single_jobs<'de, D: Deserializer<'de>>(source: D) -> Result<Command, D::Error> {
     #[derive(Deserialize)]
-    enum Refused {}
+    enum ForbiddenCommand {}
 
     /// The variants of [`Command`], in their order.
     #[derive(Deserialize)]
-    enum Read {
+    enum RestrictedCommandDef {
         Add(Add),
-        Claim(Refused),
-        Start(Holding),
+        Claim(ForbiddenCommand),
+        Start(LeaseRef),
         Heartbeat(Heartbeat),
         Complete(Complete),
         Fail(Fail),
         Release(Release),
         Cancel(Cancel),
-        Operate(Refused),
-        WorkerDown(Refused),
-        Switch(Refused),
-        TakeOver(Refused),
-        AddWith(AddWith),
-        ClaimWith(Refused),
-        CompleteWith(Box<CompleteWith>),
-        Fire(Refused),
-        MakeRoom(Refused),
-        Within(Refused),
+        Operate(ForbiddenCommand),
+        WorkerDown(ForbiddenCommand),
+        Switch(ForbiddenCommand),
+        TakeOver(ForbiddenCommand),
+        AddWith(AddWithConditions),
+        ClaimWith(ForbiddenCommand),
+        CompleteWith(Box<CompleteWithConditions>),
+        Fire(ForbiddenCommand),
+        MakeRoom(ForbiddenCommand),
+        Within(ForbiddenCommand),
         AddUnique(Box<AddUnique>),
         CompleteUnique(Box<CompleteUnique>),
         PauseShare(PauseShare),
-        AddTo(Box<AddTo>),
+        AddTo(Box<AddToExistingQueue>),
         SetLease(SetLease),
-        CancelLate(CancelLate),
+        CancelLate(CancelByToken),
     }
 
-    Ok(match Read::deserialize(source)? {
-        Read::Add(it) => Command::Add(it),
-        Read::Start(it) => Command::Start(it),
-        Read::Heartbeat(it) => Command::Heartbeat(it),
-        Read::Complete(it) => Command::Complete(it),
-        Read::Fail(it) => Command::Fail(it),
-        Read::Release(it) => Command::Release(it),
-        Read::Cancel(it) => Command::Cancel(it),
-        Read::AddWith(it) => Command::AddWith(it),
-        Read::CompleteWith(it) => Command::CompleteWith(it),
-        Read::AddUnique(it) => Command::AddUnique(it),
-        Read::CompleteUnique(it) => Command::CompleteUnique(it),
-        Read::PauseShare(it) => Command::PauseShare(it),
-        Read::AddTo(it) => Command::AddTo(it),
-        Read::SetLease(it) => Command::SetLease(it),
-        Read::CancelLate(it) => Command::CancelLate(it),
+    Ok(match RestrictedCommandDef::deserialize(source)? {
+        RestrictedCommandDef::Add(it) => Command::Add(it),
+        RestrictedCommandDef::Start(it) => Command::Start(it),
+        RestrictedCommandDef::Heartbeat(it) => Command::Heartbeat(it),
+        RestrictedCommandDef::Complete(it) => Command::Complete(it),
+        RestrictedCommandDef::Fail(it) => Command::Fail(it),
+        RestrictedCommandDef::Release(it) => Command::Release(it),
+        RestrictedCommandDef::Cancel(it) => Command::Cancel(it),
+        RestrictedCommandDef::AddWith(it) => Command::AddWith(it),
+        RestrictedCommandDef::CompleteWith(it) => Command::CompleteWith(it),
+        RestrictedCommandDef::AddUnique(it) => Command::AddUnique(it),
+        RestrictedCommandDef::CompleteUnique(it) => Command::CompleteUnique(it),
+        RestrictedCommandDef::PauseShare(it) => Command::PauseShare(it),
+        RestrictedCommandDef::AddTo(it) => Command::AddTo(it),
+        RestrictedCommandDef::SetLease(it) => Command::SetLease(it),
+        RestrictedCommandDef::CancelLate(it) => Command::CancelLate(it),
     })
 }
