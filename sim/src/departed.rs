@@ -10,7 +10,7 @@ use std::{
 };
 
 use quorate::{
-    node::{Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, NoArchive},
+    node::{Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, NoArchive, RemovedJob},
     queue::{JobId, JobOrTombstone, JobView, State},
 };
 
@@ -51,7 +51,7 @@ impl Departed {
 
 /// Nodes can't read it, because they would do so on a thread.
 impl Archive for Departed {
-    fn offer(&self, departed: Vec<DepartedJob>) {
+    fn offer(&self, departed: Vec<RemovedJob>) {
         let jobs = departed.iter().map(|departed| departed.job.view());
         let checked = jobs.filter(|job| is_checked(&job.queue));
         self.jobs().extend(checked.map(|job| (job.id.clone(), job)));

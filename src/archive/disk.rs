@@ -18,7 +18,7 @@ use super::{
     writer,
 };
 use crate::{
-    node::{Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, DiskMeter},
+    node::{Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DiskMeter, RemovedJob},
     queue::{JobId, JobView},
 };
 
@@ -153,7 +153,7 @@ impl Drop for DiskArchive {
 }
 
 impl Archive for DiskArchive {
-    fn offer(&self, departed: Vec<DepartedJob>) {
+    fn offer(&self, departed: Vec<RemovedJob>) {
         let dropped = self.shared.write_queue.offer(departed);
         if dropped > 0 {
             self.shared.count_dropped(dropped);

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
-use crate::node::DepartedJob;
+use crate::node::RemovedJob;
 use crate::queue::{
     Add, Cancel, Claim, ClaimedJob, ClockMs, Command, CommandReply, Complete, Entry, Fail,
     GroupName, Job, JobId, JobState, LeaseRef, Limits, NewJob, Payload, RequestId, Retry, Stamp,
@@ -82,8 +82,8 @@ fn ending(how: JobState, holding: LeaseRef) -> Command {
 }
 
 /// These jobs as the node offers them.
-pub(super) fn offered(jobs: Vec<Arc<Job>>) -> Vec<DepartedJob> {
-    jobs.into_iter().map(DepartedJob::from).collect()
+pub(super) fn offered(jobs: Vec<Arc<Job>>) -> Vec<RemovedJob> {
+    jobs.into_iter().map(RemovedJob::from).collect()
 }
 
 /// This many cancelled jobs, `job-0` first.

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{node::DepartedJob, queue::Job};
+use crate::{node::RemovedJob, queue::Job};
 
 /// The approximate memory that a job takes in addition to its content, bytes.
 const JOB_BYTES: usize = 512;
@@ -23,7 +23,7 @@ pub(super) struct WriteQueue {
 
 #[derive(Debug, Default)]
 struct QueueState {
-    jobs: VecDeque<DepartedJob>,
+    jobs: VecDeque<RemovedJob>,
     bytes: usize,
     is_closed: bool,
 }
@@ -32,7 +32,7 @@ struct QueueState {
 #[derive(Debug)]
 pub(super) enum NextBatch {
     /// Jobs, oldest first; empty if none came in time.
-    Jobs(Vec<DepartedJob>),
+    Jobs(Vec<RemovedJob>),
     /// The queue is closed, and no job is left.
     Closed,
 }
@@ -43,7 +43,7 @@ impl WriteQueue {
     }
 
     /// Accepts jobs as long as there is space. Returns the number of rejected jobs.
-    pub(super) fn offer(&self, jobs: Vec<DepartedJob>) -> usize {
+    pub(super) fn offer(&self, jobs: Vec<RemovedJob>) -> usize {
         let offered = jobs.len();
         let mut waiting = self.lock();
         let before = waiting.jobs.len();

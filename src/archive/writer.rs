@@ -12,7 +12,7 @@ use super::{
     store::{Store, Totals},
     write_queue::NextBatch,
 };
-use crate::node::DepartedJob;
+use crate::node::RemovedJob;
 
 /// The most jobs to write before the writer does anything else.
 const BATCH_JOBS: usize = 500;
@@ -86,7 +86,7 @@ impl Writer<'_> {
         }
     }
 
-    fn keep(&mut self, jobs: &[DepartedJob]) -> Result<(), ArchiveError> {
+    fn keep(&mut self, jobs: &[RemovedJob]) -> Result<(), ArchiveError> {
         if jobs.is_empty() {
             return Ok(());
         }
@@ -108,7 +108,7 @@ impl Writer<'_> {
     }
 
     /// Deducts the space for a job from what the node allows.
-    fn is_allowed(&self, job: &DepartedJob) -> bool {
+    fn is_allowed(&self, job: &RemovedJob) -> bool {
         let bytes = FILES_PER_RECORDS * (RECORD_BYTES + job.job.content_bytes() as u64);
         let take = |allowed: u64| allowed.checked_sub(bytes);
         self.shared.allowed_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()

@@ -71,7 +71,7 @@ pub use routing::LeaderChange;
 pub use schedules::{Calendar, InvalidTimes};
 pub use state::{
     Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, Backup, BackupError, BackupVerifier,
-    Coverage, DepartedJob, DurationHistogram, JobCounts, JobMetrics, NoArchive, Rates,
-    RestoreError, RestoreSummary, STATISTICS_LOG_VERSION, Series, Statistics, TimeBucket, Usage,
-    UsageKey, Window, restore,
+    Coverage, DurationHistogram, JobCounts, JobMetrics, NoArchive, Rates, RemovedJob, RestoreError,
+    RestoreSummary, STATISTICS_LOG_VERSION, Series, Statistics, TimeBucket, Usage, UsageKey,
+    Window, restore,
 };

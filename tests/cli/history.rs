@@ -4,7 +4,7 @@ use std::{fs, path::Path, sync::Arc};
 
 use quorate::{
     archive::{DiskArchive, Options},
-    node::{Archive as _, DepartedJob, FileSystem},
+    node::{Archive as _, FileSystem, RemovedJob},
     queue::{Add, Cancel, ClockMs, Command, Entry, JobId, Limits, NewJob, Stamp, State, WallMs},
 };
 
@@ -30,7 +30,7 @@ fn fill_archive(data_dir: &Path, ids: &[&str]) {
         reserve_bytes: 0,
         space: Arc::new(FileSystem),
     });
-    archive.offer(departed.into_iter().map(DepartedJob::from).collect());
+    archive.offer(departed.into_iter().map(RemovedJob::from).collect());
     archive.start();
     assert!(archive.close(PATIENCE));
     assert_eq!(archive.status().written, ids.len() as u64);

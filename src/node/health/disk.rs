@@ -269,7 +269,7 @@ mod tests {
     use raft::disk::OsDisk;
 
     use super::*;
-    use crate::node::{ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, NoArchive};
+    use crate::node::{ArchiveQuery, ArchiveStatus, ArchiveUnavailable, NoArchive, RemovedJob};
     use crate::queue::{JobId, JobView};
 
     const MB: u64 = 1 << 20;
@@ -293,7 +293,7 @@ mod tests {
     struct FakeArchive(Mutex<(u64, bool)>);
 
     impl Archive for FakeArchive {
-        fn offer(&self, _: Vec<DepartedJob>) {}
+        fn offer(&self, _: Vec<RemovedJob>) {}
 
         fn find(&self, id: &JobId) -> Result<Option<JobView>, ArchiveUnavailable> {
             NoArchive.find(id)

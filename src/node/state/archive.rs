@@ -26,7 +26,7 @@ pub trait Archive: fmt::Debug + Send + Sync {
     /// Stores jobs, in the order in which they left the state. Called while a log entry is applied, so
     /// it must not do IO or wait. Jobs that it has no space for are dropped and counted. After a
     /// restart, the same jobs may be offered again.
-    fn offer(&self, departed: Vec<DepartedJob>);
+    fn offer(&self, departed: Vec<RemovedJob>);
 
     /// The latest job with this id that left the state; `None` if the archive never stored it or has
     /// deleted it. Blocks on the disk.
@@ -52,13 +52,13 @@ pub trait Archive: fmt::Debug + Send + Sync {
 
 /// A finished job that has left the replicated state.
 #[derive(Debug, Clone)]
-pub struct DepartedJob {
+pub struct RemovedJob {
     /// The job.
     pub job: Arc<Job>,
     payloads: Option<Arc<PayloadStore>>,
 }
 
-impl DepartedJob {
+impl RemovedJob {
     pub(super) fn new(job: Arc<Job>, payloads: &Arc<PayloadStore>) -> Self {
         Self { job, payloads: Some(Arc::clone(payloads)) }
     }
@@ -74,7 +74,7 @@ impl DepartedJob {
 }
 
 /// For jobs that still have their payload.
-impl From<Arc<Job>> for DepartedJob {
+impl From<Arc<Job>> for RemovedJob {
     fn from(job: Arc<Job>) -> Self {
         Self { job, payloads: None }
     }
@@ -123,7 +123,7 @@ pub struct ArchiveUnavailable(pub String);
 pub struct NoArchive;
 
 impl Archive for NoArchive {
-    fn offer(&self, _: Vec<DepartedJob>) {}
+    fn offer(&self, _: Vec<RemovedJob>) {}
 
     fn find(&self, _: &JobId) -> Result<Option<JobView>, ArchiveUnavailable> {
         Err(ArchiveUnavailable(self.status().detail))

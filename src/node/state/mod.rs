@@ -18,7 +18,7 @@ mod unused;
 
 pub(crate) use archive::ArchiveReads;
 pub use archive::{
-    Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, NoArchive,
+    Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, NoArchive, RemovedJob,
 };
 pub(crate) use backup::BackupPermits;
 pub use backup::{Backup, BackupError, BackupVerifier};

@@ -11,12 +11,12 @@ use std::{
 use tokio::sync::watch;
 
 use super::{
-    Archive, DepartedJob, LeaseLossNotifier, PayloadStore, failures::FailureStreaks,
+    Archive, LeaseLossNotifier, PayloadStore, RemovedJob, failures::FailureStreaks,
     job_counters::JobCounters, job_ends::JobEndWatchers,
 };
 use crate::{
     node::basics::Clock,
-    queue::{AccessControl, AuditRecord, Change, Deadlines, Departed, Rev, Transition, WallMs},
+    queue::{AccessControl, AuditRecord, Change, Deadlines, RemovedJobs, Rev, Transition, WallMs},
 };
 
 /// Claims that wait for jobs.
@@ -155,7 +155,7 @@ impl Observers {
         &self,
         changes: Vec<Change>,
         deadlines: Deadlines,
-        departed: (Departed, &Arc<PayloadStore>),
+        departed: (RemovedJobs, &Arc<PayloadStore>),
     ) {
         for change in &changes {
             match change {
@@ -169,9 +169,9 @@ impl Observers {
         }
         self.publish(deadlines);
         self.applied_ms.store(self.clock.monotonic_ms(), Ordering::Relaxed);
-        let (Departed(jobs), payloads) = departed;
+        let (RemovedJobs(jobs), payloads) = departed;
         if !jobs.is_empty() {
-            let departed = jobs.into_iter().map(|job| DepartedJob::new(job, payloads));
+            let departed = jobs.into_iter().map(|job| RemovedJob::new(job, payloads));
             self.archive.offer(departed.collect());
         }
     }

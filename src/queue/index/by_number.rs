@@ -288,11 +288,11 @@ mod tests {
     use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     use super::*;
-    use crate::state::tests::{Bench, job};
+    use crate::state::tests::{Fixture, job};
 
     #[test]
     fn jobs_behave_like_an_ordinary_map_and_a_clone_stays_as_it_was() {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         bench.add(job("a")).unwrap();
         let sample = Arc::clone(bench.state.job_numbered(JobNumber(0)));
         let mut random = StdRng::seed_from_u64(1);

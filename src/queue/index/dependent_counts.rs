@@ -47,5 +47,5 @@ impl DependentCounts {
 }
 
 fn dependencies(job: &Job) -> impl Iterator<Item = &JobId> {
-    job.bonds().into_iter().flat_map(|bonds| &bonds.depends_on)
+    job.relations().into_iter().flat_map(|relations| &relations.depends_on)
 }

@@ -6,8 +6,8 @@ use imbl::OrdMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
-    Claim, JobId, JobNumber, QueueName, QueueRecord, Remains, RequestId, Schedule, ScheduleName,
-    State, Token, TokenName, TokenRecord, WallMs, WorkerId,
+    Claim, JobId, JobNumber, QueueName, QueueRecord, RequestId, RetainedResult, Schedule,
+    ScheduleName, State, Token, TokenName, TokenRecord, WallMs, WorkerId,
     index::{
         by_number::JobMap,
         counts::Counts,
@@ -36,7 +36,7 @@ use crate::{
         schedules::UnfinishedRuns,
         share_limits::{Share, ShareLoads},
     },
-    read::weight::{Size, Weighed},
+    read::weight::{EstimateSize, Size},
     workers::{session::Sessions, worker::LastSeenIndex},
 };
 
@@ -109,7 +109,7 @@ impl Indexes {
         for (number, tombstone) in state.tombstones.iter() {
             indexes.inter(&tombstone.id, number);
         }
-        indexes.size += state.remains.values().map(Remains::weigh).sum();
+        indexes.size += state.remains.values().map(RetainedResult::weigh).sum();
         indexes.size += state.schedules.values().map(Schedule::weigh).sum();
         indexes.size += state.access.tokens().map(TokenRecord::weigh).sum();
         for worker in state.workers.values() {

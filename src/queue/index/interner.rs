@@ -2,7 +2,7 @@
 
 use std::{borrow::Borrow, collections::BTreeMap, sync::Arc};
 
-use crate::read::weight::{Size, Weighed};
+use crate::read::weight::{EstimateSize, Size};
 
 /// The different values that jobs have. Derived from the jobs; rebuilt at load.
 #[derive(Debug, PartialEq, Eq)]
@@ -14,7 +14,7 @@ pub(crate) struct Interner<T> {
     unshared_bytes: usize,
 }
 
-impl<T: Ord + Weighed> Interner<T> {
+impl<T: Ord + EstimateSize> Interner<T> {
     /// Returns the copy of this value, for one more job.
     pub(crate) fn share(&mut self, value: impl Borrow<T> + Into<Arc<T>>) -> Arc<T> {
         let size = value.borrow().weigh();

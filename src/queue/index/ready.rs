@@ -445,14 +445,14 @@ mod tests {
     use super::*;
     use crate::{
         Capacity,
-        state::tests::{Bench, job_in},
+        state::tests::{Fixture, job_in},
     };
 
     // Situation: a claim names several queues, and the first ones have no job for it. Claim: the search looks at these queues
     // only once, so that a claim of a thousand jobs doesn't cost a thousand times as much as a claim of one job.
     #[test]
     fn queues_without_a_job_for_a_claim_are_searched_once() {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         for (id, queue, work_type) in [("1", "a", "other"), ("2", "c", "x"), ("3", "d", "x")] {
             bench.add(job_in(id, queue, work_type, 50)).unwrap();
         }
@@ -475,7 +475,7 @@ mod tests {
 
     #[test]
     fn taking_a_queue_returns_its_lanes_and_removes_their_heads() {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         for (id, queue, work_type) in
             [("1", "a", "x"), ("2", "a", "y"), ("3", "a", "x"), ("4", "b", "x")]
         {

@@ -6,7 +6,7 @@ use crate::{
     ClockMs, JobNumber, WallMs,
     index::keyed_job_set::KeyedJobSet,
     jobs::dead_letters::DeadLetters,
-    model::job::{EndState, Job, Phase, Wake},
+    model::job::{EndState, Job, Phase, WakeTime},
 };
 
 /// The deadlines of all jobs. Derived from the jobs; rebuilt at load. Equal deadlines are ordered by the age of the jobs.
@@ -59,10 +59,10 @@ enum PhaseDeadline {
 impl JobDeadlines {
     pub(crate) fn of(job: &Job) -> Self {
         let next = match job.phase {
-            Phase::Scheduled(Wake::Clock { at, .. }) => Some(PhaseDeadline::Wake(at)),
-            Phase::Scheduled(Wake::Wall(at)) => Some(PhaseDeadline::Wall(at)),
+            Phase::Scheduled(WakeTime::Clock { at, .. }) => Some(PhaseDeadline::Wake(at)),
+            Phase::Scheduled(WakeTime::Wall(at)) => Some(PhaseDeadline::Wall(at)),
             Phase::Leased(lease) => Some(PhaseDeadline::LeaseEnd(lease.deadline)),
-            Phase::Ended(ending) if ending.has_outstayed() => {
+            Phase::Ended(ending) if ending.is_past_retention() => {
                 Some(PhaseDeadline::Stay(ending.retained_until(), job.content_bytes() as u64))
             }
             Phase::Ended(ending) if ending.how == EndState::Failed => {

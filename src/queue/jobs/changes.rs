@@ -25,12 +25,12 @@ pub struct Edit {
     /// The name that the caller gave for the job's history.
     pub by: Option<Arc<str>>,
     /// The changed attributes.
-    pub what: Vec<Edited>,
+    pub what: Vec<EditedField>,
 }
 
 /// A changed attribute, with its old value if that is short.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Edited {
+pub enum EditedField {
     /// The queue; the job was in this one before.
     Queue(QueueName),
     /// The priority; the job had this one before.
@@ -226,7 +226,7 @@ fn tags_after(job: &Job, change: &JobChange) -> BTreeMap<String, String> {
 }
 
 /// Lists the attributes that a change modifies. A delay is always included, because it starts again from now.
-fn changed_attributes(job: &Job, change: &JobChange) -> Vec<Edited> {
+fn changed_attributes(job: &Job, change: &JobChange) -> Vec<EditedField> {
     let queue = change.queue.as_ref().filter(|queue| **queue != job.attributes.queue);
     let priority = change.priority.filter(|priority| *priority != job.attributes.priority);
     let old_value = |name| job.tags().and_then(|tags| tags.get(name));
@@ -237,11 +237,11 @@ fn changed_attributes(job: &Job, change: &JobChange) -> Vec<Edited> {
         !job.payload.is_same(&payload.bytes) || payload.content_type != job.attributes.content_type
     });
     let what = [
-        queue.map(|_| Edited::Queue(job.attributes.queue.clone())),
-        priority.map(|_| Edited::Priority(job.attributes.priority)),
-        change.delay.map(|_| Edited::Delay),
-        has_other_tags.then_some(Edited::Tags),
-        has_other_payload.then_some(Edited::Payload),
+        queue.map(|_| EditedField::Queue(job.attributes.queue.clone())),
+        priority.map(|_| EditedField::Priority(job.attributes.priority)),
+        change.delay.map(|_| EditedField::Delay),
+        has_other_tags.then_some(EditedField::Tags),
+        has_other_payload.then_some(EditedField::Payload),
     ];
     what.into_iter().flatten().collect()
 }

@@ -130,7 +130,7 @@ impl State {
     pub(crate) fn keep_dead_letter(&mut self, number: JobNumber) {
         self.adjust(number, |job| {
             if let Phase::Ended(ending) = &mut job.phase {
-                ending.outstay();
+                ending.mark_past_retention();
             }
         });
     }
@@ -162,7 +162,7 @@ impl State {
     /// if it hadn't stayed, provided that no job waits for it.
     pub(crate) fn has_reusable_id(&self, job: &Job) -> bool {
         let Phase::Ended(ending) = job.phase else { return false };
-        ending.has_outstayed()
+        ending.is_past_retention()
             && ending.retained_until().after(self.limits.tombstone_ms()) <= self.clock
             && !self.indexes.dependents.awaits(&job.id)
     }

@@ -10,7 +10,7 @@ use crate::{
     Change, JobId, JobNumber, JobState, NewJob, OnDependencyFailure, State,
     model::{
         conditions::DependencyStatus,
-        job::{EndState, Job, Phase, Wake},
+        job::{EndState, Job, Phase, WakeTime},
     },
     state::StoredJob,
 };
@@ -252,8 +252,8 @@ impl State {
     fn phase_after_dependencies(&self, job: &Job) -> Phase {
         let Phase::Blocked(wake) = job.phase else { return Phase::Pending };
         let still_waits = wake.filter(|wake| match *wake {
-            Wake::Clock { at, .. } => at > self.promised_clock(),
-            Wake::Wall(at) => at > self.wall,
+            WakeTime::Clock { at, .. } => at > self.promised_clock(),
+            WakeTime::Wall(at) => at > self.wall,
         });
         still_waits.map_or(Phase::Pending, Phase::Scheduled)
     }
@@ -314,7 +314,8 @@ pub(crate) fn find_cycle(new_jobs: &[&NewJob], are_local: bool) -> Option<usize>
 
 /// Returns the status of a job's dependencies after one of them has ended.
 fn status_after(job: &Job, dependency: &JobId, ended_as: JobState) -> DependencyStatus {
-    let on_failure = job.bonds().map(|bonds| bonds.on_dependency_failure).unwrap_or_default();
+    let on_failure =
+        job.relations().map(|relations| relations.on_dependency_failure).unwrap_or_default();
     let has_completed = ended_as == JobState::Completed;
     let left = job.unmet().count().saturating_sub(1);
     if let Some((least, met)) = job.some_of_dependencies() {

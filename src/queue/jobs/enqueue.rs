@@ -17,14 +17,14 @@ use crate::{
     model::{
         attributes::SharedAttributes,
         chain,
-        job::{Bonds, EndState, Extras, Job, Phase, Report, Wake},
+        job::{EndState, Job, JobRelations, OptionalFields, Phase, WakeTime, WorkerOutput},
         tags::Tags,
     },
     state::StoredJob,
 };
 
 /// A list of jobs that has passed all checks.
-pub(crate) struct Checked {
+pub(crate) struct ValidatedJobs {
     jobs: Vec<NewJob>,
     /// The conditions of the first jobs; the remaining jobs have none.
     conditions: Vec<Conditions>,
@@ -51,7 +51,7 @@ impl State {
     #[inline]
     pub(crate) fn add_checked(
         &mut self,
-        checked: Checked,
+        checked: ValidatedJobs,
         modes: &[Option<OnDuplicate>],
         private: &BTreeSet<QueueName>,
         changes: &mut Vec<Change>,
@@ -64,7 +64,7 @@ impl State {
             let merges = if modes.is_empty() {
                 BTreeMap::new()
             } else {
-                self.foresee_merges(checked.new_jobs(), modes)
+                self.predict_merges(checked.new_jobs(), modes)
             };
             self.check_headroom(&checked, &merges)?;
             self.check_distinct_needs(&checked, &merges)?;
@@ -124,7 +124,7 @@ impl State {
     /// `merges`.
     fn check_headroom(
         &self,
-        checked: &Checked,
+        checked: &ValidatedJobs,
         merges: &BTreeMap<u32, u64>,
     ) -> Result<(), Rejection> {
         if self.indexes.bounds.on_adds.is_empty() {
@@ -146,7 +146,7 @@ impl State {
         jobs: Vec<NewJob>,
         conditions: Vec<Conditions>,
         modes: &[Option<OnDuplicate>],
-    ) -> Result<Checked, Rejection> {
+    ) -> Result<ValidatedJobs, Rejection> {
         let mut new = Vec::with_capacity(jobs.len());
         let mut in_batch: BTreeMap<&JobId, u64> = BTreeMap::new();
         let (names, may_have_duplicates) = (names_in(&jobs), may_have_duplicates(&jobs));
@@ -171,7 +171,7 @@ impl State {
         if has_names || !modes.is_empty() {
             self.check_keys(&jobs, modes)?;
         }
-        let checked = Checked { jobs, conditions, new, are_local: self.reach.is_some() };
+        let checked = ValidatedJobs { jobs, conditions, new, are_local: self.reach.is_some() };
         if has_names { checked.without_cycles() } else { Ok(checked) }
     }
 
@@ -196,7 +196,7 @@ impl State {
     /// Checks that no queue gets too many different `needs`. The limit bounds the cost of claims.
     fn check_distinct_needs(
         &self,
-        checked: &Checked,
+        checked: &ValidatedJobs,
         merges: &BTreeMap<u32, u64>,
     ) -> Result<(), Rejection> {
         if checked.conditions.is_empty() {
@@ -230,7 +230,7 @@ impl State {
 
     pub(crate) fn enqueue(
         &mut self,
-        checked: Checked,
+        checked: ValidatedJobs,
         modes: &[Option<OnDuplicate>],
         private: &BTreeSet<QueueName>,
         changes: &mut Vec<Change>,
@@ -295,7 +295,7 @@ impl State {
         is_local: bool,
     ) -> Job {
         let mut conditional = conditions.and_then(|conditions| self.conditional_of(conditions));
-        let (phase, bonds, report) = self.initial_phase(&new, &mut conditional);
+        let (phase, relations, report) = self.initial_phase(&new, &mut conditional);
         let queue = self.queues.get(&new.queue);
         let defaults = queue.map(|record| &record.settings);
         let lease_ms = new.lease_ms.or(defaults.and_then(|defaults| defaults.default_lease_ms));
@@ -318,10 +318,10 @@ impl State {
             backoff: new.backoff,
             is_local,
         });
-        let extras = Extras {
+        let extras = OptionalFields {
             tags: Tags::of(&new.tags),
             expires_at,
-            bonds,
+            relations,
             report,
             conditional,
             edits: ThinVec::new(),
@@ -363,7 +363,7 @@ impl State {
         &self,
         new: &NewJob,
         conditional: &mut Option<Box<ConditionState>>,
-    ) -> (Phase, Option<Box<Bonds>>, Option<Box<Report>>) {
+    ) -> (Phase, Option<Box<JobRelations>>, Option<Box<WorkerOutput>>) {
         let delayed = self.phase_after(new.delay);
         if new.depends_on.is_empty() && new.group.is_none() {
             return (delayed, None, None);
@@ -371,7 +371,7 @@ impl State {
         // `collect` would reserve memory for four.
         let mut depends_on = ThinVec::with_capacity(new.depends_on.len());
         depends_on.extend_from_slice(&new.depends_on);
-        let mut bonds = Box::new(Bonds {
+        let mut relations = Box::new(JobRelations {
             group: new.group.clone(),
             depends_on,
             unmet: ThinVec::new(),
@@ -386,18 +386,19 @@ impl State {
             _ => self.dependency_status(new),
         };
         match status {
-            NewDependencies::Met => (delayed, Some(bonds), None),
+            NewDependencies::Met => (delayed, Some(relations), None),
             NewDependencies::Unmet(unmet) => {
-                bonds.wait_for(unmet);
+                relations.wait_for(unmet);
                 let wake = match delayed {
                     Phase::Scheduled(wake) => Some(wake),
                     _ => None,
                 };
-                (Phase::Blocked(wake), Some(bonds), None)
+                (Phase::Blocked(wake), Some(relations), None)
             }
             NewDependencies::Failed(reason) => {
-                let report = Report { failure: Some(reason.into()), ..Report::default() };
-                (self.ending(EndState::Failed), Some(bonds), Some(Box::new(report)))
+                let report =
+                    WorkerOutput { failure: Some(reason.into()), ..WorkerOutput::default() };
+                (self.ending(EndState::Failed), Some(relations), Some(Box::new(report)))
             }
         }
     }
@@ -406,12 +407,12 @@ impl State {
     pub(crate) fn phase_after(&self, delay: Delay) -> Phase {
         match delay {
             Delay::None | Delay::For(0) => Phase::Pending,
-            Delay::For(ms) => Phase::Scheduled(Wake::Clock {
+            Delay::For(ms) => Phase::Scheduled(WakeTime::Clock {
                 at: self.promised_clock().after(ms),
                 run_at: self.wall.after(ms),
             }),
             Delay::Until(at) if at <= self.wall => Phase::Pending,
-            Delay::Until(at) => Phase::Scheduled(Wake::Wall(at)),
+            Delay::Until(at) => Phase::Scheduled(WakeTime::Wall(at)),
         }
     }
 
@@ -473,7 +474,7 @@ impl Job {
     }
 }
 
-impl Checked {
+impl ValidatedJobs {
     /// Makes the jobs local.
     pub(crate) fn local(self) -> Self {
         Self { are_local: true, ..self }

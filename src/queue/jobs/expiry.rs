@@ -4,7 +4,7 @@
 use crate::{
     AttemptEnd, Change, ClockMs, JobNumber, Stamp, State, Tombstone, Version,
     index::{id_index::IdLocation, timers::TimerKind},
-    model::job::{EndState, Ended, Phase},
+    model::job::{AttemptOutcome, EndState, Phase},
 };
 
 impl State {
@@ -121,8 +121,8 @@ impl State {
         how: AttemptEnd,
         changes: &mut Vec<Change>,
     ) {
-        let ended = Ended::plainly(how, self.wall);
-        let fate = self.fate_of(self.job_numbered(number), true);
+        let ended = AttemptOutcome::plainly(how, self.wall);
+        let fate = self.retry_decision(self.job_numbered(number), true);
         self.end_without_success(number, ended, (fate, 0), changes);
     }
 

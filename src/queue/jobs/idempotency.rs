@@ -13,7 +13,7 @@ use crate::{
 
 /// A call of the worker that holds a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verb {
+pub(crate) enum HolderCall {
     Start,
     /// With the number of follow-up jobs in the call.
     Complete(usize),
@@ -24,7 +24,7 @@ pub(crate) enum Verb {
 }
 
 /// How to handle a call of a worker that holds or held the job.
-pub(crate) enum Call {
+pub(crate) enum CallDisposition {
     /// The token is valid: execute the call.
     Due(JobNumber),
     /// The call was executed before: return this reply.
@@ -40,25 +40,31 @@ struct EndedAttempt {
 
 impl State {
     /// Decides whether a call is new or a repeat. Rejects it if the token is stale.
-    pub(crate) fn judge(&self, holding: &LeaseRef, verb: Verb) -> Result<Call, Rejection> {
+    pub(crate) fn judge(
+        &self,
+        holding: &LeaseRef,
+        verb: HolderCall,
+    ) -> Result<CallDisposition, Rejection> {
         let LeaseRef { job: id, token } = holding;
         match self.find(id) {
             None => Err(Rejection::JobNotFound { job: id.clone() }),
             Some(StoredJob::Job(job)) if job.lease_under(*token).is_some() => {
-                Ok(Call::Due(job.number))
+                Ok(CallDisposition::Due(job.number))
             }
             Some(StoredJob::Job(job)) => {
                 let attempt = job.attempt_under(*token).and_then(EndedAttempt::of_attempt);
                 let then = || job.report()?.then.get(token).map(Vec::as_slice);
                 let repeated =
                     attempt.as_ref().and_then(|it| it.answer(verb, || then().unwrap_or_default()));
-                repeated.map(Call::Repeated).ok_or_else(|| stale(&job, attempt))
+                repeated.map(CallDisposition::Repeated).ok_or_else(|| stale(&job, attempt))
             }
             Some(StoredJob::Tombstone(number, tombstone)) => {
                 let attempt = EndedAttempt::of_tombstone(&tombstone, *token);
                 let then = || self.remains.get(&number).map_or(&[][..], |remains| &remains.then);
                 let repeated = attempt.as_ref().and_then(|it| it.answer(verb, then));
-                repeated.map(Call::Repeated).ok_or_else(|| stale_tombstone(&tombstone, attempt))
+                repeated
+                    .map(CallDisposition::Repeated)
+                    .ok_or_else(|| stale_tombstone(&tombstone, attempt))
             }
         }
     }
@@ -122,23 +128,23 @@ impl EndedAttempt {
     /// Returns the reply that the call got with this token; `None` if it never succeeded.
     fn answer<'then>(
         &self,
-        verb: Verb,
+        verb: HolderCall,
         then: impl FnOnce() -> &'then [AddedJob],
     ) -> Option<CommandReply> {
         let once = CallEffect::Duplicate;
         match (verb, self.ended_as) {
-            (Verb::Start, _) if self.has_started => Some(CommandReply::Started(once)),
+            (HolderCall::Start, _) if self.has_started => Some(CommandReply::Started(once)),
             // Returns at most as many follow-up jobs as the call contains. Otherwise a thousand short calls in one
             // entry could each get a reply with a thousand jobs.
-            (Verb::Complete(named), AttemptEnd::Completed) => {
+            (HolderCall::Complete(named), AttemptEnd::Completed) => {
                 let then = then().iter().take(named).cloned().collect();
                 Some(CommandReply::Completed { once, then })
             }
-            (Verb::Fail, AttemptEnd::Failed) => Some(match self.run_at {
+            (HolderCall::Fail, AttemptEnd::Failed) => Some(match self.run_at {
                 Some(run_at) => CommandReply::Retrying { once, run_at },
                 None => CommandReply::Failed(once),
             }),
-            (Verb::Release, AttemptEnd::Released) => Some(CommandReply::Released(once)),
+            (HolderCall::Release, AttemptEnd::Released) => Some(CommandReply::Released(once)),
             _ => None,
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::{
     CallEffect, Change, CommandReply, Delay, Job, JobId, JobNumber, JobState, OnDependencyFailure,
     RETRY_MAX, Rejection, RetryJobs, State, Version,
-    model::job::{Bonds, Phase},
+    model::job::{JobRelations, Phase},
     state::StoredJob,
 };
 
@@ -65,7 +65,7 @@ impl State {
     fn put_back(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
         self.spare(number, changes);
         let job = self.job_numbered(number);
-        let depends_on = job.bonds().into_iter().flat_map(|bonds| &bonds.depends_on);
+        let depends_on = job.relations().into_iter().flat_map(|relations| &relations.depends_on);
         // A dependency that comes after this job in its group has the id of a forgotten job. It waits for this job, so this job
         // must not wait for it.
         let is_behind = |kept: &StoredJob<'_>| {
@@ -96,11 +96,11 @@ impl State {
         let blocked = if waits { Phase::PutBack } else { Phase::Blocked(None) };
         let too_old_at = self.too_old_at(self.queues.get(&job.attributes.queue), Delay::None);
         self.transition(number, changes, |job| {
-            job.begin_anew();
+            job.reset_attempts();
             job.expire_at(too_old_at);
             job.phase = if unmet.is_empty() { Phase::Pending } else { blocked };
-            if let Some(bonds) = job.bonds_mut() {
-                bonds.wait_for(unmet);
+            if let Some(relations) = job.relations_mut() {
+                relations.wait_for(unmet);
             }
             if let Some((conditional, (_, met))) = job.conditional_mut().zip(met) {
                 conditional.met = met;
@@ -113,8 +113,9 @@ impl State {
     /// Whether a job that is put back waits until its failed dependencies have completed. Otherwise the job waits only for the
     /// unfinished ones, and follows its `on_dependency_failure` if one of them fails.
     fn waits_for_failed(&self, job: &Job) -> bool {
-        let fails_with = |bonds: &Bonds| bonds.on_dependency_failure == OnDependencyFailure::Fail;
-        self.version >= Version::FOURTH && job.bonds().is_some_and(fails_with)
+        let fails_with =
+            |relations: &JobRelations| relations.on_dependency_failure == OnDependencyFailure::Fail;
+        self.version >= Version::FOURTH && job.relations().is_some_and(fails_with)
     }
 }
 

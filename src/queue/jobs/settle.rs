@@ -6,13 +6,13 @@ use crate::{
     AttemptEnd, CallEffect, Cancel, CancelByToken, Change, CommandReply, Complete, Conditions,
     Delay, Fail, Heartbeat, HeartbeatItem, HeartbeatItemStatus, HeartbeatResult, JobNumber,
     JobState, LeaseRef, OnDuplicate, Rejection, Release, Retry, SetLease, State,
-    jobs::idempotency::{Call, Verb},
+    jobs::idempotency::{CallDisposition, HolderCall},
     model::{
         backoff,
-        job::{EndState, Ended, Job, Phase},
+        job::{AttemptOutcome, EndState, Job, Phase},
         lease,
     },
-    queues::retry_policy::Fate,
+    queues::retry_policy::RetryDecision,
     state::StoredJob,
 };
 
@@ -22,9 +22,9 @@ impl State {
         holding: &LeaseRef,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(holding, Verb::Start)? {
-            Call::Due(number) => number,
-            Call::Repeated(answer) => return Ok(answer),
+        let number = match self.judge(holding, HolderCall::Start)? {
+            CallDisposition::Due(number) => number,
+            CallDisposition::Repeated(answer) => return Ok(answer),
         };
         let job = self.job_numbered(number);
         let (state, has_started) =
@@ -94,9 +94,9 @@ impl State {
         set: &SetLease,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(&set.holding, Verb::Other)? {
-            Call::Due(number) => number,
-            Call::Repeated(answer) => return Ok(answer),
+        let number = match self.judge(&set.holding, HolderCall::Other)? {
+            CallDisposition::Due(number) => number,
+            CallDisposition::Repeated(answer) => return Ok(answer),
         };
         if set.lease_ms == 0 {
             self.lose_lease(number, AttemptEnd::Expired, changes);
@@ -119,13 +119,13 @@ impl State {
         modes: &[Option<OnDuplicate>],
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let verb = Verb::Complete(complete.then.len());
+        let verb = HolderCall::Complete(complete.then.len());
         let number = match self.judge(&complete.holding, verb)? {
-            Call::Due(number) => number,
-            Call::Repeated(answer) => return Ok(answer),
+            CallDisposition::Due(number) => number,
+            CallDisposition::Repeated(answer) => return Ok(answer),
         };
         let checked = self.check(complete.then, conditions, modes)?;
-        let ended = Ended::plainly(AttemptEnd::Completed, self.wall);
+        let ended = AttemptOutcome::plainly(AttemptEnd::Completed, self.wall);
         let phase = self.ending(EndState::Completed);
         self.transition(number, changes, |job| {
             job.end_attempt(ended);
@@ -148,23 +148,27 @@ impl State {
         fail: &Fail,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(&fail.holding, Verb::Fail)? {
-            Call::Due(number) => number,
-            Call::Repeated(answer) => return Ok(answer),
+        let number = match self.judge(&fail.holding, HolderCall::Fail)? {
+            CallDisposition::Due(number) => number,
+            CallDisposition::Repeated(answer) => return Ok(answer),
         };
         let job = self.job_numbered(number);
-        let fate = self.fate_of(job, fail.retry != Retry::Never);
+        let fate = self.retry_decision(job, fail.retry != Retry::Never);
         let wait_ms = match (&fate, fail.retry) {
-            (Fate::Fails, _) => None,
-            (Fate::Moves(_), _) => Some(0),
-            (Fate::Retries, Retry::After(ms)) => Some(ms),
-            (Fate::Retries, _) => {
+            (RetryDecision::Fails, _) => None,
+            (RetryDecision::Moves(_), _) => Some(0),
+            (RetryDecision::Retries, Retry::After(ms)) => Some(ms),
+            (RetryDecision::Retries, _) => {
                 Some(backoff::wait_ms(&job.attributes.backoff, &job.id, job.attempts_used))
             }
         };
         let run_at = wait_ms.map(|wait_ms| self.wall.after(wait_ms));
-        let ended =
-            Ended { how: AttemptEnd::Failed, at: self.wall, error: fail.error.clone(), run_at };
+        let ended = AttemptOutcome {
+            how: AttemptEnd::Failed,
+            at: self.wall,
+            error: fail.error.clone(),
+            run_at,
+        };
         self.end_without_success(number, ended, (fate, wait_ms.unwrap_or(0)), changes);
         Ok(match run_at {
             Some(run_at) => CommandReply::Retrying { once: CallEffect::First, run_at },
@@ -176,23 +180,25 @@ impl State {
     pub(crate) fn end_without_success(
         &mut self,
         number: JobNumber,
-        ended: Ended,
-        (fate, wait_ms): (Fate, u64),
+        ended: AttemptOutcome,
+        (fate, wait_ms): (RetryDecision, u64),
         changes: &mut Vec<Change>,
     ) {
         let phase = match fate {
-            Fate::Fails => self.ending(EndState::Failed),
-            Fate::Retries | Fate::Moves(_) => self.phase_after(Delay::For(wait_ms)),
+            RetryDecision::Fails => self.ending(EndState::Failed),
+            RetryDecision::Retries | RetryDecision::Moves(_) => {
+                self.phase_after(Delay::For(wait_ms))
+            }
         };
         self.transition(number, changes, |job| {
             job.attempts_lost += u32::from(ended.how != AttemptEnd::Failed);
             job.end_attempt(ended);
             job.phase = phase;
-            if matches!(fate, Fate::Moves(_)) {
-                job.begin_anew();
+            if matches!(fate, RetryDecision::Moves(_)) {
+                job.reset_attempts();
             }
         });
-        if let Fate::Moves(target) = fate {
+        if let RetryDecision::Moves(target) = fate {
             self.move_dead_letter(number, target, changes);
         }
     }
@@ -202,11 +208,11 @@ impl State {
         release: &Release,
         changes: &mut Vec<Change>,
     ) -> Result<CommandReply, Rejection> {
-        let number = match self.judge(&release.holding, Verb::Release)? {
-            Call::Due(number) => number,
-            Call::Repeated(answer) => return Ok(answer),
+        let number = match self.judge(&release.holding, HolderCall::Release)? {
+            CallDisposition::Due(number) => number,
+            CallDisposition::Repeated(answer) => return Ok(answer),
         };
-        let ended = Ended::plainly(AttemptEnd::Released, self.wall);
+        let ended = AttemptOutcome::plainly(AttemptEnd::Released, self.wall);
         let phase = self.phase_after(Delay::For(release.delay_ms));
         self.transition(number, changes, |job| {
             job.end_attempt(ended);
@@ -254,7 +260,7 @@ impl State {
     }
 
     fn cancel_job(&mut self, number: JobNumber, changes: &mut Vec<Change>) {
-        let ended = Ended::plainly(AttemptEnd::Cancelled, self.wall);
+        let ended = AttemptOutcome::plainly(AttemptEnd::Cancelled, self.wall);
         let phase = self.ending(EndState::Cancelled);
         self.transition(number, changes, |job| {
             if job.lease().is_some() {

@@ -26,12 +26,12 @@ pub struct Transition {
     /// revision at which it was cleared.
     pub rev: Rev,
     /// The attempt that began, started or ended with the event. `None` if the event isn't about an attempt.
-    pub attempt: Option<WatchedAttempt>,
+    pub attempt: Option<TransitionAttempt>,
 }
 
 /// The attempt that a [`Transition`] is about.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WatchedAttempt {
+pub struct TransitionAttempt {
     /// The attempt's number, from 1.
     pub number: u32,
     /// The attempt's fencing token.
@@ -120,7 +120,7 @@ impl Transition {
             share: job.share().cloned(),
             state: job.state(),
             rev,
-            attempt: attempt.map(|attempt| WatchedAttempt {
+            attempt: attempt.map(|attempt| TransitionAttempt {
                 number: attempt.number,
                 token: attempt.token,
                 worker: attempt.worker.clone(),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AddedJob, CallEffect, Change, ClockMs, Job, JobChange, JobId, JobNumber, NewJob, QueueName,
-    Rejection, State, WorkType, model::chain, read::weight::Weighed,
+    Rejection, State, WorkType, model::chain, read::weight::EstimateSize,
 };
 
 /// The tag that holds a job's key.
@@ -96,7 +96,7 @@ impl Job {
     /// A job with dependencies has no key, because `replace` would let it run before them.
     fn key(&self) -> Option<UniqueKey<'_>> {
         let key = self.tags()?.get(UNIQUE_TAG)?;
-        let is_free = self.bonds().is_none_or(|bonds| bonds.depends_on.is_empty());
+        let is_free = self.relations().is_none_or(|relations| relations.depends_on.is_empty());
         is_free.then_some((&self.attributes.queue, &self.attributes.work_type, key))
     }
 }
@@ -139,7 +139,7 @@ impl State {
 
     /// Foresees which of these new jobs will be merged. Returns their positions in the list, and the bytes by which each makes
     /// a payload longer.
-    pub(crate) fn foresee_merges<'job>(
+    pub(crate) fn predict_merges<'job>(
         &self,
         jobs: impl Iterator<Item = (u32, &'job NewJob)>,
         modes: &[Option<OnDuplicate>],

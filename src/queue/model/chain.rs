@@ -11,9 +11,9 @@ use xxhash_rust::xxh3::{Xxh3Default, xxh3_64, xxh3_64_with_seed, xxh3_128};
 use crate::{ApplyResult, Claim, Conditions, Entry, JobId, NewJob, Rev};
 
 /// The next link of the hash chain (S16). It covers the previous link, an entry and the results of that entry.
-pub(crate) struct Link(PinnedHasher);
+pub(crate) struct ChainHasher(PinnedHasher);
 
-impl Link {
+impl ChainHasher {
     /// Starts a link, before the entry is applied.
     #[inline]
     pub(crate) fn begin(before: u128, entry: &Entry) -> Self {

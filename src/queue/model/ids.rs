@@ -26,9 +26,9 @@ pub struct InvalidName {
 }
 
 /// Parses a text where it lies. A `String` or a `Cow` would copy it first.
-struct Parsed<Parse>(Parse);
+struct ParseVisitor<Parse>(Parse);
 
-impl<Name, Parse: FnOnce(&str) -> Name> de::Visitor<'_> for Parsed<Parse> {
+impl<Name, Parse: FnOnce(&str) -> Name> de::Visitor<'_> for ParseVisitor<Parse> {
     type Value = Name;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -42,7 +42,7 @@ impl<Name, Parse: FnOnce(&str) -> Name> de::Visitor<'_> for Parsed<Parse> {
 
 /// Reads a text without copying it twice, as serde does.
 pub(crate) fn shared_text<'de, D: Deserializer<'de>>(source: D) -> Result<Arc<str>, D::Error> {
-    source.deserialize_str(Parsed(|text: &str| Arc::from(text)))
+    source.deserialize_str(ParseVisitor(|text: &str| Arc::from(text)))
 }
 
 macro_rules! name {
@@ -98,7 +98,7 @@ macro_rules! name {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(source: D) -> Result<Self, D::Error> {
-                source.deserialize_str(Parsed(Self::parse))?.map_err(de::Error::custom)
+                source.deserialize_str(ParseVisitor(Self::parse))?.map_err(de::Error::custom)
             }
         }
     };

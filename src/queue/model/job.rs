@@ -42,20 +42,20 @@ pub struct Job {
     /// The last [`ATTEMPTS_KEPT`] attempts, oldest first. Never empty again after the first attempt.
     pub(crate) attempts: ThinVec<Attempt>,
     /// `None` for most waiting jobs.
-    pub(crate) extras: Option<Box<Extras>>,
+    pub(crate) extras: Option<Box<OptionalFields>>,
 }
 
 /// Attributes that most waiting jobs don't have. They are stored separately to save memory, because there may be
 /// millions of jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Extras {
+pub(crate) struct OptionalFields {
     pub(crate) tags: Option<Tags>,
     /// The job becomes `expired` if no worker has claimed it by then.
     pub(crate) expires_at: Option<ClockMs>,
     /// The job's group and dependencies.
-    pub(crate) bonds: Option<Box<Bonds>>,
+    pub(crate) relations: Option<Box<JobRelations>>,
     /// The reports of the job's workers.
-    pub(crate) report: Option<Box<Report>>,
+    pub(crate) report: Option<Box<WorkerOutput>>,
     /// A snapshot stores the conditions next to the job.
     #[serde(skip)]
     pub(crate) conditional: Option<Box<ConditionState>>,
@@ -68,22 +68,22 @@ pub(crate) struct Extras {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Phase {
     /// Delayed, or waiting after a failed attempt.
-    Scheduled(Wake),
+    Scheduled(WakeTime),
     /// Waiting for dependencies, and afterwards perhaps for a delay.
-    Blocked(Option<Wake>),
+    Blocked(Option<WakeTime>),
     /// Ready to be claimed, unless the job's group makes it wait.
     Pending,
     /// Claimed or running.
     Leased(Lease),
     /// In a terminal state.
-    Ended(Ending),
+    Ended(JobEnd),
     /// Retried and waiting for dependencies. Unlike in [`Phase::Blocked`], a failed dependency keeps the job waiting.
     PutBack,
 }
 
 /// A job's group and dependencies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Bonds {
+pub(crate) struct JobRelations {
     pub(crate) group: Option<GroupName>,
     /// All dependencies, as the caller named them.
     pub(crate) depends_on: ThinVec<JobId>,
@@ -94,7 +94,7 @@ pub(crate) struct Bonds {
     pub(crate) on_dependency_failure: OnDependencyFailure,
 }
 
-impl Bonds {
+impl JobRelations {
     pub(crate) fn wait_for(&mut self, unmet: BTreeSet<JobId>) {
         self.unmet = descending::of(unmet);
     }
@@ -125,7 +125,7 @@ mod descending {
 
 /// The time that a scheduled job waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Wake {
+pub(crate) enum WakeTime {
     /// A time on the cluster clock.
     Clock {
         /// The time.
@@ -139,16 +139,16 @@ pub(crate) enum Wake {
 
 /// The end of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ending {
+pub(crate) struct JobEnd {
     pub(crate) how: EndState,
     pub(crate) at: WallMs,
-    /// The time at which a tombstone may replace the job. The bit [`OUTSTAYED`] marks a dead letter that stays after
+    /// The time at which a tombstone may replace the job. The bit [`PAST_RETENTION`] marks a dead letter that stays after
     /// that time.
     pub(crate) reap_at: ClockMs,
 }
 
 /// A bit that no time uses.
-const OUTSTAYED: u64 = 1 << 63;
+const PAST_RETENTION: u64 = 1 << 63;
 
 /// The terminal states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,12 +173,12 @@ pub(crate) struct Attempt {
     pub(crate) claimed_at: WallMs,
     /// Whether the worker called `start` with this token.
     pub(crate) has_started: bool,
-    pub(crate) ended: Option<Ended>,
+    pub(crate) ended: Option<AttemptOutcome>,
 }
 
 /// How an attempt ended. A repeat of the call that ended it gets its reply from this data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ended {
+pub(crate) struct AttemptOutcome {
     pub(crate) how: AttemptEnd,
     pub(crate) at: WallMs,
     /// The worker's error message.
@@ -189,7 +189,7 @@ pub(crate) struct Ended {
 
 /// The reports about a job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub(crate) struct WorkerOutput {
     /// The progress as JSON, from the last heartbeat that contained any.
     pub(crate) progress: Option<Bytes>,
     /// The result as JSON, from `complete`.
@@ -249,44 +249,44 @@ impl Job {
         self.extras.as_ref()?.expires_at
     }
 
-    pub(crate) fn bonds(&self) -> Option<&Bonds> {
-        self.extras.as_ref()?.bonds.as_deref()
+    pub(crate) fn relations(&self) -> Option<&JobRelations> {
+        self.extras.as_ref()?.relations.as_deref()
     }
 
-    pub(crate) fn bonds_mut(&mut self) -> Option<&mut Bonds> {
-        self.extras.as_mut()?.bonds.as_deref_mut()
+    pub(crate) fn relations_mut(&mut self) -> Option<&mut JobRelations> {
+        self.extras.as_mut()?.relations.as_deref_mut()
     }
 
-    pub(crate) fn report(&self) -> Option<&Report> {
+    pub(crate) fn report(&self) -> Option<&WorkerOutput> {
         self.extras.as_ref()?.report.as_deref()
     }
 
-    pub(crate) fn report_mut(&mut self) -> &mut Report {
+    pub(crate) fn report_mut(&mut self) -> &mut WorkerOutput {
         self.extras.get_or_insert_default().report.get_or_insert_default()
     }
 
     pub(crate) fn group(&self) -> Option<&GroupName> {
-        self.bonds()?.group.as_ref()
+        self.relations()?.group.as_ref()
     }
 
     /// The dependencies that the job still waits for.
     pub(crate) fn unmet(&self) -> impl Iterator<Item = &JobId> {
-        self.bonds().into_iter().flat_map(|bonds| bonds.unmet.iter().rev())
+        self.relations().into_iter().flat_map(|relations| relations.unmet.iter().rev())
     }
 
     /// Removes one dependency from those that the job waits for.
     pub(crate) fn meet(&mut self, dependency: &JobId) {
-        if let Some(bonds) = self.bonds_mut()
-            && let Ok(place) = bonds.unmet.binary_search_by(|unmet| dependency.cmp(unmet))
+        if let Some(relations) = self.relations_mut()
+            && let Ok(place) = relations.unmet.binary_search_by(|unmet| dependency.cmp(unmet))
         {
-            bonds.unmet.remove(place);
+            relations.unmet.remove(place);
         }
     }
 
     /// Removes all dependencies that the job waits for.
     pub(crate) fn meet_all(&mut self) {
-        if let Some(bonds) = self.bonds_mut() {
-            bonds.unmet = ThinVec::new();
+        if let Some(relations) = self.relations_mut() {
+            relations.unmet = ThinVec::new();
         }
     }
 
@@ -333,7 +333,7 @@ impl Job {
     }
 
     /// Ends the current attempt.
-    pub(crate) fn end_attempt(&mut self, ended: Ended) {
+    pub(crate) fn end_attempt(&mut self, ended: AttemptOutcome) {
         if let Some(attempt) = self.attempts.last_mut() {
             attempt.ended = Some(ended);
         }
@@ -349,7 +349,7 @@ impl Job {
                 attempt.request_id = earlier.request_id.clone();
             }
         }
-        let Some(Bonds { depends_on, unmet, .. }) = self.bonds_mut() else { return };
+        let Some(JobRelations { depends_on, unmet, .. }) = self.relations_mut() else { return };
         for id in depends_on {
             if let Ok(place) = unmet.binary_search_by(|unmet| JobId::cmp(id, unmet)) {
                 unmet[place] = id.clone();
@@ -358,17 +358,17 @@ impl Job {
     }
 
     /// Resets the job for a retry. Earlier replies stay, because their calls may be repeated.
-    pub(crate) fn begin_anew(&mut self) {
+    pub(crate) fn reset_attempts(&mut self) {
         self.attempts_used = 0;
         self.attempts_lost = 0;
         let Some(extras) = &mut self.extras else { return };
         extras.expires_at = None;
         let then = extras.report.take().map(|report| report.then).filter(|then| !then.is_empty());
-        extras.report = then.map(|then| Box::new(Report { then, ..Report::default() }));
+        extras.report = then.map(|then| Box::new(WorkerOutput { then, ..WorkerOutput::default() }));
     }
 }
 
-impl Extras {
+impl OptionalFields {
     /// Returns the extras as a job stores them: `None` if all are empty.
     pub(crate) fn kept(self) -> Option<Box<Self>> {
         (self != Self::default()).then(|| Box::new(self))
@@ -411,24 +411,24 @@ impl Phase {
     }
 }
 
-impl Ending {
+impl JobEnd {
     /// The end of the job's retention.
     pub(crate) fn retained_until(&self) -> ClockMs {
-        ClockMs(self.reap_at.0 & !OUTSTAYED)
+        ClockMs(self.reap_at.0 & !PAST_RETENTION)
     }
 
     /// Whether the job is a dead letter that stayed after its retention.
-    pub(crate) fn has_outstayed(&self) -> bool {
-        self.how == EndState::Failed && self.reap_at.0 & OUTSTAYED != 0
+    pub(crate) fn is_past_retention(&self) -> bool {
+        self.how == EndState::Failed && self.reap_at.0 & PAST_RETENTION != 0
     }
 
     /// Marks the job as a dead letter that stays after its retention.
-    pub(crate) fn outstay(&mut self) {
-        self.reap_at.0 |= OUTSTAYED;
+    pub(crate) fn mark_past_retention(&mut self) {
+        self.reap_at.0 |= PAST_RETENTION;
     }
 }
 
-impl Wake {
+impl WakeTime {
     /// The time on the wall clock, shown to people.
     pub(crate) fn run_at(&self) -> WallMs {
         match *self {
@@ -448,7 +448,7 @@ impl EndState {
     }
 }
 
-impl Ended {
+impl AttemptOutcome {
     /// Returns an end without an error or a next attempt.
     pub(crate) fn plainly(how: AttemptEnd, at: WallMs) -> Self {
         Self { how, at, error: None, run_at: None }

@@ -13,8 +13,8 @@ use crate::{
     AttemptEnd, CallEffect, Change, CommandReply, Job, JobNumber, JobState, QueueName, QueueRecord,
     Rejection, State,
     index::counts::UnfinishedJobs,
-    model::job::{EndState, Ended, Ending, Phase},
-    read::weight::{SPARED, Size, Weighed},
+    model::job::{AttemptOutcome, EndState, JobEnd, Phase},
+    read::weight::{EstimateSize, SPARED, Size},
 };
 
 /// A purge of a queue. It stays in the state until the last of its jobs is cleared.
@@ -23,7 +23,7 @@ pub(crate) struct Purge {
     /// The purge cancelled the unfinished jobs whose numbers are lower than this.
     pub(crate) below: JobNumber,
     /// The end of the cancelled jobs.
-    pub(crate) ending: Ending,
+    pub(crate) ending: JobEnd,
     /// How many jobs aren't cleared yet. Never 0 between entries.
     pub(crate) left: u64,
     /// Jobs with lower numbers that the purge doesn't cover, because they were put back after it.
@@ -42,9 +42,9 @@ fn covering(purges: &[Purge], number: JobNumber) -> Option<usize> {
     purges[first..].iter().position(|purge| purge.covers(number)).map(|place| first + place)
 }
 
-fn end(job: &mut Job, ending: Ending) {
+fn end(job: &mut Job, ending: JobEnd) {
     if job.lease().is_some() {
-        job.end_attempt(Ended::plainly(AttemptEnd::Cancelled, ending.at));
+        job.end_attempt(AttemptOutcome::plainly(AttemptEnd::Cancelled, ending.at));
     }
     job.phase = Phase::Ended(ending);
 }
@@ -89,7 +89,7 @@ impl State {
     }
 
     /// The end of a job that a purge covers, if the job isn't cleared yet. If several purges cover it, the oldest counts.
-    pub(crate) fn purged_as(&self, job: &Job) -> Option<Ending> {
+    pub(crate) fn purged_as(&self, job: &Job) -> Option<JobEnd> {
         self.purge_over(job).map(|purge| purge.ending)
     }
 

@@ -8,7 +8,7 @@ use crate::{
     CallEffect, Change, ClockMs, CommandReply, ConfigureQueue, LEASE_MS_MAX, LEASE_MS_MIN,
     LIMIT_MAX, MAX_ATTEMPTS_MAX, Notes, Patch, Placement, QueueName, QueuePrecondition, RATE_MAX,
     Rejection, RetryPolicy, SetQueue, ShareLimits, State, queues::purge::Purge,
-    read::weight::Weighed,
+    read::weight::EstimateSize,
 };
 
 /// The stored data of a queue. Other crates see it as [`crate::QueueView`].
@@ -21,7 +21,7 @@ pub struct QueueRecord {
     /// The purges that still have jobs to clear, oldest first.
     pub(crate) purges: Vec<Purge>,
     /// The current second of the rate limit. `None` before the first grant.
-    pub(crate) window: Option<Window>,
+    pub(crate) window: Option<RateWindow>,
     /// Which workers get the queue's jobs. A snapshot stores it in a separate record.
     #[serde(skip)]
     pub(crate) placement: Placement,
@@ -56,7 +56,7 @@ pub struct QueueSettings {
 
 /// One second of a queue's rate limit. It begins with a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Window {
+pub(crate) struct RateWindow {
     pub(crate) ends_at: ClockMs,
     pub(crate) granted: u32,
 }
@@ -108,9 +108,9 @@ impl QueueRecord {
         }
         self.window = Some(match self.window {
             Some(window) if clock < window.ends_at => {
-                Window { granted: window.granted.saturating_add(1), ..window }
+                RateWindow { granted: window.granted.saturating_add(1), ..window }
             }
-            _ => Window { ends_at: clock.after(WINDOW_MS), granted: 1 },
+            _ => RateWindow { ends_at: clock.after(WINDOW_MS), granted: 1 },
         });
     }
 

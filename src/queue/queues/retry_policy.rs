@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ATTEMPTS_UNLIMITED, Change, ClockMs, Delay, Edit, Edited, Job, JobChange, JobNumber,
+    ATTEMPTS_UNLIMITED, Change, ClockMs, Delay, Edit, EditedField, Job, JobChange, JobNumber,
     MAX_ATTEMPTS_DEFAULT, MAX_ATTEMPTS_MAX, Patch, QueueName, QueueRecord, Rejection, SetQueue,
     State,
     model::attributes::SharedAttributes,
@@ -45,7 +45,7 @@ pub struct SetRetryPolicy {
 }
 
 /// What becomes of a job whose attempt didn't succeed.
-pub(crate) enum Fate {
+pub(crate) enum RetryDecision {
     Retries,
     Fails,
     /// It starts again in this queue.
@@ -55,7 +55,7 @@ pub(crate) enum Fate {
 /// The queue that gave up on a job with this history, unless the job has moved again since.
 pub fn dead_letter_of(edits: &[Edit]) -> Option<&QueueName> {
     let mut moves = edits.iter().filter_map(|edit| match edit.what.first()? {
-        Edited::Queue(from) => Some((from, edit.by.as_deref())),
+        EditedField::Queue(from) => Some((from, edit.by.as_deref())),
         _ => None,
     });
     moves.next_back().filter(|(_, by)| *by == Some(MOVED_BY)).map(|(from, _)| from)
@@ -153,10 +153,10 @@ impl State {
     }
 
     /// Decides on a leased job whose attempt ends without success. `may_retry` is `false` if its worker rules that out.
-    pub(crate) fn fate_of(&self, job: &Job, may_retry: bool) -> Fate {
+    pub(crate) fn retry_decision(&self, job: &Job, may_retry: bool) -> RetryDecision {
         let may_retry =
             may_retry && job.has_attempts_left() && !self.has_used_attempts_of_queue(job);
-        let usual = if may_retry { Fate::Retries } else { Fate::Fails };
+        let usual = if may_retry { RetryDecision::Retries } else { RetryDecision::Fails };
         if !self.indexes.bounds.moving.contains(&job.attributes.queue) {
             return usual;
         }
@@ -167,10 +167,10 @@ impl State {
         match target.filter(|target| self.indexes.ready.is_private(target)) {
             None => usual,
             // Whoever completes a dead letter only throws it away. That must not start the jobs that wait for it.
-            Some(_) if self.indexes.dependents.awaits(&job.id) => Fate::Fails,
+            Some(_) if self.indexes.dependents.awaits(&job.id) => RetryDecision::Fails,
             // This limit bounds the work of each claim.
-            Some(target) if self.check_needs(job, target).is_err() => Fate::Fails,
-            Some(target) => Fate::Moves(target.clone()),
+            Some(target) if self.check_needs(job, target).is_err() => RetryDecision::Fails,
+            Some(target) => RetryDecision::Moves(target.clone()),
         }
     }
 
@@ -206,8 +206,8 @@ impl State {
             job.expire_at(too_old_at);
             // It would hold up its group in all queues.
             let is_local = job.attributes.is_local;
-            if let Some(bonds) = job.bonds_mut().filter(|_| !is_local) {
-                bonds.group = None;
+            if let Some(relations) = job.relations_mut().filter(|_| !is_local) {
+                relations.group = None;
             }
         });
     }

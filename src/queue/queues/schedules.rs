@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     CallEffect, Change, ClockMs, CommandReply, Conditions, FireSchedule, Job, JobId, JobNumber,
     NewJob, QueueName, Rejection, ScheduleName, SetSchedule, State, TAGS_MAX, Version, WallMs,
-    jobs::enqueue::check_fields, read::weight::Weighed, state::StoredJob,
+    jobs::enqueue::check_fields, read::weight::EstimateSize, state::StoredJob,
 };
 
 /// The maximum number of schedules.

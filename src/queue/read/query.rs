@@ -402,7 +402,7 @@ impl State {
     /// unknown.
     pub fn dependencies(&self, id: &JobId) -> Option<Vec<DependencyView>> {
         let Some(StoredJob::Job(job)) = self.find(id) else { return None };
-        let named = job.bonds().into_iter().flat_map(|bonds| &bonds.depends_on);
+        let named = job.relations().into_iter().flat_map(|relations| &relations.depends_on);
         let known = named.filter_map(|id| {
             let kept = self.dependency_of(&job, id)?;
             let queue = kept.queue().cloned();
@@ -420,7 +420,7 @@ impl State {
     /// The number of jobs that a job depends on; 0 if the job is unknown.
     pub fn dependency_count(&self, id: &JobId) -> usize {
         let Some(StoredJob::Job(job)) = self.find(id) else { return 0 };
-        job.bonds().map_or(0, |bonds| bonds.depends_on.len())
+        job.relations().map_or(0, |relations| relations.depends_on.len())
     }
 
     /// Returns the outline of a job. `None` if the id is unknown, or no longer known.
@@ -555,7 +555,9 @@ impl State {
             attempts_used: job.attempts_used,
             attempts_lost: job.attempts_lost,
             attempts: job.attempts.iter().map(AttemptView::of).collect(),
-            depends_on: job.bonds().map_or_else(Vec::new, |bonds| bonds.depends_on.to_vec()),
+            depends_on: job
+                .relations()
+                .map_or_else(Vec::new, |relations| relations.depends_on.to_vec()),
             group: job.group().cloned(),
             result: report.and_then(|report| report.result.clone()),
             error: error_of(job),

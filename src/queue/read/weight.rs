@@ -15,13 +15,13 @@ use std::{
 };
 
 use crate::{
-    AddedJob, CommandReply, ConditionState, Edit, Edited, GroupName, Job, JobId, MergedAdd,
-    MergedId, Need, Needs, Notes, OperationRecord, QueueName, QueueRecord, Recurrence, Remains,
-    RetryPolicy, Schedule, ShareName, State, TokenRecord, WorkerRecord,
+    AddedJob, CommandReply, ConditionState, Edit, EditedField, GroupName, Job, JobId, MergedAdd,
+    MergedId, Need, Needs, Notes, OperationRecord, QueueName, QueueRecord, Recurrence,
+    RetainedResult, RetryPolicy, Schedule, ShareName, State, TokenRecord, WorkerRecord,
     index::{indexes::Indexes, ready::ShareKey},
     model::{
         attributes::SharedAttributes,
-        job::{Attempt, Bonds, Extras, Report},
+        job::{Attempt, JobRelations, OptionalFields, WorkerOutput},
     },
     queues::{purge::Purge, share_limits::Share},
 };
@@ -51,7 +51,7 @@ const ATTEMPT: Size = size(240, 76);
 const EXTRAS: Size = size(80, 20);
 const TAGS: Size = size(24, 0);
 const TAG: Size = size(3, 16);
-const BONDS: Size = size(90, 29);
+const RELATIONS: Size = size(90, 29);
 const REPORT: Size = size(150, 35);
 /// The reply about the jobs in a `then`, and each of these jobs.
 const THEN: Size = size(380, 16);
@@ -161,11 +161,11 @@ impl Indexes {
 }
 
 /// A part of the state whose size depends on its content.
-pub(crate) trait Weighed {
+pub(crate) trait EstimateSize {
     fn weigh(&self) -> Size;
 }
 
-impl Weighed for Job {
+impl EstimateSize for Job {
     #[inline]
     fn weigh(&self) -> Size {
         let payload = self.payload.here().map_or(STORED_PAYLOAD, |bytes| text(bytes.len()));
@@ -189,7 +189,7 @@ impl Job {
     }
 }
 
-impl Weighed for Attempt {
+impl EstimateSize for Attempt {
     #[inline]
     fn weigh(&self) -> Size {
         let error = self.ended.as_ref().and_then(|ended| ended.error.as_deref());
@@ -198,7 +198,7 @@ impl Weighed for Attempt {
     }
 }
 
-impl Weighed for Extras {
+impl EstimateSize for OptionalFields {
     #[inline(never)]
     fn weigh(&self) -> Size {
         let mut size = EXTRAS;
@@ -209,23 +209,23 @@ impl Weighed for Extras {
         if !self.edits.is_empty() {
             size += EDITS + self.edits.iter().map(Edit::weigh).sum();
         }
-        size + self.bonds.as_deref().map(Bonds::weigh).unwrap_or_default()
-            + self.report.as_deref().map(Report::weigh).unwrap_or_default()
+        size + self.relations.as_deref().map(JobRelations::weigh).unwrap_or_default()
+            + self.report.as_deref().map(WorkerOutput::weigh).unwrap_or_default()
             + self.conditional.as_deref().map(ConditionState::weigh).unwrap_or_default()
     }
 }
 
-impl Weighed for Bonds {
+impl EstimateSize for JobRelations {
     fn weigh(&self) -> Size {
         let (named, group) =
             (ids(&self.depends_on), texts(self.group.as_ref().map(GroupName::as_str)));
         // The list of unmet dependencies shares their ids, and keeps its memory until the last one is met.
         let unmet = size(size_of_val(&self.depends_on[..]), named.snapshot);
-        BONDS + group + named + unmet * usize::from(!self.unmet.is_empty())
+        RELATIONS + group + named + unmet * usize::from(!self.unmet.is_empty())
     }
 }
 
-impl Weighed for Report {
+impl EstimateSize for WorkerOutput {
     fn weigh(&self) -> Size {
         let reported = [&self.progress, &self.result].into_iter().flatten().map(bytes::Bytes::len);
         let failure = self.failure.as_deref().map_or(0, str::len);
@@ -234,20 +234,20 @@ impl Weighed for Report {
     }
 }
 
-impl Weighed for AddedJob {
+impl EstimateSize for AddedJob {
     fn weigh(&self) -> Size {
         ADDED + texts([self.id.as_str(), self.queue.as_str(), self.work_type.as_str()])
     }
 }
 
-impl Weighed for ConditionState {
+impl EstimateSize for ConditionState {
     fn weigh(&self) -> Size {
         let share = self.share.as_ref().map_or(0, |share| share.as_str().len());
         CONDITIONS + text(share) + size(0, self.needs.weigh().snapshot)
     }
 }
 
-impl Weighed for Needs {
+impl EstimateSize for Needs {
     fn weigh(&self) -> Size {
         map(self.iter().map(|(name, need)| match need {
             Need::Amount(_) => name.len(),
@@ -256,30 +256,30 @@ impl Weighed for Needs {
     }
 }
 
-impl Weighed for Edit {
+impl EstimateSize for Edit {
     fn weigh(&self) -> Size {
         let each = self.what.iter().map(|edited| match edited {
-            Edited::Queue(queue) => EDITED + texts([queue.as_str()]),
+            EditedField::Queue(queue) => EDITED + texts([queue.as_str()]),
             _ => EDITED,
         });
         EDIT + texts(self.by.as_deref()) + each.sum()
     }
 }
 
-impl Weighed for SharedAttributes {
+impl EstimateSize for SharedAttributes {
     fn weigh(&self) -> Size {
         ATTRIBUTES + texts([self.queue.as_str(), self.work_type.as_str(), &self.content_type])
     }
 }
 
-impl Weighed for Remains {
+impl EstimateSize for RetainedResult {
     fn weigh(&self) -> Size {
         let result = self.result.as_ref().map_or(0, bytes::Bytes::len);
         REMAINS + text(result) + self.then.iter().map(AddedJob::weigh).sum()
     }
 }
 
-impl Weighed for QueueRecord {
+impl EstimateSize for QueueRecord {
     fn weigh(&self) -> Size {
         // The records of the queue's placement and of the limits of its shares have the name, too.
         let name = self.name.as_str().len();
@@ -295,13 +295,13 @@ impl Weighed for QueueRecord {
     }
 }
 
-impl Weighed for Purge {
+impl EstimateSize for Purge {
     fn weigh(&self) -> Size {
         PURGE + SPARED * self.spared.len()
     }
 }
 
-impl Weighed for ShareKey {
+impl EstimateSize for ShareKey {
     fn weigh(&self) -> Size {
         let (queue, _, share) = self;
         TURN + texts([queue.as_str(), share.as_ref().map_or("", |share| share.as_str())])
@@ -309,13 +309,13 @@ impl Weighed for ShareKey {
 }
 
 /// The times of a share.
-impl Weighed for Share {
+impl EstimateSize for Share {
     fn weigh(&self) -> Size {
         SHARE_TIMES + texts([self.0.as_str(), self.1.as_str()])
     }
 }
 
-impl Weighed for (&MergedId, &MergedAdd) {
+impl EstimateSize for (&MergedId, &MergedAdd) {
     fn weigh(&self) -> Size {
         let name = match self.0 {
             MergedId::Job(id) => id.as_str(),
@@ -325,13 +325,13 @@ impl Weighed for (&MergedId, &MergedAdd) {
     }
 }
 
-impl Weighed for WorkerRecord {
+impl EstimateSize for WorkerRecord {
     fn weigh(&self) -> Size {
         WORKER + texts([self.id.whole()]) + self.labels.weigh()
     }
 }
 
-impl Weighed for OperationRecord {
+impl EstimateSize for OperationRecord {
     fn weigh(&self) -> Size {
         let answer = match &self.answer {
             CommandReply::Retried { jobs, .. } | CommandReply::OnSchedule { jobs, .. } => ids(jobs),
@@ -342,7 +342,7 @@ impl Weighed for OperationRecord {
     }
 }
 
-impl Weighed for Schedule {
+impl EstimateSize for Schedule {
     fn weigh(&self) -> Size {
         let Self { name, job, conditions, .. } = self;
         let times = match &self.times {
@@ -361,7 +361,7 @@ impl Weighed for Schedule {
     }
 }
 
-impl Weighed for TokenRecord {
+impl EstimateSize for TokenRecord {
     fn weigh(&self) -> Size {
         let queues = self.permission.queues.iter();
         let queues = queues.map(|pattern| LISTED + size(16, 0) + texts([pattern.as_str()]));
@@ -373,7 +373,7 @@ impl Weighed for TokenRecord {
 }
 
 /// Labels, notes, or the tags of a schedule's job.
-impl Weighed for BTreeMap<String, String> {
+impl EstimateSize for BTreeMap<String, String> {
     fn weigh(&self) -> Size {
         map(self.iter().map(|(name, value)| name.len() + value.len()))
     }

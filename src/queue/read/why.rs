@@ -216,20 +216,20 @@ mod tests {
     use super::*;
     use crate::{
         Action, GroupName, NewJob, Patch, SetQueue,
-        state::tests::{Bench, job_in},
+        state::tests::{Fixture, job_in},
     };
 
     fn id(id: &str) -> JobId {
         JobId::parse(id).unwrap()
     }
 
-    fn obstacles(bench: &Bench, job: &str) -> Vec<WaitReason> {
+    fn obstacles(bench: &Fixture, job: &str) -> Vec<WaitReason> {
         bench.state.why(&id(job)).unwrap().obstacles
     }
 
     #[test]
     fn each_reason_why_a_job_waits_is_reported() {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         let group = GroupName::parse("g").ok();
         let job = |id: &str| NewJob { group: group.clone(), ..job_in(id, "q", "t", 50) };
         bench.add(job("first")).unwrap();

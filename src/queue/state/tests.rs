@@ -11,13 +11,13 @@ use crate::{
 };
 
 /// A state with clocks that the test moves.
-pub(crate) struct Bench {
+pub(crate) struct Fixture {
     pub(crate) state: State,
     pub(crate) stamp: Stamp,
     requests: u64,
 }
 
-impl Bench {
+impl Fixture {
     pub(crate) fn new() -> Self {
         Self::with_limits(Limits::default())
     }
@@ -169,8 +169,8 @@ fn after(id: &str, dependencies: &[&str]) -> NewJob {
     NewJob { depends_on: dependencies.iter().map(|id| id_of(id)).collect(), ..job(id) }
 }
 
-mod bonds;
 mod claims;
+mod relations;
 mod repeats;
 mod retention;
 mod revision;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     CallEffect, Claim, ClockMs, CommandReply, Heartbeat, HeartbeatItemStatus, HeartbeatResult,
-    Rejection, SEEN_GRAIN_MS, State, WallMs, WorkerId, WorkerView, read::weight::Weighed,
+    Rejection, SEEN_GRAIN_MS, State, WallMs, WorkerId, WorkerView, read::weight::EstimateSize,
     state::StoredJob, workers::session::Session,
 };
 

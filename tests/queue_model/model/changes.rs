@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use queue::{
-    CallEffect, CommandReply, Delay, Edit, Edited, JobChange, JobId, JobState, NewJob, Rejection,
-    WallMs,
+    CallEffect, CommandReply, Delay, Edit, EditedField, JobChange, JobId, JobState, NewJob,
+    Rejection, WallMs,
 };
 
 use super::{Model, Rule, Wake, invalid, leased};
@@ -59,11 +59,11 @@ impl Model {
         let (moves, has_other_priority) =
             (new.queue != job.new.queue, new.priority != job.new.priority);
         let mut what = Vec::new();
-        what.extend(moves.then(|| Edited::Queue(job.new.queue.clone())));
-        what.extend(has_other_priority.then_some(Edited::Priority(job.new.priority)));
-        what.extend(change.delay.map(|_| Edited::Delay));
-        what.extend((new.tags != job.new.tags).then_some(Edited::Tags));
-        what.extend((new.payload != job.new.payload).then_some(Edited::Payload));
+        what.extend(moves.then(|| EditedField::Queue(job.new.queue.clone())));
+        what.extend(has_other_priority.then_some(EditedField::Priority(job.new.priority)));
+        what.extend(change.delay.map(|_| EditedField::Delay));
+        what.extend((new.tags != job.new.tags).then_some(EditedField::Tags));
+        what.extend((new.payload != job.new.payload).then_some(EditedField::Payload));
         self.clear(at);
         if what.is_empty() {
             return;

@@ -8,7 +8,7 @@ use queue::{
 use super::{Grave, Job, Model, Rule, invalid};
 
 impl Model {
-    fn has_outstayed(&self) -> impl Iterator<Item = (usize, &Job)> {
+    fn is_past_retention(&self) -> impl Iterator<Item = (usize, &Job)> {
         self.jobs.iter().enumerate().filter(|(_, job)| job.stays)
     }
 
@@ -18,8 +18,8 @@ impl Model {
                 jobs_max: self.letters_max,
                 bytes_max: self.letter_bytes_max,
             },
-            jobs: self.has_outstayed().count() as u64,
-            bytes: self.has_outstayed().map(|(_, job)| written(job)).sum(),
+            jobs: self.is_past_retention().count() as u64,
+            bytes: self.is_past_retention().map(|(_, job)| written(job)).sum(),
             dropped: self.letters_dropped,
         }
     }
@@ -27,13 +27,13 @@ impl Model {
     /// The next that must go: of a deleted queue, by its name, else the oldest of too many.
     pub(super) fn next_letter_to_go(&self) -> Option<(usize, bool)> {
         let of_deleted =
-            self.has_outstayed().filter(|(_, job)| self.existing(&job.new.queue).is_err());
+            self.is_past_retention().filter(|(_, job)| self.existing(&job.new.queue).is_err());
         let first = of_deleted.min_by_key(|(_, job)| (job.new.queue.clone(), job.number));
         if let Some((at, _)) = first {
             return Some((at, false));
         }
         let DeadLettersView { bounds, jobs, bytes, .. } = self.dead_letters();
-        let oldest = self.has_outstayed().min_by_key(|(_, job)| (job.buried_from, job.number));
+        let oldest = self.is_past_retention().min_by_key(|(_, job)| (job.buried_from, job.number));
         let is_too_much = jobs > bounds.jobs_max || bytes > bounds.bytes_max;
         oldest.filter(|_| is_too_much).map(|(at, _)| (at, true))
     }

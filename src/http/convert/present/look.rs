@@ -10,10 +10,10 @@ use super::{json, lost};
 use crate::{
     node::{JobAndWorkerAges, PollingWorker},
     queue::{
-        AttemptView, Capacity, Conditions, Edit, Edited, Filter, JobId, JobNumber, JobOrTombstone,
-        JobOutline, JobState, JobView, Need, PayloadBytes, Placement, QueueName, QueueSettings,
-        QueueTotals, QueueView, Resource, ShareLimits, State, TombstoneView, Totals, WallMs,
-        WorkerId, WorkerView,
+        AttemptView, Capacity, Conditions, Edit, EditedField, Filter, JobId, JobNumber,
+        JobOrTombstone, JobOutline, JobState, JobView, Need, PayloadBytes, Placement, QueueName,
+        QueueSettings, QueueTotals, QueueView, Resource, ShareLimits, State, TombstoneView, Totals,
+        WallMs, WorkerId, WorkerView,
     },
     wire::{
         self, Attempt, ErrorGroupId, Job, JobEdit, ListForm, Queue, QueueStatus, RelatedJob,
@@ -473,19 +473,19 @@ fn needs(conditions: &Conditions) -> wire::Needs {
 }
 
 fn edit(edit: Edit) -> JobEdit {
-    let name = |edited: &Edited| match edited {
-        Edited::Queue(_) => "queue",
-        Edited::Priority(_) => "priority",
-        Edited::Delay => "delay",
-        Edited::Tags => "tags",
-        Edited::Payload => "payload",
+    let name = |edited: &EditedField| match edited {
+        EditedField::Queue(_) => "queue",
+        EditedField::Priority(_) => "priority",
+        EditedField::Delay => "delay",
+        EditedField::Tags => "tags",
+        EditedField::Payload => "payload",
     };
-    let queue = |edited: &Edited| match edited {
-        Edited::Queue(queue) => Some(queue.clone()),
+    let queue = |edited: &EditedField| match edited {
+        EditedField::Queue(queue) => Some(queue.clone()),
         _ => None,
     };
-    let priority = |edited: &Edited| match edited {
-        Edited::Priority(priority) => Some(*priority),
+    let priority = |edited: &EditedField| match edited {
+        EditedField::Priority(priority) => Some(*priority),
         _ => None,
     };
     JobEdit {

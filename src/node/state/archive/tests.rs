@@ -18,7 +18,7 @@ impl HungArchive {
 }
 
 impl Archive for HungArchive {
-    fn offer(&self, _: Vec<DepartedJob>) {}
+    fn offer(&self, _: Vec<RemovedJob>) {}
 
     fn find(&self, _: &JobId) -> Result<Option<JobView>, ArchiveUnavailable> {
         let is_open = self.is_open.lock().unwrap();

@@ -11,7 +11,7 @@ use crate::{
         events::Events,
         samples::{self, claim, complete},
         state::{
-            Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, DepartedJob, NoArchive,
+            Archive, ArchiveQuery, ArchiveStatus, ArchiveUnavailable, NoArchive, RemovedJob,
             payloads::tests::empty_store,
         },
     },
@@ -150,7 +150,7 @@ fn a_stand_in_reports_how_far_the_old_state_had_come() {
 struct MemoryArchive(Mutex<Vec<String>>);
 
 impl Archive for MemoryArchive {
-    fn offer(&self, departed: Vec<DepartedJob>) {
+    fn offer(&self, departed: Vec<RemovedJob>) {
         let ids = departed.iter().map(|job| job.view().unwrap().id.to_string());
         self.0.lock().unwrap().extend(ids);
     }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Action, state::tests::Bench};
+use crate::{Action, state::tests::Fixture};
 
 fn record(call: &str, status: u16) -> AuditRecord {
     AuditRecord {
@@ -24,7 +24,7 @@ fn numbers(state: &State, before: u64) -> Vec<u64> {
 // Situation: a server loses the reply, and sends the records again. Claim: each call is in the audit once.
 #[test]
 fn a_repeated_request_adds_no_record() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let audit = Action::Audit(vec![record("a", 200), record("b", 403), record("c", 200)]);
     assert_eq!(bench.operate("r", audit.clone()), Ok(CommandReply::Audited(CallEffect::First)));
     assert_eq!(bench.operate("r", audit), Ok(CommandReply::Audited(CallEffect::Duplicate)));
@@ -35,7 +35,7 @@ fn a_repeated_request_adds_no_record() {
 
 #[test]
 fn refused_calls_do_not_push_out_others() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.act(Action::Audit(vec![record("purge", 200)])).unwrap();
     for _ in 0..3 {
         bench.act(Action::Audit(vec![record("refused", 401); AUDIT_REFUSALS_MAX])).unwrap();
@@ -46,7 +46,7 @@ fn refused_calls_do_not_push_out_others() {
 
 #[test]
 fn the_oldest_calls_leave_first() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for _ in 0..=10 {
         bench.act(Action::Audit(vec![record("purge", 200); 1_000])).unwrap();
     }

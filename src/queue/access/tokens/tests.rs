@@ -1,5 +1,5 @@
 use super::*;
-use crate::{Action, GOSSIP_STEP_MS, QueuePattern, Record, Scope, state::tests::Bench};
+use crate::{Action, GOSSIP_STEP_MS, QueuePattern, Record, Scope, state::tests::Fixture};
 
 fn name(text: &str) -> TokenName {
     TokenName::parse(text).unwrap()
@@ -19,7 +19,7 @@ fn names(state: &State) -> Vec<&str> {
 // stays revoked.
 #[test]
 fn a_revoked_token_stays_revoked_when_its_calls_are_repeated() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let done = |once| Ok(CommandReply::AccessChanged(once));
     assert_eq!(bench.operate("create", create("a", 1, None)), done(CallEffect::First));
     assert_eq!(bench.state.access().token_of(&SecretHash([1; 32])).unwrap().name, name("a"));
@@ -36,7 +36,7 @@ fn a_revoked_token_stays_revoked_when_its_calls_are_repeated() {
 
 #[test]
 fn two_tokens_have_neither_one_name_nor_one_secret() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.act(create("a", 1, None)).unwrap();
     let taken = Err(Rejection::TokenExists { token: name("a") });
     assert_eq!(bench.act(create("a", 2, None)), taken);
@@ -47,7 +47,7 @@ fn two_tokens_have_neither_one_name_nor_one_secret() {
 // command, and the second is unaffected.
 #[test]
 fn a_token_leaves_at_its_time() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.act(create("a", 1, Some(500))).unwrap();
     bench.act(create("b", 2, Some(900))).unwrap();
     assert_eq!(bench.state.deadlines().wall, Some(WallMs(1_000_500)));
@@ -62,7 +62,7 @@ fn a_token_leaves_at_its_time() {
 }
 
 fn create_for(
-    bench: &mut Bench,
+    bench: &mut Fixture,
     text: &str,
     scope: Scope,
     queues: &[&str],
@@ -80,8 +80,8 @@ fn create_for(
 // that these two may have known open nothing in the end, and each step leaves time for workers to follow.
 #[test]
 fn the_gossip_key_changes_when_a_workers_token_ends() {
-    let mut bench = Bench::new();
-    let numbers = |bench: &Bench| bench.state.access().gossip_keys.numbers();
+    let mut bench = Fixture::new();
+    let numbers = |bench: &Fixture| bench.state.access().gossip_keys.numbers();
     create_for(&mut bench, "reader", Scope::Read, &[], None);
     create_for(&mut bench, "mailer", Scope::Work, &["mail"], None);
     create_for(&mut bench, "worker", Scope::Claim, &[], None);
@@ -104,7 +104,7 @@ fn the_gossip_key_changes_when_a_workers_token_ends() {
 
 #[test]
 fn tokens_are_bounded() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for number in 0..ACCESS_TOKENS_MAX {
         let mut secret = SecretHash([0; 32]);
         secret.0[..8].copy_from_slice(&number.to_le_bytes());
@@ -117,7 +117,7 @@ fn tokens_are_bounded() {
 
 #[test]
 fn a_snapshot_has_the_tokens_and_the_switch() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.act(create("a", 1, Some(500))).unwrap();
     let count = |state: &State| {
         let records = state.freeze().records().collect::<Vec<_>>();

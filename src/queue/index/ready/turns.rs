@@ -4,7 +4,7 @@ use imbl::OrdMap;
 
 use crate::{
     QueueName, ShareName,
-    read::weight::{Size, TURNS_OF_QUEUE, Weighed},
+    read::weight::{EstimateSize, Size, TURNS_OF_QUEUE},
 };
 
 /// A share with its queue and its priority (as [`Rank::inverse_priority`](crate::model::job::Rank::inverse_priority)).

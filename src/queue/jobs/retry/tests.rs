@@ -5,7 +5,7 @@ use crate::{
     Action, Cancel, ClaimedJob, Command, Complete, Fail, Grant, GroupName, Heartbeat,
     HeartbeatItem, HeartbeatItemStatus, JobOrTombstone, JobState, JobView, Limits, NewJob,
     OnDependencyFailure, Patch, QueueName, Retry, SetQueue,
-    state::tests::{Bench, held, id_of, job, job_in},
+    state::tests::{Fixture, held, id_of, job, job_in},
 };
 
 fn grouped(id: &str) -> NewJob {
@@ -16,11 +16,11 @@ fn after(id: &str, dependencies: &[&str]) -> NewJob {
     NewJob { depends_on: dependencies.iter().map(|it| id_of(it)).collect(), ..job(id) }
 }
 
-fn retry(bench: &mut Bench, id: &str) -> Result<Vec<JobId>, Rejection> {
+fn retry(bench: &mut Fixture, id: &str) -> Result<Vec<JobId>, Rejection> {
     retried(bench.act(Action::RetryJob(id_of(id))))
 }
 
-fn retry_all(bench: &mut Bench, state: JobState, limit: u32) -> Result<Vec<JobId>, Rejection> {
+fn retry_all(bench: &mut Fixture, state: JobState, limit: u32) -> Result<Vec<JobId>, Rejection> {
     let queue = QueueName::parse("default").unwrap();
     retried(bench.act(Action::RetryJobs(RetryJobs { queue, state, limit })))
 }
@@ -32,11 +32,11 @@ fn retried(answer: Result<CommandReply, Rejection>) -> Result<Vec<JobId>, Reject
     }
 }
 
-fn cancel(bench: &mut Bench, id: &str) {
+fn cancel(bench: &mut Fixture, id: &str) {
     bench.run(Command::Cancel(Cancel { job: id_of(id) })).unwrap();
 }
 
-fn view(bench: &Bench, id: &str) -> JobView {
+fn view(bench: &Fixture, id: &str) -> JobView {
     match bench.state.job(&id_of(id)) {
         Some(JobOrTombstone::Job(job)) => *job,
         other => panic!("{id} is {other:?}"),
@@ -44,7 +44,7 @@ fn view(bench: &Bench, id: &str) -> JobView {
 }
 
 fn complete_then(
-    bench: &mut Bench,
+    bench: &mut Fixture,
     grant: &Grant,
     then: &[&str],
 ) -> Result<CommandReply, Rejection> {
@@ -67,7 +67,7 @@ fn repeated(first: Result<CommandReply, Rejection>) -> CommandReply {
 
 #[test]
 fn finished_job_is_put_back_with_fresh_attempts_and_its_history() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(NewJob { max_attempts: Some(2), expires_in_ms: Some(60_000), ..job("1") }).unwrap();
     bench.claim();
     bench.pass(30_000);
@@ -93,7 +93,7 @@ fn finished_job_is_put_back_with_fresh_attempts_and_its_history() {
 
 #[test]
 fn job_that_expired_unclaimed_does_not_expire_again() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(NewJob { expires_in_ms: Some(100), ..job("1") }).unwrap();
     bench.pass(100);
     assert_eq!(bench.state_of("1"), JobState::Expired);
@@ -104,7 +104,7 @@ fn job_that_expired_unclaimed_does_not_expire_again() {
 
 #[test]
 fn retry_clears_result_progress_and_error() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     let progress = Some(bytes::Bytes::from_static(b"0.5"));
@@ -127,7 +127,7 @@ fn retry_clears_result_progress_and_error() {
 
 #[test]
 fn job_put_back_takes_its_original_place() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2", "3"] {
         bench.add(job(id)).unwrap();
     }
@@ -138,7 +138,7 @@ fn job_put_back_takes_its_original_place() {
 
 #[test]
 fn retry_notifies_waiting_claims() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     cancel(&mut bench, "1");
     let request_id = crate::RequestId::parse("r").unwrap();
@@ -150,7 +150,7 @@ fn retry_notifies_waiting_claims() {
 
 #[test]
 fn only_a_finished_job_that_is_still_kept_can_be_put_back() {
-    let mut bench = Bench::with_limits(Limits { retention_ms: 1_000, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { retention_ms: 1_000, ..Limits::default() });
     assert_eq!(retry(&mut bench, "1"), Err(Rejection::JobNotFound { job: id_of("1") }));
     bench.add(job("1")).unwrap();
     let state = JobState::Pending;
@@ -166,7 +166,7 @@ fn only_a_finished_job_that_is_still_kept_can_be_put_back() {
 
 #[test]
 fn retry_cancels_the_end_of_retention() {
-    let mut bench = Bench::with_limits(Limits { retention_ms: 1_000, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { retention_ms: 1_000, ..Limits::default() });
     bench.add(job("1")).unwrap();
     cancel(&mut bench, "1");
     bench.pass(500);
@@ -180,7 +180,7 @@ fn retry_cancels_the_end_of_retention() {
 
 #[test]
 fn calls_made_before_the_retry_are_still_recognized() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let claim = bench.fresh_claim();
     let ClaimedJob::Granted(grant) = bench.claim_with(claim.clone()).remove(0) else {
@@ -205,12 +205,12 @@ fn calls_made_before_the_retry_are_still_recognized() {
 
 #[test]
 fn repeated_complete_lists_the_follow_ups_of_its_own_token() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let first = bench.claim();
     let of_first = repeated(complete_then(&mut bench, &first, &["a"]));
     retry(&mut bench, "1").unwrap();
-    let claim_default = |bench: &mut Bench| {
+    let claim_default = |bench: &mut Fixture| {
         let queues = vec![QueueName::parse("default").unwrap()];
         let claim = crate::Claim { queues, ..bench.fresh_claim() };
         match bench.claim_with(claim).remove(0) {
@@ -232,7 +232,7 @@ fn repeated_complete_lists_the_follow_ups_of_its_own_token() {
 
 #[test]
 fn then_is_forgotten_with_its_attempt() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(NewJob { max_attempts: Some(1000), ..job("1") }).unwrap();
     let first = bench.claim();
     complete_then(&mut bench, &first, &["a"]).unwrap();
@@ -251,7 +251,7 @@ fn then_is_forgotten_with_its_attempt() {
 
 #[test]
 fn job_put_back_waits_for_those_of_its_dependencies_that_are_unfinished_now() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     bench.add(job("2")).unwrap();
     bench.add(after("3", &["1", "2"])).unwrap();
@@ -267,7 +267,7 @@ fn job_put_back_waits_for_those_of_its_dependencies_that_are_unfinished_now() {
 
 #[test]
 fn whole_chain_can_be_put_back() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     bench.add(after("2", &["1"])).unwrap();
     cancel(&mut bench, "1");
@@ -283,7 +283,7 @@ fn whole_chain_can_be_put_back() {
 #[test]
 fn unsettled_dependant_keeps_waiting_after_the_retry() {
     // With one step per entry, each entry settles one dependant: two of three before the retry.
-    let mut bench = Bench::with_limits(Limits { steps_max: 1, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { steps_max: 1, ..Limits::default() });
     bench.add(job("1")).unwrap();
     for id in ["2", "3", "4"] {
         bench.add(after(id, &["1"])).unwrap();
@@ -303,7 +303,7 @@ fn unsettled_dependant_keeps_waiting_after_the_retry() {
 
 #[test]
 fn dependant_that_runs_anyway_is_put_back_like_any_other() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let on_dependency_failure = OnDependencyFailure::Run;
     bench.add(NewJob { on_dependency_failure, ..after("2", &["1"]) }).unwrap();
@@ -318,7 +318,7 @@ fn dependant_that_runs_anyway_is_put_back_like_any_other() {
 
 #[test]
 fn job_put_back_before_a_ready_head_of_its_group_is_claimed_first() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2", "3"] {
         bench.add(grouped(id)).unwrap();
     }
@@ -329,7 +329,7 @@ fn job_put_back_before_a_ready_head_of_its_group_is_claimed_first() {
 
 #[test]
 fn job_put_back_before_a_leased_one_of_its_group_waits_for_it() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2"] {
         bench.add(grouped(id)).unwrap();
     }
@@ -344,7 +344,7 @@ fn job_put_back_before_a_leased_one_of_its_group_waits_for_it() {
 
 #[test]
 fn end_of_any_lease_of_a_group_offers_its_head() {
-    let ways: [fn(&mut Bench, &Grant); 5] = [
+    let ways: [fn(&mut Fixture, &Grant); 5] = [
         |bench, grant| drop(bench.complete(grant).unwrap()),
         |bench, grant| drop(bench.fail(grant, Retry::After(1_000_000)).unwrap()),
         |bench, grant| drop(bench.release(grant).unwrap()),
@@ -352,7 +352,7 @@ fn end_of_any_lease_of_a_group_offers_its_head() {
         |bench, _| drop(bench.pass(30_000)),
     ];
     for end_lease in ways {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         for id in ["1", "2"] {
             bench.add(grouped(id)).unwrap();
         }
@@ -367,7 +367,7 @@ fn end_of_any_lease_of_a_group_offers_its_head() {
 
 #[test]
 fn blocked_job_put_back_holds_its_group() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job_in("0", "other", "x", 0)).unwrap();
     bench.add(NewJob { depends_on: vec![id_of("0")], ..grouped("1") }).unwrap();
     bench.add(grouped("2")).unwrap();
@@ -381,7 +381,7 @@ fn blocked_job_put_back_holds_its_group() {
 #[test]
 fn job_put_back_does_not_wait_for_one_behind_it_in_its_group() {
     let limits = Limits { retention_ms: 100, tombstone_floor_ms: 100, ..Limits::default() };
-    let mut bench = Bench::with_limits(limits);
+    let mut bench = Fixture::with_limits(limits);
     bench.add(job("1")).unwrap();
     let first = bench.claim();
     bench.complete(&first).unwrap();
@@ -399,7 +399,7 @@ fn job_put_back_does_not_wait_for_one_behind_it_in_its_group() {
 
 #[test]
 fn bulk_retry_takes_the_oldest_of_a_state_up_to_its_limit() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2", "3", "4"] {
         bench.add(job(id)).unwrap();
     }
@@ -416,7 +416,7 @@ fn bulk_retry_takes_the_oldest_of_a_state_up_to_its_limit() {
 
 #[test]
 fn dry_run_names_what_the_retry_then_puts_back() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2", "3"] {
         bench.add(job(id)).unwrap();
         cancel(&mut bench, id);
@@ -428,7 +428,7 @@ fn dry_run_names_what_the_retry_then_puts_back() {
 
 #[test]
 fn bulk_retry_refuses_unknown_queues_unfinished_states_and_invalid_limits() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let queue = QueueName::parse("default").unwrap();
     assert_eq!(
         retry_all(&mut bench, JobState::Pending, 0),
@@ -446,7 +446,7 @@ fn bulk_retry_refuses_unknown_queues_unfinished_states_and_invalid_limits() {
 
 // ---- limits, purges and deletion of queues
 
-fn set_limits(bench: &mut Bench, max_jobs: Option<u64>, max_bytes: Option<u64>) {
+fn set_limits(bench: &mut Fixture, max_jobs: Option<u64>, max_bytes: Option<u64>) {
     let patch = |limit: Option<u64>| limit.map_or(Patch::Keep, Patch::Set);
     let set = SetQueue {
         max_jobs: patch(max_jobs),
@@ -456,14 +456,14 @@ fn set_limits(bench: &mut Bench, max_jobs: Option<u64>, max_bytes: Option<u64>) 
     bench.act(Action::SetQueue(set)).unwrap();
 }
 
-fn purge(bench: &mut Bench) {
+fn purge(bench: &mut Fixture) {
     bench.act(Action::PurgeQueue(QueueName::parse("default").unwrap())).unwrap();
 }
 
 #[test]
 fn retry_respects_the_limits_of_its_queue() {
     for (max_jobs, max_bytes) in [(Some(2), None), (None, Some(4))] {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         for id in ["1", "2", "3"] {
             bench.add(job(id)).unwrap(); // of two bytes each
             cancel(&mut bench, id);
@@ -485,7 +485,7 @@ fn retry_respects_the_limits_of_its_queue() {
 
 #[test]
 fn job_of_a_deleted_queue_cannot_be_put_back() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     cancel(&mut bench, "1");
     let queue = QueueName::parse("default").unwrap();
@@ -501,7 +501,7 @@ fn job_of_a_deleted_queue_cannot_be_put_back() {
 
 #[test]
 fn purged_job_can_be_retried_before_it_is_cleared() {
-    let mut bench = Bench::with_limits(Limits { steps_max: 1, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { steps_max: 1, ..Limits::default() });
     for id in ["1", "2", "3", "4"] {
         bench.add(job(id)).unwrap();
     }
@@ -509,7 +509,7 @@ fn purged_job_can_be_retried_before_it_is_cleared() {
     purge(&mut bench);
     assert!(bench.state.deadlines().is_behind);
     assert_eq!(retry(&mut bench, "3"), Ok(vec![id_of("3")]));
-    let state_after = |bench: &mut Bench| {
+    let state_after = |bench: &mut Fixture| {
         while bench.state.deadlines().is_behind {
             bench.pass(0);
         }
@@ -528,7 +528,7 @@ fn purged_job_can_be_retried_before_it_is_cleared() {
 
 #[test]
 fn dependants_of_a_purged_job_keep_waiting_if_it_is_retried_in_time() {
-    let mut bench = Bench::with_limits(Limits { steps_max: 1, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { steps_max: 1, ..Limits::default() });
     for id in ["1", "2", "3"] {
         bench.add(job(id)).unwrap();
     }
@@ -544,7 +544,7 @@ fn dependants_of_a_purged_job_keep_waiting_if_it_is_retried_in_time() {
 
 #[test]
 fn purged_dependency_does_not_hold_a_job_that_is_put_back() {
-    let mut bench = Bench::with_limits(Limits { steps_max: 1, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { steps_max: 1, ..Limits::default() });
     for id in ["1", "2", "3"] {
         bench.add(job(id)).unwrap();
     }
@@ -557,7 +557,7 @@ fn purged_dependency_does_not_hold_a_job_that_is_put_back() {
 
 #[test]
 fn purged_head_holds_its_group_until_it_is_cleared() {
-    let mut bench = Bench::with_limits(Limits { steps_max: 1, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { steps_max: 1, ..Limits::default() });
     for id in ["0", "1"] {
         bench.add(if id == "0" { job(id) } else { grouped(id) }).unwrap();
     }
@@ -575,7 +575,7 @@ fn purged_head_holds_its_group_until_it_is_cleared() {
 
 #[test]
 fn state_with_retried_jobs_is_restored_as_it_was_frozen() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2"] {
         bench.add(grouped(id)).unwrap();
     }

@@ -4,27 +4,27 @@ use super::*;
 use crate::{
     Action, Add, Cancel, ClaimedJob, Command, CommandReply, Complete, Delay, Fail, LeaseRef,
     NewJob, Operation, Release, RequestId, Retry, RetryJobs,
-    state::tests::{Bench, grant_in, held, id_of, job, job_in},
+    state::tests::{Fixture, grant_in, held, id_of, job, job_in},
 };
 
-fn watch(bench: &mut Bench, command: Command) -> Vec<Transition> {
+fn watch(bench: &mut Fixture, command: Command) -> Vec<Transition> {
     let (applied, seen) =
         bench.state.apply_watched(Entry { stamp: bench.stamp, commands: vec![command] });
     assert!(applied.outcomes[0].result.is_ok(), "{applied:?}");
     seen
 }
 
-fn watch_time(bench: &mut Bench, ms: u64) -> Vec<Transition> {
+fn watch_time(bench: &mut Fixture, ms: u64) -> Vec<Transition> {
     bench.stamp.clock.0 += ms;
     bench.stamp.wall.0 += ms;
     bench.state.apply_watched(Entry { stamp: bench.stamp, commands: vec![] }).1
 }
 
-fn add(bench: &mut Bench, job: NewJob) -> Vec<Transition> {
+fn add(bench: &mut Fixture, job: NewJob) -> Vec<Transition> {
     watch(bench, Command::Add(Add { jobs: vec![job] }))
 }
 
-fn operate(bench: &mut Bench, action: Action) -> Vec<Transition> {
+fn operate(bench: &mut Fixture, action: Action) -> Vec<Transition> {
     let request_id = RequestId::parse(&format!("r{}", bench.state.rev().0)).unwrap();
     watch(bench, Command::Operate(Operation { request_id, action }))
 }
@@ -35,7 +35,7 @@ fn kinds(seen: &[Transition]) -> Vec<TransitionKind> {
 
 #[test]
 fn transitions_are_built_only_on_request() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("a")).unwrap();
     assert_eq!(bench.state.watched, None);
     assert_eq!(kinds(&add(&mut bench, job("b"))), [TransitionKind::Added]);
@@ -44,7 +44,7 @@ fn transitions_are_built_only_on_request() {
 
 #[test]
 fn watching_changes_nothing() {
-    let (mut watched, mut alone) = (Bench::new(), Bench::new());
+    let (mut watched, mut alone) = (Fixture::new(), Fixture::new());
     for id in ["a", "b"] {
         add(&mut watched, job(id));
         alone.add(job(id)).unwrap();
@@ -55,7 +55,7 @@ fn watching_changes_nothing() {
 
 #[test]
 fn a_transition_names_the_job_its_state_the_revision_and_the_attempt() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let seen = add(&mut bench, job_in("a", "mail", "send", 50));
     let [added] = &seen[..] else { panic!("{seen:?}") };
     assert_eq!((added.job.as_str(), added.queue.as_str()), ("a", "mail"));
@@ -83,7 +83,7 @@ fn a_transition_names_the_job_its_state_the_revision_and_the_attempt() {
 
 #[test]
 fn each_end_of_an_attempt_has_its_own_kind() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(NewJob { max_attempts: Some(4), ..job("a") }).unwrap();
     let grant = bench.claim();
     let seen = watch(&mut bench, Command::Release(Release { holding: held(&grant), delay_ms: 0 }));
@@ -107,7 +107,7 @@ fn each_end_of_an_attempt_has_its_own_kind() {
 
 #[test]
 fn end_of_a_session_is_reported_for_its_jobs() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("a")).unwrap();
     let mut claim = bench.fresh_claim();
     claim.session = Some(1);
@@ -122,7 +122,7 @@ fn end_of_a_session_is_reported_for_its_jobs() {
 #[test]
 fn dependant_becomes_pending_or_fails_with_its_dependency() {
     let after = |id: &str, on: &str| NewJob { depends_on: vec![id_of(on)], ..job(id) };
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("a")).unwrap();
     assert_eq!(add(&mut bench, after("b", "a"))[0].state, JobState::Blocked);
     let late = NewJob { delay: Delay::For(5_000), ..after("c", "a") };
@@ -140,7 +140,7 @@ fn dependant_becomes_pending_or_fails_with_its_dependency() {
 
 #[test]
 fn purged_jobs_are_reported_one_by_one_as_they_are_cleared() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["a", "b"] {
         bench.add(job(id)).unwrap();
     }
@@ -159,14 +159,14 @@ fn purged_jobs_are_reported_one_by_one_as_they_are_cleared() {
 
 #[test]
 fn a_job_that_nobody_claims_in_time_expires() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(NewJob { expires_in_ms: Some(500), ..job("a") }).unwrap();
     assert_eq!(kinds(&watch_time(&mut bench, 500)), [TransitionKind::Expired]);
 }
 
 #[test]
 fn repeats_and_rejections_are_not_reported() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     add(&mut bench, job("a"));
     assert!(add(&mut bench, job("a")).is_empty());
     let claim = bench.fresh_claim();

@@ -4,11 +4,11 @@ use super::*;
 use crate::{
     Action, AddUnique, AddWithConditions, Cancel, Command, CommandReply, Conditions, JobState,
     Limits, MissedRunPolicy, OverlapPolicy, Patch, Recurrence, SetQueue, SetSchedule, Version,
-    state::tests::{Bench, id_of, job_in},
+    state::tests::{Fixture, id_of, job_in},
 };
 
-fn switched(limits: Limits) -> Bench {
-    let mut bench = Bench::with_limits(limits);
+fn switched(limits: Limits) -> Fixture {
+    let mut bench = Fixture::with_limits(limits);
     bench.run(Command::Switch(Version::SIXTH)).unwrap();
     bench
 }
@@ -27,7 +27,11 @@ fn unique(jobs: Vec<NewJob>, mode: OnDuplicate) -> Command {
 }
 
 /// The ids in the reply.
-fn add(bench: &mut Bench, jobs: Vec<NewJob>, mode: OnDuplicate) -> Result<Vec<String>, Rejection> {
+fn add(
+    bench: &mut Fixture,
+    jobs: Vec<NewJob>,
+    mode: OnDuplicate,
+) -> Result<Vec<String>, Rejection> {
     let CommandReply::Added(added) = bench.run(unique(jobs, mode))? else { panic!("it is an add") };
     Ok(added.iter().map(|job| job.id.to_string()).collect())
 }

@@ -1,26 +1,26 @@
 use super::*;
 use crate::{
     AddWithConditions, Claim, ClaimWithCapacity, ClaimedJob, Command, CommandReply, Rejection,
-    state::tests::{Bench, job_in},
+    state::tests::{Fixture, job_in},
 };
 
 pub(crate) fn of(name: &str, need: Need) -> Needs {
     [(Arc::from(name), need)].into()
 }
 
-pub(crate) fn add(bench: &mut Bench, id: &str, needs: Needs) -> Result<CommandReply, Rejection> {
+pub(crate) fn add(bench: &mut Fixture, id: &str, needs: Needs) -> Result<CommandReply, Rejection> {
     let conditions = vec![Conditions { needs, ..Conditions::default() }];
     let jobs = vec![job_in(id, "q", "t", 50)];
     bench.run(Command::AddWith(AddWithConditions { jobs, conditions, private: BTreeSet::new() }))
 }
 
 /// Claims jobs for a worker with this many cores. Returns their ids.
-fn claim(bench: &mut Bench, cores: u64, max: u32) -> Vec<String> {
+fn claim(bench: &mut Fixture, cores: u64, max: u32) -> Vec<String> {
     claim_as(bench, "w1", &[("cores", Resource::Amount(cores))], max)
 }
 
 pub(crate) fn claim_as(
-    bench: &mut Bench,
+    bench: &mut Fixture,
     worker: &str,
     capacity: &[(&str, Resource)],
     max: u32,
@@ -39,7 +39,7 @@ pub(crate) fn claim_as(
 
 #[test]
 fn a_claim_gets_no_more_jobs_than_fit_the_capacity() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for (id, cores) in [("a", 4), ("b", 4), ("c", 1), ("d", 1)] {
         add(&mut bench, id, of("cores", Need::Amount(cores))).unwrap();
     }
@@ -51,7 +51,7 @@ fn a_claim_gets_no_more_jobs_than_fit_the_capacity() {
 // Each claim checks every different `needs` once, so their number is limited.
 #[test]
 fn a_queue_limits_the_number_of_different_needs() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let most = NEEDS_A_QUEUE_MAX as u64;
     for cores in 1..=most {
         add(&mut bench, &format!("j{cores}"), of("cores", Need::Amount(cores))).unwrap();

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     CallEffect, Entry, JobState, Limits, RetryJobs,
-    state::tests::{Bench, id_of, job},
+    state::tests::{Fixture, id_of, job},
 };
 use crate::{QueueName, WorkerId};
 
@@ -17,8 +17,8 @@ fn retry(limit: u32) -> Action {
 }
 
 /// A bench with this many completed jobs.
-fn bench_with_completed(jobs: u32, limits: Limits) -> Bench {
-    let mut bench = Bench::with_limits(limits);
+fn bench_with_completed(jobs: u32, limits: Limits) -> Fixture {
+    let mut bench = Fixture::with_limits(limits);
     for number in 0..jobs {
         bench.add(job(&number.to_string())).unwrap();
         let grant = bench.claim();
@@ -42,7 +42,7 @@ fn repeated_operation_gets_the_same_answer_and_changes_nothing() {
 
 #[test]
 fn repeat_shows_the_current_revision() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.operate("r1", drain("w1", true)).unwrap();
     bench.add(job("1")).unwrap();
     let request_id = RequestId::parse("r1").unwrap();
@@ -54,7 +54,7 @@ fn repeat_shows_the_current_revision() {
 
 #[test]
 fn different_action_with_a_known_request_id_is_a_conflict() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.operate("r1", drain("w1", true)).unwrap();
     assert_eq!(bench.operate("r1", drain("w1", false)), Err(Rejection::RequestIdConflict));
     assert_eq!(bench.operate("r1", retry(1)), Err(Rejection::RequestIdConflict));
@@ -62,7 +62,7 @@ fn different_action_with_a_known_request_id_is_a_conflict() {
 
 #[test]
 fn rejected_operation_is_not_remembered() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let refused = bench.operate("r1", Action::RetryJob(id_of("0")));
     assert_eq!(refused, Err(Rejection::JobNotFound { job: id_of("0") }));
     assert_eq!(
@@ -73,7 +73,7 @@ fn rejected_operation_is_not_remembered() {
 
 #[test]
 fn operation_that_changed_nothing_is_remembered() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let rev = bench.rev();
     assert_eq!(
         bench.operate("r1", drain("w1", false)),
@@ -88,7 +88,7 @@ fn operation_that_changed_nothing_is_remembered() {
 
 #[test]
 fn operation_is_remembered_until_its_time_is_over() {
-    let mut bench = Bench::with_limits(Limits { memory_ms: 500, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { memory_ms: 500, ..Limits::default() });
     bench.operate("r1", drain("w1", true)).unwrap();
     bench.pass(499);
     assert_eq!(
@@ -105,14 +105,14 @@ fn operation_is_remembered_until_its_time_is_over() {
 #[test]
 fn operations_are_forgotten_by_time_then_by_request_id_one_per_step() {
     let limits = Limits { memory_ms: 500, steps_max: 1, ..Limits::default() };
-    let mut bench = Bench::with_limits(limits);
+    let mut bench = Fixture::with_limits(limits);
     for request_id in ["r2", "r1"] {
         bench.operate(request_id, drain("w1", true)).unwrap();
     }
     bench.pass(100);
     bench.operate("r0", drain("w1", true)).unwrap();
-    let known = |bench: &Bench| bench.state.memory.keys().map(ToString::to_string).collect();
-    let is_behind = |bench: &Bench| bench.state.deadlines().is_behind;
+    let known = |bench: &Fixture| bench.state.memory.keys().map(ToString::to_string).collect();
+    let is_behind = |bench: &Fixture| bench.state.deadlines().is_behind;
 
     bench.pass(500);
     assert_eq!((known(&bench), is_behind(&bench)), (vec!["r0".to_owned(), "r2".into()], true));
@@ -124,7 +124,7 @@ fn operations_are_forgotten_by_time_then_by_request_id_one_per_step() {
 
 #[test]
 fn next_deadline_is_when_the_first_operation_is_forgotten() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     assert_eq!(bench.state.deadlines().clock, None);
     bench.operate("r1", drain("w1", false)).unwrap();
     let until = bench.state.clock().after(300_000);
@@ -134,7 +134,7 @@ fn next_deadline_is_when_the_first_operation_is_forgotten() {
 #[test]
 fn operations_beyond_the_limit_are_refused_until_the_oldest_is_forgotten() {
     let limits = Limits { memory_ms: 500, memory_max: 2, ..Limits::default() };
-    let mut bench = Bench::with_limits(limits);
+    let mut bench = Fixture::with_limits(limits);
     bench.operate("r1", drain("w1", true)).unwrap();
     bench.pass(100);
     bench.operate("r2", drain("w1", true)).unwrap();

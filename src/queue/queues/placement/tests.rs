@@ -2,12 +2,12 @@ use super::*;
 use crate::{
     Action, LeaseRef, Need, Release, Resource, SetQueue, Token,
     model::conditions::tests::{add, claim_as, of},
-    state::tests::Bench,
+    state::tests::Fixture,
 };
 
 /// A queue that reserves a worker after a second, with a worker that holds `small` and got `other` before `great`.
-fn with_a_large_job() -> Bench {
-    let mut bench = Bench::new();
+fn with_a_large_job() -> Fixture {
+    let mut bench = Fixture::new();
     let set = SetQueue::unchanged(QueueName::parse("q").unwrap());
     let placement = SetPlacement { is_private: None, reserve_after_ms: Patch::Set(1_000) };
     bench.act(Action::PlaceQueue { set, placement }).unwrap();
@@ -18,11 +18,11 @@ fn with_a_large_job() -> Bench {
     bench
 }
 
-fn claim(bench: &mut Bench, worker: &str, max: u32) -> Vec<String> {
+fn claim(bench: &mut Fixture, worker: &str, max: u32) -> Vec<String> {
     claim_as(bench, worker, &[("cores", Resource::Amount(4))], max)
 }
 
-fn release(bench: &mut Bench, id: &str) {
+fn release(bench: &mut Fixture, id: &str) {
     let id = crate::JobId::parse(id).unwrap();
     let Some(crate::JobOrTombstone::Job(job)) = bench.state.job(&id) else {
         panic!("{id} is gone")
@@ -54,7 +54,8 @@ fn reserved_worker_that_does_not_claim_the_job_gets_others_after_five_seconds() 
     let mut bench = with_a_large_job();
     bench.pass(1_000);
     assert_eq!(claim(&mut bench, "w", 1), [""; 0]);
-    let too_little = |bench: &mut Bench| claim_as(bench, "w", &[("cores", Resource::Amount(2))], 1);
+    let too_little =
+        |bench: &mut Fixture| claim_as(bench, "w", &[("cores", Resource::Amount(2))], 1);
     for id in ["small", "other"] {
         release(&mut bench, id);
     }

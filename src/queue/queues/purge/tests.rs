@@ -8,15 +8,15 @@ use crate::{
     HeartbeatItemStatus, JobId, JobOrTombstone, JobState, JobView, Limits, NewJob,
     OnDependencyFailure, Operation, Patch, Record, RestoreError, RetryJobs, SetQueue, WallMs,
     WorkerId, invariants,
-    state::tests::{Bench, grant_in, held, id_of, job, job_in},
+    state::tests::{Fixture, grant_in, held, id_of, job, job_in},
 };
 
 /// A bench in which purged jobs stay uncleared until a test allows it.
-fn uncleared() -> Bench {
-    Bench::with_limits(Limits { steps_max: 0, ..Limits::default() })
+fn uncleared() -> Fixture {
+    Fixture::with_limits(Limits { steps_max: 0, ..Limits::default() })
 }
 
-fn clear_up_to(bench: &mut Bench, steps_max: u32) -> ApplyResult {
+fn clear_up_to(bench: &mut Fixture, steps_max: u32) -> ApplyResult {
     bench.state.limits.steps_max = steps_max;
     let applied = bench.pass(0);
     bench.state.limits.steps_max = 0;
@@ -31,7 +31,7 @@ fn set_nothing() -> SetQueue {
     SetQueue::unchanged(queue("default"))
 }
 
-fn purge(bench: &mut Bench) -> ApplyResult {
+fn purge(bench: &mut Fixture) -> ApplyResult {
     let request_id = bench.fresh_claim().request_id;
     let action = Action::PurgeQueue(queue("default"));
     bench.apply(Command::Operate(Operation { request_id, action }))
@@ -44,7 +44,7 @@ fn count_in(applied: &ApplyResult) -> u64 {
     }
 }
 
-fn add_all(bench: &mut Bench, numbers: RangeInclusive<u32>) {
+fn add_all(bench: &mut Fixture, numbers: RangeInclusive<u32>) {
     for number in numbers {
         bench.add(job(&number.to_string())).unwrap();
     }
@@ -58,7 +58,7 @@ fn grouped(id: &str, queue: &str) -> NewJob {
     NewJob { group: Some(GroupName::parse("g").unwrap()), ..job_in(id, queue, "x", 50) }
 }
 
-fn view(bench: &Bench, id: &str) -> JobView {
+fn view(bench: &Fixture, id: &str) -> JobView {
     match bench.state.job(&id_of(id)) {
         Some(JobOrTombstone::Job(view)) => *view,
         other => panic!("{id} is {other:?}"),
@@ -76,7 +76,7 @@ fn is_ended(change: &Change) -> Option<&JobId> {
     }
 }
 
-fn assert_restores(bench: &Bench) {
+fn assert_restores(bench: &Fixture) {
     let records = bench.state.freeze();
     let restored = State::restore(records.records().map(Ok::<_, Infallible>)).unwrap();
     assert_eq!(restored, bench.state);
@@ -197,7 +197,7 @@ fn oldest_purge_that_covers_a_job_sets_its_end() {
     bench.pass(10);
     add_all(&mut bench, 3..=3);
     assert_eq!(count_in(&purge(&mut bench)), 1);
-    let finished = |bench: &Bench, id| view(bench, id).finished_at;
+    let finished = |bench: &Fixture, id| view(bench, id).finished_at;
     let expected = [Some(WallMs(1_000_000)), Some(WallMs(1_000_000)), Some(WallMs(1_000_010))];
     assert_eq!(["1", "2", "3"].map(|id| finished(&bench, id)), expected);
     assert_restores(&bench);
@@ -387,7 +387,7 @@ fn retried_job_is_exempt_from_earlier_purges_but_not_from_later_ones() {
     for id in ["1", "2"] {
         bench.act(Action::RetryJob(id_of(id))).unwrap();
     }
-    let states = |bench: &Bench| ["1", "2", "3", "4"].map(|id| bench.state_of(id));
+    let states = |bench: &Fixture| ["1", "2", "3", "4"].map(|id| bench.state_of(id));
     let cancelled = JobState::Cancelled;
     assert_eq!(states(&bench), [JobState::Pending, JobState::Pending, cancelled, cancelled]);
     assert_eq!(bench.claim_ids(|claim| claim.max = 1), ["1"]);

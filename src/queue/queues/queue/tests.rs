@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     Action, Add, ApplyResult, Cancel, Claim, Command, Complete, JobState, NewJob, Operation,
     Payload, QueueView, WallMs, WorkType, invariants,
-    state::tests::{Bench, held, id_of, job, job_in},
+    state::tests::{Fixture, held, id_of, job, job_in},
 };
 
 fn queue(name: &str) -> QueueName {
@@ -18,7 +18,7 @@ fn keep() -> SetQueue {
     SetQueue::unchanged(queue("default"))
 }
 
-fn set(bench: &mut Bench, set: SetQueue) -> bool {
+fn set(bench: &mut Fixture, set: SetQueue) -> bool {
     match bench.act(Action::SetQueue(set)) {
         Ok(CommandReply::QueueSet { is_new, .. }) => is_new,
         other => panic!("the queue was not set: {other:?}"),
@@ -29,21 +29,21 @@ fn pause(is_paused: bool) -> Action {
     Action::PauseQueue { queue: queue("default"), is_paused }
 }
 
-fn add_all(bench: &mut Bench, ids: &[&str]) {
+fn add_all(bench: &mut Fixture, ids: &[&str]) {
     for id in ids {
         bench.add(job(id)).unwrap();
     }
 }
 
-fn add_list(bench: &mut Bench, ids: &[&str]) -> Result<CommandReply, Rejection> {
+fn add_list(bench: &mut Fixture, ids: &[&str]) -> Result<CommandReply, Rejection> {
     bench.run(Command::Add(Add { jobs: ids.iter().map(|id| job(id)).collect() }))
 }
 
-fn view(bench: &Bench) -> QueueView {
+fn view(bench: &Fixture) -> QueueView {
     bench.state.queue(&queue("default")).unwrap()
 }
 
-fn act(bench: &mut Bench, action: Action) -> ApplyResult {
+fn act(bench: &mut Fixture, action: Action) -> ApplyResult {
     let request_id = bench.fresh_claim().request_id;
     bench.apply(Command::Operate(Operation { request_id, action }))
 }
@@ -56,7 +56,7 @@ fn ready(work_type: &str) -> Change {
     Change::Ready { queue: queue("default"), work_type: WorkType::parse(work_type).unwrap() }
 }
 
-fn would_grant(bench: &mut Bench) -> bool {
+fn would_grant(bench: &mut Fixture) -> bool {
     let claim = bench.fresh_claim();
     let listed = Claim { queues: vec![queue("default")], ..claim.clone() };
     let typed = Claim { work_types: vec![WorkType::parse("default").unwrap()], ..claim.clone() };
@@ -66,7 +66,7 @@ fn would_grant(bench: &mut Bench) -> bool {
 }
 
 /// Checks that a state that is restored from its records is equal, and keeps all invariants.
-fn assert_restores(bench: &Bench) {
+fn assert_restores(bench: &Fixture) {
     let records = bench.state.freeze();
     let restored = State::restore(records.records().map(Ok::<_, Infallible>)).unwrap();
     assert_eq!(restored, bench.state);
@@ -77,7 +77,7 @@ fn assert_restores(bench: &Bench) {
 
 #[test]
 fn queue_is_created_by_an_add_or_by_its_settings() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let not_found = Err(Rejection::QueueNotFound { queue: queue("default") });
     for action in
         [pause(true), Action::PurgeQueue(queue("default")), Action::DeleteQueue(queue("default"))]
@@ -95,7 +95,7 @@ fn queue_is_created_by_an_add_or_by_its_settings() {
 
 #[test]
 fn settings_out_of_range_are_refused_by_name_and_change_nothing() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let faults = [
         ("max_jobs", SetQueue { max_jobs: Patch::Set(0), ..keep() }),
         ("max_bytes", SetQueue { max_bytes: Patch::Set(1 << 53), ..keep() }),
@@ -117,7 +117,7 @@ fn settings_out_of_range_are_refused_by_name_and_change_nothing() {
 
 #[test]
 fn revision_rises_only_when_a_setting_changes_and_each_is_kept_until_cleared() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     set(&mut bench, SetQueue { max_jobs: Patch::Set(5), is_paused: Some(true), ..keep() });
     set(&mut bench, SetQueue { max_jobs: Patch::Set(5), ..keep() });
     bench.act(pause(true)).unwrap();
@@ -135,7 +135,7 @@ fn revision_rises_only_when_a_setting_changes_and_each_is_kept_until_cleared() {
 
 #[test]
 fn jobs_use_the_default_lease_and_attempts_of_their_queue() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let (default_lease_ms, max_attempts) = (Patch::Set(5_000), Patch::Set(7));
     set(&mut bench, SetQueue { default_lease_ms, max_attempts, ..keep() });
     add_all(&mut bench, &["1"]);
@@ -152,7 +152,7 @@ fn jobs_use_the_default_lease_and_attempts_of_their_queue() {
 
 #[test]
 fn add_beyond_max_jobs_is_refused_whole_and_a_repeat_is_not() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     set(&mut bench, SetQueue { max_jobs: Patch::Set(3), ..keep() });
     add_list(&mut bench, &["1", "2"]).unwrap();
     let full = add_list(&mut bench, &["3", "4"]);
@@ -170,7 +170,7 @@ fn add_beyond_max_jobs_is_refused_whole_and_a_repeat_is_not() {
 
 #[test]
 fn add_beyond_max_bytes_is_refused_and_bytes_of_finished_jobs_do_not_count() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let sized = |id: &str, size: usize| {
         let payload = Payload { bytes: vec![b'1'; size].into(), ..job(id).payload };
         NewJob { payload, ..job(id) }
@@ -190,7 +190,7 @@ fn add_beyond_max_bytes_is_refused_and_bytes_of_finished_jobs_do_not_count() {
 
 #[test]
 fn full_queue_accepts_follow_ups_and_counts_them() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     set(&mut bench, SetQueue { max_jobs: Patch::Set(1), ..keep() });
     add_all(&mut bench, &["1"]);
     let grant = bench.claim();
@@ -204,7 +204,7 @@ fn full_queue_accepts_follow_ups_and_counts_them() {
 
 #[test]
 fn claims_get_no_jobs_of_a_paused_queue_and_resuming_notifies_waiting_claims() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     add_all(&mut bench, &["1"]);
     bench.act(pause(true)).unwrap();
     add_all(&mut bench, &["2"]);
@@ -219,7 +219,7 @@ fn claims_get_no_jobs_of_a_paused_queue_and_resuming_notifies_waiting_claims() {
 
 #[test]
 fn leases_continue_in_a_paused_queue_and_opening_an_empty_queue_notifies_no_claims() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     add_all(&mut bench, &["1"]);
     let grant = bench.claim();
     bench.act(pause(true)).unwrap();
@@ -231,7 +231,7 @@ fn leases_continue_in_a_paused_queue_and_opening_an_empty_queue_notifies_no_clai
 
 #[test]
 fn claims_stop_at_max_leased_and_the_end_of_a_lease_is_reported_for_every_type() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     set(&mut bench, SetQueue { max_leased: Patch::Set(2), ..keep() });
     add_all(&mut bench, &["1", "2", "3"]);
     bench.add(job_in("4", "default", "a", 50)).unwrap();
@@ -248,7 +248,7 @@ fn claims_stop_at_max_leased_and_the_end_of_a_lease_is_reported_for_every_type()
 
 #[test]
 fn every_free_slot_below_max_leased_is_reported() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     set(&mut bench, SetQueue { max_leased: Patch::Set(2), ..keep() });
     add_all(&mut bench, &["1", "2", "3", "4"]);
     assert_eq!(bench.claim_ids(|_| ()), ["1", "2"]);
@@ -267,7 +267,7 @@ fn every_free_slot_below_max_leased_is_reported() {
 // for each type.
 #[test]
 fn free_slot_that_very_many_types_wait_for_is_one_change() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     set(&mut bench, SetQueue { max_leased: Patch::Set(2), ..keep() });
     let kinds = crate::jobs::dispatch::KINDS_REPORTED_MAX + 1;
     for number in 0..kinds + 2 {
@@ -287,7 +287,7 @@ fn free_slot_that_very_many_types_wait_for_is_one_change() {
 
 #[test]
 fn raising_max_leased_opens_the_queue_and_lowering_it_takes_no_lease_away() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     add_all(&mut bench, &["1", "2", "3"]);
     let first = bench.claim();
     bench.claim();
@@ -301,8 +301,8 @@ fn raising_max_leased_opens_the_queue_and_lowering_it_takes_no_lease_away() {
 
 // ---- the rate limit
 
-fn with_rate(rate: u32, ids: &[&str]) -> Bench {
-    let mut bench = Bench::new();
+fn with_rate(rate: u32, ids: &[&str]) -> Fixture {
+    let mut bench = Fixture::new();
     set(&mut bench, SetQueue { rate_per_second: Patch::Set(rate), ..keep() });
     add_all(&mut bench, ids);
     bench
@@ -375,7 +375,7 @@ fn queue_that_is_paused_does_not_open_with_a_new_second() {
 
 #[test]
 fn queue_with_unfinished_jobs_is_not_deleted() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     add_all(&mut bench, &["1", "2"]);
     let deleted = bench.act(Action::DeleteQueue(queue("default")));
     assert_eq!(deleted, Err(Rejection::QueueNotEmpty { queue: queue("default"), unfinished: 2 }));
@@ -384,7 +384,7 @@ fn queue_with_unfinished_jobs_is_not_deleted() {
 
 #[test]
 fn deleted_queue_stays_while_it_has_jobs_and_loses_its_settings() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     set(&mut bench, SetQueue { is_paused: Some(true), max_jobs: Patch::Set(9), ..keep() });
     add_all(&mut bench, &["1"]);
     bench.run(Command::Cancel(Cancel { job: id_of("1") })).unwrap();
@@ -412,7 +412,7 @@ fn deleted_queue_stays_while_it_has_jobs_and_loses_its_settings() {
 
 #[test]
 fn oldest_pending_of_a_queue_is_the_first_added_that_waits_for_a_claim() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     add_all(&mut bench, &["1"]);
     bench.pass(5);
     add_all(&mut bench, &["2"]);

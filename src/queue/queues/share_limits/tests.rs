@@ -5,11 +5,11 @@ use crate::{
     Action, AddWithConditions, Command, Conditions, ConfigureQueue, Need, Needs, NewJob, Resource,
     SetPlacement, SetQueue,
     model::conditions::tests::{claim_as, of},
-    state::tests::{Bench, held, job_in},
+    state::tests::{Fixture, held, job_in},
 };
 
-fn configured(shares: SetShareLimits, reserve_after_ms: Patch<u64>) -> Bench {
-    let mut bench = Bench::new();
+fn configured(shares: SetShareLimits, reserve_after_ms: Patch<u64>) -> Fixture {
+    let mut bench = Fixture::new();
     let set = SetQueue::unchanged("q".parse().unwrap());
     let placement = SetPlacement { is_private: None, reserve_after_ms };
     bench
@@ -18,13 +18,13 @@ fn configured(shares: SetShareLimits, reserve_after_ms: Patch<u64>) -> Bench {
     bench
 }
 
-fn add(bench: &mut Bench, job: NewJob, share: &str, needs: Needs) {
+fn add(bench: &mut Fixture, job: NewJob, share: &str, needs: Needs) {
     let conditions = vec![Conditions { share: share.parse().ok(), needs, ..Conditions::default() }];
     let add = AddWithConditions { jobs: vec![job], conditions, private: BTreeSet::new() };
     bench.run(Command::AddWith(add)).unwrap();
 }
 
-fn pause(bench: &mut Bench, share: &str, ms: u64) {
+fn pause(bench: &mut Fixture, share: &str, ms: u64) {
     let (queue, share) = ("q".parse().unwrap(), share.parse().unwrap());
     bench.act(Action::PauseShare { queue, share, ms }).unwrap();
 }
@@ -35,8 +35,8 @@ fn a_reserved_worker_is_released_when_the_share_of_its_job_closes_and_only_then(
     for (id, share, cores) in [("small", "a", 1), ("large", "b", 4), ("other", "c", 1)] {
         add(&mut bench, job_in(id, "q", "t", 50), share, of("cores", Need::Amount(cores)));
     }
-    let claim = |bench: &mut Bench| claim_as(bench, "w", &[("cores", Resource::Amount(4))], 3);
-    let is_reserved = |bench: &Bench| bench.state.is_kept_free(&"w".parse().unwrap());
+    let claim = |bench: &mut Fixture| claim_as(bench, "w", &[("cores", Resource::Amount(4))], 3);
+    let is_reserved = |bench: &Fixture| bench.state.is_kept_free(&"w".parse().unwrap());
     assert_eq!(claim(&mut bench), ["small"]);
     pause(&mut bench, "a", 1_000);
     assert!(is_reserved(&bench));

@@ -11,13 +11,13 @@ use crate::*;
 const MANY: usize = 2_000;
 
 /// A state that gets its entries as a replica does: decoded from bytes.
-struct Fed {
+struct Replica {
     state: State,
     stamp: Stamp,
     requests: usize,
 }
 
-impl Fed {
+impl Replica {
     fn new() -> Self {
         let stamp = Stamp { clock: ClockMs(1_000), wall: WallMs(1_000_000) };
         let mut fed = Self { state: State::default(), stamp, requests: 0 };
@@ -147,7 +147,7 @@ fn needs(number: usize) -> Needs {
     [("cpu".into(), Need::Amount(1 + number as u64))].into()
 }
 
-fn depend(fed: &mut Fed, count: usize, id_len: usize) {
+fn depend(fed: &mut Replica, count: usize, id_len: usize) {
     fed.add_from(0, count, |n, job, _| job.id = named(n, id_len));
     let depends_on: Vec<JobId> = (0..count).map(|n| named(n, id_len)).collect();
     fed.add_from(count, 200, |_, job, _| job.depends_on.clone_from(&depends_on));
@@ -213,9 +213,9 @@ fn audit_record() -> AuditRecord {
 /// How long the state remembers operations, ms.
 const FORGOTTEN_MS: u64 = 300_000;
 
-type Shape = (&'static str, fn(&mut Fed));
+type Workload = (&'static str, fn(&mut Replica));
 
-const WAITING: &[Shape] = &[
+const WAITING: &[Workload] = &[
     ("plain", |fed| _ = fed.plain()),
     ("short payloads", |fed| _ = fed.add(|_, job, _| job.payload.bytes = json(255).into())),
     ("stored payloads", |fed| _ = fed.add(|_, job, _| job.payload.bytes = json(2000).into())),
@@ -304,7 +304,7 @@ const WAITING: &[Shape] = &[
     }),
 ];
 
-const WORKED_ON: &[Shape] = &[
+const WORKED_ON: &[Workload] = &[
     ("claimed in batches", |fed| _ = fed.plain().claim(100, |_, _| ())),
     ("claimed by own workers", |fed| {
         fed.add(|_, _, with| with.needs = needs(0));
@@ -363,7 +363,7 @@ const WORKED_ON: &[Shape] = &[
     }),
 ];
 
-const WITHOUT_JOBS: &[Shape] = &[
+const WITHOUT_JOBS: &[Workload] = &[
     ("operations", |fed| fed.act(MANY, |_| Action::CloseCluster { is_closed: false })),
     ("empty queues", |fed| {
         fed.act(MANY, |n| Action::SetQueue(SetQueue::unchanged(named(n, 12))));
@@ -427,9 +427,9 @@ fn allocated(build: impl FnOnce() -> State) -> (State, u64) {
     (state.unwrap(), counted.bytes_current.try_into().unwrap())
 }
 
-fn built(build: fn(&mut Fed)) -> (State, u64) {
+fn built(build: fn(&mut Replica)) -> (State, u64) {
     allocated(|| {
-        let mut fed = Fed::new();
+        let mut fed = Replica::new();
         build(&mut fed);
         fed.state
     })
@@ -446,7 +446,7 @@ fn restored(records: &[Vec<u8>]) -> (State, u64) {
 }
 
 /// Checks each shape as it was built, and as a restart reads it from a snapshot.
-fn check(shapes: &[Shape]) {
+fn check(shapes: &[Workload]) {
     let mut report = Vec::new();
     let mut is_right = true;
     for (name, build) in shapes {
@@ -494,7 +494,7 @@ fn the_sizes_of_everything_but_jobs_are_known() {
 // A snapshot has each name as often as it is used, and the running state has it once.
 #[test]
 fn a_restart_shares_names_as_the_running_state_does() {
-    let shapes: [fn(&mut Fed); 2] = [
+    let shapes: [fn(&mut Replica); 2] = [
         |fed| depend(fed, 100, 128),
         |fed| _ = fed.plain().claim(100, |_, with| with.claim.worker = named(0, 128)),
     ];

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn claim_without_queues_takes_highest_priority_then_oldest_of_all() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for (id, queue, priority) in [("1", "a", 50), ("2", "b", 50), ("3", "a", 90), ("4", "b", 0)] {
         bench.add(job_in(id, queue, "x", priority)).unwrap();
     }
@@ -13,7 +13,7 @@ fn claim_without_queues_takes_highest_priority_then_oldest_of_all() {
 
 #[test]
 fn listed_queues_are_served_strictly_in_their_order() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for (id, queue, priority) in [("1", "a", 100), ("2", "b", 0), ("3", "c", 50), ("4", "b", 1)] {
         bench.add(job_in(id, queue, "x", priority)).unwrap();
     }
@@ -23,7 +23,7 @@ fn listed_queues_are_served_strictly_in_their_order() {
 
 #[test]
 fn claim_of_some_types_passes_over_the_others() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for (id, work_type, priority) in
         [("1", "x", 50), ("2", "y", 100), ("3", "z", 60), ("4", "x", 70)]
     {
@@ -47,8 +47,8 @@ fn fastest(mut run: impl FnMut()) -> std::time::Duration {
     [(); 5].map(time).into_iter().min().expect("five tries")
 }
 
-fn bench_with_others(others: u32) -> Bench {
-    let mut bench = Bench::new();
+fn bench_with_others(others: u32) -> Fixture {
+    let mut bench = Fixture::new();
     let jobs = (0..others).map(|number| job_in(&format!("x{number}"), "a", "x", 90));
     bench.run(Command::Add(Add { jobs: jobs.collect() })).unwrap();
     bench
@@ -88,7 +88,7 @@ fn totals_cost_no_more_for_any_number_of_jobs() {
 
 #[test]
 fn released_job_goes_back_to_its_place_and_its_attempt_does_not_count() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2"] {
         bench.add(job(id)).unwrap();
     }

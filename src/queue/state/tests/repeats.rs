@@ -5,7 +5,7 @@ use super::*;
 /// api 1.repeat.newer-grant
 #[test]
 fn same_verb_under_a_spent_token_answers_as_it_did_even_after_a_newer_grant() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let first = bench.claim();
     let Ok(CommandReply::Retrying { run_at, .. }) = bench.fail(&first, Retry::Backoff) else {
@@ -26,7 +26,7 @@ fn same_verb_under_a_spent_token_answers_as_it_did_even_after_a_newer_grant() {
 /// api 1.repeat.claim
 #[test]
 fn repeated_claim_returns_the_same_grants_with_what_is_left_of_them() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2", "3"] {
         bench.add(job(id)).unwrap();
     }
@@ -49,7 +49,7 @@ fn repeated_claim_returns_the_same_grants_with_what_is_left_of_them() {
 
 #[test]
 fn empty_answer_to_a_claim_is_not_remembered() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let claim = bench.fresh_claim();
     assert!(!bench.state.would_grant(&claim));
     assert_eq!(bench.claim_with(claim.clone()), []);
@@ -60,7 +60,7 @@ fn empty_answer_to_a_claim_is_not_remembered() {
 /// api 1.repeat.claim.stored
 #[test]
 fn job_remembers_its_last_32_attempts_and_their_claims_only() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let first_claim = bench.fresh_claim();
     let first = grant_in(&bench.claim_with(first_claim.clone())[0]).clone();
@@ -76,7 +76,7 @@ fn job_remembers_its_last_32_attempts_and_their_claims_only() {
 
 #[test]
 fn cancelled_lease_is_dead_at_once_and_its_worker_is_told() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     let cancel = Command::Cancel(Cancel { job: id_of("1") });
@@ -93,7 +93,7 @@ fn cancelled_lease_is_dead_at_once_and_its_worker_is_told() {
 // no more jobs than its call, so that a thousand short calls don't get a million jobs in their replies.
 #[test]
 fn repeated_complete_lists_no_more_jobs_than_it_names() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     let mut complete = |then: &[&str]| {
@@ -112,7 +112,7 @@ fn repeated_complete_lists_no_more_jobs_than_it_names() {
 
 #[test]
 fn one_bad_job_rejects_the_whole_list() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("known")).unwrap();
     let rev = bench.rev();
     let other = NewJob { priority: 51, ..job("known") };
@@ -126,7 +126,7 @@ fn one_bad_job_rejects_the_whole_list() {
 
 #[test]
 fn invalid_follow_up_rejects_the_completion_and_leaves_the_lease() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     let then = vec![NewJob { priority: 101, ..job("2") }];

@@ -5,7 +5,7 @@ use super::*;
 /// api 1.retention.exact.depends-on
 #[test]
 fn dependency_of_which_only_a_tombstone_is_left_counts_as_it_ended() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["done", "off"] {
         bench.add(job(id)).unwrap();
     }
@@ -24,7 +24,7 @@ fn dependency_of_which_only_a_tombstone_is_left_counts_as_it_ended() {
 /// api 1.retention.tombstone
 #[test]
 fn tombstone_keeps_the_id_the_content_the_state_and_the_token_of_its_job() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     bench.complete(&grant).unwrap();
@@ -48,11 +48,11 @@ fn finished_jobs_and_tombstones_stay_as_long_as_the_contract_says() {
     for (limits, retention_ms, tombstone_ms) in
         [(Limits::default(), HOUR_MS, HOUR_MS), (of(1), 1, FLOOR_MS)]
     {
-        let mut bench = Bench::with_limits(limits);
+        let mut bench = Fixture::with_limits(limits);
         bench.add(job("1")).unwrap();
         let grant = bench.claim();
         bench.complete(&grant).unwrap();
-        let kept = |bench: &Bench| bench.state.job(&id_of("1"));
+        let kept = |bench: &Fixture| bench.state.job(&id_of("1"));
         bench.pass(retention_ms - 1);
         assert!(matches!(kept(&bench), Some(JobOrTombstone::Job(_))), "not yet");
         bench.pass(1);
@@ -68,7 +68,7 @@ fn finished_jobs_and_tombstones_stay_as_long_as_the_contract_says() {
 /// api 1.retention.leaves, 1.retention.exact.add, 1.retention.exact.get
 #[test]
 fn tombstone_answers_for_its_job_and_goes_in_its_time() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     bench.complete(&grant).unwrap();
@@ -90,7 +90,7 @@ fn tombstone_answers_for_its_job_and_goes_in_its_time() {
 #[test]
 fn adds_are_refused_while_every_tombstone_is_taken() {
     let limits = Limits { retention_ms: 10, tombstones_max: 1, ..Limits::default() };
-    let mut bench = Bench::with_limits(limits);
+    let mut bench = Fixture::with_limits(limits);
     for id in ["1", "2"] {
         bench.add(job(id)).unwrap();
         let grant = bench.claim();
@@ -110,7 +110,7 @@ fn adds_are_refused_while_every_tombstone_is_taken() {
 
 #[test]
 fn removed_job_is_reported_once_in_full_and_not_hashed() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     bench.complete(&grant).unwrap();
@@ -121,7 +121,7 @@ fn removed_job_is_reported_once_in_full_and_not_hashed() {
     assert_eq!(Some(JobOrTombstone::Job(Box::new(departed.view()))), before);
     assert_eq!(departed.retained_until(), Some(until));
     assert_eq!(departed.content_bytes(), departed.view().payload.bytes.len());
-    let unseen = ApplyResult { departed: Departed::default(), ..applied.clone() };
+    let unseen = ApplyResult { departed: RemovedJobs::default(), ..applied.clone() };
     assert_eq!((chain::hash_of(&unseen), &unseen), (chain::hash_of(&applied), &applied));
     assert!(bench.pass(1).departed.0.is_empty());
 }

@@ -5,7 +5,7 @@ use super::*;
 /// api 1.rev.nothing-else
 #[test]
 fn neither_tick_nor_rejection_nor_duplicate_raises_the_revision() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let (rev, hash) = (bench.rev(), bench.state.hash());
     bench.pass(5);
@@ -20,7 +20,7 @@ fn neither_tick_nor_rejection_nor_duplicate_raises_the_revision() {
 /// api 1.rev.by-one
 #[test]
 fn each_change_of_a_job_raises_the_revision_by_one() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.run(Command::Add(Add { jobs: vec![job("1"), job("2")] })).unwrap();
     assert_eq!(bench.rev(), 2);
     let grant = bench.claim();
@@ -35,7 +35,7 @@ fn each_change_of_a_job_raises_the_revision_by_one() {
 
 #[test]
 fn hash_of_a_known_history_stays_the_same() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     bench.complete(&grant).unwrap();
@@ -57,7 +57,7 @@ fn records(state: &State) -> Vec<Result<Record, Infallible>> {
 
 #[test]
 fn image_shows_the_state_when_it_was_frozen() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let image = bench.state.freeze();
     bench.claim();
@@ -71,7 +71,7 @@ fn image_shows_the_state_when_it_was_frozen() {
 #[test]
 fn successors_of_a_lost_cluster_never_reuse_tokens() {
     let backup = |clock_ms| {
-        let mut bench = Bench::new();
+        let mut bench = Fixture::new();
         bench.add(job("1")).unwrap();
         let succeeded = std::mem::take(&mut bench.state).succeeded(WallMs(clock_ms));
         succeeded.map(|state| {
@@ -90,7 +90,7 @@ fn successors_of_a_lost_cluster_never_reuse_tokens() {
 
 #[test]
 fn incomplete_or_contradictory_records_are_refused() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     bench.add(job("2")).unwrap();
     let whole = records(&bench.state);
@@ -126,7 +126,7 @@ fn incomplete_or_contradictory_records_are_refused() {
 #[test]
 fn counters_that_could_overflow_are_refused() {
     let found = (1 << 63) - 1;
-    let empty = records(&Bench::new().state);
+    let empty = records(&Fixture::new().state);
     let Ok(Record::Header(header)) = &empty[0] else { panic!("the header is first") };
     let mut headers = [header.clone(), header.clone(), header.clone()];
     (headers[0].rev.0, headers[1].next_job.0, headers[2].next_tombstone) = (found, found, found);

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn expired_lease_returns_job_at_once_with_next_token() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let first = bench.claim();
     bench.pass(29_999);
@@ -24,7 +24,7 @@ fn expired_lease_returns_job_at_once_with_next_token() {
 
 #[test]
 fn losing_the_last_attempt_fails_the_job() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(NewJob { max_attempts: Some(2), ..job("1") }).unwrap();
     for expected in [JobState::Pending, JobState::Failed] {
         bench.claim();
@@ -35,7 +35,7 @@ fn losing_the_last_attempt_fails_the_job() {
 
 #[test]
 fn heartbeat_makes_it_running_and_never_shortens_the_lease() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     assert_eq!(
@@ -54,7 +54,7 @@ fn heartbeat_makes_it_running_and_never_shortens_the_lease() {
 #[test]
 fn lease_past_its_deadline_holds_until_its_end_is_applied() {
     // With one step per entry, the second lease is left over when the first lease ends.
-    let mut bench = Bench::with_limits(Limits { steps_max: 1, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { steps_max: 1, ..Limits::default() });
     for id in ["1", "2"] {
         bench.add(job(id)).unwrap();
     }
@@ -67,7 +67,7 @@ fn lease_past_its_deadline_holds_until_its_end_is_applied() {
 
 #[test]
 fn expiries_beyond_the_step_limit_are_left_to_later_entries() {
-    let mut bench = Bench::with_limits(Limits { steps_max: 2, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { steps_max: 2, ..Limits::default() });
     let delay = Delay::For(10);
     for id in ["1", "2", "3"] {
         bench.add(NewJob { delay, ..job(id) }).unwrap();
@@ -82,7 +82,7 @@ fn expiries_beyond_the_step_limit_are_left_to_later_entries() {
 
 #[test]
 fn run_at_waits_for_an_entry_whose_wall_clock_has_reached_it() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let at = WallMs(1_000_500);
     bench.add(NewJob { delay: Delay::Until(at), ..job("1") }).unwrap();
     assert_eq!(bench.state.deadlines().wall, Some(at));
@@ -100,7 +100,7 @@ fn run_at_waits_for_an_entry_whose_wall_clock_has_reached_it() {
 
 #[test]
 fn failed_attempt_waits_for_its_backoff() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = bench.claim();
     let run_at = WallMs(bench.stamp.wall.0 + 1_000);
@@ -114,7 +114,7 @@ fn failed_attempt_waits_for_its_backoff() {
 
 #[test]
 fn job_not_claimed_in_time_expires_and_one_claimed_once_does_not() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2"] {
         bench.add(NewJob { expires_in_ms: Some(500), ..job(id) }).unwrap();
     }
@@ -126,7 +126,7 @@ fn job_not_claimed_in_time_expires_and_one_claimed_once_does_not() {
 
 #[test]
 fn clock_never_goes_back_and_the_end_of_time_does_not_overflow() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.stamp.clock = ClockMs(u64::MAX - 1);
     bench.stamp.wall = WallMs(u64::MAX);
     bench.add(NewJob { delay: Delay::For(u64::MAX), ..job("1") }).unwrap();

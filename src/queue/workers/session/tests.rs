@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     Action, AttemptView, ClaimedJob, Command, Grant, HeartbeatItemStatus, JobOrTombstone, JobState,
     Limits, NewJob, QueueName,
-    state::tests::{Bench, grant_in, held, id_of, job},
+    state::tests::{Fixture, grant_in, held, id_of, job},
 };
 
 fn worker(name: &str) -> WorkerId {
@@ -16,11 +16,11 @@ fn queue(name: &str) -> QueueName {
 }
 
 /// A new claim of this worker's session.
-fn claim_in(bench: &mut Bench, name: &str, session: u64) -> Claim {
+fn claim_in(bench: &mut Fixture, name: &str, session: u64) -> Claim {
     Claim { worker: worker(name), session: Some(session), max: 1000, ..bench.fresh_claim() }
 }
 
-fn claim(bench: &mut Bench, name: &str, session: u64) -> Result<Vec<ClaimedJob>, Rejection> {
+fn claim(bench: &mut Fixture, name: &str, session: u64) -> Result<Vec<ClaimedJob>, Rejection> {
     let claim = claim_in(bench, name, session);
     match bench.run(Command::Claim(claim)) {
         Ok(CommandReply::Claimed(jobs)) => Ok(jobs),
@@ -29,22 +29,22 @@ fn claim(bench: &mut Bench, name: &str, session: u64) -> Result<Vec<ClaimedJob>,
     }
 }
 
-fn granted(bench: &mut Bench, name: &str, session: u64) -> Grant {
+fn granted(bench: &mut Fixture, name: &str, session: u64) -> Grant {
     grant_in(&claim(bench, name, session).unwrap()[0]).clone()
 }
 
-fn down(bench: &mut Bench, name: &str, session: u64) -> Result<CommandReply, Rejection> {
+fn down(bench: &mut Fixture, name: &str, session: u64) -> Result<CommandReply, Rejection> {
     bench.run(Command::WorkerDown(WorkerDown { worker: worker(name), session }))
 }
 
-fn last_attempt(bench: &Bench, id: &str) -> AttemptView {
+fn last_attempt(bench: &Fixture, id: &str) -> AttemptView {
     match bench.state.job(&id_of(id)) {
         Some(JobOrTombstone::Job(job)) => job.attempts.last().unwrap().clone(),
         other => panic!("{id} is {other:?}"),
     }
 }
 
-fn sessions(bench: &Bench) -> Vec<(String, u64, usize)> {
+fn sessions(bench: &Fixture) -> Vec<(String, u64, usize)> {
     let views = bench.state.sessions().into_iter();
     views.map(|view| (view.worker.to_string(), view.session, view.held)).collect()
 }
@@ -55,7 +55,7 @@ const DUPLICATE: Result<CommandReply, Rejection> =
 
 #[test]
 fn down_session_loses_its_jobs_at_once_and_they_keep_their_places() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = granted(&mut bench, "w1", 7);
     bench.add(job("2")).unwrap();
@@ -71,7 +71,7 @@ fn down_session_loses_its_jobs_at_once_and_they_keep_their_places() {
 
 #[test]
 fn attempt_of_a_down_session_is_lost_and_the_last_one_fails_the_job() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(NewJob { max_attempts: Some(2), ..job("1") }).unwrap();
     for (session, lost, state) in [(1, 1, JobState::Pending), (2, 2, JobState::Failed)] {
         granted(&mut bench, "w1", session);
@@ -85,7 +85,7 @@ fn attempt_of_a_down_session_is_lost_and_the_last_one_fails_the_job() {
 
 #[test]
 fn declaring_a_session_down_affects_no_later_session_other_worker_or_claim_without_a_session() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2", "3"] {
         bench.add(job(id)).unwrap();
     }
@@ -106,7 +106,7 @@ fn declaring_a_session_down_affects_no_later_session_other_worker_or_claim_witho
 
 #[test]
 fn claims_of_a_down_session_are_refused_but_not_of_a_later_session() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let late = claim_in(&mut bench, "w1", 7);
     assert_eq!(down(&mut bench, "w1", 7), FIRST, "the worker isn't known yet");
@@ -125,7 +125,7 @@ fn claims_of_a_down_session_are_refused_but_not_of_a_later_session() {
 
 #[test]
 fn later_session_ends_earlier_leases_even_if_it_gets_no_jobs() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = granted(&mut bench, "w1", 7);
     let later = claim_in(&mut bench, "w1", 8);
@@ -139,7 +139,7 @@ fn later_session_ends_earlier_leases_even_if_it_gets_no_jobs() {
 
 #[test]
 fn claim_without_a_job_needs_an_entry_only_if_it_begins_a_session() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let first = claim_in(&mut bench, "w1", 7);
     assert!(!bench.state.would_grant(&first), "there is no earlier session to end");
     bench.add(job("1")).unwrap();
@@ -153,7 +153,7 @@ fn claim_without_a_job_needs_an_entry_only_if_it_begins_a_session() {
 
 #[test]
 fn earlier_session_is_told_which_one_is_current_and_its_repeats_are_refused_too() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let earlier = claim_in(&mut bench, "w1", 7);
     assert_eq!(bench.claim_with(earlier.clone()).len(), 1);
@@ -166,7 +166,7 @@ fn earlier_session_is_told_which_one_is_current_and_its_repeats_are_refused_too(
 
 #[test]
 fn claim_without_a_session_does_not_affect_sessions() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2"] {
         bench.add(job(id)).unwrap();
     }
@@ -180,7 +180,7 @@ fn claim_without_a_session_does_not_affect_sessions() {
 
 #[test]
 fn conflicting_claim_of_a_later_session_changes_nothing() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let earlier = claim_in(&mut bench, "w1", 7);
     let grant = grant_in(&bench.claim_with(earlier.clone())[0]).clone();
@@ -191,7 +191,7 @@ fn conflicting_claim_of_a_later_session_changes_nothing() {
 
 #[test]
 fn later_session_of_a_draining_worker_ends_the_earlier_one_but_gets_no_jobs() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     granted(&mut bench, "w1", 7);
     bench.act(Action::DrainWorker { worker: worker("w1"), is_draining: true }).unwrap();
@@ -202,7 +202,7 @@ fn later_session_of_a_draining_worker_ends_the_earlier_one_but_gets_no_jobs() {
 
 #[test]
 fn many_leases_end_within_the_steps_of_several_entries_and_hold_until_then() {
-    let mut bench = Bench::with_limits(Limits { steps_max: 2, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { steps_max: 2, ..Limits::default() });
     for id in ["1", "2", "3", "4", "5"] {
         bench.add(job(id)).unwrap();
     }
@@ -222,7 +222,7 @@ fn many_leases_end_within_the_steps_of_several_entries_and_hold_until_then() {
 
 #[test]
 fn lease_that_its_entry_left_over_can_still_be_completed() {
-    let mut bench = Bench::with_limits(Limits { steps_max: 1, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { steps_max: 1, ..Limits::default() });
     for id in ["1", "2", "3"] {
         bench.add(job(id)).unwrap();
     }
@@ -236,7 +236,7 @@ fn lease_that_its_entry_left_over_can_still_be_completed() {
 
 #[test]
 fn sessions_do_not_count_purged_jobs() {
-    let mut bench = Bench::with_limits(Limits { steps_max: 1, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { steps_max: 1, ..Limits::default() });
     for (id, name, session) in [("1", "w2", 4), ("2", "w1", 9), ("3", "w1", 9), ("4", "w3", 1)] {
         let queue = queue(if name == "w3" { "other" } else { "default" });
         bench.add(NewJob { queue, ..job(id) }).unwrap();
@@ -250,7 +250,7 @@ fn sessions_do_not_count_purged_jobs() {
 
 #[test]
 fn token_identifies_the_session_that_holds_the_lease() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = granted(&mut bench, "w1", 7);
     let holding = held(&grant);
@@ -264,7 +264,7 @@ fn token_identifies_the_session_that_holds_the_lease() {
 #[test]
 fn unlisted_worker_cannot_be_declared_down_and_its_leases_expire() {
     let limits = Limits { workers_max: 1, worker_ms: 500, ..Limits::default() };
-    let mut bench = Bench::with_limits(limits);
+    let mut bench = Fixture::with_limits(limits);
     bench.act(Action::DrainWorker { worker: worker("w1"), is_draining: true }).unwrap();
     bench.add(job("1")).unwrap();
     let grant = granted(&mut bench, "w2", 7);
@@ -279,7 +279,7 @@ fn unlisted_worker_cannot_be_declared_down_and_its_leases_expire() {
 
 #[test]
 fn down_session_is_remembered_as_long_as_a_seen_worker() {
-    let mut bench = Bench::with_limits(Limits { worker_ms: 500, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { worker_ms: 500, ..Limits::default() });
     bench.add(job("1")).unwrap();
     let grant = granted(&mut bench, "w1", 7);
     bench.complete(&grant).unwrap();

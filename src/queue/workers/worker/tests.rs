@@ -3,23 +3,23 @@
 use super::*;
 use crate::{
     Action, Cancel, ClaimedJob, Command, Grant, HeartbeatItem, Limits, Token,
-    state::tests::{Bench, held, id_of, job},
+    state::tests::{Fixture, held, id_of, job},
 };
 
 fn worker(name: &str) -> WorkerId {
     WorkerId::parse(name).unwrap()
 }
 
-fn drain(bench: &mut Bench, name: &str, is_draining: bool) -> Result<CommandReply, Rejection> {
+fn drain(bench: &mut Fixture, name: &str, is_draining: bool) -> Result<CommandReply, Rejection> {
     bench.act(Action::DrainWorker { worker: worker(name), is_draining })
 }
 
 /// A claim of one job by this worker.
-fn claim_by(bench: &mut Bench, name: &str) -> Claim {
+fn claim_by(bench: &mut Fixture, name: &str) -> Claim {
     Claim { worker: worker(name), ..bench.fresh_claim() }
 }
 
-fn granted_to(bench: &mut Bench, name: &str) -> Grant {
+fn granted_to(bench: &mut Fixture, name: &str) -> Grant {
     let claim = claim_by(bench, name);
     match bench.claim_with(claim).remove(0) {
         ClaimedJob::Granted(grant) => grant,
@@ -28,7 +28,7 @@ fn granted_to(bench: &mut Bench, name: &str) -> Grant {
 }
 
 /// Sends a heartbeat for these leases. Returns whether the worker is told to stop claiming.
-fn beat(bench: &mut Bench, named: Option<&str>, grants: &[&Grant]) -> bool {
+fn beat(bench: &mut Fixture, named: Option<&str>, grants: &[&Grant]) -> bool {
     let item =
         |grant: &&Grant| HeartbeatItem { holding: held(grant), lease_ms: None, progress: None };
     let items = grants.iter().map(item).collect();
@@ -38,13 +38,13 @@ fn beat(bench: &mut Bench, named: Option<&str>, grants: &[&Grant]) -> bool {
     }
 }
 
-fn seen_at(bench: &Bench, name: &str) -> Option<u64> {
+fn seen_at(bench: &Fixture, name: &str) -> Option<u64> {
     bench.state.worker(&worker(name)).map(|view| view.seen_at.0)
 }
 
 #[test]
 fn worker_is_listed_with_its_labels_from_its_first_grant() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let labels = BTreeMap::from([("gpu".to_owned(), "no".to_owned())]);
     let claim = Claim { labels, session: Some(7), ..claim_by(&mut bench, "w1") };
     assert!(bench.claim_with(claim.clone()).is_empty());
@@ -74,7 +74,7 @@ fn worker_is_listed_with_its_labels_from_its_first_grant() {
 
 #[test]
 fn repeated_claim_does_not_count_as_seen() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let claim = claim_by(&mut bench, "w1");
     bench.claim_with(claim.clone());
@@ -86,7 +86,7 @@ fn repeated_claim_does_not_count_as_seen() {
 
 #[test]
 fn seeing_a_worker_does_not_raise_the_revision() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = granted_to(&mut bench, "w1");
     assert_eq!(grant.token.0, bench.rev());
@@ -99,7 +99,7 @@ fn seeing_a_worker_does_not_raise_the_revision() {
 
 #[test]
 fn heartbeat_is_recorded_at_most_every_ten_seconds() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     let grant = granted_to(&mut bench, "w1");
     let first = seen_at(&bench, "w1");
@@ -113,7 +113,7 @@ fn heartbeat_is_recorded_at_most_every_ten_seconds() {
 
 #[test]
 fn unnamed_heartbeat_counts_for_the_holder_of_the_first_lease_it_extended() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2", "3"] {
         bench.add(job(id)).unwrap();
     }
@@ -132,7 +132,7 @@ fn unnamed_heartbeat_counts_for_the_holder_of_the_first_lease_it_extended() {
 
 #[test]
 fn draining_worker_gets_no_new_jobs_and_is_told_by_its_heartbeat() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2"] {
         bench.add(job(id)).unwrap();
     }
@@ -158,7 +158,7 @@ fn draining_worker_gets_no_new_jobs_and_is_told_by_its_heartbeat() {
 
 #[test]
 fn draining_raises_the_revision_only_when_it_changes_something() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let mut raised = |name: &str, is_draining: bool| {
         let rev = bench.rev();
         assert_eq!(
@@ -175,7 +175,7 @@ fn draining_raises_the_revision_only_when_it_changes_something() {
 
 #[test]
 fn drain_counts_as_seen_even_if_it_changes_nothing() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     drain(&mut bench, "w1", true).unwrap();
     bench.pass(1);
     drain(&mut bench, "w1", true).unwrap();
@@ -185,7 +185,7 @@ fn drain_counts_as_seen_even_if_it_changes_nothing() {
 #[test]
 fn unlisted_worker_gets_jobs_but_cannot_be_drained() {
     let limits = Limits { workers_max: 1, worker_ms: 500, ..Limits::default() };
-    let mut bench = Bench::with_limits(limits);
+    let mut bench = Fixture::with_limits(limits);
     for id in ["1", "2"] {
         bench.add(job(id)).unwrap();
     }
@@ -201,7 +201,7 @@ fn unlisted_worker_gets_jobs_but_cannot_be_drained() {
 
 #[test]
 fn worker_without_jobs_is_forgotten_with_its_drain() {
-    let mut bench = Bench::with_limits(Limits { worker_ms: 500, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { worker_ms: 500, ..Limits::default() });
     drain(&mut bench, "w1", true).unwrap();
     bench.pass(499);
     assert!(bench.state.worker(&worker("w1")).is_some());
@@ -214,7 +214,7 @@ fn worker_without_jobs_is_forgotten_with_its_drain() {
 
 #[test]
 fn worker_that_holds_a_job_is_kept_for_another_period() {
-    let mut bench = Bench::with_limits(Limits { worker_ms: 500, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { worker_ms: 500, ..Limits::default() });
     bench.add(job("1")).unwrap();
     let grant = granted_to(&mut bench, "w1");
     let first = seen_at(&bench, "w1");
@@ -231,13 +231,13 @@ fn worker_that_holds_a_job_is_kept_for_another_period() {
 #[test]
 fn workers_are_forgotten_in_the_order_in_which_they_were_seen_one_per_step() {
     let limits = Limits { worker_ms: 500, steps_max: 1, ..Limits::default() };
-    let mut bench = Bench::with_limits(limits);
+    let mut bench = Fixture::with_limits(limits);
     drain(&mut bench, "w2", true).unwrap();
     bench.pass(1);
     for name in ["w3", "w1"] {
         drain(&mut bench, name, true).unwrap();
     }
-    let names = |bench: &Bench| {
+    let names = |bench: &Fixture| {
         bench.state.workers(None, 9).iter().map(|view| view.id.to_string()).collect::<Vec<_>>()
     };
     for (left, is_behind) in [(vec!["w1", "w3"], true), (vec!["w3"], true), (vec![], false)] {
@@ -250,7 +250,7 @@ fn workers_are_forgotten_in_the_order_in_which_they_were_seen_one_per_step() {
 
 #[test]
 fn worker_that_holds_a_job_is_kept_even_with_a_retention_of_zero() {
-    let mut bench = Bench::with_limits(Limits { worker_ms: 0, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { worker_ms: 0, ..Limits::default() });
     bench.add(job("1")).unwrap();
     granted_to(&mut bench, "w1");
     bench.pass(1);
@@ -260,7 +260,7 @@ fn worker_that_holds_a_job_is_kept_even_with_a_retention_of_zero() {
 
 #[test]
 fn workers_are_listed_by_name_a_page_at_a_time() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for name in ["w3", "w1", "w2"] {
         drain(&mut bench, name, true).unwrap();
     }

@@ -16,17 +16,17 @@ use crate::{
 /// The jobs that left the state with an entry. Their tombstones are replicated, so these copies don't count when
 /// replicas compare their states: all values are equal and hash to nothing.
 #[derive(Debug, Clone, Default)]
-pub struct Departed(pub Vec<Arc<Job>>);
+pub struct RemovedJobs(pub Vec<Arc<Job>>);
 
-impl PartialEq for Departed {
+impl PartialEq for RemovedJobs {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Departed {}
+impl Eq for RemovedJobs {}
 
-impl Hash for Departed {
+impl Hash for RemovedJobs {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -55,13 +55,13 @@ impl Job {
         }
         let tags = self.tags().into_iter().flat_map(Tags::iter);
         let tags: usize = tags.map(|(key, value)| key.len() + value.len()).sum();
-        let bonds = self.bonds().into_iter().flat_map(|bonds| &bonds.depends_on);
-        let bonds: usize = bonds.map(|job| job.as_str().len()).sum();
+        let relations = self.relations().into_iter().flat_map(|relations| &relations.depends_on);
+        let relations: usize = relations.map(|job| job.as_str().len()).sum();
         let reported = self.report().map_or(0, |report| {
             let parts = [&report.progress, &report.result];
             parts.into_iter().flatten().map(bytes::Bytes::len).sum()
         });
-        self.payload.len() + tags + bonds + reported + errors
+        self.payload.len() + tags + relations + reported + errors
     }
 }
 

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AddedJob, ClockMs, CommandReply, EvictFinishedJobs, Job, JobNumber, State,
-    model::tombstone::TombstoneNumber, read::weight::Weighed,
+    model::tombstone::TombstoneNumber, read::weight::EstimateSize,
 };
 
 /// The result of an evicted job. Opaque to other crates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remains {
+pub struct RetainedResult {
     /// The end of the job's retention.
     pub(crate) until: ClockMs,
     /// The result from `complete`, as JSON.
@@ -20,7 +20,7 @@ pub struct Remains {
     pub(crate) then: Vec<AddedJob>,
 }
 
-impl Remains {
+impl RetainedResult {
     /// The result of a job that leaves. `None` if the job has neither a result nor jobs in `then`.
     fn of(job: &Job, until: ClockMs) -> Option<Self> {
         let report = job.report()?;
@@ -63,13 +63,13 @@ impl State {
     pub(crate) fn keep_remains(&mut self, number: JobNumber, tombstone: TombstoneNumber) {
         let job = self.job_numbered(number);
         let until = job.retained_until().filter(|until| *until > self.clock);
-        if let Some(remains) = until.and_then(|until| Remains::of(job, until)) {
+        if let Some(remains) = until.and_then(|until| RetainedResult::of(job, until)) {
             self.enter_remains(tombstone, remains);
         }
     }
 
     /// Adds a result to the state.
-    pub(crate) fn enter_remains(&mut self, tombstone: TombstoneNumber, remains: Remains) {
+    pub(crate) fn enter_remains(&mut self, tombstone: TombstoneNumber, remains: RetainedResult) {
         self.indexes.size += remains.weigh();
         self.remains.insert(tombstone, remains);
     }
@@ -79,7 +79,7 @@ impl State {
         let first = self.remains.get_min().filter(|first| first.1.until <= before);
         let Some(number) = first.map(|first| first.0) else { return false };
         let gone = self.remains.remove(&number);
-        self.indexes.size -= gone.iter().map(Remains::weigh).sum();
+        self.indexes.size -= gone.iter().map(RetainedResult::weigh).sum();
         true
     }
 }

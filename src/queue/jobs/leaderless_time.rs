@@ -13,7 +13,7 @@ pub(crate) const OWED_MAX_MS: u64 = 2_000;
 
 /// The time without a leader, as the leaders have reported it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LostTime {
+pub struct LeaderlessTime {
     /// The Raft term of the last report.
     pub(crate) term: u64,
     /// The lost time that isn't made up yet, ms; at most [`OWED_MAX_MS`].
@@ -36,7 +36,7 @@ impl State {
         }
         let owed_ms = lost.owed_ms.saturating_add_signed(taken.lost_ms);
         let made_up_ms = owed_ms.saturating_sub(OWED_MAX_MS);
-        *lost = LostTime {
+        *lost = LeaderlessTime {
             term: taken.term,
             owed_ms: owed_ms - made_up_ms,
             made_up_ms: lost.made_up_ms.saturating_add(made_up_ms),

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn view_of(bench: &Bench, id: &str) -> crate::JobView {
+fn view_of(bench: &Fixture, id: &str) -> crate::JobView {
     match bench.state.job(&id_of(id)) {
         Some(JobOrTombstone::Job(view)) => *view,
         other => panic!("{id} is {other:?}"),
@@ -11,7 +11,7 @@ fn view_of(bench: &Bench, id: &str) -> crate::JobView {
 
 #[test]
 fn blocked_job_is_ready_once_its_last_dependency_is_completed() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let jobs = vec![after("3", &["1", "2"]), job("1"), job("2")];
     bench.run(Command::Add(Add { jobs })).unwrap();
     for expected in [JobState::Blocked, JobState::Pending] {
@@ -23,7 +23,7 @@ fn blocked_job_is_ready_once_its_last_dependency_is_completed() {
 
 #[test]
 fn dependency_that_does_not_complete_fails_the_job_unless_it_runs_anyway() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     bench.add(after("2", &["1"])).unwrap();
     let on_dependency_failure = OnDependencyFailure::Run;
@@ -39,7 +39,7 @@ fn dependency_that_does_not_complete_fails_the_job_unless_it_runs_anyway() {
 
 #[test]
 fn cascade_beyond_the_step_limit_continues_in_later_entries() {
-    let mut bench = Bench::with_limits(Limits { steps_max: 1, ..Limits::default() });
+    let mut bench = Fixture::with_limits(Limits { steps_max: 1, ..Limits::default() });
     bench.add(job("0")).unwrap();
     for number in 1..=3 {
         let before = (number - 1).to_string();
@@ -55,7 +55,7 @@ fn cascade_beyond_the_step_limit_continues_in_later_entries() {
 
 #[test]
 fn dependency_cycles_and_unknown_dependencies_are_rejected() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let circle = vec![after("1", &["3"]), after("2", &["1"]), after("3", &["2"])];
     let rejected = bench.run(Command::Add(Add { jobs: circle }));
     assert_eq!(rejected, Err(Rejection::DependencyCycle { index: 0, job: id_of("1") }));
@@ -67,7 +67,7 @@ fn dependency_cycles_and_unknown_dependencies_are_rejected() {
 
 #[test]
 fn blocked_job_that_is_delayed_waits_for_both() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(job("1")).unwrap();
     bench.add(NewJob { delay: Delay::For(500), ..after("2", &["1"]) }).unwrap();
     let grant = bench.claim();
@@ -84,7 +84,7 @@ fn grouped(id: &str, group: &str, priority: u8) -> NewJob {
 
 #[test]
 fn group_runs_one_job_at_a_time_in_add_order_without_blocking_others() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for (id, group, priority) in [("1", "g", 10), ("2", "g", 100), ("3", "h", 5)] {
         bench.add(grouped(id, group, priority)).unwrap();
     }
@@ -105,7 +105,7 @@ fn list_in_which_a_group_would_wait_for_itself_is_rejected() {
         tied("3", "g", &[]),
         tied("4", "h", &[]),
     ];
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for jobs in [behind_its_head.clone(), crossed] {
         let rejected = bench.run(Command::Add(Add { jobs }));
         assert_eq!(rejected, Err(Rejection::DependencyCycle { index: 0, job: id_of("1") }));
@@ -126,7 +126,7 @@ fn list_in_which_a_group_would_wait_for_itself_is_rejected() {
 
 #[test]
 fn follow_ups_in_which_a_group_would_wait_for_itself_are_rejected() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     bench.add(grouped("0", "g", 50)).unwrap();
     let holding = held(&bench.claim());
     let head = NewJob { depends_on: vec![id_of("2")], ..grouped("1", "g", 50) };
@@ -137,7 +137,7 @@ fn follow_ups_in_which_a_group_would_wait_for_itself_are_rejected() {
 
 #[test]
 fn head_that_backs_off_holds_its_group_and_a_finished_one_frees_it() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     for id in ["1", "2"] {
         bench.add(grouped(id, "g", 50)).unwrap();
     }
