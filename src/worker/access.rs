@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_waits_only_for_a_token_that_can_come() {
+    fn a_worker_waits_only_for_a_token_that_can_come() {
         let unknown = ClientError::Api(Box::new(ApiError::new(Code::Unauthorized, "No.")));
         let (fixed, of_access_file) =
             (AccessToken::generate(), AccessToken::parse("0123456789abcdef").unwrap());

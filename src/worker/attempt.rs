@@ -17,8 +17,8 @@ use tokio::{
 };
 
 use super::{
-    agent::{AgentOptions, Handler, Happening, Observer},
     child::{Child, Input},
+    command_worker::{Happening, JobHandler, Observer, WorkerOptions},
     hindrance::{Hindrance, Record},
     live,
     output::{self, Beside, Look, Outlet, Outlets, Printed},
@@ -55,7 +55,7 @@ const RUNNING_AFTER: Duration = Duration::from_millis(500);
 /// The data that an attempt needs.
 pub(super) struct Attempt {
     pub(super) client: Client,
-    pub(super) options: Arc<AgentOptions>,
+    pub(super) options: Arc<WorkerOptions>,
     pub(super) observer: Arc<dyn Observer>,
     pub(super) work: Arc<GrantedWork>,
     pub(super) lease: Lease,
@@ -86,8 +86,10 @@ impl Attempt {
     pub(super) async fn run(self) -> Verdict {
         self.observe(&Happening::Started { work: Arc::clone(&self.work) });
         match &self.options.handler {
-            Handler::Command { program, arguments } => self.run_command(program, arguments).await,
-            Handler::Post(endpoint) => self.post(endpoint).await,
+            JobHandler::Command { program, arguments } => {
+                self.run_command(program, arguments).await
+            }
+            JobHandler::Post(endpoint) => self.post(endpoint).await,
         }
     }
 

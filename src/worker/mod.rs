@@ -20,9 +20,9 @@
 //! is caused by this machine and not by the job, the job loses no attempt ([`Hindrance`]).
 
 mod access;
-mod agent;
 mod attempt;
 mod child;
+mod command_worker;
 mod complaint;
 mod hindrance;
 mod live;
@@ -39,8 +39,10 @@ mod signature;
 mod terminal;
 
 pub use access::may_pass;
-pub use agent::{Agent, AgentError, AgentOptions, Handler, Happening, Observer, Order};
 pub use child::{Child, Input};
+pub use command_worker::{
+    CommandWorker, Happening, JobHandler, Observer, ShutdownMode, WorkerError, WorkerOptions,
+};
 pub use hindrance::Hindrance;
 pub use orphans::Orphans;
 pub use post::{Endpoint, Url};

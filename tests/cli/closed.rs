@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{PATIENCE, Server, User, finish, two_ports, until},
-    worker::Agent,
+    worker::WorkerProcess,
 };
 
 /// A closed server and its operator. Fails the test at its end if a token was sent in clear.
@@ -89,10 +89,10 @@ impl Drop for Closed {
 }
 
 /// Starts `queue worker` with a script, in which `$0` is `queue`.
-pub(crate) fn worker(user: &User, words: &[&str], script: &str) -> Agent {
+pub(crate) fn worker(user: &User, words: &[&str], script: &str) -> WorkerProcess {
     let words =
         [&["worker"], words, &["--", "sh", "-c", script, env!("CARGO_BIN_EXE_queue")]].concat();
-    Agent { child: Some(user.command(&words).spawn().unwrap()) }
+    WorkerProcess { child: Some(user.command(&words).spawn().unwrap()) }
 }
 
 fn secret_of(token: &str) -> &str {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::{
     harness::{PATIENCE, Server, User, finish, until},
-    worker::Agent,
+    worker::WorkerProcess,
 };
 
 /// A server with 200 dead letters in `mail`, 160 of them of one error, as a `queue worker` left them.
@@ -35,7 +35,7 @@ fn after_a_bad_night() -> (User, Server) {
         script,
     ];
     let child = user.command(&words).stderr(Stdio::null()).spawn().unwrap();
-    let worker = Agent { child: Some(child) };
+    let worker = WorkerProcess { child: Some(child) };
     let failed = || user.queue(&["count", "mail", "--state", "failed"]).with_code(0) == "200";
     assert!(until(PATIENCE, failed), "all have failed");
     worker.terminate().with_code(0);
@@ -121,7 +121,7 @@ fn the_output_of_a_command_is_followed_while_it_runs() {
     let script = r#"echo one; echo two >&2; until [ -e "$0" ]; do sleep 0.1; done; echo three"#;
     let words = ["worker", "--no-gossip", "--", "sh", "-c", script, &seen];
     let child = user.command(&words).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let worker = Agent { child: Some(child) };
+    let worker = WorkerProcess { child: Some(child) };
     let follower = user.command(&["logs", "a", "-f"]).spawn().unwrap();
     // What came through two pipes may have changed places.
     let has_both =

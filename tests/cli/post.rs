@@ -22,7 +22,7 @@ use crate::{
     clients::user_and_server,
     closed::Closed,
     harness::{PATIENCE, User, signal, two_ports, until},
-    worker::Agent,
+    worker::WorkerProcess,
 };
 
 const KEYS: [&[u8]; 2] = [b"the first key, with padding: \xff\xfe", b"a second key of 24 bytes"];
@@ -32,10 +32,10 @@ fn secret(key: &[u8]) -> String {
 }
 
 /// A running `queue worker --post`, with its messages in the user's file `worker.log`.
-fn worker(user: &User, url: &str, words: &[&str]) -> Agent {
+fn worker(user: &User, url: &str, words: &[&str]) -> WorkerProcess {
     let words = [&["worker", "--no-gossip", "--post", url], words].concat();
     let log = fs::File::create(user.path("worker.log")).unwrap();
-    Agent { child: Some(user.command(&words).stderr(log).spawn().unwrap()) }
+    WorkerProcess { child: Some(user.command(&words).stderr(log).spawn().unwrap()) }
 }
 
 /// Waits until the user's worker has said this, and returns all that it has said.
@@ -71,7 +71,10 @@ fn text(value: &Value) -> &str {
 }
 
 /// A user, an open server that must be kept, a receiver, and a worker with these flags.
-fn site(script: fn(&Request) -> Reply, words: &[&str]) -> (User, impl Sized, Receiver, Agent) {
+fn site(
+    script: fn(&Request) -> Reply,
+    words: &[&str],
+) -> (User, impl Sized, Receiver, WorkerProcess) {
     let ((user, server), port) = (user_and_server(), two_ports());
     let receiver = Receiver::start(port, None, script);
     let worker = worker(&user, &format!("http://127.0.0.1:{port}/jobs"), words);

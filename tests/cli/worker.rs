@@ -30,19 +30,19 @@ impl Site {
         self.user.queue(&[&["add", "--id", id], more].concat()).with_code(0);
     }
 
-    fn worker(&self, words: &[&str], script: &str) -> Agent {
+    fn worker(&self, words: &[&str], script: &str) -> WorkerProcess {
         let words = [&["worker"], words, &["--", "sh", "-c", script]].concat();
         let child = self.user.command(&words).stdout(Stdio::piped()).spawn().unwrap();
-        Agent { child: Some(child) }
+        WorkerProcess { child: Some(child) }
     }
 
     /// Starts a worker, and returns the file with its messages, too.
-    fn heard_worker(&self, words: &[&str], script: &str) -> (Agent, PathBuf) {
+    fn heard_worker(&self, words: &[&str], script: &str) -> (WorkerProcess, PathBuf) {
         let words = [&["worker"], words, &["--", "sh", "-c", script]].concat();
         let path = self.user.path("worker.log");
         let mut command = self.user.command(&words);
         let child = command.stderr(fs::File::create(&path).unwrap()).spawn().unwrap();
-        (Agent { child: Some(child) }, path)
+        (WorkerProcess { child: Some(child) }, path)
     }
 
     /// Waits until this number of claims wait at the server.
@@ -97,11 +97,11 @@ impl Site {
 }
 
 /// A running `queue worker`. Killed when dropped.
-pub(crate) struct Agent {
+pub(crate) struct WorkerProcess {
     pub(crate) child: Option<Child>,
 }
 
-impl Agent {
+impl WorkerProcess {
     fn signal(&self, what: Signal) {
         signal(self.child.as_ref().unwrap(), what);
     }
@@ -119,7 +119,7 @@ impl Agent {
     }
 }
 
-impl Drop for Agent {
+impl Drop for WorkerProcess {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().unwrap();
@@ -213,7 +213,7 @@ fn a_result_is_what_the_command_meant_and_anything_else_is_kept_as_its_output() 
     esac"#;
     let words = ["worker", "--no-gossip", "--", "sh", "-c", script, env!("CARGO_BIN_EXE_queue")];
     let child = site.user.command(&words).stdout(Stdio::null()).spawn().unwrap();
-    let worker = Agent { child: Some(child) };
+    let worker = WorkerProcess { child: Some(child) };
     let job = |id: &str| {
         site.add(id, &[]);
         site.until(id, "completed")
@@ -256,7 +256,7 @@ fn a_worker_that_was_started_deaf_to_its_children_knows_how_they_end() {
         .env_clear();
     deaf.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let child = deaf.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-    let worker = Agent { child: Some(child) };
+    let worker = WorkerProcess { child: Some(child) };
     assert_eq!(site.until("a", "completed")["result"], 7);
     worker.terminate().with_code(0);
 }
@@ -288,7 +288,7 @@ fn the_first_process_of_a_container_collects_the_dead() {
     contained.args(&apart).arg(command.get_program()).args(command.get_args()).env_clear();
     contained.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let child = contained.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    let _worker = Agent { child: Some(child) };
+    let _worker = WorkerProcess { child: Some(child) };
     site.add("a", &[]);
     assert_eq!(site.until("a", "completed")["result"], 1, "the worker is the first process");
 }
@@ -370,7 +370,7 @@ fn a_worker_whose_output_nobody_reads_goes_on() {
     let script = "head -c 40000 /dev/zero; echo; echo '{\"n\":1}'; echo complaint >&2; sleep 4";
     let words = ["worker", "--no-gossip", "--", "sh", "-c", script];
     let child = site.user.command(&words).stdout(stdout).stderr(stderr).spawn().unwrap();
-    let worker = Agent { child: Some(child) };
+    let worker = WorkerProcess { child: Some(child) };
     for id in ["a", "b"] {
         let job = site.until(id, "completed");
         assert_eq!(

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use test_support::free_port;
 
 use crate::{
-    agents::is_seen,
+    command_workers::is_seen,
     support::{Caller, Cluster, SetOnFailure},
 };
 

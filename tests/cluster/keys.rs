@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use tokio_rustls::rustls::{ClientConnection, StreamOwned};
 
 use crate::{
-    agents::Agent,
     closed::{Closed, FIRST, QUEUE, bearer, call, in_clear, key, trusting},
+    command_workers::WorkerProcess,
     support::{Cluster, Timers},
 };
 
@@ -156,7 +156,7 @@ fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
     };
     let token_file = file("valid.token", &valid);
     closed.queue(0, None, &["add", "--id", "held"]);
-    let _honest = Agent::with(
+    let _honest = WorkerProcess::with(
         cluster,
         "honest",
         &["--access-token-file", &token_file],
@@ -165,7 +165,7 @@ fn a_revoked_worker_loses_the_gossip_key_and_the_others_keep_their_jobs() {
     let job = || closed.get(0, "/work/get/held", &operator);
     cluster.eventually("the job runs", || (job()["state"] == "running").then_some(()));
     let kept = file("kept.key", old.as_str().unwrap());
-    let _thief = Agent::with(
+    let _thief = WorkerProcess::with(
         cluster,
         "thief",
         &["--access-token-file", &token_file, "--gossip-key-file", &kept],

@@ -4,8 +4,8 @@
 #![cfg(target_os = "linux")]
 #![expect(clippy::print_stderr, reason = "seeds, figures and the logs of failed runs")]
 
-mod agents;
 mod closed;
+mod command_workers;
 mod connections;
 mod corruption;
 mod discovery;

@@ -347,7 +347,7 @@ mod tests {
          "rtt_us":null,"since_at_ms":5,"since_ms_ago":1}]}"#;
 
     #[test]
-    fn an_agent_gossips_as_the_cluster_does_and_through_its_live_nodes() {
+    fn a_worker_gossips_as_the_cluster_does_and_through_its_live_nodes() {
         let member = member(
             "w2",
             &peers(&MEMBERS.replace("ADDRESS", "127.0.0.1:8771")),

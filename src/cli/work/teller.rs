@@ -13,7 +13,7 @@ use crate::{
         output::report::{complain, for_people},
     },
     client::Lost,
-    worker::{Handler, Happening, Observer},
+    worker::{Happening, JobHandler, Observer},
 };
 
 /// How many messages may wait to be written to stderr. Further messages are lost.
@@ -33,7 +33,7 @@ pub(super) struct Teller {
 impl Teller {
     /// Starts the thread. The receiver is notified when all messages are written, after the last clone is
     /// dropped.
-    pub(super) fn start(handler: &Handler) -> (Self, oneshot::Receiver<()>) {
+    pub(super) fn start(handler: &JobHandler) -> (Self, oneshot::Receiver<()>) {
         let (teller, mut untold) = mpsc::channel::<String>(UNTOLD_MAX);
         let (told, is_told) = oneshot::channel();
         thread::spawn(move || {
@@ -49,7 +49,7 @@ impl Teller {
             }
             drop(told);
         });
-        (Self { untold: teller, is_posting: matches!(handler, Handler::Post(_)) }, is_told)
+        (Self { untold: teller, is_posting: matches!(handler, JobHandler::Post(_)) }, is_told)
     }
 
     /// A function that queues a client's warnings. It doesn't keep the thread from ending.

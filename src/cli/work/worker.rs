@@ -32,7 +32,9 @@ use crate::{
     config::{self, ClientConfig, ProcessEnvironment},
     queue::{QueueName, WorkType, WorkerId},
     wire::{Has, Worker},
-    worker::{Agent, AgentError, AgentOptions, Handler, Order, Orphans, Secrets, find},
+    worker::{
+        CommandWorker, JobHandler, Orphans, Secrets, ShutdownMode, WorkerError, WorkerOptions, find,
+    },
 };
 
 /// How long a server may take to say whether an earlier worker had this name.
@@ -155,23 +157,24 @@ impl WorkerArgs {
         let (worker, session) = (options.worker.clone(), options.session);
         let (labels, addresses) = (options.labels.clone(), config.addresses.join(","));
         let (watching, is_watched) = watch::channel(false);
-        let agent = Agent::new(client.clone(), options, Arc::new(teller.clone()), is_watched);
-        let sessions = agent.session();
+        let command_worker =
+            CommandWorker::new(client.clone(), options, Arc::new(teller.clone()), is_watched);
+        let sessions = command_worker.session();
         let gossiping =
             Gossiping::start(&gossip, client, &worker, sessions, labels, watching, teller.clone())?;
         teller.tell(format!("worker {worker} (session {session}) of {addresses}\n"));
         let (order, orders) = mpsc::channel(2);
         let mut is_draining = false;
-        let mut agent = std::pin::pin!(agent.run(orders));
+        let mut command_worker = std::pin::pin!(command_worker.run(orders));
         let ended = loop {
             tokio::select! {
                 biased;
-                ended = &mut agent => break ended,
+                ended = &mut command_worker => break ended,
                 () = signals.next() => {
                     let (said, what) = if is_draining {
-                        (Order::Stop, "giving back the running jobs\n")
+                        (ShutdownMode::Stop, "giving back the running jobs\n")
                     } else {
-                        (Order::Drain, "taking no new jobs; a second signal gives back the running ones\n")
+                        (ShutdownMode::Drain, "taking no new jobs; a second signal gives back the running ones\n")
                     };
                     is_draining = true;
                     // A third signal has no further effect.
@@ -188,15 +191,16 @@ impl WorkerArgs {
         drop(timeout(LAST_WORDS, is_told).await);
         match ended {
             Ok(()) => Ok(Exit::OK),
-            Err(AgentError::Superseded(error)) => Err(Failure::from(error).map_message(|error| {
+            Err(WorkerError::Superseded(error)) => Err(Failure::from(error).map_message(|error| {
                 format!("another worker has taken over as {worker}: {error}")
             })),
-            Err(AgentError::Refused(error)) if error.is_unauthorized() => Err(Failure::from(error)
-                .map_message(|error| {
+            Err(WorkerError::Refused(error)) if error.is_unauthorized() => {
+                Err(Failure::from(error).map_message(|error| {
                     format!("{error}. This worker ends: start it again with a valid access token")
-                })),
-            Err(AgentError::Refused(error)) => Err(error.into()),
-            Err(AgentError::Hindered(why)) => {
+                }))
+            }
+            Err(WorkerError::Refused(error)) => Err(error.into()),
+            Err(WorkerError::Hindered(why)) => {
                 let message = format!("this machine cannot run the command: {why}");
                 Err(Failure::new(child::exit_of_missing(why.is_not_found()), "command", message))
             }
@@ -208,13 +212,13 @@ impl WorkerArgs {
         config: &ClientConfig,
         session: &Session,
         environment: &ProcessEnvironment,
-    ) -> Result<AgentOptions, Failure> {
+    ) -> Result<WorkerOptions, Failure> {
         let secrets = session.secrets(environment);
         let handler = self.handler(&secrets)?;
         let name = || generated_name(environment.host_name.as_deref(), std::process::id());
         // Larger with every start of a worker, unless the machine's clock was set back.
         let number = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        Ok(AgentOptions {
+        Ok(WorkerOptions {
             worker: self.worker.unwrap_or_else(name),
             session: u64::try_from(number).unwrap_or(u64::MAX),
             queues: [self.queues, self.named_queues].concat(),
@@ -231,13 +235,13 @@ impl WorkerArgs {
         })
     }
 
-    fn handler(&self, secrets: &Secrets) -> Result<Handler, Failure> {
+    fn handler(&self, secrets: &Secrets) -> Result<JobHandler, Failure> {
         if let Some(endpoint) = self.post.endpoint(secrets)? {
-            return Ok(Handler::Post(Box::new(endpoint)));
+            return Ok(JobHandler::Post(Box::new(endpoint)));
         }
         let missing = || Failure::usage("name a command to run after `--`, or a URL with --post");
         let (program, arguments) = self.command.split_first().ok_or_else(missing)?;
-        Ok(Handler::Command { program: program.clone(), arguments: arguments.to_vec() })
+        Ok(JobHandler::Command { program: program.clone(), arguments: arguments.to_vec() })
     }
 }
 

@@ -41,15 +41,15 @@ const GIVE_BACK_PATIENCE: Duration = Duration::from_secs(5);
 const LONG_LEASE: Duration = Duration::from_mins(2);
 /// A worker that is refused this soon after its start, and was never granted a job, ends at once: something is wrong
 /// with the way it was started.
-const AT_ONCE: Duration = Duration::from_secs(1);
+const FAIL_FAST_WINDOW: Duration = Duration::from_secs(1);
 /// The pause between two claims while servers refuse the worker.
 const REFUSED_PAUSE: Duration = Duration::from_secs(3);
 /// How much longer a draining worker waits for servers to accept its results than for its running commands.
-const LAST_SETTLING: Duration = Duration::from_mins(1);
+const FINAL_REPORT_GRACE: Duration = Duration::from_mins(1);
 
 /// The options of a worker.
 #[derive(Debug, Clone)]
-pub struct AgentOptions {
+pub struct WorkerOptions {
     /// The worker's name, under which the worker claims jobs.
     pub worker: WorkerId,
     /// The worker's first session. It must be greater than all earlier sessions under the same name.
@@ -75,12 +75,12 @@ pub struct AgentOptions {
     /// The secrets to mask in the output of commands.
     pub secrets: Secrets,
     /// The command or the endpoint that does the jobs.
-    pub handler: Handler,
+    pub handler: JobHandler,
 }
 
 /// How a worker processes its jobs.
 #[derive(Debug, Clone)]
-pub enum Handler {
+pub enum JobHandler {
     /// Runs a command for each job.
     Command {
         /// The program.
@@ -92,7 +92,7 @@ pub enum Handler {
     Post(Box<Endpoint>),
 }
 
-impl AgentOptions {
+impl WorkerOptions {
     /// The claim for one job, without a wait.
     pub(super) fn claim(&self, session: u64) -> ClaimRequest {
         ClaimRequest {
@@ -111,7 +111,7 @@ impl AgentOptions {
 
 /// How a running worker shuts down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum ShutdownMode {
     /// Claim no more jobs, and end when the running jobs have ended.
     Drain,
     /// Stop the running commands, release their jobs, and end.
@@ -199,7 +199,7 @@ pub trait Observer: Send + Sync + 'static {
 
 /// The reason why a worker ended by itself. Its commands were stopped, and their jobs released where possible.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum AgentError {
+pub enum WorkerError {
     /// A newer worker uses the same name.
     #[error("{0}")]
     Superseded(ClientError),
@@ -211,12 +211,12 @@ pub enum AgentError {
     Hindered(Hindrance),
 }
 
-type Claimed = Result<Answer<ClaimBatchResponse>, ClientError>;
+type ClaimResult = Result<Answer<ClaimBatchResponse>, ClientError>;
 
 /// Claims jobs and runs a command for each. See the description of `src/worker`.
-pub struct Agent {
+pub struct CommandWorker {
     client: Client,
-    options: Arc<AgentOptions>,
+    options: Arc<WorkerOptions>,
     observer: Arc<dyn Observer>,
     outlets: Outlets,
     record: Arc<Record>,
@@ -227,20 +227,20 @@ pub struct Agent {
     session: watch::Sender<u64>,
     leases: Leases,
     heartbeats: watch::Receiver<HeartbeatStatus>,
-    attempts: JoinSet<Ended>,
+    attempts: JoinSet<FinishedAttempt>,
     /// The claim in flight, and its result.
-    claiming: Option<(ClaimRequest, JoinHandle<Claimed>)>,
+    claiming: Option<(ClaimRequest, JoinHandle<ClaimResult>)>,
     claim_at: Instant,
     /// Releases the jobs that the worker was granted when it began to drain.
     giving_back: JoinSet<()>,
     /// Whether the worker can still receive shutdown requests.
-    is_led: bool,
+    accepts_shutdown: bool,
     /// The time by which running commands must have ended; `None` until the worker drains.
     stop_by: watch::Sender<Option<Instant>>,
     /// The time by which servers must have accepted the results of all jobs; `None` until the worker drains.
     settle_by: watch::Sender<Option<Instant>>,
     /// The time from which the worker counts as accepted by the servers, and their refusals since then.
-    welcome_at: Instant,
+    accepted_at: Instant,
     refusals: Refusals,
     /// Whether a server has drained the worker.
     is_drained: bool,
@@ -250,25 +250,25 @@ pub struct Agent {
 }
 
 /// A finished attempt.
-struct Ended {
+struct FinishedAttempt {
     began: Instant,
     verdict: Verdict,
 }
 
-impl Agent {
+impl CommandWorker {
     /// Creates a worker without starting it. `is_watched` says whether the worker's death would be noticed at once. If
     /// so, it asks for long leases, unless `options` set their length.
     pub fn new(
         client: Client,
-        options: AgentOptions,
+        options: WorkerOptions,
         observer: Arc<dyn Observer>,
         is_watched: watch::Receiver<bool>,
     ) -> Self {
         let now = Instant::now();
         let leases = Leases::new(&client, options.worker.clone());
         let warm_up = match &options.handler {
-            Handler::Command { .. } => Duration::ZERO,
-            Handler::Post(endpoint) => endpoint.connect_patience(),
+            JobHandler::Command { .. } => Duration::ZERO,
+            JobHandler::Post(endpoint) => endpoint.connect_patience(),
         };
         Self {
             client,
@@ -285,10 +285,10 @@ impl Agent {
             claiming: None,
             claim_at: now,
             giving_back: JoinSet::new(),
-            is_led: true,
+            accepts_shutdown: true,
             stop_by: watch::Sender::new(None),
             settle_by: watch::Sender::new(None),
-            welcome_at: now + AT_ONCE,
+            accepted_at: now + FAIL_FAST_WINDOW,
             refusals: Refusals::default(),
             is_drained: false,
             next_session: watch::Sender::default(),
@@ -303,18 +303,21 @@ impl Agent {
     /// Works until it gets an order to end, or can't continue. Dropping the sender of `orders` means `Stop`.
     ///
     /// # Errors
-    /// [`AgentError`].
-    pub async fn run(mut self, mut orders: mpsc::Receiver<Order>) -> Result<(), AgentError> {
+    /// [`WorkerError`].
+    pub async fn run(
+        mut self,
+        mut orders: mpsc::Receiver<ShutdownMode>,
+    ) -> Result<(), WorkerError> {
         let mut ended_by = None;
         while !self.is_ending() || !self.attempts.is_empty() || !self.giving_back.is_empty() {
             self.claim_if_due();
             let wake_at = [self.may_claim().then_some(self.claim_at), self.setbacks.proven_at()];
             tokio::select! {
                 biased;
-                order = orders.recv(), if self.is_led => match order {
-                    Some(Order::Drain) if !self.is_ending() => self.drain(self.options.drain),
+                order = orders.recv(), if self.accepts_shutdown => match order {
+                    Some(ShutdownMode::Drain) if !self.is_ending() => self.drain(self.options.drain),
                     _ => {
-                        self.is_led &= order.is_some();
+                        self.accepts_shutdown &= order.is_some();
                         self.end_now();
                     }
                 },
@@ -393,8 +396,8 @@ impl Agent {
         }
     }
 
-    fn on_ended(&mut self, ended: Ended) -> Result<(), AgentError> {
-        let Ended { began, verdict } = ended;
+    fn on_ended(&mut self, ended: FinishedAttempt) -> Result<(), WorkerError> {
+        let FinishedAttempt { began, verdict } = ended;
         let now = Instant::now();
         match verdict {
             Verdict::Worked { next } => {
@@ -415,9 +418,9 @@ impl Agent {
                 let Some(pause) = self.setbacks.count(began, now) else { return Ok(()) };
                 // While the worker's other commands run, this command may still start later. An endpoint may always
                 // come back.
-                let is_command = matches!(self.options.handler, Handler::Command { .. });
+                let is_command = matches!(self.options.handler, JobHandler::Command { .. });
                 if is_command && self.setbacks.are_lasting() && self.attempts.is_empty() {
-                    return Err(AgentError::Hindered(why));
+                    return Err(WorkerError::Hindered(why));
                 }
                 self.claim_at = now + pause;
                 self.observer.observe(&Happening::Hindered { why, pause });
@@ -426,7 +429,7 @@ impl Agent {
         Ok(())
     }
 
-    fn on_claimed(&mut self, claimed: Claimed) -> Result<(), AgentError> {
+    fn on_claimed(&mut self, claimed: ClaimResult) -> Result<(), WorkerError> {
         match claimed {
             Ok(answer) => {
                 self.refusals = Refusals::default();
@@ -445,7 +448,7 @@ impl Agent {
                 let session = *self.session.borrow();
                 let is_own = error.details.get("current_session") == Some(&session.into());
                 if !is_own {
-                    return Err(AgentError::Superseded(ClientError::Api(error)));
+                    return Err(WorkerError::Superseded(ClientError::Api(error)));
                 }
                 // The worker was declared dead but lives. Other workers may have its jobs, so it begins a new session.
                 self.session.send_replace(session + 1);
@@ -457,19 +460,19 @@ impl Agent {
                 self.observer.observe(&Happening::Unanswered { error });
                 Ok(())
             }
-            Err(error) if self.welcome_at < Instant::now() && may_pass(&error) => {
+            Err(error) if self.accepted_at < Instant::now() && may_pass(&error) => {
                 self.on_refusal(&error)?;
                 self.claim_at = Instant::now() + REFUSED_PAUSE;
                 self.observer.observe(&Happening::Unanswered { error });
                 Ok(())
             }
-            Err(error) => Err(AgentError::Refused(error)),
+            Err(error) => Err(WorkerError::Refused(error)),
         }
     }
 
     fn begin(&mut self, work: Arc<GrantedWork>) {
         let now = Instant::now();
-        self.welcome_at = self.welcome_at.min(now);
+        self.accepted_at = self.accepted_at.min(now);
         self.setbacks.begin(now);
         let attempt = Attempt {
             client: self.client.clone(),
@@ -483,11 +486,12 @@ impl Agent {
             stop_by: self.stop_by.subscribe(),
             settle_by: self.settle_by.subscribe(),
         };
-        self.attempts.spawn(async move { Ended { began: now, verdict: attempt.run().await } });
+        self.attempts
+            .spawn(async move { FinishedAttempt { began: now, verdict: attempt.run().await } });
     }
 
     /// Notes a failed heartbeat, and whether the servers let the worker claim more jobs.
-    fn on_heartbeat(&mut self) -> Result<(), AgentError> {
+    fn on_heartbeat(&mut self) -> Result<(), WorkerError> {
         let HeartbeatStatus { drain, error } = self.heartbeats.borrow_and_update().clone();
         if let Some(error) = error {
             // A worker without a free slot doesn't claim, so only its heartbeats show that its token has ended.
@@ -504,11 +508,11 @@ impl Agent {
     }
 
     /// Fails if the servers have refused the worker for too long.
-    fn on_refusal(&mut self, error: &ClientError) -> Result<(), AgentError> {
+    fn on_refusal(&mut self, error: &ClientError) -> Result<(), WorkerError> {
         let patience =
             access::patience(error, self.client.access_token().as_ref(), self.attempts.len());
         if self.refusals.have_lasted(patience, Instant::now()) {
-            return Err(AgentError::Refused(error.clone()));
+            return Err(WorkerError::Refused(error.clone()));
         }
         Ok(())
     }
@@ -523,7 +527,9 @@ impl Agent {
     /// releases the jobs that it was granted, so that they don't wait until their leases end.
     fn drain(&mut self, patience: Duration) {
         let stop_by = Instant::now() + patience;
-        for (time, by) in [(&self.stop_by, stop_by), (&self.settle_by, stop_by + LAST_SETTLING)] {
+        for (time, by) in
+            [(&self.stop_by, stop_by), (&self.settle_by, stop_by + FINAL_REPORT_GRACE)]
+        {
             time.send_modify(|time| *time = Some(time.map_or(by, |earlier| earlier.min(by))));
         }
         let Some((claim, claiming)) = self.claiming.take() else { return };
@@ -578,21 +584,21 @@ mod tests {
     use super::*;
     use crate::{client::Options, worker::Url};
 
-    struct Nobody;
+    struct NoopObserver;
 
-    impl Observer for Nobody {
+    impl Observer for NoopObserver {
         fn observe(&self, _: &Happening) {}
     }
 
     /// A worker that never runs, so it calls no address.
-    fn agent(handler: Handler) -> Agent {
+    fn command_worker(handler: JobHandler) -> CommandWorker {
         let client = Client::new(Options {
             addresses: vec!["http://127.0.0.1:1".parse().unwrap()],
             timeout: Duration::ZERO,
             patience: Duration::ZERO,
             access_token: None,
         });
-        let options = AgentOptions {
+        let options = WorkerOptions {
             worker: WorkerId::parse("w").unwrap(),
             session: 1,
             queues: vec![],
@@ -607,37 +613,39 @@ mod tests {
             secrets: Secrets::default(),
             handler,
         };
-        Agent::new(client, options, Arc::new(Nobody), watch::channel(false).1)
+        CommandWorker::new(client, options, Arc::new(NoopObserver), watch::channel(false).1)
     }
 
-    fn posting() -> Agent {
+    fn posting() -> CommandWorker {
         let url = Url::parse("http://127.0.0.1:1").unwrap();
-        agent(Handler::Post(Box::new(Endpoint::new(url, None, Duration::from_secs(30)).unwrap())))
+        command_worker(JobHandler::Post(Box::new(
+            Endpoint::new(url, None, Duration::from_secs(30)).unwrap(),
+        )))
     }
 
     /// The number of local failures in a row after which a worker ends; `None` if it outlasts 100.
-    fn ends_after(agent: &mut Agent) -> Option<u32> {
+    fn ends_after(command_worker: &mut CommandWorker) -> Option<u32> {
         (1..=100).find(|_| {
             let verdict = Verdict::Hindered(Hindrance::of_endpoint(String::new()));
-            agent.on_ended(Ended { began: Instant::now(), verdict }).is_err()
+            command_worker.on_ended(FinishedAttempt { began: Instant::now(), verdict }).is_err()
         })
     }
 
     #[tokio::test]
-    async fn an_agent_gives_up_a_command_but_never_an_endpoint() {
-        let command = Handler::Command { program: "x".into(), arguments: vec![] };
-        assert_eq!(ends_after(&mut agent(command)), Some(7));
+    async fn a_worker_gives_up_on_a_command_but_never_on_an_endpoint() {
+        let command = JobHandler::Command { program: "x".into(), arguments: vec![] };
+        assert_eq!(ends_after(&mut command_worker(command)), Some(7));
         assert_eq!(ends_after(&mut posting()), None);
     }
 
     // Situation: the endpoint's host drops packets. Claim: a request that still waits for its connection opens no slots.
     #[tokio::test]
     async fn a_request_proves_nothing_while_it_may_still_connect() {
-        let mut agent = posting();
-        agent.setbacks.end();
-        ends_after(&mut agent);
+        let mut command_worker = posting();
+        command_worker.setbacks.end();
+        ends_after(&mut command_worker);
         let now = Instant::now();
-        agent.setbacks.begin(now);
-        assert_eq!(agent.setbacks.proven_at(), Some(now + Duration::from_secs(10 + 2)));
+        command_worker.setbacks.begin(now);
+        assert_eq!(command_worker.setbacks.proven_at(), Some(now + Duration::from_secs(10 + 2)));
     }
 }

@@ -20,12 +20,12 @@ const LEASE_MS: u64 = 3_600_000;
 const APART: Duration = Duration::from_secs(6);
 
 /// The process of an agent. Dropping it kills the agent and its command.
-pub(crate) struct Agent {
+pub(crate) struct WorkerProcess {
     child: Child,
     mark: PathBuf,
 }
 
-impl Agent {
+impl WorkerProcess {
     /// Starts an agent whose command writes its process id to a file, and runs for ten minutes.
     fn holding(cluster: &Cluster, name: &str) -> Self {
         Self::holding_again(cluster, name, 1)
@@ -82,7 +82,7 @@ impl Agent {
     }
 }
 
-impl Drop for Agent {
+impl Drop for WorkerProcess {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -129,10 +129,10 @@ pub(crate) fn is_seen(cluster: &Cluster, name: &str, state: &str) {
 fn a_killed_agents_job_goes_to_the_next_worker_without_waiting_for_its_lease() {
     let cluster = Cluster::steady();
     add(&cluster, "a");
-    let mut holder = Agent::holding(&cluster, "holder");
+    let mut holder = WorkerProcess::holding(&cluster, "holder");
     until(&cluster, "a", "running");
     is_seen(&cluster, "holder", "alive");
-    let _next = Agent::quick(&cluster, "next");
+    let _next = WorkerProcess::quick(&cluster, "next");
     holder.kill();
     let job = until(&cluster, "a", "completed");
     let ends: Vec<&Value> = job["attempts"]
@@ -151,12 +151,12 @@ fn a_killed_agents_job_goes_to_the_next_worker_without_waiting_for_its_lease() {
 fn an_agent_that_was_taken_for_dead_loses_its_job_ends_its_command_and_goes_on() {
     let cluster = Cluster::steady();
     add(&cluster, "a");
-    let holder = Agent::holding(&cluster, "holder");
+    let holder = WorkerProcess::holding(&cluster, "holder");
     until(&cluster, "a", "running");
     is_seen(&cluster, "holder", "alive");
     let command = cluster.eventually("its command runs", || holder.command());
     holder.signal(Signal::STOP);
-    let next = Agent::quick(&cluster, "next");
+    let next = WorkerProcess::quick(&cluster, "next");
     let job = until(&cluster, "a", "completed");
     assert_eq!(job["attempts"][0]["end"], "worker_down", "{job}");
     drop(next);
@@ -181,7 +181,7 @@ fn agents_that_fall_together_keep_their_leases() {
     let mut agents = Vec::new();
     for name in TOGETHER.into_iter().chain(["later"]) {
         add(&cluster, name);
-        agents.push(Agent::holding(&cluster, name));
+        agents.push(WorkerProcess::holding(&cluster, name));
         until(&cluster, name, "running");
         is_seen(&cluster, name, "alive");
     }
@@ -208,10 +208,10 @@ fn agents_that_fall_together_keep_their_leases() {
 fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
     let cluster = Cluster::of_three_with(Timers::Steady, PATIENT_GOSSIP);
     add(&cluster, "steady");
-    let steady = Agent::holding(&cluster, "steady");
+    let steady = WorkerProcess::holding(&cluster, "steady");
     until(&cluster, "steady", "running");
     add(&cluster, "a");
-    let mut first = Agent::holding(&cluster, "w");
+    let mut first = WorkerProcess::holding(&cluster, "w");
     until(&cluster, "a", "running");
     let held_by = |attempts: usize| {
         cluster.eventually(&format!("attempt {attempts} runs"), || {
@@ -221,10 +221,10 @@ fn the_newest_session_of_a_name_has_its_jobs_and_nobody_else_loses_any() {
         })
     };
     first.kill();
-    let mut second = Agent::holding_again(&cluster, "w", 2);
+    let mut second = WorkerProcess::holding_again(&cluster, "w", 2);
     let job_then = held_by(2);
     assert_eq!(job_then["attempts"][0]["end"], "worker_down", "{job_then}");
-    let third = Agent::holding_again(&cluster, "w", 3);
+    let third = WorkerProcess::holding_again(&cluster, "w", 3);
     let job_then = held_by(3);
     assert_eq!(job_then["attempts"][1]["end"], "worker_down", "{job_then}");
     let code = second.child.wait().expect("it ends").code();
@@ -244,7 +244,7 @@ fn an_agent_that_gossips_holds_its_job_through_an_outage() {
     let port = free_port();
     let go = cluster.directory.path().join("go");
     let script = format!("until [ -e {} ]; do sleep 0.05; done; echo 7", go.display());
-    let _agent = Agent::with(&cluster, "w", &["--gossip-port", &port.to_string()], &script);
+    let _agent = WorkerProcess::with(&cluster, "w", &["--gossip-port", &port.to_string()], &script);
     let lease_ms = |job: &Value| job["lease_expires_in_ms"].as_u64();
     cluster.eventually("the lease is long", || {
         lease_ms(&job(&cluster, "a")).filter(|lease_ms| *lease_ms > 100_000)
