@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     child::{Child, Input},
-    command_worker::{Happening, JobHandler, Observer, WorkerOptions},
+    command_worker::{JobHandler, Observer, WorkerEvent, WorkerOptions},
     hindrance::{Hindrance, Record},
     live,
     output::{self, Beside, Look, Outlet, Outlets, Printed},
@@ -84,7 +84,7 @@ impl Attempt {
     /// Has the job done until it ends or must end, and reports the result. Returns when nothing runs any more, and the
     /// result was accepted or can't be reported.
     pub(super) async fn run(self) -> Verdict {
-        self.observe(&Happening::Started { work: Arc::clone(&self.work) });
+        self.observe(&WorkerEvent::Started { work: Arc::clone(&self.work) });
         match &self.options.handler {
             JobHandler::Command { program, arguments } => {
                 self.run_command(program, arguments).await
@@ -153,7 +153,7 @@ impl Attempt {
     /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the worker ends.
     async fn on_stopped(&self, why: Option<Lost>) -> Verdict {
         if let Some(why) = why {
-            self.observe(&Happening::Ended { work: Arc::clone(&self.work), why });
+            self.observe(&WorkerEvent::LeaseLost { work: Arc::clone(&self.work), why });
         } else {
             self.settle(Settlement::Release { delay: Duration::ZERO }, None, SHUTDOWN_GRACE).await;
         }
@@ -220,7 +220,7 @@ impl Attempt {
         let (how, work) = (settlement.name(), Arc::clone(&self.work));
         let retrying = |settlement: &Settlement, error: &_| {
             let (work, error) = (Arc::clone(&self.work), ClientError::clone(error));
-            self.observe(&Happening::NotSettledYet { work, how: settlement.name(), error });
+            self.observe(&WorkerEvent::NotSettledYet { work, how: settlement.name(), error });
         };
         let told = tokio::select! {
             biased;
@@ -228,20 +228,22 @@ impl Attempt {
             () = last_moment(self.settle_by.clone()) => None,
             () = sleep(patience) => None,
         };
-        let (next, happening) = match told {
-            Some(Ok(next)) => (next, Happening::Settled { work, how, detail: settlement.detail() }),
-            Some(Err(error)) => (None, Happening::NotSettled { work, how, error }),
-            None => (None, Happening::GivenUp { work, how }),
+        let (next, event) = match told {
+            Some(Ok(next)) => {
+                (next, WorkerEvent::Settled { work, how, detail: settlement.detail() })
+            }
+            Some(Err(error)) => (None, WorkerEvent::NotSettled { work, how, error }),
+            None => (None, WorkerEvent::GivenUp { work, how }),
         };
-        self.observe(&happening);
+        self.observe(&event);
         match next {
             Some(Work::Granted(work)) => Some(work),
             Some(Work::Lost(_)) | None => None,
         }
     }
 
-    fn observe(&self, happening: &Happening) {
-        self.observer.observe(happening);
+    fn observe(&self, event: &WorkerEvent) {
+        self.observer.observe(event);
     }
 }
 

@@ -120,7 +120,7 @@ pub enum ShutdownMode {
 
 /// An event that a worker reports.
 #[derive(Debug, Clone)]
-pub enum Happening {
+pub enum WorkerEvent {
     /// A job's command is about to start.
     Started {
         /// The job.
@@ -161,26 +161,26 @@ pub enum Happening {
         error: ClientError,
     },
     /// A command was stopped early. No result was reported.
-    Ended {
+    LeaseLost {
         /// The job.
         work: Arc<GrantedWork>,
         /// The reason.
         why: Lost,
     },
     /// This machine could not run a job. The job was released, and the attempt doesn't count.
-    Hindered {
+    LocalFailure {
         /// The reason.
         why: Hindrance,
         /// How long the worker claims nothing.
         pause: Duration,
     },
     /// A claim or a heartbeat got no response. The worker tries again.
-    Unanswered {
+    NoResponse {
         /// The error.
         error: ClientError,
     },
     /// The worker was declared dead although it lives. It has lost its jobs, and continues under a new session.
-    Missed {
+    DeclaredDead {
         /// The new session.
         session: u64,
     },
@@ -194,7 +194,7 @@ pub enum Happening {
 /// Receives the events of a worker. Must not block, because the worker's tasks call it, its heartbeats included.
 pub trait Observer: Send + Sync + 'static {
     /// Handles an event.
-    fn observe(&self, happening: &Happening);
+    fn observe(&self, event: &WorkerEvent);
 }
 
 /// The reason why a worker ended by itself. Its commands were stopped, and their jobs released where possible.
@@ -423,7 +423,7 @@ impl CommandWorker {
                     return Err(WorkerError::Hindered(why));
                 }
                 self.claim_at = now + pause;
-                self.observer.observe(&Happening::Hindered { why, pause });
+                self.observer.observe(&WorkerEvent::LocalFailure { why, pause });
             }
         }
         Ok(())
@@ -452,18 +452,18 @@ impl CommandWorker {
                 }
                 // The worker was declared dead but lives. Other workers may have its jobs, so it begins a new session.
                 self.session.send_replace(session + 1);
-                self.observer.observe(&Happening::Missed { session: session + 1 });
+                self.observer.observe(&WorkerEvent::DeclaredDead { session: session + 1 });
                 Ok(())
             }
             Err(error) if error.may_be_answered_yet() => {
                 self.claim_at = Instant::now() + CLAIM_PAUSE;
-                self.observer.observe(&Happening::Unanswered { error });
+                self.observer.observe(&WorkerEvent::NoResponse { error });
                 Ok(())
             }
             Err(error) if self.accepted_at < Instant::now() && may_pass(&error) => {
                 self.on_refusal(&error)?;
                 self.claim_at = Instant::now() + REFUSED_PAUSE;
-                self.observer.observe(&Happening::Unanswered { error });
+                self.observer.observe(&WorkerEvent::NoResponse { error });
                 Ok(())
             }
             Err(error) => Err(WorkerError::Refused(error)),
@@ -498,11 +498,11 @@ impl CommandWorker {
             if self.client.access_token().is_some_and(|token| access::has_ended(&error, &token)) {
                 self.on_refusal(&error)?;
             }
-            self.observer.observe(&Happening::Unanswered { error });
+            self.observer.observe(&WorkerEvent::NoResponse { error });
         }
         if drain != self.is_drained {
             self.is_drained = drain;
-            self.observer.observe(&Happening::Drained { is_drained: drain });
+            self.observer.observe(&WorkerEvent::Drained { is_drained: drain });
         }
         Ok(())
     }
@@ -551,7 +551,7 @@ impl CommandWorker {
                     let request =
                         ReleaseRequest { work_id, token, delay_ms: None, pause_share_ms: None };
                     if let Err(error) = client.release(&request).await {
-                        observer.observe(&Happening::Unanswered { error });
+                        observer.observe(&WorkerEvent::NoResponse { error });
                     }
                 }
             }
@@ -587,7 +587,7 @@ mod tests {
     struct NoopObserver;
 
     impl Observer for NoopObserver {
-        fn observe(&self, _: &Happening) {}
+        fn observe(&self, _: &WorkerEvent) {}
     }
 
     /// A worker that never runs, so it calls no address.

@@ -41,7 +41,7 @@ mod terminal;
 pub use access::may_pass;
 pub use child::{Child, Input};
 pub use command_worker::{
-    CommandWorker, Happening, JobHandler, Observer, ShutdownMode, WorkerError, WorkerOptions,
+    CommandWorker, JobHandler, Observer, ShutdownMode, WorkerError, WorkerEvent, WorkerOptions,
 };
 pub use hindrance::Hindrance;
 pub use orphans::Orphans;

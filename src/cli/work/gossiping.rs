@@ -15,7 +15,7 @@ use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
 use clap::Args;
 
-use super::teller::Teller;
+use super::event_printer::EventPrinter;
 use crate::{
     cli::{
         base::{Exit, Failure},
@@ -118,7 +118,7 @@ impl Gossiping {
         session: watch::Receiver<u64>,
         labels: BTreeMap<String, String>,
         is_watched: watch::Sender<bool>,
-        teller: Teller,
+        printer: EventPrinter,
     ) -> Result<Option<Self>, Failure> {
         let Some(settings) = args.settings()? else { return Ok(None) };
         let (found, gossip) = watch::channel(None);
@@ -135,7 +135,7 @@ impl Gossiping {
                     };
                     tokio::join!(look, renew_keys(&client, &gossip, &settings));
                 }
-                Err(reason) => teller.tell(format!(
+                Err(reason) => printer.print(format!(
                     "this worker doesn't gossip: {}. If its machine dies, its jobs are retried only when their \
                      leases end\n",
                     reason.trim_end_matches('.')

@@ -3,6 +3,7 @@
 mod child;
 pub(crate) mod claim;
 pub(crate) mod complete;
+mod event_printer;
 pub(crate) mod fail;
 pub(crate) mod gossip;
 mod gossiping;
@@ -12,6 +13,5 @@ mod post;
 pub(crate) mod release;
 pub(crate) mod run;
 mod settle;
-mod teller;
 pub(crate) mod worker;
 pub(crate) mod workers;

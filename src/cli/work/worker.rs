@@ -17,9 +17,9 @@ use ulid::Ulid;
 
 use super::{
     child,
+    event_printer::EventPrinter,
     gossiping::{GossipArgs, Gossiping},
     post::PostArgs,
-    teller::Teller,
 };
 use crate::{
     cli::{
@@ -147,22 +147,29 @@ impl WorkerArgs {
         tokio::spawn(orphans.collect());
         let (gossip, is_named) = (self.gossip.clone(), self.worker.is_some());
         let mut options = self.options(config, session, environment)?;
-        let (teller, is_told) = Teller::start(&options.handler);
-        let client = session.client.clone().on_warning(teller.warner());
+        let (printer, is_flushed) = EventPrinter::start(&options.handler);
+        let client = session.client.clone().on_warning(printer.warner());
         if is_named && let Some(earlier) = predecessor(&client, &options.worker).await {
             // This worker is the newer one, even if the clocks of two machines disagree.
             options.session = options.session.max(earlier.session.unwrap_or(0).saturating_add(1));
-            teller.tell(take_over(&earlier));
+            printer.print(take_over(&earlier));
         }
         let (worker, session) = (options.worker.clone(), options.session);
         let (labels, addresses) = (options.labels.clone(), config.addresses.join(","));
         let (watching, is_watched) = watch::channel(false);
         let command_worker =
-            CommandWorker::new(client.clone(), options, Arc::new(teller.clone()), is_watched);
+            CommandWorker::new(client.clone(), options, Arc::new(printer.clone()), is_watched);
         let sessions = command_worker.session();
-        let gossiping =
-            Gossiping::start(&gossip, client, &worker, sessions, labels, watching, teller.clone())?;
-        teller.tell(format!("worker {worker} (session {session}) of {addresses}\n"));
+        let gossiping = Gossiping::start(
+            &gossip,
+            client,
+            &worker,
+            sessions,
+            labels,
+            watching,
+            printer.clone(),
+        )?;
+        printer.print(format!("worker {worker} (session {session}) of {addresses}\n"));
         let (order, orders) = mpsc::channel(2);
         let mut is_draining = false;
         let mut command_worker = std::pin::pin!(command_worker.run(orders));
@@ -179,7 +186,7 @@ impl WorkerArgs {
                     is_draining = true;
                     // A third signal has no further effect.
                     if order.try_send(said).is_ok() {
-                        teller.tell(what.to_owned());
+                        printer.print(what.to_owned());
                     }
                 }
             }
@@ -187,8 +194,8 @@ impl WorkerArgs {
         if let Some(gossiping) = gossiping {
             gossiping.end().await;
         }
-        drop(teller);
-        drop(timeout(LAST_WORDS, is_told).await);
+        drop(printer);
+        drop(timeout(LAST_WORDS, is_flushed).await);
         match ended {
             Ok(()) => Ok(Exit::OK),
             Err(WorkerError::Superseded(error)) => Err(Failure::from(error).map_message(|error| {

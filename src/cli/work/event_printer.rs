@@ -13,89 +13,89 @@ use crate::{
         output::report::{complain, for_people},
     },
     client::Lost,
-    worker::{Happening, JobHandler, Observer},
+    worker::{JobHandler, Observer, WorkerEvent},
 };
 
 /// How many messages may wait to be written to stderr. Further messages are lost.
-const UNTOLD_MAX: usize = 1000;
+const QUEUED_MAX: usize = 1000;
 /// When to repeat the same message. In an outage, each attempt fails like the previous one.
-const SAID_AGAIN_AFTER: Duration = Duration::from_secs(30);
+const REPEAT_AFTER: Duration = Duration::from_secs(30);
 
 /// Reports a worker's events on stderr, because stdout belongs to the commands. A separate thread writes, so
 /// that a slow reader never delays a heartbeat.
 #[derive(Debug, Clone)]
-pub(super) struct Teller {
-    untold: mpsc::Sender<String>,
+pub(super) struct EventPrinter {
+    queued: mpsc::Sender<String>,
     /// Whether the worker posts its jobs, and runs no commands.
     is_posting: bool,
 }
 
-impl Teller {
+impl EventPrinter {
     /// Starts the thread. The receiver is notified when all messages are written, after the last clone is
     /// dropped.
     pub(super) fn start(handler: &JobHandler) -> (Self, oneshot::Receiver<()>) {
-        let (teller, mut untold) = mpsc::channel::<String>(UNTOLD_MAX);
-        let (told, is_told) = oneshot::channel();
+        let (printer, mut queued) = mpsc::channel::<String>(QUEUED_MAX);
+        let (flushed, is_flushed) = oneshot::channel();
         thread::spawn(move || {
             let mut last: Option<(String, Instant)> = None;
-            while let Some(message) = untold.blocking_recv() {
-                let is_same = |(said, at): &(String, Instant)| {
-                    *said == message && at.elapsed() < SAID_AGAIN_AFTER
+            while let Some(message) = queued.blocking_recv() {
+                let is_same = |(printed, at): &(String, Instant)| {
+                    *printed == message && at.elapsed() < REPEAT_AFTER
                 };
                 if !last.as_ref().is_some_and(is_same) {
                     complain(&message);
                     last = Some((message, Instant::now()));
                 }
             }
-            drop(told);
+            drop(flushed);
         });
-        (Self { untold: teller, is_posting: matches!(handler, JobHandler::Post(_)) }, is_told)
+        (Self { queued: printer, is_posting: matches!(handler, JobHandler::Post(_)) }, is_flushed)
     }
 
     /// A function that queues a client's warnings. It doesn't keep the thread from ending.
     pub(super) fn warner(&self) -> impl Fn(&str) + Send + Sync + use<> {
-        let untold = self.untold.downgrade();
-        move |warning| drop(untold.upgrade().map(|it| it.try_send(format!("warning: {warning}\n"))))
+        let queued = self.queued.downgrade();
+        move |warning| drop(queued.upgrade().map(|it| it.try_send(format!("warning: {warning}\n"))))
     }
 
     /// Queues a message, unless too many are waiting.
-    pub(super) fn tell(&self, message: String) {
-        drop(self.untold.try_send(message));
+    pub(super) fn print(&self, message: String) {
+        drop(self.queued.try_send(message));
     }
 }
 
-impl Observer for Teller {
-    fn observe(&self, happening: &Happening) {
-        self.tell(match happening {
-            Happening::Started { work } => {
+impl Observer for EventPrinter {
+    fn observe(&self, event: &WorkerEvent) {
+        self.print(match event {
+            WorkerEvent::Started { work } => {
                 let (id, attempt) = (&work.work_id, crate::cli::output::report::attempt_of(work.attempt, work.max_attempts));
                 format!("job {id} started (queue {}, attempt {attempt})\n", work.queue)
             }
-            Happening::Settled { work, how, detail } => match detail {
+            WorkerEvent::Settled { work, how, detail } => match detail {
                 Some(detail) => format!("job {} {how}: {detail}\n", work.work_id),
                 None => format!("job {} {how}\n", work.work_id),
             },
-            Happening::NotSettledYet { work, how, error } => {
+            WorkerEvent::NotSettledYet { work, how, error } => {
                 let id = &work.work_id;
                 format!("job {id} has {how}, but no server has accepted that yet: {error}; trying again\n")
             }
-            Happening::GivenUp { work, how: "released" } => {
+            WorkerEvent::GivenUp { work, how: "released" } => {
                 format!("job {} was not given back in time\n", work.work_id)
             }
-            Happening::GivenUp { work, how } => {
+            WorkerEvent::GivenUp { work, how } => {
                 format!("job {} has {how}, but no server accepted that in time\n", work.work_id)
             }
-            Happening::Hindered { why, pause } => {
+            WorkerEvent::LocalFailure { why, pause } => {
                 let pause = for_people(input::milliseconds(*pause));
                 let what = if self.is_posting { "" } else { "this machine cannot run the command: " };
                 format!(
                     "{what}{why}. The job is given back without using up an attempt; taking no new jobs for {pause}\n"
                 )
             }
-            Happening::NotSettled { work, how, error } => {
+            WorkerEvent::NotSettled { work, how, error } => {
                 format!("job {} could not be {how}: {error}\n", work.work_id)
             }
-            Happening::Ended { work, why } => {
+            WorkerEvent::LeaseLost { work, why } => {
                 let why = match why {
                     Lost::Cancelled => "was cancelled",
                     Lost::Taken => "lost its lease",
@@ -104,14 +104,14 @@ impl Observer for Teller {
                 let what = if self.is_posting { "request was dropped" } else { "command was stopped" };
                 format!("job {} {why}; its {what}\n", work.work_id)
             }
-            Happening::Unanswered { error } => format!("{error}; trying again\n"),
-            Happening::Missed { session } => {
+            WorkerEvent::NoResponse { error } => format!("{error}; trying again\n"),
+            WorkerEvent::DeclaredDead { session } => {
                 format!("the servers considered this worker dead; continuing with session {session}\n")
             }
-            Happening::Drained { is_drained: true } => {
+            WorkerEvent::Drained { is_drained: true } => {
                 "drained: taking no new jobs until `queue undrain`\n".to_owned()
             }
-            Happening::Drained { is_drained: false } => "taking new jobs again\n".to_owned(),
+            WorkerEvent::Drained { is_drained: false } => "taking new jobs again\n".to_owned(),
         });
     }
 }
