@@ -19,8 +19,8 @@ use tokio::{
 use super::{
     child::{Child, Input},
     command_worker::{JobHandler, Observer, WorkerEvent, WorkerOptions},
-    hindrance::{Hindrance, Record},
     live,
+    local_failure::{FailureHistory, LocalFailure},
     output::{self, Beside, Look, Outlet, Outlets, Printed},
     post::Endpoint,
     program::StartError,
@@ -60,7 +60,7 @@ pub(super) struct Attempt {
     pub(super) work: Arc<GrantedWork>,
     pub(super) lease: Lease,
     pub(super) outlets: Outlets,
-    pub(super) record: Arc<Record>,
+    pub(super) record: Arc<FailureHistory>,
     /// The session for claiming the next job when this job ends; `None` while the worker must not, or claims by itself.
     pub(super) next_session: watch::Receiver<Option<u64>>,
     /// The time at which the worker stops the command; `None` while the worker works.
@@ -75,7 +75,7 @@ pub(super) enum Verdict {
     /// The command did its work, successfully or not. The end of the job may have brought the next job.
     Worked { next: Option<Box<GrantedWork>> },
     /// The machine kept the command from working.
-    Hindered(Hindrance),
+    LocalFailure(LocalFailure),
     /// The command was stopped, which says nothing about the machine.
     Nothing,
 }
@@ -108,7 +108,7 @@ impl Attempt {
         };
         match ended {
             Ok(Ok(settlement)) => self.settle_and_claim(settlement).await,
-            Ok(Err(hindrance)) => self.give_back(hindrance).await,
+            Ok(Err(local_failure)) => self.give_back(local_failure).await,
             Err(why) => self.on_stopped(why).await,
         }
     }
@@ -116,7 +116,7 @@ impl Attempt {
     async fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> Verdict {
         let mut child = match self.start(program, arguments) {
             Ok(child) => child,
-            Err(error) => return self.give_back(Hindrance::of_start(&error)).await,
+            Err(error) => return self.give_back(LocalFailure::of_start(&error)).await,
         };
         let streams = Streams::of(
             &mut child,
@@ -184,11 +184,11 @@ impl Attempt {
         let (found, output, complaint) = streams.end().await;
         let log = both.lock().expect("nothing panics while it is locked").end();
         let payload = self.work.payload.get();
-        let hindrance = Hindrance::of_end(status, &complaint, arguments, payload);
-        if let Some(hindrance) = hindrance
-            && self.record.may_be_machines(&self.work.work_id)
+        let local_failure = LocalFailure::of_end(status, &complaint, arguments, payload);
+        if let Some(local_failure) = local_failure
+            && self.record.may_be_local(&self.work.work_id)
         {
-            return self.give_back(hindrance).await;
+            return self.give_back(local_failure).await;
         }
         self.record.note_work();
         self.settle_and_claim(Settlement::of(status, found, [&output, &complaint, &log])).await
@@ -202,10 +202,10 @@ impl Attempt {
     }
 
     /// Releases the job. Its attempt doesn't count, because the failure was local.
-    async fn give_back(&self, hindrance: Hindrance) -> Verdict {
+    async fn give_back(&self, local_failure: LocalFailure) -> Verdict {
         let release = Settlement::Release { delay: GIVEN_BACK_FOR };
         self.settle(release, None, SETTLE_PATIENCE).await;
-        Verdict::Hindered(hindrance)
+        Verdict::LocalFailure(local_failure)
     }
 
     /// Reports a result to the servers, repeatedly while that may help. This doesn't depend on the job's lease: the

@@ -17,11 +17,11 @@ use tokio::{
 use super::{
     access::{self, Refusals, may_pass},
     attempt::{Attempt, SHUTDOWN_GRACE, Verdict},
-    hindrance::{Hindrance, Record},
+    backoff::FailureBackoff,
+    local_failure::{FailureHistory, LocalFailure},
     output::Outlets,
     post::Endpoint,
     secrets::Secrets,
-    setbacks::Setbacks,
 };
 use crate::{
     client::{Answer, Client, ClientError, HeartbeatStatus, Leases, Lost, fresh_request_id},
@@ -170,7 +170,7 @@ pub enum WorkerEvent {
     /// This machine could not run a job. The job was released, and the attempt doesn't count.
     LocalFailure {
         /// The reason.
-        why: Hindrance,
+        why: LocalFailure,
         /// How long the worker claims nothing.
         pause: Duration,
     },
@@ -208,7 +208,7 @@ pub enum WorkerError {
     Refused(ClientError),
     /// This machine can't run the command, even after several tries.
     #[error("{0}")]
-    Hindered(Hindrance),
+    LocalFailure(LocalFailure),
 }
 
 type ClaimResult = Result<Answer<ClaimBatchResponse>, ClientError>;
@@ -219,8 +219,8 @@ pub struct CommandWorker {
     options: Arc<WorkerOptions>,
     observer: Arc<dyn Observer>,
     outlets: Outlets,
-    record: Arc<Record>,
-    setbacks: Setbacks,
+    record: Arc<FailureHistory>,
+    backoff: FailureBackoff,
     /// Whether the worker's death would be noticed at once, however long its leases are.
     is_watched: watch::Receiver<bool>,
     /// The session under which the worker claims jobs.
@@ -277,7 +277,7 @@ impl CommandWorker {
             observer,
             outlets: Outlets::of_process(),
             record: Arc::default(),
-            setbacks: Setbacks::new(warm_up),
+            backoff: FailureBackoff::new(warm_up),
             is_watched,
             heartbeats: leases.status(),
             leases,
@@ -311,7 +311,7 @@ impl CommandWorker {
         let mut ended_by = None;
         while !self.is_ending() || !self.attempts.is_empty() || !self.giving_back.is_empty() {
             self.claim_if_due();
-            let wake_at = [self.may_claim().then_some(self.claim_at), self.setbacks.proven_at()];
+            let wake_at = [self.may_claim().then_some(self.claim_at), self.backoff.proven_at()];
             tokio::select! {
                 biased;
                 order = orders.recv(), if self.accepts_shutdown => match order {
@@ -358,8 +358,8 @@ impl CommandWorker {
     /// Claims jobs if there is a free slot, unless the worker must wait.
     fn claim_if_due(&mut self) {
         let now = Instant::now();
-        if self.setbacks.proven_at().is_some_and(|at| at <= now) {
-            self.setbacks.end();
+        if self.backoff.proven_at().is_some_and(|at| at <= now) {
+            self.backoff.end();
         }
         if self.may_claim() && self.claim_at <= now {
             let claim = self.claim();
@@ -380,18 +380,18 @@ impl CommandWorker {
     }
 
     /// The number of jobs that the worker could take now.
-    fn places(&self) -> usize {
-        self.setbacks.places(self.options.slots.saturating_sub(self.attempts.len()))
+    fn free_slots(&self) -> usize {
+        self.backoff.free_slots(self.options.slots.saturating_sub(self.attempts.len()))
     }
 
     fn may_claim(&self) -> bool {
-        self.places() > 0 && self.claiming.is_none() && !self.is_ending() && !self.is_drained
+        self.free_slots() > 0 && self.claiming.is_none() && !self.is_ending() && !self.is_drained
     }
 
     fn claim(&self) -> ClaimRequest {
         ClaimRequest {
             wait_ms: Some(CLAIM_WAIT_MS),
-            max: Some(u32::try_from(self.places()).unwrap_or(u32::MAX).min(1000)),
+            max: Some(u32::try_from(self.free_slots()).unwrap_or(u32::MAX).min(1000)),
             ..self.options.claim(*self.session.borrow())
         }
     }
@@ -401,10 +401,10 @@ impl CommandWorker {
         let now = Instant::now();
         match verdict {
             Verdict::Worked { next } => {
-                if self.setbacks.proven_at().is_some() {
+                if self.backoff.proven_at().is_some() {
                     self.claim_at = now;
                 }
-                self.setbacks.end();
+                self.backoff.end();
                 match next {
                     Some(work) if self.is_ending() => {
                         self.give_back(ready(vec![Work::Granted(work)]));
@@ -413,14 +413,14 @@ impl CommandWorker {
                     None => {}
                 }
             }
-            Verdict::Nothing => self.setbacks.forget_trial(),
-            Verdict::Hindered(why) => {
-                let Some(pause) = self.setbacks.count(began, now) else { return Ok(()) };
+            Verdict::Nothing => self.backoff.forget_trial(),
+            Verdict::LocalFailure(why) => {
+                let Some(pause) = self.backoff.count(began, now) else { return Ok(()) };
                 // While the worker's other commands run, this command may still start later. An endpoint may always
                 // come back.
                 let is_command = matches!(self.options.handler, JobHandler::Command { .. });
-                if is_command && self.setbacks.are_lasting() && self.attempts.is_empty() {
-                    return Err(WorkerError::Hindered(why));
+                if is_command && self.backoff.is_permanent() && self.attempts.is_empty() {
+                    return Err(WorkerError::LocalFailure(why));
                 }
                 self.claim_at = now + pause;
                 self.observer.observe(&WorkerEvent::LocalFailure { why, pause });
@@ -433,7 +433,7 @@ impl CommandWorker {
         match claimed {
             Ok(answer) => {
                 self.refusals = Refusals::default();
-                if answer.value.items.len() >= self.places() {
+                if answer.value.items.len() >= self.free_slots() {
                     // A short command may end before the next turn of the loop.
                     self.publish_next_session();
                 }
@@ -473,7 +473,7 @@ impl CommandWorker {
     fn begin(&mut self, work: Arc<GrantedWork>) {
         let now = Instant::now();
         self.accepted_at = self.accepted_at.min(now);
-        self.setbacks.begin(now);
+        self.backoff.begin(now);
         let attempt = Attempt {
             client: self.client.clone(),
             options: Arc::clone(&self.options),
@@ -626,7 +626,7 @@ mod tests {
     /// The number of local failures in a row after which a worker ends; `None` if it outlasts 100.
     fn ends_after(command_worker: &mut CommandWorker) -> Option<u32> {
         (1..=100).find(|_| {
-            let verdict = Verdict::Hindered(Hindrance::of_endpoint(String::new()));
+            let verdict = Verdict::LocalFailure(LocalFailure::of_endpoint(String::new()));
             command_worker.on_ended(FinishedAttempt { began: Instant::now(), verdict }).is_err()
         })
     }
@@ -642,10 +642,10 @@ mod tests {
     #[tokio::test]
     async fn a_request_proves_nothing_while_it_may_still_connect() {
         let mut command_worker = posting();
-        command_worker.setbacks.end();
+        command_worker.backoff.end();
         ends_after(&mut command_worker);
         let now = Instant::now();
-        command_worker.setbacks.begin(now);
-        assert_eq!(command_worker.setbacks.proven_at(), Some(now + Duration::from_secs(10 + 2)));
+        command_worker.backoff.begin(now);
+        assert_eq!(command_worker.backoff.proven_at(), Some(now + Duration::from_secs(10 + 2)));
     }
 }

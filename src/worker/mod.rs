@@ -17,15 +17,16 @@
 //!
 //! This module talks to servers only through [`crate::client`]. It doesn't know whether the worker also gossips. The
 //! code that starts the worker handles that, and says whether the worker's death would be noticed at once. If a failure
-//! is caused by this machine and not by the job, the job loses no attempt ([`Hindrance`]).
+//! is caused by this machine and not by the job, the job loses no attempt ([`LocalFailure`]).
 
 mod access;
 mod attempt;
+mod backoff;
 mod child;
 mod command_worker;
 mod complaint;
-mod hindrance;
 mod live;
+mod local_failure;
 mod orphans;
 mod output;
 mod post;
@@ -33,7 +34,6 @@ mod program;
 mod reply;
 mod result;
 mod secrets;
-mod setbacks;
 mod settlement;
 mod signature;
 mod terminal;
@@ -43,7 +43,7 @@ pub use child::{Child, Input};
 pub use command_worker::{
     CommandWorker, JobHandler, Observer, ShutdownMode, WorkerError, WorkerEvent, WorkerOptions,
 };
-pub use hindrance::Hindrance;
+pub use local_failure::LocalFailure;
 pub use orphans::Orphans;
 pub use post::{Endpoint, Url};
 pub use program::{StartError, find};

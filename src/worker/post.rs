@@ -30,7 +30,8 @@ use tokio::{
 use tokio_rustls::rustls::{ClientConfig, RootCertStore, crypto};
 
 use super::{
-    hindrance::Hindrance, reply::Reply, secrets::Secrets, settlement::Settlement, signature::Signer,
+    local_failure::LocalFailure, reply::Reply, secrets::Secrets, settlement::Settlement,
+    signature::Signer,
 };
 use crate::{client::address, wire::GrantedWork};
 
@@ -149,7 +150,7 @@ impl Endpoint {
         &self,
         work: &GrantedWork,
         secrets: &Secrets,
-    ) -> Result<Settlement, Hindrance> {
+    ) -> Result<Settlement, LocalFailure> {
         let request = self.request(work);
         let (parcel, mut reply) = (request.body().clone(), None);
         let fault = tokio::select! {
@@ -159,7 +160,7 @@ impl Endpoint {
         };
         match (reply, fault) {
             (None, Some(fault)) if parcel.take().is_some() => {
-                Err(Hindrance::of_endpoint(format!("cannot reach {}: {fault}", self.url)))
+                Err(LocalFailure::of_endpoint(format!("cannot reach {}: {fault}", self.url)))
             }
             // A success counts only when it is whole, or else the job would lose its result.
             (Some(reply), fault) if fault.is_none() || !reply.is_success() => {

@@ -207,7 +207,7 @@ impl WorkerArgs {
                 }))
             }
             Err(WorkerError::Refused(error)) => Err(error.into()),
-            Err(WorkerError::Hindered(why)) => {
+            Err(WorkerError::LocalFailure(why)) => {
                 let message = format!("this machine cannot run the command: {why}");
                 Err(Failure::new(child::exit_of_missing(why.is_not_found()), "command", message))
             }

@@ -9,13 +9,13 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// After this many local failures in a row, they count as permanent: 1 + 2 + 4 + 8 + 16 + 30 s have passed.
-const LASTING: u32 = 7;
+const PERMANENT_AFTER: u32 = 7;
 /// A command that has run for this long counts as working.
 const PROVEN_AFTER: Duration = Duration::from_secs(2);
 
 /// The local failures of a worker since a command last worked. Pure: time is an argument.
 #[derive(Debug, Default)]
-pub(super) struct Setbacks {
+pub(super) struct FailureBackoff {
     in_row: u32,
     /// The time of the last counted failure. The failures of commands that began earlier say nothing new.
     counted_at: Option<Instant>,
@@ -25,13 +25,13 @@ pub(super) struct Setbacks {
     warm_up: Duration,
 }
 
-impl Setbacks {
+impl FailureBackoff {
     pub(super) fn new(warm_up: Duration) -> Self {
         Self { warm_up, ..Self::default() }
     }
 
     /// The number of jobs that may be claimed when `free` slots are free.
-    pub(super) fn places(&self, free: usize) -> usize {
+    pub(super) fn free_slots(&self, free: usize) -> usize {
         match (self.in_row, self.trial) {
             (0, _) => free,
             (_, None) => free.min(1),
@@ -75,8 +75,8 @@ impl Setbacks {
     }
 
     /// Whether the failures count as permanent.
-    pub(super) fn are_lasting(&self) -> bool {
-        self.in_row >= LASTING
+    pub(super) fn is_permanent(&self) -> bool {
+        self.in_row >= PERMANENT_AFTER
     }
 }
 
@@ -86,22 +86,22 @@ mod tests {
 
     #[test]
     fn pauses_grow_and_one_job_at_a_time_is_tried_until_one_works() {
-        let (mut setbacks, mut now) = (Setbacks::default(), Instant::now());
-        assert_eq!(setbacks.places(10), 10);
+        let (mut backoff, mut now) = (FailureBackoff::default(), Instant::now());
+        assert_eq!(backoff.free_slots(10), 10);
         let mut pauses = vec![];
-        while !setbacks.are_lasting() {
+        while !backoff.is_permanent() {
             let began = now;
-            setbacks.begin(began);
+            backoff.begin(began);
             now += Duration::from_millis(1);
-            pauses.push(setbacks.count(began, now).unwrap().as_secs());
-            assert_eq!(setbacks.count(began, now), None, "one of the same claim");
-            assert_eq!(setbacks.places(10), 1);
+            pauses.push(backoff.count(began, now).unwrap().as_secs());
+            assert_eq!(backoff.count(began, now), None, "one of the same claim");
+            assert_eq!(backoff.free_slots(10), 1);
         }
         assert_eq!(pauses, [1, 2, 4, 8, 16, 30, 30]);
-        setbacks.begin(now);
-        assert_eq!(setbacks.places(10), 0);
-        assert_eq!(setbacks.proven_at(), Some(now + PROVEN_AFTER));
-        setbacks.end();
-        assert_eq!((setbacks.places(10), setbacks.are_lasting()), (10, false));
+        backoff.begin(now);
+        assert_eq!(backoff.free_slots(10), 0);
+        assert_eq!(backoff.proven_at(), Some(now + PROVEN_AFTER));
+        backoff.end();
+        assert_eq!((backoff.free_slots(10), backoff.is_permanent()), (10, false));
     }
 }

@@ -20,12 +20,12 @@ const REMEMBERED_MAX: usize = 1000;
 /// The reason why this machine kept a command from working, or couldn't reach the endpoint.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
-pub struct Hindrance {
+pub struct LocalFailure {
     reason: String,
     is_not_found: bool,
 }
 
-impl Hindrance {
+impl LocalFailure {
     /// Whether a file is missing, as opposed to a file that can't be executed.
     pub fn is_not_found(&self) -> bool {
         self.is_not_found
@@ -80,17 +80,17 @@ fn named(line: &str) -> Option<&str> {
 
 /// The number of commands that worked on this machine, and the jobs that it released.
 #[derive(Debug, Default)]
-pub(super) struct Record(Mutex<Entries>);
+pub(super) struct FailureHistory(Mutex<HistoryState>);
 
 #[derive(Debug, Default)]
-struct Entries {
+struct HistoryState {
     /// The number of commands that have worked.
     worked: u64,
     /// The jobs that were released, and the number of commands that had worked by then.
     given_back: BTreeMap<JobId, u64>,
 }
 
-impl Record {
+impl FailureHistory {
     /// Notes that a command did its work, successfully or not.
     pub(super) fn note_work(&self) {
         self.0.lock().expect("nothing panics while it is locked").worked += 1;
@@ -98,7 +98,7 @@ impl Record {
 
     /// Whether a job's failure may be local. It isn't if other commands have worked since the same
     /// job was released.
-    pub(super) fn may_be_machines(&self, job: &JobId) -> bool {
+    pub(super) fn may_be_local(&self, job: &JobId) -> bool {
         let mut entries = self.0.lock().expect("nothing panics while it is locked");
         let worked = entries.worked;
         if entries.given_back.len() >= REMEMBERED_MAX {
@@ -114,9 +114,9 @@ mod tests {
 
     use super::*;
 
-    fn end(code: i32, complaint: &str, payload: &str) -> Option<Hindrance> {
+    fn end(code: i32, complaint: &str, payload: &str) -> Option<LocalFailure> {
         let arguments = ["-c", "convert \"$1\""].map(OsString::from);
-        Hindrance::of_end(ExitStatus::from_raw(code << 8), complaint, &arguments, payload)
+        LocalFailure::of_end(ExitStatus::from_raw(code << 8), complaint, &arguments, payload)
     }
 
     #[test]
@@ -151,11 +151,11 @@ mod tests {
 
     #[test]
     fn a_job_that_is_given_back_while_others_work_was_at_fault() {
-        let (record, job) = (Record::default(), |name| JobId::parse(name).unwrap());
-        assert!(record.may_be_machines(&job("a")));
-        assert!(record.may_be_machines(&job("a")), "nothing has worked yet");
+        let (record, job) = (FailureHistory::default(), |name| JobId::parse(name).unwrap());
+        assert!(record.may_be_local(&job("a")));
+        assert!(record.may_be_local(&job("a")), "nothing has worked yet");
         record.note_work();
-        assert!(!record.may_be_machines(&job("a")));
-        assert!(record.may_be_machines(&job("b")), "it is the first time");
+        assert!(!record.may_be_local(&job("a")));
+        assert!(record.may_be_local(&job("b")), "it is the first time");
     }
 }
