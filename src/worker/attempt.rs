@@ -48,7 +48,7 @@ const OUTPUT_PATIENCE: Duration = Duration::from_secs(1);
 /// counts.
 const SETTLE_PATIENCE: Duration = Duration::from_hours(1);
 /// How long a job that this machine could not run is held back after it was returned. Other machines may then run it.
-const GIVEN_BACK_FOR: Duration = Duration::from_secs(5);
+const RELEASE_DELAY: Duration = Duration::from_secs(5);
 /// When a job that was posted is reported as running. Most requests end sooner, and save the servers a write.
 const RUNNING_AFTER: Duration = Duration::from_millis(500);
 
@@ -108,7 +108,7 @@ impl Attempt {
         };
         match ended {
             Ok(Ok(settlement)) => self.settle_and_claim(settlement).await,
-            Ok(Err(local_failure)) => self.give_back(local_failure).await,
+            Ok(Err(local_failure)) => self.release(local_failure).await,
             Err(why) => self.on_stopped(why).await,
         }
     }
@@ -116,7 +116,7 @@ impl Attempt {
     async fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> Verdict {
         let mut child = match self.start(program, arguments) {
             Ok(child) => child,
-            Err(error) => return self.give_back(LocalFailure::of_start(&error)).await,
+            Err(error) => return self.release(LocalFailure::of_start(&error)).await,
         };
         let streams = Streams::of(
             &mut child,
@@ -188,7 +188,7 @@ impl Attempt {
         if let Some(local_failure) = local_failure
             && self.record.may_be_local(&self.work.work_id)
         {
-            return self.give_back(local_failure).await;
+            return self.release(local_failure).await;
         }
         self.record.note_work();
         self.settle_and_claim(Settlement::of(status, found, [&output, &complaint, &log])).await
@@ -202,8 +202,8 @@ impl Attempt {
     }
 
     /// Releases the job. Its attempt doesn't count, because the failure was local.
-    async fn give_back(&self, local_failure: LocalFailure) -> Verdict {
-        let release = Settlement::Release { delay: GIVEN_BACK_FOR };
+    async fn release(&self, local_failure: LocalFailure) -> Verdict {
+        let release = Settlement::Release { delay: RELEASE_DELAY };
         self.settle(release, None, SETTLE_PATIENCE).await;
         Verdict::LocalFailure(local_failure)
     }

@@ -232,7 +232,7 @@ pub struct CommandWorker {
     claiming: Option<(ClaimRequest, JoinHandle<ClaimResult>)>,
     claim_at: Instant,
     /// Releases the jobs that the worker was granted when it began to drain.
-    giving_back: JoinSet<()>,
+    releasing: JoinSet<()>,
     /// Whether the worker can still receive shutdown requests.
     accepts_shutdown: bool,
     /// The time by which running commands must have ended; `None` until the worker drains.
@@ -284,7 +284,7 @@ impl CommandWorker {
             attempts: JoinSet::new(),
             claiming: None,
             claim_at: now,
-            giving_back: JoinSet::new(),
+            releasing: JoinSet::new(),
             accepts_shutdown: true,
             stop_by: watch::Sender::new(None),
             settle_by: watch::Sender::new(None),
@@ -309,7 +309,7 @@ impl CommandWorker {
         mut orders: mpsc::Receiver<ShutdownMode>,
     ) -> Result<(), WorkerError> {
         let mut ended_by = None;
-        while !self.is_ending() || !self.attempts.is_empty() || !self.giving_back.is_empty() {
+        while !self.is_ending() || !self.attempts.is_empty() || !self.releasing.is_empty() {
             self.claim_if_due();
             let wake_at = [self.may_claim().then_some(self.claim_at), self.backoff.proven_at()];
             tokio::select! {
@@ -327,7 +327,7 @@ impl CommandWorker {
                         self.drain(self.options.drain);
                     }
                 }
-                Some(_) = self.giving_back.join_next() => {}
+                Some(_) = self.releasing.join_next() => {}
                 Ok(()) = self.heartbeats.changed() => {
                     if let Err(error) = self.on_heartbeat() && ended_by.is_none() {
                         ended_by = Some(error);
@@ -407,7 +407,7 @@ impl CommandWorker {
                 self.backoff.end();
                 match next {
                     Some(work) if self.is_ending() => {
-                        self.give_back(ready(vec![Work::Granted(work)]));
+                        self.release(ready(vec![Work::Granted(work)]));
                     }
                     Some(work) => self.begin(Arc::new(*work)),
                     None => {}
@@ -536,15 +536,15 @@ impl CommandWorker {
         claiming.abort();
         let again = ClaimRequest { wait_ms: None, ..claim };
         let client = self.client.clone();
-        self.give_back(async move {
+        self.release(async move {
             client.claim_batch(again).await.map(|answer| answer.value.items).unwrap_or_default()
         });
     }
 
     /// Releases jobs that the worker has no time for.
-    fn give_back(&mut self, jobs: impl Future<Output = Vec<Work>> + Send + 'static) {
+    fn release(&mut self, jobs: impl Future<Output = Vec<Work>> + Send + 'static) {
         let (client, observer) = (self.client.clone(), Arc::clone(&self.observer));
-        let give_back = async move {
+        let release = async move {
             for work in jobs.await {
                 if let Work::Granted(work) = work {
                     let (work_id, token) = (work.work_id, work.token);
@@ -557,8 +557,8 @@ impl CommandWorker {
             }
         };
         // Runs in its own task, so that the worker still handles its running commands.
-        self.giving_back.spawn(async move {
-            drop(timeout(GIVE_BACK_PATIENCE, give_back).await);
+        self.releasing.spawn(async move {
+            drop(timeout(GIVE_BACK_PATIENCE, release).await);
         });
     }
 }

@@ -87,7 +87,7 @@ struct HistoryState {
     /// The number of commands that have worked.
     worked: u64,
     /// The jobs that were released, and the number of commands that had worked by then.
-    given_back: BTreeMap<JobId, u64>,
+    released: BTreeMap<JobId, u64>,
 }
 
 impl FailureHistory {
@@ -101,10 +101,10 @@ impl FailureHistory {
     pub(super) fn may_be_local(&self, job: &JobId) -> bool {
         let mut entries = self.0.lock().expect("nothing panics while it is locked");
         let worked = entries.worked;
-        if entries.given_back.len() >= REMEMBERED_MAX {
-            entries.given_back.clear();
+        if entries.released.len() >= REMEMBERED_MAX {
+            entries.released.clear();
         }
-        *entries.given_back.entry(job.clone()).or_insert(worked) == worked
+        *entries.released.entry(job.clone()).or_insert(worked) == worked
     }
 }
 
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_is_given_back_while_others_work_was_at_fault() {
+    fn a_job_that_is_released_while_others_succeed_is_the_cause() {
         let (record, job) = (FailureHistory::default(), |name| JobId::parse(name).unwrap());
         assert!(record.may_be_local(&job("a")));
         assert!(record.may_be_local(&job("a")), "nothing has worked yet");

@@ -49,7 +49,7 @@ pub struct Client {
     pub(super) separate_claims: SeparateClaims,
     pub(super) warning: Warning,
     /// Has a receiver for each job that is being released, because it reached no claimant.
-    pub(super) giving_back: watch::Sender<()>,
+    pub(super) releasing: watch::Sender<()>,
 }
 
 /// A response, parsed and as received.
@@ -82,7 +82,7 @@ impl Client {
             transport,
             separate_claims: SeparateClaims::default(),
             warning: Warning::default(),
-            giving_back: watch::Sender::default(),
+            releasing: watch::Sender::default(),
         }
     }
 

@@ -78,7 +78,7 @@ impl Drop for Grant {
         else {
             return;
         };
-        let (client, under_way) = (self.client.clone(), self.client.giving_back.subscribe());
+        let (client, under_way) = (self.client.clone(), self.client.releasing.subscribe());
         let release = ReleaseRequest {
             work_id: work.work_id,
             token: work.token,

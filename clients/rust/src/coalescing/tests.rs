@@ -155,7 +155,7 @@ async fn a_claim_that_finds_nothing_in_time_says_so() {
 }
 
 #[tokio::test]
-async fn what_a_claimant_that_went_away_was_granted_is_given_back() {
+async fn a_job_granted_to_a_claimant_that_left_is_released() {
     let (server, client) = scripted(vec![granted(&["a"])]).await;
     tokio::select! { biased;
         early = client.claim(claim(9000)) => panic!("{early:?}"),

@@ -123,7 +123,7 @@ where
                 outcome = Err(refused);
             }
         }
-        _ = timeout(WITHDRAW_WITHIN, self.client.client().giving_back.closed()).await;
+        _ = timeout(WITHDRAW_WITHIN, self.client.client().releasing.closed()).await;
         outcome
     }
 
