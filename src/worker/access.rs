@@ -20,9 +20,9 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(8);
 
 /// The first and the last of an unbroken series of refusals.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(Option<(Instant, Instant)>);
+pub(super) struct RefusalStreak(Option<(Instant, Instant)>);
 
-impl Refusals {
+impl RefusalStreak {
     /// Notes a refusal. Returns whether refusals have lasted for `patience`.
     pub(super) fn have_lasted(&mut self, patience: Duration, now: Instant) -> bool {
         let series = self.0.filter(|(_, last)| now < *last + FORGOTTEN_AFTER);
@@ -48,7 +48,7 @@ pub(super) fn has_ended(error: &ClientError, token: &AccessToken) -> bool {
 
 /// Whether a refused call may succeed later, after a change of the access tokens or of a proxy that responds instead of the
 /// servers while they restart.
-pub fn may_pass(error: &ClientError) -> bool {
+pub fn is_transient(error: &ClientError) -> bool {
     let is_denied = matches!(error, ClientError::Api(error) if matches!(error.code, Code::Unauthorized | Code::Forbidden));
     error.may_be_answered_yet() || is_denied || matches!(error, ClientError::BadAnswer { .. })
 }
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn only_an_unbroken_series_of_refusals_counts() {
-        let (mut refusals, start) = (Refusals::default(), Instant::now());
+        let (mut refusals, start) = (RefusalStreak::default(), Instant::now());
         let lasted = [0, 3, 6, 60, 63, 66, 69, 72]
             .map(|second| refusals.have_lasted(IDLE_PATIENCE, start + Duration::from_secs(second)));
         assert_eq!(lasted, [false, false, false, false, false, false, false, true]);

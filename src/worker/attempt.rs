@@ -17,15 +17,15 @@ use tokio::{
 };
 
 use super::{
-    child::{Child, Input},
+    child::{Child, StdioMode},
     command_worker::{JobHandler, Observer, WorkerEvent, WorkerOptions},
-    live,
+    live_output,
     local_failure::{FailureHistory, LocalFailure},
-    output::{self, Beside, Look, Outlet, Outlets, Printed},
+    output::{self, Inspector, SharedOutputs, SharedWriter, StdoutCapture, Tee},
     post::Endpoint,
     program::StartError,
-    result::Found,
-    secrets::{Mask, Secrets},
+    result::ScanResult,
+    secrets::{Secrets, StreamMasker},
     settlement::{Settlement, last_moment},
     terminal::Screen,
 };
@@ -59,7 +59,7 @@ pub(super) struct Attempt {
     pub(super) observer: Arc<dyn Observer>,
     pub(super) work: Arc<GrantedWork>,
     pub(super) lease: Lease,
-    pub(super) outlets: Outlets,
+    pub(super) outputs: SharedOutputs,
     pub(super) record: Arc<FailureHistory>,
     /// The session for claiming the next job when this job ends; `None` while the worker must not, or claims by itself.
     pub(super) next_session: watch::Receiver<Option<u64>>,
@@ -71,7 +71,7 @@ pub(super) struct Attempt {
 
 /// The conclusion about this machine after an attempt.
 #[derive(Debug)]
-pub(super) enum Verdict {
+pub(super) enum AttemptOutcome {
     /// The command did its work, successfully or not. The end of the job may have brought the next job.
     Worked { next: Option<Box<GrantedWork>> },
     /// The machine kept the command from working.
@@ -83,7 +83,7 @@ pub(super) enum Verdict {
 impl Attempt {
     /// Has the job done until it ends or must end, and reports the result. Returns when nothing runs any more, and the
     /// result was accepted or can't be reported.
-    pub(super) async fn run(self) -> Verdict {
+    pub(super) async fn run(self) -> AttemptOutcome {
         self.observe(&WorkerEvent::Started { work: Arc::clone(&self.work) });
         match &self.options.handler {
             JobHandler::Command { program, arguments } => {
@@ -93,7 +93,7 @@ impl Attempt {
         }
     }
 
-    async fn post(&self, endpoint: &Endpoint) -> Verdict {
+    async fn post(&self, endpoint: &Endpoint) -> AttemptOutcome {
         let say_so = async {
             sleep(RUNNING_AFTER).await;
             drop(self.client.start(self.work.work_id.clone(), self.work.token).await);
@@ -113,21 +113,21 @@ impl Attempt {
         }
     }
 
-    async fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> Verdict {
+    async fn run_command(&self, program: &OsStr, arguments: &[OsString]) -> AttemptOutcome {
         let mut child = match self.start(program, arguments) {
             Ok(child) => child,
             Err(error) => return self.release(LocalFailure::of_start(&error)).await,
         };
-        let streams = Streams::of(
+        let streams = StdioTasks::of(
             &mut child,
             self.work.payload.clone(),
-            &self.outlets,
+            &self.outputs,
             &self.options.secrets,
         );
         let say_so = async {
             // A heartbeat says the same, so a lost `start` does no harm.
             drop(self.client.start(self.work.work_id.clone(), self.work.token).await);
-            live::tell(&self.client, &self.work, &self.lease, || streams.output()).await;
+            live_output::report(&self.client, &self.work, &self.lease, || streams.output()).await;
         };
         let ended = tokio::select! {
             biased;
@@ -141,7 +141,7 @@ impl Attempt {
             Ok(Err(error)) => {
                 let error = format!("can't wait for the command: {error}");
                 self.settle(Settlement::Fail(error), None, SETTLE_PATIENCE).await;
-                Verdict::Nothing
+                AttemptOutcome::Nothing
             }
             Err(why) => {
                 child.end(if why.is_some() { LOST_GRACE } else { SHUTDOWN_GRACE }).await;
@@ -151,13 +151,13 @@ impl Attempt {
     }
 
     /// Ends an attempt whose work was stopped: because the job is lost, or with `None` because the worker ends.
-    async fn on_stopped(&self, why: Option<Lost>) -> Verdict {
+    async fn on_stopped(&self, why: Option<Lost>) -> AttemptOutcome {
         if let Some(why) = why {
             self.observe(&WorkerEvent::LeaseLost { work: Arc::clone(&self.work), why });
         } else {
             self.settle(Settlement::Release { delay: Duration::ZERO }, None, SHUTDOWN_GRACE).await;
         }
-        Verdict::Nothing
+        AttemptOutcome::Nothing
     }
 
     fn start(&self, program: &OsStr, arguments: &[OsString]) -> Result<Child, StartError> {
@@ -171,15 +171,15 @@ impl Attempt {
             ("QUEUE_WORK_TYPE", work.work_type.to_string()),
             ("QUEUE_WORKER", self.options.worker.to_string()),
         ]);
-        Child::start(program, arguments, &variables, Input::Pipes)
+        Child::start(program, arguments, &variables, StdioMode::Pipes)
     }
 
     async fn on_end(
         &self,
         status: ExitStatus,
-        streams: Streams,
+        streams: StdioTasks,
         arguments: &[OsString],
-    ) -> Verdict {
+    ) -> AttemptOutcome {
         let both = Arc::clone(&streams.both);
         let (found, output, complaint) = streams.end().await;
         let log = both.lock().expect("nothing panics while it is locked").end();
@@ -195,17 +195,17 @@ impl Attempt {
     }
 
     /// Reports the outcome of work that was done, and claims the worker's next job if the worker allows that.
-    async fn settle_and_claim(&self, settlement: Settlement) -> Verdict {
+    async fn settle_and_claim(&self, settlement: Settlement) -> AttemptOutcome {
         let session = *self.next_session.borrow();
         let claim = session.map(|session| self.options.claim(session));
-        Verdict::Worked { next: self.settle(settlement, claim, SETTLE_PATIENCE).await }
+        AttemptOutcome::Worked { next: self.settle(settlement, claim, SETTLE_PATIENCE).await }
     }
 
     /// Releases the job. Its attempt doesn't count, because the failure was local.
-    async fn release(&self, local_failure: LocalFailure) -> Verdict {
+    async fn release(&self, local_failure: LocalFailure) -> AttemptOutcome {
         let release = Settlement::Release { delay: RELEASE_DELAY };
         self.settle(release, None, SETTLE_PATIENCE).await;
-        Verdict::LocalFailure(local_failure)
+        AttemptOutcome::LocalFailure(local_failure)
     }
 
     /// Reports a result to the servers, repeatedly while that may help. This doesn't depend on the job's lease: the
@@ -222,13 +222,13 @@ impl Attempt {
             let (work, error) = (Arc::clone(&self.work), ClientError::clone(error));
             self.observe(&WorkerEvent::NotSettledYet { work, how: settlement.name(), error });
         };
-        let told = tokio::select! {
+        let reported = tokio::select! {
             biased;
-            told = settlement.tell(&self.client, &self.work, claim, retrying) => Some(told),
+            reported = settlement.report(&self.client, &self.work, claim, retrying) => Some(reported),
             () = last_moment(self.settle_by.clone()) => None,
             () = sleep(patience) => None,
         };
-        let (next, event) = match told {
+        let (next, event) = match reported {
             Some(Ok(next)) => {
                 (next, WorkerEvent::Settled { work, how, detail: settlement.detail() })
             }
@@ -248,33 +248,38 @@ impl Attempt {
 }
 
 /// The tasks that write a command's stdin and read its output.
-struct Streams {
+struct StdioTasks {
     feed: JoinHandle<()>,
-    stdout: Stream<Beside<Printed>>,
-    stderr: Stream<Beside<Screen>>,
+    stdout: OutputStream<Tee<StdoutCapture>>,
+    stderr: OutputStream<Tee<Screen>>,
     both: Arc<Mutex<Screen>>,
 }
 
-impl Streams {
-    fn of(child: &mut Child, payload: Box<RawValue>, outlets: &Outlets, secrets: &Secrets) -> Self {
+impl StdioTasks {
+    fn of(
+        child: &mut Child,
+        payload: Box<RawValue>,
+        outputs: &SharedOutputs,
+        secrets: &Secrets,
+    ) -> Self {
         let (mut stdin, stdout, stderr) = child.pipes().expect("they were asked for");
         let both = Arc::new(Mutex::new(output::tail()));
-        let (printed, tail) = (Printed::new(), output::tail());
+        let (printed, tail) = (StdoutCapture::new(), output::tail());
         Self {
             // Ignores errors, because a command may leave its payload unread.
             feed: tokio::spawn(async move {
                 drop(stdin.write_all(payload.get().as_bytes()).await);
             }),
-            stdout: Stream::pass(
+            stdout: OutputStream::pass(
                 stdout,
-                &outlets.stdout,
-                Beside { look: printed, both: both.clone() },
+                &outputs.stdout,
+                Tee { inspector: printed, both: both.clone() },
                 secrets.mask(),
             ),
-            stderr: Stream::pass(
+            stderr: OutputStream::pass(
                 stderr,
-                &outlets.stderr,
-                Beside { look: tail, both: both.clone() },
+                &outputs.stderr,
+                Tee { inspector: tail, both: both.clone() },
                 secrets.mask(),
             ),
             both,
@@ -287,48 +292,49 @@ impl Streams {
     }
 
     /// The result in the command's stdout, and the ends of its stdout and its stderr.
-    async fn end(self) -> (Found, String, String) {
+    async fn end(self) -> (ScanResult, String, String) {
         let Self { feed, stdout, stderr, .. } = self;
         feed.abort();
-        let printed = stdout.taken(|it| (it.look.found(), it.look.tail.end()));
-        let ((found, output), complaint) = tokio::join!(printed, stderr.taken(|it| it.look.end()));
+        let printed = stdout.taken(|it| (it.inspector.found(), it.inspector.tail.end()));
+        let ((found, output), complaint) =
+            tokio::join!(printed, stderr.taken(|it| it.inspector.end()));
         (found, output, complaint)
     }
 }
 
 /// An output stream that is both passed on and inspected.
-struct Stream<L> {
+struct OutputStream<L> {
     passing: JoinHandle<()>,
-    look: Arc<Mutex<L>>,
+    inspector: Arc<Mutex<L>>,
     /// Dropping this ends the passing on.
     goes_on: watch::Sender<()>,
 }
 
-impl<L: Look + Send + 'static> Stream<L> {
+impl<L: Inspector + Send + 'static> OutputStream<L> {
     fn pass(
         from: impl AsyncRead + Send + Unpin + 'static,
-        to: &Outlet<impl AsyncWrite + Send + Unpin + 'static>,
-        look: L,
-        mask: Mask,
+        to: &SharedWriter<impl AsyncWrite + Send + Unpin + 'static>,
+        inspector: L,
+        mask: StreamMasker,
     ) -> Self {
-        let look = Arc::new(Mutex::new(look));
-        let (looking, to) = (Arc::clone(&look), Arc::clone(to));
+        let inspector = Arc::new(Mutex::new(inspector));
+        let (looking, to) = (Arc::clone(&inspector), Arc::clone(to));
         let (goes_on, over) = watch::channel(());
         let passing =
             tokio::spawn(async move { output::pass(from, to, &looking, mask, over).await });
-        Self { passing, look, goes_on }
+        Self { passing, inspector, goes_on }
     }
 
     /// Waits for the stream's end, and returns what `take` reads from the inspected output. Stops waiting if the stream
     /// is held open or its copy isn't read for too long.
     async fn taken<T>(self, take: impl FnOnce(&mut L) -> T) -> T {
-        let Self { mut passing, look, goes_on } = self;
+        let Self { mut passing, inspector, goes_on } = self;
         if timeout(OUTPUT_PATIENCE, &mut passing).await.is_err() {
             drop(goes_on);
             // The stream then ends at once, unless processes that the command started keep printing.
             drop(timeout(OUTPUT_PATIENCE, &mut passing).await);
         }
         passing.abort();
-        take(&mut look.lock().expect("nothing panics while it is locked"))
+        take(&mut inspector.lock().expect("nothing panics while it is locked"))
     }
 }

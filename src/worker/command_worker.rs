@@ -15,11 +15,11 @@ use tokio::{
 };
 
 use super::{
-    access::{self, Refusals, may_pass},
-    attempt::{Attempt, SHUTDOWN_GRACE, Verdict},
+    access::{self, RefusalStreak, is_transient},
+    attempt::{Attempt, AttemptOutcome, SHUTDOWN_GRACE},
     backoff::FailureBackoff,
     local_failure::{FailureHistory, LocalFailure},
-    output::Outlets,
+    output::SharedOutputs,
     post::Endpoint,
     secrets::Secrets,
 };
@@ -218,7 +218,7 @@ pub struct CommandWorker {
     client: Client,
     options: Arc<WorkerOptions>,
     observer: Arc<dyn Observer>,
-    outlets: Outlets,
+    outputs: SharedOutputs,
     record: Arc<FailureHistory>,
     backoff: FailureBackoff,
     /// Whether the worker's death would be noticed at once, however long its leases are.
@@ -241,7 +241,7 @@ pub struct CommandWorker {
     settle_by: watch::Sender<Option<Instant>>,
     /// The time from which the worker counts as accepted by the servers, and their refusals since then.
     accepted_at: Instant,
-    refusals: Refusals,
+    refusals: RefusalStreak,
     /// Whether a server has drained the worker.
     is_drained: bool,
     /// The session for claiming the next job when a job ends; `None` while the worker claims by itself, or claims
@@ -252,7 +252,7 @@ pub struct CommandWorker {
 /// A finished attempt.
 struct FinishedAttempt {
     began: Instant,
-    verdict: Verdict,
+    verdict: AttemptOutcome,
 }
 
 impl CommandWorker {
@@ -275,7 +275,7 @@ impl CommandWorker {
             session: watch::Sender::new(options.session),
             options: Arc::new(options),
             observer,
-            outlets: Outlets::of_process(),
+            outputs: SharedOutputs::of_process(),
             record: Arc::default(),
             backoff: FailureBackoff::new(warm_up),
             is_watched,
@@ -289,7 +289,7 @@ impl CommandWorker {
             stop_by: watch::Sender::new(None),
             settle_by: watch::Sender::new(None),
             accepted_at: now + FAIL_FAST_WINDOW,
-            refusals: Refusals::default(),
+            refusals: RefusalStreak::default(),
             is_drained: false,
             next_session: watch::Sender::default(),
         }
@@ -400,7 +400,7 @@ impl CommandWorker {
         let FinishedAttempt { began, verdict } = ended;
         let now = Instant::now();
         match verdict {
-            Verdict::Worked { next } => {
+            AttemptOutcome::Worked { next } => {
                 if self.backoff.proven_at().is_some() {
                     self.claim_at = now;
                 }
@@ -413,8 +413,8 @@ impl CommandWorker {
                     None => {}
                 }
             }
-            Verdict::Nothing => self.backoff.forget_trial(),
-            Verdict::LocalFailure(why) => {
+            AttemptOutcome::Nothing => self.backoff.forget_trial(),
+            AttemptOutcome::LocalFailure(why) => {
                 let Some(pause) = self.backoff.count(began, now) else { return Ok(()) };
                 // While the worker's other commands run, this command may still start later. An endpoint may always
                 // come back.
@@ -432,7 +432,7 @@ impl CommandWorker {
     fn on_claimed(&mut self, claimed: ClaimResult) -> Result<(), WorkerError> {
         match claimed {
             Ok(answer) => {
-                self.refusals = Refusals::default();
+                self.refusals = RefusalStreak::default();
                 if answer.value.items.len() >= self.free_slots() {
                     // A short command may end before the next turn of the loop.
                     self.publish_next_session();
@@ -460,7 +460,7 @@ impl CommandWorker {
                 self.observer.observe(&WorkerEvent::NoResponse { error });
                 Ok(())
             }
-            Err(error) if self.accepted_at < Instant::now() && may_pass(&error) => {
+            Err(error) if self.accepted_at < Instant::now() && is_transient(&error) => {
                 self.on_refusal(&error)?;
                 self.claim_at = Instant::now() + REFUSED_PAUSE;
                 self.observer.observe(&WorkerEvent::NoResponse { error });
@@ -480,7 +480,7 @@ impl CommandWorker {
             observer: Arc::clone(&self.observer),
             lease: self.leases.hold(&work),
             work,
-            outlets: self.outlets.clone(),
+            outputs: self.outputs.clone(),
             record: Arc::clone(&self.record),
             next_session: self.next_session.subscribe(),
             stop_by: self.stop_by.subscribe(),
@@ -626,7 +626,7 @@ mod tests {
     /// The number of local failures in a row after which a worker ends; `None` if it outlasts 100.
     fn ends_after(command_worker: &mut CommandWorker) -> Option<u32> {
         (1..=100).find(|_| {
-            let verdict = Verdict::LocalFailure(LocalFailure::of_endpoint(String::new()));
+            let verdict = AttemptOutcome::LocalFailure(LocalFailure::of_endpoint(String::new()));
             command_worker.on_ended(FinishedAttempt { began: Instant::now(), verdict }).is_err()
         })
     }

@@ -24,8 +24,8 @@ mod attempt;
 mod backoff;
 mod child;
 mod command_worker;
-mod complaint;
-mod live;
+mod error_text;
+mod live_output;
 mod local_failure;
 mod orphans;
 mod output;
@@ -38,13 +38,13 @@ mod settlement;
 mod signature;
 mod terminal;
 
-pub use access::may_pass;
-pub use child::{Child, Input};
+pub use access::is_transient;
+pub use child::{Child, StdioMode};
 pub use command_worker::{
     CommandWorker, JobHandler, Observer, ShutdownMode, WorkerError, WorkerEvent, WorkerOptions,
 };
 pub use local_failure::LocalFailure;
-pub use orphans::Orphans;
+pub use orphans::OrphanReaper;
 pub use post::{Endpoint, Url};
 pub use program::{StartError, find};
 pub use secrets::Secrets;

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 static OWN: Mutex<BTreeSet<i32>> = Mutex::new(BTreeSet::new());
 
 /// Starts a command of this process. Nothing is collected meanwhile, so the command can't be taken for an orphan.
-pub(super) fn beget<T>(
+pub(super) fn spawn_own<T>(
     start: impl FnOnce() -> io::Result<(T, Option<Pid>)>,
 ) -> io::Result<(T, Option<Pid>)> {
     let mut own = own();
@@ -46,9 +46,9 @@ fn raw(id: Pid) -> i32 {
 
 /// Collects dead orphans, if this process inherits them.
 #[derive(Debug)]
-pub struct Orphans(Signal);
+pub struct OrphanReaper(Signal);
 
-impl Orphans {
+impl OrphanReaper {
     /// Starts to listen for the ends of processes. A parent may have started this process with that signal ignored, and
     /// then the system would keep no command's status. Listening ends that.
     ///

@@ -8,9 +8,9 @@ use tokio::{
 };
 
 use super::{
-    result::{Found, Search},
-    secrets::Mask,
-    terminal::{Lines, Screen},
+    result::{ResultScanner, ScanResult},
+    secrets::StreamMasker,
+    terminal::{LineFilter, Screen},
 };
 use crate::wire::RESULT_BYTES_MAX;
 
@@ -22,14 +22,14 @@ const TAIL_BYTES: usize = 4 << 10;
 /// This process's stdout and stderr, which all its commands share. So a stream that nobody reads blocks one
 /// thread, and not a thread for each command.
 #[derive(Debug, Clone)]
-pub(super) struct Outlets {
-    pub(super) stdout: Outlet<Stdout>,
-    pub(super) stderr: Outlet<Stderr>,
+pub(super) struct SharedOutputs {
+    pub(super) stdout: SharedWriter<Stdout>,
+    pub(super) stderr: SharedWriter<Stderr>,
 }
 
-pub(super) type Outlet<W> = Arc<tokio::sync::Mutex<W>>;
+pub(super) type SharedWriter<W> = Arc<tokio::sync::Mutex<W>>;
 
-impl Outlets {
+impl SharedOutputs {
     pub(super) fn of_process() -> Self {
         let (stdout, stderr) = (io::stdout(), io::stderr());
         Self { stdout: Arc::new(stdout.into()), stderr: Arc::new(stderr.into()) }
@@ -38,19 +38,19 @@ impl Outlets {
 
 /// The inspected stdout of a command.
 #[derive(Debug)]
-pub(super) struct Printed {
-    lines: Lines,
-    result: Search,
+pub(super) struct StdoutCapture {
+    lines: LineFilter,
+    result: ResultScanner,
     pub(super) tail: Screen,
 }
 
-impl Printed {
+impl StdoutCapture {
     pub(super) fn new() -> Self {
-        Self { lines: Lines::default(), result: Search::default(), tail: tail() }
+        Self { lines: LineFilter::default(), result: ResultScanner::default(), tail: tail() }
     }
 
     /// Ends the search for a result and returns it.
-    pub(super) fn found(&mut self) -> Found {
+    pub(super) fn found(&mut self) -> ScanResult {
         self.result.take(&self.lines.rest());
         self.result.end()
     }
@@ -71,20 +71,20 @@ pub(super) fn end_of(text: &str, bytes_max: usize) -> &str {
 }
 
 /// Inspects a stream while it is passed on.
-pub(super) trait Look {
+pub(super) trait Inspector {
     /// Takes a piece as the command printed it, and the output that is ready to be shown, with secrets masked.
-    fn look(&mut self, printed: &[u8], shown: &[u8]);
+    fn inspect(&mut self, printed: &[u8], shown: &[u8]);
 }
 
-impl Look for Printed {
-    fn look(&mut self, printed: &[u8], shown: &[u8]) {
+impl Inspector for StdoutCapture {
+    fn inspect(&mut self, printed: &[u8], shown: &[u8]) {
         self.lines.take(printed, RESULT_BYTES_MAX, |line| self.result.take(line));
         self.tail.take(shown);
     }
 }
 
-impl Look for Screen {
-    fn look(&mut self, _: &[u8], shown: &[u8]) {
+impl Inspector for Screen {
+    fn inspect(&mut self, _: &[u8], shown: &[u8]) {
         self.take(shown);
     }
 }
@@ -92,25 +92,25 @@ impl Look for Screen {
 /// Inspects a stream, and adds it to `both`, which has the output of stdout and stderr in the order in which it
 /// arrived.
 #[derive(Debug)]
-pub(super) struct Beside<L> {
-    pub(super) look: L,
+pub(super) struct Tee<L> {
+    pub(super) inspector: L,
     pub(super) both: Arc<Mutex<Screen>>,
 }
 
-impl<L: Look> Look for Beside<L> {
-    fn look(&mut self, printed: &[u8], shown: &[u8]) {
-        self.look.look(printed, shown);
+impl<L: Inspector> Inspector for Tee<L> {
+    fn inspect(&mut self, printed: &[u8], shown: &[u8]) {
+        self.inspector.inspect(printed, shown);
         self.both.lock().expect("nothing panics while it is locked").take(shown);
     }
 }
 
 /// Passes a stream on until it ends. If the reader is gone, the command still continues. Once the sender of
 /// `over` is dropped, output that is already there is inspected, but no longer passed on.
-pub(super) async fn pass<L: Look>(
+pub(super) async fn pass<L: Inspector>(
     mut from: impl AsyncRead + Unpin,
-    to: Outlet<impl AsyncWrite + Unpin>,
-    look: &Mutex<L>,
-    mut mask: Mask,
+    to: SharedWriter<impl AsyncWrite + Unpin>,
+    inspector: &Mutex<L>,
+    mut mask: StreamMasker,
     mut over: watch::Receiver<()>,
 ) {
     let mut piece = vec![0; PIECE_BYTES];
@@ -123,7 +123,7 @@ pub(super) async fn pass<L: Look>(
         };
         let printed = &piece[..read.unwrap_or(0)];
         let shown = if printed.is_empty() { mask.rest() } else { mask.take(printed) };
-        look.lock().expect("nothing panics while it is locked").look(printed, &shown);
+        inspector.lock().expect("nothing panics while it is locked").inspect(printed, &shown);
         let passed_on = async {
             if shown.is_empty() {
                 return true;
@@ -158,16 +158,16 @@ mod tests {
         let (_nobody, to) = io::duplex(1);
         let printed = "x\n".repeat(PIECE_BYTES) + "{}\n";
         let (mut command, from) = io::duplex(printed.len());
-        let look = Mutex::new(Printed::new());
+        let inspector = Mutex::new(StdoutCapture::new());
         let (goes_on, over) = watch::channel(());
-        let passing = pass(from, Arc::new(to.into()), &look, Mask::default(), over);
+        let passing = pass(from, Arc::new(to.into()), &inspector, StreamMasker::default(), over);
         tokio::pin!(passing);
         command.write_all(printed.as_bytes()).await.unwrap();
         assert!(timeout(Duration::from_millis(50), &mut passing).await.is_err(), "it stalls");
         // `command` stays open, as if a process that the command started kept the output open.
         drop(goes_on);
         timeout(Duration::from_secs(20), passing).await.expect("it ends");
-        assert_eq!(look.lock().unwrap().found().result.unwrap().get(), "{}");
+        assert_eq!(inspector.lock().unwrap().found().result.unwrap().get(), "{}");
     }
 
     #[test]

@@ -106,7 +106,7 @@ pub struct Endpoint {
     signer: Option<Signer>,
     /// How long the endpoint may take from the start of a request to the end of its reply.
     timeout: Duration,
-    http: Client<HttpsConnector<HttpConnector>, Parcel>,
+    http: Client<HttpsConnector<HttpConnector>, TakeOnceBody>,
 }
 
 impl Endpoint {
@@ -170,7 +170,7 @@ impl Endpoint {
         }
     }
 
-    fn request(&self, work: &GrantedWork) -> Request<Parcel> {
+    fn request(&self, work: &GrantedWork) -> Request<TakeOnceBody> {
         let body = serde_json::to_vec(work).expect("a job is JSON");
         // A dot separates the parts that are signed.
         let id = work.work_id.as_str().replace('.', "~");
@@ -184,20 +184,22 @@ impl Endpoint {
         if let Some(signer) = &self.signer {
             request = request.header("webhook-signature", signer.sign(&id, timestamp, &body));
         }
-        request.body(Parcel::new(body.into())).expect("the URL was checked, and ids are ASCII")
+        request
+            .body(TakeOnceBody::new(body.into()))
+            .expect("the URL was checked, and ids are ASCII")
     }
 
     /// Sends a request, and reads its reply into `reply`. If a kept connection was closed before the request began, the
     /// client takes another.
     async fn exchange(
         &self,
-        request: Request<Parcel>,
+        request: Request<TakeOnceBody>,
         reply: &mut Option<Reply>,
     ) -> Result<(), String> {
         let response = self.http.request(request).await.map_err(|error| fault(&error))?;
         let (head, mut body) = response.into_parts();
         let reply = reply.insert(Reply::new(head.status, head.headers));
-        while reply.has_room()
+        while reply.has_space()
             && let Some(frame) = body.frame().await
         {
             if let Some(piece) = frame.map_err(|error| fault(&error))?.data_ref() {
@@ -208,7 +210,7 @@ impl Endpoint {
     }
 
     /// Waits until the connection or the reply is overdue, and says which.
-    async fn too_late(&self, parcel: &Parcel) -> String {
+    async fn too_late(&self, parcel: &TakeOnceBody) -> String {
         let patience = self.connect_patience();
         if timeout(patience, parcel.taken.notified()).await.is_err() {
             return format!("timeout: no connection within {patience:?}");
@@ -243,12 +245,12 @@ fn fault(error: &(dyn Error + 'static)) -> String {
 /// The body of a request. Only one of its clones gets the bytes: either the connection, which sends them, or the worker,
 /// which then knows that they are never sent.
 #[derive(Debug, Clone)]
-struct Parcel {
+struct TakeOnceBody {
     bytes: Arc<Mutex<Option<Bytes>>>,
     taken: Arc<Notify>,
 }
 
-impl Parcel {
+impl TakeOnceBody {
     fn new(bytes: Bytes) -> Self {
         Self { bytes: Arc::new(Mutex::new(Some(bytes))), taken: Arc::default() }
     }
@@ -259,7 +261,7 @@ impl Parcel {
     }
 }
 
-impl Body for Parcel {
+impl Body for TakeOnceBody {
     type Data = Bytes;
     type Error = Infallible;
 

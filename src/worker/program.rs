@@ -25,12 +25,12 @@ const FIRST_LINE_BYTES: u64 = 256;
 pub struct StartError {
     program: OsString,
     error: io::Error,
-    hint: Hint,
+    hint: LikelyCause,
 }
 
 /// The likely reason why a program that exists can't be started.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Hint {
+enum LikelyCause {
     Nothing,
     /// The script's first line names this interpreter, which doesn't exist.
     NoInterpreter(String),
@@ -47,11 +47,11 @@ impl StartError {
     pub(super) fn of(program: &OsStr, error: io::Error) -> Self {
         let hint = match find(program) {
             Err(found) if found.error.kind() == error.kind() => found.hint,
-            Ok(()) if error.kind() == io::ErrorKind::NotFound => Hint::NoLoader,
+            Ok(()) if error.kind() == io::ErrorKind::NotFound => LikelyCause::NoLoader,
             Ok(()) if error.raw_os_error() == Some(Errno::NOEXEC.raw_os_error()) => {
-                Hint::NoFirstLine
+                LikelyCause::NoFirstLine
             }
-            Ok(()) | Err(_) => Hint::Nothing,
+            Ok(()) | Err(_) => LikelyCause::Nothing,
         };
         Self { program: program.to_owned(), error, hint }
     }
@@ -62,7 +62,7 @@ impl StartError {
     }
 }
 
-impl fmt::Display for Hint {
+impl fmt::Display for LikelyCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nothing => Ok(()),
@@ -86,14 +86,14 @@ impl fmt::Display for Hint {
 /// [`StartError`], if starting the program would fail.
 pub fn find(program: &OsStr) -> Result<(), StartError> {
     let failed = |(error, hint)| StartError { program: program.to_owned(), error, hint };
-    look_for(program).and_then(|path| look_at(&path)).map_err(failed)
+    search_path(program).and_then(|path| check_interpreter(&path)).map_err(failed)
 }
 
-type Fault = (io::Error, Hint);
+type CheckError = (io::Error, LikelyCause);
 
 /// The first executable file of this name in the folders of `PATH`. A name with a slash is used as a
 /// path.
-fn look_for(program: &OsStr) -> Result<PathBuf, Fault> {
+fn search_path(program: &OsStr) -> Result<PathBuf, CheckError> {
     if program.as_bytes().contains(&b'/') {
         return may_run(Path::new(program)).map(|()| program.into()).map_err(plain);
     }
@@ -110,8 +110,8 @@ fn look_for(program: &OsStr) -> Result<PathBuf, Fault> {
     Err(plain(refused))
 }
 
-fn plain(error: io::Error) -> Fault {
-    (error, Hint::Nothing)
+fn plain(error: io::Error) -> CheckError {
+    (error, LikelyCause::Nothing)
 }
 
 fn may_run(path: &Path) -> io::Result<()> {
@@ -122,7 +122,7 @@ fn may_run(path: &Path) -> io::Result<()> {
 }
 
 /// Checks that the interpreter in a script's first line exists.
-fn look_at(path: &Path) -> Result<(), Fault> {
+fn check_interpreter(path: &Path) -> Result<(), CheckError> {
     let mut first_line = Vec::new();
     let read = fs::File::open(path)
         .and_then(|file| file.take(FIRST_LINE_BYTES).read_to_end(&mut first_line));
@@ -131,7 +131,7 @@ fn look_at(path: &Path) -> Result<(), Fault> {
     let Some(line) = line.strip_prefix(b"#!").filter(|_| read.is_ok()) else { return Ok(()) };
     let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     let Some(interpreter) = words.next() else { return Ok(()) };
-    let is_missing = |name: &[u8]| look_for(OsStr::from_bytes(name)).is_err();
+    let is_missing = |name: &[u8]| search_path(OsStr::from_bytes(name)).is_err();
     let named = if interpreter.ends_with(b"/env") {
         // `env` looks for the first word that is neither an option nor a variable.
         words.find(|word| !word.starts_with(b"-") && !word.contains(&b'='))
@@ -142,8 +142,8 @@ fn look_at(path: &Path) -> Result<(), Fault> {
     let hint = match missing {
         // The system treats the CR as part of the interpreter's name, although `split` has removed it
         // here.
-        _ if line.ends_with(b"\r") => Hint::CarriageReturn,
-        Some(name) => Hint::NoInterpreter(String::from_utf8_lossy(name).into_owned()),
+        _ if line.ends_with(b"\r") => LikelyCause::CarriageReturn,
+        Some(name) => LikelyCause::NoInterpreter(String::from_utf8_lossy(name).into_owned()),
         None => return Ok(()),
     };
     Err((Errno::NOENT.into(), hint))

@@ -8,7 +8,7 @@ use hyper::{
 };
 use serde_json::value::RawValue;
 
-use super::{result::Found, secrets::Mask, settlement::Settlement, terminal::Screen};
+use super::{result::ScanResult, secrets::StreamMasker, settlement::Settlement, terminal::Screen};
 use crate::wire::RESULT_BYTES_MAX;
 
 /// How much of a body to keep in a job's error, bytes.
@@ -37,20 +37,24 @@ impl Reply {
     }
 
     /// Whether more of the body is of any use.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_space(&self) -> bool {
         !self.is_cut
     }
 
     /// Takes the next piece of the body.
     pub(super) fn take(&mut self, piece: &[u8]) {
         let bytes_max = if self.is_success() { RESULT_BYTES_MAX } else { ERROR_BYTES_MAX };
-        let room = bytes_max - self.body.len();
-        self.is_cut |= piece.len() > room;
-        self.body.extend_from_slice(&piece[..piece.len().min(room)]);
+        let free_bytes = bytes_max - self.body.len();
+        self.is_cut |= piece.len() > free_bytes;
+        self.body.extend_from_slice(&piece[..piece.len().min(free_bytes)]);
     }
 
     /// How to settle the job. `mask` is only called for an error, which may repeat a secret.
-    pub(super) fn settlement(&self, now: SystemTime, mask: impl FnOnce() -> Mask) -> Settlement {
+    pub(super) fn settlement(
+        &self,
+        now: SystemTime,
+        mask: impl FnOnce() -> StreamMasker,
+    ) -> Settlement {
         match (self.status.as_u16(), self.retry_after(now)) {
             (200..=299, _) => Settlement::of_result(self.result()),
             (status @ (429 | 503), Some(delay)) => {
@@ -62,9 +66,9 @@ impl Reply {
         }
     }
 
-    fn result(&self) -> Found {
+    fn result(&self) -> ScanResult {
         if self.is_cut {
-            return Found::nothing(format!(
+            return ScanResult::nothing(format!(
                 "it has no result, because the reply has more than {RESULT_BYTES_MAX} bytes: write the result to a file or a \
                  store, and reply with its location"
             ));
@@ -72,15 +76,15 @@ impl Reply {
         let kind = self.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
         let is_meant = !self.body.is_empty() && kind.is_some_and(|kind| kind.contains("json"));
         match serde_json::from_slice::<Box<RawValue>>(&self.body) {
-            Ok(result) => Found { result: Some(result), fault: None },
-            Err(why) if is_meant => {
-                Found::nothing(format!("it has no result, because the reply isn't JSON ({why})"))
-            }
-            Err(_) => Found::default(),
+            Ok(result) => ScanResult { result: Some(result), fault: None },
+            Err(why) if is_meant => ScanResult::nothing(format!(
+                "it has no result, because the reply isn't JSON ({why})"
+            )),
+            Err(_) => ScanResult::default(),
         }
     }
 
-    fn error(&self, mut mask: Mask) -> String {
+    fn error(&self, mut mask: StreamMasker) -> String {
         let mut body = Screen::new(ERROR_BYTES_MAX);
         body.take(&mask.take(&self.body));
         // The end of a body that was cut may be the beginning of a secret.

@@ -13,27 +13,27 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The search for a result: the best candidate so far, and the text that is still undecided.
 #[derive(Debug, Default)]
-pub(super) struct Search {
+pub(super) struct ResultScanner {
     /// The undecided text, from the start of a line. It is longer than a result by at most the last piece.
     undecided: Vec<u8>,
     /// The length of `undecided` at which to inspect it again. It doubles, so that no byte is read more than a few
     /// times.
     look_at: usize,
     long_line: Option<LongLine>,
-    block: Option<Block>,
-    last: Option<Outcome>,
+    block: Option<UnparsedBlock>,
+    last: Option<Candidate>,
 }
 
 /// The result of a search.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct ScanResult {
     pub(super) result: Option<Box<RawValue>>,
     /// The reason why there is no result, although the output seemed to have one.
     pub(super) fault: Option<String>,
 }
 
 #[derive(Debug, Clone)]
-enum Outcome {
+enum Candidate {
     Json(Box<RawValue>),
     TooLong { bytes: usize },
     Broken(String),
@@ -49,29 +49,29 @@ struct LongLine {
 
 /// A value over several lines that can't be read as JSON. If its end comes, nothing inside it was a result.
 #[derive(Debug)]
-struct Block {
+struct UnparsedBlock {
     indent: usize,
     end: u8,
     bytes: usize,
-    why: Outcome,
-    before: Option<Outcome>,
+    why: Candidate,
+    before: Option<Candidate>,
 }
 
 /// The meaning of the text at the start of a line.
-enum Step {
+enum LineKind {
     /// More text is needed to decide.
     Undecided,
     Value(Box<RawValue>, usize),
     Text(usize),
     /// A line that begins a value that can't be read.
-    Opening(usize, Outcome),
+    Opening(usize, Candidate),
     /// All of the text belongs to one line, which hasn't ended.
     LongLine,
     /// The text ends within a value.
     Unfinished,
 }
 
-impl Search {
+impl ResultScanner {
     pub(super) fn take(&mut self, mut piece: &[u8]) {
         if let Some(line) = &mut self.long_line {
             let end = piece.iter().position(|byte| *byte == b'\n');
@@ -87,20 +87,20 @@ impl Search {
     }
 
     /// Ends the search after all output was taken, and returns the result.
-    pub(super) fn end(&mut self) -> Found {
+    pub(super) fn end(&mut self) -> ScanResult {
         self.end_long_line();
         self.decide(true);
         self.end_long_line();
         match self.last.take() {
-            Some(Outcome::Json(json)) => Found { result: Some(json), fault: None },
-            Some(Outcome::TooLong { bytes }) => Found::nothing(format!(
+            Some(Candidate::Json(json)) => ScanResult { result: Some(json), fault: None },
+            Some(Candidate::TooLong { bytes }) => ScanResult::nothing(format!(
                 "its result has {bytes} bytes, and the limit is {RESULT_BYTES_MAX}: write it to a file or a store, and \
                  print its location"
             )),
-            Some(Outcome::Broken(why)) => Found::nothing(format!(
+            Some(Candidate::Broken(why)) => ScanResult::nothing(format!(
                 "it has no result, because its output is not quite JSON ({why})"
             )),
-            None => Found::default(),
+            None => ScanResult::default(),
         }
     }
 
@@ -109,31 +109,31 @@ impl Search {
         let mut rest = &text[..];
         while !rest.is_empty() {
             let bytes = match step(rest, is_end) {
-                Step::Undecided => break,
-                Step::Value(json, bytes) => {
+                LineKind::Undecided => break,
+                LineKind::Value(json, bytes) => {
                     self.last = match json.get().len() {
-                        ..=RESULT_BYTES_MAX => Some(Outcome::Json(json)),
+                        ..=RESULT_BYTES_MAX => Some(Candidate::Json(json)),
                         length if is_enclosed(json.get().as_bytes()) => {
-                            Some(Outcome::TooLong { bytes: length })
+                            Some(Candidate::TooLong { bytes: length })
                         }
                         _ => self.last.take(),
                     };
                     bytes
                 }
-                Step::Text(bytes) => {
+                LineKind::Text(bytes) => {
                     self.maybe_end_block(&rest[..bytes]);
                     bytes
                 }
-                Step::Opening(bytes, why) => {
+                LineKind::Opening(bytes, why) => {
                     self.open(&rest[..bytes], why);
                     bytes
                 }
-                Step::LongLine => {
+                LineKind::LongLine => {
                     self.long_line = LongLine::of(rest);
                     rest.len()
                 }
-                Step::Unfinished => {
-                    let why = Outcome::Broken("it ends in the middle of a value".to_owned());
+                LineKind::Unfinished => {
+                    let why = Candidate::Broken("it ends in the middle of a value".to_owned());
                     self.last = self.last.take().or(Some(why));
                     rest.len()
                 }
@@ -150,12 +150,12 @@ impl Search {
     fn end_long_line(&mut self) {
         let Some(line) = self.long_line.take() else { return };
         if is_enclosed(&[line.first, line.last]) {
-            self.last = Some(Outcome::TooLong { bytes: line.bytes });
+            self.last = Some(Candidate::TooLong { bytes: line.bytes });
         }
     }
 
     /// Handles a line that begins like a list or an object, but can't be read.
-    fn open(&mut self, line: &[u8], why: Outcome) {
+    fn open(&mut self, line: &[u8], why: Candidate) {
         let (indent, text) = indented(line);
         let Some(end) = text.first().and_then(|first| closing(*first)) else { return };
         if text.last() == Some(&end) {
@@ -165,25 +165,26 @@ impl Search {
             return;
         }
         if self.block.as_ref().is_none_or(|block| indent <= block.indent) {
-            self.block = Some(Block { indent, end, bytes: 0, why, before: self.last.clone() });
+            self.block =
+                Some(UnparsedBlock { indent, end, bytes: 0, why, before: self.last.clone() });
         }
     }
 
     fn maybe_end_block(&mut self, line: &[u8]) {
         let (indent, text) = indented(line);
         let text = without_end(text, b",;)");
-        let is_its_end = |block: &mut Block| indent <= block.indent && text == [block.end];
+        let is_its_end = |block: &mut UnparsedBlock| indent <= block.indent && text == [block.end];
         let Some(block) = self.block.take_if(is_its_end) else { return };
         self.last = match block.why {
-            Outcome::TooLong { .. } => {
-                Some(Outcome::TooLong { bytes: block.bytes + line.trim_ascii_end().len() })
+            Candidate::TooLong { .. } => {
+                Some(Candidate::TooLong { bytes: block.bytes + line.trim_ascii_end().len() })
             }
             why => block.before.or(Some(why)),
         };
     }
 }
 
-impl Found {
+impl ScanResult {
     pub(super) fn nothing(fault: String) -> Self {
         Self { result: None, fault: Some(fault) }
     }
@@ -232,18 +233,18 @@ fn indented(line: &[u8]) -> (usize, &[u8]) {
 }
 
 /// Decides about the text at the start of a line.
-fn step(text: &[u8], is_end: bool) -> Step {
+fn step(text: &[u8], is_end: bool) -> LineKind {
     let is_too_long = text.len() > RESULT_BYTES_MAX;
     let line_bytes = match line_bytes(text) {
         Some(bytes) => bytes,
         None if is_end => text.len(),
-        None if is_too_long => return Step::LongLine,
-        None => return Step::Undecided,
+        None if is_too_long => return LineKind::LongLine,
+        None => return LineKind::Undecided,
     };
     let mark_bytes = if text.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 };
     let first = text[mark_bytes..line_bytes].trim_ascii_start().first().copied();
     let Some(first) = first.filter(|first| begins_a_value(*first)) else {
-        return Step::Text(line_bytes);
+        return LineKind::Text(line_bytes);
     };
     let mut values = Deserializer::from_slice(&text[mark_bytes..]).into_iter::<Box<RawValue>>();
     match values.next() {
@@ -252,24 +253,24 @@ fn step(text: &[u8], is_end: bool) -> Step {
             let bytes = match line_bytes_from(text, end) {
                 Some(bytes) => bytes,
                 None if is_end || is_too_long => text.len(),
-                None => return Step::Undecided,
+                None => return LineKind::Undecided,
             };
             let is_all = text[end..bytes].trim_ascii().is_empty();
-            if is_all { Step::Value(json, bytes) } else { Step::Text(bytes) }
+            if is_all { LineKind::Value(json, bytes) } else { LineKind::Text(bytes) }
         }
         Some(Err(fault)) if fault.is_eof() && closing(first).is_some() => {
             if is_too_long {
-                Step::Opening(line_bytes, Outcome::TooLong { bytes: 0 })
+                LineKind::Opening(line_bytes, Candidate::TooLong { bytes: 0 })
             } else if is_end {
-                Step::Unfinished
+                LineKind::Unfinished
             } else {
-                Step::Undecided
+                LineKind::Undecided
             }
         }
         Some(Err(fault)) if closing(first).is_some() => {
-            Step::Opening(line_bytes, Outcome::Broken(fault.to_string()))
+            LineKind::Opening(line_bytes, Candidate::Broken(fault.to_string()))
         }
-        Some(Err(_)) | None => Step::Text(line_bytes),
+        Some(Err(_)) | None => LineKind::Text(line_bytes),
     }
 }
 
@@ -292,8 +293,8 @@ mod tests {
 
     /// Searches a text as a whole and byte by byte, and checks that both give the same result.
     #[track_caller]
-    fn found(text: &str) -> Found {
-        let (mut whole, mut slow) = (Search::default(), Search::default());
+    fn found(text: &str) -> ScanResult {
+        let (mut whole, mut slow) = (ResultScanner::default(), ResultScanner::default());
         whole.take(text.as_bytes());
         text.as_bytes().chunks(1).for_each(|byte| slow.take(byte));
         let (whole, slow) = (whole.end(), slow.end());
@@ -367,12 +368,12 @@ mod tests {
             format!("{{}}\n[\n{items} 7\n]\n"),
             format!("[\n{items}{items}{items} 7\n]"),
         ] {
-            let mut search = Search::default();
+            let mut search = ResultScanner::default();
             for piece in printed.as_bytes().chunks(16 << 10) {
                 search.take(piece);
                 assert!(search.undecided.len() <= RESULT_BYTES_MAX + 1, "it costs memory");
             }
-            let Found { result, fault } = search.end();
+            let ScanResult { result, fault } = search.end();
             assert!(result.is_none(), "{result:?}");
             let bytes = printed.trim_end().trim_start_matches("{}\n").len();
             assert!(fault.unwrap().starts_with(&format!("its result has {bytes} bytes")));

@@ -33,10 +33,10 @@ impl Secrets {
     }
 
     /// A mask for one stream.
-    pub(super) fn mask(&self) -> Mask {
+    pub(super) fn mask(&self) -> StreamMasker {
         // The command may read the token that is in the file now, and print it after it was replaced.
         drop(self.current());
-        Mask { secrets: self.clone(), held: Vec::new() }
+        StreamMasker { secrets: self.clone(), held: Vec::new() }
     }
 
     /// Reads the token's file each time, because a command may print a new token before the worker needs it.
@@ -61,13 +61,13 @@ impl fmt::Debug for Secrets {
 
 /// Masks secrets in a stream that arrives in pieces.
 #[derive(Default)]
-pub(super) struct Mask {
+pub(super) struct StreamMasker {
     secrets: Secrets,
     /// The end of the stream so far, if a secret begins like it.
     held: Vec<u8>,
 }
 
-impl Mask {
+impl StreamMasker {
     /// Takes the next piece. Returns the output that can be shown now.
     pub(super) fn take(&mut self, piece: &[u8]) -> Vec<u8> {
         let mut text = mem::take(&mut self.held);

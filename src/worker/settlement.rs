@@ -6,11 +6,11 @@ use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
-    access::may_pass,
-    complaint,
-    live::{LOG_BYTES_MAX, is_free},
+    access::is_transient,
+    error_text,
+    live_output::{LOG_BYTES_MAX, is_free},
     output::end_of,
-    result::Found,
+    result::ScanResult,
 };
 use crate::{
     client::{Client, ClientError},
@@ -31,7 +31,7 @@ pub(super) enum Settlement {
     Complete {
         result: Option<Box<RawValue>>,
         /// Notes and output to store beside the result, or instead of it.
-        remark: Remark,
+        remark: Diagnostics,
     },
     Fail(String),
     /// Fails the job, even if it has attempts left.
@@ -49,7 +49,7 @@ pub(super) enum Settlement {
 
 /// Notes and output of a command that aren't its result.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Remark {
+pub(super) struct Diagnostics {
     /// The reason why there is no result, although the output seemed to have one.
     note: Option<String>,
     /// The end of the command's stdout.
@@ -63,12 +63,12 @@ impl Settlement {
     /// stdout, of its stderr, and of both together.
     pub(super) fn of(
         status: ExitStatus,
-        found: Found,
+        found: ScanResult,
         [output, complaint, log]: [&str; 3],
     ) -> Self {
-        let Found { result, fault: note } = found;
+        let ScanResult { result, fault: note } = found;
         if status.success() {
-            let mut remark = Remark { note, ..Remark::default() };
+            let mut remark = Diagnostics { note, ..Diagnostics::default() };
             if result.is_none() {
                 end_of(output, OUTPUT_BYTES_MAX).clone_into(&mut remark.output);
                 let is_more = !complaint.is_empty();
@@ -78,12 +78,12 @@ impl Settlement {
         }
         // Many programs print their errors to stdout.
         let complaint = if complaint.is_empty() { output } else { complaint };
-        Self::Fail(complaint::error(&format!("the command ended with {status}"), complaint))
+        Self::Fail(error_text::error(&format!("the command ended with {status}"), complaint))
     }
 
     /// Completes a job with the result that was found, or with the reason why there is none.
-    pub(super) fn of_result(Found { result, fault: note }: Found) -> Self {
-        Self::Complete { result, remark: Remark { note, ..Remark::default() } }
+    pub(super) fn of_result(ScanResult { result, fault: note }: ScanResult) -> Self {
+        Self::Complete { result, remark: Diagnostics { note, ..Diagnostics::default() } }
     }
 
     pub(super) fn name(&self) -> &'static str {
@@ -114,7 +114,10 @@ impl Settlement {
         match self {
             Self::Complete { result: Some(_), remark } => {
                 let note = Some(format!("the server refuses its result: {}", error.error));
-                Some(Self::Complete { result: None, remark: Remark { note, ..remark.clone() } })
+                Some(Self::Complete {
+                    result: None,
+                    remark: Diagnostics { note, ..remark.clone() },
+                })
             }
             Self::Fail(said) => plainer(said).map(Self::Fail),
             Self::FailForGood(said) => plainer(said).map(Self::FailForGood),
@@ -124,7 +127,7 @@ impl Settlement {
 
     /// Reports to the servers until one gives a final response. Calls `retrying` after the first try that failed. With
     /// a claim, returns the worker's next job, if there is one.
-    pub(super) async fn tell(
+    pub(super) async fn report(
         &mut self,
         client: &Client,
         work: &GrantedWork,
@@ -133,7 +136,7 @@ impl Settlement {
     ) -> Result<Option<Work>, ClientError> {
         let mut is_first = true;
         loop {
-            let error = match self.try_to_tell(client, work, next.clone()).await {
+            let error = match self.try_to_report(client, work, next.clone()).await {
                 Ok(next) => return Ok(next),
                 Err(error) => error,
             };
@@ -141,7 +144,7 @@ impl Settlement {
                 *self = rest;
                 continue;
             }
-            if !may_pass(&error) {
+            if !is_transient(&error) {
                 return Err(error);
             }
             if std::mem::take(&mut is_first) {
@@ -151,7 +154,7 @@ impl Settlement {
         }
     }
 
-    async fn try_to_tell(
+    async fn try_to_report(
         &self,
         client: &Client,
         work: &GrantedWork,
@@ -161,7 +164,7 @@ impl Settlement {
         match self {
             Self::Complete { result, remark } => {
                 if let Err(error) = remark.leave(client, work).await
-                    && may_pass(&error)
+                    && is_transient(&error)
                 {
                     return Err(error);
                 }
@@ -207,7 +210,7 @@ fn lacks_scope(error: &ClientError) -> bool {
     matches!(error, ClientError::Api(error) if error.details.contains_key("scope"))
 }
 
-impl Remark {
+impl Diagnostics {
     /// Stores the remark as the job's last progress, unless the command has reported its own progress. If the token
     /// doesn't allow to find that out, only a remark with a note is stored: it reports a lost result.
     async fn leave(&self, client: &Client, work: &GrantedWork) -> Result<(), ClientError> {
@@ -265,7 +268,11 @@ mod tests {
     use crate::wire::ApiError;
 
     fn ended(code: i32, output: &str, complaint: &str) -> Settlement {
-        Settlement::of(ExitStatus::from_raw(code << 8), Found::default(), [output, complaint, ""])
+        Settlement::of(
+            ExitStatus::from_raw(code << 8),
+            ScanResult::default(),
+            [output, complaint, ""],
+        )
     }
 
     #[test]
@@ -283,7 +290,7 @@ mod tests {
     fn what_a_server_does_not_take_is_left_out_and_the_rest_is_told() {
         let refused = |code| ClientError::Api(Box::new(ApiError::new(code, "It is too deep.")));
         let result = to_raw_value(&1).ok();
-        let complete = Settlement::Complete { result, remark: Remark::default() };
+        let complete = Settlement::Complete { result, remark: Diagnostics::default() };
         let rest = complete.without(&refused(Code::InvalidJson)).unwrap();
         assert!(rest.detail().unwrap().ends_with("It is too deep."));
         assert!(matches!(rest, Settlement::Complete { result: None, .. }));

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 /// The effect of a piece of output.
-enum Step<'output> {
+enum Action<'output> {
     Text(&'output [u8]),
     NewLine,
     /// The text that follows replaces the line.
@@ -27,7 +27,7 @@ enum EscapePosition {
 
 impl EscapePosition {
     /// Reads a piece of output from this position on.
-    fn read<'output>(&mut self, mut piece: &'output [u8], mut on: impl FnMut(Step<'output>)) {
+    fn read<'output>(&mut self, mut piece: &'output [u8], mut on: impl FnMut(Action<'output>)) {
         while let Some(&byte) = piece.first() {
             let mut read = 1;
             *self = match (*self, byte) {
@@ -35,20 +35,20 @@ impl EscapePosition {
                 (Self::Text | Self::Title, b'\x1b') | (Self::Escape, b' '..=b'/') => Self::Escape,
                 // No sequence contains a line break, so a sequence without an end costs at most one line.
                 (_, b'\n') => {
-                    on(Step::NewLine);
+                    on(Action::NewLine);
                     Self::Text
                 }
                 (Self::Text, b'\r') => {
-                    on(Step::Return);
+                    on(Action::Return);
                     Self::Text
                 }
                 (Self::Text, b'\x08') => {
-                    on(Step::Backspace);
+                    on(Action::Backspace);
                     Self::Text
                 }
                 (Self::Text, _) if is_text(byte) => {
                     read = piece.iter().position(|byte| !is_text(*byte)).unwrap_or(piece.len());
-                    on(Step::Text(&piece[..read]));
+                    on(Action::Text(&piece[..read]));
                     Self::Text
                 }
                 (Self::Escape, b']' | b'P' | b'X' | b'^' | b'_') => Self::Title,
@@ -57,8 +57,8 @@ impl EscapePosition {
                 }
                 (Self::Sequence(number), b'@'..=b'~') => {
                     match byte {
-                        b'A' | b'F' => on(Step::Up(number.max(1))),
-                        b'B' | b'E' => on(Step::Down(number.max(1))),
+                        b'A' | b'F' => on(Action::Up(number.max(1))),
+                        b'B' | b'E' => on(Action::Down(number.max(1))),
                         _ => {}
                     }
                     Self::Text
@@ -90,17 +90,17 @@ struct Line {
 }
 
 impl Line {
-    fn take(&mut self, step: &Step<'_>) {
+    fn take(&mut self, step: &Action<'_>) {
         match step {
-            Step::Text(text) => {
+            Action::Text(text) => {
                 if std::mem::take(&mut self.is_returned) {
                     self.bytes.clear();
                 }
                 self.bytes.extend_from_slice(text);
             }
-            Step::Return => self.is_returned = true,
-            Step::Backspace => while self.bytes.pop().is_some_and(is_inside_character) {},
-            Step::NewLine | Step::Up(_) | Step::Down(_) => {}
+            Action::Return => self.is_returned = true,
+            Action::Backspace => while self.bytes.pop().is_some_and(is_inside_character) {},
+            Action::NewLine | Action::Up(_) | Action::Down(_) => {}
         }
     }
 }
@@ -109,7 +109,7 @@ impl Line {
 #[derive(Debug)]
 pub(super) struct Screen {
     bytes_max: usize,
-    place: EscapePosition,
+    escape_position: EscapePosition,
     lines: VecDeque<Line>,
     /// The index of the line that is being written.
     row: usize,
@@ -120,23 +120,23 @@ pub(super) struct Screen {
 impl Screen {
     pub(super) fn new(bytes_max: usize) -> Self {
         let lines = VecDeque::from([Line::default()]);
-        Self { bytes_max, place: EscapePosition::default(), lines, row: 0, bytes: 0 }
+        Self { bytes_max, escape_position: EscapePosition::default(), lines, row: 0, bytes: 0 }
     }
 
     pub(super) fn take(&mut self, piece: &[u8]) {
-        let mut place = self.place;
-        place.read(piece, |step| self.step(&step));
-        self.place = place;
+        let mut escape_position = self.escape_position;
+        escape_position.read(piece, |step| self.step(&step));
+        self.escape_position = escape_position;
     }
 
-    fn step(&mut self, step: &Step<'_>) {
+    fn step(&mut self, step: &Action<'_>) {
         match step {
-            Step::NewLine => {
+            Action::NewLine => {
                 self.down(1);
                 self.lines[self.row].is_returned = true;
             }
-            Step::Down(lines) => self.down(*lines),
-            Step::Up(lines) => self.row = self.row.saturating_sub(*lines),
+            Action::Down(lines) => self.down(*lines),
+            Action::Up(lines) => self.row = self.row.saturating_sub(*lines),
             _ => {
                 let line = &mut self.lines[self.row];
                 self.bytes -= line.bytes.len();
@@ -188,17 +188,17 @@ pub fn as_shown(text: &str) -> String {
 
 /// Passes on complete lines as a terminal shows them. A line that exceeds `bytes_max` comes in parts.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
-    place: EscapePosition,
+pub(super) struct LineFilter {
+    escape_position: EscapePosition,
     line: Line,
 }
 
-impl Lines {
+impl LineFilter {
     pub(super) fn take(&mut self, piece: &[u8], bytes_max: usize, mut on: impl FnMut(&[u8])) {
         let line = &mut self.line;
-        self.place.read(piece, |step| {
+        self.escape_position.read(piece, |step| {
             line.take(&step);
-            let is_whole = matches!(step, Step::NewLine);
+            let is_whole = matches!(step, Action::NewLine);
             if is_whole {
                 line.bytes.push(b'\n');
             }

@@ -9,7 +9,7 @@ use std::{
 
 use crate::{
     cli::base::{Exit, Failure},
-    worker::{Child, Input, StartError},
+    worker::{Child, StartError, StdioMode},
 };
 
 /// The exit code of shells for a file that can't be executed …
@@ -23,7 +23,7 @@ pub(super) fn start(command: &[OsString], variables: &[(&str, String)]) -> Resul
     let [program, arguments @ ..] = command else {
         return Err(Failure::usage("name a command to run after `--`"));
     };
-    let input = if io::stdin().is_terminal() { Input::Nothing } else { Input::Inherited };
+    let input = if io::stdin().is_terminal() { StdioMode::Nothing } else { StdioMode::Inherited };
     Child::start(program, arguments, variables, input).map_err(|error| cannot_start(&error))
 }
 

@@ -25,7 +25,7 @@ use crate::{
     node::{self, Gossip, MemberEnvironment, MemberOptions, MemberRole, OpenError},
     queue::{GOSSIP_STEP_MS, WorkerId},
     wire::{MemberKind, MemberState, PeersResponse},
-    worker::may_pass,
+    worker::is_transient,
 };
 
 /// The pause between two attempts to ask a server how its cluster gossips.
@@ -208,7 +208,7 @@ async fn begin(
             Err(ClientError::Api(error)) if error.details.contains_key("queues") => {
                 return Err("its access token is for some queues only".to_owned());
             }
-            Err(error) if may_pass(&error) => sleep(PAUSE).await,
+            Err(error) if is_transient(&error) => sleep(PAUSE).await,
             Err(error) => return Err(error.to_string()),
         }
     };

@@ -33,7 +33,7 @@ use crate::{
         AddRequest, ClaimRequest, CompleteRequest, ERROR_BYTES_MAX, FailRequest, GrantedWork,
         SettleResponse, Work,
     },
-    worker::{Orphans, find},
+    worker::{OrphanReaper, find},
 };
 
 /// How quickly a server has to respond to be used: at the default address, and at one that the user named.
@@ -103,7 +103,7 @@ impl RunArgs {
         if let Some(program) = self.command.first() {
             find(program).map_err(|error| child::cannot_start(&error))?;
         }
-        let orphans = Orphans::new()
+        let orphans = OrphanReaper::new()
             .map_err(|error| Failure::new(Exit::FAILED, "signals", error.to_string()))?;
         tokio::spawn(orphans.collect());
         let without_token = Credentials { access_token: None, ..access.clone() };

@@ -33,7 +33,8 @@ use crate::{
     queue::{QueueName, WorkType, WorkerId},
     wire::{Has, Worker},
     worker::{
-        CommandWorker, JobHandler, Orphans, Secrets, ShutdownMode, WorkerError, WorkerOptions, find,
+        CommandWorker, JobHandler, OrphanReaper, Secrets, ShutdownMode, WorkerError, WorkerOptions,
+        find,
     },
 };
 
@@ -142,7 +143,7 @@ impl WorkerArgs {
         if let Some(program) = self.command.first() {
             find(program).map_err(|error| child::cannot_start(&error))?;
         }
-        let orphans = Orphans::new()
+        let orphans = OrphanReaper::new()
             .map_err(|error| Failure::new(Exit::FAILED, "signals", error.to_string()))?;
         tokio::spawn(orphans.collect());
         let (gossip, is_named) = (self.gossip.clone(), self.worker.is_some());

@@ -12,23 +12,23 @@ use crate::{
 };
 
 /// The time before the first check for new output. Each check comes after twice the time of the last, up to
-/// `LOOK_MAX`. So a short command costs nothing, and a long command an occasional heartbeat.
-const LOOK_FIRST: Duration = Duration::from_secs(1);
-const LOOK_MAX: Duration = Duration::from_secs(10);
+/// `POLL_INTERVAL_MAX`. So a short command costs nothing, and a long command an occasional heartbeat.
+const POLL_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The most output to store in the job, bytes.
 pub(super) const LOG_BYTES_MAX: usize = 2 << 10;
 
 /// Stores new output in the job again and again. Never returns.
-pub(super) async fn tell(
+pub(super) async fn report(
     client: &Client,
     work: &GrantedWork,
     lease: &Lease,
     output: impl Fn() -> String,
 ) {
-    let (mut said, mut pause) = (String::new(), LOOK_FIRST);
+    let (mut said, mut pause) = (String::new(), POLL_INTERVAL_MIN);
     loop {
         sleep(pause).await;
-        pause = (pause * 2).min(LOOK_MAX);
+        pause = (pause * 2).min(POLL_INTERVAL_MAX);
         let all = output();
         let end = end_of(&all, LOG_BYTES_MAX);
         if end == said {
@@ -51,11 +51,11 @@ pub(super) async fn tell(
 /// Whether output can be stored as the job's progress: the command reports no progress, and no other worker has the job.
 pub(super) async fn is_free(client: &Client, work: &GrantedWork) -> Result<bool, ClientError> {
     let job = client.get(&work.work_id, Duration::ZERO).await?.value.job;
-    Ok(job.token == Some(work.token) && !is_said_by_command(&job))
+    Ok(job.token == Some(work.token) && !is_from_command(&job))
 }
 
 /// Whether the job's progress comes from its command, and not from a worker that stored output there.
-fn is_said_by_command(job: &Job) -> bool {
+fn is_from_command(job: &Job) -> bool {
     let Some(said) = &job.progress else { return false };
     let is_ours = |said: &Value| {
         said.as_object()
@@ -79,11 +79,7 @@ mod tests {
             ("0.5", true),
         ] {
             let job = format!(r#"{{"work_id": "a", "state": "running", "progress": {progress}}}"#);
-            assert_eq!(
-                is_said_by_command(&serde_json::from_str(&job).unwrap()),
-                is_its_own,
-                "{job}"
-            );
+            assert_eq!(is_from_command(&serde_json::from_str(&job).unwrap()), is_its_own, "{job}");
         }
     }
 }
