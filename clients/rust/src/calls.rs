@@ -15,7 +15,7 @@ use super::{
     ClientError, Download, Options,
     next::SeparateClaims,
     share_pause::Warning,
-    transport::{Call, Persistence, Rendered, Transport},
+    transport::{Call, PreparedRequest, RetryPolicy, Transport},
     trust::Trust,
     unique::{ensure_payload, with_payloads},
 };
@@ -142,7 +142,10 @@ impl Client {
         let wait = Duration::from_millis(claim.wait_ms.unwrap_or(0));
         let render = |wait: Duration| {
             let wait_ms = Some(milliseconds(wait)).filter(|wait_ms| *wait_ms > 0);
-            Rendered { path: path.into(), body: json(&ClaimRequest { wait_ms, ..claim.clone() }) }
+            PreparedRequest {
+                path: path.into(),
+                body: json(&ClaimRequest { wait_ms, ..claim.clone() }),
+            }
         };
         self.poll(Method::POST, wait, &render, is_over).await
     }
@@ -164,10 +167,10 @@ impl Client {
         let render = |wait: Duration| {
             let wait_ms = beats.wait_ms.map(|_| milliseconds(wait));
             let body = json(&HeartbeatRequest { wait_ms, ..beats.clone() });
-            Rendered { path: "/work/heartbeat".into(), body }
+            PreparedRequest { path: "/work/heartbeat".into(), body }
         };
         let wait = Duration::from_millis(beats.wait_ms.unwrap_or(0));
-        self.once(Method::POST, wait, Persistence::UntilDeadline, &render).await
+        self.once(Method::POST, wait, RetryPolicy::UntilDeadline, &render).await
     }
 
     /// Extends leases, and waits until the worker loses a job or is drained. `None` if no server responded. Call
@@ -249,7 +252,7 @@ impl Client {
         work_id: &JobId,
         wait: Duration,
     ) -> Result<Answer<GetResponse>, ClientError> {
-        let render = |wait: Duration| Rendered {
+        let render = |wait: Duration| PreparedRequest {
             path: match milliseconds(wait) {
                 0 => format!("/work/get/{work_id}"),
                 wait_ms => format!("/work/get/{work_id}?wait_ms={wait_ms}"),
@@ -268,12 +271,12 @@ impl Client {
     ) -> Result<Answer<HistoryResponse>, ClientError> {
         let names: Vec<&str> = states.iter().map(|state| state.as_str()).collect();
         let path = format!("/work/history?limit={limit}&status={}", names.join(","));
-        self.read(&path, Persistence::UntilDeadline).await
+        self.read(&path, RetryPolicy::UntilDeadline).await
     }
 
     /// The counts of the queue's jobs.
     pub async fn work_status(&self) -> Result<Answer<WorkStatus>, ClientError> {
-        self.read("/work/status", Persistence::UntilDeadline).await
+        self.read("/work/status", RetryPolicy::UntilDeadline).await
     }
 
     /// Forwards a request of somebody else, such as a browser: its method, its path with the query, its headers and its body.
@@ -291,28 +294,28 @@ impl Client {
 
     /// The state of the node that responds.
     pub async fn status(&self) -> Result<Answer<NodeStatus>, ClientError> {
-        self.read("/status", Persistence::OneRound).await
+        self.read("/status", RetryPolicy::OneRound).await
     }
 
     /// The leader, as the responding node sees it.
     pub async fn election_status(&self) -> Result<Answer<ElectionStatus>, ClientError> {
-        self.read("/election/status", Persistence::OneRound).await
+        self.read("/election/status", RetryPolicy::OneRound).await
     }
 
     /// The members that gossip knows, as the responding node sees them.
     pub async fn peers(&self) -> Result<Answer<PeersResponse>, ClientError> {
-        self.read("/peers", Persistence::OneRound).await
+        self.read("/peers", RetryPolicy::OneRound).await
     }
 
     /// Checks whether a node responds at all. Tries each address once.
     pub async fn health(&self) -> Result<Answer<Health>, ClientError> {
-        self.read("/health", Persistence::OneRound).await
+        self.read("/health", RetryPolicy::OneRound).await
     }
 
     /// Checks whether a node is ready. If not, returns an error with the checks in `details`. Tries each address
     /// once.
     pub async fn ready(&self) -> Result<Answer<Ready>, ClientError> {
-        self.read("/ready", Persistence::OneRound).await
+        self.read("/ready", RetryPolicy::OneRound).await
     }
 
     pub(super) async fn post<T: DeserializeOwned>(
@@ -330,16 +333,16 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<Answer<T>, ClientError> {
-        let render = |_| Rendered { path: path.into(), body: body.clone() };
-        self.once(method, Duration::ZERO, Persistence::UntilDeadline, &render).await
+        let render = |_| PreparedRequest { path: path.into(), body: body.clone() };
+        self.once(method, Duration::ZERO, RetryPolicy::UntilDeadline, &render).await
     }
 
     pub(super) async fn read<T: DeserializeOwned>(
         &self,
         path: &str,
-        persistence: Persistence,
+        persistence: RetryPolicy,
     ) -> Result<Answer<T>, ClientError> {
-        let render = |_| Rendered { path: path.into(), body: Bytes::new() };
+        let render = |_| PreparedRequest { path: path.into(), body: Bytes::new() };
         self.once(Method::GET, Duration::ZERO, persistence, &render).await
     }
 
@@ -349,11 +352,11 @@ impl Client {
         &self,
         method: Method,
         wait: Duration,
-        render: &(dyn Fn(Duration) -> Rendered + Send + Sync),
+        render: &(dyn Fn(Duration) -> PreparedRequest + Send + Sync),
         is_over: impl Fn(&T) -> bool,
     ) -> Result<Answer<T>, ClientError> {
         let end = Instant::now() + wait;
-        let mut persistence = Persistence::UntilDeadline;
+        let mut persistence = RetryPolicy::UntilDeadline;
         loop {
             let left = end.saturating_duration_since(Instant::now());
             let one = left.min(Duration::from_millis(WAIT_MS_MAX));
@@ -361,7 +364,7 @@ impl Client {
             if is_over(&answer.value) || Instant::now() >= end {
                 return Ok(answer);
             }
-            persistence = Persistence::WhoeverListens;
+            persistence = RetryPolicy::WhoeverListens;
             sleep_until(end.min(Instant::now() + POLL_PAUSE)).await;
         }
     }
@@ -370,8 +373,8 @@ impl Client {
         &self,
         method: Method,
         wait: Duration,
-        persistence: Persistence,
-        render: &(dyn Fn(Duration) -> Rendered + Send + Sync),
+        persistence: RetryPolicy,
+        render: &(dyn Fn(Duration) -> PreparedRequest + Send + Sync),
     ) -> Result<Answer<T>, ClientError> {
         let raw = self.transport.call(&Call { method, wait, persistence, render }).await?;
         match serde_json::from_slice(&raw.body) {

@@ -9,20 +9,20 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     ClientError,
-    transport::{Source, innermost},
+    transport::{DownloadSource, innermost},
 };
 
 /// A response that is still arriving. Dropping it closes its connection.
 #[derive(Debug)]
 pub struct Download {
-    source: Source,
+    source: DownloadSource,
     body: Incoming,
     /// The longest pause between two pieces.
     patience: Duration,
 }
 
 impl Download {
-    pub(super) fn new(source: Source, body: Incoming, patience: Duration) -> Self {
+    pub(super) fn new(source: DownloadSource, body: Incoming, patience: Duration) -> Self {
         Self { source, body, patience }
     }
 

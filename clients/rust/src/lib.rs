@@ -20,13 +20,13 @@ mod download;
 mod environment;
 mod error;
 mod events;
+mod hedge;
 mod leases;
 mod link;
 mod list;
 mod next;
 mod operations;
 mod options;
-mod race;
 mod request_body;
 #[cfg(test)]
 mod scripted;

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::{
     Answer, Client, ClientError, ListRequest,
     calls::{fresh_request_id, json, milliseconds},
-    transport::{Call, Persistence, Rendered},
+    transport::{Call, PreparedRequest, RetryPolicy},
     unique::ensure_payload,
 };
 use crate::{
@@ -30,7 +30,7 @@ use crate::{
 impl Client {
     /// A page of the jobs that match, in the order in which they were added.
     pub async fn list(&self, wanted: &ListRequest) -> Result<Answer<ListResponse>, ClientError> {
-        self.read(&wanted.path("/work/list"), Persistence::UntilDeadline).await
+        self.read(&wanted.path("/work/list"), RetryPolicy::UntilDeadline).await
     }
 
     /// Like [`Client::list`], in another form: `ListForm::default().newest_first().brief()`. All pages of a list need the
@@ -43,7 +43,7 @@ impl Client {
         // Older servers refuse these parameters, so the defaults aren't sent.
         let order = if form.order == ListOrder::Newest { "&order=newest" } else { "" };
         let brief = if form.brief { "&brief=true" } else { "" };
-        self.read(&(wanted.path("/work/list") + order + brief), Persistence::UntilDeadline).await
+        self.read(&(wanted.path("/work/list") + order + brief), RetryPolicy::UntilDeadline).await
     }
 
     /// Makes the server read its configuration, access tokens and gossip keys again. Only works on the server's machine.
@@ -53,7 +53,7 @@ impl Client {
 
     /// The number of jobs that match. Ignores `limit` and `after`.
     pub async fn count(&self, wanted: &ListRequest) -> Result<Answer<CountResponse>, ClientError> {
-        self.read(&wanted.path("/work/count"), Persistence::UntilDeadline).await
+        self.read(&wanted.path("/work/count"), RetryPolicy::UntilDeadline).await
     }
 
     /// Like [`Client::count`], with the number of jobs in each state.
@@ -61,7 +61,7 @@ impl Client {
         &self,
         wanted: &ListRequest,
     ) -> Result<Answer<CountResponse>, ClientError> {
-        self.read(&(wanted.path("/work/count") + "&by=state"), Persistence::UntilDeadline).await
+        self.read(&(wanted.path("/work/count") + "&by=state"), RetryPolicy::UntilDeadline).await
     }
 
     /// The errors of the jobs that match, in at most `limit` groups. Unless `states` says otherwise, only of failed
@@ -70,7 +70,7 @@ impl Client {
         &self,
         wanted: &ListRequest,
     ) -> Result<Answer<ErrorsResponse>, ClientError> {
-        self.read(&wanted.path("/work/errors"), Persistence::UntilDeadline).await
+        self.read(&wanted.path("/work/errors"), RetryPolicy::UntilDeadline).await
     }
 
     /// Changes a job that no worker holds. A change without `request_id` gets a new id.
@@ -118,7 +118,7 @@ impl Client {
 
     /// The number of dead letters, and the limits for them.
     pub async fn dead_letters(&self) -> Result<Answer<DeadLettersResponse>, ClientError> {
-        self.read("/dead-letters", Persistence::UntilDeadline).await
+        self.read("/dead-letters", RetryPolicy::UntilDeadline).await
     }
 
     /// Changes the limits for dead letters. A change without `request_id` gets a new id.
@@ -140,7 +140,7 @@ impl Client {
 
     /// One queue.
     pub async fn queue(&self, queue: &QueueName) -> Result<Answer<QueueResponse>, ClientError> {
-        self.read(&format!("/queues/{queue}"), Persistence::UntilDeadline).await
+        self.read(&format!("/queues/{queue}"), RetryPolicy::UntilDeadline).await
     }
 
     /// Changes a queue's settings, and creates the queue if needed. A change without `request_id` gets a new id.
@@ -226,7 +226,7 @@ impl Client {
         times: u32,
     ) -> Result<Answer<ScheduleResponse>, ClientError> {
         let path = format!("/schedules/{schedule}?times={times}");
-        self.read(&path, Persistence::UntilDeadline).await
+        self.read(&path, RetryPolicy::UntilDeadline).await
     }
 
     /// Creates or replaces a schedule. A call without `request_id` gets a new id.
@@ -282,17 +282,17 @@ impl Client {
 
     /// Explains why no worker is processing a job.
     pub async fn why(&self, job: &JobId) -> Result<Answer<WhyResponse>, ClientError> {
-        self.read(&format!("/work/why/{job}"), Persistence::UntilDeadline).await
+        self.read(&format!("/work/why/{job}"), RetryPolicy::UntilDeadline).await
     }
 
     /// Explains why no worker is processing the next job of a queue.
     pub async fn why_queue(&self, queue: &QueueName) -> Result<Answer<WhyResponse>, ClientError> {
-        self.read(&format!("/queues/{queue}/why"), Persistence::UntilDeadline).await
+        self.read(&format!("/queues/{queue}/why"), RetryPolicy::UntilDeadline).await
     }
 
     /// One worker.
     pub async fn worker(&self, worker: &WorkerId) -> Result<Answer<WorkerResponse>, ClientError> {
-        self.read(&format!("/workers/{worker}"), Persistence::UntilDeadline).await
+        self.read(&format!("/workers/{worker}"), RetryPolicy::UntilDeadline).await
     }
 
     /// Drains a worker: it gets no more jobs, and learns so at its next heartbeat.
@@ -313,7 +313,7 @@ impl Client {
 
     /// The access tokens, without their secrets. Only works on a server's machine, or with a token for `admin`.
     pub async fn tokens(&self) -> Result<Answer<TokensResponse>, ClientError> {
-        self.read("/tokens", Persistence::UntilDeadline).await
+        self.read("/tokens", RetryPolicy::UntilDeadline).await
     }
 
     /// Creates an access token. The response has its secret, which no other call shows. A call without `secret` or
@@ -350,11 +350,11 @@ impl Client {
 
     /// The certificates of the cluster's CAs, as PEM. New tokens have the pin of the first one.
     pub async fn authorities(&self) -> Result<Bytes, ClientError> {
-        let render = |_| Rendered { path: "/ca".to_owned(), body: Bytes::new() };
+        let render = |_| PreparedRequest { path: "/ca".to_owned(), body: Bytes::new() };
         let call = Call {
             method: Method::GET,
             wait: Duration::ZERO,
-            persistence: Persistence::OneRound,
+            persistence: RetryPolicy::OneRound,
             render: &render,
         };
         Ok(self.transport.call(&call).await?.body)
@@ -362,12 +362,12 @@ impl Client {
 
     /// The AWS access key of this client's token, for programs that use SQS. Requires TLS and a token that the cluster keeps.
     pub async fn aws_key(&self) -> Result<Answer<AwsKeyResponse>, ClientError> {
-        self.read("/aws-key", Persistence::OneRound).await
+        self.read("/aws-key", RetryPolicy::OneRound).await
     }
 
     /// The keys of the cluster's gossip. Requires a token that may claim jobs of all queues.
     pub async fn gossip_keys(&self) -> Result<Answer<GossipKeysResponse>, ClientError> {
-        self.read("/gossip/keys", Persistence::OneRound).await
+        self.read("/gossip/keys", RetryPolicy::OneRound).await
     }
 
     /// The calls with which operators changed the cluster since a time (ms since the Unix epoch), and refused calls; the latest
@@ -382,7 +382,7 @@ impl Client {
         let after = after.map(|after| format!("&after={after}"));
         let [since_ms, after] = [since_ms, after].map(Option::unwrap_or_default);
         let path = format!("/audit?limit={limit}{since_ms}{after}");
-        self.read(&path, Persistence::UntilDeadline).await
+        self.read(&path, RetryPolicy::UntilDeadline).await
     }
 
     /// A page of a list in the order of names. Names have no characters that a query must encode.
@@ -395,7 +395,7 @@ impl Client {
             Some(after) => format!("{path}?after={after}"),
             None => path.to_owned(),
         };
-        self.read(&path, Persistence::UntilDeadline).await
+        self.read(&path, RetryPolicy::UntilDeadline).await
     }
 
     /// Makes a call whose path says everything except its request id.

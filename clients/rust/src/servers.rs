@@ -26,7 +26,7 @@ use tokio::{
 /// How long a server is avoided after a failure while there are other servers: about as long as a restart takes.
 const AVOIDED_FOR: Duration = Duration::from_secs(5);
 /// How long after a request a silent server is first probed.
-const FIRST_ASKED_AFTER: Duration = Duration::from_millis(150);
+const FIRST_PROBE_AFTER: Duration = Duration::from_millis(150);
 /// How long the server may then take to report that it is healthy. After that the next server gets the request, too.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(150);
 
@@ -40,13 +40,13 @@ const LOOK_UP_PAUSE: Duration = Duration::from_secs(30);
 pub(super) struct Servers {
     /// The addresses that the user gave.
     named: Vec<Uri>,
-    known: RwLock<Known>,
+    known: RwLock<ServerList>,
     /// The index of the server that responded last. The next call starts there.
     preferred: AtomicUsize,
 }
 
 #[derive(Debug)]
-struct Known {
+struct ServerList {
     /// All servers that were ever known, by index.
     all: Vec<Arc<Server>>,
     /// For each name, the indexes of its current servers.
@@ -61,15 +61,15 @@ pub(super) struct Server {
     pub(super) address: Uri,
     /// The server's own address, if its name has several addresses.
     pub(super) socket: Option<SocketAddr>,
-    signs: Mutex<Signs>,
+    liveness: Mutex<Liveness>,
     /// Held by the call that probes the server. All other calls use the result.
     asking: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
-struct Signs {
+struct Liveness {
     /// The last time at which the server sent anything.
-    heard: Option<Instant>,
+    last_contact: Option<Instant>,
     /// The last time at which the server did what it was asked, or said that it could.
     well: Option<Instant>,
     /// The last time at which the server failed a call, or said that it is about to stop; `None` after it has
@@ -83,8 +83,8 @@ impl Servers {
     pub(super) fn new(addresses: Vec<Uri>) -> Self {
         assert!(!addresses.is_empty(), "a client has an address to call");
         let all = addresses.iter().map(|address| Server::new(address, None)).collect();
-        let by_name = (0..addresses.len()).map(|place| vec![place]).collect();
-        let known = RwLock::new(Known { all, by_name, looked_up: None });
+        let by_name = (0..addresses.len()).map(|server_index| vec![server_index]).collect();
+        let known = RwLock::new(ServerList { all, by_name, looked_up: None });
         Self { named: addresses, known, preferred: AtomicUsize::new(0) }
     }
 
@@ -136,36 +136,36 @@ impl Servers {
         }
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         let address = &self.named[name];
-        let mut places = Vec::new();
+        let mut server_indexes = Vec::new();
         for socket in sockets {
             let is_same =
                 |server: &Arc<Server>| server.socket == socket && server.address == *address;
-            let place = known.all.iter().position(is_same).unwrap_or(known.all.len());
-            if place == known.all.len() {
+            let server_index = known.all.iter().position(is_same).unwrap_or(known.all.len());
+            if server_index == known.all.len() {
                 known.all.push(Server::new(address, socket));
             }
-            places.push(place);
+            server_indexes.push(server_index);
         }
-        known.by_name[name] = places;
+        known.by_name[name] = server_indexes;
     }
 
-    pub(super) fn server(&self, place: usize) -> Arc<Server> {
+    pub(super) fn server(&self, server_index: usize) -> Arc<Server> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(&known.all[place])
+        Arc::clone(&known.all[server_index])
     }
 
-    pub(super) fn address(&self, place: usize) -> Uri {
-        self.server(place).address.clone()
+    pub(super) fn address(&self, server_index: usize) -> Uri {
+        self.server(server_index).address.clone()
     }
 
     /// The indexes of the current servers, in the order that the user gave.
-    fn places(&self) -> Vec<usize> {
+    fn server_indexes(&self) -> Vec<usize> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known.by_name.iter().flatten().copied().collect()
     }
 
     pub(super) fn is_one(&self) -> bool {
-        self.places().len() == 1
+        self.server_indexes().len() == 1
     }
 
     /// The servers' addresses, comma-separated.
@@ -178,44 +178,48 @@ impl Servers {
     /// last.
     pub(super) fn by_preference(&self) -> Vec<usize> {
         let preferred = self.preferred.load(Ordering::Relaxed);
-        let mut places = self.places();
-        let first = places.iter().position(|place| *place == preferred).unwrap_or(0);
-        places.rotate_left(first);
-        places.sort_by_key(|place| self.is_avoided(*place));
-        places
+        let mut server_indexes = self.server_indexes();
+        let first =
+            server_indexes.iter().position(|server_index| *server_index == preferred).unwrap_or(0);
+        server_indexes.rotate_left(first);
+        server_indexes.sort_by_key(|server_index| self.is_avoided(*server_index));
+        server_indexes
     }
 
-    fn is_avoided(&self, place: usize) -> bool {
-        self.server(place).signs().failed.is_some_and(|failed| failed.elapsed() < AVOIDED_FOR)
+    fn is_avoided(&self, server_index: usize) -> bool {
+        self.server(server_index)
+            .liveness()
+            .failed
+            .is_some_and(|failed| failed.elapsed() < AVOIDED_FOR)
     }
 
     /// Notes that a server did what it was asked, or said that it could.
-    pub(super) fn note_well(&self, place: usize) {
-        self.server(place).signs().well = Some(Instant::now());
+    pub(super) fn note_healthy(&self, server_index: usize) {
+        self.server(server_index).liveness().well = Some(Instant::now());
     }
 
     /// Notes that a server responded, and isn't about to stop.
-    pub(super) fn note_answer(&self, place: usize) {
-        self.note_sign_of_life(place);
-        self.server(place).signs().failed = None;
+    pub(super) fn note_answer(&self, server_index: usize) {
+        self.note_sign_of_life(server_index);
+        self.server(server_index).liveness().failed = None;
     }
 
     /// Lets further calls start at this server.
-    pub(super) fn prefer(&self, place: usize) {
-        self.preferred.store(place, Ordering::Relaxed);
+    pub(super) fn prefer(&self, server_index: usize) {
+        self.preferred.store(server_index, Ordering::Relaxed);
     }
 
     /// Notes that a server did not respond, or said that it is about to stop.
-    pub(super) fn note_failure(&self, place: usize) {
-        self.server(place).signs().failed = Some(Instant::now());
+    pub(super) fn note_failure(&self, server_index: usize) {
+        self.server(server_index).liveness().failed = Some(Instant::now());
     }
 
-    pub(super) fn has_been_heard(&self, place: usize) -> bool {
-        self.server(place).signs().heard.is_some()
+    pub(super) fn has_responded(&self, server_index: usize) -> bool {
+        self.server(server_index).liveness().last_contact.is_some()
     }
 
-    pub(super) fn note_sign_of_life(&self, place: usize) {
-        self.server(place).signs().heard = Some(Instant::now());
+    pub(super) fn note_sign_of_life(&self, server_index: usize) {
+        self.server(server_index).liveness().last_contact = Some(Instant::now());
     }
 
     /// Waits until a server hangs: it has sent nothing since `since` and for `quiet`, and doesn't respond to `ask`
@@ -223,7 +227,7 @@ impl Servers {
     /// use.
     pub(super) async fn hangs<F: Future<Output = bool>>(
         &self,
-        place: usize,
+        server_index: usize,
         since: Instant,
         quiet: Duration,
         ask: impl Fn() -> F,
@@ -231,45 +235,56 @@ impl Servers {
         if self.is_one() {
             return pending().await;
         }
-        let server = self.server(place);
-        let (mut looked, mut pause) = (since, FIRST_ASKED_AFTER.min(quiet));
+        let server = self.server(server_index);
+        let (mut looked, mut pause) = (since, FIRST_PROBE_AFTER.min(quiet));
         loop {
-            let heard = server.signs().heard.map_or(looked, |heard| heard.max(looked));
-            sleep_until(heard + pause).await;
+            let last_contact = server
+                .liveness()
+                .last_contact
+                .map_or(looked, |last_contact| last_contact.max(looked));
+            sleep_until(last_contact + pause).await;
             let _asking = server.asking.lock().await;
             // Never lock the signs of two servers together, because another call may lock them in the opposite
             // order.
-            let is_silent = server.signs().is_known_to_be_silent(since);
-            if is_silent && self.has_another(place) {
+            let is_silent = server.liveness().is_known_to_be_silent(since);
+            if is_silent && self.has_another(server_index) {
                 return;
             }
             let now = Instant::now();
-            let is_heard = server.signs().heard.is_some_and(|heard| heard + pause > now);
+            let has_recent_contact = server
+                .liveness()
+                .last_contact
+                .is_some_and(|last_contact| last_contact + pause > now);
             pause = quiet;
-            if is_heard {
+            if has_recent_contact {
                 continue;
             }
             looked = now;
             if ask().await {
-                self.note_sign_of_life(place);
+                self.note_sign_of_life(server_index);
                 continue;
             }
-            server.signs().was_silent = Some(looked);
-            if self.has_another(place) {
-                return self.note_failure(place);
+            server.liveness().was_silent = Some(looked);
+            if self.has_another(server_index) {
+                return self.note_failure(server_index);
             }
         }
     }
 
     /// Waits until a server that got a request at `since` has not been healthy for so long that the next server must
     /// be asked, too. `quiet` is how often [`Servers::hangs`] asks this server.
-    pub(super) async fn needs_help(&self, place: usize, since: Instant, quiet: Duration) {
-        let server = self.server(place);
-        let mut patience = FIRST_ASKED_AFTER + ANSWERED_WITHIN;
+    pub(super) async fn wait_until_hedge_due(
+        &self,
+        server_index: usize,
+        since: Instant,
+        quiet: Duration,
+    ) {
+        let server = self.server(server_index);
+        let mut patience = FIRST_PROBE_AFTER + ANSWERED_WITHIN;
         let mut known = since;
         loop {
             sleep_until(known + patience).await;
-            let well = server.signs().well;
+            let well = server.liveness().well;
             match well.filter(|well| *well > known) {
                 Some(well) => (known, patience) = (well, quiet * 2),
                 None => return,
@@ -278,19 +293,21 @@ impl Servers {
     }
 
     /// Whether there is another server to use.
-    fn has_another(&self, place: usize) -> bool {
-        self.places().into_iter().any(|other| other != place && !self.is_avoided(other))
+    fn has_another(&self, server_index: usize) -> bool {
+        self.server_indexes()
+            .into_iter()
+            .any(|other| other != server_index && !self.is_avoided(other))
     }
 }
 
 impl Server {
     fn new(address: &Uri, socket: Option<SocketAddr>) -> Arc<Self> {
-        let (signs, asking) = (Mutex::default(), tokio::sync::Mutex::default());
-        Arc::new(Self { address: address.clone(), socket, signs, asking })
+        let (liveness, asking) = (Mutex::default(), tokio::sync::Mutex::default());
+        Arc::new(Self { address: address.clone(), socket, liveness, asking })
     }
 
-    fn signs(&self) -> MutexGuard<'_, Signs> {
-        self.signs.lock().unwrap_or_else(PoisonError::into_inner)
+    fn liveness(&self) -> MutexGuard<'_, Liveness> {
+        self.liveness.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -302,11 +319,11 @@ fn host(address: &Uri) -> Option<String> {
     (!is_number).then(|| format!("{host}:{}", address.port_u16().unwrap_or(default_port)))
 }
 
-impl Signs {
+impl Liveness {
     /// Whether the server was asked after `since` and has sent nothing since it was asked.
     fn is_known_to_be_silent(&self, since: Instant) -> bool {
         self.was_silent
-            .is_some_and(|asked| asked >= since && self.heard.is_none_or(|at| at < asked))
+            .is_some_and(|asked| asked >= since && self.last_contact.is_none_or(|at| at < asked))
     }
 }
 
@@ -349,7 +366,10 @@ mod tests {
         let sockets = [1, 2, 1, 3].map(|host| SocketAddr::from(([127, 0, 0, host], 1)));
         servers.lead_to(0, sockets.to_vec());
         let of_each = |servers: &Servers| -> Vec<_> {
-            let all = servers.by_preference().into_iter().map(|place| servers.server(place));
+            let all = servers
+                .by_preference()
+                .into_iter()
+                .map(|server_index| servers.server(server_index));
             all.map(|server| (server.address.to_string(), server.socket)).collect()
         };
         let name = |name: &str, socket| (name.to_owned(), socket);
@@ -393,7 +413,7 @@ mod tests {
         let waiting = servers.hangs(0, begun, QUIET, || ready(false));
         tokio::pin!(waiting);
         for _ in 0..20 {
-            assert!(timeout(FIRST_ASKED_AFTER * 2 / 3, &mut waiting).await.is_err());
+            assert!(timeout(FIRST_PROBE_AFTER * 2 / 3, &mut waiting).await.is_err());
             servers.note_answer(0);
         }
         timeout(QUIET, &mut waiting).await.unwrap();
@@ -417,14 +437,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_server_that_is_not_well_needs_help_soon() {
         let (servers, begun) = (three(), Instant::now());
-        servers.needs_help(0, begun, QUIET).await;
+        servers.wait_until_hedge_due(0, begun, QUIET).await;
         assert_eq!(begun.elapsed(), Duration::from_millis(300));
         let begun = Instant::now();
-        let waiting = servers.needs_help(0, begun, QUIET);
+        let waiting = servers.wait_until_hedge_due(0, begun, QUIET);
         tokio::pin!(waiting);
-        for pause in [FIRST_ASKED_AFTER, QUIET, QUIET, QUIET] {
+        for pause in [FIRST_PROBE_AFTER, QUIET, QUIET, QUIET] {
             assert!(timeout(pause, &mut waiting).await.is_err());
-            servers.note_well(0);
+            servers.note_healthy(0);
         }
         timeout(QUIET * 3, &mut waiting).await.unwrap();
     }

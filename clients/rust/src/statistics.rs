@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{Answer, Client, ClientError, Download, list::encoded, transport::Persistence};
+use super::{Answer, Client, ClientError, Download, list::encoded, transport::RetryPolicy};
 use crate::wire::{RatesQuery, RatesResponse, UsageQuery, UsageResponse};
 
 impl Client {
@@ -12,12 +12,12 @@ impl Client {
         for queue in &query.queue {
             _ = write!(path, "&queue={queue}");
         }
-        self.read(&path, Persistence::OneRound).await
+        self.read(&path, RetryPolicy::OneRound).await
     }
 
     /// Jobs, failures and run time by queue, type or share. Ignores the query's `format`.
     pub async fn usage(&self, query: &UsageQuery) -> Result<Answer<UsageResponse>, ClientError> {
-        self.read(&usage_path(query), Persistence::UntilDeadline).await
+        self.read(&usage_path(query), RetryPolicy::UntilDeadline).await
     }
 
     /// Like [`Client::usage`], as CSV with a line for each period and name.

@@ -24,8 +24,8 @@ use tokio::{
 
 use super::{
     ClientError, Download, Options,
+    hedge::{AttemptFuture, HedgedRequest},
     link::{CurrentLink, Link},
-    race::{Attempting, Race},
     request_body::{RequestBody, Sending},
     servers::Servers,
     tls_fault::tls_fault,
@@ -42,10 +42,10 @@ const HOLD_OF_MANY: Duration = Duration::from_secs(2);
 /// wait.
 const GRACE: Duration = Duration::from_secs(1);
 /// How long a server may be silent during a long poll or a long response, before it is probed.
-const QUIET: Duration = Duration::from_secs(1);
+const PROBE_AFTER_LONG_CALL: Duration = Duration::from_secs(1);
 /// How long a server may be silent during a short call, before it is probed. Short calls only
 /// take longer while there is no leader.
-const QUIET_AT_WORK: Duration = Duration::from_millis(300);
+const PROBE_AFTER_SHORT_CALL: Duration = Duration::from_millis(300);
 /// How long a server may take to respond to a probe. If it doesn't respond, it gets no calls for a while.
 const ASKED_PATIENCE: Duration = Duration::from_millis(1500);
 /// The largest request that is sent to another server before the first server is given up, bytes. Sending a larger
@@ -62,15 +62,15 @@ pub(super) struct Call<'a> {
     pub(super) method: Method,
     /// How long the server is asked to wait for something to happen.
     pub(super) wait: Duration,
-    pub(super) persistence: Persistence,
+    pub(super) persistence: RetryPolicy,
     /// Makes the path with its query, and the body, for what is left of `wait`. Everything else stays the same,
     /// above all the identity.
-    pub(super) render: &'a (dyn Fn(Duration) -> Rendered + Send + Sync),
+    pub(super) render: &'a (dyn Fn(Duration) -> PreparedRequest + Send + Sync),
 }
 
 /// The reaction of a call when every address has refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Persistence {
+pub(super) enum RetryPolicy {
     /// Pause, and try all addresses again. While no server listens, do so only for [`Options::patience`].
     UntilDeadline,
     /// Pause, and try all addresses again, even while no server listens: a server has responded to an earlier request
@@ -81,7 +81,7 @@ pub(super) enum Persistence {
 }
 
 /// One request, ready to send.
-pub(super) struct Rendered {
+pub(super) struct PreparedRequest {
     pub(super) path: String,
     pub(super) body: Bytes,
 }
@@ -105,13 +105,13 @@ pub(super) struct Transport {
 
 /// The server that sends a long response.
 #[derive(Debug)]
-pub(super) struct Source {
+pub(super) struct DownloadSource {
     transport: Transport,
-    place: usize,
+    server_index: usize,
 }
 
 /// The outcome of one attempt at one address.
-enum Attempt {
+enum AttemptOutcome {
     Answered(Bytes),
     Refused(Box<ApiError>),
     /// The call was certainly not applied.
@@ -119,13 +119,13 @@ enum Attempt {
     /// The call may have been applied.
     Lost(String),
     /// A proxy responded, because it didn't reach its server or lost the server's response.
-    OfProxy(String),
-    Nonsense(String),
+    ProxyError(String),
+    Malformed(String),
 }
 
 /// The facts about a call after all its attempts so far.
 #[derive(Default)]
-struct Story {
+struct CallHistory {
     /// Whether an attempt may have been applied.
     may_be_applied: bool,
     /// The longest pause that a server requested in the last round.
@@ -159,11 +159,11 @@ impl Transport {
         let start = Instant::now();
         self.servers.look_up().await;
         let deadline = start + self.options.timeout + call.wait;
-        let mut story = Story::default();
+        let mut history = CallHistory::default();
         let mut pause = PAUSE_MIN;
         loop {
             let used = self.link.get();
-            let ended = self.round(call, start, deadline, &mut story).await;
+            let ended = self.round(call, start, deadline, &mut history).await;
             let may_be_token =
                 ended.as_ref().is_none_or(|ended| ended.as_ref().is_err_and(may_be_token));
             if may_be_token && self.has_new_token(&used) && Instant::now() < deadline {
@@ -172,7 +172,7 @@ impl Transport {
             if let Some(mut ended) = ended {
                 // A server cuts the calls of a token that ends, also a call that it has carried out.
                 if let Err(ClientError::Api(error)) = &mut ended
-                    && story.may_be_applied
+                    && history.may_be_applied
                     && error.code == Code::Unauthorized
                 {
                     error.applied = Applied::Unknown;
@@ -180,14 +180,14 @@ impl Transport {
                 return ended;
             }
             let is_patience_over = match call.persistence {
-                Persistence::OneRound => true,
-                Persistence::WhoeverListens => false,
-                Persistence::UntilDeadline if story.has_been_heard() => false,
-                Persistence::UntilDeadline => start.elapsed() >= self.options.patience,
+                RetryPolicy::OneRound => true,
+                RetryPolicy::WhoeverListens => false,
+                RetryPolicy::UntilDeadline if history.has_responded() => false,
+                RetryPolicy::UntilDeadline => start.elapsed() >= self.options.patience,
             };
-            let rest = jittered(pause).max(story.retry_after);
+            let rest = jittered(pause).max(history.retry_after);
             if is_patience_over || Instant::now() + rest >= deadline {
-                return Err(self.end(story));
+                return Err(self.end(history));
             }
             sleep(rest).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -201,42 +201,46 @@ impl Transport {
         call: &Call<'_>,
         start: Instant,
         deadline: Instant,
-        story: &mut Story,
+        history: &mut CallHistory,
     ) -> Option<Result<RawAnswer, ClientError>> {
-        story.retry_after = Duration::ZERO;
-        let help = Notify::new();
-        let mut race = Race::new(self.servers.by_preference(), &help);
+        history.retry_after = Duration::ZERO;
+        let hedge_signal = Notify::new();
+        let mut race = HedgedRequest::new(self.servers.by_preference(), &hedge_signal);
         let mut denial = None;
-        let begin = |place| {
+        let begin = |server_index| {
             let is_in_time = Instant::now() < deadline;
             is_in_time.then(|| {
-                Box::pin(self.attempt(call, place, start, deadline, &help)) as Attempting<'_, _>
+                Box::pin(self.attempt(call, server_index, start, deadline, &hedge_signal))
+                    as AttemptFuture<'_, _>
             })
         };
         while let Some(ended) = race.next(begin).await {
-            let address = self.servers.address(ended.place);
-            if matches!(ended.outcome, Attempt::Answered(_) | Attempt::Refused(_)) {
-                ended.late.into_iter().for_each(|place| self.servers.note_failure(place));
+            let address = self.servers.address(ended.server_index);
+            if matches!(ended.outcome, AttemptOutcome::Answered(_) | AttemptOutcome::Refused(_)) {
+                ended
+                    .late
+                    .into_iter()
+                    .for_each(|server_index| self.servers.note_failure(server_index));
             }
             match ended.outcome {
-                Attempt::Answered(body) => {
-                    self.servers.prefer(ended.place);
+                AttemptOutcome::Answered(body) => {
+                    self.servers.prefer(ended.server_index);
                     return Some(Ok(RawAnswer { address, body }));
                 }
-                Attempt::Refused(error) if error.retryable => story.on_refusal(error),
+                AttemptOutcome::Refused(error) if error.retryable => history.on_refusal(error),
                 // Some calls are only accepted on a node's own machine, and the server that was asked first may be
                 // on it.
-                Attempt::Refused(error) if is_denial(&error) && race.is_under_way() => {
+                AttemptOutcome::Refused(error) if is_denial(&error) && race.is_under_way() => {
                     denial = Some(error);
                 }
-                Attempt::Refused(error) => return Some(Err(ClientError::Api(error))),
-                Attempt::NotSent(reason) => story.on_unsent(reason),
-                Attempt::Lost(reason) => story.on_loss(reason),
-                Attempt::OfProxy(reason) => {
-                    story.on_loss(reason);
-                    story.proxy = Some(address);
+                AttemptOutcome::Refused(error) => return Some(Err(ClientError::Api(error))),
+                AttemptOutcome::NotSent(reason) => history.on_unsent(reason),
+                AttemptOutcome::Lost(reason) => history.on_loss(reason),
+                AttemptOutcome::ProxyError(reason) => {
+                    history.on_loss(reason);
+                    history.proxy = Some(address);
                 }
-                Attempt::Nonsense(reason) => {
+                AttemptOutcome::Malformed(reason) => {
                     let address = address.to_string();
                     return Some(Err(ClientError::BadAnswer { address, reason }));
                 }
@@ -249,12 +253,12 @@ impl Transport {
     async fn attempt(
         &self,
         call: &Call<'_>,
-        place: usize,
+        server_index: usize,
         start: Instant,
         deadline: Instant,
-        help: &Notify,
-    ) -> Attempt {
-        let (address, now) = (self.servers.address(place), Instant::now());
+        hedge_signal: &Notify,
+    ) -> AttemptOutcome {
+        let (address, now) = (self.servers.address(server_index), Instant::now());
         let remaining = deadline.saturating_duration_since(now);
         let wait = call.wait.saturating_sub(start.elapsed());
         let hold = if self.servers.is_one() { HOLD_OF_ONE } else { HOLD_OF_MANY };
@@ -263,50 +267,50 @@ impl Transport {
         // time.
         let hold = hold.min(left.saturating_sub(GRACE.min(left / 4)));
         let rendered = (call.render)(wait);
-        let request = match self.request(&call.method, place, rendered, hold) {
+        let request = match self.request(&call.method, server_index, rendered, hold) {
             Ok(request) => request,
-            Err(reason) => return Attempt::NotSent(reason),
+            Err(reason) => return AttemptOutcome::NotSent(reason),
         };
-        let quiet = if wait.is_zero() { QUIET_AT_WORK } else { QUIET };
+        let quiet = if wait.is_zero() { PROBE_AFTER_SHORT_CALL } else { PROBE_AFTER_LONG_CALL };
         let sending = request.body().sending();
         let patience = remaining.min(wait + hold + GRACE);
         let attempt = tokio::select! {
             biased;
-            ended = self.exchange(place, request) => Ok(ended),
+            ended = self.exchange(server_index, request) => Ok(ended),
             () = sending.stalls(patience) => Err("did not answer in time"),
-            () = self.hangs(place, &sending, quiet) => Err("does not answer at all"),
-            never = self.call_for_help(place, &sending, quiet, help) => match never {},
+            () = self.hangs(server_index, &sending, quiet) => Err("does not answer at all"),
+            never = self.hedge_when_silent(server_index, &sending, quiet, hedge_signal) => match never {},
         };
         attempt.unwrap_or_else(|reason| {
             // If the server had less time than this, the call only ran out of its own time.
             if now.elapsed() >= wait + GRACE {
-                self.servers.note_failure(place);
+                self.servers.note_failure(server_index);
             }
-            Attempt::Lost(format!("{address} {reason}"))
+            AttemptOutcome::Lost(format!("{address} {reason}"))
         })
     }
 
     /// Lets the next server be asked, too, once this server has been silent for too long.
-    async fn call_for_help(
+    async fn hedge_when_silent(
         &self,
-        place: usize,
+        server_index: usize,
         sending: &Sending,
         quiet: Duration,
-        help: &Notify,
+        hedge_signal: &Notify,
     ) -> Infallible {
         if self.servers.is_one() || sending.bytes() > SENT_TWICE_BYTES_MAX {
             return pending().await;
         }
-        self.servers.needs_help(place, sending.got_on(), quiet).await;
-        help.notify_one();
+        self.servers.wait_until_hedge_due(server_index, sending.got_on(), quiet).await;
+        hedge_signal.notify_one();
         pending().await
     }
 
     /// Waits until a server hangs: it takes no more of the request, and doesn't respond to a probe either.
-    async fn hangs(&self, place: usize, sending: &Sending, quiet: Duration) {
+    async fn hangs(&self, server_index: usize, sending: &Sending, quiet: Duration) {
         loop {
             let since = sending.got_on();
-            self.servers.hangs(place, since, quiet, || self.is_there(place)).await;
+            self.servers.hangs(server_index, since, quiet, || self.probe(server_index)).await;
             if sending.got_on() == since {
                 return;
             }
@@ -314,18 +318,18 @@ impl Transport {
     }
 
     /// Probes whether a server responds at all. It need not be healthy, but if it is, that is recorded.
-    async fn is_there(&self, place: usize) -> bool {
-        let rendered = Rendered { path: "/ready".to_owned(), body: Bytes::new() };
-        let Ok(request) = self.request(&Method::GET, place, rendered, Duration::ZERO) else {
+    async fn probe(&self, server_index: usize) -> bool {
+        let rendered = PreparedRequest { path: "/ready".to_owned(), body: Bytes::new() };
+        let Ok(request) = self.request(&Method::GET, server_index, rendered, Duration::ZERO) else {
             return false;
         };
         let asked = async {
-            match self.begin(place, request).await {
+            match self.begin(server_index, request).await {
                 // Reads the response to its end, so that the connection can be used again.
-                Ok(response) => match read(&self.servers.address(place), response).await {
-                    Attempt::Lost(_) => false,
-                    Attempt::Answered(_) => {
-                        self.servers.note_well(place);
+                Ok(response) => match read(&self.servers.address(server_index), response).await {
+                    AttemptOutcome::Lost(_) => false,
+                    AttemptOutcome::Answered(_) => {
+                        self.servers.note_healthy(server_index);
                         true
                     }
                     _ => true,
@@ -349,37 +353,44 @@ impl Transport {
 
     async fn open_once(&self, path: &str) -> Result<Download, ClientError> {
         self.servers.look_up().await;
-        let mut story = Story::default();
+        let mut history = CallHistory::default();
         let mut denial = None;
-        let help = Notify::new();
-        let mut race = Race::new(self.servers.by_preference(), &help);
-        let begin = |place| Some(Box::pin(self.open_at(place, path, &help)) as Attempting<'_, _>);
+        let hedge_signal = Notify::new();
+        let mut race = HedgedRequest::new(self.servers.by_preference(), &hedge_signal);
+        let begin = |server_index| {
+            Some(Box::pin(self.open_at(server_index, path, &hedge_signal)) as AttemptFuture<'_, _>)
+        };
         while let Some(ended) = race.next(begin).await {
             match ended.outcome {
                 Ok(download) => {
-                    ended.late.into_iter().for_each(|place| self.servers.note_failure(place));
-                    self.servers.prefer(ended.place);
+                    ended
+                        .late
+                        .into_iter()
+                        .for_each(|server_index| self.servers.note_failure(server_index));
+                    self.servers.prefer(ended.server_index);
                     return Ok(download);
                 }
-                Err(Attempt::Refused(error)) if error.retryable => story.on_refusal(error),
-                Err(Attempt::Refused(error)) if is_denial(&error) && race.is_under_way() => {
+                Err(AttemptOutcome::Refused(error)) if error.retryable => history.on_refusal(error),
+                Err(AttemptOutcome::Refused(error)) if is_denial(&error) && race.is_under_way() => {
                     denial = Some(error);
                 }
-                Err(Attempt::Refused(error)) => return Err(ClientError::Api(error)),
+                Err(AttemptOutcome::Refused(error)) => return Err(ClientError::Api(error)),
                 // The outcome of a read is never unknown, because a read changes nothing.
                 Err(
-                    Attempt::NotSent(reason) | Attempt::Lost(reason) | Attempt::OfProxy(reason),
+                    AttemptOutcome::NotSent(reason)
+                    | AttemptOutcome::Lost(reason)
+                    | AttemptOutcome::ProxyError(reason),
                 ) => {
-                    story.last_reason = reason;
+                    history.last_reason = reason;
                 }
-                Err(Attempt::Nonsense(reason)) => {
-                    let address = self.servers.address(ended.place).to_string();
+                Err(AttemptOutcome::Malformed(reason)) => {
+                    let address = self.servers.address(ended.server_index).to_string();
                     return Err(ClientError::BadAnswer { address, reason });
                 }
-                Err(Attempt::Answered(_)) => unreachable!("a success is a download"),
+                Err(AttemptOutcome::Answered(_)) => unreachable!("a success is a download"),
             }
         }
-        Err(denial.map_or_else(|| self.end(story), ClientError::Api))
+        Err(denial.map_or_else(|| self.end(history), ClientError::Api))
     }
 
     /// Asks the servers one after the other, and returns the first response as it is, whatever its status. A write goes to
@@ -412,66 +423,76 @@ impl Transport {
         };
         let path = given.uri().path_and_query().map_or("/", |path| path.as_str());
         self.servers.look_up().await;
-        let mut story = Story::default();
-        for place in self.servers.by_preference() {
-            let rendered = Rendered { path: path.to_owned(), body: given.body().clone() };
+        let mut history = CallHistory::default();
+        for server_index in self.servers.by_preference() {
+            let rendered = PreparedRequest { path: path.to_owned(), body: given.body().clone() };
             let begun = async {
-                let request = self.request(given.method(), place, rendered, hold);
-                let mut request = request.map_err(Attempt::NotSent)?;
+                let request = self.request(given.method(), server_index, rendered, hold);
+                let mut request = request.map_err(AttemptOutcome::NotSent)?;
                 request.headers_mut().extend(given.headers().clone());
-                self.begin(place, request).await
+                self.begin(server_index, request).await
             };
             let ended = timeout(patience, begun).await;
-            let is_unsent = matches!(ended, Ok(Err(Attempt::NotSent(_))));
+            let is_unsent = matches!(ended, Ok(Err(AttemptOutcome::NotSent(_))));
             let reason = match ended {
                 Ok(Ok(response)) => {
-                    if says_goodbye(&response) {
-                        self.servers.note_failure(place);
+                    if is_closing(&response) {
+                        self.servers.note_failure(server_index);
                     } else {
-                        self.servers.note_answer(place);
-                        self.servers.prefer(place);
+                        self.servers.note_answer(server_index);
+                        self.servers.prefer(server_index);
                     }
                     return Ok(response);
                 }
-                Ok(Err(Attempt::NotSent(why) | Attempt::Lost(why) | Attempt::Nonsense(why))) => why,
-                _ => format!("{} did not answer in time", self.servers.address(place)),
+                Ok(Err(
+                    AttemptOutcome::NotSent(why)
+                    | AttemptOutcome::Lost(why)
+                    | AttemptOutcome::Malformed(why),
+                )) => why,
+                _ => format!("{} did not answer in time", self.servers.address(server_index)),
             };
-            self.servers.note_failure(place);
+            self.servers.note_failure(server_index);
             if !is_read && !is_unsent {
                 return Err(ClientError::Unknown { reason });
             }
-            story.last_reason = reason;
+            history.last_reason = reason;
         }
-        Err(self.end(story))
+        Err(self.end(history))
     }
 
-    async fn open_at(&self, place: usize, path: &str, help: &Notify) -> Result<Download, Attempt> {
-        let (address, now) = (self.servers.address(place), Instant::now());
+    async fn open_at(
+        &self,
+        server_index: usize,
+        path: &str,
+        hedge_signal: &Notify,
+    ) -> Result<Download, AttemptOutcome> {
+        let (address, now) = (self.servers.address(server_index), Instant::now());
         let patience = self.options.timeout;
-        let rendered = Rendered { path: path.to_owned(), body: Bytes::new() };
-        let request = self.request(&Method::GET, place, rendered, patience.saturating_sub(GRACE));
-        let request = request.map_err(Attempt::NotSent)?;
+        let rendered = PreparedRequest { path: path.to_owned(), body: Bytes::new() };
+        let request =
+            self.request(&Method::GET, server_index, rendered, patience.saturating_sub(GRACE));
+        let request = request.map_err(AttemptOutcome::NotSent)?;
         let sending = request.body().sending();
-        let begun = self.begin_download(place, request);
+        let begun = self.begin_download(server_index, request);
         let ended = tokio::select! {
             biased;
             ended = timeout(patience, begun) => ended.map_err(|_| "did not answer in time"),
-            () = self.servers.hangs(place, now, QUIET_AT_WORK, || self.is_there(place)) => {
+            () = self.servers.hangs(server_index, now, PROBE_AFTER_SHORT_CALL, || self.probe(server_index)) => {
                 Err("does not answer at all")
             }
-            never = self.call_for_help(place, &sending, QUIET_AT_WORK, help) => match never {},
+            never = self.hedge_when_silent(server_index, &sending, PROBE_AFTER_SHORT_CALL, hedge_signal) => match never {},
         };
-        ended.unwrap_or_else(|reason| Err(Attempt::NotSent(format!("{address} {reason}"))))
+        ended.unwrap_or_else(|reason| Err(AttemptOutcome::NotSent(format!("{address} {reason}"))))
     }
 
     fn request(
         &self,
         method: &Method,
-        place: usize,
-        rendered: Rendered,
+        server_index: usize,
+        rendered: PreparedRequest,
         hold: Duration,
     ) -> Result<Request<RequestBody>, String> {
-        let server = self.servers.server(place);
+        let server = self.servers.server(server_index);
         let address = &server.address;
         let link = self.link.get();
         // A token with a pin is never sent in plaintext.
@@ -507,29 +528,29 @@ impl Transport {
     /// Sends a request for a long response, and notes from its beginning whether the server is healthy.
     async fn begin_download(
         &self,
-        place: usize,
+        server_index: usize,
         request: Request<RequestBody>,
-    ) -> Result<Download, Attempt> {
-        let begun = self.begin(place, request).await;
-        let response = begun.inspect_err(|_| self.servers.note_failure(place))?;
-        if says_goodbye(&response) {
-            self.servers.note_failure(place);
+    ) -> Result<Download, AttemptOutcome> {
+        let begun = self.begin(server_index, request).await;
+        let response = begun.inspect_err(|_| self.servers.note_failure(server_index))?;
+        if is_closing(&response) {
+            self.servers.note_failure(server_index);
         } else {
-            self.servers.note_answer(place);
+            self.servers.note_answer(server_index);
         }
         if response.status().is_success() {
-            let source = Source { transport: self.clone(), place };
+            let source = DownloadSource { transport: self.clone(), server_index };
             return Ok(Download::new(source, response.into_body(), self.options.timeout));
         }
-        Err(read(&self.servers.address(place), response).await)
+        Err(read(&self.servers.address(server_index), response).await)
     }
 
     /// Sends a request and returns the head of its response.
     async fn begin(
         &self,
-        place: usize,
+        server_index: usize,
         mut request: Request<RequestBody>,
-    ) -> Result<Response<Incoming>, Attempt> {
+    ) -> Result<Response<Incoming>, AttemptOutcome> {
         let link: Arc<Link> = request.extensions_mut().remove().expect("`request` has added it");
         let address = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         link.http.request(request).await.map_err(|error| {
@@ -538,76 +559,79 @@ impl Transport {
             let cause = fault.unwrap_or_else(|| innermost(&error));
             let reason = format!("{address}: {cause}");
             if error.is_connect() {
-                Attempt::NotSent(reason)
-            } else if is_no_http(&error) && !self.servers.has_been_heard(place) {
-                Attempt::Nonsense(format!("it speaks no HTTP, or HTTPS only ({cause})"))
+                AttemptOutcome::NotSent(reason)
+            } else if is_no_http(&error) && !self.servers.has_responded(server_index) {
+                AttemptOutcome::Malformed(format!("it speaks no HTTP, or HTTPS only ({cause})"))
             } else {
-                Attempt::Lost(reason)
+                AttemptOutcome::Lost(reason)
             }
         })
     }
 
     /// Sends a request, reads the response, and notes whether the server is healthy.
-    async fn exchange(&self, place: usize, request: Request<RequestBody>) -> Attempt {
-        let (attempt, is_leaving) = match self.begin(place, request).await {
+    async fn exchange(&self, server_index: usize, request: Request<RequestBody>) -> AttemptOutcome {
+        let (attempt, is_leaving) = match self.begin(server_index, request).await {
             Ok(response) => {
-                let is_leaving = says_goodbye(&response);
-                (read(&self.servers.address(place), response).await, is_leaving)
+                let is_leaving = is_closing(&response);
+                (read(&self.servers.address(server_index), response).await, is_leaving)
             }
             Err(attempt) => (attempt, false),
         };
-        if matches!(attempt, Attempt::Answered(_)) {
-            self.servers.note_well(place);
+        if matches!(attempt, AttemptOutcome::Answered(_)) {
+            self.servers.note_healthy(server_index);
         }
         match &attempt {
-            Attempt::NotSent(_) | Attempt::Lost(_) | Attempt::Nonsense(_) => {
-                self.servers.note_failure(place);
+            AttemptOutcome::NotSent(_) | AttemptOutcome::Lost(_) | AttemptOutcome::Malformed(_) => {
+                self.servers.note_failure(server_index);
             }
-            _ if is_leaving => self.servers.note_failure(place),
-            _ => self.servers.note_answer(place),
+            _ if is_leaving => self.servers.note_failure(server_index),
+            _ => self.servers.note_answer(server_index),
         }
         attempt
     }
 
-    fn end(&self, story: Story) -> ClientError {
-        match story {
-            Story { proxy: Some(proxy), last_reason: reason, .. } => {
+    fn end(&self, history: CallHistory) -> ClientError {
+        match history {
+            CallHistory { proxy: Some(proxy), last_reason: reason, .. } => {
                 ClientError::BadAnswer { address: proxy.to_string(), reason }
             }
-            Story { last_refusal: Some(error), may_be_applied, .. }
+            CallHistory { last_refusal: Some(error), may_be_applied, .. }
                 if !may_be_applied || is_unknown(&error) =>
             {
                 ClientError::Api(error)
             }
-            Story { may_be_applied: true, last_reason: reason, .. } => {
+            CallHistory { may_be_applied: true, last_reason: reason, .. } => {
                 ClientError::Unknown { reason }
             }
-            Story { last_reason: reason, .. } => {
+            CallHistory { last_reason: reason, .. } => {
                 ClientError::Unreachable { addresses: self.servers.listed(), reason }
             }
         }
     }
 }
 
-impl Source {
+impl DownloadSource {
     pub(super) fn address(&self) -> Uri {
-        self.transport.servers.address(self.place)
+        self.transport.servers.address(self.server_index)
     }
 
     /// Notes that more of the response has arrived.
     pub(super) fn note_sign_of_life(&self) {
-        self.transport.servers.note_sign_of_life(self.place);
+        self.transport.servers.note_sign_of_life(self.server_index);
     }
 
     /// Waits until the server hangs: it has sent nothing since `since`, and doesn't respond to a probe either.
     /// Never returns while there is no other server to use.
     pub(super) async fn hangs(&self, since: Instant) {
-        let Self { transport, place } = self;
-        transport.servers.hangs(*place, since, QUIET, || transport.is_there(*place)).await;
+        let Self { transport, server_index } = self;
+        transport
+            .servers
+            .hangs(*server_index, since, PROBE_AFTER_LONG_CALL, || transport.probe(*server_index))
+            .await;
     }
 }
 
-impl Story {
+impl CallHistory {
     fn on_refusal(&mut self, error: Box<ApiError>) {
         let retry_after = Duration::from_millis(error.retry_after_ms().unwrap_or(0));
         self.retry_after = self.retry_after.max(retry_after);
@@ -631,42 +655,44 @@ impl Story {
     }
 
     /// Whether any server has received a request of this call.
-    fn has_been_heard(&self) -> bool {
+    fn has_responded(&self) -> bool {
         self.may_be_applied || self.last_refusal.is_some()
     }
 }
 
 /// Whether the server closes the connection after this response, usually because it is about to stop.
-fn says_goodbye(response: &Response<Incoming>) -> bool {
+fn is_closing(response: &Response<Incoming>) -> bool {
     let connection = response.headers().get(header::CONNECTION);
     connection.is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"))
 }
 
 /// Reads a response to its end.
-async fn read(address: &Uri, response: Response<Incoming>) -> Attempt {
+async fn read(address: &Uri, response: Response<Incoming>) -> AttemptOutcome {
     let (head, body) = response.into_parts();
     let body = match Limited::new(body, ANSWER_BYTES_MAX).collect().await {
         Ok(body) => body.to_bytes(),
         Err(error) => {
             let address = address.authority().map(ToString::to_string).unwrap_or_default();
-            return Attempt::Lost(format!("{address}: {}", innermost(&*error)));
+            return AttemptOutcome::Lost(format!("{address}: {}", innermost(&*error)));
         }
     };
     if head.status.is_success() {
-        return Attempt::Answered(body);
+        return AttemptOutcome::Answered(body);
     }
     if head.status.is_redirection()
         && let Some(to) = head.headers.get(header::LOCATION).and_then(|to| to.to_str().ok())
     {
         let status = head.status;
-        return Attempt::Nonsense(format!(
+        return AttemptOutcome::Malformed(format!(
             "HTTP status {status} redirects to {to}, and clients follow no redirects: set the address that answers"
         ));
     }
     match refusal(head.status, &body) {
-        Some(error) => Attempt::Refused(Box::new(error)),
-        None if is_of_proxy(head.status) => Attempt::OfProxy(describe(head.status, &body)),
-        None => Attempt::Nonsense(describe(head.status, &body)),
+        Some(error) => AttemptOutcome::Refused(Box::new(error)),
+        None if is_of_proxy(head.status) => {
+            AttemptOutcome::ProxyError(describe(head.status, &body))
+        }
+        None => AttemptOutcome::Malformed(describe(head.status, &body)),
     }
 }
 

@@ -9,29 +9,29 @@ use std::{future::poll_fn, pin::Pin, task::Poll, vec};
 use tokio::sync::Notify;
 
 /// One attempt at one server.
-pub(super) type Attempting<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(super) type AttemptFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The attempts at one round of servers.
-pub(super) struct Race<'a, T> {
+pub(super) struct HedgedRequest<'a, T> {
     /// The indexes of the servers to ask next.
     left: vec::IntoIter<usize>,
     /// The attempts in flight, in the order in which they began.
-    under_way: Vec<(usize, Attempting<'a, T>)>,
+    under_way: Vec<(usize, AttemptFuture<'a, T>)>,
     /// Notified by the last attempt when its server has been silent for too long.
-    help: &'a Notify,
+    hedge_signal: &'a Notify,
 }
 
 /// A finished attempt.
-pub(super) struct Ended<T> {
-    pub(super) place: usize,
+pub(super) struct FinishedAttempt<T> {
+    pub(super) server_index: usize,
     pub(super) outcome: T,
     /// The servers that had been silent for too long before this server was asked, and haven't responded yet.
     pub(super) late: Vec<usize>,
 }
 
-impl<'a, T> Race<'a, T> {
-    pub(super) fn new(places: Vec<usize>, help: &'a Notify) -> Self {
-        Self { left: places.into_iter(), under_way: Vec::new(), help }
+impl<'a, T> HedgedRequest<'a, T> {
+    pub(super) fn new(server_indexes: Vec<usize>, hedge_signal: &'a Notify) -> Self {
+        Self { left: server_indexes.into_iter(), under_way: Vec::new(), hedge_signal }
     }
 
     /// Whether any server may still respond.
@@ -43,8 +43,8 @@ impl<'a, T> Race<'a, T> {
     /// attempt.
     pub(super) async fn next(
         &mut self,
-        begin: impl Fn(usize) -> Option<Attempting<'a, T>>,
-    ) -> Option<Ended<T>> {
+        begin: impl Fn(usize) -> Option<AttemptFuture<'a, T>>,
+    ) -> Option<FinishedAttempt<T>> {
         loop {
             if self.under_way.is_empty() && !self.ask_another(&begin) {
                 return None;
@@ -53,30 +53,32 @@ impl<'a, T> Race<'a, T> {
             tokio::select! {
                 biased;
                 ended = first_to_end(&mut self.under_way) => return Some(ended),
-                () = self.help.notified(), if has_another => {
+                () = self.hedge_signal.notified(), if has_another => {
                     self.ask_another(&begin);
                 }
             }
         }
     }
 
-    fn ask_another(&mut self, begin: impl Fn(usize) -> Option<Attempting<'a, T>>) -> bool {
-        let attempt = self.left.next().and_then(|place| Some((place, begin(place)?)));
+    fn ask_another(&mut self, begin: impl Fn(usize) -> Option<AttemptFuture<'a, T>>) -> bool {
+        let attempt =
+            self.left.next().and_then(|server_index| Some((server_index, begin(server_index)?)));
         let has_begun = attempt.is_some();
         self.under_way.extend(attempt);
         has_begun
     }
 }
 
-async fn first_to_end<T>(under_way: &mut Vec<(usize, Attempting<'_, T>)>) -> Ended<T> {
+async fn first_to_end<T>(under_way: &mut Vec<(usize, AttemptFuture<'_, T>)>) -> FinishedAttempt<T> {
     poll_fn(|context| {
         for index in 0..under_way.len() {
-            let (place, attempt) = &mut under_way[index];
-            let place = *place;
+            let (server_index, attempt) = &mut under_way[index];
+            let server_index = *server_index;
             if let Poll::Ready(outcome) = attempt.as_mut().poll(context) {
                 drop(under_way.remove(index));
-                let late = under_way[..index].iter().map(|(place, _)| *place).collect();
-                return Poll::Ready(Ended { place, outcome, late });
+                let late =
+                    under_way[..index].iter().map(|(server_index, _)| *server_index).collect();
+                return Poll::Ready(FinishedAttempt { server_index, outcome, late });
             }
         }
         Poll::Pending
@@ -91,17 +93,20 @@ mod tests {
     use super::*;
 
     #[expect(clippy::unnecessary_wraps, reason = "some places have nobody to ask")]
-    fn answers<'a>(place: usize) -> Option<Attempting<'a, usize>> {
-        Some(Box::pin(ready(place * 10)))
+    fn answers<'a>(server_index: usize) -> Option<AttemptFuture<'a, usize>> {
+        Some(Box::pin(ready(server_index * 10)))
     }
 
     #[tokio::test]
     async fn servers_are_asked_one_after_the_other() {
-        let help = Notify::new();
-        let mut race = Race::new(vec![2, 0], &help);
-        for place in [2, 0] {
+        let hedge_signal = Notify::new();
+        let mut race = HedgedRequest::new(vec![2, 0], &hedge_signal);
+        for server_index in [2, 0] {
             let ended = race.next(answers).await.unwrap();
-            assert_eq!((ended.place, ended.outcome, ended.late), (place, place * 10, vec![]));
+            assert_eq!(
+                (ended.server_index, ended.outcome, ended.late),
+                (server_index, server_index * 10, vec![])
+            );
         }
         assert!(race.next(answers).await.is_none());
     }
@@ -110,14 +115,14 @@ mod tests {
     // counts, and the first server is known to be late.
     #[tokio::test]
     async fn a_server_that_calls_for_help_is_not_waited_for() {
-        let help = Notify::new();
-        let mut race = Race::new(vec![0, 1], &help);
-        let silent_or_not = |place| match place {
+        let hedge_signal = Notify::new();
+        let mut race = HedgedRequest::new(vec![0, 1], &hedge_signal);
+        let silent_or_not = |server_index| match server_index {
             0 => {
-                help.notify_one();
-                Some(Box::pin(pending()) as Attempting<'_, usize>)
+                hedge_signal.notify_one();
+                Some(Box::pin(pending()) as AttemptFuture<'_, usize>)
             }
-            _ => answers(place),
+            _ => answers(server_index),
         };
         let ended = race.next(silent_or_not).await.unwrap();
         assert_eq!((ended.outcome, ended.late), (10, vec![0]));
@@ -126,8 +131,8 @@ mod tests {
 
     #[tokio::test]
     async fn nobody_is_asked_when_time_is_up() {
-        let help = Notify::new();
-        let mut race = Race::<()>::new(vec![0, 1], &help);
+        let hedge_signal = Notify::new();
+        let mut race = HedgedRequest::<()>::new(vec![0, 1], &hedge_signal);
         assert!(race.next(|_| None).await.is_none());
     }
 }
