@@ -23,7 +23,7 @@ pub(super) const IN_FLIGHT: usize = 2;
 const BATCH_BYTES: usize = 4 << 20;
 
 /// A request that can be sent in a batch.
-pub(super) trait Batched: Sized + Send + Sync + 'static {
+pub(super) trait Batchable: Sized + Send + Sync + 'static {
     /// The response to one request.
     type Answer: Send + 'static;
 
@@ -37,7 +37,7 @@ pub(super) trait Batched: Sized + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<Item<Self::Answer>>, ClientError>> + Send;
 }
 
-impl Batched for AddRequest {
+impl Batchable for AddRequest {
     type Answer = AddedItem;
 
     fn bytes(&self) -> usize {
@@ -52,12 +52,12 @@ impl Batched for AddRequest {
     }
 }
 
-impl Batched for CompleteRequest {
+impl Batchable for CompleteRequest {
     type Answer = SettleResponse;
 
     fn bytes(&self) -> usize {
         let result = self.result.as_ref().map_or(0, |result| result.get().len());
-        result + self.then.iter().map(Batched::bytes).sum::<usize>()
+        result + self.then.iter().map(Batchable::bytes).sum::<usize>()
     }
 
     async fn send(
@@ -76,7 +76,7 @@ pub(super) struct CompleteAndClaim {
     pub(super) claim: ClaimRequest,
 }
 
-impl Batched for CompleteAndClaim {
+impl Batchable for CompleteAndClaim {
     type Answer = (SettleResponse, Grant);
 
     fn bytes(&self) -> usize {
@@ -111,31 +111,31 @@ impl Batched for CompleteAndClaim {
     }
 }
 
-type Reply<R> = oneshot::Sender<Result<<R as Batched>::Answer, ClientError>>;
+type ReplySender<R> = oneshot::Sender<Result<<R as Batchable>::Answer, ClientError>>;
 
 /// The requests of one kind that wait for the next batch.
-pub(super) struct Line<R: Batched> {
-    waiting: Mutex<Waiting<R>>,
+pub(super) struct Batcher<R: Batchable> {
+    waiting: Mutex<BatcherState<R>>,
 }
 
-struct Waiting<R: Batched> {
-    asked: VecDeque<(R, Reply<R>)>,
+struct BatcherState<R: Batchable> {
+    asked: VecDeque<(R, ReplySender<R>)>,
     in_flight: usize,
 }
 
-impl<R: Batched> Default for Line<R> {
+impl<R: Batchable> Default for Batcher<R> {
     fn default() -> Self {
-        Self { waiting: Mutex::new(Waiting { asked: VecDeque::new(), in_flight: 0 }) }
+        Self { waiting: Mutex::new(BatcherState { asked: VecDeque::new(), in_flight: 0 }) }
     }
 }
 
-impl<R: Batched> std::fmt::Debug for Line<R> {
+impl<R: Batchable> std::fmt::Debug for Batcher<R> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Line").finish_non_exhaustive()
     }
 }
 
-impl<R: Batched> Line<R> {
+impl<R: Batchable> Batcher<R> {
     /// Sends a request with the next batch, and waits for the request's own response.
     pub(super) async fn ask(
         self: &Arc<Self>,
@@ -144,7 +144,7 @@ impl<R: Batched> Line<R> {
     ) -> Result<R::Answer, ClientError> {
         let (reply, answer) = oneshot::channel();
         if self.push(request, reply) {
-            tokio::spawn(carry(Arc::clone(self), client.clone()));
+            tokio::spawn(send_batches(Arc::clone(self), client.clone()));
         }
         answer.await.unwrap_or_else(|_| {
             Err(ClientError::Unknown { reason: "the program is ending".to_owned() })
@@ -152,19 +152,19 @@ impl<R: Batched> Line<R> {
     }
 
     /// Adds a request. Returns whether the caller must start another task that sends batches.
-    fn push(&self, request: R, reply: Reply<R>) -> bool {
+    fn push(&self, request: R, reply: ReplySender<R>) -> bool {
         let mut waiting = self.waiting.lock().expect("no holder of this lock panics");
         waiting.asked.push_back((request, reply));
-        let has_room = waiting.in_flight < IN_FLIGHT;
-        waiting.in_flight += usize::from(has_room);
-        has_room
+        let has_slot = waiting.in_flight < IN_FLIGHT;
+        waiting.in_flight += usize::from(has_slot);
+        has_slot
     }
 
     /// The next batch; `None` if no request waits, so that the task that sends batches must end.
-    fn take(&self) -> Option<(Vec<R>, Vec<Reply<R>>)> {
+    fn take(&self) -> Option<(Vec<R>, Vec<ReplySender<R>>)> {
         let mut waiting = self.waiting.lock().expect("no holder of this lock panics");
         let mut bytes = 0;
-        let fits = |(request, _): &&(R, Reply<R>)| {
+        let fits = |(request, _): &&(R, ReplySender<R>)| {
             bytes += request.bytes();
             bytes <= BATCH_BYTES
         };
@@ -179,7 +179,7 @@ impl<R: Batched> Line<R> {
 }
 
 /// Sends batches until no request waits.
-async fn carry<R: Batched>(line: Arc<Line<R>>, client: Client) {
+async fn send_batches<R: Batchable>(line: Arc<Batcher<R>>, client: Client) {
     while let Some((requests, replies)) = line.take() {
         let answers = send(&client, &requests).await;
         for (reply, answer) in replies.into_iter().zip(answers) {
@@ -190,7 +190,10 @@ async fn carry<R: Batched>(line: Arc<Line<R>>, client: Client) {
 }
 
 /// Sends a batch. Returns a response for each of its requests.
-async fn send<R: Batched>(client: &Client, requests: &[R]) -> Vec<Result<R::Answer, ClientError>> {
+async fn send<R: Batchable>(
+    client: &Client,
+    requests: &[R],
+) -> Vec<Result<R::Answer, ClientError>> {
     let error = match R::send(client, requests).await {
         Ok(items) if items.len() == requests.len() => {
             return items.into_iter().map(answer_of).collect();

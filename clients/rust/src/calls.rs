@@ -13,8 +13,8 @@ use ulid::Ulid;
 
 use super::{
     ClientError, Download, Options,
-    next::SeparateClaims,
-    share_pause::Warning,
+    next::SeparateClaimsUntil,
+    share_pause::WarnOnce,
     transport::{Call, PreparedRequest, RetryPolicy, Transport},
     trust::Trust,
     unique::{ensure_payload, with_payloads},
@@ -46,8 +46,8 @@ const POLL_PAUSE: Duration = Duration::from_millis(20);
 #[derive(Debug, Clone)]
 pub struct Client {
     pub(super) transport: Transport,
-    pub(super) separate_claims: SeparateClaims,
-    pub(super) warning: Warning,
+    pub(super) separate_claims: SeparateClaimsUntil,
+    pub(super) warning: WarnOnce,
     /// Has a receiver for each job that is being released, because it reached no claimant.
     pub(super) releasing: watch::Sender<()>,
 }
@@ -80,8 +80,8 @@ impl Client {
         let transport = Transport::new(options, trust);
         Self {
             transport,
-            separate_claims: SeparateClaims::default(),
-            warning: Warning::default(),
+            separate_claims: SeparateClaimsUntil::default(),
+            warning: WarnOnce::default(),
             releasing: watch::Sender::default(),
         }
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::{
     Client, ClientError,
-    batches::{CompleteAndClaim, Line},
+    batches::{Batcher, CompleteAndClaim},
     calls::fresh_job_id,
     shared_claims::SharedClaims,
     unique::ensure_payload,
@@ -21,9 +21,9 @@ use crate::wire::{AddRequest, AddedItem, ClaimRequest, CompleteRequest, SettleRe
 #[derive(Debug, Clone)]
 pub struct Coalescing {
     client: Client,
-    adds: Arc<Line<AddRequest>>,
-    completions: Arc<Line<CompleteRequest>>,
-    completions_and_claims: Arc<Line<CompleteAndClaim>>,
+    adds: Arc<Batcher<AddRequest>>,
+    completions: Arc<Batcher<CompleteRequest>>,
+    completions_and_claims: Arc<Batcher<CompleteAndClaim>>,
     claims: Arc<SharedClaims>,
 }
 

@@ -10,7 +10,7 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
 use tower_service::Service as _;
 
-use super::{Options, Trust, tls_fault::tls_fault, transport::innermost};
+use super::{Options, Trust, tls_error::tls_error, transport::innermost};
 
 /// An address that accepts no connection within this time is skipped.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ impl Dialer {
         let server = server.map_err(|fault| format!("{authority}: {fault}"))?;
         let dialled = self.connector.clone().call(server).await;
         dialled.map_err(|error| {
-            tls_fault(&*error, self.pin.as_deref()).unwrap_or_else(|| innermost(&*error))
+            tls_error(&*error, self.pin.as_deref()).unwrap_or_else(|| innermost(&*error))
         })
     }
 }

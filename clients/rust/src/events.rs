@@ -40,7 +40,7 @@ pub struct Events {
     options: Options,
     trust: Trust,
     wanted: EventsRequest,
-    open: Option<Open>,
+    open: Option<OpenStream>,
     /// The time since which no server is connected.
     lost_at: Instant,
     /// The time at which the last server was found.
@@ -48,10 +48,10 @@ pub struct Events {
 }
 
 #[derive(Debug)]
-struct Open {
+struct OpenStream {
     download: Download,
-    reader: Reader,
-    blocks: VecDeque<Block>,
+    reader: SseParser,
+    blocks: VecDeque<SseBlock>,
 }
 
 /// A message from a stream of events.
@@ -117,7 +117,7 @@ impl Events {
         loop {
             let Some(open) = &mut self.open else { return self.listen().await };
             match open.block().await {
-                Ok(Block { id, data }) => {
+                Ok(SseBlock { id, data }) => {
                     if id.is_some() {
                         self.wanted.after = id;
                     }
@@ -125,8 +125,8 @@ impl Events {
                         return self.told(json);
                     }
                 }
-                Err(Fault::Gone(reason)) => return Ok(self.lose(reason)),
-                Err(Fault::Nonsense(reason)) => {
+                Err(StreamError::Gone(reason)) => return Ok(self.lose(reason)),
+                Err(StreamError::Malformed(reason)) => {
                     let address = open.download.address().to_string();
                     return Err(ClientError::BadAnswer { address, reason });
                 }
@@ -170,8 +170,11 @@ impl Events {
                     self.options.access_token = transport.options().access_token;
                     self.begin_with(&address);
                     let download = download.with_patience(SILENCE_MAX);
-                    self.open =
-                        Some(Open { download, reader: Reader::default(), blocks: VecDeque::new() });
+                    self.open = Some(OpenStream {
+                        download,
+                        reader: SseParser::default(),
+                        blocks: VecDeque::new(),
+                    });
                     self.listened_at = Some(Instant::now());
                     return Ok(Told::Listening { address: address.to_string() });
                 }
@@ -204,25 +207,25 @@ impl Events {
 }
 
 /// The reason why a stream can't continue.
-enum Fault {
+enum StreamError {
     Gone(String),
-    Nonsense(String),
+    Malformed(String),
 }
 
-impl Open {
-    async fn block(&mut self) -> Result<Block, Fault> {
+impl OpenStream {
+    async fn block(&mut self) -> Result<SseBlock, StreamError> {
         loop {
             if let Some(block) = self.blocks.pop_front() {
                 return Ok(block);
             }
             match self.download.next().await {
                 Some(Ok(piece)) => self.blocks.extend(self.reader.read(&piece)),
-                Some(Err(error)) => return Err(Fault::Gone(error.to_string())),
-                None => return Err(Fault::Gone("it has ended the stream".to_owned())),
+                Some(Err(error)) => return Err(StreamError::Gone(error.to_string())),
+                None => return Err(StreamError::Gone("it has ended the stream".to_owned())),
             }
             if self.reader.held() > EVENT_BYTES_MAX {
                 let reason = format!("an event of more than {EVENT_BYTES_MAX} bytes");
-                return Err(Fault::Nonsense(reason));
+                return Err(StreamError::Malformed(reason));
             }
         }
     }
@@ -230,7 +233,7 @@ impl Open {
 
 /// One block of a stream: the lines between two empty lines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Block {
+struct SseBlock {
     id: Option<String>,
     /// `None`: the block isn't an event.
     data: Option<String>,
@@ -238,14 +241,14 @@ struct Block {
 
 /// Reads a stream of server-sent events from pieces that are cut anywhere (WHATWG HTML §9.2.6).
 #[derive(Debug, Default)]
-struct Reader {
+struct SseParser {
     line: Vec<u8>,
-    block: Block,
+    block: SseBlock,
 }
 
-impl Reader {
+impl SseParser {
     /// The blocks that end in this piece.
-    fn read(&mut self, piece: &[u8]) -> Vec<Block> {
+    fn read(&mut self, piece: &[u8]) -> Vec<SseBlock> {
         let mut ended = Vec::new();
         for part in piece.split_inclusive(|byte| *byte == b'\n') {
             self.line.extend_from_slice(part);
@@ -269,7 +272,7 @@ impl Reader {
     }
 }
 
-impl Block {
+impl SseBlock {
     fn take_line(&mut self, line: &str) {
         let (field, value) = line.split_once(':').unwrap_or((line, ""));
         let value = value.strip_prefix(' ').unwrap_or(value);
@@ -382,13 +385,13 @@ mod tests {
     fn a_stream_is_read_wherever_its_pieces_are_cut() {
         let text = "retry: 1000\nid: r-0\n\nid: r-1\r\nevent: gap\r\ndata: {\"a\":\r\ndata: 1}\r\n\r\n\
                     : nothing new\nid: r-2\n\nid: r-3\ndata: cut off";
-        let block = |id: &str, data: Option<&str>| Block {
+        let block = |id: &str, data: Option<&str>| SseBlock {
             id: Some(id.to_owned()),
             data: data.map(str::to_owned),
         };
         let expected = [block("r-0", None), block("r-1", Some("{\"a\":\n1}")), block("r-2", None)];
         for size in [1, 2, 7, text.len()] {
-            let mut reader = Reader::default();
+            let mut reader = SseParser::default();
             let blocks: Vec<_> =
                 text.as_bytes().chunks(size).flat_map(|piece| reader.read(piece)).collect();
             assert_eq!(blocks, expected, "in pieces of {size}");

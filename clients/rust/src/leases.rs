@@ -25,13 +25,13 @@ mod clock;
 mod table;
 
 use clock::now;
-use table::Table;
+use table::LeaseTable;
 
 /// How long the servers may take to respond to a heartbeat.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// How often to check whether this machine has slept, and how late this check must be to count as sleep.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-const SLEPT: Duration = Duration::from_millis(300);
+const SLEEP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const SLEEP_THRESHOLD: Duration = Duration::from_millis(300);
 
 /// The reason why a worker no longer holds a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub struct HeartbeatStatus {
 /// Extends the leases of one worker, each after a third of its time. Clones share the leases; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Leases {
-    held: Arc<Held>,
+    held: Arc<LeasesInner>,
     /// The thread ends when all clones of this are dropped.
     _in_use: Arc<watch::Sender<()>>,
 }
@@ -70,10 +70,10 @@ pub struct Lease {
 }
 
 #[derive(Debug)]
-struct Held {
+struct LeasesInner {
     worker: WorkerId,
     client: Mutex<Client>,
-    table: Mutex<Table>,
+    table: Mutex<LeaseTable>,
     /// Notified when a lease may be due earlier than before.
     changed: watch::Sender<()>,
     status: watch::Sender<HeartbeatStatus>,
@@ -85,7 +85,7 @@ impl Leases {
     /// # Panics
     /// If the system can't start another thread.
     pub fn new(client: &Client, worker: WorkerId) -> Self {
-        let held = Arc::new(Held {
+        let held = Arc::new(LeasesInner {
             worker,
             client: Mutex::new(for_heartbeats(client)),
             table: Mutex::default(),
@@ -111,7 +111,7 @@ impl Leases {
     /// Calls for news before the worker holds a job. Use this before each claim that waits, so that the servers also
     /// notice the death of a worker that was granted a job just before. Returns when the first such call has begun.
     pub async fn expect_jobs(&self) {
-        self.held.change(Table::expect_jobs);
+        self.held.change(LeaseTable::expect_jobs);
         self.held.until(|table| table.has_called().then_some(Duration::ZERO)).await;
     }
 
@@ -169,12 +169,12 @@ impl Drop for Lease {
     }
 }
 
-impl Held {
-    fn table(&self) -> MutexGuard<'_, Table> {
+impl LeasesInner {
+    fn table(&self) -> MutexGuard<'_, LeaseTable> {
         self.table.lock().expect("no holder of this lock panics")
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Table) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut LeaseTable) -> T) -> T {
         let changed = change(&mut self.table());
         self.changed.send_replace(());
         changed
@@ -185,16 +185,16 @@ impl Held {
     }
 
     /// Waits until a time that depends on the leases. After this machine has slept, all leases are due at once.
-    async fn until(&self, time: impl Fn(&Table) -> Option<Duration>) {
+    async fn until(&self, time: impl Fn(&LeaseTable) -> Option<Duration>) {
         let mut changed = self.changed.subscribe();
         loop {
             let (at, begun) = (time(&self.table()), now());
-            let pause = at.map(|at| at.saturating_sub(begun).min(LOOK_EVERY));
+            let pause = at.map(|at| at.saturating_sub(begun).min(SLEEP_CHECK_INTERVAL));
             match pause {
                 Some(Duration::ZERO) => return,
                 Some(pause) => tokio::select! {
                     _ = changed.changed() => {}
-                    () = sleep(pause) => if now() > begun + pause + SLEPT {
+                    () = sleep(pause) => if now() > begun + pause + SLEEP_THRESHOLD {
                         self.change(|table| table.wake(now()));
                     }
                 },
@@ -206,7 +206,7 @@ impl Held {
     /// Extends leases as they fall due.
     async fn extend(&self) {
         loop {
-            self.until(Table::next_beat).await;
+            self.until(LeaseTable::next_beat).await;
             let begun = now();
             let items = self.table().take_due(begun);
             let beats =
@@ -226,7 +226,7 @@ impl Held {
         loop {
             self.until(|table| table.needs_news().then_some(Duration::ZERO)).await;
             let begun = now();
-            let items = self.change(Table::all);
+            let items = self.change(LeaseTable::all);
             match self.client().try_news(&self.worker, items, NEWS_WITHIN).await {
                 Ok(news) => self.note(&news, begun),
                 Err(error) if error.is_unauthorized() => {
@@ -241,7 +241,7 @@ impl Held {
     /// Gives up leases that could not be extended in time.
     async fn expire(&self) {
         loop {
-            self.until(Table::next_end).await;
+            self.until(LeaseTable::next_end).await;
             self.table().expire(now());
         }
     }
@@ -264,7 +264,7 @@ fn for_heartbeats(client: &Client) -> Client {
 }
 
 /// Sends heartbeats, in a thread of its own, until these leases are no longer used.
-fn keep(held: &Held, mut is_used: watch::Receiver<()>) {
+fn keep(held: &LeasesInner, mut is_used: watch::Receiver<()>) {
     let runtime = runtime::Builder::new_current_thread().enable_all().build();
     let Ok(runtime) = runtime.inspect_err(|error| tracing::error!(%error, "can't extend leases"))
     else {

@@ -34,7 +34,7 @@ mod servers;
 mod share_pause;
 mod shared_claims;
 mod statistics;
-mod tls_fault;
+mod tls_error;
 mod transport;
 mod trust;
 mod unique;

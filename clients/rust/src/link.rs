@@ -15,12 +15,12 @@ use crate::{Options, Trust, dialer::connector, request_body::RequestBody, wire::
 
 /// A token, and connections to the servers that may see it.
 #[derive(Debug)]
-pub(super) struct Link {
+pub(super) struct TokenConnections {
     pub(super) token: Option<AccessToken>,
     pub(super) http: HttpClient<HttpsConnector<HttpConnector>, RequestBody>,
 }
 
-impl Link {
+impl TokenConnections {
     fn new(options: &Options, trust: &Trust) -> Self {
         // HTTP/2 over few connections was no faster: its frames cost as much time as it saves in system calls.
         let http = HttpClient::builder(TokioExecutor::new())
@@ -38,32 +38,35 @@ impl Link {
 
 /// The link for new requests. Clones share it.
 #[derive(Debug, Clone)]
-pub(super) struct CurrentLink(Arc<Mutex<Arc<Link>>>);
+pub(super) struct CurrentConnections(Arc<Mutex<Arc<TokenConnections>>>);
 
-impl CurrentLink {
+impl CurrentConnections {
     pub(super) fn new(options: &Options, trust: &Trust) -> Self {
-        Self(Arc::new(Mutex::new(Arc::new(Link::new(options, trust)))))
+        Self(Arc::new(Mutex::new(Arc::new(TokenConnections::new(options, trust)))))
     }
 
-    pub(super) fn get(&self) -> Arc<Link> {
+    pub(super) fn get(&self) -> Arc<TokenConnections> {
         Arc::clone(&self.lock())
     }
 
     /// Reads the token again after a call with `used` has failed. Returns whether there is another token by now.
-    pub(super) fn renew(&self, used: &Link, options: &Options, trust: &Trust) -> bool {
+    pub(super) fn renew(&self, used: &TokenConnections, options: &Options, trust: &Trust) -> bool {
         let mut current = self.lock();
         let read = current.token.as_ref().and_then(AccessToken::read_again);
         if let Some(token) = read.filter(|token| Some(token) != current.token.as_ref()) {
             *current = Arc::new(if token.pin() == current.pin() {
-                Link { token: Some(token), http: current.http.clone() }
+                TokenConnections { token: Some(token), http: current.http.clone() }
             } else {
-                Link::new(&Options { access_token: Some(token), ..options.clone() }, trust)
+                TokenConnections::new(
+                    &Options { access_token: Some(token), ..options.clone() },
+                    trust,
+                )
             });
         }
         current.token != used.token
     }
 
-    fn lock(&self) -> MutexGuard<'_, Arc<Link>> {
+    fn lock(&self) -> MutexGuard<'_, Arc<TokenConnections>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -20,9 +20,9 @@ const SEPARATE_FOR: Duration = Duration::from_mins(5);
 
 /// The time until which the client makes separate claims. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct SeparateClaims(Arc<Mutex<Option<Instant>>>);
+pub(super) struct SeparateClaimsUntil(Arc<Mutex<Option<Instant>>>);
 
-impl SeparateClaims {
+impl SeparateClaimsUntil {
     fn until(&self) -> MutexGuard<'_, Option<Instant>> {
         self.0.lock().expect("no holder of this lock panics")
     }

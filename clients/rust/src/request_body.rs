@@ -28,7 +28,7 @@ pub(super) struct RequestBody {
 
 /// Observes a body while it is sent.
 #[derive(Debug, Clone)]
-pub(super) struct Sending {
+pub(super) struct UploadProgress {
     taken: watch::Receiver<Instant>,
     /// The length of the whole body, bytes.
     bytes: usize,
@@ -39,8 +39,8 @@ impl RequestBody {
         Self { left: bytes, taken: watch::Sender::new(Instant::now()) }
     }
 
-    pub(super) fn sending(&self) -> Sending {
-        Sending { taken: self.taken.subscribe(), bytes: self.left.len() }
+    pub(super) fn sending(&self) -> UploadProgress {
+        UploadProgress { taken: self.taken.subscribe(), bytes: self.left.len() }
     }
 }
 
@@ -69,21 +69,21 @@ impl Body for RequestBody {
     }
 }
 
-impl Sending {
+impl UploadProgress {
     /// The length of the whole body, bytes.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// The time at which the last piece was taken.
-    pub(super) fn got_on(&self) -> Instant {
+    pub(super) fn last_progress(&self) -> Instant {
         *self.taken.borrow()
     }
 
     /// Waits until no piece has been taken for `patience`.
     pub(super) async fn stalls(&self, patience: Duration) {
         loop {
-            let until = self.got_on() + patience;
+            let until = self.last_progress() + patience;
             if until <= Instant::now() {
                 return;
             }

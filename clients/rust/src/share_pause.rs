@@ -36,18 +36,18 @@ impl PausesShare for ReleaseRequest {
 
 /// Where a client's warning goes, and whether it was given. Clones share both.
 #[derive(Clone)]
-pub(super) struct Warning {
+pub(super) struct WarnOnce {
     warn: Arc<dyn Fn(&str) + Send + Sync>,
     is_given: Arc<AtomicBool>,
 }
 
-impl Default for Warning {
+impl Default for WarnOnce {
     fn default() -> Self {
         Self { warn: Arc::new(|text: &str| tracing::warn!("{text}")), is_given: Arc::default() }
     }
 }
 
-impl fmt::Debug for Warning {
+impl fmt::Debug for WarnOnce {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("Warning").finish_non_exhaustive()
     }

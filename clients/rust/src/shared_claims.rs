@@ -25,20 +25,20 @@ use crate::wire::{BATCH_ITEMS_MAX, ClaimRequest, ReleaseRequest, Work};
 pub(super) struct SharedClaims {
     /// The key is the JSON of the claim without its wait. A line exists while a claimant waits in it or is
     /// served.
-    lines: Mutex<BTreeMap<Vec<u8>, Line>>,
+    lines: Mutex<BTreeMap<Vec<u8>, ClaimantQueue>>,
     /// Whether all claims end at once.
     is_withdrawn: watch::Sender<bool>,
 }
 
 #[derive(Debug, Default)]
-struct Line {
+struct ClaimantQueue {
     claimants: Vec<Claimant>,
     /// For each request in flight, the time at which it stops waiting for a job. At most [`IN_FLIGHT`], and one
     /// more if all of them wait longer than some claimant may.
     in_flight: Vec<Instant>,
 }
 
-impl Line {
+impl ClaimantQueue {
     /// Reserves a slot for a request that is about to be made. It counts as not waiting until its wait is
     /// known.
     fn open(&mut self) -> Instant {
@@ -104,18 +104,18 @@ impl SharedClaims {
         let claim = ClaimRequest { wait_ms: None, max: None, ..claim };
         let (reply, mut answer) = oneshot::channel();
         let key = json(&claim).to_vec();
-        let start = |place| {
+        let start = |slot| {
             let (shared, client) = (Arc::clone(self), client.clone());
-            tokio::spawn(carry(shared, client, key.clone(), claim.clone(), place));
+            tokio::spawn(send_claims(shared, client, key.clone(), claim.clone(), slot));
         };
-        if let Some(place) = self.join(&key, Claimant { until, reply }) {
-            start(place);
+        if let Some(slot) = self.join(&key, Claimant { until, reply }) {
+            start(slot);
         }
         let answer = if let Ok(answer) = timeout_at(until, &mut answer).await {
             answer
         } else {
-            if let Some(place) = self.hurry(&key) {
-                start(place);
+            if let Some(slot) = self.hurry(&key) {
+                start(slot);
             }
             answer.await
         };
@@ -151,7 +151,7 @@ impl SharedClaims {
         Ok(answer?.value.items)
     }
 
-    fn lines(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Line>> {
+    fn lines(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, ClaimantQueue>> {
         self.lines.lock().expect("no holder of this lock panics")
     }
 
@@ -183,8 +183,8 @@ impl SharedClaims {
     ) -> Option<(Vec<Claimant>, Instant)> {
         let mut lines = self.lines();
         let line = lines.get_mut(key)?;
-        if let Some(place) = line.in_flight.iter().position(|until| *until == last) {
-            line.in_flight.swap_remove(place);
+        if let Some(slot) = line.in_flight.iter().position(|until| *until == last) {
+            line.in_flight.swap_remove(slot);
         }
         let mut claimants = left;
         claimants.append(&mut line.claimants);
@@ -208,16 +208,16 @@ impl SharedClaims {
 }
 
 /// Sends the claims of one line until no claimant waits in it, or enough other tasks send them.
-async fn carry(
+async fn send_claims(
     shared: Arc<SharedClaims>,
     client: Client,
     key: Vec<u8>,
     claim: ClaimRequest,
-    mut place: Instant,
+    mut slot: Instant,
 ) {
     let mut left = Vec::new();
-    while let Some((claimants, until)) = shared.take(&key, place, mem::take(&mut left)) {
-        place = until;
+    while let Some((claimants, until)) = shared.take(&key, slot, mem::take(&mut left)) {
+        slot = until;
         let request = ClaimRequest {
             wait_ms: Some(milliseconds(until.saturating_duration_since(Instant::now()))),
             max: Some(u32::try_from(claimants.len()).unwrap_or(u32::MAX)),

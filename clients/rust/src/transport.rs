@@ -25,10 +25,10 @@ use tokio::{
 use super::{
     ClientError, Download, Options,
     hedge::{AttemptFuture, HedgedRequest},
-    link::{CurrentLink, Link},
-    request_body::{RequestBody, Sending},
+    link::{CurrentConnections, TokenConnections},
+    request_body::{RequestBody, UploadProgress},
     servers::Servers,
-    tls_fault::tls_fault,
+    tls_error::tls_error,
     trust::Trust,
 };
 use crate::wire::{ApiError, Applied, Code};
@@ -96,7 +96,7 @@ pub(super) struct RawAnswer {
 /// Sends calls. Clones share the connections, and know which server responded last.
 #[derive(Debug, Clone)]
 pub(super) struct Transport {
-    link: CurrentLink,
+    link: CurrentConnections,
     /// The options at the start. [`Transport::options`] has the current token.
     options: Arc<Options>,
     pub(super) trust: Trust,
@@ -138,7 +138,7 @@ struct CallHistory {
 
 impl Transport {
     pub(super) fn new(options: Options, trust: Trust) -> Self {
-        let link = CurrentLink::new(&options, &trust);
+        let link = CurrentConnections::new(&options, &trust);
         let servers = Arc::new(Servers::new(options.addresses.clone()));
         Self { link, options: Arc::new(options), trust, servers }
     }
@@ -150,7 +150,7 @@ impl Transport {
 
     /// Whether there is another token than that of `used`. A token that has ended shows as a refusal, as a connection that the
     /// server cuts, or, after a change of the cluster key, as a certificate that the pin doesn't fit.
-    fn has_new_token(&self, used: &Link) -> bool {
+    fn has_new_token(&self, used: &TokenConnections) -> bool {
         self.link.renew(used, &self.options, &self.trust)
     }
 
@@ -294,24 +294,24 @@ impl Transport {
     async fn hedge_when_silent(
         &self,
         server_index: usize,
-        sending: &Sending,
+        sending: &UploadProgress,
         quiet: Duration,
         hedge_signal: &Notify,
     ) -> Infallible {
         if self.servers.is_one() || sending.bytes() > SENT_TWICE_BYTES_MAX {
             return pending().await;
         }
-        self.servers.wait_until_hedge_due(server_index, sending.got_on(), quiet).await;
+        self.servers.wait_until_hedge_due(server_index, sending.last_progress(), quiet).await;
         hedge_signal.notify_one();
         pending().await
     }
 
     /// Waits until a server hangs: it takes no more of the request, and doesn't respond to a probe either.
-    async fn hangs(&self, server_index: usize, sending: &Sending, quiet: Duration) {
+    async fn hangs(&self, server_index: usize, sending: &UploadProgress, quiet: Duration) {
         loop {
-            let since = sending.got_on();
+            let since = sending.last_progress();
             self.servers.hangs(server_index, since, quiet, || self.probe(server_index)).await;
-            if sending.got_on() == since {
+            if sending.last_progress() == since {
                 return;
             }
         }
@@ -551,11 +551,12 @@ impl Transport {
         server_index: usize,
         mut request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, AttemptOutcome> {
-        let link: Arc<Link> = request.extensions_mut().remove().expect("`request` has added it");
+        let link: Arc<TokenConnections> =
+            request.extensions_mut().remove().expect("`request` has added it");
         let address = request.uri().authority().map(ToString::to_string).unwrap_or_default();
         link.http.request(request).await.map_err(|error| {
             let fault =
-                tls_fault(&error, self.trust.pinned(link.pin())).filter(|_| error.is_connect());
+                tls_error(&error, self.trust.pinned(link.pin())).filter(|_| error.is_connect());
             let cause = fault.unwrap_or_else(|| innermost(&error));
             let reason = format!("{address}: {cause}");
             if error.is_connect() {

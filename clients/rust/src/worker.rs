@@ -26,9 +26,9 @@ use crate::{
     },
 };
 
-mod crew;
+mod slots;
 
-use crew::Crew;
+use slots::SlotPool;
 
 /// How long one claim waits for a job, ms, unless the claim says otherwise.
 const CLAIM_WAITS_MS: u64 = 20_000;
@@ -72,7 +72,7 @@ impl Worker {
         Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
         Output: Serialize + Send + 'static,
     {
-        self.run_until(function, told_to_end()).await
+        self.run_until(function, shutdown_signal()).await
     }
 
     /// Works until `end` is ready, and finishes the running jobs.
@@ -89,12 +89,12 @@ impl Worker {
         Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
         Output: Serialize + Send + 'static,
     {
-        let crew = Crew::new(self, function);
-        let mut outcome = crew.start();
+        let pool = SlotPool::new(self, function);
+        let mut outcome = pool.start();
         let outcome = tokio::select! {
             outcome = &mut outcome => outcome,
             () = end => {
-                crew.end();
+                pool.end();
                 outcome.await
             }
         };
@@ -103,7 +103,7 @@ impl Worker {
 }
 
 /// Waits for SIGTERM or Ctrl-C.
-async fn told_to_end() {
+async fn shutdown_signal() {
     #[cfg(unix)]
     if let Ok(mut terminated) = signal::unix::signal(signal::unix::SignalKind::terminate()) {
         tokio::select! {
@@ -121,30 +121,30 @@ const fn is_of_proxy(error: &ClientError) -> bool {
 }
 
 /// The outcome of a job.
-enum Ended {
+enum JobOutcome {
     Completed(Option<Box<RawValue>>),
     Failed(Failure),
     /// The function wasn't called. The job goes back, and its attempt doesn't count.
     NotBegun,
 }
 
-fn completed(result: impl Serialize) -> Ended {
+fn completed(result: impl Serialize) -> JobOutcome {
     match to_raw_value(&result) {
-        Ok(result) => Ended::Completed(Some(result).filter(|result| result.get() != "null")),
+        Ok(result) => JobOutcome::Completed(Some(result).filter(|result| result.get() != "null")),
         Err(error) => {
-            Ended::Failed(Failure::for_good(format!("its result isn't valid JSON: {error}")))
+            JobOutcome::Failed(Failure::for_good(format!("its result isn't valid JSON: {error}")))
         }
     }
 }
 
-fn panicked(error: JoinError) -> Ended {
+fn panicked(error: JoinError) -> JobOutcome {
     let said = error.try_into_panic().ok();
     let said = said.as_deref().and_then(|said| {
         said.downcast_ref::<String>()
             .cloned()
             .or_else(|| Some((*said.downcast_ref::<&str>()?).into()))
     });
-    Ended::Failed(Failure::new(format!("panicked: {}", said.unwrap_or_default())))
+    JobOutcome::Failed(Failure::new(format!("panicked: {}", said.unwrap_or_default())))
 }
 
 /// The reason why an attempt failed, and whether the job is retried. `?` converts any error to a `Failure`, after which
@@ -207,10 +207,10 @@ impl<E: Error> From<E> for Failure {
 /// Clones stand for the same job; cheap to clone.
 #[derive(Clone)]
 pub struct Claimed {
-    claimed: Arc<Inner>,
+    claimed: Arc<ClaimedInner>,
 }
 
-struct Inner {
+struct ClaimedInner {
     work: GrantedWork,
     lease: Lease,
     client: Coalescing,
@@ -237,7 +237,7 @@ impl Claimed {
     fn new(client: Coalescing, leases: &Leases, work: GrantedWork) -> Self {
         let lease = leases.hold(&work);
         let (is_decided, is_settled) = Default::default();
-        Self { claimed: Arc::new(Inner { work, lease, client, is_decided, is_settled }) }
+        Self { claimed: Arc::new(ClaimedInner { work, lease, client, is_decided, is_settled }) }
     }
 
     /// Returns `true` once: either to the task that calls the function, or to the task that releases the job. So a
@@ -299,18 +299,18 @@ impl Claimed {
     async fn end(
         &self,
         client: &Coalescing,
-        ended: &Ended,
+        ended: &JobOutcome,
         claim: Option<ClaimRequest>,
     ) -> Result<Option<Work>, ClientError> {
         let next = match ended {
-            Ended::Completed(result) => {
+            JobOutcome::Completed(result) => {
                 let request = self.completion(result.clone());
                 match claim {
                     Some(claim) => client.complete_and_claim(request, claim).await?.1,
                     None => client.complete(request).await.map(|_| None)?,
                 }
             }
-            Ended::Failed(failure) if failure.is_release => {
+            JobOutcome::Failed(failure) if failure.is_release => {
                 let request = ReleaseRequest {
                     delay_ms: failure.retry_in.map(milliseconds),
                     pause_share_ms: failure.pause_share_ms,
@@ -318,7 +318,7 @@ impl Claimed {
                 };
                 client.client().release(&request).await.map(|_| None)?
             }
-            Ended::Failed(failure) => {
+            JobOutcome::Failed(failure) => {
                 let request = FailRequest {
                     work_id: self.work_id.clone(),
                     token: self.token,
@@ -332,7 +332,7 @@ impl Claimed {
                     None => client.client().fail(&request).await.map(|_| None)?,
                 }
             }
-            Ended::NotBegun => client.client().release(&self.release()).await.map(|_| None)?,
+            JobOutcome::NotBegun => client.client().release(&self.release()).await.map(|_| None)?,
         };
         self.settled();
         Ok(next)
@@ -344,7 +344,12 @@ impl Claimed {
     }
 
     /// Repeats a report that got this error, until a server accepts it or the job is lost.
-    async fn report_again(&self, client: &Coalescing, mut ended: Ended, mut error: ClientError) {
+    async fn report_again(
+        &self,
+        client: &Coalescing,
+        mut ended: JobOutcome,
+        mut error: ClientError,
+    ) {
         loop {
             tracing::warn!(job = %self.work_id, %error, "can't report the end of the job");
             if error.may_be_answered_yet() || is_of_proxy(&error) {
@@ -356,11 +361,12 @@ impl Claimed {
                 let is_lost =
                     matches!(&error, ClientError::Api(error) if error.code == Code::StaleToken);
                 // A refused access token says nothing about the result, so the job must not fail for it.
-                if is_lost || error.is_unauthorized() || !matches!(ended, Ended::Completed(_)) {
+                if is_lost || error.is_unauthorized() || !matches!(ended, JobOutcome::Completed(_))
+                {
                     self.claimed.lease.end();
                     return;
                 }
-                ended = Ended::Failed(Failure::for_good(format!(
+                ended = JobOutcome::Failed(Failure::for_good(format!(
                     "the servers refuse its result: {error}"
                 )));
             }

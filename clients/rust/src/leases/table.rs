@@ -15,7 +15,7 @@ use crate::{
 
 /// The longest time between two heartbeats, even with long leases. A server that can't send news only reports in its
 /// responses that a job was cancelled.
-const BEAT_MAX: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The time before a longer lease is requested. Jobs that end sooner don't need it.
 const LENGTHEN_AFTER: Duration = Duration::from_secs(1);
 /// The longest pause after a heartbeat that failed.
@@ -24,8 +24,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 const DRAINED_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub(super) struct Table {
-    kept: BTreeMap<Token, Kept>,
+pub(super) struct LeaseTable {
+    kept: BTreeMap<Token, LeaseEntry>,
     /// The length to which shorter leases are extended.
     extended_to: Duration,
     is_drained: bool,
@@ -37,7 +37,7 @@ pub(super) struct Table {
 }
 
 #[derive(Debug)]
-struct Kept {
+struct LeaseEntry {
     work_id: JobId,
     /// The lease's length when it was granted. A heartbeat extends it by this time, unless it asks for another length.
     granted: Duration,
@@ -50,10 +50,10 @@ struct Kept {
     lost: watch::Sender<Option<Lost>>,
 }
 
-impl Kept {
+impl LeaseEntry {
     /// The time between two heartbeats. Two of three may be lost.
-    fn pace(&self) -> Duration {
-        (self.length / 3).min(BEAT_MAX)
+    fn heartbeat_interval(&self) -> Duration {
+        (self.length / 3).min(HEARTBEAT_INTERVAL_MAX)
     }
 
     /// The time at which the lease counts as lost.
@@ -67,7 +67,7 @@ impl Kept {
     }
 }
 
-impl Table {
+impl LeaseTable {
     /// Whether a call for news must be open: the worker holds jobs, or may be granted some.
     pub(super) fn needs_news(&self) -> bool {
         self.has_claimed || !self.kept.is_empty()
@@ -89,7 +89,7 @@ impl Table {
     ) -> watch::Receiver<Option<Lost>> {
         let (lost, hears) = watch::channel(None);
         let length = Duration::from_millis(work.lease_expires_in_ms);
-        let mut kept = Kept {
+        let mut kept = LeaseEntry {
             work_id: work.work_id.clone(),
             granted: Duration::from_millis(work.lease_ms),
             length,
@@ -99,7 +99,11 @@ impl Table {
             lost,
         };
         let is_short = self.extended_to > kept.granted;
-        kept.due_at += if is_short { kept.pace().min(LENGTHEN_AFTER) } else { kept.pace() };
+        kept.due_at += if is_short {
+            kept.heartbeat_interval().min(LENGTHEN_AFTER)
+        } else {
+            kept.heartbeat_interval()
+        };
         self.kept.insert(work.token, kept);
         hears
     }
@@ -136,16 +140,19 @@ impl Table {
 
     /// The time at which the first lease counts as lost.
     pub(super) fn next_end(&self) -> Option<Duration> {
-        self.kept.values().map(Kept::lost_at).min()
+        self.kept.values().map(LeaseEntry::lost_at).min()
     }
 
     /// A heartbeat for each lease that is due now or soon.
     pub(super) fn take_due(&mut self, now: Duration) -> Vec<Beat> {
         self.beaten_at = now;
-        let due = self.kept.iter_mut().filter(|(_, kept)| kept.due_at < now + kept.pace() / 2);
+        let due = self
+            .kept
+            .iter_mut()
+            .filter(|(_, kept)| kept.due_at < now + kept.heartbeat_interval() / 2);
         due.take(BATCH_ITEMS_MAX)
             .map(|(token, kept)| {
-                kept.due_at = now + kept.pace();
+                kept.due_at = now + kept.heartbeat_interval();
                 let progress = kept.progress.take();
                 kept.beat(*token, self.extended_to, progress)
             })
@@ -156,7 +163,7 @@ impl Table {
     /// The leases stay due, because the response to such a call may come too late to rely on.
     pub(super) fn all(&mut self) -> Vec<Beat> {
         (self.has_claimed, self.has_called) = (false, true);
-        let beat = |(token, kept): (&Token, &Kept)| kept.beat(*token, self.extended_to, None);
+        let beat = |(token, kept): (&Token, &LeaseEntry)| kept.beat(*token, self.extended_to, None);
         self.kept.iter().take(BATCH_ITEMS_MAX).map(beat).collect()
     }
 
@@ -192,7 +199,7 @@ impl Table {
                 kept.due_at = now;
             } else {
                 kept.progress = kept.progress.take().or(beat.progress);
-                kept.due_at = now + PAUSE.min(kept.pace() / 4);
+                kept.due_at = now + PAUSE.min(kept.heartbeat_interval() / 4);
             }
         }
     }
@@ -224,8 +231,8 @@ mod tests {
     }
 
     /// A table that holds these jobs since [`NOW`], each a token and its lease in ms.
-    fn table(jobs: &[(u64, u64)]) -> (Table, Vec<watch::Receiver<Option<Lost>>>) {
-        let mut table = Table::default();
+    fn table(jobs: &[(u64, u64)]) -> (LeaseTable, Vec<watch::Receiver<Option<Lost>>>) {
+        let mut table = LeaseTable::default();
         let hears = jobs.iter().map(|job| table.hold(&work(*job), NOW)).collect();
         (table, hears)
     }
@@ -308,7 +315,7 @@ mod tests {
         assert_eq!(table.next_beat(), Some(NOW + LENGTHEN_AFTER + seconds(10)));
         table.end(Token(1));
         table.hold(&work((2, 3_600_000)), NOW);
-        assert_eq!(table.next_beat(), Some(NOW + BEAT_MAX));
+        assert_eq!(table.next_beat(), Some(NOW + HEARTBEAT_INTERVAL_MAX));
         assert_eq!(table.all()[0].lease_ms, None);
     }
 

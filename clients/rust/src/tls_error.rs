@@ -11,7 +11,7 @@ const SECONDS_A_YEAR: u64 = 31_556_952;
 
 /// The TLS error that prevented a connection, as a text that follows the address. `pin` is that of the
 /// token, if it decides which servers are trusted.
-pub(super) fn tls_fault(error: &(dyn Error + 'static), pin: Option<&str>) -> Option<String> {
+pub(super) fn tls_error(error: &(dyn Error + 'static), pin: Option<&str>) -> Option<String> {
     let Some(fault) = causes(error).find_map(|cause| cause.downcast_ref::<TlsError>()) else {
         let mut kinds =
             causes(error).filter_map(|cause| Some(cause.downcast_ref::<io::Error>()?.kind()));
@@ -23,7 +23,7 @@ pub(super) fn tls_fault(error: &(dyn Error + 'static), pin: Option<&str>) -> Opt
             .map(|pin| format!("it closed the connection when TLS began. {}", through_proxy(pin)));
     };
     Some(match (fault, pin) {
-        (TlsError::InvalidCertificate(fault), _) => certificate_fault(fault, pin.is_some()),
+        (TlsError::InvalidCertificate(fault), _) => certificate_error(fault, pin.is_some()),
         (TlsError::InvalidMessage(_), None) => "it doesn't speak HTTPS".to_owned(),
         (TlsError::InvalidMessage(_), Some(_)) => {
             "it doesn't speak HTTPS, which a `q1_` token requires. It is a server without the cluster key, or a proxy's port \
@@ -44,7 +44,7 @@ fn through_proxy(pin: &str) -> String {
     )
 }
 
-fn certificate_fault(fault: &CertificateError, is_pinned: bool) -> String {
+fn certificate_error(fault: &CertificateError, is_pinned: bool) -> String {
     use CertificateError::{
         BadSignature, ExpiredContext, InvalidPurpose, InvalidPurposeContext, NotValidForName,
         NotValidForNameContext, NotValidYetContext, UnknownIssuer,
@@ -145,8 +145,8 @@ mod tests {
         let day = |day: u64| UnixTime::since_unix_epoch(Duration::from_secs(day * 86_400));
         let fault = CertificateError::NotValidYetContext { time: day(1), not_before: day(1826) };
         let error = io::Error::other(TlsError::InvalidCertificate(fault));
-        assert!(tls_fault(&error, Some("pin")).unwrap().contains("clock is in the year 1970"));
-        assert!(tls_fault(&error, None).unwrap().contains("in 1825 days by this machine's clock"));
+        assert!(tls_error(&error, Some("pin")).unwrap().contains("clock is in the year 1970"));
+        assert!(tls_error(&error, None).unwrap().contains("in 1825 days by this machine's clock"));
     }
 
     #[test]
@@ -154,14 +154,14 @@ mod tests {
         let closed = io::Error::from(io::ErrorKind::UnexpectedEof);
         let refused = io::Error::other(TlsError::AlertReceived(AlertDescription::UnrecognisedName));
         for error in [closed, refused] {
-            let fault = tls_fault(&error, Some("pin")).unwrap();
+            let fault = tls_error(&error, Some("pin")).unwrap();
             assert!(
                 fault.contains("pin.quorate.internal") && fault.contains("QUEUE_CA_FILE"),
                 "{fault}"
             );
         }
         assert_eq!(
-            tls_fault(&io::Error::from(io::ErrorKind::ConnectionRefused), Some("pin")),
+            tls_error(&io::Error::from(io::ErrorKind::ConnectionRefused), Some("pin")),
             None
         );
     }

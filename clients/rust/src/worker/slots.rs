@@ -23,7 +23,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{Claimed, Ended, Failure, PAUSE, Worker, completed, is_of_proxy, panicked};
+use super::{Claimed, Failure, JobOutcome, PAUSE, Worker, completed, is_of_proxy, panicked};
 use crate::{Client, ClientError, Coalescing, leases::Leases, wire::Work};
 
 /// How long a job may wait for a thread of the program's runtime before it is released.
@@ -34,7 +34,7 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(5);
 const WITHDRAW_WITHIN: Duration = Duration::from_secs(2);
 
 /// The data that the slots of a worker share.
-pub(super) struct Crew<Function> {
+pub(super) struct SlotPool<Function> {
     worker: Worker,
     /// The client of the slots. The connections of the worker's own client depend on the program's runtime.
     client: Coalescing,
@@ -51,7 +51,7 @@ pub(super) struct Crew<Function> {
     function: Function,
 }
 
-impl<Function, Doing, Output> Crew<Function>
+impl<Function, Doing, Output> SlotPool<Function>
 where
     Function: Fn(Claimed) -> Doing + Send + Sync + 'static,
     Doing: Future<Output = Result<Output, Failure>> + Send + 'static,
@@ -77,16 +77,16 @@ where
     /// Starts the slots. The receiver gets the outcome when all have ended; dropping it stops the functions at once, and
     /// leaves the slots a moment for their last reports.
     pub(super) fn start(self: &Arc<Self>) -> oneshot::Receiver<Result<(), ClientError>> {
-        let (crew, (mut sender, outcome)) = (Arc::clone(self), oneshot::channel());
+        let (pool, (mut sender, outcome)) = (Arc::clone(self), oneshot::channel());
         let run = move || {
             let runtime = Builder::new_current_thread().enable_all().build();
             runtime.expect("the system has descriptors left").block_on(async {
-                let mut running = pin!(Arc::clone(&crew).run());
+                let mut running = pin!(Arc::clone(&pool).run());
                 tokio::select! {
                     outcome = &mut running => drop(sender.send(outcome)),
                     () = sender.closed() => {
-                        crew.end();
-                        crew.is_abandoned.send_replace(true);
+                        pool.end();
+                        pool.is_abandoned.send_replace(true);
                         drop(timeout(2 * WITHDRAW_WITHIN, running).await);
                     }
                 }
@@ -112,10 +112,10 @@ where
     }
 
     async fn run(self: Arc<Self>) -> Result<(), ClientError> {
-        let mut places: JoinSet<_> =
+        let mut slots: JoinSet<_> =
             iter::repeat_n(Arc::clone(&self), self.worker.concurrency).map(Self::work).collect();
         let mut outcome = Ok(());
-        while let Some(ended) = places.join_next().await {
+        while let Some(ended) = slots.join_next().await {
             if let Err(refused) =
                 ended.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()))
             {
@@ -143,7 +143,7 @@ where
                 Ok(Some(Work::Granted(work))) => {
                     let job = Claimed::new(self.worker.client.clone(), &self.leases, *work);
                     let ended = self.carry_out(&job, turn).await;
-                    was_late = matches!(ended, Some(Ended::NotBegun));
+                    was_late = matches!(ended, Some(JobOutcome::NotBegun));
                     while report.join_next().await.is_some() {}
                     let Some(ended) = ended else { continue };
                     let claim = (!self.is_ending()).then(|| self.worker.claim.clone());
@@ -220,19 +220,19 @@ where
         self: &Arc<Self>,
         job: &Claimed,
         turn: Option<OwnedMutexGuard<()>>,
-    ) -> Option<Ended> {
+    ) -> Option<JobOutcome> {
         if self.is_ending() {
-            return Some(Ended::NotBegun);
+            return Some(JobOutcome::NotBegun);
         }
         // A separate task, because the function may panic, and must be dropped if the job is lost.
         let mut doing = JoinSet::new();
-        let (crew, claimed) = (Arc::clone(self), job.clone());
+        let (pool, claimed) = (Arc::clone(self), job.clone());
         let function = async move {
             drop(turn);
             if !claimed.is_first_to_decide() {
-                return Ended::NotBegun;
+                return JobOutcome::NotBegun;
             }
-            (crew.function)(claimed).await.map_or_else(Ended::Failed, completed)
+            (pool.function)(claimed).await.map_or_else(JobOutcome::Failed, completed)
         };
         doing.spawn_on(function, &self.runtime);
         let not_begun = async {
@@ -247,8 +247,8 @@ where
         let done = tokio::select! {
             biased;
             done = doing.join_next() => done?,
-            () = abandoned => return job.is_first_to_decide().then_some(Ended::NotBegun),
-            () = not_begun => return Some(Ended::NotBegun),
+            () = abandoned => return job.is_first_to_decide().then_some(JobOutcome::NotBegun),
+            () = not_begun => return Some(JobOutcome::NotBegun),
             why = job.lost() => {
                 tracing::warn!(job = %job.work_id, ?why, "stopped the function, because the job is lost");
                 return None;
@@ -259,7 +259,7 @@ where
             Ok(ended) => Some(ended),
             Err(error) if error.is_panic() => Some(panicked(error)),
             // The program's runtime has shut down.
-            Err(_) => job.is_first_to_decide().then_some(Ended::NotBegun),
+            Err(_) => job.is_first_to_decide().then_some(JobOutcome::NotBegun),
         }
     }
 }
