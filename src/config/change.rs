@@ -1,7 +1,7 @@
 //! The settings that can change while a server runs.
 
 use super::{
-    Explained, Fault, Origin, Side,
+    ConfigError, Explained, Origin, Side,
     settings::{setting, settings},
 };
 
@@ -26,10 +26,10 @@ impl Change {
     /// The first error. Then nothing may be changed.
     pub fn resolve<'a>(
         values: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, ConfigError> {
         let mut change = Self::default();
         for (key, value) in values {
-            let fault = |reason| Fault { key: key.to_owned(), reason, origin: None };
+            let fault = |reason| ConfigError { key: key.to_owned(), reason, origin: None };
             let setting = setting(key).filter(|_| CHANGEABLE.contains(&key));
             let setting = setting.ok_or_else(|| fault(why_not(key)))?;
             let value = setting.check(value).map_err(fault)?;

@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
 
-use super::{Fault, Faults, Origin, ProcessEnvironment, Raw, parse, settings::setting};
+use super::{ConfigError, ConfigErrors, Origin, ProcessEnvironment, Raw, parse, settings::setting};
 use crate::{client::address, wire::AccessToken};
 
 /// An output format.
@@ -60,21 +60,21 @@ impl ClientConfig {
     ///
     /// # Errors
     /// All errors.
-    pub fn resolve(raw: &Raw, environment: &ProcessEnvironment) -> Result<Self, Faults> {
-        let mut faults = vec![];
-        let addresses = take(raw, &mut faults, "addr", addresses);
-        let format = take(raw, &mut faults, "output", |text| Format::from_str(text, true));
-        let color = take(raw, &mut faults, "color", |text| Color::from_str(text, true));
-        let timeout = take(raw, &mut faults, "timeout", timeout);
-        let access_token_file = take(raw, &mut faults, "access_token_file", parse::text);
-        let ca_file = take(raw, &mut faults, "ca_file", parse::text);
+    pub fn resolve(raw: &Raw, environment: &ProcessEnvironment) -> Result<Self, ConfigErrors> {
+        let mut errors = vec![];
+        let addresses = take(raw, &mut errors, "addr", addresses);
+        let format = take(raw, &mut errors, "output", |text| Format::from_str(text, true));
+        let color = take(raw, &mut errors, "color", |text| Color::from_str(text, true));
+        let timeout = take(raw, &mut errors, "timeout", timeout);
+        let access_token_file = take(raw, &mut errors, "access_token_file", parse::text);
+        let ca_file = take(raw, &mut errors, "ca_file", parse::text);
         // A secret that was made from a file ends with a line break.
         let given = environment.variable("QUEUE_ACCESS_TOKEN").map(str::trim);
         let access_token = match given.filter(|text| !text.is_empty()).map(AccessToken::parse) {
             Some(Ok(token)) => Some(token),
             Some(Err(fault)) => {
                 let (key, reason) = ("QUEUE_ACCESS_TOKEN".into(), fault.to_string());
-                faults.push(Fault { key, reason, origin: None });
+                errors.push(ConfigError { key, reason, origin: None });
                 None
             }
             None => None,
@@ -82,8 +82,8 @@ impl ClientConfig {
         // A flag comes before a variable, as for all settings.
         let has_flag =
             raw.values.get("access_token_file").is_some_and(|it| it.origin == Origin::Flag);
-        if !faults.is_empty() {
-            return Err(Faults(faults));
+        if !errors.is_empty() {
+            return Err(ConfigErrors(errors));
         }
         let no_color = environment.variable("NO_COLOR").map(|_| Color::Never);
         Ok(Self {
@@ -109,7 +109,7 @@ fn cluster_key_file(raw: &Raw, environment: &ProcessEnvironment) -> Option<PathB
 
 fn take<T>(
     raw: &Raw,
-    faults: &mut Vec<Fault>,
+    errors: &mut Vec<ConfigError>,
     key: &str,
     parse: impl FnOnce(&str) -> Result<T, String>,
 ) -> Option<T> {
@@ -118,7 +118,11 @@ fn take<T>(
     let parsed = checked.and_then(|text| parse(&text));
     parsed
         .map_err(|reason| {
-            faults.push(Fault { key: key.into(), reason, origin: Some(given.origin.clone()) });
+            errors.push(ConfigError {
+                key: key.into(),
+                reason,
+                origin: Some(given.origin.clone()),
+            });
         })
         .ok()
 }
@@ -142,7 +146,7 @@ fn addresses(text: &str) -> Result<Vec<String>, String> {
 mod tests {
     use super::{super::*, *};
 
-    fn resolve(flags: &[Flag], variables: &[(&str, &str)]) -> Result<ClientConfig, Faults> {
+    fn resolve(flags: &[Flag], variables: &[(&str, &str)]) -> Result<ClientConfig, ConfigErrors> {
         let variables = variables.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect();
         let environment = ProcessEnvironment { variables, host_name: None };
         let raw = Raw::layered(Side::Client, flags, ConfigFile::default(), &environment);

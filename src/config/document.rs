@@ -107,7 +107,7 @@ fn toml_node(text: &str, value: &toml::Spanned<DeValue<'_>>) -> Node {
 
 fn yaml(text: &str) -> Result<Table, String> {
     let document = serde_saphyr::from_str::<Option<Spanned<Shape>>>(text);
-    let document = document.map_err(|error| yaml_fault(&error))?;
+    let document = document.map_err(|error| yaml_error(&error))?;
     match document.map_or(Node::Nothing, |document| yaml_node(text, document)) {
         Node::Table(table) => Ok(table),
         Node::Nothing => Ok(Table::new()),
@@ -115,7 +115,7 @@ fn yaml(text: &str) -> Result<Table, String> {
     }
 }
 
-fn yaml_fault(error: &YamlError) -> String {
+fn yaml_error(error: &YamlError) -> String {
     let at = error.location().map_or_else(String::new, |at| format!("line {}: ", at.line()));
     let fault = match error.without_snippet() {
         YamlError::DuplicateMappingKey { key: Some(key), .. } => {

@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{
-    Fault, Faults, Origin,
+    ConfigError, ConfigErrors, Origin,
     document::{self, Node, Table},
     near::nearest,
     parse,
@@ -61,8 +61,8 @@ impl ConfigFile {
     ///
     /// # Errors
     /// All errors in its structure, or the reason why it can't be read.
-    pub fn read(path: &Path) -> Result<Self, Faults> {
-        let unreadable = |reason: String| Faults::one("config", reason);
+    pub fn read(path: &Path) -> Result<Self, ConfigErrors> {
+        let unreadable = |reason: String| ConfigErrors::one("config", reason);
         let mut bytes = vec![];
         let length = std::fs::File::open(path)
             .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
@@ -83,11 +83,12 @@ impl ConfigFile {
     ///
     /// # Errors
     /// All errors in its structure.
-    pub fn parse(path: &Path, text: &str) -> Result<Self, Faults> {
-        let table = document::parse(path, text)
-            .map_err(|reason| Faults::one("config", format!("{}: {reason}", path.display())))?;
+    pub fn parse(path: &Path, text: &str) -> Result<Self, ConfigErrors> {
+        let table = document::parse(path, text).map_err(|reason| {
+            ConfigErrors::one("config", format!("{}: {reason}", path.display()))
+        })?;
         let mut reader =
-            Reader { file: Self { path: path.into(), ..Self::default() }, faults: vec![] };
+            Reader { file: Self { path: path.into(), ..Self::default() }, errors: vec![] };
         for (key, value) in &table {
             match (key.as_str(), setting(key)) {
                 ("voters", _) => reader.on_voters(value),
@@ -96,7 +97,7 @@ impl ConfigFile {
                 (_, None) => reader.fault(key, unknown_key(key)),
             }
         }
-        if reader.faults.is_empty() { Ok(reader.file) } else { Err(Faults(reader.faults)) }
+        if reader.errors.is_empty() { Ok(reader.file) } else { Err(ConfigErrors(reader.errors)) }
     }
 }
 
@@ -111,13 +112,13 @@ fn unknown_key(key: &str) -> String {
 /// Fills a [`ConfigFile`] and collects all errors.
 struct Reader {
     file: ConfigFile,
-    faults: Vec<Fault>,
+    errors: Vec<ConfigError>,
 }
 
 impl Reader {
     fn fault(&mut self, at: &str, reason: impl Into<String>) {
         let origin = Some(Origin::File { file: self.file.path.clone(), at: at.into() });
-        self.faults.push(Fault { key: at.into(), reason: reason.into(), origin });
+        self.errors.push(ConfigError { key: at.into(), reason: reason.into(), origin });
     }
 
     fn on_setting(&mut self, setting: &Setting, value: &Node) {
@@ -232,7 +233,7 @@ pub(super) fn bracketed(host: &str) -> String {
 mod tests {
     use super::*;
 
-    fn yaml(text: &str) -> Result<ConfigFile, Faults> {
+    fn yaml(text: &str) -> Result<ConfigFile, ConfigErrors> {
         ConfigFile::parse(Path::new("cluster.yaml"), text)
     }
 
@@ -256,11 +257,11 @@ mod tests {
 
     #[test]
     fn every_fault_of_a_file_is_reported_and_named() {
-        let faults = yaml(
+        let errors = yaml(
             "drainms: 3\nvoters: n1\nnodes: {n1: {port: 70000, host: a}, n2: {port: 1}, n3: 4}\nwhat: 1\n",
         )
         .unwrap_err();
-        let lines = faults.to_string();
+        let lines = errors.to_string();
         for claim in [
             "drainms: unknown key; did you mean `drain_ms`?",
             "voters: must be a list",
@@ -271,7 +272,7 @@ mod tests {
         ] {
             assert!(lines.contains(claim), "{claim} in\n{lines}");
         }
-        assert_eq!(faults.0.len(), 6, "{lines}");
+        assert_eq!(errors.0.len(), 6, "{lines}");
     }
 
     /// api 5.file.formats

@@ -12,7 +12,7 @@
 mod change;
 mod client;
 mod document;
-mod fault;
+mod error;
 mod file;
 mod near;
 mod parse;
@@ -26,7 +26,7 @@ mod unnamed;
 
 pub use change::{CHANGEABLE, Change};
 pub use client::{ClientConfig, Color, Format};
-pub use fault::{Fault, Faults, Origin, Sourced};
+pub use error::{ConfigError, ConfigErrors, Origin, Sourced};
 pub use file::{ConfigFile, NodeEntry};
 pub use parse::duration;
 pub use parse::secret_file;

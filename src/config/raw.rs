@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    ConfigFile, Faults, Origin, ProcessEnvironment, Side, Sourced,
+    ConfigErrors, ConfigFile, Origin, ProcessEnvironment, Side, Sourced,
     settings::{Setting, settings},
 };
 
@@ -42,7 +42,7 @@ impl Raw {
         flags: &[Flag],
         config: Option<&Path>,
         environment: &ProcessEnvironment,
-    ) -> Result<Self, Faults> {
+    ) -> Result<Self, ConfigErrors> {
         let named = config.map(PathBuf::from);
         let named = named.or_else(|| environment.variable("QUEUE_CONFIG").map(PathBuf::from));
         let path = named.or_else(|| match side {

@@ -9,7 +9,8 @@ use clap::ValueEnum;
 use tracing_subscriber::EnvFilter;
 
 use super::{
-    Config, Explained, Fault, Faults, NodeEntry, Origin, ProcessEnvironment, Raw, Side, Sourced,
+    Config, ConfigError, ConfigErrors, Explained, NodeEntry, Origin, ProcessEnvironment, Raw, Side,
+    Sourced,
     file::bracketed,
     parse,
     settings::{Fallback, setting, settings},
@@ -86,12 +87,12 @@ impl Config {
     ///
     /// # Errors
     /// All errors.
-    pub fn resolve(raw: &Raw, environment: &ProcessEnvironment) -> Result<Self, Faults> {
+    pub fn resolve(raw: &Raw, environment: &ProcessEnvironment) -> Result<Self, ConfigErrors> {
         let mut resolver =
-            Resolver { raw, environment, values: BTreeMap::new(), faults: Vec::new() };
+            Resolver { raw, environment, values: BTreeMap::new(), errors: Vec::new() };
         let derived = resolver.resolve();
         let config = derived.and_then(|derived| Self::of(&resolver.values, derived));
-        config.filter(|_| resolver.faults.is_empty()).ok_or(Faults(resolver.faults))
+        config.filter(|_| resolver.errors.is_empty()).ok_or(ConfigErrors(resolver.errors))
     }
 }
 
@@ -101,7 +102,7 @@ struct Resolver<'a> {
     environment: &'a ProcessEnvironment,
     /// The checked texts; `None` if a setting has an error.
     values: BTreeMap<&'static str, Option<Sourced<String>>>,
-    faults: Vec<Fault>,
+    errors: Vec<ConfigError>,
 }
 
 impl Resolver<'_> {
@@ -241,7 +242,7 @@ impl Resolver<'_> {
     }
 
     fn bootstrap(&mut self, name: &str, join: Vec<String>) -> Option<Bootstrap> {
-        let faults_before = self.faults.len();
+        let errors_before = self.errors.len();
         let listed = self.raw.file.voters.len();
         let is_joining = listed == 0 && !join.is_empty();
         let derived = if is_joining { 0 } else { listed.max(1) };
@@ -249,7 +250,7 @@ impl Resolver<'_> {
             self.take("bootstrap_expect", None, Ok(derived.to_string()))?.parse().ok()?;
         if listed > 0 {
             let seeds = self.seeds_of_file(name, expect);
-            let is_sound = self.faults.len() == faults_before;
+            let is_sound = self.errors.len() == errors_before;
             let only = Some(self.raw.file.voters.iter().cloned().collect());
             let seeds = seeds.into_iter().chain(join).collect();
             return is_sound.then(|| voters_of(expect, seeds, only));
@@ -346,7 +347,7 @@ impl Resolver<'_> {
     }
 
     fn fault(&mut self, key: &str, reason: impl Into<String>, origin: Option<Origin>) {
-        self.faults.push(Fault { key: key.into(), reason: reason.into(), origin });
+        self.errors.push(ConfigError { key: key.into(), reason: reason.into(), origin });
     }
 }
 

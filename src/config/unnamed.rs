@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Fault, Faults, Origin, ProcessEnvironment, Raw, Sourced, parse};
+use super::{ConfigError, ConfigErrors, Origin, ProcessEnvironment, Raw, Sourced, parse};
 
 /// Where to search for the data directory of a node without a `node_id`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,13 +35,13 @@ impl Unnamed {
     }
 
     /// Returns the error for a folder with the directories of several nodes when none was chosen.
-    pub fn several(folder: &Path, names: &[String]) -> Faults {
+    pub fn several(folder: &Path, names: &[String]) -> ConfigErrors {
         let reason = format!(
             "is required: {} has the directories of {}; choose one with --node-id",
             folder.display(),
             names.join(", ")
         );
-        Faults(vec![Fault { key: "node_id".into(), reason, origin: None }])
+        ConfigErrors(vec![ConfigError { key: "node_id".into(), reason, origin: None }])
     }
 }
 

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use super::exit::{Exit, applied};
 use crate::{
     client::ClientError,
-    config::Faults,
+    config::ConfigErrors,
     wire::{ApiError, Applied, Code},
 };
 
@@ -136,10 +136,10 @@ fn explain(error: &ApiError) -> String {
     }
 }
 
-impl From<Faults> for Failure {
-    fn from(faults: Faults) -> Self {
-        let lines: Vec<Value> = faults.0.iter().map(|fault| fault.to_string().into()).collect();
-        Self::new(Exit::USAGE, "invalid_configuration", faults.to_string()).with("faults", lines)
+impl From<ConfigErrors> for Failure {
+    fn from(errors: ConfigErrors) -> Self {
+        let lines: Vec<Value> = errors.0.iter().map(|fault| fault.to_string().into()).collect();
+        Self::new(Exit::USAGE, "invalid_configuration", errors.to_string()).with("faults", lines)
     }
 }
 

@@ -15,7 +15,7 @@ fn resolve(
     flags: &[(&'static str, &str)],
     variables: &[(&str, &str)],
     yaml: &str,
-) -> Result<Config, Faults> {
+) -> Result<Config, ConfigErrors> {
     let file = ConfigFile::parse(Path::new("cluster.yaml"), yaml)?;
     let environment = environment(variables);
     let flags: Vec<Flag> = flags.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();
@@ -113,8 +113,8 @@ fn a_cluster_that_does_not_add_up_is_refused() {
         (vec![("bootstrap_expect", "0")], "", "join: is required to find the cluster"),
         (vec![("join", "a")], "", "join: `a` is not `host:port` (from --join)"),
     ] {
-        let faults = resolve(&flags, &[], yaml).unwrap_err().to_string();
-        assert!(faults.contains(complaint), "{complaint} in\n{faults}");
+        let errors = resolve(&flags, &[], yaml).unwrap_err().to_string();
+        assert!(errors.contains(complaint), "{complaint} in\n{errors}");
     }
 }
 
@@ -139,20 +139,20 @@ fn gossip_is_on_and_needs_a_key_where_others_reach_it() {
     assert_eq!(n1.derived.seeds, ["127.0.0.1:9002", "127.0.0.1:9900", "db.example.org:8771"]);
 
     let open = [("peer_listen", "10.0.0.1:8771")];
-    let faults = resolve(&open, &[], "").unwrap_err().to_string();
-    let fault = faults.lines().find(|line| line.starts_with("gossip_key_file: is required, "));
-    let fault = fault.unwrap_or_else(|| panic!("no such line in\n{faults}"));
+    let errors = resolve(&open, &[], "").unwrap_err().to_string();
+    let fault = errors.lines().find(|line| line.starts_with("gossip_key_file: is required, "));
+    let fault = fault.unwrap_or_else(|| panic!("no such line in\n{errors}"));
     for way_out in ["`queue keygen FILE`", "`--gossip off`"] {
         assert!(fault.contains(way_out), "{way_out} in {fault}");
     }
     for settled in [("gossip", "off"), ("gossip_key_file", "/k")] {
-        let faults = resolve(&[open[0], settled], &[], "").unwrap_err().to_string();
-        assert!(!faults.contains("gossip_key_file"), "{faults}");
+        let errors = resolve(&[open[0], settled], &[], "").unwrap_err().to_string();
+        assert!(!errors.contains("gossip_key_file"), "{errors}");
     }
     resolve(&[open[0], ("cluster_key_file", "/k")], &[], "").expect("this key protects everything");
     let insecure = [open[0], ("insecure", "true")];
-    let faults = resolve(&insecure, &[], "").unwrap_err().to_string();
-    assert!(faults.starts_with("gossip_key_file: is required, "), "a key costs nothing: {faults}");
+    let errors = resolve(&insecure, &[], "").unwrap_err().to_string();
+    assert!(errors.starts_with("gossip_key_file: is required, "), "a key costs nothing: {errors}");
     let sealed = resolve(&[open[0], insecure[1], ("gossip_key_file", "/k")], &[], "").unwrap();
     assert_eq!(sealed.gossip_key_file, Some("/k".into()));
 }
@@ -196,8 +196,8 @@ fn all_faults_are_reported_at_once_one_line_each() {
         ("QUEUE_LOG", "loud"),
         ("QUEUE_INSECURE", "perhaps"),
     ];
-    let faults = resolve(&flags, &variables, "kept_entries: many").unwrap_err();
-    let lines = faults.to_string();
+    let errors = resolve(&flags, &variables, "kept_entries: many").unwrap_err();
+    let lines = errors.to_string();
     for claim in [
         "listen: `nowhere` is not an address such as `127.0.0.1:8770` (from --listen)",
         "drain_ms: `2h` is out of range: 0 to 600000 (from --drain-ms)",
@@ -215,10 +215,10 @@ fn all_faults_are_reported_at_once_one_line_each() {
 
 #[test]
 fn listening_beyond_loopback_needs_a_decision() {
-    let faults = resolve(&[("listen", "0.0.0.0:8770")], &[], "").unwrap_err().to_string();
-    assert!(faults.contains("listen: 0.0.0.0:8770 can be reached"), "{faults}");
-    assert!(faults.contains("--insecure"), "{faults}");
-    assert!(faults.contains("peer_advertise: is required"), "{faults}");
+    let errors = resolve(&[("listen", "0.0.0.0:8770")], &[], "").unwrap_err().to_string();
+    assert!(errors.contains("listen: 0.0.0.0:8770 can be reached"), "{errors}");
+    assert!(errors.contains("--insecure"), "{errors}");
+    assert!(errors.contains("peer_advertise: is required"), "{errors}");
     let accepted = [
         ("listen", "0.0.0.0:8770"),
         ("insecure", "true"),
@@ -237,21 +237,21 @@ fn the_two_addresses_differ_and_have_ports() {
         ("*:8770", "127.0.0.1:9", "`[::]:8770` with IPv6"),
     ] {
         let flags = [("listen", listen), ("peer_listen", peer_listen)];
-        let faults = resolve(&flags, &[], "").unwrap_err().to_string();
-        assert!(faults.contains(complaint), "{complaint} in\n{faults}");
+        let errors = resolve(&flags, &[], "").unwrap_err().to_string();
+        assert!(errors.contains(complaint), "{complaint} in\n{errors}");
     }
-    let faults = resolve(&[("listen", "65535")], &[], "").unwrap_err().to_string();
-    assert_eq!(faults, "peer_listen: is required, because `listen` has the last port, 65535");
+    let errors = resolve(&[("listen", "65535")], &[], "").unwrap_err().to_string();
+    assert_eq!(errors, "peer_listen: is required, because `listen` has the last port, 65535");
 }
 
 #[test]
 fn a_data_directory_has_to_come_from_somewhere() {
     let nowhere = ProcessEnvironment::default();
     let raw = Raw::layered(Side::Server, &[], ConfigFile::default(), &nowhere);
-    let faults = Config::resolve(&raw, &nowhere).unwrap_err().to_string();
+    let errors = Config::resolve(&raw, &nowhere).unwrap_err().to_string();
     let expected =
         "data_dir: is required, because neither XDG_DATA_HOME nor HOME is set: use --data-dir DIR";
-    assert_eq!(faults, expected);
+    assert_eq!(errors, expected);
     let config = resolve(&[], &[("XDG_DATA_HOME", "/x")], "").unwrap();
     assert_eq!(config.data_dir, Path::new("/x/quorate/box"));
 }

@@ -51,7 +51,7 @@ pub struct Sourced<T> {
 
 /// An error in a configuration, in one line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
+pub struct ConfigError {
     /// The key, in the spelling of the file.
     pub key: String,
     /// The error, as a sentence fragment after the key.
@@ -60,7 +60,7 @@ pub struct Fault {
     pub origin: Option<Origin>,
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.key, self.reason)?;
         match &self.origin {
@@ -73,9 +73,9 @@ impl fmt::Display for Fault {
 
 /// All errors in a configuration, at least one. Nothing has been written.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Faults(pub Vec<Fault>);
+pub struct ConfigErrors(pub Vec<ConfigError>);
 
-impl fmt::Display for Faults {
+impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (place, fault) in self.0.iter().enumerate() {
             if place > 0 {
@@ -87,11 +87,11 @@ impl fmt::Display for Faults {
     }
 }
 
-impl std::error::Error for Faults {}
+impl std::error::Error for ConfigErrors {}
 
-impl Faults {
+impl ConfigErrors {
     /// Creates a list with one error without an origin.
     pub(super) fn one(key: impl Into<String>, reason: impl Into<String>) -> Self {
-        Self(vec![Fault { key: key.into(), reason: reason.into(), origin: None }])
+        Self(vec![ConfigError { key: key.into(), reason: reason.into(), origin: None }])
     }
 }
